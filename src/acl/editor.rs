@@ -28,15 +28,15 @@ pub type EditAnswer = Result<usize, String>;
 /// A node's queue of edits to the users and settings. `A` identifies the requester of an edit.
 #[derive(Debug)]
 pub struct UsersEditor<A> {
-    commands: LookupFn,
+    command_lookup: LookupFn,
     /// Random bytes that become the secret with which nodes log in to each other, if this node stores the first users.
     node_secret_seed: [u8; 32],
     /// The pending edits. The first one is in progress.
     queue: VecDeque<EditJob<A>>,
     /// The sequence number of the last user table that was proposed to the shard master.
-    proposal: u64,
+    last_proposal_id: u64,
     /// The earliest time for the next automatic edit of settings, so that a failing one is not retried on every tick.
-    retry_at: Time,
+    next_auto_edit_at: Time,
 }
 
 #[derive(Debug)]
@@ -75,8 +75,14 @@ pub enum EditorOutput<A> {
 
 impl<A> UsersEditor<A> {
     /// Creates an editor. `node_secret_seed` must be cryptographically secure random bytes.
-    pub const fn new(commands: LookupFn, node_secret_seed: [u8; 32]) -> Self {
-        Self { commands, node_secret_seed, queue: VecDeque::new(), proposal: 0, retry_at: Time(0) }
+    pub const fn new(command_lookup: LookupFn, node_secret_seed: [u8; 32]) -> Self {
+        Self {
+            command_lookup,
+            node_secret_seed,
+            queue: VecDeque::new(),
+            last_proposal_id: 0,
+            next_auto_edit_at: Time(0),
+        }
     }
 
     /// Queues an edit.
@@ -88,8 +94,8 @@ impl<A> UsersEditor<A> {
     /// edit is skipped if the table has any of them by then. Call this repeatedly until they are stored.
     pub fn store_unstored_settings(&mut self, settings: ClusterSettings, acl: &Acl, now: Time) {
         let is_current = acl.users_freshness() == Freshness::Current;
-        if self.queue.is_empty() && now >= self.retry_at && is_current {
-            self.retry_at = now + EDIT_TIMEOUT;
+        if self.queue.is_empty() && now >= self.next_auto_edit_at && is_current {
+            self.next_auto_edit_at = now + EDIT_TIMEOUT;
             self.push(None, "the upgrade".to_owned(), Edit::ConfigSet(settings), now);
         }
     }
@@ -97,7 +103,7 @@ impl<A> UsersEditor<A> {
     /// Handles the shard master's result for a proposal. An error means that it was not and will not be applied.
     pub fn handle_result(&mut self, attempt: u64, answer: Result<(), String>, now: Time) {
         use EditStage::{Done, Proposed, Waiting};
-        if let Some(job) = self.queue.front_mut().filter(|_| attempt == self.proposal)
+        if let Some(job) = self.queue.front_mut().filter(|_| attempt == self.last_proposal_id)
             && let Proposed { deleted_users, .. } = job.stage
         {
             job.stage = match answer {
@@ -113,23 +119,23 @@ impl<A> UsersEditor<A> {
         loop {
             let job = self.queue.front_mut()?;
             let answer = match job.stage {
-                EditStage::Done(deleted_users) => job.audit_outcome("done", Ok(deleted_users)),
+                EditStage::Done(deleted_users) => job.log_outcome("done", Ok(deleted_users)),
                 EditStage::Proposed { proposed_at, .. } if now >= proposed_at + EDIT_TIMEOUT => {
-                    job.audit_outcome("unknown", Err(UNKNOWN_OUTCOME_ERROR.to_owned()))
+                    job.log_outcome("unknown", Err(UNKNOWN_OUTCOME_ERROR.to_owned()))
                 }
                 EditStage::Waiting { last_error: ref reason, .. } if now >= job.deadline => Err(
-                    format!("TRYAGAIN the {} were not changed: {reason}", job.edit.target_name()),
+                    format!("TRYAGAIN the {} were not changed: {reason}", job.edit.subject_noun()),
                 ),
                 EditStage::Waiting { .. } if job.is_superseded(acl.users()) => Ok(0),
                 EditStage::Waiting { not_before, .. }
                     if now >= not_before && acl.users_freshness() == Freshness::Current =>
                 {
-                    match acl.users().apply(&job.edit, self.commands, self.node_secret_seed) {
+                    match acl.users().apply(&job.edit, self.command_lookup, self.node_secret_seed) {
                         Ok((bytes, deleted_users)) => {
                             job.stage = EditStage::Proposed { proposed_at: now, deleted_users };
-                            self.proposal += 1;
+                            self.last_proposal_id += 1;
                             let table = UserTable { version: acl.users().version + 1, bytes };
-                            return Some(EditorOutput::ProposeUsers(self.proposal, table));
+                            return Some(EditorOutput::ProposeUsers(self.last_proposal_id, table));
                         }
                         Err(error) => Err(error),
                     }
@@ -144,7 +150,7 @@ impl<A> UsersEditor<A> {
 
     /// Queues an empty edit of the default user, so that the user table, which has the initial password, gets stored.
     fn store_initial_password(&mut self, acl: &Acl, now: Time) {
-        let has_initial_password = acl.login_policy().initial_password.is_some();
+        let has_initial_password = acl.login_policy().initial_password_hash.is_some();
         if self.queue.is_empty() && !acl.users().is_stored && has_initial_password {
             let edit = Edit::Set(DEFAULT_USER.to_vec(), Vec::new());
             self.push(None, "the first password".to_owned(), edit, now);
@@ -172,8 +178,8 @@ impl<A> EditJob<A> {
         }
     }
 
-    fn audit_outcome(&self, outcome: &str, answer: EditAnswer) -> EditAnswer {
-        audit(&self.author, &self.edit.without_passwords(), outcome);
+    fn log_outcome(&self, outcome: &str, answer: EditAnswer) -> EditAnswer {
+        audit(&self.author, &self.edit.redacted_text(), outcome);
         answer
     }
 }

@@ -21,7 +21,7 @@ pub struct LoginPolicy {
     /// While the default user needs no password, serve only the loopback interface.
     pub protected_mode: bool,
     /// The default user's password until a table is stored.
-    pub initial_password: Option<Digest>,
+    pub initial_password_hash: Option<Digest>,
     /// The rate limit on failed logins, per address, user and core; at least 1.
     pub wrong_passwords_per_second: u64,
 }
@@ -43,7 +43,7 @@ pub struct Login {
     user: Rc<User>,
     is_unrestricted: bool,
     /// The password that was presented.
-    password: Option<Digest>,
+    digest: Option<Digest>,
     /// Whether the login must be verified again, because this node's copy of the ACL users may have been outdated.
     needs_recheck: bool,
 }
@@ -74,14 +74,14 @@ pub enum LoginError {
 
 impl Default for LoginPolicy {
     fn default() -> Self {
-        Self { protected_mode: false, initial_password: None, wrong_passwords_per_second: 10 }
+        Self { protected_mode: false, initial_password_hash: None, wrong_passwords_per_second: 10 }
     }
 }
 
 impl Acl {
     /// Creates the ACL state of a core that has no stored table of users yet.
     pub fn new(login_policy: LoginPolicy, users_freshness: Freshness) -> Self {
-        let users = Users::initial(login_policy.initial_password);
+        let users = Users::initial(login_policy.initial_password_hash);
         let (throttle, denial_log) = (Throttle::default(), DenialLog::default());
         Self { login_policy, users, users_freshness, throttle, denial_log }
     }
@@ -89,7 +89,7 @@ impl Acl {
     /// Replaces the node's authentication settings after a reload.
     pub fn set_login_policy(&mut self, policy: LoginPolicy) {
         self.login_policy = policy;
-        self.users = self.users.clone().with_initial_password(policy.initial_password);
+        self.users = self.users.clone().with_initial_password(policy.initial_password_hash);
     }
 
     /// Installs the reactor's table of users, if it is newer. If the table cannot be decoded, all logins are rejected.
@@ -99,7 +99,7 @@ impl Acl {
             return;
         }
         if let Some(users) = Users::decode(table.version, &table.bytes) {
-            let mut users = users.with_initial_password(self.login_policy.initial_password);
+            let mut users = users.with_initial_password(self.login_policy.initial_password_hash);
             users.reuse_unchanged(&self.users);
             self.users = users;
         } else {
@@ -133,7 +133,7 @@ impl Acl {
 
     /// Whether the node is configured with an initial password that the default user does not require or accept.
     pub fn ignores_initial_password(&self) -> bool {
-        let given = self.login_policy.initial_password;
+        let given = self.login_policy.initial_password_hash;
         given.is_some()
             && (self.needs_no_password() || !self.users.default_user().accepts_password(given))
     }
@@ -206,7 +206,7 @@ impl Acl {
     pub fn refresh_login(&self, login: &Login) -> Option<Login> {
         let User { name, created_version, .. } = &*login.user;
         if login.needs_recheck || name == INTERNODE_USER_NAME {
-            return self.verify_password(name, login.password);
+            return self.verify_password(name, login.digest);
         }
         let user = self.users.get(name).filter(|user| user.created_version == *created_version)?;
         Some(Login { user: user.clone(), is_unrestricted: user.is_unrestricted(), ..*login })
@@ -217,7 +217,7 @@ impl Acl {
         SessionCipher::new(&self.users.node_secret, user)
     }
 
-    fn verify_password(&self, name: &[u8], password: Option<Digest>) -> Option<Login> {
+    fn verify_password(&self, name: &[u8], digest: Option<Digest>) -> Option<Login> {
         let user = match name {
             INTERNODE_USER_NAME => {
                 let secret = Digest::new(&self.users.node_secret.0);
@@ -226,10 +226,10 @@ impl Acl {
             _ => self.users.get(name)?.clone(),
         };
         let needs_recheck = self.users_freshness != Freshness::Current;
-        if !user.accepts_password(password) {
+        if !user.accepts_password(digest) {
             return None;
         }
-        Some(Login { is_unrestricted: user.is_unrestricted(), user, password, needs_recheck })
+        Some(Login { is_unrestricted: user.is_unrestricted(), user, digest, needs_recheck })
     }
 }
 

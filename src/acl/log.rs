@@ -45,7 +45,7 @@ pub struct LogEntry {
     /// The denial that was repeated.
     pub event: DenialEvent,
     /// The description of the client that was denied last.
-    pub client: String,
+    pub client_info: String,
     /// The number of denials.
     pub count: u64,
     /// The entry's sequence number on this core, from 0.
@@ -90,23 +90,23 @@ impl DenialLog {
     }
 
     /// Records a refusal.
-    pub fn add(&mut self, mut event: DenialEvent, mut client: String, now: Time) {
+    pub fn add(&mut self, mut event: DenialEvent, mut client_info: String, now: Time) {
         self.denial_counts[event.reason as usize] += 1;
         for text in [&mut event.object, &mut event.user] {
             text.truncate(USER_NAME_MAX);
             text.shrink_to_fit();
         }
-        client.truncate(client.floor_char_boundary(CLIENT_INFO_BYTES_MAX));
-        client.shrink_to_fit();
+        client_info.truncate(client_info.floor_char_boundary(CLIENT_INFO_BYTES_MAX));
+        client_info.shrink_to_fit();
         let is_same =
             |old: &LogEntry| old.event == event && now.since(old.updated_at) <= GROUPING_WINDOW;
         let found = self.entries.iter().take(DUPLICATE_SEARCH_DEPTH).position(is_same);
         let entry = if let Some(old) = found.and_then(|at| self.entries.remove(at)) {
-            LogEntry { client, count: old.count + 1, updated_at: now, ..old }
+            LogEntry { client_info, count: old.count + 1, updated_at: now, ..old }
         } else {
             let id = self.next_id;
             self.next_id += 1;
-            LogEntry { event, client, count: 1, id, created_at: now, updated_at: now }
+            LogEntry { event, client_info, count: 1, id, created_at: now, updated_at: now }
         };
         self.entries.push_front(entry);
         self.entries.truncate(self.entries_max.unwrap_or(Self::ENTRIES_MAX));

@@ -54,11 +54,11 @@ impl AclPatternSet {
             LiteralPrefix { rule_index, length, parent: None }
         };
         let mut prefixes: Vec<_> = positions.iter().map(prefix).collect();
-        prefixes.cold_sort_by_key(|prefix| self.text(prefix));
+        prefixes.cold_sort_by_key(|prefix| self.prefix_bytes(prefix));
         for at in 1..prefixes.len() {
             let mut parent = Some(at - 1);
             while let Some(other) = parent.map(|it| prefixes[it])
-                && !self.text(&prefixes[at]).starts_with(self.text(&other))
+                && !self.prefix_bytes(&prefixes[at]).starts_with(self.prefix_bytes(&other))
             {
                 parent = other.parent;
             }
@@ -74,7 +74,8 @@ impl AclPatternSet {
     /// Whether exactly this pattern is present, and grants the `wanted` access.
     pub(crate) fn contains(&self, pattern: &[u8], wanted: KeyAccess) -> bool {
         let target = (literal_prefix(pattern), pattern);
-        let sort_key = |it: &LiteralPrefix| (self.text(it), &self.rules[it.rule_index].0[..]);
+        let sort_key =
+            |it: &LiteralPrefix| (self.prefix_bytes(it), &self.rules[it.rule_index].0[..]);
         let found = self.prefixes.binary_search_by_key(&target, sort_key);
         found.is_ok_and(|at| self.rules[self.prefixes[at].rule_index].1.covers(wanted))
     }
@@ -87,8 +88,10 @@ impl AclPatternSet {
         budget: &mut Budget,
     ) -> Option<bool> {
         // Find the last literal prefix that sorts at or before `name`. Every prefix of `name` is it or an ancestor.
-        let mut next =
-            self.prefixes.partition_point(|prefix| self.text(prefix) <= name).checked_sub(1);
+        let mut next = self
+            .prefixes
+            .partition_point(|prefix| self.prefix_bytes(prefix) <= name)
+            .checked_sub(1);
         while let Some(prefix) = next.map(|at| self.prefixes[at]) {
             let (pattern, access) = &self.rules[prefix.rule_index];
             if budget.matches(pattern, name)? && access.covers(wanted) {
@@ -99,7 +102,7 @@ impl AclPatternSet {
         Some(false)
     }
 
-    fn text(&self, prefix: &LiteralPrefix) -> &[u8] {
+    fn prefix_bytes(&self, prefix: &LiteralPrefix) -> &[u8] {
         &self.rules[prefix.rule_index].0[..prefix.length]
     }
 }

@@ -112,8 +112,8 @@ impl Selector {
             }
             b"allcommands" | b"+@all" => (self.all_commands, self.commands) = (true, Vec::new()),
             b"nocommands" | b"-@all" => (self.all_commands, self.commands) = (false, Vec::new()),
-            [b'~' | b'%', ..] => self.add_keys(rule)?,
-            [b'&', ..] => self.add_channels(&rule[1..])?,
+            [b'~' | b'%', ..] => self.add_key_rule(rule)?,
+            [b'&', ..] => self.add_channel_rule(&rule[1..])?,
             [sign @ (b'+' | b'-'), target @ ..] => {
                 self.commands.push(CommandRule::new(*sign == b'+', target, lookup)?);
             }
@@ -136,7 +136,7 @@ impl Selector {
         self.commands.reverse();
     }
 
-    fn add_keys(&mut self, rule: &[u8]) -> RuleResult {
+    fn add_key_rule(&mut self, rule: &[u8]) -> RuleResult {
         if self.all_keys {
             return Err(PATTERN_AFTER_ALLKEYS);
         }
@@ -159,7 +159,7 @@ impl Selector {
         Ok(())
     }
 
-    fn add_channels(&mut self, pattern: &[u8]) -> RuleResult {
+    fn add_channel_rule(&mut self, pattern: &[u8]) -> RuleResult {
         if self.all_channels {
             return Err(PATTERN_AFTER_ALLCHANNELS);
         }

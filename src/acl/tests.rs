@@ -181,7 +181,7 @@ fn automatic_settings_do_not_override_stored_ones() {
 
 #[test]
 fn password_removal_stores_no_user_table_if_none_was_set() {
-    let unlock = Edit::NoPassword(sunstar_base::settings::ClusterSettings::default());
+    let unlock = Edit::ClearRequirepass(sunstar_base::settings::ClusterSettings::default());
     let (mut open, mut locked) = (acl_with(&[]), acl_with(&["default >secret"]));
     assert!(!locked.needs_no_password());
     apply_edit(&mut open, &unlock);
@@ -198,7 +198,7 @@ fn errors_name_limits_but_never_passwords() {
     assert!(error(&"n".repeat(1_025)).contains("1024 bytes"));
     assert!(error(&format!("u{}", " ~k".repeat(4_097))).contains("4096 rules"));
     assert!(error(&format!("u ~{}", "k".repeat(1 << 20))).contains("delete some"));
-    let redacted = setuser("u on >secret +get").without_passwords();
+    let redacted = setuser("u on >secret +get").redacted_text();
     assert_eq!(redacted, "acl setuser u on >(redacted) +get");
 }
 

@@ -47,7 +47,7 @@ pub enum Edit {
     ConfigSet(ClusterSettings),
     /// `CONFIG SET requirepass ""`, plus the other settings in that command. Unlike `Set`, it makes the cluster store
     /// its user table only if there was a password to remove.
-    NoPassword(ClusterSettings),
+    ClearRequirepass(ClusterSettings),
 }
 
 impl Users {
@@ -163,7 +163,7 @@ impl Users {
         let changes_users = match edit {
             Edit::Set(..) | Edit::DeleteUsers(_) => true,
             Edit::ConfigSet(_) => false,
-            Edit::NoPassword(_) => !self.default_user().needs_no_password(),
+            Edit::ClearRequirepass(_) => !self.default_user().needs_no_password(),
         };
         if !self.is_stored && changes_users {
             (next.is_stored, next.node_secret) = (true, Digest(random));
@@ -176,7 +176,7 @@ impl Users {
             Edit::DeleteUsers(names) => {
                 names.iter().filter_map(|name| next.by_name.remove(name)).count()
             }
-            Edit::ConfigSet(changes) | Edit::NoPassword(changes) => {
+            Edit::ConfigSet(changes) | Edit::ClearRequirepass(changes) => {
                 changes.iter().for_each(|(name, value)| next.settings.set(name, value));
                 if changes_users {
                     next.upsert(DEFAULT_USER, &[b"nopass".to_vec()], lookup)?;
@@ -269,7 +269,7 @@ fn join_selectors(arguments: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, String> {
 
 impl Edit {
     /// Formats the edit for the audit log. Use it only for valid edits, because an invalid rule may be a mistyped password.
-    pub(crate) fn without_passwords(&self) -> String {
+    pub(crate) fn redacted_text(&self) -> String {
         let shown = |rule: &Vec<u8>| match rule.first() {
             Some(&sign @ (b'>' | b'<' | b'#' | b'!')) => format!(" {}(redacted)", char::from(sign)),
             _ => format!(" {}", rule.escape_ascii()),
@@ -285,13 +285,17 @@ impl Edit {
             }
             Self::DeleteUsers(names) => format!("acl deluser {}", names.join(&b' ').escape_ascii()),
             Self::ConfigSet(changes) => config_set("config set", changes),
-            Self::NoPassword(changes) => config_set("config set requirepass \"\"", changes),
+            Self::ClearRequirepass(changes) => config_set("config set requirepass \"\"", changes),
         }
     }
 
     /// Returns "settings" or "users", for error messages.
-    pub(crate) const fn target_name(&self) -> &'static str {
-        if matches!(self, Self::ConfigSet(_) | Self::NoPassword(_)) { "settings" } else { "users" }
+    pub(crate) const fn subject_noun(&self) -> &'static str {
+        if matches!(self, Self::ConfigSet(_) | Self::ClearRequirepass(_)) {
+            "settings"
+        } else {
+            "users"
+        }
     }
 }
 
@@ -300,7 +304,7 @@ impl fmt::Debug for Edit {
         f.write_str(match self {
             Self::Set(..) => "acl setuser",
             Self::DeleteUsers(_) => "acl deluser",
-            Self::ConfigSet(_) | Self::NoPassword(_) => "config set",
+            Self::ConfigSet(_) | Self::ClearRequirepass(_) => "config set",
         })
     }
 }

@@ -19,7 +19,7 @@ pub trait BackupStoreOperations {
     /// Returns a location for a new backup under `root`.
     fn name(&mut self, root: &str) -> Result<String, String>;
     /// Writes a backup of `source` to `location`.
-    fn take(&mut self, source: BackupSource, location: &str) -> Result<BackupSummary, String>;
+    fn take(&mut self, source: BackupSource, location: &str) -> Result<BackupTimeAndSize, String>;
     /// Reads the whole backup at `location`. Returns the defect if it is not a valid backup of `cluster`.
     fn verify(&mut self, cluster: ClusterId, location: &str) -> Result<Option<String>, String>;
     /// Returns the total bytes of the backup parts at `location`, or 0 if there are none.
@@ -29,14 +29,14 @@ pub trait BackupStoreOperations {
 }
 
 /// The point in time that a backup captures, and its size in bytes.
-type BackupSummary = (WallTime, u64);
+type BackupTimeAndSize = (WallTime, u64);
 
 /// The addresses, credentials and metadata with which a node reads its own cluster.
 pub struct BackupSource {
     /// The cluster's identity, which every connection checks.
     pub cluster: ClusterId,
     /// Each node's client address.
-    pub nodes: Vec<(NodeId, String)>,
+    pub client_addresses: Vec<(NodeId, String)>,
     /// The credentials with which one node logs in to another.
     pub credentials: Credentials,
     /// The TLS settings for connections to other nodes, as of the last reload.

@@ -30,9 +30,9 @@ pub struct BackupThread {
     tasks: Sender<NodeTasks>,
     task_results: Receiver<Result<(), BackupFailure>>,
     is_busy: bool,
-    failure: Option<(BackupFailure, Time)>,
+    last_failure: Option<(BackupFailure, Time)>,
     /// Identifies the last backup cleanup request passed to the thread, for the report to the shard master.
-    last_cleanup: Option<u64>,
+    last_cleanup_id: Option<u64>,
 }
 
 struct BackupWorker {
@@ -66,21 +66,21 @@ impl BackupThread {
                 }));
             }
         })?;
-        Ok(Self { tasks, task_results, is_busy: false, failure: None, last_cleanup: None })
+        Ok(Self { tasks, task_results, is_busy: false, last_failure: None, last_cleanup_id: None })
     }
 
     /// Returns this node's backup status, for its report to the shard master.
     pub fn status(&mut self, now: Time) -> BackupTaskState {
         if let Ok(result) = self.task_results.try_recv() {
-            (self.is_busy, self.failure) = (false, result.err().map(|cause| (cause, now)));
+            (self.is_busy, self.last_failure) = (false, result.err().map(|cause| (cause, now)));
         }
-        let failure = self.failure.as_ref();
+        let failure = self.last_failure.as_ref();
         BackupTaskState {
             is_busy: self.is_busy,
             failure: failure.map(|(it, at)| (it.cause.clone(), now.since(*at).0 / 1_000_000)),
             misses_backups: failure.is_some_and(|it| it.0.misses_backups),
             verifies: true,
-            tidied: self.last_cleanup,
+            tidied: self.last_cleanup_id,
         }
     }
 
@@ -88,7 +88,7 @@ impl BackupThread {
     pub fn submit(&mut self, tasks: NodeTasks) {
         let has_work = tasks.back_up.is_some() || tasks.tidy.is_some() || !tasks.delete.is_empty();
         if !self.is_busy && has_work {
-            self.last_cleanup = tasks.tidy;
+            self.last_cleanup_id = tasks.tidy;
             self.is_busy = self.tasks.try_send(tasks).is_ok();
         }
     }
@@ -123,7 +123,10 @@ impl BackupWorker {
         clippy::disallowed_methods,
         reason = "this thread is no core, and waits for an election"
     )]
-    fn query(&self, change: Option<&CatalogueChange>) -> Result<Option<PlacementView>, String> {
+    fn query_shard_master(
+        &self,
+        change: Option<&CatalogueChange>,
+    ) -> Result<Option<PlacementView>, String> {
         let mut cause = "no answer".to_owned();
         for attempt in 0..QUERY_ATTEMPTS {
             let operation = PlacementOperation::Backups { change: change.cloned() };
@@ -145,14 +148,15 @@ impl BackupWorker {
 
 impl BackupIo for BackupWorker {
     fn catalogue(&mut self) -> Result<BackupCatalogue, String> {
-        let listed =
-            self.query(None)?.and_then(|view| Some((view.outlook?.backups, view.backups?)));
+        let listed = self
+            .query_shard_master(None)?
+            .and_then(|view| Some((view.outlook?.backups, view.backups?)));
         let (status, backups) = listed.ok_or("the shard master keeps no list of backups")?;
         Ok(BackupCatalogue { schedule: status.schedule, began_ms: status.began_ms, backups })
     }
 
     fn change(&mut self, change: &CatalogueChange) -> Result<(), String> {
-        self.query(Some(change)).map(drop)
+        self.query_shard_master(Some(change)).map(drop)
     }
 
     fn is_restoring(&mut self) -> Result<bool, String> {

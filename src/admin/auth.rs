@@ -37,7 +37,7 @@ pub(super) async fn handle_request(
     let respond = async |user_at_address| match names.check_origin(request.headers()) {
         Some(rejection) if !target.is_read_only() => text(StatusCode::FORBIDDEN, rejection),
         _ => {
-            let path_param = target.parameter();
+            let path_param = target.path_param();
             let request = &request;
             let context =
                 Context { request, path_param, author: user_at_address, inbox, update_host_stats };

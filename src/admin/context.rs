@@ -30,7 +30,7 @@ impl Context<'_> {
     }
 
     /// Parses the body as JSON. `noun` describes the body in the error.
-    pub(super) fn body<T: DeserializeOwned>(&self, noun: &str) -> Result<T, String> {
+    pub(super) fn parse_json_body<T: DeserializeOwned>(&self, noun: &str) -> Result<T, String> {
         self.parse_body_with(noun, |body| serde_json::from_slice(body))
     }
 

@@ -20,8 +20,8 @@ pub(super) fn check_version<B>(
 ) -> Result<(), GroupRefusal> {
     let mut options = request.uri().query().into_iter().flat_map(|query| query.split('&'));
     let named = options.find_map(|it| it.strip_prefix("supports=")?.parse::<u8>().ok());
-    let newest =
-        named.or_else(|| is_legacy_node(request.headers()).then_some(ASSUMED_CLUSTER_VERSION_MAX));
+    let newest = named
+        .or_else(|| is_from_legacy_node(request.headers()).then_some(ASSUMED_CLUSTER_VERSION_MAX));
     let Some(newest) = newest.filter(|&it| it < active_version.0) else { return Ok(()) };
     Err(GroupRefusal {
         reason: GroupError::Refused,
@@ -36,7 +36,7 @@ pub(super) fn check_version<B>(
 
 /// Whether these headers come from a node of release 0.1.3 or older. HTTP tools and libraries send more headers, such
 /// as `User-Agent` or `Accept`.
-fn is_legacy_node(headers: &HeaderMap) -> bool {
+fn is_from_legacy_node(headers: &HeaderMap) -> bool {
     let sent = [HOST, CONNECTION, CONTENT_TYPE, CONTENT_LENGTH];
     sent.iter().all(|name| headers.contains_key(name))
         && headers.keys().all(|name| sent.contains(name) || name == AUTHORIZATION)

@@ -41,7 +41,7 @@ pub use query::{
     Responder, SamplerOutput, StatusDetail, submit_query,
 };
 pub use reload::{ReloadJob, UnappliedSetting};
-pub use replacement::{GroupReplacementProgress, Replacement, ReplacementStep};
+pub use replacement::{GroupReplacementProgress, ReplacementProgress, ReplacementStep};
 pub use routes::{ROUTES, Route};
 pub use server::{EXECUTOR_MEMLOCK, Server};
 pub use users::UserOperation;

@@ -21,8 +21,8 @@ const STATUS_PAGE_CSP: &str = "default-src 'none'; script-src 'unsafe-inline'; s
 const SCRAPE_TIMEOUT: Micros = Micros::from_secs(3);
 
 /// The number of polls for other nodes' health summaries, and the delay before each.
-const DIGEST_POLLS_MAX: usize = 6;
-const DIGEST_POLL_INTERVAL: Micros = Micros::from_millis(100);
+const HEALTH_POLLS_MAX: usize = 6;
+const HEALTH_POLL_INTERVAL: Micros = Micros::from_millis(100);
 
 pub(super) fn status_page() -> HttpResponse {
     let mut response =
@@ -46,18 +46,18 @@ async fn get_health(inbox: &QuerySender) -> Option<ClusterHealth> {
         query(inbox, move |responder| Query::ClusterHealth { refresh_stale, responder })
     };
     let mut health = send_query(true).await;
-    for _ in 0..DIGEST_POLLS_MAX {
+    for _ in 0..HEALTH_POLLS_MAX {
         if health.as_ref().is_none_or(|health| health.is_complete) {
             break;
         }
-        with_timeout(DIGEST_POLL_INTERVAL, pending::<()>()).await;
+        with_timeout(HEALTH_POLL_INTERVAL, pending::<()>()).await;
         health = send_query(false).await;
     }
     health
 }
 
 pub(super) async fn handle_metrics(context: &Context<'_>) -> HttpResponse {
-    let (inbox, per_group_series) = (context.inbox, context.has_query_param("groups=1"));
+    let (inbox, has_per_group_series) = (context.inbox, context.has_query_param("groups=1"));
     let observation = query(inbox, Query::LatestSample);
     let report = with_timeout(SCRAPE_TIMEOUT, node_report(inbox, false)).await.flatten();
     let Some(observation) = observation.await else {
@@ -66,7 +66,7 @@ pub(super) async fn handle_metrics(context: &Context<'_>) -> HttpResponse {
     let sample = report
         .map(|report| Sample::new(report, (context.update_host_stats)(observation.host_stats)));
     let scrape =
-        Scrape { sample, health_digest: observation.health_digest.clone(), per_group_series };
+        Scrape { sample, health_digest: observation.health_digest.clone(), has_per_group_series };
     build_response(StatusCode::OK, Scrape::CONTENT_TYPE, scrape.encode().into())
 }
 

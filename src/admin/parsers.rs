@@ -8,7 +8,7 @@ use super::csrf::HostNames;
 
 /// Parses `name: value` header lines, skipping invalid ones. Returns the credentials, and whether the node `n1.example`
 /// would reject the request as cross-site.
-pub fn request_headers(lines: &str) -> (Option<Credentials>, bool) {
+pub fn parse_auth_and_origin(lines: &str) -> (Option<Credentials>, bool) {
     let header = |line: &str| {
         let (name, value) = line.split_once(": ")?;
         HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok())

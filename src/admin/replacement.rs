@@ -43,7 +43,7 @@ const CONCURRENT_GROUP_QUERIES: usize = 64;
 
 /// The progress of replacing a node's data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Replacement {
+pub struct ReplacementProgress {
     /// The node that is replaced.
     pub node: NodeId,
     /// The ID of the node's new data directory.
@@ -80,7 +80,7 @@ pub enum ReplacementStep {
     Done,
 }
 
-impl Replacement {
+impl ReplacementProgress {
     /// Whether the node is accepted and up with its new data directory, and has its old role in every group.
     pub fn is_done(&self) -> bool {
         self.accepted
@@ -104,7 +104,7 @@ pub(super) async fn handle_member_route(context: &Context<'_>) -> HttpResponse {
     if context.request.method() != Method::POST {
         return result_response(&identity_of(node, None, inbox).await.map(|known| known.0));
     }
-    match context.body::<ReplaceRequest>("request") {
+    match context.parse_json_body::<ReplaceRequest>("request") {
         Ok(wanted) => result_response(&advance_replacement(node, wanted.incarnation, inbox).await),
         Err(cause) => text(StatusCode::BAD_REQUEST, cause),
     }
@@ -132,7 +132,7 @@ pub(super) async fn advance_replacement(
     node: NodeId,
     wanted: Option<Incarnation>,
     inbox: &QuerySender,
-) -> Result<Replacement, GroupRefusal> {
+) -> Result<ReplacementProgress, GroupRefusal> {
     let (identity, all) = identity_of(node, None, inbox).await?;
     let incarnation = choose_incarnation(&identity, wanted)?;
     // Groups accept a node's original data directory (its first incarnation) without having to record its ID.
@@ -164,7 +164,7 @@ pub(super) async fn advance_replacement(
         identity_of(node, Some(incarnation), inbox).await?;
         accepted = true;
     }
-    Ok(Replacement { node, incarnation, accepted, up, groups })
+    Ok(ReplacementProgress { node, incarnation, accepted, up, groups })
 }
 
 fn choose_incarnation(

@@ -20,35 +20,37 @@ use RouteAccess::{DependsOnBody, Public, Requires};
 
 /// Every route of the administration port. HEAD is served wherever GET is.
 pub static ROUTES: &[Route] = &[
-    get_route("/", Requires(ReadStatus), |_| Box::pin(async { status_page() })),
-    get_route("/overview", Requires(ReadStatus), |call| Box::pin(handle_overview(call)))
+    route_for_get("/", Requires(ReadStatus), |_| Box::pin(async { status_page() })),
+    route_for_get("/overview", Requires(ReadStatus), |call| Box::pin(handle_overview(call)))
         .with_example_path(None),
-    get_route("/usage", Requires(ReadKeyNames), |call| Box::pin(handle_keyspace_usage(call)))
+    route_for_get("/usage", Requires(ReadKeyNames), |call| Box::pin(handle_keyspace_usage(call)))
         .with_example_path(None),
-    get_route("/metrics", Requires(ReadStatus), |call| Box::pin(handle_metrics(call))),
-    get_route("/livez", Public, |_| Box::pin(async { text(StatusCode::OK, "ok\n") })),
-    get_route("/readyz", Public, |call| Box::pin(handle_readiness(call))),
-    get_route("/health", Requires(ReadStatus), |call| Box::pin(handle_health(call))),
-    get_route("/status", Requires(ReadStatus), |call| Box::pin(handle_status(call))),
-    get_route("/placement", Requires(ReadStatus), |call| Box::pin(handle_placement(call))),
-    post_route("/placement", DependsOnBody(cluster::placement_permission), |call| {
+    route_for_get("/metrics", Requires(ReadStatus), |call| Box::pin(handle_metrics(call))),
+    route_for_get("/livez", Public, |_| Box::pin(async { text(StatusCode::OK, "ok\n") })),
+    route_for_get("/readyz", Public, |call| Box::pin(handle_readiness(call))),
+    route_for_get("/health", Requires(ReadStatus), |call| Box::pin(handle_health(call))),
+    route_for_get("/status", Requires(ReadStatus), |call| Box::pin(handle_status(call))),
+    route_for_get("/placement", Requires(ReadStatus), |call| Box::pin(handle_placement(call))),
+    route_for_post("/placement", DependsOnBody(cluster::placement_permission), |call| {
         Box::pin(handle_placement(call))
     }),
-    get_route("/map", Requires(ReadStatus), |call| Box::pin(handle_get_shard_map(call))),
-    get_route("/group/<id>", Requires(ReadStatus), |call| Box::pin(handle_group_request(call)))
+    route_for_get("/map", Requires(ReadStatus), |call| Box::pin(handle_get_shard_map(call))),
+    route_for_get("/group/<id>", Requires(ReadStatus), |call| Box::pin(handle_group_request(call)))
         .with_example_path(Some("/group/1")),
-    post_route("/group/<id>", DependsOnBody(cluster::group_permission), |call| {
+    route_for_post("/group/<id>", DependsOnBody(cluster::group_permission), |call| {
         Box::pin(handle_group_request(call))
     }),
-    get_route("/member/<node>", Requires(ReadStatus), |call| Box::pin(handle_member_route(call)))
-        .with_example_path(Some("/member/n2")),
-    post_route("/member/<node>", Requires(ChangeCluster), |call| {
+    route_for_get("/member/<node>", Requires(ReadStatus), |call| {
+        Box::pin(handle_member_route(call))
+    })
+    .with_example_path(Some("/member/n2")),
+    route_for_post("/member/<node>", Requires(ChangeCluster), |call| {
         Box::pin(handle_member_route(call))
     }),
-    get_route("/users", Requires(ListUsers), |call| Box::pin(users::handle_users(call)))
+    route_for_get("/users", Requires(ListUsers), |call| Box::pin(users::handle_get_users(call)))
         .with_example_path(None),
-    post_route("/users", Requires(EditUsers), |call| Box::pin(users::edit_users(call))),
-    post_route("/reload", Requires(ManageNode), |call| Box::pin(users::handle_reload(call))),
+    route_for_post("/users", Requires(EditUsers), |call| Box::pin(users::edit_users(call))),
+    route_for_post("/reload", Requires(ManageNode), |call| Box::pin(users::handle_reload(call))),
 ];
 
 /// One method at one path of the administration port.
@@ -73,11 +75,11 @@ enum RouteAccess {
 
 type Handler = for<'a> fn(&'a Context<'a>) -> Pin<Box<dyn Future<Output = HttpResponse> + 'a>>;
 
-const fn get_route(path: &'static str, permission: RouteAccess, handler: Handler) -> Route {
+const fn route_for_get(path: &'static str, permission: RouteAccess, handler: Handler) -> Route {
     Route { method: "GET", path, permission, handler, example_path: Some(path) }
 }
 
-const fn post_route(path: &'static str, permission: RouteAccess, handler: Handler) -> Route {
+const fn route_for_post(path: &'static str, permission: RouteAccess, handler: Handler) -> Route {
     Route { method: "POST", path, permission, handler, example_path: None }
 }
 
@@ -122,7 +124,7 @@ impl<'a> RequestTarget<'a> {
         }
     }
 
-    pub(super) fn parameter(&self) -> &'a str {
+    pub(super) fn path_param(&self) -> &'a str {
         ROUTES.iter().find_map(|route| route.match_path(self.path)).unwrap_or_default()
     }
 

@@ -41,9 +41,9 @@ const LOG_TARGET: &str = "sunstar_io::admin::server";
 pub const EXECUTOR_MEMLOCK: u64 = 512 << 10;
 const CONNECTIONS_MAX: usize = 64;
 /// How long a connection may take to begin its first request.
-const HANDSHAKE_TIMEOUT: Micros = Micros::from_secs(5);
+const FIRST_REQUEST_TIMEOUT: Micros = Micros::from_secs(5);
 /// How long a connection may live.
-const CONNECTION_TIMEOUT: Micros = Micros::from_secs(30);
+const CONNECTION_LIFETIME: Micros = Micros::from_secs(30);
 /// The executor's time slice, effectively infinite. If a slice ends before the first task has run, the executor parks
 /// for ever although tasks are runnable. No task here runs for long.
 const TIME_SLICE: Duration = Duration::from_hours(24 * 365);
@@ -53,7 +53,7 @@ pub struct Server {
     cluster: ClusterId,
     connections: flume::Sender<(TcpStream, ConnectionContext)>,
     /// Sends queries to core 0. Each open connection holds a clone, so the reference count tracks their number.
-    inbox: Arc<QuerySender>,
+    query_sender: Arc<QuerySender>,
     update_host_stats: HostStatsUpdater,
     /// Whether the last connection exceeded the limit, so that the warning is logged only once.
     at_connection_limit: Cell<bool>,
@@ -65,7 +65,7 @@ struct ConnectionContext {
     tls: Option<NodeTls>,
     accepts_plaintext: bool,
     hosts: HostNames,
-    inbox: Arc<QuerySender>,
+    query_sender: Arc<QuerySender>,
     update_host_stats: HostStatsUpdater,
 }
 
@@ -77,7 +77,7 @@ impl Server {
     /// If a thread or a descriptor cannot be created.
     pub fn start(
         cluster: ClusterId,
-        inbox: QuerySender,
+        query_sender: QuerySender,
         update_host_stats: fn(HostStats) -> HostStats,
         allows_io_uring: bool,
     ) -> io::Result<Self> {
@@ -89,8 +89,8 @@ impl Server {
             }
             poller.run(&arrivals, |stream, visit| Box::pin(serve_connection(stream, visit)));
         })?;
-        let (inbox, at_connection_limit) = (Arc::new(inbox), Cell::new(false));
-        Ok(Self { cluster, connections, inbox, update_host_stats, at_connection_limit })
+        let (query_sender, at_connection_limit) = (Arc::new(query_sender), Cell::new(false));
+        Ok(Self { cluster, connections, query_sender, update_host_stats, at_connection_limit })
     }
 
     /// Takes over a connection, or closes it if there are too many. Unless `accepts_plaintext`, only probes are answered
@@ -102,7 +102,7 @@ impl Server {
         tls: Option<NodeTls>,
         accepts_plaintext: bool,
     ) {
-        if Arc::strong_count(&self.inbox) > CONNECTIONS_MAX {
+        if Arc::strong_count(&self.query_sender) > CONNECTIONS_MAX {
             if !self.at_connection_limit.replace(true) {
                 tracing::warn!(target: LOG_TARGET, "too many connections to the administration port");
             }
@@ -118,7 +118,7 @@ impl Server {
             tls,
             accepts_plaintext,
             hosts,
-            inbox: self.inbox.clone(),
+            query_sender: self.query_sender.clone(),
             update_host_stats: self.update_host_stats,
         };
         self.connections.send((stream, visit)).expect("its thread ends after this is dropped");
@@ -170,13 +170,14 @@ async fn wake_periodically() {
 }
 
 async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, visit: ConnectionContext) {
-    let ConnectionContext { cluster, address, tls, accepts_plaintext, hosts, inbox, .. } = &visit;
+    let ConnectionContext { cluster, address, tls, accepts_plaintext, hosts, query_sender, .. } =
+        &visit;
     let update_host_stats = visit.update_host_stats;
-    let opening = with_timeout(HANDSHAKE_TIMEOUT, Transport::open(stream, tls.as_ref()));
+    let opening = with_timeout(FIRST_REQUEST_TIMEOUT, Transport::open(stream, tls.as_ref()));
     let transport = match opening.await {
         Some(Ok(transport)) => transport,
         Some(Err(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
-            inbox.send(Query::TlsHandshakeFailed);
+            query_sender.send(Query::TlsHandshakeFailed);
             return tracing::warn!(target: LOG_TARGET, %address, reason = %error, "administration connection closed");
         }
         _ => return,
@@ -187,7 +188,8 @@ async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Co
         has_request.set(true);
         let is_probe =
             RequestTarget::new(request.method(), request.uri().path()).permission(&[]).is_none();
-        let handle = |request| handle_request(request, *address, inbox, hosts, update_host_stats);
+        let handle =
+            |request| handle_request(request, *address, query_sender, hosts, update_host_stats);
         Ok::<_, Infallible>(match (lacks_tls, is_probe) {
             (false, _) => {
                 let response = match cluster_header::check_cluster(request.headers(), *cluster) {
@@ -209,7 +211,7 @@ async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Co
     });
     // Allow half-closed connections: shell scripts that use `nc` stop sending before they read the response.
     let served = http1::Builder::new().half_close(true).serve_connection(transport, service);
-    match with_timeout(CONNECTION_TIMEOUT, served).await {
+    match with_timeout(CONNECTION_LIFETIME, served).await {
         Some(Err(error)) if is_hang_up(&error, has_request.get()) => {
             tracing::debug!(target: LOG_TARGET, %address, reason = %error, "administration connection closed");
         }

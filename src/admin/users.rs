@@ -38,13 +38,13 @@ pub enum UserOperation {
     },
 }
 
-pub(super) async fn handle_users(context: &Context<'_>) -> HttpResponse {
+pub(super) async fn handle_get_users(context: &Context<'_>) -> HttpResponse {
     let source = query(context.inbox, Query::BackupInputs).await;
     json(StatusCode::OK, source.map(|it| it.users_and_settings).as_ref())
 }
 
 pub(super) async fn edit_users(context: &Context<'_>) -> HttpResponse {
-    let edit = match context.body("operation") {
+    let edit = match context.parse_json_body("operation") {
         Ok(UserOperation::Set { name, rules }) => {
             Edit::Set(name.into(), rules.into_iter().map(Vec::from).collect())
         }

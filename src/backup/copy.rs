@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Index, NodeId, Slot, WallTime};
 use sunstar_wire::backup::{
-    BackupStep, FETCH_SLOTS_MAX, FetchReply, FetchRequest, SNAPSHOT_LIFETIME,
+    BackupStep, FETCH_SLOTS_MAX, FetchReply, FetchRequest, SNAPSHOT_IDLE_TIMEOUT,
 };
 
 use crate::cut::{ConsistentCut, ConsistentCutFinder};
@@ -25,9 +25,9 @@ pub struct Backup {
 /// The slots that remain to be copied from one replica.
 #[derive(Default)]
 struct CopyTask {
-    slots: VecDeque<Slot>,
+    remaining_slots: VecDeque<Slot>,
     /// The sequence number of the next chunk to fetch for the slot being copied, the first in `slots`.
-    next_chunk: u64,
+    next_chunk_number: u64,
 }
 
 impl Backup {
@@ -37,7 +37,7 @@ impl Backup {
     /// If the file cannot be stored.
     pub fn create(host: &mut dyn BackupIo, identity: BackupIds) -> Result<Self, BackupError> {
         let mut backup = Self::resume(Verifier::from_backup_ids(identity));
-        backup.flush(host)?;
+        backup.store_file(host)?;
         host.sync()?;
         Ok(backup)
     }
@@ -78,7 +78,7 @@ impl Backup {
             Slot::all().zip(&moment.source_replica_by_slot).map(|(slot, holder)| (slot, holder.1));
         let cut = self.writer.push_restore_point(moment.time, dates.collect());
         let cut = cut.map_err(|damage| BackupError::Fatal(damage.to_string()))?;
-        self.flush(host)?;
+        self.store_file(host)?;
         host.sync()?;
         self.cut_finder.release_older_snapshots(host, 1);
         Ok(cut)
@@ -91,7 +91,7 @@ impl Backup {
     }
 
     /// Lets the replicas free their pinned snapshots. A later restore point must copy every changed slot in full.
-    pub fn finish(self, host: &mut dyn BackupIo) {
+    pub fn release_snapshots(self, host: &mut dyn BackupIo) {
         self.cut_finder.release_older_snapshots(host, 0);
     }
 
@@ -115,31 +115,35 @@ impl Backup {
         cut: &ConsistentCut,
     ) -> Result<(), BackupError> {
         let mut tasks = self.plan_copy_tasks(cut);
-        let mut slots_left: usize = tasks.values().map(|task| task.slots.len()).sum();
+        let mut slots_left: usize = tasks.values().map(|task| task.remaining_slots.len()).sum();
         let (mut rotation, mut renewed) = (SourceQueue::default(), cut.time);
         tasks.keys().for_each(|&source| rotation.push_back(source));
         while let Some(shares) = rotation.take_next(host.exchange_bytes_max()) {
             let sources: Vec<_> = shares.keys().copied().collect();
             let responses = request_replicas(host, &sources, |source| {
-                let (CopyTask { slots, next_chunk }, index) =
+                let (CopyTask { remaining_slots: slots, next_chunk_number }, index) =
                     (&tasks[&source], cut.snapshots[&source].index);
                 let stored = |&slot| (slot, self.writer.verifier().content_hash(slot));
                 let slots = slots.iter().take(FETCH_SLOTS_MAX).map(stored).collect();
-                let fetch =
-                    FetchRequest { index, bytes: shares[&source], next_chunk: *next_chunk, slots };
+                let fetch = FetchRequest {
+                    index,
+                    bytes: shares[&source],
+                    next_chunk: *next_chunk_number,
+                    slots,
+                };
                 Request::Backup(self.id, BackupStep::Fetch(fetch))
             });
             let (mut paced, mut is_urgent) = (VecMap::<NodeId, usize>::new(), false);
             for (source, response) in sources.into_iter().zip(responses) {
                 let task = tasks.get_mut(&source).expect("each turn has its task");
-                let (response, before) = (response?, task.slots.len());
-                let bytes = self.store_fetched_chunks(host, source, task, &response.value)?;
+                let (response, before) = (response?, task.remaining_slots.len());
+                let bytes = self.store_fetched_chunks(host, source, task, &response.step_result)?;
                 is_urgent |= response.needs_full_speed_copy;
                 *paced.entry(source.node).or_default() += bytes;
-                slots_left -= before - task.slots.len();
-                if task.slots.len() == before {
+                slots_left -= before - task.remaining_slots.len();
+                if task.remaining_slots.len() == before {
                     rotation.push_front(source);
-                } else if !task.slots.is_empty() {
+                } else if !task.remaining_slots.is_empty() {
                     rotation.push_back(source);
                 }
             }
@@ -158,10 +162,11 @@ impl Backup {
     fn plan_copy_tasks(&self, cut: &ConsistentCut) -> VecMap<ReplicaId, CopyTask> {
         let mut tasks: VecMap<ReplicaId, CopyTask> = VecMap::new();
         for (slot, (source, _)) in Slot::all().zip(&cut.source_replica_by_slot) {
-            tasks.entry(*source).or_default().slots.push_back(slot);
+            tasks.entry(*source).or_default().remaining_slots.push_back(slot);
         }
         tasks.retain(|source, task| {
-            let stored = task.slots.iter().map(|&slot| self.writer.verifier().content_hash(slot));
+            let stored =
+                task.remaining_slots.iter().map(|&slot| self.writer.verifier().content_hash(slot));
             stored.fold(0, u64::wrapping_add) != cut.snapshots[source].content_hash
         });
         tasks
@@ -180,25 +185,25 @@ impl Backup {
         for bytes in fetched.chunks {
             let piece =
                 self.writer.push_chunk(bytes).map_err(|it| corruption_error(source, &it))?;
-            task.next_chunk = if piece.is_last { 0 } else { piece.sequence + 1 };
+            task.next_chunk_number = if piece.is_last_in_round { 0 } else { piece.sequence + 1 };
             whole_bytes += if piece.hash_before == 0 { bytes.len() } else { 0 };
             if self.writer.buffered_bytes() >= FILE_TARGET_BYTES {
-                self.flush(host)?;
+                self.store_file(host)?;
             }
         }
-        task.slots.drain(..task.slots.len().min(fetched.slots_done.into()));
+        task.remaining_slots.drain(..task.remaining_slots.len().min(fetched.slots_done.into()));
         Ok(whole_bytes)
     }
 
     /// Periodically renews the replicas' pinned snapshots, so that none expires during a long copy.
     fn renew_snapshot_pins(&self, host: &mut dyn BackupIo, renewed: &mut WallTime) {
-        if host.now().0.abs_diff(renewed.0) > SNAPSHOT_LIFETIME.0 / 8 {
+        if host.now().0.abs_diff(renewed.0) > SNAPSHOT_IDLE_TIMEOUT.0 / 8 {
             *renewed = host.now();
             self.cut_finder.release_older_snapshots(host, u8::MAX);
         }
     }
 
-    fn flush(&mut self, host: &mut dyn BackupIo) -> Result<(), BackupError> {
+    fn store_file(&mut self, host: &mut dyn BackupIo) -> Result<(), BackupError> {
         let (number, bytes) = self.writer.seal();
         host.store(number, bytes)
     }

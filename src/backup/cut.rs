@@ -24,7 +24,7 @@ use sunstar_wire::map::ClusterView;
 use crate::io::{BackupError, BackupIo, ReplicaId, Request, request_replicas};
 
 /// The initial time limit for pausing writes. It grows if the cluster is too slow.
-const WRITE_PAUSE_MIN: Micros = Micros::from_millis(100);
+const INITIAL_PAUSE_LIMIT: Micros = Micros::from_millis(100);
 
 /// The longest total time for which a backup keeps the cluster's writes paused by renewing the pause.
 const TOTAL_WRITE_PAUSE_MAX: Micros = Micros::from_secs(8);
@@ -56,7 +56,7 @@ impl ConsistentCutFinder {
         Self {
             backup_id,
             source_nodes: VecMap::new(),
-            write_pause_limit: WRITE_PAUSE_MIN,
+            write_pause_limit: INITIAL_PAUSE_LIMIT,
             must_renew_write_pause: false,
         }
     }
@@ -75,7 +75,7 @@ impl ConsistentCutFinder {
         request_replicas(host, &paused, |replica| {
             let pin = collected.as_ref().ok().and_then(|(_, snapshots)| snapshots.get(&replica));
             let snapshot_index_to_keep = pin.map(|it| it.index);
-            Request::Backup(self.backup_id, BackupStep::Resume { snapshot_index_to_keep })
+            Request::Backup(self.backup_id, BackupStep::ResumeProposals { snapshot_index_to_keep })
         });
         let (time, snapshots) = collected?;
         let has_all_groups = snapshots.len() == map.groups.len()
@@ -114,7 +114,7 @@ impl ConsistentCutFinder {
         }
         candidates.cold_sort();
         candidates.dedup();
-        let responses = request_replicas(host, &candidates, |_| Request::Read);
+        let responses = request_replicas(host, &candidates, |_| Request::ReadIndex);
         let probes: Vec<_> = candidates.into_iter().zip(responses).collect();
         let (mut sources, mut paused, mut failure) = (Vec::new(), Vec::new(), None);
         for probes in probes.chunk_by(|a, b| a.0.group == b.0.group) {
@@ -163,7 +163,7 @@ impl ConsistentCutFinder {
         let collected = self.pin_consistent_snapshots(host, sources, paused, Some(until));
         host.repeat(&[], Micros(0));
         request_replicas(host, paused, |_| {
-            Request::Backup(renewer, BackupStep::Resume { snapshot_index_to_keep: None })
+            Request::Backup(renewer, BackupStep::ResumeProposals { snapshot_index_to_keep: None })
         });
         collected
     }
@@ -184,14 +184,14 @@ impl ConsistentCutFinder {
             pins.retain(|replica, _| sources.binary_search(replica).is_ok());
             let time = host.now();
             let mut is_confirmed = true;
-            let reads = request_replicas(host, sources, |_| Request::Read);
+            let reads = request_replicas(host, sources, |_| Request::ReadIndex);
             for (read, source) in reads.into_iter().zip(sources) {
                 is_confirmed &= read?.index == pins[source].index;
             }
             if is_confirmed {
                 self.write_pause_limit =
                     Micros(self.write_pause_limit.0 - self.write_pause_limit.0 / 16)
-                        .max(WRITE_PAUSE_MIN);
+                        .max(INITIAL_PAUSE_LIMIT);
                 return Ok((time, pins));
             }
             if let Some(until) = renewed_until {
@@ -202,10 +202,10 @@ impl ConsistentCutFinder {
                 // until it has applied its whole log.
                 continue;
             }
-            if pins.values().any(|pin| !pin.is_paused) {
+            if pins.values().any(|pin| !pin.are_proposals_paused) {
                 let is_overdue = host.now().0.saturating_sub(started.0) >= WRITE_PAUSE_MAX.0;
                 self.must_renew_write_pause =
-                    is_overdue && self.write_pause_limit > WRITE_PAUSE_MIN;
+                    is_overdue && self.write_pause_limit > INITIAL_PAUSE_LIMIT;
                 self.write_pause_limit = Micros(2 * self.write_pause_limit.0).min(WRITE_PAUSE_MAX);
                 break;
             }
@@ -226,7 +226,7 @@ impl ConsistentCutFinder {
         let mut pins = VecMap::new();
         for (response, &replica) in request_replicas(host, replicas, pin).into_iter().zip(replicas)
         {
-            let image = PinnedSnapshotInfo::parse(&response?.value)
+            let image = PinnedSnapshotInfo::parse(&response?.step_result)
                 .map_err(|error| replica.transient_error(error))?;
             pins.insert(replica, image);
         }

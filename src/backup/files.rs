@@ -4,7 +4,7 @@ use sunstar_base::checksum::crc32c;
 use sunstar_base::{ClusterId, SLOT_COUNT, Slot, WallTime};
 use sunstar_kv::{SlotChunkError, SlotChunkSummary};
 use sunstar_wire::WireError;
-use sunstar_wire::backup::{FieldReader, SlotOffsets, push_blob};
+use sunstar_wire::backup::{FieldReader, SlotClockOffsets, push_blob};
 
 use crate::restore_marker::RestoreMarkerTracker;
 
@@ -56,7 +56,7 @@ pub struct RestorePoint {
     /// The wrapping sum of all slots' content hashes.
     pub content_hash: u64,
     /// Each slot's offset for converting its expiry times from log time to wall-clock time.
-    pub wall_clock_offsets: SlotOffsets,
+    pub wall_clock_offsets: SlotClockOffsets,
 }
 
 /// The decoded contents of one backup file.
@@ -69,7 +69,7 @@ pub struct BackupFile<'a> {
     /// The restore point at the end of this file, if any.
     pub restore_point: Option<RestorePoint>,
     /// Whether the cluster was in the middle of a restore when this backup file's data was copied from it.
-    pub is_restoring: bool,
+    pub mid_restore: bool,
     /// The file's checksum, which [`BackupFile::reread_chunks`] verifies.
     pub checksum: u32,
 }
@@ -136,13 +136,13 @@ pub struct Verifier {
     backup_ids: BackupIds,
     file_count: u64,
     /// The checksum of the last file.
-    checksum: u32,
+    last_file_checksum: u32,
     /// A summary of the latest data chunk of each slot. Only its `written_entries_hash` is cumulative: it covers all
     /// chunks since the backup last began to copy the slot.
     slot_summaries: Vec<Option<SlotChunkSummary>>,
     /// The number and time of the last restore point.
     last_restore_point: (u64, WallTime),
-    restore_marker: RestoreMarkerTracker,
+    marker_tracker: RestoreMarkerTracker,
 }
 
 impl Default for Verifier {
@@ -157,10 +157,10 @@ impl Verifier {
         Self {
             backup_ids,
             file_count: 0,
-            checksum: 0,
+            last_file_checksum: 0,
             slot_summaries,
             last_restore_point: (0, WallTime(0)),
-            restore_marker: RestoreMarkerTracker::default(),
+            marker_tracker: RestoreMarkerTracker::default(),
         }
     }
 
@@ -186,17 +186,22 @@ impl Verifier {
                 _ => return Err(FileError::BadRecord),
             }
         }
-        Ok(BackupFile { is_restoring: self.is_restoring(), checksum: self.checksum, ..part })
+        Ok(BackupFile {
+            mid_restore: self.is_restoring(),
+            checksum: self.last_file_checksum,
+            ..part
+        })
     }
 
     pub(crate) const fn is_restoring(&self) -> bool {
-        self.restore_marker.is_restoring()
+        self.marker_tracker.is_restoring()
     }
 
     /// Returns the content hash of `slot` after the chunks seen so far.
     pub(crate) fn content_hash(&self, slot: Slot) -> u64 {
-        self.slot_summaries[slot.position()]
-            .map_or(0, |it| if it.is_last { it.hash_after } else { PARTLY_COPIED_SLOT_HASH })
+        self.slot_summaries[slot.position()].map_or(0, |it| {
+            if it.is_last_in_round { it.hash_after } else { PARTLY_COPIED_SLOT_HASH }
+        })
     }
 
     fn total_hash(&self) -> u64 {
@@ -216,22 +221,22 @@ impl Verifier {
             return Err(FileError::UnknownFormat(format));
         }
         let identity = BackupIds { backup_id: fields.u64()?, cluster: ClusterId(fields.u64()?) };
-        let follows = (fields.u64()?, fields.u32()?) == (self.file_count, self.checksum);
+        let follows = (fields.u64()?, fields.u32()?) == (self.file_count, self.last_file_checksum);
         if !follows || self.file_count > 0 && identity != self.backup_ids {
             return Err(FileError::OutOfSequence);
         }
-        (self.backup_ids, self.file_count, self.checksum) =
+        (self.backup_ids, self.file_count, self.last_file_checksum) =
             (identity, self.file_count + 1, checksum);
         Ok(fields)
     }
 
-    fn header(&self) -> Vec<u8> {
+    fn encode_header(&self) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
         out.extend(FORMAT_VERSION.to_le_bytes());
         for word in [self.backup_ids.backup_id, self.backup_ids.cluster.0, self.file_count] {
             out.extend(word.to_le_bytes());
         }
-        out.extend(self.checksum.to_le_bytes());
+        out.extend(self.last_file_checksum.to_le_bytes());
         assert_eq!(out.len(), HEADER_BYTES);
         out
     }
@@ -245,18 +250,18 @@ impl Verifier {
             Some(last) => {
                 piece.written_entries_hash =
                     piece.written_entries_hash.wrapping_add(last.written_entries_hash);
-                !last.is_last
+                !last.is_last_in_round
                     && (last.sequence + 1, last.hash_before, last.hash_after)
                         == (sequence, hash_before, hash_after)
             }
             None => false,
         };
         // Check the slot's hash only after a full copy. A copy of just the changes lacks the keys needed to compute it.
-        let ends_full_copy = piece.is_last && hash_before == 0;
+        let ends_full_copy = piece.is_last_in_round && hash_before == 0;
         if !follows || ends_full_copy && piece.written_entries_hash != hash_after {
             return Err(FileError::InconsistentSlot(slot));
         }
-        self.restore_marker.apply_chunk(slot, bytes)?;
+        self.marker_tracker.apply_chunk(slot, bytes)?;
         self.slot_summaries[slot.position()] = Some(piece);
         Ok(piece)
     }
@@ -264,7 +269,7 @@ impl Verifier {
     /// Verifies and records a restore point. Changes nothing on failure.
     fn add_restore_point(&mut self, cut: &RestorePoint) -> Result<(), FileError> {
         let (number, time) = self.last_restore_point;
-        let is_whole = self.slot_summaries.iter().flatten().all(|piece| piece.is_last);
+        let is_whole = self.slot_summaries.iter().flatten().all(|piece| piece.is_last_in_round);
         if !is_whole
             || cut.number != number + 1
             || cut.time <= time
@@ -287,7 +292,7 @@ impl RestorePoint {
     fn parse(bytes: &[u8]) -> Result<Self, WireError> {
         let mut fields = FieldReader(bytes);
         let (number, time, content_hash) = (fields.u64()?, WallTime(fields.u64()?), fields.u64()?);
-        let wall_clock_offsets = SlotOffsets::parse(&mut fields)?;
+        let wall_clock_offsets = SlotClockOffsets::parse(&mut fields)?;
         Ok(Self { number, time, content_hash, wall_clock_offsets })
     }
 }
@@ -301,7 +306,7 @@ pub(crate) struct BackupWriter {
 
 impl BackupWriter {
     pub(crate) fn new(verifier: Verifier) -> Self {
-        Self { buffer: verifier.header(), verifier }
+        Self { buffer: verifier.encode_header(), verifier }
     }
 
     pub(crate) const fn verifier(&self) -> &Verifier {
@@ -328,7 +333,7 @@ impl BackupWriter {
     pub(crate) fn push_restore_point(
         &mut self,
         time: WallTime,
-        wall_clock_offsets: SlotOffsets,
+        wall_clock_offsets: SlotClockOffsets,
     ) -> Result<RestorePoint, FileError> {
         let (number, last) = self.verifier.last_restore_point;
         // Force increasing times, because the clock may have been set back.
@@ -345,7 +350,7 @@ impl BackupWriter {
     pub(crate) fn seal(&mut self) -> (u64, Vec<u8>) {
         let (number, checksum) = (self.verifier.file_count, crc32c(&self.buffer));
         self.buffer.extend(checksum.to_le_bytes());
-        (self.verifier.file_count, self.verifier.checksum) = (number + 1, checksum);
-        (number, std::mem::replace(&mut self.buffer, self.verifier.header()))
+        (self.verifier.file_count, self.verifier.last_file_checksum) = (number + 1, checksum);
+        (number, std::mem::replace(&mut self.buffer, self.verifier.encode_header()))
     }
 }

@@ -105,23 +105,23 @@ impl ReplicaId {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     /// A linearizable read, sent only to learn the log index at which it is served.
-    Read,
+    ReadIndex,
     /// A backup's ID, and the backup operation that the replica must perform.
     Backup(u64, BackupStep),
 }
 
 impl Request {
     /// Appends the request's frame to `out`.
-    pub fn encode(&self, request: u64, group: GroupId, out: &mut Vec<u8>) {
+    pub fn encode(&self, request_id: u64, group: GroupId, out: &mut Vec<u8>) {
         match self.clone() {
             Self::Backup(backup_id, step) => {
-                BackupRequest { request, group, backup_id, step }.encode(out);
+                BackupRequest { request_id, group, backup_id, step }.encode(out);
             }
-            Self::Read => {
+            Self::ReadIndex => {
                 // Read any key: only the log index is needed, and even a `WrongSlot` response carries it.
                 let mut builder = RequestBuilder::new();
                 builder.push_get(b"sunstar:backup");
-                builder.encode_read(request, group, out);
+                builder.encode_read(request_id, group, out);
             }
         }
     }
@@ -133,7 +133,7 @@ pub struct Response {
     /// The log index at which the replica served a read.
     pub index: Index,
     /// The encoded result of a `BackupStep`.
-    pub value: Vec<u8>,
+    pub step_result: Vec<u8>,
     /// Whether the backup must copy at full speed, because the snapshots kept for it use too much of the node's memory.
     pub needs_full_speed_copy: bool,
 }
@@ -147,7 +147,7 @@ impl Response {
         match (reply.head.outcome, reply.answers().next()) {
             (Outcome::Ok, Some((answer, value))) => Ok(Self {
                 index: answer.index,
-                value: value.to_vec(),
+                step_result: value.to_vec(),
                 needs_full_speed_copy: answer.number == 1,
             }),
             _ if !reply.detail.is_empty() => Err(reply.detail.to_owned()),

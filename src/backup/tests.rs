@@ -4,8 +4,8 @@ use sunstar_base::{
     ClusterId, ClusterVersion, GroupId, Index, NodeId, Sequence, Slot, SlotSet, Term, WallTime,
     hex_dump,
 };
-use sunstar_kv::{Command, Machine, Operation, Position, SlotChunkProducer, SlotContent};
-use sunstar_wire::backup::{PinnedSnapshotInfo, SlotOffsets};
+use sunstar_kv::{Command, LogPosition, Machine, Operation, SlotChunkProducer, SlotContent};
+use sunstar_wire::backup::{PinnedSnapshotInfo, SlotClockOffsets};
 
 use crate::cut::locate_slots;
 use crate::files::BackupWriter;
@@ -20,14 +20,14 @@ fn new_machine(version: ClusterVersion) -> Machine {
 }
 
 /// Executes an encoded command in its own log entry, at log time `time_ms`.
-fn execute_encoded(machine: &mut Machine, time_ms: u64, call: &[u8]) -> String {
+fn execute_encoded(machine: &mut Machine, time_ms: u64, args: &[u8]) -> String {
     let (index, sequence) = (machine.applied().0.next(), Sequence(1));
     machine.begin_entry(index, Term(1), WallTime(time_ms * 1_000));
     let session = machine.open_session(0).unwrap();
     let command =
-        Command { sequence, operation: Operation::Call { slot: slot_of_test_key(), call } };
+        Command { sequence, operation: Operation::Call { slot: slot_of_test_key(), args } };
     let mut batch = machine.begin_batch(session, sequence).unwrap();
-    let answer = batch.apply(Position { index, within_entry: 0 }, Some(command));
+    let answer = batch.apply(LogPosition { index, within_entry: 0 }, Some(command));
     String::from_utf8_lossy(&answer.reply.unwrap()).trim_end().to_owned()
 }
 
@@ -39,7 +39,7 @@ fn load_chunk(machine: &mut Machine, time_ms: u64, piece: &[u8]) -> String {
     execute_encoded(machine, time_ms, &call_of([&b"LOADSLOT"[..], b"0", piece]))
 }
 
-fn split_into_chunks(mut round: SlotChunkProducer, bytes: usize) -> Vec<Vec<u8>> {
+fn collect_chunks(mut round: SlotChunkProducer, bytes: usize) -> Vec<Vec<u8>> {
     std::iter::from_fn(|| round.next_chunk(bytes)).collect()
 }
 
@@ -52,7 +52,7 @@ fn full_and_incremental_chunks(piece_bytes: usize) -> [Vec<Vec<u8>>; 2] {
     run_command(&mut machine, 3, "SET {a}c 3 PX 500");
     let full = first.slot_chunks(slot_of_test_key(), None);
     let incremental = machine.backup_view().slot_chunks(slot_of_test_key(), Some(&first));
-    [full, incremental].map(|round| split_into_chunks(round, piece_bytes))
+    [full, incremental].map(|round| collect_chunks(round, piece_bytes))
 }
 
 fn backup_files(backup_id: u64) -> [Vec<u8>; 2] {
@@ -116,17 +116,17 @@ fn inconsistent_chunks_are_not_written() {
     assert_eq!(writer.push_chunk(&altered), unfit, "a value that changed in a node's memory");
     writer.push_chunk(&whole[0]).unwrap();
     assert_eq!(writer.push_chunk(&whole[2]), unfit, "a gap");
-    let too_early = writer.push_restore_point(WallTime(1), SlotOffsets::default());
+    let too_early = writer.push_restore_point(WallTime(1), SlotClockOffsets::default());
     assert_eq!(too_early, Err(FileError::BadRestorePoint(1)));
     for piece in whole.iter().chain(&changes) {
         writer.push_chunk(piece).unwrap();
     }
-    writer.push_restore_point(WallTime(1), SlotOffsets::default()).unwrap();
+    writer.push_restore_point(WallTime(1), SlotClockOffsets::default()).unwrap();
 }
 
 #[test]
 fn a_frozen_slot_is_used_only_if_no_newer_copy_can_exist() {
-    let one: SlotOffsets = [(slot_of_test_key(), 0)].into_iter().collect();
+    let one: SlotClockOffsets = [(slot_of_test_key(), 0)].into_iter().collect();
     let served_slots =
         Slot::all().filter(|&other| other != slot_of_test_key()).map(|other| (other, 0)).collect();
     let rest = PinnedSnapshotInfo { served_slots, ..PinnedSnapshotInfo::default() };
@@ -152,11 +152,11 @@ fn a_restored_slot_keeps_expiry_times_and_once_results() {
     run_command(&mut source, 1_000, "WATCH {a}absent");
     let once = "ONCE a 1000-1-1 1 INCR a";
     assert_eq!(run_command(&mut source, 1_000, once), ":1");
-    let raw = split_into_chunks(source.backup_view().slot_chunks(slot_of_test_key(), None), 1_000)
-        .remove(0);
+    let raw =
+        collect_chunks(source.backup_view().slot_chunks(slot_of_test_key(), None), 1_000).remove(0);
     let mut content = SlotContent::new(slot_of_test_key());
     content.apply(&raw).unwrap();
-    let pieces = split_into_chunks(content.export_for_restore(5, None).all_chunks(Index::ZERO), 1);
+    let pieces = collect_chunks(content.export_for_restore(5, None).all_chunks(Index::ZERO), 1);
 
     let refusal = load_chunk(&mut new_machine(ClusterVersion::SECOND), 1, &pieces[0]);
     assert!(refusal.starts_with("-ERR unknown command"), "{refusal}");
@@ -181,7 +181,7 @@ fn a_backup_file_reports_an_unfinished_restore() {
     let mut writer = BackupWriter::new(Verifier::default());
     for (key, is_restoring) in [(crate::RESTORE_MARKER, true), (b"{sunstar:restoring}", false)] {
         let export = SlotContent::new(slot).export_for_restore(1, Some((key, b"b1")));
-        writer.push_chunk(&split_into_chunks(export.all_chunks(Index::ZERO), 1_000)[0]).unwrap();
-        assert_eq!(chain.read(&writer.seal().1).unwrap().is_restoring, is_restoring);
+        writer.push_chunk(&collect_chunks(export.all_chunks(Index::ZERO), 1_000)[0]).unwrap();
+        assert_eq!(chain.read(&writer.seal().1).unwrap().mid_restore, is_restoring);
     }
 }

@@ -13,7 +13,7 @@ pub const PASSWORD_VARIABLE: &str = "SUNSTAR_PASSWORD";
 /// The environment variable for the user name.
 pub const USER_VARIABLE: &str = "SUNSTAR_USER";
 /// The maximum password length in bytes. A password must fit in a native client's handshake.
-const PASSWORD_MAX: usize = 2_048;
+const PASSWORD_BYTES_MAX: usize = 2_048;
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Access options")]
@@ -47,7 +47,7 @@ impl AccessFlags {
     ///
     /// # Errors
     /// Which file cannot be used, and why.
-    pub fn read(&self) -> Result<Access, String> {
+    pub fn load_access(&self) -> Result<Access, String> {
         let password = read_password(self.password_file.as_deref())?;
         let access = access_from_credentials(self.user.as_deref(), password);
         let own = self.cert.as_deref().map(|cert| (cert, self.key.as_deref().unwrap_or(cert)));
@@ -79,7 +79,7 @@ pub fn read_password(file: Option<&Path>) -> Result<Option<Vec<u8>>, String> {
             let (source, mut bytes) =
                 (format!("the password file `{}`", path.display()), Vec::new());
             let read = File::open(path)
-                .and_then(|file| file.take(4 * PASSWORD_MAX as u64).read_to_end(&mut bytes));
+                .and_then(|file| file.take(4 * PASSWORD_BYTES_MAX as u64).read_to_end(&mut bytes));
             read.map_err(|error| format!("{source} cannot be read: {error}"))?;
             (source, bytes)
         }
@@ -88,7 +88,7 @@ pub fn read_password(file: Option<&Path>) -> Result<Option<Vec<u8>>, String> {
     };
     parse_single_line(&bytes)
         .map(Some)
-        .ok_or_else(|| format!("{source} must hold one line of 1 to {PASSWORD_MAX} bytes"))
+        .ok_or_else(|| format!("{source} must hold one line of 1 to {PASSWORD_BYTES_MAX} bytes"))
 }
 
 fn parse_single_line(bytes: &[u8]) -> Option<Vec<u8>> {
@@ -104,7 +104,7 @@ fn parse_single_line(bytes: &[u8]) -> Option<Vec<u8>> {
     // Ignore whitespace-only lines, which templates leave behind, unless one is the only line.
     let mut written = lines.clone().filter(|line| !line.trim_ascii().is_empty());
     let line = written.next().or_else(|| lines.next().filter(|_| lines.next().is_none()))?;
-    (line.len() <= PASSWORD_MAX && written.next().is_none()).then(|| line.to_vec())
+    (line.len() <= PASSWORD_BYTES_MAX && written.next().is_none()).then(|| line.to_vec())
 }
 
 #[cfg(test)]

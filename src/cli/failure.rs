@@ -9,15 +9,15 @@ pub struct Failure {
     /// The message, with the cause and the remedy.
     pub text: String,
     /// The exit code: 2 for invalid usage or configuration, 3 for no response, 4 for a missing key, 1 otherwise.
-    pub code: u8,
+    pub exit_code: u8,
     /// Whether the message already tells the user what to do about partly written data, so callers add no advice.
     pub has_cleanup_hint: bool,
 }
 
 impl Failure {
     /// Creates a failure with the given message and exit code.
-    pub fn new(cause: impl Display, code: u8) -> Self {
-        Self { text: cause.to_string(), code, has_cleanup_hint: false }
+    pub fn new(cause: impl Display, exit_code: u8) -> Self {
+        Self { text: cause.to_string(), exit_code, has_cleanup_hint: false }
     }
 
     /// Creates a general failure, with exit code 1.
@@ -26,7 +26,7 @@ impl Failure {
     }
 
     /// Creates a failure for a missing response, with exit code 3. The request may or may not have taken effect.
-    pub fn unreachable(cause: impl Display) -> Self {
+    pub fn no_response(cause: impl Display) -> Self {
         Self::new(cause, 3)
     }
 
@@ -49,6 +49,6 @@ impl Failure {
     /// Prints the message to standard error and returns the exit code.
     pub fn report(&self) -> ExitCode {
         eprintln!("sunstar: {}", self.text);
-        ExitCode::from(self.code)
+        ExitCode::from(self.exit_code)
     }
 }

@@ -58,11 +58,11 @@ pub fn parse_whole_seconds(text: &str) -> Result<u64, String> {
 }
 
 /// Decodes pairs of hexadecimal digits in either case.
-pub fn hex_bytes(text: &[u8]) -> Option<Vec<u8>> {
+pub fn decode_hex(text: &[u8]) -> Option<Vec<u8>> {
     base16ct::mixed::decode_vec(text).ok()
 }
 
-/// Defines the `--output` flag, which [`is_json`] reads.
+/// Defines the `--output` flag, which [`wants_json`] reads.
 pub fn output_flag() -> Arg {
     let help =
         "Output format; json prints one object to standard output, the rest to standard error";
@@ -71,6 +71,6 @@ pub fn output_flag() -> Arg {
 }
 
 /// Returns whether `--output json` was given.
-pub fn is_json(matches: &ArgMatches) -> bool {
+pub fn wants_json(matches: &ArgMatches) -> bool {
     matches.get_one::<String>("output").is_some_and(|format| format == "json")
 }

@@ -11,23 +11,23 @@ pub enum KeyspaceEventRule {
     /// No event: the command only reads, or only runs other commands.
     NoEvent,
     /// Emits the given keyspace event for each changed key, followed by `del` if the key was removed.
-    EditEachKey(EventLabel),
-    /// Emits the same keyspace events as `EditEachKey`, even if the first key exists and is left unchanged.
-    EditEvenIfUnchanged(EventLabel),
+    EmitPerChangedKey(EventLabel),
+    /// Emits the same keyspace events as `EmitPerChangedKey`, even if the first key exists and is left unchanged.
+    EmitEvenIfUnchanged(EventLabel),
     /// Emits the given keyspace event, or `del` instead if the key was removed.
-    StoreOrDelete(EventLabel),
+    EmitOrDel(EventLabel),
     /// Emits the keyspace event (`del` if the key was removed) once for each occurrence of a key in the arguments.
-    StoreEach(EventLabel),
+    EmitPerArg(EventLabel),
     /// Emits the keyspace event (`del` if the key was removed), then `expire` or `persist` if the key's expiry changed.
-    StoreWithTtl(EventLabel),
+    EmitThenTtlEvent(EventLabel),
     /// Emits the given keyspace event (`del` if the key was removed), and treats the key as new even if it existed.
     EmitAsNewKey(EventLabel),
     /// Emits the two given keyspace events in order, or `del` instead if the key was removed.
     TwoEvents(EventLabel, EventLabel),
     /// For `XADD`: emits the first event for the new entry, and the second if the stream was trimmed (did not grow).
     StreamAppend(EventLabel, EventLabel),
-    /// Like `EditEachKey`, but emits the first event for the command's first key change, and the second event for its second.
-    EditTwoKeys(EventLabel, EventLabel),
+    /// Like `EmitPerChangedKey`, but emits the first event for the command's first key change, and the second event for its second.
+    EmitForTwoKeys(EventLabel, EventLabel),
     /// Emits the first event for a renamed key's old name, and the second for its new name.
     Rename(EventLabel, EventLabel),
     /// The handler emits the events, as they depend on the current time (`HEXPIRE`). `del` follows if the key is gone.

@@ -26,20 +26,20 @@ static SORTED_COMMANDS: LazyLock<Vec<&Command>> = LazyLock::new(|| {
 impl Command {
     /// Looks up a client command by its case-insensitive name.
     #[inline]
-    pub fn named(name: &[u8]) -> Option<&'static Self> {
+    pub fn for_client(name: &[u8]) -> Option<&'static Self> {
         candidates_for_name(&CLIENT_COMMANDS, name).find(|command| command.is_named(name))
     }
 
     /// Looks up a client command, or a subcommand written as in `client|id`.
     pub fn by_full_name(name: &[u8]) -> Option<&'static Self> {
         let mut parts = name.splitn(2, |&byte| byte == b'|');
-        let command = Self::named(parts.next()?)?;
+        let command = Self::for_client(parts.next()?)?;
         parts.next().map_or(Some(command), |sub_name| command.subcommand(sub_name))
     }
 
     /// Looks up the client command or subcommand that `args` invoke.
     pub fn from_args(args: &[&[u8]]) -> Option<&'static Self> {
-        let command = Self::named(args.first()?)?;
+        let command = Self::for_client(args.first()?)?;
         match args.get(1) {
             Some(name) if command.is_container() => command.subcommand(name),
             _ => Some(command),
@@ -48,7 +48,7 @@ impl Command {
 
     /// Looks up a command that groups execute by its name, which must be in upper case.
     #[inline]
-    pub fn by_name(name: &[u8]) -> Option<&'static Self> {
+    pub fn by_call_name(name: &[u8]) -> Option<&'static Self> {
         let matches_name = |row_name: &[u8]| {
             row_name.len() == name.len()
                 && row_name.iter().zip(name).all(|(a, b)| a.to_ascii_uppercase() == *b)
@@ -60,7 +60,7 @@ impl Command {
     /// Looks up the command or subcommand that a group executes for `args`.
     #[inline]
     pub fn from_call(args: &[&[u8]]) -> Option<&'static Self> {
-        Some(Self::by_name(args.first()?)?.resolve_subcommand(args.get(1).copied()))
+        Some(Self::by_call_name(args.first()?)?.resolve_subcommand(args.get(1).copied()))
     }
 
     /// Returns whether the command is called `name`, ignoring case.

@@ -86,7 +86,7 @@ impl KeySpec {
 
     /// Returns the key positions among `count` arguments; none if the command's `numkeys` is invalid.
     #[inline]
-    pub fn find<'a>(
+    pub fn positions<'a>(
         self,
         count: usize,
         argument: impl Fn(usize) -> &'a [u8],

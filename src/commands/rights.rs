@@ -80,7 +80,7 @@ impl Command {
             // `PFCOUNT`'s key is listed as `RW` because Redis caches the count in it, but a read needs no write permission.
             let access = KeyAccess::from(self.key_access(keys, args));
             let access = KeyAccess { write: access.write && !self.is_read(), ..access };
-            let named = keys.find(args.len(), |at| args[at]);
+            let named = keys.positions(args.len(), |at| args[at]);
             let needs = named.map(move |at| Need::Key(args[at], access));
             needs.chain(keys.sort_pattern(args).map(Need::AllKeys))
         });

@@ -25,7 +25,7 @@ pub enum ScriptEvent<'a> {
     /// A script's command was denied by the user's ACL rules.
     DeniedByAcl {
         /// The ID of the client that ran the script, in decimal.
-        client: &'a [u8],
+        client_id: &'a [u8],
         /// The user's name.
         user: &'a [u8],
         /// The kind of object that was denied: `command`, `key` or `channel`.
@@ -44,7 +44,7 @@ pub enum ScriptEvent<'a> {
 
 impl<'a> ScriptEvent<'a> {
     /// Appends this record's encoding to `notes`.
-    pub fn write(self, notes: &mut Vec<u8>) {
+    pub fn encode_into(self, notes: &mut Vec<u8>) {
         let mut push = |tag: u8, head: &[u8], rest: &[u8]| {
             let length = u32::try_from(1 + head.len() + rest.len()).expect("far below 4 GiB");
             notes.extend(length.to_le_bytes().into_iter().chain([tag]));
@@ -55,19 +55,19 @@ impl<'a> ScriptEvent<'a> {
             Self::CommandStats { name, calls, failed_calls } => {
                 push(b'C', [calls, failed_calls].map(u32::to_le_bytes).as_flattened(), name);
             }
-            Self::DeniedByAcl { client, user, reason, denied_name } => {
-                push(b'D', &[], &call_of([client, user, reason, denied_name]));
+            Self::DeniedByAcl { client_id, user, reason, denied_name } => {
+                push(b'D', &[], &call_of([client_id, user, reason, denied_name]));
             }
             Self::CommandForMonitor { database, call } => push(b'M', &[database], call),
         }
     }
 
     /// Decodes a list of script activity records, skipping those of unknown kinds.
-    pub fn read_all(notes: &'a [u8]) -> impl Iterator<Item = Self> {
-        arguments_of(notes).into_iter().flatten().filter_map(Self::read)
+    pub fn decode_all(notes: &'a [u8]) -> impl Iterator<Item = Self> {
+        arguments_of(notes).into_iter().flatten().filter_map(Self::decode)
     }
 
-    fn read(note: &'a [u8]) -> Option<Self> {
+    fn decode(note: &'a [u8]) -> Option<Self> {
         Some(match note.split_first()? {
             (b'C', rest) => {
                 let (calls, rest) = rest.split_first_chunk()?;
@@ -76,8 +76,10 @@ impl<'a> ScriptEvent<'a> {
                 Self::CommandStats { name, calls, failed_calls: u32::from_le_bytes(*failed) }
             }
             (b'D', rest) => {
-                let [client, user, reason, denied_name] = *arguments_of(rest)? else { return None };
-                Self::DeniedByAcl { client, user, reason, denied_name }
+                let [client_id, user, reason, denied_name] = *arguments_of(rest)? else {
+                    return None;
+                };
+                Self::DeniedByAcl { client_id, user, reason, denied_name }
             }
             (b'M', [database, call @ ..]) => Self::CommandForMonitor { database: *database, call },
             _ => return None,
@@ -106,13 +108,13 @@ mod tests {
         assert_eq!(arguments_of(&call), Some(vec![&b"SET"[..], b"key", b"xxxxxx"]));
         let notes = [
             CommandStats { name: b"hset", calls: 7, failed_calls: 1 },
-            DeniedByAcl { client: b"3", user: b"app", reason: b"key", denied_name: b"" },
+            DeniedByAcl { client_id: b"3", user: b"app", reason: b"key", denied_name: b"" },
             CommandForMonitor { database: 9, call: &call },
         ];
         let mut bytes = call_of(["?of a later program"]);
         for note in &notes {
-            note.write(&mut bytes);
+            note.encode_into(&mut bytes);
         }
-        assert!(ScriptEvent::read_all(&bytes).eq(notes));
+        assert!(ScriptEvent::decode_all(&bytes).eq(notes));
     }
 }

@@ -116,7 +116,7 @@ impl Keys {
         count: usize,
         argument: impl Fn(usize) -> &'a [u8],
     ) -> StepBy<Range<usize>> {
-        self.to_key_spec().find(count, argument)
+        self.to_key_spec().positions(count, argument)
     }
 
     /// Returns the first `BY` or `GET` pattern that reads other keys. `None` unless the search is `SortPatterns`.
@@ -127,7 +127,7 @@ impl Keys {
     /// Returns the keys' access flags as `COMMAND` reports them. For commands such as `SET`, they depend on `args`.
     pub fn access_in(&self, args: &[&[u8]]) -> &'static str {
         let Some(all) = self.access.strip_suffix(" variable_flags") else { return self.access };
-        match Command::named(args[0]).and_then(|command| (command.narrower)(args)) {
+        match Command::for_client(args[0]).and_then(|command| (command.narrower)(args)) {
             Some(access) if access.contains(Access::RO) => "RO access",
             Some(access) if access.contains(Access::RW) => "RW update",
             Some(access) if access.contains(Access::RM) => "RM delete",

@@ -34,10 +34,10 @@ fn clients_name_commands_in_any_case_and_calls_in_upper_case() {
         let words: Vec<_> = upper.split('|').map(str::as_bytes).collect();
         let is_executed = id(Command::from_call(&words)) == Some(row.id);
         assert_eq!(is_executed, is_call || row.id.is_keyed(), "{row:?}");
-        assert!(Command::by_name(row.name.as_bytes()).is_none(), "{row:?}");
+        assert!(Command::by_call_name(row.name.as_bytes()).is_none(), "{row:?}");
     }
     for name in [&b""[..], b"GETX", b"CLIENT|ID", b"SORT\x7fRO", &[b'A'; 99]] {
-        assert!(Command::named(name).or(Command::by_name(name)).is_none(), "{name:?}");
+        assert!(Command::for_client(name).or(Command::by_call_name(name)).is_none(), "{name:?}");
     }
     assert!(Command::all().is_sorted_by(|one, other| one.name < other.name));
 }
@@ -59,7 +59,7 @@ fn only_key_agrees_with_the_full_key_search() {
     for command in all_commands() {
         let Some(at) = command.single_key_position() else { continue };
         for count in (1..12).filter(|&count| command.arity_ok(count)) {
-            let found = command.keys.iter().flat_map(|keys| keys.find(count, |_| b"1"));
+            let found = command.keys.iter().flat_map(|keys| keys.positions(count, |_| b"1"));
             let expected = (at < count).then_some(at);
             assert!(found.eq(expected), "{} with {count} arguments", command.name);
         }
@@ -84,7 +84,7 @@ fn categories_follow_from_family_flags_and_risk() {
 fn required_permissions_depend_on_the_arguments() {
     let check = |line: &str, expected: &[Need<'_>]| {
         let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
-        let command = Command::named(args[0]).unwrap();
+        let command = Command::for_client(args[0]).unwrap();
         assert_eq!(command.permissions(&args).collect::<Vec<_>>(), expected, "{line}");
     };
     let (read, write) =
@@ -125,7 +125,8 @@ fn signatures_match_the_command_table() {
 #[test]
 fn released_cluster_versions_gain_no_command() {
     let executed = || {
-        all_commands().filter(|row| Command::by_name(row.name.to_uppercase().as_bytes()).is_some())
+        all_commands()
+            .filter(|row| Command::by_call_name(row.name.to_uppercase().as_bytes()).is_some())
     };
     let counts = [1, 2, 3].map(|version| executed().filter(|row| row.version.0 == version).count());
     assert_eq!(counts, [70, 2, 125], "give the new row the open cluster version");

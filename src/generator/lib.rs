@@ -56,7 +56,7 @@ impl GeneratedCommand {
         let mut words = random_args(command, &keys[0], repeats, random);
         let mut key_count = 0;
         for run in command.keys {
-            for at in run.find(words.len(), |at| words[at].as_bytes()) {
+            for at in run.positions(words.len(), |at| words[at].as_bytes()) {
                 let is_new = key_count == 0 || key_count < KEYS_MAX && random.u8(..12) > 0;
                 words[at].clone_from(&keys[if is_new { key_count } else { 0 }]);
                 key_count += usize::from(is_new);
@@ -78,7 +78,7 @@ impl GeneratedCommand {
         let mut key_count = 0;
         for run in command.keys {
             let first = key_count.min(KEYS_MAX - 2);
-            for (number, at) in run.find(words.len(), |at| words[at].as_bytes()).enumerate() {
+            for (number, at) in run.positions(words.len(), |at| words[at].as_bytes()).enumerate() {
                 words[at].clone_from(&keys[first + number % 2]);
                 key_count = key_count.max(first + number % 2 + 1);
             }

@@ -30,9 +30,9 @@ pub fn check_appends(keys: &RecordsByKey<'_>) -> CheckReport {
 
 struct AppendList<'a> {
     /// The append operations, keyed by the unique token that each one appends.
-    appends: Map<&'a [u8], &'a Record>,
+    appends_by_token: Map<&'a [u8], &'a Record>,
     /// The appends in the order of the history.
-    records: Vec<&'a Record>,
+    append_records: Vec<&'a Record>,
     /// Each read that was answered, with the bytes it saw.
     reads: Vec<Read<'a>>,
     delimiter: u8,
@@ -54,8 +54,12 @@ struct PositionedAppend<'a> {
 impl<'a> AppendList<'a> {
     /// Builds the list from one key's records. Returns `None` if the key is not an append list.
     fn from_records(records: &[&'a Record]) -> Option<Self> {
-        let mut list =
-            Self { appends: Map::default(), records: Vec::new(), reads: Vec::new(), delimiter: 0 };
+        let mut list = Self {
+            appends_by_token: Map::default(),
+            append_records: Vec::new(),
+            reads: Vec::new(),
+            delimiter: 0,
+        };
         for &record in records {
             match &record.operation {
                 Operation::Get => list.add_read(record),
@@ -63,7 +67,7 @@ impl<'a> AppendList<'a> {
                 _ => return None,
             }
         }
-        (!list.records.is_empty()).then_some(list)
+        (!list.append_records.is_empty()).then_some(list)
     }
 
     fn add_read(&mut self, record: &'a Record) {
@@ -74,14 +78,14 @@ impl<'a> AppendList<'a> {
 
     fn add_append(&mut self, record: &'a Record, token: &'a [u8]) -> Option<()> {
         let (&terminator, body) = token.split_last()?;
-        let is_token = (self.records.is_empty() || self.delimiter == terminator)
+        let is_token = (self.append_records.is_empty() || self.delimiter == terminator)
             && !body.contains(&terminator);
         let is_known = record.answer().is_none_or(|answer| answer.status == Status::Done);
-        if !is_token || !is_known || self.appends.insert(token, record).is_some() {
+        if !is_token || !is_known || self.appends_by_token.insert(token, record).is_some() {
             return None;
         }
         self.delimiter = terminator;
-        self.records.push(record);
+        self.append_records.push(record);
         Some(())
     }
 
@@ -90,13 +94,13 @@ impl<'a> AppendList<'a> {
         self.reads.cold_sort_by_key(|read| read.value.len());
         self.check_prefixes(finding);
         let longest = self.reads.last().map_or(&[][..], |read| read.value);
-        let mut placed = self.parse(longest, finding);
+        let mut placed = self.split_into_appends(longest, finding);
         if finding.contradictions.len() == found {
             self.add_unread_appends(longest.len(), &mut placed, finding);
             check_real_time_order(&placed, finding);
             self.check_reads(placed, finding);
         }
-        finding.checked += (self.reads.len() + self.records.len()) as u64;
+        finding.checked += (self.reads.len() + self.append_records.len()) as u64;
     }
 
     /// Checks that each value read is a prefix of all longer ones.
@@ -111,13 +115,17 @@ impl<'a> AppendList<'a> {
     }
 
     /// Splits the longest value read into its appended strings, and returns their append operations in that order.
-    fn parse(&self, longest: &[u8], finding: &mut CheckReport) -> Vec<PositionedAppend<'a>> {
+    fn split_into_appends(
+        &self,
+        longest: &[u8],
+        finding: &mut CheckReport,
+    ) -> Vec<PositionedAppend<'a>> {
         let mut placed = Vec::new();
         let mut ends: Map<&[u8], usize> = Map::default();
         let mut end = 0;
         for token in longest.split_inclusive(|&byte| byte == self.delimiter) {
             end += token.len();
-            let Some(&record) = self.appends.get(token) else {
+            let Some(&record) = self.appends_by_token.get(token) else {
                 let text = format!("nobody appended {} to the list read:", quote(token));
                 finding.add_contradiction(text, self.reads.last().map(|read| read.record));
                 return placed;
@@ -151,7 +159,7 @@ impl<'a> AppendList<'a> {
     ) {
         let shown: Set<&Operation> = placed.iter().map(|placed| &placed.record.operation).collect();
         let mut unseen = Vec::new();
-        for &record in &self.records {
+        for &record in &self.append_records {
             let Some(answer) = record.answer() else { continue };
             let end = usize::try_from(answer.number).unwrap_or(0);
             if end > longest {

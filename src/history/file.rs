@@ -399,7 +399,7 @@ mod tests {
     #[test]
     fn records_round_trip() {
         let params = HistoryParams {
-            operations: 2_000,
+            operation_count: 2_000,
             key_count: 9,
             client_count: 5,
             group_count: 3,

@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use sunstar_base::{GroupId, Sequence, SessionId, Time};
 
 use super::record::{Answer, Begun, Operation, Outcome, Place, Record};
-use super::specification::Specification;
+use super::specification::ReferenceStore;
 
 /// The parameters of a generated history.
 #[derive(Clone, Copy, Debug)]
 pub struct HistoryParams {
     /// The number of completed commands.
-    pub operations: usize,
+    pub operation_count: usize,
     /// The number of keys. Each is a list, a counter, or a register that gets all kinds of commands.
     pub key_count: u64,
     /// The number of clients, each with one command in flight.
@@ -34,7 +34,7 @@ pub struct HistoryParams {
 /// Generates a history, ordered by completion time. Commands still pending at the end come last.
 pub fn generate(params: &HistoryParams) -> Vec<Record> {
     let mut generator = Generator::new(params);
-    while generator.records.len() < params.operations {
+    while generator.records.len() < params.operation_count {
         generator.step();
     }
     generator.finish()
@@ -57,7 +57,7 @@ struct Generator<'a> {
     params: &'a HistoryParams,
     random: fastrand::Rng,
     now: u64,
-    store: Specification,
+    store: ReferenceStore,
     clients: Vec<ClientState>,
     /// The last sequence number of each client.
     last_sequence_by_client: Vec<u64>,
@@ -74,7 +74,7 @@ impl<'a> Generator<'a> {
             params,
             random: fastrand::Rng::with_seed(params.seed),
             now: 0,
-            store: Specification::default(),
+            store: ReferenceStore::default(),
             clients: (0..params.client_count).map(|_| ClientState::Idle).collect(),
             last_sequence_by_client: (0..params.client_count).map(|_| 0).collect(),
             last_log_position_by_group: BTreeMap::new(),

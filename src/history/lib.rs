@@ -54,7 +54,7 @@ pub use order::check_order;
 pub use record::{Answer, Begun, Operation, Outcome, Place, Record, Status};
 pub use replay::check_replay;
 pub use search::{SEARCH_STEPS_MAX, search_for_linearization};
-pub use specification::{ExpectedResult, KeyEffect, Specification};
+pub use specification::{ExpectedResult, KeyEffect, ReferenceStore};
 
 /// A function that checks one property of a history.
 pub type CheckFn = fn(&RecordsByKey<'_>) -> CheckReport;

@@ -69,7 +69,7 @@ impl PossibleStates {
             return AnswerConsistency::Undecided;
         };
         let next = match until.filter(|_| !unknown.is_empty()) {
-            None => Some(matching_states(states, record, answer)),
+            None => Some(successor_states(states, record, answer)),
             Some(until) => explore_states(states, unknown, prefix, until, record, answer),
         };
         let Some(next) = next else {
@@ -85,7 +85,7 @@ impl PossibleStates {
 }
 
 /// Applies the command to each possible key state that could produce `answer`, and returns the results.
-fn matching_states(states: &mut Vec<KeyState>, record: &Record, answer: &Answer) -> Vec<KeyState> {
+fn successor_states(states: &mut Vec<KeyState>, record: &Record, answer: &Answer) -> Vec<KeyState> {
     let fits = |state: &mut KeyState| state.try_apply(record, answer);
     if states.len() == 1 && !state_matches(&states[0], record, answer) {
         // If the only possible state does not match, leave it in `states` for the error report.

@@ -75,7 +75,7 @@ enum CandidateCommand {
 /// A linearized command on the backtracking stack.
 struct SearchFrame {
     chosen_command: CandidateCommand,
-    previous_value: ValueId,
+    previous_value_id: ValueId,
     /// The candidates to try on backtracking, last first.
     alternatives: Vec<CandidateCommand>,
 }
@@ -138,7 +138,7 @@ impl<'a> LinearizationSearch<'a> {
             self.steps_left = left;
             let mut picks = self.candidates();
             match picks.pop() {
-                Some(pick) => self.linearize(pick, picks),
+                Some(pick) => self.push_command(pick, picks),
                 None => {
                     if !self.backtrack() {
                         return SearchResult::NotLinearizable;
@@ -196,7 +196,7 @@ impl<'a> LinearizationSearch<'a> {
         if picks.is_empty() {
             let linearized = self.answered_commands.len() - self.unlinearized.count;
             self.deepest_dead_end.record_if_deeper(linearized, self.key_value_id, &self.stack);
-        } else if (picks.len() > 1 || !self.unknown_writes.is_empty()) && self.check_visited() {
+        } else if (picks.len() > 1 || !self.unknown_writes.is_empty()) && self.visit_is_repeat() {
             picks.clear();
         }
         picks
@@ -240,11 +240,11 @@ impl<'a> LinearizationSearch<'a> {
         let newest = self.stack.iter().rev();
         let unknown =
             newest.take_while(|it| matches!(it.chosen_command, CandidateCommand::UnknownWrite(_)));
-        unknown.last().map(|first| self.value_interner.get(first.previous_value))
+        unknown.last().map(|first| self.value_interner.get(first.previous_value_id))
     }
 
     /// Whether the search was in this state before, with no more unknown-outcome writes used up. If not, records it.
-    fn check_visited(&mut self) -> bool {
+    fn visit_is_repeat(&mut self) -> bool {
         let seen = self.visited.entry((self.linearized_hash, self.key_value_id)).or_default();
         if seen.iter().any(|used| uses_no_more_writes(used, &self.used_write_counts)) {
             return true;
@@ -260,8 +260,12 @@ impl<'a> LinearizationSearch<'a> {
         }
     }
 
-    fn linearize(&mut self, chosen_command: CandidateCommand, alternatives: Vec<CandidateCommand>) {
-        let previous_value = self.key_value_id;
+    fn push_command(
+        &mut self,
+        chosen_command: CandidateCommand,
+        alternatives: Vec<CandidateCommand>,
+    ) {
+        let previous_value_id = self.key_value_id;
         match chosen_command {
             CandidateCommand::Answered(at) => {
                 self.unlinearized.remove(at);
@@ -270,13 +274,13 @@ impl<'a> LinearizationSearch<'a> {
             CandidateCommand::UnknownWrite(class) => self.used_write_counts[class] += 1,
         }
         let operation = self.operation(chosen_command);
-        self.key_value_id = self.value_interner.value_after_operation(previous_value, operation);
-        self.stack.push(SearchFrame { chosen_command, previous_value, alternatives });
+        self.key_value_id = self.value_interner.value_after_operation(previous_value_id, operation);
+        self.stack.push(SearchFrame { chosen_command, previous_value_id, alternatives });
     }
 
     /// Backtracks to the latest untried alternative and takes it. Returns `false` if there is none.
     fn backtrack(&mut self) -> bool {
-        while let Some(SearchFrame { chosen_command, previous_value, mut alternatives }) =
+        while let Some(SearchFrame { chosen_command, previous_value_id, mut alternatives }) =
             self.stack.pop()
         {
             match chosen_command {
@@ -286,9 +290,9 @@ impl<'a> LinearizationSearch<'a> {
                 }
                 CandidateCommand::UnknownWrite(class) => self.used_write_counts[class] -= 1,
             }
-            self.key_value_id = previous_value;
+            self.key_value_id = previous_value_id;
             if let Some(other) = alternatives.pop() {
-                self.linearize(other, alternatives);
+                self.push_command(other, alternatives);
                 return true;
             }
         }
@@ -396,16 +400,16 @@ impl ValueInterner {
 struct DeepestDeadEnd {
     /// How many commands with a reply had been linearized when the search got stuck.
     linearized_count: Option<usize>,
-    value: ValueId,
+    value_id: ValueId,
     /// The linearized commands, in order.
     linearized: Vec<CandidateCommand>,
 }
 
 impl DeepestDeadEnd {
-    fn record_if_deeper(&mut self, depth: usize, value: ValueId, stack: &[SearchFrame]) {
+    fn record_if_deeper(&mut self, depth: usize, value_id: ValueId, stack: &[SearchFrame]) {
         if self.linearized_count.is_none_or(|deepest| depth > deepest) {
             let linearized = stack.iter().map(|choice| choice.chosen_command).collect();
-            *self = Self { linearized_count: Some(depth), value, linearized };
+            *self = Self { linearized_count: Some(depth), value_id, linearized };
         }
     }
 
@@ -436,7 +440,7 @@ impl DeepestDeadEnd {
              after the first below can come next:",
             self.linearized_count.unwrap_or_default(),
             search.answered_commands.len(),
-            format_value(search.value_interner.get(self.value)),
+            format_value(search.value_interner.get(self.value_id)),
         );
         (text, records)
     }

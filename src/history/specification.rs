@@ -111,12 +111,12 @@ impl KeyEffect<'_> {
 
 /// A reference key-value store that follows the specification.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Specification {
+pub struct ReferenceStore {
     /// The value of every existing key.
     pub values_by_key: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
-impl Specification {
+impl ReferenceStore {
     /// Executes a command, and returns its status, its numeric result and, for a read, the value.
     pub fn execute(&mut self, key: &[u8], operation: &Operation) -> (Status, i64, Option<Vec<u8>>) {
         let mut held = self.values_by_key.remove(key);
@@ -144,7 +144,7 @@ mod tests {
     const KEY: &[u8] = b"k";
 
     fn execute_all(operations: &[Operation]) -> Vec<(Status, i64, Option<Vec<u8>>)> {
-        let mut store = Specification::default();
+        let mut store = ReferenceStore::default();
         operations.iter().map(|operation| store.execute(KEY, operation)).collect()
     }
 

@@ -25,7 +25,7 @@ pub struct LogAppender {
     last_index: Index,
     /// The number of segment files being created. `append` waits for them, so that they do not disturb the next
     /// measurement.
-    pending_segments: usize,
+    pending_segment_count: usize,
     /// The following scratch buffers are reused, and are empty between batches.
     queued_writes: Vec<SegmentWrite>,
     completions: Vec<Completion>,
@@ -41,14 +41,14 @@ impl LogAppender {
         let (mut ring, waker) = (Ring::io_uring(256, Features::ALL)?, EventFdNotifier::new()?);
         ring.watch_fd(0, &waker, Interest::Readable);
         let disk = Disk::open(directory, segment_bytes, true, &[], &waker)?;
-        let log = Log::new(LogConfig { owner: LogOwner::default(), segment_bytes, seed: 1 });
+        let log = Log::new(LogConfig { owner: LogOwner::default(), segment_bytes, salt_seed: 1 });
         Ok(Self {
             ring,
             log,
             disk,
             waker,
             last_index: Index::ZERO,
-            pending_segments: 0,
+            pending_segment_count: 0,
             queued_writes: Vec::new(),
             completions: Vec::new(),
             segments_to_create: Vec::new(),
@@ -58,9 +58,13 @@ impl LogAppender {
     /// Appends `batches` batches, `in_flight` at a time, and waits until they are durable. Each batch has one entry of
     /// `payload` per group.
     pub fn append(&mut self, groups: u32, payload: &Bytes, batches: u64, in_flight: usize) {
-        let Self { ring, log, disk, waker, last_index, pending_segments, completions, .. } = self;
+        let Self { ring, log, disk, waker, last_index, pending_segment_count, completions, .. } =
+            self;
         let end = Index(last_index.0 + batches);
-        while *last_index < end || log.has_staged() || log.in_flight() > 0 || *pending_segments > 0
+        while *last_index < end
+            || log.has_staged()
+            || log.in_flight() > 0
+            || *pending_segment_count > 0
         {
             while log.in_flight() < in_flight {
                 if !log.has_staged() && *last_index < end {
@@ -72,10 +76,10 @@ impl LogAppender {
                 }
             }
             for SegmentWrite { id: write, segment, offset, bytes } in self.queued_writes.drain(..) {
-                disk.write(LogWrite { write_id: write, segment, offset, bytes });
+                disk.queue_write(LogWrite { write_id: write, segment, offset, bytes });
             }
             log.segments_to_create(&mut self.segments_to_create);
-            *pending_segments += self.segments_to_create.len();
+            *pending_segment_count += self.segments_to_create.len();
             self.segments_to_create.drain(..).for_each(|segment| disk.prepare_segment(segment));
             disk.submit(ring);
             ring.wait(WaitParams { min_events: 1, timeout: Micros::from_secs(1) });
@@ -89,7 +93,7 @@ impl LogAppender {
                 }
             }
             while let Some(input) = disk.poll() {
-                *pending_segments -= 1;
+                *pending_segment_count -= 1;
                 handle_disk_input(log, &input);
             }
         }

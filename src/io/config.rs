@@ -24,7 +24,7 @@ pub struct NodeConfig {
     /// determines `cluster`, `initial_groups` and `shard_map` during startup.
     pub bootstrap_settings: Option<FoundingConfig>,
     /// The numbers of lanes (parallel Raft logs per group) that bootstrap may have used. Used with `bootstrap_settings`.
-    pub initial_lanes: PossibleLaneCounts,
+    pub possible_lane_counts: PossibleLaneCounts,
     /// The directory of all durable data; formatted at the first start.
     pub data_dir: PathBuf,
     /// The listen address for native clients.
@@ -56,7 +56,7 @@ pub struct NodeConfig {
     /// The node's zone: the nodes that may fail together with it. Empty if unknown.
     pub zone: String,
     /// The command-line flags that this node was given for the cluster's placement policy.
-    pub placement_policy: PolicyOverrides,
+    pub policy_overrides: PolicyOverrides,
     /// The highest cluster version that may be activated.
     pub cluster_version_max: ClusterVersion,
     /// How long a follower waits for its leader.
@@ -88,7 +88,7 @@ pub struct NodeConfig {
     /// The function that creates the RDB file for `SYNC`.
     pub rdb_exporter: Option<Exporter>,
     /// Takes scheduled backups.
-    pub archiver: Option<OpenStoresFn>,
+    pub open_backup_stores: Option<OpenStoresFn>,
     /// Bytes per second of a scheduled backup, or 0 for no limit. The default grows with the cluster.
     pub backup_rate: Option<u64>,
 }
@@ -170,13 +170,13 @@ impl RespConfig {
     /// The addresses to which other nodes redirect cluster clients, one for each listener,
     /// separated by commas.
     pub(super) fn advertised_addresses(&self) -> Option<String> {
-        join_addresses(self.listeners.iter())
+        comma_separated(self.listeners.iter())
     }
 
     /// Returns the comma-separated addresses for Sentinel replies: the listeners that forward instead of redirecting.
     pub(super) fn sentinel_addresses(&self) -> Option<String> {
         let forwarding = self.all_listeners().filter(|(_, forwards)| *forwards);
-        join_addresses(forwarding.map(|(listener, _)| listener))
+        comma_separated(forwarding.map(|(listener, _)| listener))
     }
 }
 
@@ -184,7 +184,7 @@ pub(super) fn node_info(id: u64, client: &str, peer: &str) -> NodeInfo {
     NodeInfo { id: NodeId(id), client_address: client.into(), peer_address: peer.into() }
 }
 
-fn join_addresses<'a>(listeners: impl Iterator<Item = &'a RespAddress>) -> Option<String> {
+fn comma_separated<'a>(listeners: impl Iterator<Item = &'a RespAddress>) -> Option<String> {
     let addresses: Vec<&str> = listeners.map(|listener| listener.advertised.as_str()).collect();
     (!addresses.is_empty()).then(|| addresses.join(","))
 }
@@ -198,7 +198,7 @@ impl Default for NodeConfig {
             node: node.id,
             cluster: ClusterId(7),
             bootstrap_settings: None,
-            initial_lanes: PossibleLaneCounts::default(),
+            possible_lane_counts: PossibleLaneCounts::default(),
             data_dir: PathBuf::new(),
             client_addr: any_port,
             peer_addr: any_port,
@@ -214,7 +214,7 @@ impl Default for NodeConfig {
             auto_balance: false,
             group_bytes_max: None,
             zone: String::new(),
-            placement_policy: PolicyOverrides::default(),
+            policy_overrides: PolicyOverrides::default(),
             cluster_version_max: ClusterVersion::NEWEST,
             election_timeout: Micros::from_secs(1),
             heartbeat_interval: Micros::from_millis(100),
@@ -230,7 +230,7 @@ impl Default for NodeConfig {
             security: Security::default(),
             reloader: Reloader::default(),
             rdb_exporter: None,
-            archiver: None,
+            open_backup_stores: None,
             backup_rate: None,
         }
     }

@@ -31,20 +31,21 @@ mod system;
 
 pub use config::{CrossGroupMode, IoBackend, NodeConfig, ReactorBackend, RespAddress, RespConfig};
 pub use data_dir::{
-    DataDirError, RecoverFilesError, StoredMap, StoredMapError, core_root, read_identity,
+    DataDirError, RecoverFilesError, StoredMap, StoredMapError, layout_root, read_identity,
 };
 pub use disk::{parse_segment_name, parse_snapshot_name, read_end_mark};
-pub use node::{CheckStatus, DiskProfile, Finding, check_machine, memory_file_system};
+pub use node::{CheckStatus, DiskProfile, Finding, check_machine, memory_fs_name};
 pub use node::{
-    OfflineNode, PreflightError, RecoverQuorumError, RunError, on_hangup, reset_default_user, run,
+    OfflineNode, PreflightError, RecoverQuorumError, RunError, on_sighup, reset_default_user, run,
     run_preflight, run_skipping_commands,
 };
 pub use rdb_export::Exporter;
-pub use reloader::{Reload, Reloader};
-pub use security::{Port, Security, TlsMode};
+pub use reloader::{Reloader, SettingsSource};
+pub use security::{PortKind, Security, TlsMode};
 pub use sunstar_admin::{
-    BackupSource, GroupReplacementProgress, MemberIdentity, OpenStoresFn, ROUTES, Replacement,
-    ReplacementStep, Route, UnappliedSetting, UserOperation, UsersAndSettings, parsers,
+    BackupSource, GroupReplacementProgress, MemberIdentity, OpenStoresFn, ROUTES,
+    ReplacementProgress, ReplacementStep, Route, UnappliedSetting, UserOperation, UsersAndSettings,
+    parsers,
 };
 pub use sunstar_peering::{FoundingConfig, FoundingConfigHash, InitialState, PossibleLaneCounts};
 pub use sunstar_reactor::{LoggedCommandId, ParseCommandIdError};

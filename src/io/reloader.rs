@@ -21,7 +21,7 @@ enum ReloaderRequest {
 }
 
 /// A source of reloadable node settings.
-pub trait Reload: Send + 'static {
+pub trait SettingsSource: Send + 'static {
     /// Reads the settings and certificates again.
     ///
     /// # Errors
@@ -41,7 +41,7 @@ pub trait Reload: Send + 'static {
 pub struct Reloader {
     requests: Sender<ReloaderRequest>,
     /// The channel from which core 0 receives reloaded settings.
-    results: Receiver<Security>,
+    security_updates: Receiver<Security>,
 }
 
 impl Reloader {
@@ -49,8 +49,8 @@ impl Reloader {
     ///
     /// # Errors
     /// If the thread cannot be spawned.
-    pub fn spawn(mut source: impl Reload) -> io::Result<Self> {
-        let ((requests, inbox), (publish, results)) =
+    pub fn spawn(mut source: impl SettingsSource) -> io::Result<Self> {
+        let ((requests, inbox), (publish, security_updates)) =
             (flume::unbounded::<ReloaderRequest>(), flume::unbounded());
         let serve = move || {
             loop {
@@ -73,7 +73,7 @@ impl Reloader {
             }
         };
         threads::spawn("reloads", serve)?;
-        Ok(Self { requests, results })
+        Ok(Self { requests, security_updates })
     }
 
     /// Reloads the settings, and returns the ones that were not applied. Core 0 applies the rest at its next tick, and
@@ -93,14 +93,14 @@ impl Reloader {
     }
 
     pub(super) fn poll(&self) -> Option<Security> {
-        self.results.try_iter().last()
+        self.security_updates.try_iter().last()
     }
 }
 
 /// A reloader without a thread, whose reloads fail.
 impl Default for Reloader {
     fn default() -> Self {
-        Self { requests: flume::unbounded().0, results: flume::unbounded().1 }
+        Self { requests: flume::unbounded().0, security_updates: flume::unbounded().1 }
     }
 }
 

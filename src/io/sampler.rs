@@ -47,7 +47,7 @@ struct SamplerThread {
     rejected_nodes_sender: Sender<Vec<(NodeId, bool)>>,
     backup_thread: BackupThread,
     /// The configured part (zone, cores, flags) of the node state that is reported to the shard master.
-    configured_node_state: NodeState,
+    base_node_report: NodeState,
     shard_master_status: Option<Arc<PlanStatus>>,
 }
 
@@ -75,10 +75,14 @@ impl MetricsSamplerHandle {
             reports_load: config.auto_placement,
             clock,
             rejected_nodes_sender: readmission::spawn_thread(query_sender.clone())?,
-            backup_thread: BackupThread::start(config.node, config.archiver, query_sender.clone())?,
-            configured_node_state: NodeState {
+            backup_thread: BackupThread::start(
+                config.node,
+                config.open_backup_stores,
+                query_sender.clone(),
+            )?,
+            base_node_report: NodeState {
                 zone: config.zone.clone(),
-                flags: config.placement_policy.clone(),
+                flags: config.policy_overrides.clone(),
                 cores: config.core_count(),
                 group_bytes_max: config.group_bytes_max,
                 ..NodeState::default()
@@ -124,8 +128,9 @@ impl SamplerThread {
         let sample = report.map(|it| Sample::new(it, host_stats));
         let reported = sample.as_ref().filter(|_| self.reports_load);
         let load = reported.and_then(|it| self.monitor.load_since_last_sample(now, it));
-        let load_forecast = load
-            .and_then(|load| self.query(MasterRequest::Report { node: self.node, load })?.forecast);
+        let load_forecast = load.and_then(|load| {
+            self.ask_shard_master(MasterRequest::Report { node: self.node, load })?.forecast
+        });
         let is_sampled = sample.is_some();
         let health_summary = self.monitor.observe(now, wall_time, sample);
         let tasks =
@@ -150,17 +155,17 @@ impl SamplerThread {
     /// respond, its previous response is kept, since the policy rarely changes.
     fn report_to_shard_master(&mut self, now: Time) -> Option<NodeTasks> {
         let (NodeState { zone, flags, cores, group_bytes_max, .. }, backup) =
-            (self.configured_node_state.clone(), self.backup_thread.status(now));
+            (self.base_node_report.clone(), self.backup_thread.status(now));
         let sampled = self.monitor.node_state()?;
         let state = Box::new(NodeState { zone, flags, cores, group_bytes_max, backup, ..sampled });
         let mut plan_status =
-            *self.query(MasterRequest::State { node: self.node, state })?.outlook?;
+            *self.ask_shard_master(MasterRequest::State { node: self.node, state })?.outlook?;
         let tasks = std::mem::take(&mut plan_status.chores);
         self.shard_master_status = Some(Arc::new(plan_status));
         Some(tasks)
     }
 
-    fn query(&self, request: MasterRequest) -> Option<PlacementView> {
+    fn ask_shard_master(&self, request: MasterRequest) -> Option<PlacementView> {
         let response = submit_query(&self.query_sender, |responder| {
             Query::ReportToShardMaster(request, responder)
         });

@@ -15,7 +15,7 @@ pub struct Security {
     /// How strictly TLS is enforced, if the node has a certificate.
     pub tls_mode: TlsMode,
     /// Ports that [`TlsMode::Require`] does not apply to.
-    pub plaintext_ports: Vec<Port>,
+    pub plaintext_ports: Vec<PortKind>,
 }
 
 /// The stages of a migration from plaintext to TLS. Nodes in adjacent stages interoperate.
@@ -31,7 +31,7 @@ pub enum TlsMode {
 
 /// The kinds of port that a node listens on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Port {
+pub enum PortKind {
     /// The port for native clients.
     Client,
     /// The ports for Redis clients.
@@ -42,7 +42,7 @@ pub enum Port {
     Admin,
 }
 
-pub(super) const TLS_REQUIRED: &str = "DENIED this port requires TLS";
+pub(super) const TLS_REQUIRED_ERROR: &str = "DENIED this port requires TLS";
 
 impl Default for Security {
     fn default() -> Self {
@@ -63,7 +63,7 @@ impl Security {
     }
 
     /// Whether `port` accepts connections without TLS.
-    pub fn accepts_plaintext(&self, port: Port) -> bool {
+    pub fn accepts_plaintext(&self, port: PortKind) -> bool {
         self.tls.is_none()
             || self.tls_mode != TlsMode::Require
             || self.plaintext_ports.contains(&port)

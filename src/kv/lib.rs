@@ -74,13 +74,13 @@ pub use sunstar_store::transfer::{
 pub use sunstar_txn::locks::WaitNotice;
 
 pub use self::api::command::{
-    Answer, Command, Operation, Position, SessionError, Status, WrongSlot,
+    Answer, Command, LogPosition, Operation, SessionError, Status, WrongSlot,
 };
 pub use self::api::limits::Limits;
 pub use self::api::lookups::LookupCounts;
 pub use self::api::memory_budget::{DataLimit, RequiredMemory, SizeLimit};
 #[doc(hidden)]
-pub use self::calls::named_keys::{add_locks_for_declared_keys, first_key, lock_for_key};
+pub use self::calls::named_keys::{add_locks_for_declared_keys, first_key_in_slot, lock_for_key};
 pub use self::commands::entry::dry_run::predict_per_slot_requests;
 pub use self::commands::legacy::is_allowed_when_full;
 pub use self::commands::trial_run::{KeyCopyCache, ResumeContext, TrialRun, TrialRunConfig};

@@ -92,7 +92,7 @@ impl<'a> CommandResult<'a> {
     }
 
     /// Builds the command's history record; see [`Completion::record`].
-    pub(super) fn record(&self, begun: history::Begun, completed: Time) -> history::Record {
+    pub(super) fn history_record(&self, begun: history::Begun, completed: Time) -> history::Record {
         match self {
             Self::Completed(completion) => completion.record(begun, completed),
             Self::ErrorReply { message, .. } => {

@@ -129,7 +129,9 @@ impl Arguments {
             return Err("--history and --hgrm name the same file: give each its own".into());
         }
         let mut files = [&self.history, &self.hgrm, &self.svg].into_iter().flatten();
-        files.try_for_each(|path| check_writable(path).map_err(|error| write_error(path, &error)))
+        files.try_for_each(|path| {
+            check_writable(path).map_err(|error| cannot_write_message(path, &error))
+        })
     }
 
     /// The options that have no effect on the workload, by their IDs.
@@ -266,7 +268,7 @@ pub fn warn_of_ignored_flags(program: &str, matches: &ArgMatches, ids: &[&str], 
 /// Runs the benchmark and prints its report. Returns whether every command succeeded.
 fn run_benchmark(arguments: &Arguments) -> Result<bool, String> {
     arguments.check()?;
-    let options = build_options(arguments, arguments.access.read()?);
+    let options = build_options(arguments, arguments.access.load_access()?);
     let (_, data_type) = arguments.workload().to_workload_and_data_type();
     let type_workload = data_type
         .map(|data_type| DataTypeWorkload { data_type, elements_per_key: arguments.elements });
@@ -339,10 +341,10 @@ fn check_writable(path: &Path) -> std::io::Result<()> {
 }
 
 fn write_file(path: &Path, text: &str) -> Result<(), String> {
-    std::fs::write(path, text).map_err(|error| write_error(path, &error))
+    std::fs::write(path, text).map_err(|error| cannot_write_message(path, &error))
 }
 
-fn write_error(path: &Path, error: &std::io::Error) -> String {
+fn cannot_write_message(path: &Path, error: &std::io::Error) -> String {
     format!("cannot write {}: {error}", path.display())
 }
 

@@ -43,7 +43,7 @@ const READING_SCRIPT: &[u8] = b"return redis.call('GET', KEYS[1])";
 
 impl DataTypeWorkload {
     /// Returns the key prefix. Each type has its own, so that different workloads can run on the same cluster.
-    pub(super) const fn prefix(self) -> KeyNamePrefix {
+    pub(super) const fn key_prefix(self) -> KeyNamePrefix {
         match self.data_type {
             DataType::Hash => b"loadh",
             DataType::List => b"loadl",
@@ -98,7 +98,7 @@ impl DataTypeWorkload {
     }
 
     /// Returns the number of writes needed to preload one key.
-    pub(super) fn preload_writes(self) -> u64 {
+    pub(super) fn preload_writes_per_key(self) -> u64 {
         if self.data_type == DataType::Script { 1 } else { self.elements_per_key.into() }
     }
 

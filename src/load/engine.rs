@@ -12,7 +12,7 @@ use super::generator::{CommandGenerator, CommandKind, CommandPlan};
 use super::options::{LoadError, LoadOptions, Protocol};
 use super::recorder::Recorder;
 use super::report::{Progress, Report};
-use super::{process_cpu_time, sleep_time, to_seconds};
+use super::{capped_sleep_time, process_cpu_time, to_seconds};
 
 pub(super) struct BenchmarkRunner<'a, C> {
     options: &'a LoadOptions,
@@ -49,7 +49,7 @@ struct PendingCommand {
 }
 
 struct RunStats {
-    ops: u64,
+    succeeded_ops: u64,
     reads: u64,
     /// The number of commands started in open-loop (fixed-rate) mode.
     started_commands: u64,
@@ -61,7 +61,7 @@ struct RunStats {
     /// The latencies since the last progress report.
     recent_latencies: Histogram<u64>,
     /// The latencies up to the last progress report.
-    reported_latencies: Histogram<u64>,
+    earlier_latencies: Histogram<u64>,
 }
 
 impl<'a, C: Client> BenchmarkRunner<'a, C> {
@@ -76,7 +76,7 @@ impl<'a, C: Client> BenchmarkRunner<'a, C> {
             let client = C::new(options, number);
             clients.push(ClientState { client, in_flight: 0, in_flight_max });
         }
-        let plan = CommandGenerator::new(options, type_workload).preload_command(0);
+        let plan = CommandGenerator::new(options, type_workload).plan_preload_write(0);
         let unused = PendingCommand { plan, started_at: Time(0) };
         let ticket_count = u32::try_from(options.in_flight).expect("checked: 10 million at most");
         let clock = Clock::new();
@@ -135,12 +135,12 @@ impl<'a, C: Client> BenchmarkRunner<'a, C> {
 
     /// Writes every key before the measurement starts.
     pub(super) fn preload(&mut self) {
-        let (mut next, count) = (0, self.generator.preload_writes());
+        let (mut next, count) = (0, self.generator.preload_write_count());
         while next < count || self.in_flight > 0 {
             let now = self.clock.now();
             for position in 0..self.clients.len() {
                 while next < count && self.has_capacity(position) {
-                    let choice = self.generator.preload_command(next);
+                    let choice = self.generator.plan_preload_write(next);
                     self.start_command(position, choice, now, now);
                     next += 1;
                 }
@@ -265,7 +265,7 @@ impl<'a, C: Client> BenchmarkRunner<'a, C> {
             answered |= client.has_ended();
             until = until.min(client.deadline().unwrap_or(until));
         }
-        self.sockets.wait(Some(if answered { Micros(0) } else { sleep_time(now, until) }));
+        self.sockets.wait(Some(if answered { Micros(0) } else { capped_sleep_time(now, until) }));
         let now = self.clock.now();
         while let Some(ready) = self.sockets.take_ready() {
             self.sockets.handle(ready, &mut self.clients[ready.owner].client, now);
@@ -305,7 +305,7 @@ impl<'a, C: Client> BenchmarkRunner<'a, C> {
             if slot.started_at >= self.warmup_end {
                 self.stats.record_result(&slot, &ended, now);
             } else {
-                self.stats.record_failure(&ended);
+                self.stats.count_if_failed(&ended);
             }
         }
     }
@@ -316,7 +316,7 @@ impl<'a, C: Client> BenchmarkRunner<'a, C> {
         let span = to_seconds(now.since(timer.last_report_at));
         let progress = Progress {
             elapsed_s: to_seconds(now.since(start)),
-            ops_per_s: per_second(stats.ops - timer.ops_at_last_report, span),
+            ops_per_s: per_second(stats.succeeded_ops - timer.ops_at_last_report, span),
             p50_us: stats.recent_latencies.value_at_quantile(0.5),
             p99_us: stats.recent_latencies.value_at_quantile(0.99),
             errors: stats.errors,
@@ -326,23 +326,26 @@ impl<'a, C: Client> BenchmarkRunner<'a, C> {
         };
         stats.merge_recent_latencies();
         let next_report_at = timer.next_report_at + SECOND;
-        *timer =
-            ProgressTimer { next_report_at, last_report_at: now, ops_at_last_report: stats.ops };
+        *timer = ProgressTimer {
+            next_report_at,
+            last_report_at: now,
+            ops_at_last_report: stats.succeeded_ops,
+        };
         progress
     }
 
     fn final_report(&mut self, end: Time, cpu: Micros) -> Report {
         self.stats.merge_recent_latencies();
         let stats = &mut self.stats;
-        let latencies = std::mem::replace(&mut stats.reported_latencies, latency_histogram());
+        let latencies = std::mem::replace(&mut stats.earlier_latencies, latency_histogram());
         let span = to_seconds(stats.last_reply_at.max(end).since(self.warmup_end));
         let counters = || self.clients.iter().map(|state| state.client.counters());
         Report {
             r#loop: if self.options.rate.is_some() { "open" } else { "closed" },
             protocol: self.options.protocol.name(),
             nodes: self.clients[0].client.server_count(),
-            ops: stats.ops,
-            ops_per_s: per_second(stats.ops, span),
+            ops: stats.succeeded_ops,
+            ops_per_s: per_second(stats.succeeded_ops, span),
             p50_us: latencies.value_at_quantile(0.5),
             p99_us: latencies.value_at_quantile(0.99),
             p999_us: latencies.value_at_quantile(0.999),
@@ -350,7 +353,7 @@ impl<'a, C: Client> BenchmarkRunner<'a, C> {
             errors: stats.errors,
             unknown: stats.unknown_outcomes,
             reads: stats.reads,
-            writes: stats.ops - stats.reads,
+            writes: stats.succeeded_ops - stats.reads,
             cpu_s: to_seconds(cpu),
             duration_s: span,
             frames_repeated: counters().map(|counters| counters.frames_repeated).sum(),
@@ -387,7 +390,7 @@ const SHUTDOWN_TIMEOUT: Micros = Micros::from_millis(500);
 impl RunStats {
     fn new() -> Self {
         Self {
-            ops: 0,
+            succeeded_ops: 0,
             reads: 0,
             started_commands: 0,
             errors: 0,
@@ -395,22 +398,22 @@ impl RunStats {
             first_failure: None,
             last_reply_at: Time(0),
             recent_latencies: latency_histogram(),
-            reported_latencies: latency_histogram(),
+            earlier_latencies: latency_histogram(),
         }
     }
 
     fn record_result(&mut self, slot: &PendingCommand, ended: &CommandResult<'_>, now: Time) {
         self.last_reply_at = now;
-        if self.record_failure(ended) {
+        if self.count_if_failed(ended) {
             return;
         }
-        self.ops += 1;
+        self.succeeded_ops += 1;
         self.reads += u64::from(slot.plan.kind == CommandKind::Get);
         self.recent_latencies.saturating_record(now.since(slot.started_at).0);
     }
 
     /// Counts the command if it failed, and returns whether it did.
-    fn record_failure(&mut self, ended: &CommandResult<'_>) -> bool {
+    fn count_if_failed(&mut self, ended: &CommandResult<'_>) -> bool {
         let (count, failure) = match ended {
             CommandResult::Completed(completion) => match &completion.outcome {
                 Outcome::Applied(_) => return false,
@@ -429,7 +432,7 @@ impl RunStats {
     }
 
     fn merge_recent_latencies(&mut self) {
-        self.reported_latencies.add(&self.recent_latencies).expect("both have the same bounds");
+        self.earlier_latencies.add(&self.recent_latencies).expect("both have the same bounds");
         self.recent_latencies.reset();
     }
 }

@@ -12,7 +12,7 @@ pub(super) struct CommandGenerator {
     workload: Workload,
     read_percent: u32,
     /// If set, gets and puts are replaced by reads and writes of this data type.
-    typed_workload: Option<DataTypeWorkload>,
+    data_type_workload: Option<DataTypeWorkload>,
     is_native_protocol: bool,
     /// A reusable buffer for encoding a Redis command.
     buffer: Vec<u8>,
@@ -45,19 +45,19 @@ pub(super) enum CommandKind {
 }
 
 /// The length at which an appended value is reset to empty, so that the append workload cannot exhaust memory.
-const APPENDED_BYTES_MAX: i64 = 1024;
+const VALUE_BYTES_MAX: i64 = 1024;
 
 const DISTINCT_VALUES: usize = 251;
 
 impl CommandGenerator {
-    pub(super) fn new(options: &LoadOptions, typed_workload: Option<DataTypeWorkload>) -> Self {
+    pub(super) fn new(options: &LoadOptions, data_type_workload: Option<DataTypeWorkload>) -> Self {
         let mut random = fastrand::Rng::with_seed(options.seed);
         let length = options.value_size + DISTINCT_VALUES;
-        let prefix = typed_workload.map_or(STRING_KEY_PREFIX, DataTypeWorkload::prefix);
+        let prefix = data_type_workload.map_or(STRING_KEY_PREFIX, DataTypeWorkload::key_prefix);
         Self {
             workload: options.workload,
             read_percent: options.read_percent,
-            typed_workload,
+            data_type_workload,
             is_native_protocol: options.protocol == Protocol::Native,
             buffer: Vec::new(),
             keys: Keys::new(prefix, options.key_count, options.distribution, &options.slot_ranges),
@@ -84,22 +84,23 @@ impl CommandGenerator {
         CommandPlan { key_index, kind, value_offset, element_index: self.random_element() }
     }
 
-    pub(super) fn preload_writes(&self) -> u64 {
-        let writes_per_key = self.typed_workload.map_or(1, DataTypeWorkload::preload_writes);
+    pub(super) fn preload_write_count(&self) -> u64 {
+        let writes_per_key =
+            self.data_type_workload.map_or(1, DataTypeWorkload::preload_writes_per_key);
         self.keys.count().saturating_mul(writes_per_key)
     }
 
-    pub(super) fn preload_command(&mut self, number: u64) -> CommandPlan {
+    pub(super) fn plan_preload_write(&mut self, number: u64) -> CommandPlan {
         let (key_index, element_index) = (number % self.keys.count(), number / self.keys.count());
         // With a Redis data type, use an even `value_offset`: an odd one makes the set workload send `SREM`.
         let value_offset =
-            self.random.usize(0..DISTINCT_VALUES) & !usize::from(self.typed_workload.is_some());
+            self.random.usize(0..DISTINCT_VALUES) & !usize::from(self.data_type_workload.is_some());
         let element_index = element_index.try_into().expect("below `elements_per_key`");
         CommandPlan { key_index, kind: CommandKind::Put, value_offset, element_index }
     }
 
     fn random_element(&mut self) -> u32 {
-        self.typed_workload.map_or(0, |it| self.random.u32(0..it.elements_per_key))
+        self.data_type_workload.map_or(0, |it| self.random.u32(0..it.elements_per_key))
     }
 
     /// Builds the command that `choice` describes, and passes it to `submit`.
@@ -110,7 +111,7 @@ impl CommandGenerator {
     ) -> R {
         let key: &[u8; KEY_SIZE] = &self.keys.key(choice.key_index);
         let value = &self.value_pool[choice.value_offset..choice.value_offset + self.value_size];
-        if let Some(typed) = self.typed_workload {
+        if let Some(typed) = self.data_type_workload {
             let access = match choice.kind {
                 CommandKind::Get => Operation::Read,
                 CommandKind::Put | CommandKind::Append => Operation::Write,
@@ -133,11 +134,11 @@ impl CommandGenerator {
 
     /// Schedules a key for shrinking if the reply shows that its value is too long.
     pub(super) fn handle_reply(&mut self, choice: CommandPlan, applied: &Applied<'_>) {
-        let is_too_long = match (self.typed_workload, choice.kind) {
+        let is_too_long = match (self.data_type_workload, choice.kind) {
             (Some(type_workload), CommandKind::Put) => {
                 type_workload.needs_list_trim(applied.number)
             }
-            (_, kind) => kind == CommandKind::Append && applied.number > APPENDED_BYTES_MAX,
+            (_, kind) => kind == CommandKind::Append && applied.number > VALUE_BYTES_MAX,
         };
         if is_too_long {
             self.keys_to_shrink.push(choice.key_index);

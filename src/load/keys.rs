@@ -18,7 +18,7 @@ pub(super) struct Keys {
     count: u64,
     distribution: Distribution,
     /// With `--slots`, the numeric suffix of each key. Otherwise empty, and a key's suffix is its index.
-    key_suffixes: Vec<u64>,
+    key_numbers: Vec<u64>,
     prefix: KeyNamePrefix,
 }
 
@@ -37,16 +37,16 @@ impl Keys {
         distribution: Distribution,
         slots: &[Run],
     ) -> Self {
-        let mut key_suffixes = Vec::new();
+        let mut key_numbers = Vec::new();
         if !slots.is_empty() {
             let is_wanted = |suffix: &u64| {
                 let slot = Slot::of_key(&format_key(prefix, *suffix)).number();
                 slots.iter().any(|&(first, last)| (first..=last).contains(&slot))
             };
             let count = usize::try_from(count).expect("checked with the options");
-            key_suffixes = (0..).filter(is_wanted).take(count).collect();
+            key_numbers = (0..).filter(is_wanted).take(count).collect();
         }
-        Self { count, distribution, key_suffixes, prefix }
+        Self { count, distribution, key_numbers, prefix }
     }
 
     pub(super) const fn count(&self) -> u64 {
@@ -54,7 +54,7 @@ impl Keys {
     }
 
     pub(super) fn key(&self, number: u64) -> [u8; KEY_SIZE] {
-        let listed = usize::try_from(number).ok().and_then(|number| self.key_suffixes.get(number));
+        let listed = usize::try_from(number).ok().and_then(|number| self.key_numbers.get(number));
         format_key(self.prefix, listed.copied().unwrap_or(number))
     }
 

@@ -105,6 +105,6 @@ fn to_seconds(span: Micros) -> f64 {
 const SLEEP_MAX: Micros = Micros::from_millis(200);
 
 /// Returns the time from `now` to `until`, capped at `SLEEP_MAX`.
-fn sleep_time(now: Time, until: Time) -> Micros {
+fn capped_sleep_time(now: Time, until: Time) -> Micros {
     until.since(now).min(SLEEP_MAX)
 }

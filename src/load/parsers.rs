@@ -15,7 +15,7 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
 }
 
 /// Parses a reply to `CLUSTER SLOTS` into the first and last slot of each range.
-pub fn cluster_slots(reply: &[u8]) -> Option<Vec<(u16, u16)>> {
+pub fn parse_slot_ranges(reply: &[u8]) -> Option<Vec<(u16, u16)>> {
     Some(parse_slots(reply, SERVER_ADDRESS).ok()?.iter().map(|run| (run.first, run.last)).collect())
 }
 

@@ -17,9 +17,9 @@ pub(super) struct Recorder {
     path: PathBuf,
     writer: Writer<BufWriter<File>>,
     /// The history record of each in-flight command, indexed by the ID (ticket) with which it was submitted.
-    in_flight: Vec<Option<Begun>>,
+    in_flight_records: Vec<Option<Begun>>,
     /// The lower and upper bound of the system's monotonic time at which the benchmark's clock was zero.
-    clock_offset: (Micros, Micros),
+    clock_origin_bounds: (Micros, Micros),
     /// The first write error. Nothing more is written after it, and the benchmark fails at the end.
     write_error: Option<std::io::Error>,
 }
@@ -35,9 +35,15 @@ impl Recorder {
         let failed = |cause| LoadError::HistoryWrite { path: path.to_owned(), cause };
         let writer = create().map_err(failed)?;
         let (before, now, after) = (monotonic_now(), clock.now(), monotonic_now());
-        let clock_offset = (Micros(before.0 - now.0), Micros(after.0 + 1 - now.0));
-        let in_flight = std::iter::repeat_with(|| None).take(capacity).collect();
-        Ok(Self { path: path.to_owned(), writer, in_flight, clock_offset, write_error: None })
+        let clock_origin_bounds = (Micros(before.0 - now.0), Micros(after.0 + 1 - now.0));
+        let in_flight_records = std::iter::repeat_with(|| None).take(capacity).collect();
+        Ok(Self {
+            path: path.to_owned(),
+            writer,
+            in_flight_records,
+            clock_origin_bounds,
+            write_error: None,
+        })
     }
 
     /// Records a command's start. `now` must not be later than its submission.
@@ -48,14 +54,15 @@ impl Recorder {
         command: &Command<'_>,
         now: Time,
     ) {
-        self.in_flight[ticket_index(ticket)] =
-            Some(command.begun(client, now + self.clock_offset.0));
+        self.in_flight_records[ticket_index(ticket)] =
+            Some(command.begun(client, now + self.clock_origin_bounds.0));
     }
 
     /// Records a command's result. `now` must not be earlier than its completion.
     pub(super) fn record_result(&mut self, ended: &CommandResult<'_>, now: Time) {
-        let begun = self.in_flight[ticket_index(ended.ticket())].take().expect("it had begun");
-        let record = ended.record(begun, now + self.clock_offset.1);
+        let begun =
+            self.in_flight_records[ticket_index(ended.ticket())].take().expect("it had begun");
+        let record = ended.history_record(begun, now + self.clock_origin_bounds.1);
         if self.write_error.is_none() {
             self.write_error = self.writer.write(&record).err();
         }
@@ -63,12 +70,12 @@ impl Recorder {
 
     /// Records the commands still in flight as unanswered, and flushes the file.
     pub(super) fn finish(mut self, now: Time) -> Result<(), LoadError> {
-        let now = now + self.clock_offset.1;
+        let now = now + self.clock_origin_bounds.1;
         let mut finish = || {
             if let Some(failure) = self.write_error.take() {
                 return Err(failure);
             }
-            for begun in self.in_flight.drain(..).flatten() {
+            for begun in self.in_flight_records.drain(..).flatten() {
                 self.writer.write(&begun.unanswered(now))?;
             }
             self.writer.flush()

@@ -52,7 +52,7 @@ pub(super) struct RespClient {
     /// The index in `links` of each slot's server, or `NO_OWNER`.
     slot_owners: Vec<u16>,
     /// The index (modulo the length of `links`) of the server that gets the next `PING` or `CLUSTER SLOTS`.
-    next_server: usize,
+    next_probe_link: usize,
     is_ready: bool,
     probe_state: ProbeState,
     /// The end of the backoff, before which neither a retry nor a `PING` or `CLUSTER SLOTS` check is sent.
@@ -91,7 +91,7 @@ impl Client for RespClient {
             is_cluster: options.protocol == Protocol::RespCluster,
             links,
             slot_owners: vec![NO_OWNER; usize::from(SLOT_COUNT)],
-            next_server: number,
+            next_probe_link: number,
             is_ready: false,
             probe_state: ProbeState::NeedsSend,
             backoff_until: Time(0),
@@ -257,7 +257,7 @@ impl RespClient {
                 let owner = self.slot_owners[slot.position()];
                 (owner != NO_OWNER).then_some(usize::from(owner))
             }
-            _ => Some(self.next_server % self.links.len()),
+            _ => Some(self.next_probe_link % self.links.len()),
         }
     }
 
@@ -341,8 +341,8 @@ impl RespClient {
                 RequestKind::Command { .. } => self.retry_queue.push(retry),
             }
         }
-        if self.next_server % self.links.len() == at {
-            self.next_server += 1;
+        if self.next_probe_link % self.links.len() == at {
+            self.next_probe_link += 1;
         }
         self.schedule_probe();
         self.back_off();
@@ -440,7 +440,7 @@ impl RespClient {
             Err(cause) => self.probe_error = Some(cause),
         }
         if self.is_cluster {
-            self.next_server += 1;
+            self.next_probe_link += 1;
         }
         // Wait before probing the server again, as it would reply the same. Not needed if the client just became ready.
         if !(is_first && self.is_ready) {

@@ -107,7 +107,7 @@ fn history_records_every_command_and_passes_the_check() {
     assert!(error.to_string().starts_with("cannot write the history "), "{error}");
 }
 
-fn redis_options(servers: &redis::RunningServers, protocol: Protocol) -> LoadOptions {
+fn resp_options(servers: &redis::RunningServers, protocol: Protocol) -> LoadOptions {
     LoadOptions { protocol, ..options(&servers.addresses) }
 }
 
@@ -115,7 +115,7 @@ fn redis_options(servers: &redis::RunningServers, protocol: Protocol) -> LoadOpt
 fn benchmarks_a_single_redis_server() {
     let servers = redis::RunningServers::start(1, redis::FakeRedis::default());
     let options =
-        LoadOptions { workload: Workload::Mixed, ..redis_options(&servers, Protocol::Resp) };
+        LoadOptions { workload: Workload::Mixed, ..resp_options(&servers, Protocol::Resp) };
     let report = run(&options, &mut |_| {}).expect("it serves");
     assert!(report.all_succeeded() && report.reads > 0 && report.writes > 0, "{report}");
     assert_eq!((report.protocol, report.nodes), ("resp", 1));
@@ -129,7 +129,7 @@ fn benchmarks_a_single_redis_server() {
 fn follows_redis_cluster_redirects() {
     let servers = redis::RunningServers::start(3, redis::FakeRedis::default());
     let options =
-        LoadOptions { workload: Workload::Mixed, ..redis_options(&servers, Protocol::RespCluster) };
+        LoadOptions { workload: Workload::Mixed, ..resp_options(&servers, Protocol::RespCluster) };
     let report = run_without_errors(&options);
     assert_eq!((report.protocol, report.nodes), ("resp-cluster", 3));
     let redis = servers.stop();
@@ -142,7 +142,7 @@ fn follows_redis_cluster_redirects() {
 
 #[test]
 fn writes_on_a_lost_connection_are_unknown_and_not_retried() {
-    let redis = redis::FakeRedis { commands_per_connection: 100, ..redis::FakeRedis::default() };
+    let redis = redis::FakeRedis { disconnect_after_commands: 100, ..redis::FakeRedis::default() };
     let servers = redis::RunningServers::start(3, redis);
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("history");
@@ -153,7 +153,7 @@ fn writes_on_a_lost_connection_are_unknown_and_not_retried() {
         in_flight: 12,
         // Fix the rate, so that even a slow machine sends 2,000 commands: more than the mock allows per connection.
         rate: Some(20_000),
-        ..redis_options(&servers, Protocol::RespCluster)
+        ..resp_options(&servers, Protocol::RespCluster)
     };
     let report = run(&options, &mut |_| {}).expect("it serves");
     assert!(report.unknown > 0 && report.errors == 0 && report.ops > 0, "{report}");
@@ -165,7 +165,7 @@ fn cluster_mode_against_a_standalone_server_fails_clearly() {
     let servers = redis::RunningServers::start(1, redis::FakeRedis::default());
     let client_options =
         Options { operation_timeout: Micros::from_millis(200), ..Options::default() };
-    let options = LoadOptions { client_options, ..redis_options(&servers, Protocol::RespCluster) };
+    let options = LoadOptions { client_options, ..resp_options(&servers, Protocol::RespCluster) };
     let error = run(&options, &mut |_| {}).expect_err("it is none").to_string();
     let address = &servers.addresses[0];
     let words = format!("({address} said: ERR This instance has cluster support disabled)");

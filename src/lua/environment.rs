@@ -38,7 +38,7 @@ impl Environment {
         let script_globals = builder.build_globals(&libraries);
         builder.set(script_globals, "KEYS", Value::Boolean(false));
         builder.set(script_globals, "ARGV", Value::Boolean(false));
-        let redis = builder.add_redis(&[LibraryKind::Redis, LibraryKind::RedisEval]);
+        let redis = builder.add_redis(&[LibraryKind::Redis, LibraryKind::RedisEvalOnly]);
         builder.finish_globals(script_globals, redis);
 
         let function_globals = builder.build_globals(&libraries);
@@ -139,7 +139,7 @@ impl<'v> GlobalsBuilder<'v> {
     }
 
     fn standard_global(&self, name: &str) -> Value<'v> {
-        self.heap.globals().get(self.heap.string_value(name))
+        self.heap.stock_globals().get(self.heap.string_value(name))
     }
 
     fn set(&self, table: Table<'v>, name: &str, value: Value<'v>) {

@@ -13,7 +13,7 @@ use crate::{Host, Library, LimitExceeded, ScriptInvocation, Source, reply, sha1_
 #[derive(Clone, Copy)]
 pub(crate) struct Limits {
     /// The instruction limit of a library's top level in `FUNCTION LOAD`. An [`ScriptInvocation`] has its own limit.
-    pub(crate) load_instructions: usize,
+    pub(crate) library_load_work_max: usize,
     pub(crate) compile_work_max: usize,
     pub(crate) memory_max: usize,
     /// Whether garbage is collected. If so, `memory_max` limits live data, and twice as much is allowed between
@@ -27,7 +27,7 @@ pub(crate) struct Limits {
 const MEMORY_MAX: usize = 64 << 20;
 
 pub(crate) const DEFAULT_LIMITS: Limits = Limits {
-    load_instructions: 50_000_000,
+    library_load_work_max: 50_000_000,
     compile_work_max: 25_000_000,
     memory_max: MEMORY_MAX,
     collects_garbage: false,
@@ -88,7 +88,7 @@ impl Interpreter {
     ) -> Result<Vec<u8>, LimitExceeded> {
         let result = self.execute(invocation, host);
         let result = result.or_else(|fault| {
-            self.to_error(fault, invocation.work_max)
+            self.to_message_or_limit(fault, invocation.work_max)
                 .map(|text| reply::encode_error(text.as_bytes()))
         });
         self.clean_up_after_run();
@@ -97,7 +97,7 @@ impl Interpreter {
 
     pub(crate) fn check_syntax(&mut self, source: &[u8]) -> Result<(), String> {
         let result = self.get_or_compile(Source::Borrowed(source), ChunkKind::Script).map(drop);
-        self.clean_up_and_report(result)
+        self.clean_up_and_format_error(result)
     }
 
     pub(crate) fn describe_library(&mut self, source: &[u8]) -> Result<Library, String> {
@@ -105,7 +105,7 @@ impl Interpreter {
         let result =
             self.get_or_compile(Source::Borrowed(source), ChunkKind::Library).and_then(|chunk| {
                 let Limits { memory_max: memory, collects_garbage, .. } = self.limits;
-                let instructions = self.limits.load_instructions;
+                let instructions = self.limits.library_load_work_max;
                 // This runs outside the replicated log, so the newest metering rules apply.
                 let cost_model = CostModel { collects_garbage, meters_all_bytes: true };
                 let terms = ScriptBudget { instructions, memory, meters_all_bytes: true };
@@ -117,7 +117,7 @@ impl Interpreter {
                 check_library_loaded(&loaded, cost_model)?;
                 Ok(run.registry.close().map(|(function, _)| function).collect())
             });
-        let functions: Vec<_> = self.clean_up_and_report(result)?;
+        let functions: Vec<_> = self.clean_up_and_format_error(result)?;
         if functions.is_empty() {
             return Err("ERR No functions registered".into());
         }
@@ -126,7 +126,7 @@ impl Interpreter {
 
     fn execute(&mut self, invocation: &ScriptInvocation, host: &mut dyn Host) -> Result<Vec<u8>> {
         let kind =
-            if invocation.function.is_some() { ChunkKind::Library } else { ChunkKind::Script };
+            if invocation.function_name.is_some() { ChunkKind::Library } else { ChunkKind::Script };
         let chunk = self.get_or_compile(invocation.source, kind)?;
         let (collects_garbage, meters_all_bytes) =
             (self.limits.collects_garbage, host.meters_all_bytes());
@@ -142,13 +142,13 @@ impl Interpreter {
         let input = [invocation.keys, invocation.args]
             .map(|it| new_gc_rooted_string_array(state.heap(), it));
         let mut name = None;
-        let outcome = if let Some(wanted) = invocation.function {
+        let outcome = if let Some(wanted) = invocation.function_name {
             let loaded =
                 state.load(budget, run, chunk, globals.load_globals, globals.globals_proxy);
             check_library_loaded(&loaded, cost_model)?;
             let (function, callback) = run.registry.close_and_take_function(wanted)?;
             name = Some(function.name);
-            state.invoke(run, callback, globals.function_globals, input)
+            state.call_function(run, callback, globals.function_globals, input)
         } else {
             state.eval(budget, run, chunk, globals.script_globals, input)
         };
@@ -204,15 +204,15 @@ impl Interpreter {
                 Ok(self.chunks.insert(heap, source, kind, value))
             }
             (ExitStatus::Failed, Value::String(text)) => {
-                Err(load_error(action, truncate_message(text.bytes())))
+                Err(wrap_load_error(action, truncate_message(text.bytes())))
             }
-            _ => Err(load_error(action, b"the code is too large or too complex: split it")),
+            _ => Err(wrap_load_error(action, b"the code is too large or too complex: split it")),
         }
     }
 
     /// Cleans up after compiling or describing a source, and converts any error to text.
-    fn clean_up_and_report<T>(&mut self, result: Result<T>) -> Result<T, String> {
-        let explain = |fault| self.to_error(fault, self.limits.load_instructions);
+    fn clean_up_and_format_error<T>(&mut self, result: Result<T>) -> Result<T, String> {
+        let explain = |fault| self.to_message_or_limit(fault, self.limits.library_load_work_max);
         let result =
             result.map_err(|fault| explain(fault).unwrap_or_else(LimitExceeded::into_text));
         self.clean_up_after_run();
@@ -248,7 +248,7 @@ impl Interpreter {
     }
 
     /// Converts a script's error to the message for its client, or to the limit that the script exceeded.
-    fn to_error(&self, fault: Error, work_max: usize) -> Result<String, LimitExceeded> {
+    fn to_message_or_limit(&self, fault: Error, work_max: usize) -> Result<String, LimitExceeded> {
         let exceeded =
             |limit| format!("ERR Script exceeded the limit of {limit}: do less in each call");
         match fault {
@@ -271,7 +271,7 @@ impl Interpreter {
     }
 }
 
-fn load_error(action: &str, cause: &[u8]) -> Error {
+fn wrap_load_error(action: &str, cause: &[u8]) -> Error {
     Error::Redis(format!("ERR Error {action}: {}", String::from_utf8_lossy(cause)))
 }
 
@@ -290,7 +290,7 @@ fn check_library_loaded(outcome: &RunOutcome, cost_model: CostModel) -> Result<(
         ExitStatus::Returned => Ok(()),
         ExitStatus::Failed => {
             let meter = &MeteredHeap::new(outcome.heap, cost_model);
-            Err(load_error("registering functions", &error_message(meter, outcome.value)?))
+            Err(wrap_load_error("registering functions", &error_message(meter, outcome.value)?))
         }
         limit => Err(Error::LimitReached(limit)),
     }
@@ -311,8 +311,8 @@ fn truncate_message(text: &[u8]) -> &[u8] {
 
 #[cfg(test)]
 impl Interpreter {
-    pub(crate) const fn work_max(&self) -> usize {
-        self.limits.load_instructions
+    pub(crate) const fn library_load_work_max(&self) -> usize {
+        self.limits.library_load_work_max
     }
 
     pub(crate) fn enable_gc_stress(&mut self) {

@@ -110,10 +110,10 @@ impl<'a> Source<'a> {
 /// One call of a script or function.
 #[derive(Clone, Copy, Debug)]
 pub struct ScriptInvocation<'a> {
-    /// The script's source, or the library's if `function` is set.
+    /// The script's source, or the library's if `function_name` is set.
     pub source: Source<'a>,
     /// The case-insensitive name of the function to call after the library's top level has run.
-    pub function: Option<&'a [u8]>,
+    pub function_name: Option<&'a [u8]>,
     /// The script's `KEYS` table.
     pub keys: &'a [&'a [u8]],
     /// The script's `ARGV` table.
@@ -231,7 +231,7 @@ pub fn sha1_hex(source: &[u8]) -> String {
 }
 
 /// Returns a script's SHA-1 in lowercase hex, as the fixed-size array that calls use.
-pub fn script_sha1(source: &[u8]) -> Name {
+pub fn sha1_hex_array(source: &[u8]) -> Name {
     let mut name = [0; _];
     name.copy_from_slice(sha1_hex(source).as_bytes());
     name

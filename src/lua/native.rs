@@ -24,7 +24,7 @@ const WORK_PER_CHARGE_MAX: usize = 1 << 40;
 const SHORT_STRING_BYTES_MAX: usize = 256;
 
 /// Scripts are charged double for each byte of a string past this length, as in `bucket_of` of `vm/strings.h`.
-const CACHED_STRING_BYTES_MAX: usize = 1 << 20;
+const SINGLE_COST_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) type Result<T = ReturnValueCount, E = Error> = std::result::Result<T, E>;
 
@@ -89,7 +89,7 @@ impl<'v> MeteredHeap<'v> {
     #[inline]
     pub(crate) fn charge_copy(&self, work: usize, bytes: usize) -> Result<()> {
         if self.cost_model.collects_garbage && bytes > SHORT_STRING_BYTES_MAX {
-            self.charge_work_from_version_5(bytes.saturating_sub(CACHED_STRING_BYTES_MAX) / 32)?;
+            self.charge_work_from_version_5(bytes.saturating_sub(SINGLE_COST_BYTES_MAX) / 32)?;
             self.charge_work_and_memory(60 + bytes.min(WORK_PER_CHARGE_MAX) / 32, bytes)
         } else {
             self.charge(work, bytes)
@@ -227,20 +227,20 @@ impl<'v> MeteredHeap<'v> {
     }
 
     fn push_error(&self, fault: Error) -> NativeCallStatus {
-        use NativeCallStatus::{ArgumentError, ErrorMessage, Thrown};
+        use NativeCallStatus::{ArgumentError, FailedWithMessage, FailedWithValue};
         let (status, value) = match fault {
-            Error::Message(text) => (ErrorMessage, self.new_string(text)),
+            Error::Message(text) => (FailedWithMessage, self.new_string(text)),
             Error::BadArgument(index, text) => (ArgumentError(index), self.new_string(text)),
-            Error::Redis(text) => (Thrown, self.error_reply(text.as_bytes())),
-            Error::Thrown => return Thrown,
-            Error::LimitReached(_) | Error::ReplyTooLong(_) => (Thrown, Ok(Value::Nil)),
+            Error::Redis(text) => (FailedWithValue, self.error_table(text.as_bytes())),
+            Error::Thrown => return FailedWithValue,
+            Error::LimitReached(_) | Error::ReplyTooLong(_) => (FailedWithValue, Ok(Value::Nil)),
         };
         self.heap.push(value.unwrap_or_default());
         status
     }
 
     /// Creates the table `{err = text}`. A text of one word gets the prefix `ERR`.
-    pub(crate) fn error_reply(&self, text: &[u8]) -> Result<Value<'v>> {
+    pub(crate) fn error_table(&self, text: &[u8]) -> Result<Value<'v>> {
         self.charge(text.len() / 2, 0)?;
         let (code, mut message) = match text.iter().position(|&byte| byte == b' ') {
             Some(space) => text.split_at(space + 1),
@@ -267,7 +267,7 @@ impl<'v> MeteredHeap<'v> {
 #[derive(Clone, Copy)]
 pub(crate) struct Arguments<'a> {
     pub(crate) values: &'a [Value<'a>],
-    pub(crate) meter: &'a MeteredHeap<'a>,
+    pub(crate) heap: &'a MeteredHeap<'a>,
 }
 
 impl<'a> Arguments<'a> {
@@ -277,16 +277,16 @@ impl<'a> Arguments<'a> {
 
     /// Pushes `value` as the library function's only return value.
     pub(crate) fn set_result(self, value: Value<'a>) -> ReturnValueCount {
-        self.meter.push_results([value])
+        self.heap.push_results([value])
     }
 
     pub(crate) fn string_at(self, index: usize) -> Result<&'a [u8]> {
-        let text = self.meter.coerce_to_string(self.get(index))?;
+        let text = self.heap.coerce_to_string(self.get(index))?;
         text.ok_or_else(|| self.type_error(index, "string"))
     }
 
     pub(crate) fn number_at(self, index: usize) -> Result<f64> {
-        self.meter.to_number(self.get(index))?.ok_or_else(|| self.type_error(index, "number"))
+        self.heap.to_number(self.get(index))?.ok_or_else(|| self.type_error(index, "number"))
     }
 
     #[expect(clippy::cast_possible_truncation, reason = "as luaL_checkint")]

@@ -22,28 +22,28 @@ pub(crate) fn encode_error(text: &[u8]) -> Vec<u8> {
 
 /// Encodes a script's return value as a RESP3 reply.
 pub(crate) fn encode<'a>(
-    meter: &'a MeteredHeap<'a>,
+    heap: &'a MeteredHeap<'a>,
     value: Value<'a>,
     is_resp3: bool,
     size_max: usize,
 ) -> Result<Vec<u8>> {
     let text_bytes = if let Value::String(text) = value { text.bytes().len() } else { 0 };
     let out = Vec::with_capacity(SHORT_REPLY_BYTES + text_bytes.min(size_max));
-    let mut encoder = Encoder { meter, is_resp3, size_max, out };
+    let mut encoder = Encoder { heap, is_resp3, size_max, out };
     encoder.encode_value(value, 0)?;
     Ok(encoder.out)
 }
 
 pub(crate) fn decode<'a>(
-    meter: &'a MeteredHeap<'a>,
+    heap: &'a MeteredHeap<'a>,
     reply: &[u8],
     is_resp3: bool,
 ) -> Result<Value<'a>> {
-    Decoder { meter, is_resp3, reader: Reader::new(reply) }.decode_value()
+    Decoder { heap, is_resp3, reader: Reader::new(reply) }.decode_value()
 }
 
 struct Encoder<'a> {
-    meter: &'a MeteredHeap<'a>,
+    heap: &'a MeteredHeap<'a>,
     is_resp3: bool,
     size_max: usize,
     out: Vec<u8>,
@@ -73,7 +73,7 @@ impl<'a> Encoder<'a> {
 
     /// Writes a table that represents a scalar, such as `{ok = "OK"}`. Returns false for any other table.
     fn try_encode_scalar(&mut self, table: Table<'a>) -> Result<bool> {
-        let meter = self.meter;
+        let meter = self.heap;
         if let Value::String(text) = meter.get_table_field(table, "err")? {
             let text = until_nul(text.bytes());
             self.check_size(text.len())?.writer().error_bytes(text);
@@ -103,16 +103,16 @@ impl<'a> Encoder<'a> {
     /// Writes the header of a map, set or array, and returns the values to write after it.
     fn write_collection_header(&mut self, table: Table<'a>) -> Result<Vec<Value<'a>>> {
         let mut values = Vec::new();
-        if let Value::Table(map) = self.meter.get_table_field(table, "map")? {
-            let entries = self.meter.table_entries(map)?;
+        if let Value::Table(map) = self.heap.get_table_field(table, "map")? {
+            let entries = self.heap.table_entries(map)?;
             values.extend(entries.into_iter().flat_map(<[Value; 2]>::from));
             self.writer().map(values.len() / 2);
-        } else if let Value::Table(set) = self.meter.get_table_field(table, "set")? {
-            values.extend(self.meter.table_entries(set)?.into_iter().map(|(member, _)| member));
+        } else if let Value::Table(set) = self.heap.get_table_field(table, "set")? {
+            values.extend(self.heap.table_entries(set)?.into_iter().map(|(member, _)| member));
             self.writer().set(values.len());
         } else {
             for value in table.array_elements() {
-                self.meter.charge(25, 48)?;
+                self.heap.charge(25, 48)?;
                 values.push(value);
             }
             self.writer().array(values.len());
@@ -129,27 +129,27 @@ impl<'a> Encoder<'a> {
         if self.out.len() + more > self.size_max {
             return Err(Error::ReplyTooLong(self.size_max));
         }
-        self.meter.charge_reply(more)?;
+        self.heap.charge_reply(more)?;
         Ok(self)
     }
 }
 
 struct Decoder<'a, 'r> {
-    meter: &'a MeteredHeap<'a>,
+    heap: &'a MeteredHeap<'a>,
     is_resp3: bool,
     reader: Reader<'r>,
 }
 
 impl<'a, 'r> Decoder<'a, 'r> {
     fn decode_value(&mut self) -> Result<Value<'a>> {
-        let (meter, is_resp3) = (self.meter, self.is_resp3);
+        let (meter, is_resp3) = (self.heap, self.is_resp3);
         match self.next_token()? {
             Token::Null | Token::NullArray if is_resp3 => Ok(Value::Nil),
             Token::Null | Token::NullArray => Ok(Value::Boolean(false)),
             Token::Bulk(bytes) => meter.new_string(bytes),
             Token::Integer(number) => Ok(number::integer_to_value(number)),
             Token::Simple(text) => meter.single_field_table("ok", meter.new_string(text)?),
-            Token::Error(text) => meter.error_reply(text),
+            Token::Error(text) => meter.error_table(text),
             Token::Boolean(flag) if is_resp3 => Ok(Value::Boolean(flag)),
             Token::Boolean(flag) => Ok(number::integer_to_value(flag.into())),
             Token::Double(text) | Token::BigNumber(text) if !is_resp3 => meter.new_string(text),
@@ -162,10 +162,10 @@ impl<'a, 'r> Decoder<'a, 'r> {
             }
             Token::Verbatim(bytes) => self.decode_verbatim(bytes),
             Token::Map(size) | Token::NestedMap(size) if is_resp3 => {
-                self.map_or_set("map", size, Self::decode_value)
+                self.decode_map_or_set("map", size, Self::decode_value)
             }
             Token::Set(size) if is_resp3 => {
-                self.map_or_set("set", size, |_| Ok(Value::Boolean(true)))
+                self.decode_map_or_set("set", size, |_| Ok(Value::Boolean(true)))
             }
             Token::NestedMap(size) => self.decode_array_with(size, |this, _| this.decode_array(2)),
             Token::Map(size) => self.decode_array(2 * size),
@@ -186,9 +186,9 @@ impl<'a, 'r> Decoder<'a, 'r> {
         size: usize,
         element: fn(&mut Self, usize) -> Result<Value<'a>>,
     ) -> Result<Value<'a>> {
-        let table = self.meter.new_table()?;
+        let table = self.heap.new_table()?;
         for index in 1..=size {
-            self.meter.set_table_element(table, index, element(self, index)?)?;
+            self.heap.set_table_element(table, index, element(self, index)?)?;
         }
         Ok(Value::Table(table))
     }
@@ -201,21 +201,21 @@ impl<'a, 'r> Decoder<'a, 'r> {
         self.decode_value()
     }
 
-    fn map_or_set(
+    fn decode_map_or_set(
         &mut self,
         tag: &str,
         size: usize,
         value: fn(&mut Self) -> Result<Value<'a>>,
     ) -> Result<Value<'a>> {
-        let table = self.meter.new_table()?;
+        let table = self.heap.new_table()?;
         for _ in 0..size {
-            self.meter.set_table_entry(table, self.decode_value()?, value(self)?)?;
+            self.heap.set_table_entry(table, self.decode_value()?, value(self)?)?;
         }
-        self.meter.single_field_table(tag, Value::Table(table))
+        self.heap.single_field_table(tag, Value::Table(table))
     }
 
     fn decode_verbatim(&self, bytes: &[u8]) -> Result<Value<'a>> {
-        let meter = self.meter;
+        let meter = self.heap;
         let (format, text) = bytes.split_at_checked(4).ok_or(MALFORMED_REPLY)?;
         if !self.is_resp3 {
             return meter.new_string(text);

@@ -21,7 +21,11 @@ pub struct Flags {
 impl Flags {
     /// Returns the flags that are set, as `FUNCTION LIST` shows them.
     pub fn names(mut self) -> Vec<&'static str> {
-        self.named_mut().into_iter().filter(|(_, is_set)| **is_set).map(|(name, _)| name).collect()
+        self.fields_by_name()
+            .into_iter()
+            .filter(|(_, is_set)| **is_set)
+            .map(|(name, _)| name)
+            .collect()
     }
 
     pub(crate) fn with_shebang() -> Self {
@@ -30,11 +34,11 @@ impl Flags {
 
     /// Sets the flag called `name`. Returns `None` if the name is unknown.
     pub(crate) fn set(&mut self, name: &[u8]) -> Option<()> {
-        *self.named_mut().into_iter().find(|(known, _)| known.as_bytes() == name)?.1 = true;
+        *self.fields_by_name().into_iter().find(|(known, _)| known.as_bytes() == name)?.1 = true;
         Some(())
     }
 
-    const fn named_mut(&mut self) -> [(&'static str, &mut bool); 5] {
+    const fn fields_by_name(&mut self) -> [(&'static str, &mut bool); 5] {
         [
             ("no-writes", &mut self.no_writes),
             ("allow-oom", &mut self.allow_oom),

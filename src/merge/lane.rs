@@ -17,7 +17,7 @@ pub(super) struct LaneMergeProgress {
     /// This log's last entry that was merged with the group's other logs, or skipped before it joined the merge.
     pub last_merged: Point,
     /// The last entry known here to be committed.
-    last_index: Index,
+    commit_index: Index,
     /// The timestamp of the lane's last committed entry, even if a snapshot covers it. Increases with every entry.
     committed_timestamp: WallTime,
     /// The highest timestamp ever appended to this replica's copy of the Raft log, committed or not. Truncating the log
@@ -26,7 +26,7 @@ pub(super) struct LaneMergeProgress {
     /// The leader's clock and the local clock at the time of the leader's last message.
     leader_clock_sample: Option<(WallTime, WallTime)>,
     /// This Raft log's committed entries that still wait to be merged with those of the group's other logs (lanes).
-    queue: VecDeque<QueuedEntry>,
+    unmerged_entries: VecDeque<QueuedEntry>,
 }
 
 /// A committed entry that cannot be ordered until all other lanes have reached its timestamp.
@@ -61,8 +61,8 @@ impl LaneMergeProgress {
     }
 
     /// The last entry known here to be committed.
-    pub(super) const fn last_index(&self) -> Index {
-        self.last_index
+    pub(super) const fn commit_index(&self) -> Index {
+        self.commit_index
     }
 
     /// Returns the highest timestamp seen in the lane's log, committed or not.
@@ -76,7 +76,7 @@ impl LaneMergeProgress {
     }
 
     /// Records that the leader's clock read `theirs` when the local clock read `ours`.
-    pub(super) const fn record_clock(&mut self, theirs: WallTime, ours: WallTime) {
+    pub(super) const fn record_leader_clock(&mut self, theirs: WallTime, ours: WallTime) {
         self.leader_clock_sample = Some((theirs, ours));
     }
 
@@ -92,26 +92,26 @@ impl LaneMergeProgress {
     /// If an index is skipped or the timestamp does not increase, because entries may then have been merged too early.
     pub(super) fn push(&mut self, now: WallTime, entry: Entry) -> usize {
         let Entry { index, timestamp, .. } = entry;
-        if index <= self.last_index {
+        if index <= self.commit_index {
             return 0;
         }
-        assert!(index == self.last_index.next(), "entry {index} after {}", self.last_index);
+        assert!(index == self.commit_index.next(), "entry {index} after {}", self.commit_index);
         let (last, stamped) = (self.committed_timestamp, timestamp);
         assert!(stamped > last, "entry {index} is stamped {stamped:?}, the one before it {last:?}");
-        (self.last_index, self.committed_timestamp) = (index, timestamp);
+        (self.commit_index, self.committed_timestamp) = (index, timestamp);
         self.record_append(timestamp);
         let cost = entry.cost();
-        self.queue.push_back(QueuedEntry { entry, queued_at: now });
+        self.unmerged_entries.push_back(QueuedEntry { entry, queued_at: now });
         cost
     }
 
     pub(super) fn peek(&self) -> Option<&QueuedEntry> {
-        self.queue.front()
+        self.unmerged_entries.front()
     }
 
     /// Dequeues the lane's next committed entry, and records it as placed in the merged order of all lanes.
     pub(super) fn pop_next_entry(&mut self) -> Option<QueuedEntry> {
-        let waiting = self.queue.pop_front()?;
+        let waiting = self.unmerged_entries.pop_front()?;
         self.last_merged.advance_to_entry(&waiting.entry);
         Some(waiting)
     }
@@ -131,8 +131,12 @@ impl LaneMergeProgress {
 
     /// Treats the lane's entries up to `point` as merged. `point` must not precede the last merged entry.
     pub(super) fn mark_merged_up_to(&mut self, point: Point) {
-        while self.queue.pop_front_if(|waiting| waiting.entry.index <= point.index).is_some() {}
-        self.last_index = self.last_index.max(point.index);
+        while self
+            .unmerged_entries
+            .pop_front_if(|waiting| waiting.entry.index <= point.index)
+            .is_some()
+        {}
+        self.commit_index = self.commit_index.max(point.index);
         self.committed_timestamp = self.committed_timestamp.max(point.timestamp);
         self.record_append(point.timestamp);
         (self.last_merged, self.is_active) = (point, true);
@@ -140,16 +144,16 @@ impl LaneMergeProgress {
 
     /// Returns the committed, unmerged entries with timestamps up to `timestamp`.
     pub(super) fn queued_up_to(&self, timestamp: WallTime) -> impl Iterator<Item = &Entry> {
-        let entries = self.queue.iter().map(|waiting| &waiting.entry);
+        let entries = self.unmerged_entries.iter().map(|waiting| &waiting.entry);
         entries.take_while(move |entry| entry.timestamp <= timestamp)
     }
 
     pub(super) fn queued_bytes(&self) -> usize {
-        self.queue.iter().map(|waiting| waiting.entry.cost()).sum()
+        self.unmerged_entries.iter().map(|waiting| waiting.entry.cost()).sum()
     }
 
     pub(super) fn queue_len(&self) -> usize {
-        self.queue.len()
+        self.unmerged_entries.len()
     }
 
     /// Returns the timestamp of a committed entry. Returns 0 for entries before the last merged one.
@@ -159,6 +163,6 @@ impl LaneMergeProgress {
             return Some(if is_last { self.last_merged.timestamp } else { WallTime(0) });
         }
         let behind = usize::try_from(index.0 - self.last_merged.index.0).ok()?;
-        self.queue.get(behind - 1).map(|waiting| waiting.entry.timestamp)
+        self.unmerged_entries.get(behind - 1).map(|waiting| waiting.entry.timestamp)
     }
 }

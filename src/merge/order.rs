@@ -71,7 +71,7 @@ impl Merge {
     pub fn heard(&mut self, now: WallTime, lane: GroupId, theirs: WallTime) {
         self.clock.follow(now, theirs);
         if let Some(lane) = self.lane_mut(lane) {
-            lane.record_clock(theirs, now);
+            lane.record_leader_clock(theirs, now);
         }
     }
 
@@ -89,7 +89,7 @@ impl Merge {
     /// Returns the index that [`committed`](Self::committed) expects next from the log `lane`; `None` if it was removed.
     pub fn next_index(&self, lane: GroupId) -> Option<Index> {
         match self.lanes.get(&lane) {
-            Some(known) => Some(known.last_index().next()),
+            Some(known) => Some(known.commit_index().next()),
             None => (lane > self.highest_lane_id).then_some(Index(1)),
         }
     }
@@ -166,7 +166,7 @@ impl Merge {
         let point = |(id, lane): (GroupId, &LaneMergeProgress)| {
             let mut point = lane.last_merged.clone();
             if id == self.highest_lane_id && is_planted(PlantedBug::CutOfSeveralMoments) {
-                point.index = lane.last_index();
+                point.index = lane.commit_index();
             }
             (id, point)
         };

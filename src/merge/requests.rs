@@ -65,7 +65,7 @@ impl Merge {
     pub fn fixed_index(&self, lane: GroupId) -> Index {
         let Some(own) = self.lanes.get(&lane).filter(|it| it.is_active) else { return Index::ZERO };
         if is_planted(PlantedBug::AnsweredWhenCommitted) {
-            return own.last_index();
+            return own.commit_index();
         }
         let horizon = self.active_lanes().map(|(_, lane)| lane.entries_complete_until()).min();
         let horizon = horizon.unwrap_or_default();

@@ -52,7 +52,7 @@ impl<T: 'static> Task<T> {
 impl<T> Task<T> {
     /// Resumes the task until it finishes or the time slice ends.
     pub fn resume(mut self) -> TimeSliceResult<T, Self> {
-        match self.step() {
+        match self.run_slice() {
             Some(result) => TimeSliceResult::Done(result),
             None => TimeSliceResult::Suspended(self),
         }
@@ -71,12 +71,12 @@ impl<T> Task<T> {
 
     fn finish_cancelled(&mut self) -> T {
         METER.with(|meter| meter.is_cancelled.set(true));
-        let result = self.step();
+        let result = self.run_slice();
         METER.with(|meter| meter.is_cancelled.set(false));
         result.expect("a cancelled task is not suspended")
     }
 
-    fn step(&mut self) -> Option<T> {
+    fn run_slice(&mut self) -> Option<T> {
         // Take the coroutine out, so that `drop` does not resume it after a panic.
         let mut coroutine = self.coroutine.take().expect("it is not done");
         // A task that yields leaves its hook in the scoped thread-local `PAUSE`. This outer scope restores the old value.

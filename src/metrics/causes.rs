@@ -16,7 +16,7 @@ pub const SYMPTOM_RULE: &str = "symptom";
 
 /// A health rule that is a root cause, and the rules whose problems it explains.
 struct RootCause {
-    cause: &'static str,
+    rule_name: &'static str,
     /// The health rules whose problems this root cause explains, if they concern the same nodes as the cause.
     same_node_symptoms: &'static [&'static str],
     /// The health rules that count as symptoms of this cause on any node.
@@ -26,17 +26,17 @@ struct RootCause {
 /// The root causes in priority order. A problem is attributed to the first one that matches.
 const ROOT_CAUSES: &[RootCause] = &[
     RootCause {
-        cause: "node_refused",
+        rule_name: "node_refused",
         same_node_symptoms: &["node_down", "replica_down", "replica_in_doubt"],
         any_node_symptoms: &["awaiting_members", "no_leader", SYMPTOM_RULE],
     },
     RootCause {
-        cause: "awaiting_members",
+        rule_name: "awaiting_members",
         same_node_symptoms: &["node_down", "replica_down"],
         any_node_symptoms: &["majority_down", "no_leader", "replica_in_doubt", SYMPTOM_RULE],
     },
     RootCause {
-        cause: "majority_down",
+        rule_name: "majority_down",
         same_node_symptoms: &["node_down", "replica_down"],
         any_node_symptoms: &[
             "no_leader",
@@ -48,26 +48,30 @@ const ROOT_CAUSES: &[RootCause] = &[
         ],
     },
     RootCause {
-        cause: "node_down",
+        rule_name: "node_down",
         same_node_symptoms: &["replica_down"],
         any_node_symptoms: &["no_leader", SYMPTOM_RULE],
     },
     RootCause {
-        cause: "drained_node_down",
+        rule_name: "drained_node_down",
         same_node_symptoms: &["replica_down"],
         any_node_symptoms: &[],
     },
     RootCause {
-        cause: "catching_up",
+        rule_name: "catching_up",
         same_node_symptoms: &["replica_lagging"],
         any_node_symptoms: &[],
     },
     RootCause {
-        cause: "disk_stalled",
+        rule_name: "disk_stalled",
         same_node_symptoms: &["replica_lagging"],
         any_node_symptoms: &[],
     },
-    RootCause { cause: "no_leader", same_node_symptoms: &[], any_node_symptoms: &[SYMPTOM_RULE] },
+    RootCause {
+        rule_name: "no_leader",
+        same_node_symptoms: &[],
+        any_node_symptoms: &[SYMPTOM_RULE],
+    },
 ];
 
 /// Returns one summary for each cause, the most urgent first, and sets each problem's `cause` to its summary's rule.
@@ -90,7 +94,7 @@ pub fn group_by_cause(problems: &mut [Problem]) -> Vec<Problem> {
 
 impl RootCause {
     fn attribute_problems(&self, problems: &mut [Problem]) {
-        let mut caused = problems.iter().filter(|it| it.cause == self.cause).peekable();
+        let mut caused = problems.iter().filter(|it| it.cause == self.rule_name).peekable();
         let Some(&first) = caused.peek() else { return };
         // Collect the nodes that the root cause names. A symptom on any other node is not attributed to it.
         let nodes: Vec<NodeId> = match extract_node_ids(&first.subject).next() {
@@ -102,7 +106,7 @@ impl RootCause {
             let is_affected = extract_node_ids(&problem.subject).any(|node| nodes.contains(&node));
             let is_local_effect = is_affected && self.same_node_symptoms.contains(&rule);
             if is_local_effect || self.any_node_symptoms.contains(&rule) {
-                self.cause.clone_into(&mut problem.cause);
+                self.rule_name.clone_into(&mut problem.cause);
             }
         }
     }
@@ -170,7 +174,7 @@ mod tests {
     #[test]
     fn root_causes_refer_to_existing_rules() {
         for it in ROOT_CAUSES {
-            for name in [&[it.cause], it.same_node_symptoms, it.any_node_symptoms].concat() {
+            for name in [&[it.rule_name], it.same_node_symptoms, it.any_node_symptoms].concat() {
                 let exists = rules::all_rules().any(|rule| rule.name == name);
                 assert!(name == SYMPTOM_RULE || exists, "{name}");
             }

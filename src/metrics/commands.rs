@@ -25,21 +25,21 @@ pub(crate) struct CommandStats {
     /// Error replies to Redis clients, by code.
     pub redis_errors: BTreeMap<String, u64>,
     /// The number of errors that reach applications, by native-protocol result code or Redis error code.
-    pub errors: BTreeMap<String, u64>,
+    pub application_errors: BTreeMap<String, u64>,
 }
 
 impl CommandStats {
-    pub(crate) fn add(&mut self, core: &CoreMetrics) {
+    pub(crate) fn add_core(&mut self, core: &CoreMetrics) {
         for (command, outcome, count) in core.native_commands.outcomes() {
             if !NON_ERROR_OUTCOMES.iter().chain(RETRY_OUTCOMES).any(|it| *it == outcome) {
-                *self.errors.entry(outcome.clone()).or_default() += count;
+                *self.application_errors.entry(outcome.clone()).or_default() += count;
             }
             *self.outcomes.entry(("native", command, outcome)).or_default() += count;
         }
         for (command, durations) in core.native_commands.durations() {
             self.add_durations(("native", command), durations);
         }
-        for it in &core.redis_commands.commands {
+        for it in &core.redis_commands.per_command {
             let counts =
                 [("ok", it.calls - it.failed), ("failed", it.failed), ("rejected", it.rejected)];
             for (outcome, count) in counts {
@@ -50,9 +50,9 @@ impl CommandStats {
                 self.add_durations(("redis", it.name.clone()), durations);
             }
         }
-        for (code, count) in &core.redis_commands.errors {
+        for (code, count) in &core.redis_commands.errors_by_code {
             if !REDIRECT_CODES.contains(&code.as_str()) {
-                *self.errors.entry(code.clone()).or_default() += count;
+                *self.application_errors.entry(code.clone()).or_default() += count;
             }
             *self.redis_errors.entry(code.clone()).or_default() += count;
         }
@@ -67,11 +67,11 @@ impl CommandStats {
     }
 
     pub(crate) fn error_count(&self) -> u64 {
-        self.errors.values().sum()
+        self.application_errors.values().sum()
     }
 
     pub(crate) fn error_count_by_name(&self, name: &str) -> u64 {
-        self.errors.get(name).copied().unwrap_or(0)
+        self.application_errors.get(name).copied().unwrap_or(0)
     }
 
     pub(crate) fn all_durations(&self) -> Histogram {

@@ -215,7 +215,8 @@ impl CrossGroupTxnStats {
     fn from_sample_interval(span: &SampleInterval<'_>) -> Option<Self> {
         let transactions = |it: &Sample| it.report.sum(|core| core.meters.txn_stats.committed);
         let conflicts = |it: &Sample| it.report.sum(|core| core.meters.txn_stats.conflicts);
-        let ages = span.to.report.cores.iter().map(|core| core.meters.txn_stats.oldest_prepare_ms);
+        let ages =
+            span.to.report.cores.iter().map(|core| core.meters.txn_stats.oldest_prepare_age_ms);
         let load = Self {
             transactions: transactions(span.to),
             conflicts: conflicts(span.to),
@@ -247,7 +248,7 @@ impl LeaderReport {
     }
 }
 
-pub(crate) fn rates_of(span: &SampleInterval<'_>) -> HistoryPoint {
+pub(crate) fn point_of(span: &SampleInterval<'_>) -> HistoryPoint {
     let (durations, micros) =
         (span.command_durations(), |it: Option<Micros>| it.map_or(0, |it| it.0));
     [

@@ -21,7 +21,7 @@ pub struct Scrape {
     /// The result of the health rules.
     pub health_digest: Arc<HealthDigest>,
     /// Whether to include series per group, of which there may be thousands.
-    pub per_group_series: bool,
+    pub has_per_group_series: bool,
 }
 
 impl Scrape {
@@ -38,7 +38,7 @@ impl Scrape {
 
     fn series(&self, source: &MetricSource) -> Vec<Series> {
         let sample = match (source, &self.sample) {
-            (MetricSource::Health, _) => return self.health_rule_series(),
+            (MetricSource::PerHealthRule, _) => return self.health_rule_series(),
             (_, None) => return Vec::new(),
             (_, Some(sample)) => sample,
         };
@@ -58,10 +58,10 @@ impl Scrape {
                 let watched = report.peers.iter().filter(|peer| peer.watched);
                 watched.map(|it| (vec![it.node.to_string()], value(it))).collect()
             }
-            MetricSource::PerReplica(value) if self.per_group_series => {
+            MetricSource::PerReplica(value) if self.has_per_group_series => {
                 report.replicas().map(|it| (vec![it.group.to_string()], value(it))).collect()
             }
-            MetricSource::PerMember(value) if self.per_group_series => {
+            MetricSource::PerMember(value) if self.has_per_group_series => {
                 let members = report
                     .led_groups()
                     .flat_map(|(led, _)| led.replicas.iter().map(|it| (led.group, it)));
@@ -70,9 +70,9 @@ impl Scrape {
                     .collect()
             }
             MetricSource::Labelled(_, series) => series(sample),
-            MetricSource::PerReplica(_) | MetricSource::PerMember(_) | MetricSource::Health => {
-                Vec::new()
-            }
+            MetricSource::PerReplica(_)
+            | MetricSource::PerMember(_)
+            | MetricSource::PerHealthRule => Vec::new(),
         }
     }
 
@@ -126,7 +126,7 @@ fn encode_value(
             encoder.encode_gauge(&i64::try_from(*count).unwrap_or(i64::MAX))
         }
         (MetricValue::Micros(micros), _) => encoder.encode_gauge(&micros_to_seconds(*micros)),
-        (MetricValue::Durations(durations), _) => {
+        (MetricValue::LatencyHistogram(durations), _) => {
             let buckets = durations.buckets().map(|(end, count)| {
                 (end.map_or(f64::INFINITY, |end| micros_to_seconds(end.0.cast_signed())), count)
             });

@@ -7,7 +7,7 @@ use sunstar_peering::ClockOffset;
 use sunstar_reactor::{GroupStatus, MemberProgress};
 
 use self::MetricSource::{
-    CoreSum, Health, Labelled, LeaderSum, Node, PerCore, PerMember, PerPeer, PerReplica,
+    CoreSum, Labelled, LeaderSum, Node, PerCore, PerHealthRule, PerMember, PerPeer, PerReplica,
 };
 use crate::report::{CoreReport, PeerReport};
 use crate::sample::Sample;
@@ -33,7 +33,7 @@ pub(crate) enum MetricSource {
     PerReplica(fn(&GroupStatus) -> MetricValue),
     PerMember(fn(&MemberProgress) -> MetricValue),
     Labelled(&'static [&'static str], fn(&Sample) -> Vec<Series>),
-    Health,
+    PerHealthRule,
 }
 
 /// One time series: its label values and its metric value.
@@ -44,7 +44,7 @@ pub(crate) enum MetricValue {
     Integer(u64),
     /// A duration in microseconds, which is exported in seconds.
     Micros(i64),
-    Durations(Box<Histogram>),
+    LatencyHistogram(Box<Histogram>),
 }
 
 /// All metrics, grouped by their section in the documentation.
@@ -63,7 +63,7 @@ const NODE_METRICS: &[MetricFamily] = &[
         .help("Always 1; the labels identify the node and its program"),
     gauge("sunstar_ready", Node(|it| it.report.unready_reasons().is_empty().into()))
         .help("1 if `/readyz` succeeds"),
-    gauge("sunstar_health_problems", Health).help("Current problems under each health rule"),
+    gauge("sunstar_health_problems", PerHealthRule).help("Current problems under each health rule"),
     gauge("sunstar_map_epoch", Node(|it| it.report.epoch.into()))
         .help("Epoch of the node's shard map"),
     gauge("sunstar_cluster_version", Node(|it| it.report.cluster_version().map(u64::from).into()))
@@ -99,7 +99,7 @@ const COMMAND_METRICS: &[MetricFamily] = &[
     .help("Time from the arrival of an accepted command to its reply"),
     counter("sunstar_command_errors", Node(|it| it.command_stats.error_count().into()))
         .help("Errors of both protocols, without redirects"),
-    counter("sunstar_redis_errors", Labelled(&["code"], redis_errors))
+    counter("sunstar_redis_errors", Labelled(&["code"], redis_error_series))
         .help("Error replies to Redis clients, including redirects"),
     gauge("sunstar_redis_clients", CoreSum(|it| it.meters.redis_clients as u64))
         .help("Connected Redis clients"),
@@ -109,7 +109,7 @@ const COMMAND_METRICS: &[MetricFamily] = &[
         .help("Key lookups of Redis commands that found none"),
     counter("sunstar_cross_group_transactions", CoreSum(|it| it.meters.txn_stats.committed))
         .help("Transactions across groups that this node has led to their end"),
-    counter("sunstar_cross_group_reads", CoreSum(|it| it.meters.txn_stats.reads))
+    counter("sunstar_cross_group_reads", CoreSum(|it| it.meters.txn_stats.lock_free_reads))
         .help("Reads of several groups that needed no hold"),
     counter("sunstar_cross_group_conflicts", CoreSum(|it| it.meters.txn_stats.conflicts))
         .help("Times that such a transaction met a lock, or was taken for abandoned"),
@@ -130,7 +130,7 @@ const COMMAND_METRICS: &[MetricFamily] = &[
     counter("sunstar_deduplicated_commands", CoreSum(|it| it.status.deduplicated)).help(
         "Retries answered from a session instead of executed again; every replica counts them",
     ),
-    counter("sunstar_dropped_clients", CoreSum(|it| it.meters.dropped_clients))
+    counter("sunstar_dropped_clients", CoreSum(|it| it.meters.overflowed_clients))
         .help("Clients closed because their buffers were too large"),
     counter("sunstar_protocol_errors", CoreSum(|it| it.meters.protocol_errors))
         .help("Native and peer connections closed for malformed frames or a refused handshake"),
@@ -173,7 +173,7 @@ const CORE_METRICS: &[MetricFamily] = &[
         .help("Gaps of over a second between two timer ticks"),
     counter("sunstar_core_system_calls", PerCore(|it| it.system_calls.into()))
         .help("System calls that waited, accepted, moved bytes or woke a core"),
-    counter("sunstar_core_messages", PerCore(|it| it.meters.messages_sent.into()))
+    counter("sunstar_core_messages", PerCore(|it| it.meters.cross_core_messages.into()))
         .help("Messages sent to other cores of the node"),
     counter("sunstar_core_applied_commands", PerCore(|it| it.status.commands.into()))
         .help("Commands applied, as leader or follower"),
@@ -330,11 +330,11 @@ fn duration_series(sample: &Sample) -> Vec<Series> {
 
 fn oldest_prepared_txn_age(sample: &Sample) -> MetricValue {
     let oldest_ms =
-        sample.report.cores.iter().map(|core| core.meters.txn_stats.oldest_prepare_ms).max();
+        sample.report.cores.iter().map(|core| core.meters.txn_stats.oldest_prepare_age_ms).max();
     MetricValue::Micros((oldest_ms.unwrap_or(0) * 1_000).cast_signed())
 }
 
-fn redis_errors(sample: &Sample) -> Vec<Series> {
+fn redis_error_series(sample: &Sample) -> Vec<Series> {
     let errors = sample.command_stats.redis_errors.iter();
     errors.map(|(code, &count)| (vec![code.clone()], count.into())).collect()
 }
@@ -348,7 +348,7 @@ impl MetricSource {
             PerReplica(_) => &["group"],
             PerMember(_) => &["group", "member"],
             Labelled(labels, _) => labels,
-            Health => &["rule", "severity"],
+            PerHealthRule => &["rule", "severity"],
         }
     }
 }
@@ -385,7 +385,7 @@ impl From<ClockOffset> for MetricValue {
 
 impl From<Histogram> for MetricValue {
     fn from(value: Histogram) -> Self {
-        Self::Durations(Box::new(value))
+        Self::LatencyHistogram(Box::new(value))
     }
 }
 

@@ -67,7 +67,9 @@ pub(crate) fn node_load(span: &SampleInterval<'_>) -> NodeLoad {
     NodeLoad {
         cores: report.cores.iter().map(core).collect(),
         machine: host.machine_id,
-        spare_cpu: rate(idle + span.increase(|it| it.report.sum(|core| core.meters.poll_time.0))),
+        spare_cpu: rate(
+            idle + span.increase(|it| it.report.sum(|core| core.meters.busy_poll_time.0)),
+        ),
         pipelined: rate(span.increase(|it| {
             it.report.sum(|core| core.meters.txn_stats.cross_slot_ordered_commands)
         })),

@@ -42,7 +42,7 @@ pub use report::{
 pub use requests::{NativeCommandStats, RequestTracker};
 pub use sample::{DiskSpace, HostStats, Sample};
 pub use sunstar_base::histogram::Histogram;
-pub use supervision::{SupervisionReport, zone_loss_text};
+pub use supervision::{SupervisionReport, zone_loss_summary};
 pub use usage::{GroupSlotUsage, KeyspaceUsage, TopKey};
 
 /// The status page: one HTML document that loads nothing but an [`Overview`].

@@ -7,7 +7,7 @@ use sunstar_base::collections::ColdSort;
 use sunstar_base::{ClusterVersion, Micros, NodeId, Time, WallTime};
 use sunstar_placement::{NodeLoad, NodeState};
 
-use crate::digest::{HealthDigest, HealthEvent, HistoryPoint, Problem, RedisListener, rates_of};
+use crate::digest::{HealthDigest, HealthEvent, HistoryPoint, Problem, RedisListener, point_of};
 use crate::keys::node_load;
 use crate::rules::{self, Finding, Rule, RuleInput, Severity};
 use crate::sample::{Sample, SampleInterval};
@@ -33,7 +33,7 @@ pub struct HealthMonitor {
     redis_listeners: Vec<RedisListener>,
     last_sample: Option<(Time, Arc<Sample>)>,
     /// One sample per `BASELINE_SAMPLE_INTERVAL` within `LOOKBACK_WINDOW`, oldest first, for rules that count recent events.
-    recent_samples: VecDeque<(Time, Arc<Sample>)>,
+    baseline_samples: VecDeque<(Time, Arc<Sample>)>,
     /// The current violations of each health rule, by subject.
     findings: BTreeMap<&'static str, BTreeMap<String, ActiveFinding>>,
     /// The health summary of the latest sample, without problems or history.
@@ -70,7 +70,11 @@ impl HealthMonitor {
         if let Some(sample) = sample {
             self.record_sample(now, wall, sample);
         } else {
-            self.record(now, &rules::CORE_UNRESPONSIVE, vec![rules::stalled_core(self.node)]);
+            self.update_findings(
+                now,
+                &rules::CORE_UNRESPONSIVE,
+                vec![rules::unresponsive_core_finding(self.node)],
+            );
         }
         let mut digest = HealthDigest {
             at_ms: now.0 / 1_000,
@@ -102,39 +106,43 @@ impl HealthMonitor {
         let cores =
             sample.report.cores.iter_mut().map(|core| std::mem::take(&mut core.meters.slot_usage));
         let (cores, sample): (Vec<_>, _) = (cores.collect(), &Arc::new(sample));
-        self.recent_samples.retain(|(at, _)| now.since(*at) <= LOOKBACK_WINDOW);
-        let newest = self.recent_samples.back();
+        self.baseline_samples.retain(|(at, _)| now.since(*at) <= LOOKBACK_WINDOW);
+        let newest = self.baseline_samples.back();
         if newest.is_none_or(|(at, _)| now.since(*at) >= BASELINE_SAMPLE_INTERVAL) {
-            self.recent_samples.push_back((now, sample.clone()));
+            self.baseline_samples.push_back((now, sample.clone()));
         }
         let (oldest, last) =
-            (self.recent_samples[0].clone(), self.last_sample.replace((now, sample.clone())));
+            (self.baseline_samples[0].clone(), self.last_sample.replace((now, sample.clone())));
         let [last_interval, last_minute] = [last.as_ref().unwrap_or(&oldest), &oldest]
             .map(|(at, from)| SampleInterval { from, to: sample, duration: now.since(*at) });
         if last.is_none() {
             let text = format!("started, version {}", sample.report.version);
-            self.log_event(now, Severity::Notice, text);
+            self.record_event(now, Severity::Notice, text);
         }
-        self.log_state_changes(now, &last_interval);
-        push_bounded(&mut self.history, (now.0 / 1_000, rates_of(&last_interval)), HISTORY_MAX);
+        self.record_change_events(now, &last_interval);
+        push_bounded(&mut self.history, (now.0 / 1_000, point_of(&last_interval)), HISTORY_MAX);
         let usage = self.command_rates.update(&cores, last_interval.duration);
         self.health_digest =
             HealthDigest::from_sample_interval(&last_interval, &self.redis_listeners, usage);
         let report = &sample.report;
         let input = RuleInput { node: self.node, report, wall_time, last_interval, last_minute };
         for rule in rules::all_rules() {
-            self.record(now, rule, rule.evaluate(&input));
+            self.update_findings(now, rule, rule.evaluate(&input));
         }
     }
 
-    fn log_state_changes(&mut self, now: Time, step: &SampleInterval<'_>) {
+    fn record_change_events(&mut self, now: Time, step: &SampleInterval<'_>) {
         let (before, after) = (&step.from.report, &step.to.report);
         if after.epoch != before.epoch {
             let text = format!("adopted epoch {} of the shard map", after.epoch);
-            self.log_event(now, Severity::Notice, text);
+            self.record_event(now, Severity::Notice, text);
         }
         if after.stalls > before.stalls {
-            self.log_event(now, Severity::Warning, "a core stalled for over a second".to_owned());
+            self.record_event(
+                now,
+                Severity::Warning,
+                "a core stalled for over a second".to_owned(),
+            );
         }
         let led = after.led_groups().map(|(members, _)| members).filter(|it| {
             let old = before.replica(it.group);
@@ -144,12 +152,12 @@ impl HealthMonitor {
         groups.cold_sort();
         if !groups.is_empty() {
             let text = format!("became leader of {}", rules::join_truncated(&groups));
-            self.log_event(now, Severity::Notice, text);
+            self.record_event(now, Severity::Notice, text);
         }
     }
 
     /// Stores the current violations of a health rule, and adds those that began or ended to the event history.
-    fn record(&mut self, now: Time, rule: &'static Rule, findings: Vec<Finding>) {
+    fn update_findings(&mut self, now: Time, rule: &'static Rule, findings: Vec<Finding>) {
         let mut before = self.findings.remove(rule.name).unwrap_or_default();
         let mut after = BTreeMap::new();
         for Finding { subject, message, .. } in findings {
@@ -160,10 +168,10 @@ impl HealthMonitor {
         }
         let needed = samples_until_reported(rule);
         if let Some(text) = summarize(after.values().filter(|it| it.sample_count == needed)) {
-            self.log_event(now, rule.severity, text);
+            self.record_event(now, rule.severity, text);
         }
         if let Some(text) = summarize(before.values().filter(|it| it.sample_count >= needed)) {
-            self.log_event(now, Severity::Notice, format!("resolved: {text}"));
+            self.record_event(now, Severity::Notice, format!("resolved: {text}"));
         }
         self.findings.insert(rule.name, after);
     }
@@ -180,7 +188,7 @@ impl HealthMonitor {
         }));
     }
 
-    fn log_event(&mut self, now: Time, severity: Severity, text: String) {
+    fn record_event(&mut self, now: Time, severity: Severity, text: String) {
         let event = HealthEvent { at_ms: now.0 / 1_000, node: self.node, severity, text };
         push_bounded(&mut self.events, event, EVENTS_MAX);
     }

@@ -31,7 +31,7 @@ pub struct ClusterHealth {
     /// The node that collected the health summaries.
     pub node: NodeId,
     /// The cluster's ID.
-    pub cluster: ClusterId,
+    pub cluster_id: ClusterId,
     /// The wall-clock time on the node that collected the health summaries.
     pub wall_time: WallTime,
     /// The collecting node's shard map.
@@ -41,7 +41,7 @@ pub struct ClusterHealth {
     /// The shard master's latest response to the collecting node's state report.
     pub shard_master_status: Option<Arc<PlanStatus>>,
     /// The other nodes, each with its latest encoded health summary.
-    pub peers: Vec<(PeerReport, Option<Arc<[u8]>>)>,
+    pub peer_digests: Vec<(PeerReport, Option<Arc<[u8]>>)>,
     /// Whether no request for a node's summary is still in flight.
     pub is_complete: bool,
 }
@@ -113,7 +113,7 @@ impl ClusterHealth {
         let status = self.shard_master_status.as_deref();
         Overview {
             node: self.node,
-            cluster: format!("{:016x}", self.cluster.0),
+            cluster: format!("{:016x}", self.cluster_id.0),
             epoch: self.map.epoch,
             at_ms,
             verdict: match problems.first().map(|problem| problem.severity) {
@@ -153,7 +153,7 @@ impl ClusterHealth {
     }
 
     fn decode_digests(&self) -> HealthByNode {
-        let peers = self.peers.iter().map(|(peer, bytes)| {
+        let peers = self.peer_digests.iter().map(|(peer, bytes)| {
             let digest =
                 bytes.as_ref().and_then(|it| serde_json::from_slice::<HealthDigest>(it).ok());
             let ahead_ms = peer.clock.map_or(0, |clock| clock.ahead_us / 1_000);
@@ -207,9 +207,9 @@ impl ClusterHealth {
     fn unserved_slots(&self, summaries: &HealthByNode, down: &[NodeId]) -> Option<UnservedSlots> {
         let outdated =
             summaries.values().filter(|it| !it.is_up).filter_map(|it| it.digest.as_ref());
-        let node_digests = live_node_digests(summaries).collect();
+        let up_node_digests = live_node_digests(summaries).collect();
         let down_node_digests = outdated.collect();
-        let reports = AllNodesHealth { down_nodes: down, node_digests, down_node_digests };
+        let reports = AllNodesHealth { down_nodes: down, up_node_digests, down_node_digests };
         UnservedSlots::find(&self.map, &reports)
     }
 

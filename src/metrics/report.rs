@@ -8,7 +8,7 @@ use sunstar_base::{ClusterVersion, GroupId, Incarnation, Micros, NodeId};
 use sunstar_peering::ClockOffset;
 use sunstar_placement::{PlanStatus, ShardMap};
 use sunstar_reactor::{
-    CoreStatus, CoreUsage, GroupMembers, GroupStatus, SlotLocalityStats, needed_replicas,
+    CoreStatus, CoreUsage, GroupMembers, GroupStatus, SlotLocalityStats, readiness_replicas,
 };
 use sunstar_wire::map::SlotRun;
 
@@ -102,19 +102,19 @@ pub struct CoreMetrics {
     /// The CPU time of the core's thread, excluding busy polling.
     pub busy_time: Micros,
     /// Time spent polling for work.
-    pub poll_time: Micros,
+    pub busy_poll_time: Micros,
     /// The time that the core's thread spent waiting for a CPU.
     pub run_queue_time: Micros,
     /// How the core's commands are distributed over slots.
     pub slot_locality: SlotLocalityStats,
     /// Messages sent to other cores.
-    pub messages_sent: u64,
+    pub cross_core_messages: u64,
     /// How long log writes took.
     pub log_write_times: Histogram,
     /// The age of the oldest log write in flight, or zero.
     pub oldest_write_age: Micros,
     /// Clients that were closed because their buffers were too large.
-    pub dropped_clients: u64,
+    pub overflowed_clients: u64,
     /// Connections closed for malformed frames or a refused handshake.
     pub protocol_errors: u64,
     /// This core's counts of denied access, which are summed into the node's [`SecurityReport`].
@@ -200,9 +200,9 @@ impl NodeReport {
     }
 
     /// Returns this node's replicas, except leaderless ones of groups without slots.
-    pub(crate) fn needed_replicas(&self) -> impl Iterator<Item = &GroupStatus> {
+    pub(crate) fn replicas_for_readiness(&self) -> impl Iterator<Item = &GroupStatus> {
         let is_up = |node| node == self.node || self.peer(node).is_some_and(|it| it.up);
-        needed_replicas(&self.map, self.replicas().collect(), &is_up).into_iter()
+        readiness_replicas(&self.map, self.replicas().collect(), &is_up).into_iter()
     }
 
     /// The groups that this node leads, each with its replica here.
@@ -227,6 +227,6 @@ impl NodeReport {
 
     /// Returns the lowest cluster version among this node's replicas. Only a group's first Raft log has a version.
     pub(crate) fn cluster_version(&self) -> Option<u8> {
-        self.needed_replicas().filter(|it| it.group.lane() == 0).map(|it| it.version).min()
+        self.replicas_for_readiness().filter(|it| it.group.lane() == 0).map(|it| it.version).min()
     }
 }

@@ -53,7 +53,7 @@ impl Sample {
     /// Creates a sample and aggregates the cores' command statistics. Too slow to run on a core's thread.
     pub fn new(report: NodeReport, host: HostStats) -> Self {
         let mut command_stats = CommandStats::default();
-        report.cores.iter().for_each(|core| command_stats.add(&core.meters));
+        report.cores.iter().for_each(|core| command_stats.add_core(&core.meters));
         Self { report, host, command_stats }
     }
 

@@ -37,15 +37,15 @@ impl SupervisionReport {
             (None, false) => "no step is due".to_owned(),
         };
         Self {
-            policy: policy_text(&plan_status.policy),
+            policy: policy_summary(&plan_status.policy),
             plan: [next].into_iter().chain(plan_status.waits.iter().cloned()).collect(),
-            zones: exposures.iter().map(zone_loss_text).collect(),
-            backups: backups_text(&plan_status.backups, now),
+            zones: exposures.iter().map(zone_loss_summary).collect(),
+            backups: backup_summary(&plan_status.backups, now),
         }
     }
 }
 
-fn policy_text(policy: &Policy) -> String {
+fn policy_summary(policy: &Policy) -> String {
     let unit = if policy.replicas == 1 { "replica" } else { "replicas" };
     let mut parts = vec![
         format!("{} {unit}", policy.replicas),
@@ -69,7 +69,7 @@ fn policy_text(policy: &Policy) -> String {
 }
 
 /// Describes which groups the loss of a zone would make unavailable.
-pub fn zone_loss_text(ZoneLossImpact { zone, nodes, stops, slots }: &ZoneLossImpact) -> String {
+pub fn zone_loss_summary(ZoneLossImpact { zone, nodes, stops, slots }: &ZoneLossImpact) -> String {
     let groups: Vec<_> = stops.iter().filter(|&&group| group != META).collect();
     let share = (slots * 100).div_ceil(SLOT_COUNT.into());
     let mut parts = Vec::from_iter(stops.contains(&META).then(|| "the shard master".to_owned()));
@@ -80,7 +80,7 @@ pub fn zone_loss_text(ZoneLossImpact { zone, nodes, stops, slots }: &ZoneLossImp
     format!("the loss of zone {zone} ({}) would stop {stopped}", join_truncated(nodes))
 }
 
-fn backups_text(status: &BackupStatus, now: WallTime) -> String {
+fn backup_summary(status: &BackupStatus, now: WallTime) -> String {
     let schedule = status.schedule.as_ref().map_or("no schedule".to_owned(), |it| {
         let retention = match it.keep_s {
             _ if it.keeps_all_backups() => "all".to_owned(),

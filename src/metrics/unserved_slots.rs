@@ -29,7 +29,7 @@ pub(crate) struct UnservedSlots {
 pub(crate) struct AllNodesHealth<'a> {
     pub down_nodes: &'a [NodeId],
     /// The health summaries of the nodes that are up.
-    pub node_digests: Vec<&'a HealthDigest>,
+    pub up_node_digests: Vec<&'a HealthDigest>,
     /// The last health summaries of the nodes that are down.
     pub down_node_digests: Vec<&'a HealthDigest>,
 }
@@ -68,20 +68,20 @@ impl AllNodesHealth<'_> {
     /// Whether a group has lost its majority or is reported as leaderless. A missing report is not enough.
     fn is_unserved(&self, info: &GroupInfo) -> bool {
         let down = info.members.iter().filter(|it| self.down_nodes.contains(it)).count();
-        let mut led_groups = self.node_digests.iter().flat_map(|it| &it.groups);
+        let mut led_groups = self.up_node_digests.iter().flat_map(|it| &it.groups);
         let is_leaderless = self.leaderless_key_counts(info.id).next().is_some();
         2 * down >= info.members.len() || is_leaderless && !led_groups.any(|it| it.group == info.id)
     }
 
     fn key_count(&self, group: GroupId) -> Option<u64> {
-        let summaries = self.node_digests.iter().chain(&self.down_node_digests);
+        let summaries = self.up_node_digests.iter().chain(&self.down_node_digests);
         let claims = summaries.flat_map(|it| &it.groups);
         let last_claim = || claims.filter(|it| it.group == group).max_by_key(|it| it.term);
         self.leaderless_key_counts(group).max().or_else(|| last_claim().map(|it| it.keys))
     }
 
     fn leaderless_key_counts(&self, group: GroupId) -> impl Iterator<Item = u64> {
-        let replicas = self.node_digests.iter().flat_map(|it| &it.leaderless);
+        let replicas = self.up_node_digests.iter().flat_map(|it| &it.leaderless);
         replicas.filter(move |it| it.0 == group).map(|it| it.1)
     }
 }

@@ -133,7 +133,7 @@ impl KeyspaceUsage {
         let mut all = all.sorted_and_truncated();
         for reads in followed {
             if let Ok(at) = all.groups.binary_search_by_key(&reads.group, |it| it.group) {
-                all.groups[at].add(reads);
+                all.groups[at].add_follower_reads(reads);
             }
         }
         all
@@ -168,7 +168,7 @@ impl GroupSlotUsage {
         sum_slot_usage(&self.slots)
     }
 
-    fn add(&mut self, reads: &Self) {
+    fn add_follower_reads(&mut self, reads: &Self) {
         self.slots.extend_from_slice(&reads.slots);
         self.slots.cold_sort();
         self.slots.dedup_by(|next, kept| {

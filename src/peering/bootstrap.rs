@@ -62,9 +62,9 @@ pub enum InitialState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundingConfig {
     /// The hash of the cluster's name and initial nodes.
-    pub founders: FoundingConfigHash,
+    pub config_hash: FoundingConfigHash,
     /// The number of groups that the operator has asked for, if any.
-    pub groups: Option<u32>,
+    pub group_count: Option<u32>,
     /// Whether the cluster is known to be new, or to exist.
     pub state: InitialState,
 }
@@ -78,7 +78,7 @@ pub enum StartMode {
     FirstStart(ClusterId),
     /// The node has lost its disk. It rejoins this cluster, and bootstraps no group. The encoded map is absent if the
     /// answer came from a release before 0.1.4.
-    Member(ClusterId, Option<Vec<u8>>),
+    Rejoin(ClusterId, Option<Vec<u8>>),
 }
 
 /// The running cluster was founded with a different number of groups or lanes than this node's settings ask for.
@@ -97,9 +97,9 @@ pub struct SettingMismatch {
 /// The founding parameters that are encoded in a cluster's ID.
 #[derive(Clone, Copy, Debug)]
 struct FoundingParameters {
-    founders: FoundingConfigHash,
-    groups: u32,
-    lanes: u16,
+    config_hash: FoundingConfigHash,
+    group_count: u32,
+    lane_count: u16,
 }
 
 /// A node that does not know its cluster yet.
@@ -109,7 +109,7 @@ struct FoundingParameters {
 pub struct Bootstrap {
     node: NodeId,
     founding_config: FoundingConfig,
-    lanes: PossibleLaneCounts,
+    lane_counts: PossibleLaneCounts,
     /// The first of the initial nodes, which is the only one that may create the cluster.
     founder: NodeId,
     /// The other initial nodes, and the nodes that have connected. Nodes of different clusters may have the same ID.
@@ -148,7 +148,7 @@ enum InquiryResult {
     /// The inquiry failed or its answer is unusable, for this reason.
     FailedOrInvalid(String),
     /// The peer's cluster knows this node under another data directory. Carries the cluster's encoded shard map.
-    Member(ClusterId, Option<Vec<u8>>),
+    ThisNodeWasMember(ClusterId, Option<Vec<u8>>),
     /// The peer's cluster, which has this ID, has removed this node.
     ThisNodeRemoved(ClusterId),
     /// The peer's cluster lists this node as an initial node, and is still waiting for it to start for the first time.
@@ -164,7 +164,7 @@ impl Bootstrap {
         node: NodeId,
         listed: impl IntoIterator<Item = (NodeId, String)>,
         founding_config: FoundingConfig,
-        lanes: PossibleLaneCounts,
+        lane_counts: PossibleLaneCounts,
         election_timeout: Micros,
     ) -> Self {
         let contact = |(node, address)| ContactedPeer::new(now, node, address, true);
@@ -179,7 +179,7 @@ impl Bootstrap {
         Self {
             node,
             founding_config,
-            lanes,
+            lane_counts,
             founder,
             contacts,
             last_inbound_peer: None,
@@ -267,10 +267,10 @@ impl Bootstrap {
             [(node, cluster)] if has_listened || self.membership_confirmations(cluster) > 0 => {
                 self.check_settings(node, cluster)?;
                 let map = self.answers().find_map(|(_, answer)| match answer {
-                    InquiryResult::Member(id, map) if *id == cluster => map.clone(),
+                    InquiryResult::ThisNodeWasMember(id, map) if *id == cluster => map.clone(),
                     _ => None,
                 });
-                return Ok(Some(StartMode::Member(cluster, map)));
+                return Ok(Some(StartMode::Rejoin(cluster, map)));
             }
             _ => return Ok(None),
         }
@@ -354,7 +354,7 @@ impl Bootstrap {
     /// Returns the peers that report this node as a member of their cluster, each with that cluster's ID.
     fn peers_listing_us_as_member(&self) -> impl Iterator<Item = (NodeId, ClusterId)> {
         self.answers().filter_map(|(node, answer)| match answer {
-            InquiryResult::Member(cluster, _) => Some((node, *cluster)),
+            InquiryResult::ThisNodeWasMember(cluster, _) => Some((node, *cluster)),
             _ => None,
         })
     }
@@ -363,7 +363,9 @@ impl Bootstrap {
     fn membership_confirmations(&self, cluster: ClusterId) -> usize {
         let listed = self.contacts.iter().filter(|contact| contact.is_initial_node);
         let answers = listed.filter_map(|contact| contact.answer.as_ref());
-        answers.filter(|it| matches!(it, InquiryResult::Member(of, _) if *of == cluster)).count()
+        answers
+            .filter(|it| matches!(it, InquiryResult::ThisNodeWasMember(of, _) if *of == cluster))
+            .count()
     }
 
     /// Returns the cluster (several on a tie) that most initial nodes say this node is in, with one such node.
@@ -378,15 +380,20 @@ impl Bootstrap {
 
     /// Returns the founding parameters of `cluster`, if it has this node's cluster name and initial nodes.
     fn parameters_of(&self, cluster: ClusterId) -> Option<FoundingParameters> {
-        let lanes = self.lanes.lanes_of(cluster)?;
-        let founders = self.lanes.founders(lanes)?;
-        Some(FoundingParameters { founders, groups: founders.initial_group_count(cluster)?, lanes })
+        let lane_count = self.lane_counts.lanes_of(cluster)?;
+        let config_hash = self.lane_counts.config_hash_for(lane_count)?;
+        Some(FoundingParameters {
+            config_hash,
+            group_count: config_hash.initial_group_count(cluster)?,
+            lane_count,
+        })
     }
 
     fn check_settings(&self, node: NodeId, cluster: ClusterId) -> Result<(), SettingMismatch> {
         let began = self.parameters_of(cluster).expect("other answers are useless");
-        let lanes = ("--lanes", self.lanes.requested_lanes.map(u32::from), began.lanes.into());
-        let groups = ("--groups", self.founding_config.groups, began.groups);
+        let lanes =
+            ("--lanes", self.lane_counts.requested_lanes.map(u32::from), began.lane_count.into());
+        let groups = ("--groups", self.founding_config.group_count, began.group_count);
         for (flag, asked, theirs) in [lanes, groups] {
             if let Some(ours) = asked.filter(|&ours| ours != theirs) {
                 return Err(SettingMismatch { node, flag, theirs, ours });
@@ -414,10 +421,10 @@ impl Bootstrap {
         let is_only_founder = self.contacts.iter().all(|contact| !contact.is_initial_node);
         // A reply without a shard map means that this node was removed, unless the peer is older than 0.1.4 and never
         // sends one. A newer peer is recognized by `has_met`, `came_later` or a random cluster ID.
-        let sends_maps = has_met || came_later || began.founders.has_random_id(cluster);
+        let sends_maps = has_met || came_later || began.config_hash.is_random_cluster_id(cluster);
         match reply.map {
             Some((_, map)) if has_met || is_only_founder => {
-                InquiryResult::Member(cluster, Some(map))
+                InquiryResult::ThisNodeWasMember(cluster, Some(map))
             }
             None if is_planted(PlantedBug::RetiredFounderBegins) => {
                 InquiryResult::AwaitsFirstStart(cluster)
@@ -425,7 +432,7 @@ impl Bootstrap {
             None if sends_maps => InquiryResult::ThisNodeRemoved(cluster),
             _ if came_later || !contact.is_initial_node => InquiryResult::MembershipUnknown,
             None if self.founding_config.state == InitialState::Existing => {
-                InquiryResult::Member(cluster, None)
+                InquiryResult::ThisNodeWasMember(cluster, None)
             }
             _ => InquiryResult::AwaitsFirstStart(cluster),
         }

@@ -18,15 +18,15 @@ use super::dialer::Dialer;
 
 const PING_INTERVAL: Micros = Micros::from_millis(200);
 /// The lower and upper bound on how long a node may be silent before it is declared down.
-const TIMEOUT_RANGE: (Micros, Micros) = (Micros::from_secs(1), Micros::from_secs(3));
+const SILENCE_LIMIT_RANGE: (Micros, Micros) = (Micros::from_secs(1), Micros::from_secs(3));
 
 /// The failure detector for one other node. `S` identifies a socket.
 #[derive(Debug)]
 pub struct FailureDetector<S> {
     dialer: Dialer<S>,
     /// When the node last replied, or when the current connection attempt began.
-    reply_at: Time,
-    ping_at: Time,
+    last_reply_at: Time,
+    last_ping_at: Time,
     /// When `poll` was last called. A long gap means that this core was paused.
     polled_at: Time,
     pings_sent: u64,
@@ -51,15 +51,15 @@ impl<S: Copy> FailureDetector<S> {
         // If this core was paused, replies may be waiting unread in the socket, so restart the timeout.
         let was_paused = now.since(self.polled_at) > PING_INTERVAL;
         if was_paused {
-            self.reply_at = now;
+            self.last_reply_at = now;
         }
         self.polled_at = now;
-        let is_silent = now.since(self.reply_at) > silence_max;
+        let is_silent = now.since(self.last_reply_at) > silence_max;
         match (self.dialer.socket(), self.dialer.ready_socket()) {
             (None, _) if self.dialer.try_start(now) => Action::Connect,
             (Some(token), _) if is_silent => Action::CloseSocket(token),
-            (_, Some(token)) if now.since(self.ping_at) >= PING_INTERVAL => {
-                self.ping_at = now;
+            (_, Some(token)) if now.since(self.last_ping_at) >= PING_INTERVAL => {
+                self.last_ping_at = now;
                 self.pings_sent += 1;
                 Action::Ping(token, self.pings_sent)
             }
@@ -80,29 +80,31 @@ impl<S: Copy> FailureDetector<S> {
     /// Records that a connection attempt is in progress on `socket`.
     pub fn mark_connecting(&mut self, now: Time, socket: S) {
         self.dialer.mark_connecting(socket);
-        self.reply_at = now;
+        self.last_reply_at = now;
     }
 
     /// Records that the handshake on `socket` has completed.
     pub fn mark_up(&mut self, now: Time, socket: S) {
         self.dialer.mark_up(socket);
-        (self.reply_at, self.ping_at) = (now, now);
+        (self.last_reply_at, self.last_ping_at) = (now, now);
     }
 
     /// Records that the node has replied to a ping.
     pub fn record_pong(&mut self, now: Time) {
-        self.reply_at = now;
+        self.last_reply_at = now;
     }
 
     /// Returns the round-trip time of the ping numbered `ping`, if that is the latest ping.
     pub fn round_trip(&self, now: Time, ping: u64) -> Option<Micros> {
-        (ping == self.pings_sent).then(|| now.since(self.ping_at))
+        (ping == self.pings_sent).then(|| now.since(self.last_ping_at))
     }
 
     /// Returns a lower bound on the time since ping number `ping` was sent. Only the latest send time is stored, but
     /// pings are at least `PING_INTERVAL` apart.
-    pub fn round_trip_min(&self, now: Time, ping: u64) -> Micros {
-        Micros(now.since(self.ping_at).0 + self.pings_sent.saturating_sub(ping) * PING_INTERVAL.0)
+    pub fn round_trip_lower_bound(&self, now: Time, ping: u64) -> Micros {
+        Micros(
+            now.since(self.last_ping_at).0 + self.pings_sent.saturating_sub(ping) * PING_INTERVAL.0,
+        )
     }
 
     /// Records that the connection failed or closed. Returns whether the node was up.
@@ -113,14 +115,14 @@ impl<S: Copy> FailureDetector<S> {
 
 impl<S> Default for FailureDetector<S> {
     fn default() -> Self {
-        let (reply_at, ping_at, polled_at) = Default::default();
-        Self { dialer: Dialer::default(), reply_at, ping_at, polled_at, pings_sent: 0 }
+        let (last_reply_at, last_ping_at, polled_at) = Default::default();
+        Self { dialer: Dialer::default(), last_reply_at, last_ping_at, polled_at, pings_sent: 0 }
     }
 }
 
 /// Returns how long a node may be silent before it is declared down.
 pub fn silence_max(election_timeout: Micros) -> Micros {
-    election_timeout.clamp(TIMEOUT_RANGE.0, TIMEOUT_RANGE.1)
+    election_timeout.clamp(SILENCE_LIMIT_RANGE.0, SILENCE_LIMIT_RANGE.1)
 }
 
 #[cfg(test)]

@@ -21,8 +21,8 @@ pub(crate) fn settings(cluster: ClusterId, node: NodeId, incarnation: Incarnatio
         core: CoreId(0),
         core_count: 1,
         election_timeout: Micros::from_secs(1),
-        resp_address: None,
-        plain_address: None,
+        resp_addresses: None,
+        plain_resp_addresses: None,
         encode_map: |_| vec![7],
     }
 }

@@ -43,7 +43,7 @@ pub(super) enum Refusal {
     #[error("core {wanted} of {smp} was meant")]
     NoSuchCore { wanted: CoreId, smp: u16 },
     #[error("the failure detector's connection belongs to core 0, not to {0}")]
-    DetectorCore(CoreId),
+    WrongDetectorCore(CoreId),
     #[error("the node says that it has no cores")]
     NoCores,
 }
@@ -77,7 +77,7 @@ impl LocalNode<'_> {
             return Err(Refusal::NoSuchCore { wanted: hello.wanted_core, smp: self.smp });
         }
         if hello.purpose == PeerPurpose::FailureDetector && hello.wanted_core != CoreId(0) {
-            return Err(Refusal::DetectorCore(hello.wanted_core));
+            return Err(Refusal::WrongDetectorCore(hello.wanted_core));
         }
         Ok(())
     }
@@ -122,7 +122,7 @@ impl LocalNode<'_> {
 /// # Errors
 /// If clients do not send it.
 #[inline]
-pub fn check_request(frame: &Frame<'_>) -> Result<(), PeerCloseReason> {
+pub fn check_client_frame_kind(frame: &Frame<'_>) -> Result<(), PeerCloseReason> {
     use FrameKind::{Backup, CloseSession, MapRequest, OpenSession, Read, Write};
     match frame.kind {
         MapRequest | Write | Read | OpenSession | CloseSession | Backup => Ok(()),

@@ -31,7 +31,7 @@ impl FoundingConfigHash {
     }
 
     /// The identity of a cluster that was founded before cluster version 6. It follows from the settings alone.
-    pub fn derived_id(self, groups: u32) -> ClusterId {
+    pub fn derived_cluster_id(self, groups: u32) -> ClusterId {
         ClusterId(self.0.add_field(&groups.to_le_bytes()).0.max(1))
     }
 
@@ -39,13 +39,14 @@ impl FoundingConfigHash {
     pub fn initial_group_count(self, cluster: ClusterId) -> Option<u32> {
         let random = u32::try_from(cluster.0 >> 32).expect("half of the bits");
         (1..=u32::from(SLOT_COUNT)).find(|&groups| {
-            self.random_id(groups, random) == cluster || self.derived_id(groups) == cluster
+            self.random_id(groups, random) == cluster || self.derived_cluster_id(groups) == cluster
         })
     }
 
     /// Whether `cluster` is a randomly drawn ID for these founding settings, as opposed to their deterministic ID.
-    pub(crate) fn has_random_id(self, cluster: ClusterId) -> bool {
-        self.initial_group_count(cluster).is_some_and(|groups| self.derived_id(groups) != cluster)
+    pub(crate) fn is_random_cluster_id(self, cluster: ClusterId) -> bool {
+        self.initial_group_count(cluster)
+            .is_some_and(|groups| self.derived_cluster_id(groups) != cluster)
     }
 }
 
@@ -77,7 +78,7 @@ mod tests {
     fn identities_do_not_change_from_release_to_release() {
         let founders = FoundingConfigHash::new("sunstar", &NODES);
         assert_eq!(founders, FoundingConfigHash::new("sunstar", &[NODES[1], NODES[0]]));
-        assert_eq!(founders.derived_id(2), ClusterId(15_293_610_326_011_907_914));
+        assert_eq!(founders.derived_cluster_id(2), ClusterId(15_293_610_326_011_907_914));
         assert_eq!(founders.random_id(2, 0xc0ff_ee00), ClusterId(0xc0ff_ee00_e5f5_77c5));
     }
 
@@ -90,9 +91,16 @@ mod tests {
             FoundingConfigHash::new("sunstar", &[(NodeId(1), "a:12"), NODES[1]]),
         ];
         for groups in [1, 6, u32::from(SLOT_COUNT)] {
-            let [derived, one, another] =
-                [ours.derived_id(groups), ours.random_id(groups, 0), ours.random_id(groups, 2)];
-            assert!(one != another && ours.has_random_id(one) && !ours.has_random_id(derived));
+            let [derived, one, another] = [
+                ours.derived_cluster_id(groups),
+                ours.random_id(groups, 0),
+                ours.random_id(groups, 2),
+            ];
+            assert!(
+                one != another
+                    && ours.is_random_cluster_id(one)
+                    && !ours.is_random_cluster_id(derived)
+            );
             for cluster in [derived, one, another] {
                 assert_eq!(ours.initial_group_count(cluster), Some(groups));
                 assert_eq!(others.map(|other| other.initial_group_count(cluster)), [None; 3]);

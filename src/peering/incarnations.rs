@@ -94,7 +94,7 @@ impl PeerIncarnationTable {
     }
 
     /// Whether `node` still has its first known incarnation (data directory ID), with no replacement on record.
-    pub fn is_first(&self, node: NodeId) -> bool {
+    pub fn is_unreplaced(&self, node: NodeId) -> bool {
         self.known(node).is_none_or(|known| known.generation == 0)
     }
 
@@ -123,7 +123,7 @@ impl PeerIncarnationTable {
     /// Checks a peer's report that a node's data directory was replaced. Returns `None` unless the report is newer than
     /// what is known, breaking ties by directory ID so that all nodes agree. Otherwise returns the record to store, and
     /// whether it changes the accepted directory or stops it from counting as the node's original one.
-    pub fn check_replacement(&self, reported: &Replaced) -> Option<(IncarnationRecord, bool)> {
+    pub fn replacement_if_newer(&self, reported: &Replaced) -> Option<(IncarnationRecord, bool)> {
         let sort_key = |known: IncarnationRecord| (known.generation, known.incarnation);
         let known = self.known(reported.node);
         let newer =
@@ -205,13 +205,13 @@ mod tests {
         let first = incarnations.admit(Time(0), N2, a).expect("nobody was met");
         incarnations.accept(N2, first.expect("to be noted"));
         assert_eq!(incarnations.admit(Time(0), N2, a), Ok(None));
-        assert!(incarnations.admit(Time(0), N2, b).is_err() && incarnations.is_first(N2));
+        assert!(incarnations.admit(Time(0), N2, b).is_err() && incarnations.is_unreplaced(N2));
         let known = incarnations.replacement_record(9, N2, b).expect("another one counts");
         incarnations.accept(N2, known);
-        assert!(incarnations.admit(Time(0), N2, a).is_err() && !incarnations.is_first(N2));
+        assert!(incarnations.admit(Time(0), N2, a).is_err() && !incarnations.is_unreplaced(N2));
         assert_eq!(incarnations.replacement_record(10, N2, b), None);
         let reported = Replaced { node: N2, incarnation: b, generation: 9 };
-        assert_eq!(incarnations.check_replacement(&reported), None);
+        assert_eq!(incarnations.replacement_if_newer(&reported), None);
         assert_eq!(incarnations.replacements(), [reported]);
     }
 }

@@ -17,7 +17,7 @@ pub struct PossibleLaneCounts {
     pub requested_lanes: Option<u16>,
     /// A hash of the cluster's name and initial nodes for each possible number of Raft logs (lanes) per group, from one
     /// up to the number of replicas.
-    founder_hashes: Vec<FoundingConfigHash>,
+    config_hashes: Vec<FoundingConfigHash>,
 }
 
 impl PossibleLaneCounts {
@@ -30,13 +30,13 @@ impl PossibleLaneCounts {
             let entry = (lanes > 1).then_some((NodeId(0), count.as_str()));
             FoundingConfigHash::new(name, &nodes.iter().copied().chain(entry).collect::<Vec<_>>())
         };
-        let founder_hashes = (1..=nodes.len().min(DEFAULT_REPLICAS)).map(founders_for).collect();
-        Self { requested_lanes, founder_hashes }
+        let config_hashes = (1..=nodes.len().min(DEFAULT_REPLICAS)).map(founders_for).collect();
+        Self { requested_lanes, config_hashes }
     }
 
     /// Returns the hash of the bootstrap settings with `lanes` leaders per group; `None` if groups are too small.
-    pub fn founders(&self, lanes: u16) -> Option<FoundingConfigHash> {
-        self.founder_hashes.get(usize::from(lanes).checked_sub(1)?).copied()
+    pub fn config_hash_for(&self, lanes: u16) -> Option<FoundingConfigHash> {
+        self.config_hashes.get(usize::from(lanes).checked_sub(1)?).copied()
     }
 
     /// Derives from a cluster's ID how many Raft logs (lanes) each group started with. Returns `None` if the ID was not
@@ -45,7 +45,7 @@ impl PossibleLaneCounts {
         let fits = |founders: &FoundingConfigHash| {
             cluster != ClusterId(0) && founders.initial_group_count(cluster).is_some()
         };
-        (1..).zip(&self.founder_hashes).find(|(_, founders)| fits(founders)).map(|(lanes, _)| lanes)
+        (1..).zip(&self.config_hashes).find(|(_, founders)| fits(founders)).map(|(lanes, _)| lanes)
     }
 }
 
@@ -59,12 +59,15 @@ mod tests {
     #[test]
     fn a_cluster_id_encodes_its_lanes_and_is_unchanged_for_one() {
         let lanes = PossibleLaneCounts::new("sunstar", &NODES, None);
-        assert_eq!(lanes.founders(1), Some(FoundingConfigHash::new("sunstar", &NODES)));
-        let two_lanes = lanes.founders(2).unwrap();
+        assert_eq!(lanes.config_hash_for(1), Some(FoundingConfigHash::new("sunstar", &NODES)));
+        let two_lanes = lanes.config_hash_for(2).unwrap();
         assert_eq!(two_lanes.random_id(2, 0xc0ff_ee00), ClusterId(0xc0ff_ee00_9616_8eca));
-        assert_eq!([lanes.founders(0), lanes.founders(3)], [None; 2]);
+        assert_eq!([lanes.config_hash_for(0), lanes.config_hash_for(3)], [None; 2]);
         for count in [1, 2] {
-            assert_eq!(lanes.lanes_of(lanes.founders(count).unwrap().random_id(6, 7)), Some(count));
+            assert_eq!(
+                lanes.lanes_of(lanes.config_hash_for(count).unwrap().random_id(6, 7)),
+                Some(count)
+            );
         }
         assert_eq!(lanes.lanes_of(FoundingConfigHash::new("other", &NODES).random_id(6, 7)), None);
     }

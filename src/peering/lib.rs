@@ -40,7 +40,7 @@ pub use clock_offset::{ClockOffset, clocks_apart};
 pub use deadlines::HandshakeDeadlines;
 pub use detector::{Action, FailureDetector, silence_max};
 pub use dialer::Dialer;
-pub use handshake::{check_is_peer_batch_frame, check_request};
+pub use handshake::{check_client_frame_kind, check_is_peer_batch_frame};
 pub use identity::FoundingConfigHash;
 pub use incarnations::{
     IncarnationMismatch, IncarnationRecord, PeerIncarnationTable, REFUSED_INCARNATION_TTL,
@@ -53,4 +53,4 @@ pub use output::{
 };
 #[doc(hidden)]
 pub use planted::PLANTED_BUGS;
-pub use registry::{IncarnationStorage, NoSpace};
+pub use registry::{IncarnationFile, NoSpace};

@@ -32,7 +32,7 @@ use crate::deadlines::HandshakeDeadlines;
 use crate::detector::FailureDetector;
 use crate::incarnations::PeerIncarnationTable;
 use crate::output::{DialPurpose, InboundLink, Output, PeerCloseReason};
-use crate::registry::{IncarnationStorage, IncarnationStore};
+use crate::registry::{IncarnationFile, IncarnationStore};
 
 /// The identity and settings of one core.
 #[derive(Clone, Debug)]
@@ -52,9 +52,9 @@ pub struct Settings {
     /// The election timeout, from which the failure detector's timeout is derived.
     pub election_timeout: Micros,
     /// Where Redis clients reach the node, separated by commas.
-    pub resp_address: Option<String>,
+    pub resp_addresses: Option<String>,
     /// The comma-separated addresses of the Redis listeners that serve every key without redirects.
-    pub plain_address: Option<String>,
+    pub plain_resp_addresses: Option<String>,
     /// Encodes the map that is sent to a removed node, or in reply to a bootstrap inquiry.
     pub encode_map: fn(&ShardMap) -> Vec<u8>,
 }
@@ -75,9 +75,9 @@ pub struct PeerNodeStatus {
     /// The node's number of cores.
     pub core_count: u16,
     /// The addresses at which Redis clients reach the node.
-    pub resp_address: Option<String>,
+    pub resp_addresses: Option<String>,
     /// The addresses of the node's Redis listeners that serve every key without redirects.
-    pub plain_address: Option<String>,
+    pub plain_resp_addresses: Option<String>,
     /// On core 0: the offset of the node's clock, once the node has replied to a ping.
     pub clock_offset: Option<ClockOffset>,
     /// On core 0: the round-trip time of the node's last ping.
@@ -121,7 +121,7 @@ pub struct Peering<S> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SocketRole {
     /// An accepted connection whose handshake has not arrived yet.
-    Greeting,
+    AwaitingHello,
     InboundLink(PeerCore),
     InboundDetector(NodeId),
     /// An outgoing connection whose handshake is not answered yet.
@@ -188,18 +188,18 @@ impl<S: Copy + Ord> Peering<S> {
     pub fn tick(&mut self, now: Time) {
         while let Some(socket) = self.handshake_deadlines.pop_due(now) {
             let role = self.socket_roles.get(&socket);
-            if matches!(role, Some(SocketRole::Greeting | AwaitingHandshakeReply(_))) {
+            if matches!(role, Some(SocketRole::AwaitingHello | AwaitingHandshakeReply(_))) {
                 self.close(now, socket, PeerCloseReason::HandshakeTimeout);
             }
         }
-        self.watch_nodes(now);
+        self.poll_detectors(now);
         self.stop_monitoring_idle_nodes(now);
         self.close_idle_links(now);
     }
 
     /// Registers a connection that core 0 has accepted on the peer port.
     pub fn handle_accept(&mut self, now: Time, socket: S) {
-        self.socket_roles.insert(socket, SocketRole::Greeting);
+        self.socket_roles.insert(socket, SocketRole::AwaitingHello);
         self.handshake_deadlines.start_handshake(now, socket);
     }
 
@@ -209,11 +209,11 @@ impl<S: Copy + Ord> Peering<S> {
         (now, wall): (Time, WallTime),
         socket: S,
         frame: &Frame<'_>,
-        store: &mut dyn IncarnationStorage,
+        store: &mut dyn IncarnationFile,
     ) -> Option<InboundLink> {
         let taken = match *self.socket_roles.get(&socket)? {
             _ if self.has_rival_cluster => Err(PeerCloseReason::Superseded),
-            SocketRole::Greeting => match self.handle_peer_hello(now, socket, frame, store) {
+            SocketRole::AwaitingHello => match self.handle_peer_hello(now, socket, frame, store) {
                 Ok(inbound) => return inbound,
                 Err(ending) => Err(ending),
             },
@@ -295,11 +295,11 @@ impl<S: Copy + Ord> Peering<S> {
 
     /// Whether `socket` is an accepted connection whose handshake has not arrived yet.
     pub fn awaits_handshake(&self, socket: S) -> bool {
-        self.socket_roles.get(&socket) == Some(&SocketRole::Greeting)
+        self.socket_roles.get(&socket) == Some(&SocketRole::AwaitingHello)
     }
 
     /// Whether `socket` is an outgoing connection whose handshake has completed.
-    pub fn is_connected(&self, socket: S) -> bool {
+    pub fn is_outbound_established(&self, socket: S) -> bool {
         matches!(self.socket_roles.get(&socket), Some(OutboundEstablished(_)))
     }
 
@@ -310,7 +310,7 @@ impl<S: Copy + Ord> Peering<S> {
         let other_end = |role: SocketRole| {
             role.inbound_node().or(role.purpose().map(|dial| dial.target().node))
         };
-        self.close_all(now, |role| other_end(role) == Some(node), || PeerCloseReason::NodeRemoved);
+        self.close_if(now, |role| other_end(role) == Some(node), || PeerCloseReason::NodeRemoved);
         if self.nodes.remove(&node).is_some_and(|peer| peer.up) {
             self.outputs.push_back(Output::NodeDown(node));
         }
@@ -318,8 +318,8 @@ impl<S: Copy + Ord> Peering<S> {
 
     fn outgoing_closed(&mut self, now: Time, dial: DialPurpose) {
         match dial {
-            DialPurpose::Link(peer) => self.link_ended(now, peer),
-            DialPurpose::Detector(node) => self.detector_ended(now, node),
+            DialPurpose::Link(peer) => self.link_socket_closed(now, peer),
+            DialPurpose::Detector(node) => self.detector_socket_closed(now, node),
         }
     }
 
@@ -330,7 +330,7 @@ impl<S: Copy + Ord> Peering<S> {
         }
     }
 
-    fn close_all(
+    fn close_if(
         &mut self,
         now: Time,
         wanted: impl Fn(SocketRole) -> bool,

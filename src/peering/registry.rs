@@ -8,7 +8,7 @@ use sunstar_wire::handshake::Replaced;
 use crate::incarnations::{IncarnationMismatch, IncarnationRecord, PeerIncarnationTable};
 
 /// The file with the peers' accepted data directory IDs. It changes only rarely, so a write is allowed to block.
-pub trait IncarnationStorage {
+pub trait IncarnationFile {
     /// Replaces the file durably. Returns `false`, and leaves it unchanged, if the disk is full.
     fn store(&mut self, text: &str) -> bool;
 }
@@ -56,7 +56,7 @@ impl IncarnationStore {
         now: Time,
         node: NodeId,
         incarnation: Incarnation,
-        store: &mut dyn IncarnationStorage,
+        store: &mut dyn IncarnationFile,
     ) -> Result<(), NotAdmitted> {
         let Some(first) = self.incarnations.admit(now, node, incarnation)? else { return Ok(()) };
         Ok(self.accept(node, first, store)?)
@@ -68,19 +68,15 @@ impl IncarnationStore {
         second: u64,
         node: NodeId,
         incarnation: Incarnation,
-        store: &mut dyn IncarnationStorage,
+        store: &mut dyn IncarnationFile,
     ) -> Result<bool, NoSpace> {
         let record = self.incarnations.replacement_record(second, node, incarnation);
         record.map_or(Ok(false), |known| self.accept(node, known, store).map(|()| true))
     }
 
     /// Stores a peer's report that a node's disk was replaced. Returns whether it is new, as every ping repeats it.
-    pub(super) fn merge(
-        &mut self,
-        reported: &Replaced,
-        store: &mut dyn IncarnationStorage,
-    ) -> bool {
-        let newer = self.incarnations.check_replacement(reported);
+    pub(super) fn merge(&mut self, reported: &Replaced, store: &mut dyn IncarnationFile) -> bool {
+        let newer = self.incarnations.replacement_if_newer(reported);
         let Some((known, changes)) = newer else { return false };
         self.accept(reported.node, known, store).is_ok() && changes
     }
@@ -89,7 +85,7 @@ impl IncarnationStore {
         &mut self,
         node: NodeId,
         known: IncarnationRecord,
-        store: &mut dyn IncarnationStorage,
+        store: &mut dyn IncarnationFile,
     ) -> Result<(), NoSpace> {
         let mut changed = self.incarnations.clone();
         changed.accept(node, known);
@@ -121,7 +117,7 @@ pub(crate) mod tests {
         pub(crate) is_full: bool,
     }
 
-    impl IncarnationStorage for Disk {
+    impl IncarnationFile for Disk {
         fn store(&mut self, text: &str) -> bool {
             if !self.is_full {
                 text.clone_into(&mut self.file_contents);
@@ -142,7 +138,7 @@ pub(crate) mod tests {
         registry
     }
 
-    fn report(incarnation: u64, generation: u64) -> Replaced {
+    fn replaced(incarnation: u64, generation: u64) -> Replaced {
         Replaced { node: N2, incarnation: Incarnation(incarnation), generation }
     }
 
@@ -160,7 +156,7 @@ pub(crate) mod tests {
         let other = IncarnationMismatch { node: N2, known, claimed };
         assert_eq!(error, NotAdmitted::OtherIncarnation(other));
         assert_eq!(reopened.admit(NOW, NodeId(3), Incarnation(0xB), disk), Ok(()));
-        assert!(reopened.incarnations.is_first(N2));
+        assert!(reopened.incarnations.is_unreplaced(N2));
         assert!(reopened.incarnations.replacements().is_empty());
 
         assert_eq!(reopened.replace(1, N2, Incarnation(0xC), disk), Ok(true));
@@ -169,30 +165,32 @@ pub(crate) mod tests {
         assert_eq!(reopened.admit(NOW, N2, Incarnation(0xC), disk), Ok(()));
         let old_disk = reopened.admit(NOW, N2, Incarnation(0xA), disk);
         old_disk.expect_err("the old disk is refused for ever");
-        assert!(!reopened.incarnations.is_first(N2));
-        assert_eq!(reopened.incarnations.replacements(), [report(0xC, 1)]);
+        assert!(!reopened.incarnations.is_unreplaced(N2));
+        assert_eq!(reopened.incarnations.replacements(), [replaced(0xC, 1)]);
     }
 
     #[test]
     fn the_higher_generation_wins() {
         let disk = &mut Disk::default();
         let mut registry = registry_with_n2(0xA, disk);
-        assert!(!registry.merge(&report(0xF, 0), disk), "generation 0 replaces nothing");
-        assert!(registry.merge(&report(0xC, 2), disk));
-        assert!(!registry.merge(&report(0xF, 1), disk) && !registry.merge(&report(0xC, 2), disk));
-        assert!(!registry.merge(&report(0xB, 2), disk));
-        assert!(registry.merge(&report(0xD, 2), disk), "one wins");
+        assert!(!registry.merge(&replaced(0xF, 0), disk), "generation 0 replaces nothing");
+        assert!(registry.merge(&replaced(0xC, 2), disk));
+        assert!(
+            !registry.merge(&replaced(0xF, 1), disk) && !registry.merge(&replaced(0xC, 2), disk)
+        );
+        assert!(!registry.merge(&replaced(0xB, 2), disk));
+        assert!(registry.merge(&replaced(0xD, 2), disk), "one wins");
         assert_eq!(registry.replace(1, N2, Incarnation(0xE), disk), Ok(true));
         let replacements = registry.incarnations.replacements();
-        assert_eq!(replacements, [report(0xE, 3)], "despite an early clock");
-        assert!(!registry.merge(&report(0xE, 4), disk), "the same one, let in elsewhere too");
-        assert_eq!(registry.incarnations.replacements(), [report(0xE, 4)]);
-        // A peer's disk may have been replaced before first contact. A report of that must clear `is_first`.
+        assert_eq!(replacements, [replaced(0xE, 3)], "despite an early clock");
+        assert!(!registry.merge(&replaced(0xE, 4), disk), "the same one, let in elsewhere too");
+        assert_eq!(registry.incarnations.replacements(), [replaced(0xE, 4)]);
+        // A peer's disk may have been replaced before first contact. A report of that must clear `is_unreplaced`.
         let disk = &mut Disk::default();
         let mut registry = registry_with_n2(0xE, disk);
-        assert!(registry.incarnations.is_first(N2));
-        assert!(registry.merge(&report(0xE, 3), disk));
-        assert!(!registry.incarnations.is_first(N2));
+        assert!(registry.incarnations.is_unreplaced(N2));
+        assert!(registry.merge(&replaced(0xE, 3), disk));
+        assert!(!registry.incarnations.is_unreplaced(N2));
     }
 
     /// One node admits incarnation 0xE for n2, and fails before announcing it. The others later admit 0xC instead.
@@ -237,7 +235,7 @@ pub(crate) mod tests {
         assert!(error.to_string().contains("make room"), "{error}");
         assert_eq!(registry.incarnations.known(n3), None);
         assert_eq!(registry.replace(1, N2, Incarnation(0xC), disk), Err(NoSpace { node: N2 }));
-        assert!(!registry.merge(&report(0xC, 1), disk), "it is told again");
+        assert!(!registry.merge(&replaced(0xC, 1), disk), "it is told again");
         let reopened = open_registry(disk);
         assert_eq!(reopened.incarnations.known(N2), registry.incarnations.known(N2));
         assert_eq!(reopened.incarnations.known(n3), None);
@@ -245,7 +243,7 @@ pub(crate) mod tests {
 
         disk.is_full = false;
         registry.admit(NOW, n3, Incarnation(0xB), disk).expect("there is room");
-        assert!(registry.merge(&report(0xC, 1), disk));
+        assert!(registry.merge(&replaced(0xC, 1), disk));
         let reopened = open_registry(disk);
         assert_eq!(reopened.incarnations.to_string(), registry.incarnations.to_string());
     }

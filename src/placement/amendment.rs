@@ -29,7 +29,7 @@ pub struct AmendedGroup {
     /// The group's new members, ascending.
     pub members: Vec<NodeId>,
     /// The group's preferred leader.
-    pub leader: NodeId,
+    pub preferred_leader: NodeId,
 }
 
 impl MapAmendment {
@@ -44,7 +44,7 @@ impl MapAmendment {
         let changed_groups = changed.map(|info| AmendedGroup {
             group: info.id,
             members: info.members.clone(),
-            leader: info.preferred_leader,
+            preferred_leader: info.preferred_leader,
         });
         let mut moved_slots = owner_ranges(wanted.owners());
         moved_slots.retain(|&(first, last, owner)| {

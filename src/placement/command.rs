@@ -50,7 +50,7 @@ pub enum Command {
         group: GroupId,
         /// The group's new members.
         members: Vec<NodeId>,
-        /// The group's `members_epoch` before the operator changed its members. If the shard map has assigned it
+        /// The group's `epoch` before the operator changed its members. If the shard map has assigned it
         /// members since, those win.
         epoch: u64,
     },
@@ -251,7 +251,7 @@ pub enum ChangeReason {
     /// Slots were moved by [`Command::Move`].
     Move {
         /// The number of slots that changed owner.
-        slots: u32,
+        slot_count: u32,
         /// The destination group.
         to: GroupId,
     },
@@ -292,7 +292,7 @@ impl fmt::Display for ChangeReason {
                 write!(f, "leave")?;
                 groups.iter().try_for_each(|group| write!(f, " {group}"))
             }
-            Self::Move { slots, to } => write!(f, "move {slots} slots to {to}"),
+            Self::Move { slot_count: slots, to } => write!(f, "move {slots} slots to {to}"),
             Self::AddNode(node) => write!(f, "add node {node}"),
             Self::Drain(node) => write!(f, "drain {node}"),
             Self::Undrain(node) => write!(f, "undrain {node}"),

@@ -258,7 +258,7 @@ pub(crate) mod tests {
         let mut loads: BTreeMap<_, _> =
             (1..=3_u32).map(|id| (NodeId(id.into()), load_with_saturated_core(id, smp))).collect();
         loads.values_mut().for_each(change);
-        LoadForecast::from_loads(consolidated_master(3, smp).latest(), &loads)
+        LoadForecast::from_loads(consolidated_master(3, smp).map(), &loads)
             .is_some_and(|it| it.reason_not_to_spread().is_none())
     }
 

@@ -110,7 +110,7 @@ mod tests {
         }
 
         /// Returns the groups that own the test slot in the shard maps of `epoch - 1` and `epoch`.
-        fn slot_owners(&self, epoch: u64) -> (GroupId, GroupId) {
+        fn owners_before_and_at(&self, epoch: u64) -> (GroupId, GroupId) {
             let owner_at = |epoch| self.master.map_at(epoch).map(|map| map.group_of(SLOT));
             let is = owner_at(epoch).expect("remembered");
             (owner_at(epoch - 1).unwrap_or(is), is)
@@ -120,13 +120,13 @@ mod tests {
         fn advance_one_group(&mut self, random: &mut fastrand::Rng) {
             let group = GroupId(random.u32(1..=TEST_GROUP_COUNT));
             let epoch = self.epoch(group);
-            let (was, is) = self.slot_owners(epoch);
+            let (was, is) = self.owners_before_and_at(epoch);
             if was != is && [was, is].contains(&group) && epoch > self.owned_since_epoch {
                 if self.owner_group == was && [was, is].map(|group| self.epoch(group)) == [epoch; 2]
                 {
                     (self.owner_group, self.owned_since_epoch) = (is, epoch);
                 }
-            } else if epoch < self.master.latest().epoch {
+            } else if epoch < self.master.map().epoch {
                 self.epoch_by_group[group.0 as usize - 1] += 1;
             }
         }
@@ -134,9 +134,9 @@ mod tests {
         /// Returns the group to which `group` redirects requests when it lacks the slot.
         fn redirect_target_of(&self, group: GroupId) -> GroupId {
             let epoch = self.epoch(group);
-            match self.slot_owners(epoch) {
+            match self.owners_before_and_at(epoch) {
                 (was, is) if was != is && is == group && epoch > self.owned_since_epoch => was,
-                _ => self.master.latest().redirect_target(SLOT, group, epoch).expect("remembered"),
+                _ => self.master.map().redirect_target(SLOT, group, epoch).expect("remembered"),
             }
         }
     }
@@ -147,18 +147,18 @@ mod tests {
         for seed in 0..200 {
             let mut random = fastrand::Rng::with_seed(seed);
             let master = new_master();
-            let owner_group = master.latest().group_of(SLOT);
+            let owner_group = master.map().group_of(SLOT);
             let epoch_by_group = vec![1; TEST_GROUP_COUNT as usize];
             let mut world =
                 MigrationModel { master, epoch_by_group, owner_group, owned_since_epoch: 1 };
             for _ in 0..100 {
-                if random.u32(0..4) == 0 && world.master.latest().epoch < 12 {
+                if random.u32(0..4) == 0 && world.master.map().epoch < 12 {
                     let slot = if random.u32(0..4) == 0 { OTHER_SLOT } else { SLOT };
                     move_slot(&mut world.master, slot, random.u32(1..=TEST_GROUP_COUNT));
                 }
                 world.advance_one_group(&mut random);
                 newest_is_wrong +=
-                    u32::from(world.master.latest().group_of(SLOT) != world.owner_group);
+                    u32::from(world.master.map().group_of(SLOT) != world.owner_group);
                 for first in (1..=TEST_GROUP_COUNT).map(GroupId) {
                     let (mut current, mut hops) = (first, 0);
                     while current != world.owner_group {
@@ -179,7 +179,7 @@ mod tests {
         for turn in 0..2 * HANDOVER_EPOCHS_KEPT as u64 {
             move_slot(&mut master, SLOT, u32::try_from(turn % 2).expect("small") + 2);
         }
-        let map = master.latest();
+        let map = master.map();
         assert_eq!(map.handovers().count(), HANDOVER_EPOCHS_KEPT);
         assert_eq!(map.group_of(SLOT), GroupId(3));
         assert_eq!(map.redirect_target(SLOT, GroupId(3), 1), Some(GroupId(2)));
@@ -195,7 +195,7 @@ mod tests {
         let mut master = new_master();
         move_slot(&mut master, SLOT, 2);
         move_slot(&mut master, SLOT, 3);
-        let parts = master.latest().to_parts();
+        let parts = master.map().to_parts();
         let corruptions: [fn(&mut Vec<Handover>); 7] = [
             |list| list[1].epoch = 4,
             |list| list[0].epoch = 1,

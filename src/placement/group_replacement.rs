@@ -16,8 +16,12 @@ impl Master {
     ///
     /// The caller must know that these groups hold no slots. `up`: the nodes that are up, ascending, with their incarnations.
     /// There are no commands if one of the groups owns slots, or too few nodes are up for a new group.
-    pub fn successors(&self, quorumless: &[GroupId], up: &[(NodeId, Incarnation)]) -> Vec<Command> {
-        let (map, policy) = (self.latest(), self.policy());
+    pub fn replacement_commands(
+        &self,
+        quorumless: &[GroupId],
+        up: &[(NodeId, Incarnation)],
+    ) -> Vec<Command> {
+        let (map, policy) = (self.map(), self.policy());
         let mut targets = policy.eligible_nodes(map);
         let replicas = targets.len().min(policy.replicas.into());
         targets.retain(|node| up.iter().any(|it| it.0 == *node) && !policy.away.contains(node));
@@ -41,7 +45,7 @@ impl Master {
     /// Applies the command `plain` without its usual rebalancing: no slot or replica moves, and new groups go on the
     /// nodes `targets`. Returns the command as modified, or `None` if it is rejected.
     fn apply_without_moving_data(&mut self, plain: Command, targets: &[NodeId]) -> Option<Command> {
-        let (before, mut draft) = (self.latest(), self.working_copy());
+        let (before, mut draft) = (self.map(), self.working_copy());
         draft.apply(&plain).ok()?;
         let mut wanted = draft.map.clone();
         wanted.slot_owners_mut().copy_from_slice(before.owners());
@@ -94,24 +98,24 @@ mod tests {
         first.apply(&gather, WallTime(0)).unwrap();
         let (up, quorumless) =
             ([1, 2, 3].map(|id| (NodeId(id), Incarnation(id))), [2, 4].map(GroupId));
-        assert_eq!(first.successors(&[GroupId(1)], &up), [], "it owns slots");
-        assert_eq!(first.successors(&quorumless, &up[..2]), [], "too few nodes are up");
+        assert_eq!(first.replacement_commands(&[GroupId(1)], &up), [], "it owns slots");
+        assert_eq!(first.replacement_commands(&quorumless, &up[..2]), [], "too few nodes are up");
         for done in 0..=4 {
             let mut master = first.clone();
             for count in [done, usize::MAX] {
                 let mut left = quorumless.to_vec();
-                left.retain(|&group| master.latest().group(group).is_some());
-                for command in master.successors(&left, &up).iter().take(count) {
+                left.retain(|&group| master.map().group(group).is_some());
+                for command in master.replacement_commands(&left, &up).iter().take(count) {
                     master.apply(command, WallTime(0)).unwrap();
-                    assert!(master.latest().handovers().eq(first.latest().handovers()));
+                    assert!(master.map().handovers().eq(first.map().handovers()));
                 }
             }
-            let map = master.latest();
+            let map = master.map();
             assert_eq!(map.groups.len(), if done == 1 { 7 } else { 5 });
             assert_eq!(map.lanes.len(), map.groups.len());
             for info in map.all_groups() {
                 assert!(!quorumless.contains(&info.id.base()));
-                match first.latest().group(info.id) {
+                match first.map().group(info.id) {
                     Some(known) => assert_eq!(info, known),
                     None => assert_eq!(info.incarnations, up),
                 }

@@ -40,11 +40,11 @@ pub struct Change {
     /// The previous shard map entry of the shard master's own group, if it changed.
     pub old_meta_group: Option<GroupInfo>,
     /// The nodes that started or stopped draining.
-    pub drain_diff: Vec<NodeId>,
+    pub toggled_draining: Vec<NodeId>,
     /// The groups that this change marked or unmarked for removal from the cluster.
     pub toggled_leaving: Vec<GroupId>,
     /// How slots were distributed over groups before this shard map change.
-    pub layout: Layout,
+    pub old_layout: Layout,
 }
 
 /// The undo record for a list that is sorted by ID.
@@ -69,18 +69,18 @@ impl Change {
             at,
             reason,
             author: None,
-            layout: before.layout,
+            old_layout: before.layout,
             moved_ranges: moved_slot_ranges(before, after),
             node_diff: SortedListDiff::from_lists(&before.nodes, &after.nodes, |node| node.id),
             group_diff: SortedListDiff::from_lists(&old_groups, &new_groups, |group| group.id),
             old_meta_group: (before.meta != after.meta).then(|| before.meta.clone()),
-            drain_diff: (&before.draining ^ &after.draining).into_iter().collect(),
+            toggled_draining: (&before.draining ^ &after.draining).into_iter().collect(),
             toggled_leaving: (&before.leaving ^ &after.leaving).into_iter().collect(),
         }
     }
 
     /// Returns the number of slots that changed owner.
-    pub fn moved_slots(&self) -> u32 {
+    pub fn moved_slot_count(&self) -> u32 {
         self.moved_ranges.iter().map(|&(first, last, _)| u32::from(last - first) + 1).sum()
     }
 
@@ -96,7 +96,10 @@ impl Change {
             _ => 0,
         };
         let slots = self.moved_ranges.len() + self.toggled_leaving.len() + in_reason;
-        slots + self.node_diff.item_count() + self.group_diff.item_count() + self.drain_diff.len()
+        slots
+            + self.node_diff.item_count()
+            + self.group_diff.item_count()
+            + self.toggled_draining.len()
     }
 
     /// Reverts `map` to the previous epoch, which also validates a change received from another node. After an error,
@@ -107,8 +110,8 @@ impl Change {
         }
         map.handovers.undo(map.epoch);
         map.epoch -= 1;
-        map.layout = self.layout;
-        toggle_keys_in_set(&mut map.draining, &self.drain_diff);
+        map.layout = self.old_layout;
+        toggle_keys_in_set(&mut map.draining, &self.toggled_draining);
         toggle_keys_in_set(&mut map.leaving, &self.toggled_leaving);
         if let Some(meta) = &self.old_meta_group {
             map.meta = meta.clone();

@@ -124,14 +124,14 @@ pub(crate) mod tests {
     /// Redistributes the slots according to `layout`, and returns how many groups then own slots.
     fn apply_layout(master: &mut Master, layout: Layout) -> Result<usize, Refusal> {
         master.apply(&Command::Arrange(layout), WallTime(0))?;
-        Ok(master.latest().owning_groups().len())
+        Ok(master.map().owning_groups().len())
     }
 
     #[test]
     fn a_new_cluster_puts_its_slots_in_the_fewest_groups_that_load_nodes_evenly() {
         for (nodes, owners) in [(1, 1), (2, 1), (3, 1), (4, 4), (5, 5), (6, 2), (9, 3)] {
             let mut master = consolidated_master(nodes, 4);
-            assert_eq!(master.latest().owning_groups().len(), owners, "{nodes} nodes");
+            assert_eq!(master.map().owning_groups().len(), owners, "{nodes} nodes");
             assert_eq!(apply_layout(&mut master, Layout::Widened), Err(Refusal::NoChange));
         }
     }
@@ -171,6 +171,6 @@ pub(crate) mod tests {
         let moved = Command::Move { slots: Slot::all().skip(9).collect(), to: GroupId(3) };
         master.apply(&moved, WallTime(0)).unwrap();
         apply_layout(&mut master, Layout::Pinned).unwrap();
-        assert_eq!(master.latest().owning_groups(), [GroupId(3)]);
+        assert_eq!(master.map().owning_groups(), [GroupId(3)]);
     }
 }

@@ -50,7 +50,7 @@ impl LayoutPlanner {
         self.last_report_times.retain(|_, at| now <= *at + REPORT_LIFETIME);
         self.node_loads.retain(|node, _| self.last_report_times.contains_key(node));
         let since = self.spread_wanted_since.take().unwrap_or(now);
-        let (map, policy) = (master.latest(), master.policy());
+        let (map, policy) = (master.map(), master.policy());
         let has_reported = |node| self.node_loads.contains_key(node) || policy.lost.contains(node);
         let is_known = is_settled && map.nodes.iter().all(|node| has_reported(&node.id));
         self.load_forecast =

@@ -57,7 +57,7 @@ pub use layout_planner::LayoutPlanner;
 pub use master::{Master, MasterParts};
 pub use planning::{
     BackupTaskState, GroupUsage, MasterView, MemberMismatch, NodeState, OperatorRequest,
-    OperatorRequestVerdict, PlanStatus, RangeUsage, SafetyViolation, Supervisor, mebibytes,
+    OperatorRequestVerdict, PlanStatus, RangeUsage, SafetyViolation, Supervisor, format_mebibytes,
 };
 pub use policy::{
     Policy, PolicyChange, PolicyOverrides, REPLICA_COUNTS, ZoneLossImpact, check_zone,

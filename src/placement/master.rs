@@ -35,7 +35,7 @@ pub struct Master {
     users: UserTable,
     /// The groups declared lost, from a forced recovery of the shard master until [`Master::finish_recovery`]. The map must
     /// not change meanwhile: other nodes may already know a different map under the next epoch number.
-    recovery: Option<Vec<GroupId>>,
+    lost_groups: Option<Vec<GroupId>>,
     policy: Policy,
     catalogue: BackupCatalogue,
 }
@@ -43,7 +43,7 @@ pub struct Master {
 /// The unvalidated fields of a `Master`, as received from another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MasterParts {
-    /// The latest shard map; see [`Master::latest`].
+    /// The latest shard map; see [`Master::map`].
     pub map: MapParts,
     /// The retained changes of the shard map, oldest first; see [`Master::map_history`].
     pub map_history: Vec<Change>,
@@ -51,8 +51,8 @@ pub struct MasterParts {
     pub next_group: GroupId,
     /// The cluster's user table; see [`Master::users`].
     pub users: UserTable,
-    /// The groups declared lost by an unfinished quorum recovery; see [`Master::unreconciled_lost_groups`].
-    pub recovery: Option<Vec<GroupId>>,
+    /// The groups declared lost by an unfinished quorum recovery; see [`Master::lost_groups`].
+    pub lost_groups: Option<Vec<GroupId>>,
     /// The placement policy; see [`Master::policy`].
     pub policy: Policy,
     /// The list of backups and their schedule; see [`Master::catalogue`].
@@ -68,7 +68,7 @@ impl Master {
             map_history: MapHistory::default(),
             next_group,
             users: UserTable::default(),
-            recovery: None,
+            lost_groups: None,
             policy: Policy::default(),
             catalogue: BackupCatalogue::default(),
         }
@@ -79,7 +79,7 @@ impl Master {
     /// # Errors
     /// If the map is invalid, the history does not lead to it, or the next group ID is already used.
     pub fn from_parts(parts: MasterParts) -> Result<Self, PlacementError> {
-        let MasterParts { next_group, users, recovery, policy, catalogue, .. } = parts;
+        let MasterParts { next_group, users, lost_groups, policy, catalogue, .. } = parts;
         let map = ShardMap::from_parts(parts.map)?;
         if let Some(&GroupInfo { id: group, .. }) = map.groups.last()
             && group >= next_group
@@ -87,11 +87,11 @@ impl Master {
             return Err(PlacementError::UnallocatedGroupId { next: next_group, group });
         }
         let map_history = MapHistory::try_new(&map, parts.map_history)?;
-        Ok(Self { map, map_history, next_group, users, recovery, policy, catalogue })
+        Ok(Self { map, map_history, next_group, users, lost_groups, policy, catalogue })
     }
 
     /// Returns the latest shard map.
-    pub fn latest(&self) -> &ShardMap {
+    pub fn map(&self) -> &ShardMap {
         &self.map
     }
 
@@ -150,12 +150,12 @@ impl Master {
     /// Returns the groups declared lost, if the shard master has had a forced quorum recovery and slot ownership has
     /// not been reconciled yet.
     pub fn unreconciled_lost_groups(&self) -> Option<&[GroupId]> {
-        self.recovery.as_deref()
+        self.lost_groups.as_deref()
     }
 
     /// Records that the shard master may have lost log entries. Commands are rejected until [`Self::finish_recovery`].
     pub fn begin_recovery(&mut self, abandoned: Vec<GroupId>) {
-        self.recovery = Some(abandoned);
+        self.lost_groups = Some(abandoned);
     }
 
     /// Ends the recovery from a lost majority: creates the shard map of `epoch` from `newest`, the newest that any node
@@ -184,7 +184,7 @@ impl Master {
         if before.epoch != self.map.epoch {
             self.map_history = MapHistory::default();
         }
-        (self.map, self.recovery) = (before, None);
+        (self.map, self.lost_groups) = (before, None);
         Ok(self.install_next_map(draft, ChangeReason::Recover(losses), at, None))
     }
 
@@ -206,7 +206,7 @@ impl Master {
         at: WallTime,
         author: Option<&str>,
     ) -> Result<u64, Refusal> {
-        if self.recovery.is_some() {
+        if self.lost_groups.is_some() {
             return Err(Refusal::Recovering);
         }
         if let Command::Catalogue(change) = command {
@@ -232,7 +232,7 @@ impl Master {
         at: WallTime,
         version: ClusterVersion,
     ) -> Result<u64, Refusal> {
-        if self.recovery.is_some() {
+        if self.lost_groups.is_some() {
             return Err(Refusal::Recovering);
         }
         let has_changed = self.catalogue.apply(change, at.0 / 1_000, version);

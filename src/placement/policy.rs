@@ -16,7 +16,7 @@ pub const REPLICA_COUNTS: [u8; 4] = [1, 3, 5, 7];
 const ZONE_NAME_BYTES_MAX: usize = 63;
 
 /// How many seconds a new cluster waits before it replaces a node that is down.
-const REPLACE_AFTER_S: u32 = 300;
+const DEFAULT_REPLACE_AFTER_S: u32 = 300;
 
 /// The operator's settings for replica placement, repair and balancing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,7 +112,11 @@ impl Default for Policy {
 impl PolicyOverrides {
     /// Returns the initial settings of a new cluster.
     pub fn for_new_cluster(balances: bool) -> Self {
-        Self { replace_after_s: Some(REPLACE_AFTER_S), balances: Some(balances), ..Self::default() }
+        Self {
+            replace_after_s: Some(DEFAULT_REPLACE_AFTER_S),
+            balances: Some(balances),
+            ..Self::default()
+        }
     }
 
     /// Returns only the settings that differ from `earlier`.

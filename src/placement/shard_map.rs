@@ -199,7 +199,7 @@ impl ShardMap {
     }
 
     /// Whether a draining node is still a member of a group, which only a `MapAmendment` can cause.
-    pub(super) fn has_drained_members(&self) -> bool {
+    pub(super) fn has_draining_members(&self) -> bool {
         self.all_groups().flat_map(|group| &group.members).any(|node| self.draining.contains(node))
     }
 

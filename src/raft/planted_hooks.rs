@@ -70,7 +70,7 @@ impl RaftConfig {
             return Cow::Owned(merge_joint_voters(members));
         }
         if self.has_bug(Bug::LearnersVotesCount) {
-            return Cow::Owned(with_voters(members, members.learners.iter().copied()));
+            return Cow::Owned(with_extra_voters(members, members.learners.iter().copied()));
         }
         Cow::Borrowed(members)
     }
@@ -81,10 +81,10 @@ impl RaftConfig {
             return Cow::Owned(merge_joint_voters(members));
         }
         if self.has_bug(Bug::LearnersCount) {
-            return Cow::Owned(with_voters(members, members.learners.iter().copied()));
+            return Cow::Owned(with_extra_voters(members, members.learners.iter().copied()));
         }
         if self.has_bug(Bug::RemovedLeaderCountsItself) {
-            return Cow::Owned(with_voters(members, [self.node]));
+            return Cow::Owned(with_extra_voters(members, [self.node]));
         }
         Cow::Borrowed(members)
     }
@@ -102,7 +102,10 @@ fn merge_joint_voters(members: &Configuration) -> Configuration {
     Configuration::new(members.voters.iter().chain(&members.outgoing).copied())
 }
 
-fn with_voters(members: &Configuration, more: impl IntoIterator<Item = NodeId>) -> Configuration {
+fn with_extra_voters(
+    members: &Configuration,
+    more: impl IntoIterator<Item = NodeId>,
+) -> Configuration {
     let voters = members.voters.iter().copied().chain(more);
     Configuration { outgoing: members.outgoing.clone(), ..Configuration::new(voters) }
 }

@@ -18,7 +18,7 @@ impl Raft {
         match input {
             Input::Tick => self.tick(now, output),
             Input::Message(message) => self.receive(now, message, output),
-            Input::Appended { term, index } => self.handle_appended(now, term, index, output),
+            Input::Appended { term, index } => self.handle_persisted(now, term, index, output),
             Input::Applied { index } => self.handle_applied(index, output),
             Input::Compacted { snapshot, keep_from } => {
                 self.compact_log_after_snapshot(snapshot, keep_from);
@@ -86,7 +86,7 @@ impl Raft {
             Ordering::Less => return self.reject_stale_term(now, &message, output),
             Ordering::Greater => {
                 if self.ignores_vote_request(now, &message) {
-                    return self.handle_ignored_vote(now, message.from, output);
+                    return self.on_ignored_request(now, message.from, output);
                 }
                 if self.config.should_adopt_message_term(&message.body) {
                     let leader = message.body.is_from_leader().then_some(message.from);
@@ -147,7 +147,7 @@ impl Raft {
             }
             Body::TimeoutNow => self.handle_timeout_now(now, from, output),
             Body::Propose { request, kind, payload } => {
-                let forwarded = Forwarded { from, request, kind, payload };
+                let forwarded = Forwarded { from, request_id: request, kind, payload };
                 self.handle_propose(term, forwarded, output);
             }
             Body::ProposeResponse { request, result } => {

@@ -35,7 +35,7 @@ impl Raft {
             Role::Leader(leader) => {
                 let round = leader.reads.oldest_pending_round();
                 let interval = self.config.heartbeat_interval;
-                let due = leader.peers.iter().map(|peer| peer.heartbeat_due(interval, round));
+                let due = leader.peers.iter().map(|peer| peer.heartbeat_due_at(interval, round));
                 let transfer_deadline = leader.transfer.map_or(NEVER, |transfer| transfer.deadline);
                 let due = due.chain(self.reads_late_at());
                 due.fold(self.quorum_deadline(leader).min(transfer_deadline), Time::min)

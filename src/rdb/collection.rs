@@ -60,7 +60,7 @@ impl Collection {
     }
 
     /// Returns the bytes of memory that the collection takes.
-    pub fn size(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         self.bytes.len()
             + size_of_val(self.lengths.as_slice())
             + size_of_val(self.field_expiries.as_slice())
@@ -215,7 +215,7 @@ impl CollectionBuilder {
         if self.collection.is_none() {
             return input.skip_string();
         }
-        let Some(bytes) = input.string_up_to(input.packed_bytes_max(PACKED_BYTES_MAX))? else {
+        let Some(bytes) = input.read_string_up_to(input.packed_bytes_max(PACKED_BYTES_MAX))? else {
             self.collection = None;
             return Ok(());
         };
@@ -223,8 +223,9 @@ impl CollectionBuilder {
     }
 
     fn push(&mut self, text: &[u8]) -> Option<()> {
-        self.collection
-            .take_if(|it| text.len() > self.string_bytes_max || it.size() > self.total_bytes_max);
+        self.collection.take_if(|it| {
+            text.len() > self.string_bytes_max || it.memory_bytes() > self.total_bytes_max
+        });
         let Some(collection) = &mut self.collection else { return Some(()) };
         match collection.kind {
             Type::List => collection.push(&[], text),

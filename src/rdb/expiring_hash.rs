@@ -13,7 +13,7 @@ use sunstar_base::decimal;
 
 use crate::collection::PACKED_BYTES_MAX;
 use crate::input::Input;
-use crate::output::{ByteSink, push_number, push_string};
+use crate::output::{ByteSink, push_length_u64, push_string};
 use crate::{Collection, Element, Error, Type, VALKEY_VERSION, Value};
 
 pub(crate) const VALKEY_HASH_TYPE: u8 = 22;
@@ -55,16 +55,17 @@ pub(crate) fn read_expiring_hash(
             let date = u64::try_from(i64::from_le_bytes(input.read_array()?));
             deadline = date.map_or(0, |date| date.clamp(1, EXPIRY_MS_MAX));
         }
-        hash = hash.filter(|it| it.size() <= size_max).zip(field).map(|(mut hash, field)| {
-            hash.push_field_with_expiry(&field.0, &field.1, deadline);
-            hash
-        });
+        hash =
+            hash.filter(|it| it.memory_bytes() <= size_max).zip(field).map(|(mut hash, field)| {
+                hash.push_field_with_expiry(&field.0, &field.1, deadline);
+                hash
+            });
     }
     Ok(hash.map_or(Value::TooLarge, Value::Collection))
 }
 
 fn read_packed(input: &mut Input<impl Read>, size_max: usize) -> Result<Value, Error> {
-    let Some(bytes) = input.string_up_to(input.packed_bytes_max(PACKED_BYTES_MAX))? else {
+    let Some(bytes) = input.read_string_up_to(input.packed_bytes_max(PACKED_BYTES_MAX))? else {
         return Ok(Value::TooLarge);
     };
     let (mut hash, mut texts) = (Collection::new(Type::Hash), Vec::<Vec<u8>>::new());
@@ -76,10 +77,10 @@ fn read_packed(input: &mut Input<impl Read>, size_max: usize) -> Result<Value, E
         let date = u64::try_from(decimal::read(text)?).ok().filter(|&it| it <= EXPIRY_MS_MAX)?;
         hash.push_field_with_expiry(name, value, date);
         texts.clear();
-        (hash.size() <= size_max).then_some(())
+        (hash.memory_bytes() <= size_max).then_some(())
     });
     match whole {
-        _ if hash.size() > size_max => Ok(Value::TooLarge),
+        _ if hash.memory_bytes() > size_max => Ok(Value::TooLarge),
         Some(()) if texts.is_empty() => Ok(Value::Collection(hash)),
         _ => Err(INVALID_HASH),
     }
@@ -98,7 +99,7 @@ pub fn shifted_expiry(deadline: u64, by_ms: i64) -> u64 {
 pub(crate) fn write_field(field: Element<'_>, code: u8, earliest: u64, out: &mut impl ByteSink) {
     let Element { name, value, deadline } = field;
     if code == REDIS_HASH_TYPE {
-        push_number(out, if deadline == 0 { 0 } else { deadline - earliest + 1 });
+        push_length_u64(out, if deadline == 0 { 0 } else { deadline - earliest + 1 });
     }
     push_string(out, name);
     push_string(out, value);

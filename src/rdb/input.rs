@@ -64,7 +64,7 @@ impl<R: Read> Input<R> {
 
     /// Reads a string. Skips it and returns `None` if it exceeds `string_bytes_max` bytes.
     pub(crate) fn read_string(&mut self) -> Result<Option<Vec<u8>>, Error> {
-        self.string_up_to(self.string_bytes_max)
+        self.read_string_up_to(self.string_bytes_max)
     }
 
     /// Returns the size limit of a packed encoding: `default` bytes, or more if the longest element needs it.
@@ -82,7 +82,7 @@ impl<R: Read> Input<R> {
         }
     }
 
-    pub(crate) fn string_up_to(&mut self, limit: usize) -> Result<Option<Vec<u8>>, Error> {
+    pub(crate) fn read_string_up_to(&mut self, limit: usize) -> Result<Option<Vec<u8>>, Error> {
         match self.read_encoding()? {
             Integer(number) => Ok(Some(Decimal::new(number).as_slice().to_vec())),
             Plain(length) => match checked_length(length, limit) {

@@ -40,17 +40,17 @@ pub use value::{TypeName, Value};
 pub use writer::{CollectionWriter, Writer};
 
 /// The RDB version of Redis 7.4.
-pub const REDIS_7_4: u16 = 12;
+pub const REDIS_7_4_VERSION: u16 = 12;
 
 /// The RDB version of Redis 8.8: the newest Redis version whose types are all known.
-pub const REDIS_8_8: u16 = 14;
+pub const REDIS_8_8_VERSION: u16 = 14;
 
 /// The RDB version of Valkey 9. It extends version 11, and gives the codes that Redis added later other meanings.
 const VALKEY_VERSION: u16 = 80;
 
 /// Whether a version has the types and opcodes that Redis added after 7.4.
-const fn is_redis_8(version: u16) -> bool {
-    version > REDIS_7_4 && version < VALKEY_VERSION
+const fn has_redis_8_types(version: u16) -> bool {
+    version > REDIS_7_4_VERSION && version < VALKEY_VERSION
 }
 
 static CRC: crc::Crc<u64, crc::Table<16>> =

@@ -24,7 +24,7 @@ pub(crate) fn decode_intset(mut bytes: &[u8], take: ElementVisitor<'_>) -> Optio
     if !matches!(width, 2 | 4 | 8) || bytes.len() != width * count {
         return None;
     }
-    (0..count).try_for_each(|_| read_integer(&mut bytes, width, take))
+    (0..count).try_for_each(|_| visit_next_integer(&mut bytes, width, take))
 }
 
 /// Decodes a listpack: a size, a count, and entries that each end with their own size (the backlen).
@@ -50,17 +50,19 @@ fn decode_entries(
     while *bytes != END_MARKER {
         let before = bytes.len();
         match byte(bytes)? {
-            small @ ..0x80 => emit_number(small.into(), take)?,
-            first @ 0x80..0xC0 => read_string(usize::from(first & 0x3F), bytes, take)?,
+            small @ ..0x80 => visit_number(small.into(), take)?,
+            first @ 0x80..0xC0 => emit_string(usize::from(first & 0x3F), bytes, take)?,
             // A 13-bit signed integer.
             first @ 0xC0..0xE0 => {
-                emit_number((i16::from_be_bytes([first, byte(bytes)?]) << 3 >> 3).into(), take)?;
+                visit_number((i16::from_be_bytes([first, byte(bytes)?]) << 3 >> 3).into(), take)?;
             }
             first @ 0xE0..0xF0 => {
-                read_string(u16::from_be_bytes([first & 0x0F, byte(bytes)?]).into(), bytes, take)?;
+                emit_string(u16::from_be_bytes([first & 0x0F, byte(bytes)?]).into(), bytes, take)?;
             }
-            0xF0 => read_string(read_u32(bytes)?, bytes, take)?,
-            first => read_integer(bytes, *[2, 3, 4, 8].get(usize::from(first - 0xF1))?, take)?,
+            0xF0 => emit_string(read_u32(bytes)?, bytes, take)?,
+            first => {
+                visit_next_integer(bytes, *[2, 3, 4, 8].get(usize::from(first - 0xF1))?, take)?;
+            }
         }
         end_entry(before - bytes.len(), bytes)?;
     }
@@ -93,8 +95,8 @@ const ZERO_COPY_STRING_BYTES: usize = 1 << 10;
 
 /// A listpack builder.
 pub(crate) struct Listpack<'a> {
-    entries: Vec<u8>,
-    /// The strings that are too long to copy into `entries`, each with its offset in `entries`.
+    encoded: Vec<u8>,
+    /// The strings that are too long to copy into `encoded`, each with its offset in `encoded`.
     borrowed_long_strings: Vec<(usize, &'a [u8])>,
     /// The number of entries, saturating at `u16::MAX`.
     count: u16,
@@ -103,7 +105,7 @@ pub(crate) struct Listpack<'a> {
 
 impl<'a> Listpack<'a> {
     pub(crate) const fn new(is_for_redis_8_8: bool) -> Self {
-        Self { entries: Vec::new(), borrowed_long_strings: Vec::new(), count: 0, is_for_redis_8_8 }
+        Self { encoded: Vec::new(), borrowed_long_strings: Vec::new(), count: 0, is_for_redis_8_8 }
     }
 
     pub(crate) fn push_numbers(&mut self, numbers: &[u64]) {
@@ -130,30 +132,30 @@ impl<'a> Listpack<'a> {
     /// Writes the listpack as an RDB string.
     pub(crate) fn write(self, out: &mut impl ByteSink) {
         let long: usize = self.borrowed_long_strings.iter().map(|(_, string)| string.len()).sum();
-        let (size, mut written) = (6 + self.entries.len() + long + END_MARKER.len(), 0);
+        let (size, mut written) = (6 + self.encoded.len() + long + END_MARKER.len(), 0);
         push_length(out, size);
         out.put(&size.to_le_bytes()[..4]);
         out.put(&self.count.to_le_bytes());
         for (at, string) in self.borrowed_long_strings {
-            out.put(&self.entries[written..at]);
+            out.put(&self.encoded[written..at]);
             out.put(string);
             written = at;
         }
-        out.put(&self.entries[written..]);
+        out.put(&self.encoded[written..]);
         out.put(END_MARKER);
     }
 
     fn push(&mut self, tag: u8, number: &[u8], string: &'a [u8]) {
         self.count = self.count.saturating_add(1);
-        self.entries.push(tag);
-        self.entries.extend_from_slice(number);
+        self.encoded.push(tag);
+        self.encoded.extend_from_slice(number);
         if string.len() < ZERO_COPY_STRING_BYTES {
-            self.entries.extend_from_slice(string);
+            self.encoded.extend_from_slice(string);
         } else {
-            self.borrowed_long_strings.push((self.entries.len(), string));
+            self.borrowed_long_strings.push((self.encoded.len(), string));
         }
         let size = 1 + number.len() + string.len();
-        self.entries.extend(encode_backlen(size, backlen_width(size, self.is_for_redis_8_8)));
+        self.encoded.extend(encode_backlen(size, backlen_width(size, self.is_for_redis_8_8)));
     }
 }
 
@@ -163,20 +165,20 @@ pub(crate) fn decode_ziplist(bytes: &[u8], take: ElementVisitor<'_>) -> Option<(
     while *bytes != END_MARKER {
         read_length(bytes)?;
         match byte(bytes)? {
-            short @ ..0x40 => read_string(short.into(), bytes, take)?,
+            short @ ..0x40 => emit_string(short.into(), bytes, take)?,
             first @ 0x40..0x80 => {
-                read_string(u16::from_be_bytes([first & 0x3F, byte(bytes)?]).into(), bytes, take)?;
+                emit_string(u16::from_be_bytes([first & 0x3F, byte(bytes)?]).into(), bytes, take)?;
             }
             0x80 => {
                 let length = u32::from_be_bytes(bytes.split_off(..4)?.try_into().ok()?);
-                read_string(length as usize, bytes, take)?;
+                emit_string(length as usize, bytes, take)?;
             }
-            0xC0 => read_integer(bytes, 2, take)?,
-            0xD0 => read_integer(bytes, 4, take)?,
-            0xE0 => read_integer(bytes, 8, take)?,
-            0xF0 => read_integer(bytes, 3, take)?,
-            0xFE => read_integer(bytes, 1, take)?,
-            small @ 0xF1..0xFE => emit_number((small - 0xF1).into(), take)?,
+            0xC0 => visit_next_integer(bytes, 2, take)?,
+            0xD0 => visit_next_integer(bytes, 4, take)?,
+            0xE0 => visit_next_integer(bytes, 8, take)?,
+            0xF0 => visit_next_integer(bytes, 3, take)?,
+            0xFE => visit_next_integer(bytes, 1, take)?,
+            small @ 0xF1..0xFE => visit_number((small - 0xF1).into(), take)?,
             _ => return None,
         }
     }
@@ -187,9 +189,9 @@ pub(crate) fn decode_ziplist(bytes: &[u8], take: ElementVisitor<'_>) -> Option<(
 pub(crate) fn decode_zipmap(bytes: &[u8], take: ElementVisitor<'_>) -> Option<()> {
     let bytes = &mut bytes.get(1..)?;
     while *bytes != END_MARKER {
-        read_string(read_length(bytes)?, bytes, take)?;
+        emit_string(read_length(bytes)?, bytes, take)?;
         let (size, unused) = (read_length(bytes)?, byte(bytes)?);
-        read_string(size, bytes, take)?;
+        emit_string(size, bytes, take)?;
         bytes.split_off(..usize::from(unused))?;
     }
     Some(())
@@ -215,17 +217,17 @@ fn read_length(bytes: &mut &[u8]) -> Option<usize> {
     }
 }
 
-fn read_string(length: usize, bytes: &mut &[u8], take: ElementVisitor<'_>) -> Option<()> {
+fn emit_string(length: usize, bytes: &mut &[u8], take: ElementVisitor<'_>) -> Option<()> {
     take(bytes.split_off(..length)?)
 }
 
 /// Reads a signed little-endian integer of `width` bytes, and passes it to `take` as decimal text.
-fn read_integer(bytes: &mut &[u8], width: usize, take: ElementVisitor<'_>) -> Option<()> {
+fn visit_next_integer(bytes: &mut &[u8], width: usize, take: ElementVisitor<'_>) -> Option<()> {
     let mut wide = [0; 8];
     wide[8 - width..].copy_from_slice(bytes.split_off(..width)?);
-    emit_number(i64::from_le_bytes(wide) >> (64 - 8 * width), take)
+    visit_number(i64::from_le_bytes(wide) >> (64 - 8 * width), take)
 }
 
-fn emit_number(number: i64, take: ElementVisitor<'_>) -> Option<()> {
+fn visit_number(number: i64, take: ElementVisitor<'_>) -> Option<()> {
     take(Decimal::new(number).as_slice())
 }

@@ -11,8 +11,8 @@ use crate::input::Input;
 use crate::output::{push_length, push_string};
 use crate::stream_state::STREAM_V5;
 use crate::{
-    CRC, Collection, Crc64Digest, Error, REDIS_7_4, REDIS_8_8, VALKEY_VERSION, Value, code,
-    expiring_hash, packed, value,
+    CRC, Collection, Crc64Digest, Error, REDIS_7_4_VERSION, REDIS_8_8_VERSION, VALKEY_VERSION,
+    Value, code, expiring_hash, packed, value,
 };
 
 /// The maximum number of bytes that a payload adds to its string: type, length, version and checksum.
@@ -56,15 +56,15 @@ pub fn dump_collection(collection: &Collection) -> Vec<u8> {
     outline.write_chunk(code, collection.elements_with_expiries(), &mut payload, needs_redis_8_8);
     outline.write_end(code, state, &mut payload);
     let version = match code {
-        STREAM_V5 => REDIS_8_8,
-        expiring_hash::REDIS_HASH_TYPE => REDIS_7_4,
+        STREAM_V5 => REDIS_8_8_VERSION,
+        expiring_hash::REDIS_HASH_TYPE => REDIS_7_4_VERSION,
         _ => VERSION,
     };
     append_versioned_footer(payload, version)
 }
 
 /// Returns whether a payload from [`dump_collection`] has expiring hash fields.
-pub fn has_field_ttls(payload: &[u8]) -> bool {
+pub fn dump_has_field_ttls(payload: &[u8]) -> bool {
     payload.first() == Some(&expiring_hash::REDIS_HASH_TYPE)
 }
 
@@ -95,7 +95,7 @@ fn update_crc(digest: &mut Crc64Digest, bytes: &[u8]) {
 ///
 /// # Errors
 /// [`Error::Checksum`] if the last eight bytes are wrong, others if the value is malformed.
-pub fn read_value(payload: &[u8]) -> Result<Value, Error> {
+pub fn read_dump(payload: &[u8]) -> Result<Value, Error> {
     read_with_limits(payload, usize::MAX, u16::MAX)
 }
 
@@ -104,7 +104,7 @@ pub fn read_value(payload: &[u8]) -> Result<Value, Error> {
 /// # Errors
 /// See `read_legacy`.
 pub fn read_as_redis_7_4(payload: &[u8], size_max: usize) -> Result<Value, Error> {
-    read_legacy(payload, size_max, REDIS_7_4)
+    read_legacy(payload, size_max, REDIS_7_4_VERSION)
 }
 
 /// Like [`read_with_limits`], but limits strings and elements to 1 MiB, as before cluster version 4.
@@ -115,7 +115,7 @@ pub fn read_legacy(payload: &[u8], size_max: usize, version_max: u16) -> Result<
     decode_payload(payload, [VALUE_MAX, size_max], version_max, ClusterVersion::THIRD.rules())
 }
 
-/// As [`read_value`], but a value that expands to more than about `size_max` bytes is [`Value::TooLarge`].
+/// As [`read_dump`], but a value that expands to more than about `size_max` bytes is [`Value::TooLarge`].
 ///
 /// # Errors
 /// Also [`Error::UnknownVersion`] if the version is neither Valkey 9's nor at most `version_max`.
@@ -145,7 +145,7 @@ fn decode_payload(
     let (body, version) = verify_footer(payload, version_max)?;
     let mut input = Input::new(body);
     (input.string_bytes_max, input.rules) = (text_max, rules);
-    if version_max <= REDIS_7_4 {
+    if version_max <= REDIS_7_4_VERSION {
         input.listpack_decoder = packed::decode_listpack_unchecked;
     }
     let code = input.read_byte()?;
@@ -153,7 +153,7 @@ fn decode_payload(
 }
 
 /// Encodes function libraries as a `FUNCTION DUMP` payload.
-pub fn encode_functions<'a>(sources: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+pub fn dump_functions<'a>(sources: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut payload = Vec::new();
     for source in sources {
         payload.push(code::OP_FUNCTIONS);
@@ -168,10 +168,11 @@ pub fn encode_functions<'a>(sources: impl Iterator<Item = &'a [u8]>) -> Vec<u8> 
 /// As for [`read_legacy`], with the RDB version of Redis 8.8 as the maximum.
 pub fn read_functions(payload: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
     let (mut input, mut sources, mut budget) =
-        (Input::new(verify_footer(payload, REDIS_8_8)?.0), Vec::new(), VALUE_MAX);
+        (Input::new(verify_footer(payload, REDIS_8_8_VERSION)?.0), Vec::new(), VALUE_MAX);
     while let Ok(code) = input.read_byte() {
-        let source =
-            input.string_up_to(budget)?.filter(|it| code == code::OP_FUNCTIONS && !it.is_empty());
+        let source = input
+            .read_string_up_to(budget)?
+            .filter(|it| code == code::OP_FUNCTIONS && !it.is_empty());
         let source = source.ok_or(Error::Invalid("library"))?;
         budget = budget.saturating_sub(source.len());
         sources.push(source);

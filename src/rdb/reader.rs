@@ -8,7 +8,7 @@ use sunstar_base::limits::VALUE_MAX;
 use crate::input::Input;
 use crate::value::LayoutField::{FixedLengthBytes, Lengths, Repeated, Text};
 use crate::value::{self, TypeName, Value, skip_fields, skip_key_metadata, skip_module};
-use crate::{Error, REDIS_8_8, VALKEY_VERSION, code, is_redis_8};
+use crate::{Error, REDIS_8_8_VERSION, VALKEY_VERSION, code, has_redis_8_types};
 
 /// An RDB file reader. It makes small reads, so the source should be buffered. It reads nothing past the checksum.
 pub struct Reader<R> {
@@ -94,7 +94,7 @@ impl<R: Read> Reader<R> {
 
     /// Returns the file's RDB version if it is newer than all known versions.
     pub fn unknown_version(&self) -> Option<u16> {
-        (self.version > REDIS_8_8 && self.version != VALKEY_VERSION).then_some(self.version)
+        (self.version > REDIS_8_8_VERSION && self.version != VALKEY_VERSION).then_some(self.version)
     }
 
     /// Returns the key at which the last error occurred, if known.
@@ -118,7 +118,8 @@ impl<R: Read> Reader<R> {
                 }
                 code::OP_RESIZE_DB => skip_fields(input, &[Lengths(2)])?,
                 code::OP_AUX_FIELD => {
-                    let (name, value) = (input.string_up_to(16)?, input.string_up_to(20)?);
+                    let (name, value) =
+                        (input.read_string_up_to(16)?, input.read_string_up_to(20)?);
                     let number = value.and_then(|it| u64::try_from(decimal::read(&it)?).ok());
                     match (name.as_deref(), number) {
                         (Some(b"aof-base"), Some(1..)) => self.is_aof_base = true,
@@ -137,7 +138,7 @@ impl<R: Read> Reader<R> {
                     break source.map_or(Item::SkippedLibrary(Vec::new()), Item::Library);
                 }
                 code::OP_FUNCTIONS_PRERELEASE => {
-                    let name = first_line(input)?;
+                    let name = read_first_line(input)?;
                     // Skip the engine name, an optional description and the source code.
                     skip_fields(input, &[Text, Repeated(&[Text]), Text])?;
                     break Item::SkippedLibrary(name);
@@ -146,17 +147,17 @@ impl<R: Read> Reader<R> {
                     skip_fields(input, &[Text, Repeated(&[Lengths(2)])])?;
                     break Item::SlotImport;
                 }
-                code::OP_KEY_METADATA if is_redis_8(self.version) => {
+                code::OP_KEY_METADATA if has_redis_8_types(self.version) => {
                     metadata = Some(skip_key_metadata(input)?);
                 }
                 // This is an unknown opcode (opcodes count down from 255), so no key follows.
                 code @ 0x80.. => return Err(Error::UnknownType(code)),
                 code if code > code::TYPE_ARRAY => {
-                    self.failed_key = input.string_up_to(VALUE_MAX).ok().flatten();
+                    self.failed_key = input.read_string_up_to(VALUE_MAX).ok().flatten();
                     return Err(Error::UnknownType(code));
                 }
                 code => {
-                    let key = input.string_up_to(VALUE_MAX)?;
+                    let key = input.read_string_up_to(VALUE_MAX)?;
                     let value = value::read_value(input, code, self.version, usize::MAX);
                     let value = value.inspect_err(|_| self.failed_key.clone_from(&key))?;
                     let value = metadata.unwrap_or(value);
@@ -176,6 +177,6 @@ impl<R: Read> Reader<R> {
     }
 }
 
-fn first_line(input: &mut Input<impl Read>) -> Result<Vec<u8>, Error> {
+fn read_first_line(input: &mut Input<impl Read>) -> Result<Vec<u8>, Error> {
     Ok(input.read_string()?.into_iter().flatten().take_while(|&byte| byte != b'\n').collect())
 }

@@ -39,20 +39,21 @@ pub(crate) fn read_stream(
     let mut decoder =
         Decoder { stream, last_entry_id, string_bytes_max, total_bytes_max, is_too_large: false };
     for _ in 0..input.read_len()? {
-        let base = input.string_up_to(16)?.filter(|id| id.len() == 16).ok_or(INVALID_STREAM)?;
+        let base =
+            input.read_string_up_to(16)?.filter(|id| id.len() == 16).ok_or(INVALID_STREAM)?;
         let limit =
             if decoder.is_too_large { 0 } else { input.packed_bytes_max(LISTPACK_BYTES_MAX) };
-        match input.string_up_to(limit)? {
+        match input.read_string_up_to(limit)? {
             Some(node) => {
                 let base = StreamId::from_bytes(&base);
-                decoder.listpack(base, &node, input.listpack_decoder).ok_or(INVALID_STREAM)?;
+                decoder.read_node(base, &node, input.listpack_decoder).ok_or(INVALID_STREAM)?;
             }
             None => decoder.is_too_large = true,
         }
     }
     let (length, last) = (input.read_len()?, StreamId::new(input.read_len()?, input.read_len()?));
     if input.rules.has_consumer_groups() {
-        let budget = total_bytes_max.saturating_sub(decoder.stream.size());
+        let budget = total_bytes_max.saturating_sub(decoder.stream.memory_bytes());
         match stream_state::read_stream_state(input, code, length, budget)? {
             Some(mut state) => {
                 if code == stream_state::STREAM_V1 && input.rules.estimates_entries_read() {
@@ -105,7 +106,7 @@ struct Decoder {
 }
 
 impl Decoder {
-    fn listpack(&mut self, base: StreamId, node: &[u8], listpack: packed::DecodeFn) -> Option<()> {
+    fn read_node(&mut self, base: StreamId, node: &[u8], listpack: packed::DecodeFn) -> Option<()> {
         let mut flat = Vec::new();
         listpack(node, &mut |text| {
             push_argument(&mut flat, text);
@@ -142,8 +143,8 @@ impl Decoder {
         // smaller because entries share their field names.
         sunstar_meter::tick(fields.len() as u64 / 8);
         self.stream.push(&id.to_bytes(), fields);
-        self.is_too_large =
-            fields.len() > self.string_bytes_max || self.stream.size() > self.total_bytes_max;
+        self.is_too_large = fields.len() > self.string_bytes_max
+            || self.stream.memory_bytes() > self.total_bytes_max;
         Some(())
     }
 }

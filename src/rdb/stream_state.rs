@@ -12,7 +12,7 @@ use std::io::Read;
 use sunstar_meter as meter;
 
 use crate::input::Input;
-use crate::output::{ByteSink, push_length, push_number, push_string};
+use crate::output::{ByteSink, push_length, push_length_u64, push_string};
 use crate::value::LayoutField::{self, FixedLengthBytes, Lengths, Repeated, Text};
 use crate::value::skip_fields;
 use crate::{Error, StreamId};
@@ -219,7 +219,7 @@ impl<R: Read> Decoder<'_, R> {
 
     fn read_name(&mut self) -> Result<Vec<u8>, Error> {
         let bytes_max = self.remaining_memory_bytes.map_or(0, |_| ConsumerGroup::NAME_MAX);
-        let name = self.input.string_up_to(bytes_max)?;
+        let name = self.input.read_string_up_to(bytes_max)?;
         self.remaining_memory_bytes =
             self.remaining_memory_bytes.and_then(|free| free.checked_sub(name.as_ref()?.len()));
         Ok(name.unwrap_or_default())
@@ -273,7 +273,7 @@ pub(crate) fn write_stream_state(
 ) {
     if code >= STREAM_V2 {
         push_numbers(out, [first.parts(), state.max_deleted_id.parts()].as_flattened());
-        push_number(out, state.removed_count.saturating_add(length));
+        push_length_u64(out, state.removed_count.saturating_add(length));
     }
     push_length(out, state.groups.len());
     for group in &state.groups {
@@ -288,7 +288,7 @@ pub(crate) fn write_stream_state(
 fn write_group(group: &ConsumerGroup, code: u8, out: &mut impl ByteSink) {
     push_string(out, &group.name);
     push_numbers(out, &group.last_id.parts());
-    push_number(out, group.entries_read.unwrap_or(UNKNOWN_NUMBER));
+    push_length_u64(out, group.entries_read.unwrap_or(UNKNOWN_NUMBER));
     let nameless = Consumer::default();
     let mut consumers: Vec<_> = group.consumers.iter().map(|it| (it, Vec::new())).collect();
     let fallback_owner = (code < STREAM_V5 && !group.unowned_pending.is_empty()).then(|| {
@@ -302,7 +302,7 @@ fn write_group(group: &ConsumerGroup, code: u8, out: &mut impl ByteSink) {
         meter::charge(PENDING_ENTRY_CPU_COST);
         out.buffer().extend(entry.id.to_bytes());
         out.buffer().extend(entry.delivered_ms.to_le_bytes());
-        push_number(out, entry.deliveries);
+        push_length_u64(out, entry.deliveries);
         if let Some(owner) = entry.owner.or(fallback_owner) {
             consumers[owner].1.push(entry.id);
         }
@@ -329,6 +329,6 @@ fn push_ids(out: &mut impl ByteSink, ids: &[StreamId]) {
 
 fn push_numbers(out: &mut impl ByteSink, numbers: &[u64]) {
     for &number in numbers {
-        push_number(out, number);
+        push_length_u64(out, number);
     }
 }

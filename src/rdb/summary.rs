@@ -3,7 +3,7 @@
 //! Every encoding begins with a count, and the choice of encoding depends on the elements. So there are two passes over
 //! the chunks: first by [`CollectionSummary::add_elements`], and then by the writer.
 
-use crate::output::{ByteSink, push_length, push_number, push_string};
+use crate::output::{ByteSink, push_length, push_length_u64, push_string};
 use crate::{StreamId, StreamState, Type, expiring_hash, stream, stream_state};
 
 /// A collection's element. [`Type`] describes what its name and value hold.
@@ -119,7 +119,7 @@ impl CollectionSummary {
         if self.kind == Type::Stream {
             let (length, [ms, sequence]) = (self.len as u64, self.last_id.parts());
             for number in [length, ms, sequence] {
-                push_number(out, number);
+                push_length_u64(out, number);
             }
             stream_state::write_stream_state(state, code, length, self.first_id, out);
         }

@@ -50,7 +50,7 @@ fn deadlines_are_written_for_redis_or_for_valkey() {
         assert_eq!((&file[..9], &read_items(&file).unwrap()[..]), (&header[..], &expected[..]));
     }
     let dumped = payload::dump_collection(&expiring_hash("1"));
-    assert_eq!(payload::read_value(&dumped).unwrap(), Value::Collection(expiring_hash("1")));
+    assert_eq!(payload::read_dump(&dumped).unwrap(), Value::Collection(expiring_hash("1")));
     assert_eq!(payload::read_with_limits(&dumped, 3, u16::MAX).unwrap(), Value::TooLarge);
 }
 
@@ -154,7 +154,7 @@ fn consumer_groups_round_trip_unless_inconsistent() {
         group.pending.push(entry);
         stream.set_stream_state(state);
         let dumped = payload::dump_collection(&stream);
-        assert!(matches!(payload::read_value(&dumped), Err(Error::Invalid(_))));
+        assert!(matches!(payload::read_dump(&dumped), Err(Error::Invalid(_))));
     }
 }
 
@@ -253,7 +253,7 @@ fn restore_before_cluster_version_4_does_not_check_backlens() {
         Ok(Value::Collection(list)) => list.elements().last().unwrap()[1].to_vec(),
         other => panic!("{other:?}"),
     };
-    assert_eq!((last(REDIS_7_4), last(REDIS_8_8)), (b"98".into(), b"b".into()));
+    assert_eq!((last(REDIS_7_4_VERSION), last(REDIS_8_8_VERSION)), (b"98".into(), b"b".into()));
 }
 
 #[test]
@@ -289,7 +289,7 @@ fn values_round_trip_at_every_encoding_boundary() {
     let strings = lengths.map(|length| vec![7; length]);
     for text in strings.into_iter().chain(numbers.split(' ').map(Vec::from)) {
         let (value, dumped) = (Value::String(text.clone()), payload::dump_string(&text));
-        assert!(payload::read_value(&dumped).unwrap() == value);
+        assert!(payload::read_dump(&dumped).unwrap() == value);
         let old = payload::read_as_redis_7_4(&dumped, usize::MAX).unwrap();
         assert!(old == if text.len() > VALUE_MAX { Value::TooLarge } else { value.clone() });
         let expiry_ms = (text.len() % 2 == 0).then_some(5);

@@ -5,7 +5,7 @@ use std::io::Read;
 
 use crate::collection::{self, Collection};
 use crate::input::Input;
-use crate::{Error, VALKEY_VERSION, code, expiring_hash, is_redis_8, stream};
+use crate::{Error, VALKEY_VERSION, code, expiring_hash, has_redis_8_types, stream};
 use LayoutField::{FixedLengthBytes, Lengths, Repeated, Text};
 
 /// A key's decoded value.
@@ -64,9 +64,9 @@ pub(crate) fn read_value(
             expiring_hash::read_expiring_hash(input, code, version, size_max)
         }
         15 | 19 | 21 => stream::read_stream(input, code, size_max),
-        26 | 27 if is_redis_8(version) => stream::read_stream(input, code, size_max),
-        code::TYPE_ARRAY if is_redis_8(version) => skip_array(input),
-        code::OP_KEY_METADATA if is_redis_8(version) => skip_key_metadata(input),
+        26 | 27 if has_redis_8_types(version) => stream::read_stream(input, code, size_max),
+        code::TYPE_ARRAY if has_redis_8_types(version) => skip_array(input),
+        code::OP_KEY_METADATA if has_redis_8_types(version) => skip_key_metadata(input),
         MODULE_TYPE_CODE => skip_module(input).map(Value::Unsupported),
         _ => {
             let (name, fields) =

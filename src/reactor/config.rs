@@ -70,8 +70,8 @@ impl ReactorConfig {
 
     /// The settings of the core's log.
     pub fn log_config(&self) -> wal::LogConfig {
-        let seed = self.segment_salt_seed;
-        wal::LogConfig { owner: self.identity(), segment_bytes: self.segment_bytes, seed }
+        let salt_seed = self.segment_salt_seed;
+        wal::LogConfig { owner: self.log_owner(), segment_bytes: self.segment_bytes, salt_seed }
     }
 
     /// Returns the maximum bytes of commands batched into one entry. An entry must fit an empty segment, and simulated
@@ -83,14 +83,14 @@ impl ReactorConfig {
     }
 
     /// The identity that the core's log and snapshots carry.
-    pub(crate) fn identity(&self) -> wal::LogOwner {
+    pub(crate) fn log_owner(&self) -> wal::LogOwner {
         let Self { cluster, node, incarnation, core, .. } = *self;
         wal::LogOwner { cluster, node, incarnation, core }
     }
 
     /// Returns how large the node's state machines may grow by applying log entries for which no memory was reserved in
     /// advance: the memory limit plus some slack.
-    pub(crate) const fn overcommit_bytes_max(&self) -> u64 {
+    pub(crate) const fn overcommitted_memory_max(&self) -> u64 {
         self.memory_max
             .saturating_add(self.memory_max / MEMORY_OVERCOMMIT_DIVISOR + MEMORY_OVERCOMMIT_BYTES)
     }

@@ -19,7 +19,7 @@ use crate::messages::location::GroupLocation;
 
 pub(crate) fn entry_to_record(entry: raft::Entry) -> wal::EntryRecord {
     let raft::Entry { term, index, timestamp, kind, payload } = entry;
-    wal::EntryRecord { term, index, timestamp, kind: entry_kind(kind, &payload), payload }
+    wal::EntryRecord { term, index, timestamp, kind: encode_entry_kind(kind, &payload), payload }
 }
 
 /// Converts a log record to a Raft entry; `None` if its kind is unknown, which makes recovery fail.
@@ -30,7 +30,7 @@ pub(crate) fn record_to_entry(record: wal::EntryRecord) -> Option<raft::Entry> {
 
 /// Returns the byte that encodes an entry's kind on disk and on the wire. Each cluster version's upgrade entry has its
 /// own code, so that a release without that version fails on it, instead of accepting or skipping it.
-fn entry_kind(kind: EntryKind, payload: &[u8]) -> u8 {
+fn encode_entry_kind(kind: EntryKind, payload: &[u8]) -> u8 {
     let raised =
         Some(payload).filter(|_| kind == EntryKind::Command).and_then(Order::new_cluster_version);
     raised.map_or(entry_kind_number(kind), upgrade_entry_kind)
@@ -106,7 +106,7 @@ pub(crate) fn push_message(batch: &mut PeerBatchBuilder, group: GroupId, message
 }
 
 fn entry_to_wire(entry: &raft::Entry) -> SharedEntry {
-    let (kind, payload) = (entry_kind(entry.kind, &entry.payload), entry.payload.clone());
+    let (kind, payload) = (encode_entry_kind(entry.kind, &entry.payload), entry.payload.clone());
     SharedEntry { term: entry.term, timestamp: entry.timestamp.0, kind, payload }
 }
 
@@ -250,14 +250,14 @@ pub(crate) fn to_kv_command<'a>(operation: &wire_client::Operation<'a>) -> Optio
             kv::Operation::Increment { key, delta: i64::from_le_bytes(value.try_into().ok()?) }
         }
         OperationKind::Compare => kv::Operation::Compare { key, expected: expected() },
-        OperationKind::Call => kv::Operation::Call { slot: operation.slot()?, call: value },
+        OperationKind::Call => kv::Operation::Call { slot: operation.slot()?, args: value },
         OperationKind::Get | OperationKind::Unknown(_) => return None,
     };
     Some(kv::Command { sequence: operation.sequence, operation: command })
 }
 
 pub(crate) fn answer_to_wire(answer: &kv::Answer) -> wire_client::Answer {
-    let kv::Position { index, within_entry: position } = answer.log_position;
+    let kv::LogPosition { index, within_entry: position } = answer.log_position;
     let status = status_to_wire(answer.status);
     wire_client::Answer { status, number: answer.number, index, position }
 }

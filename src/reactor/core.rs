@@ -42,7 +42,7 @@ pub(crate) struct Core {
     /// The messages to send to other cores of this node at the end of the event-loop turn.
     pub cross_core_sends: Vec<CoreSend>,
     /// The bytes of slot migration messages that are queued until the end of the event-loop turn.
-    pub inbox_bytes: usize,
+    pub migration_inbox_bytes: usize,
     /// The memory used by all replicas: the sum of their `last_usage`.
     pub usage: MemoryUsage,
     /// Discarded state machines whose memory is not freed yet.
@@ -54,7 +54,7 @@ pub(crate) struct Core {
 
     // The remaining fields hold the state of the reactor's subsystems.
     pub outbox: ClientReplyOutbox,
-    pub batcher: BatchTimer,
+    pub batch_timer: BatchTimer,
     pub memory: CoreMemory,
     pub long_commands: LongCommandScheduler,
     pub read_buffers: ReadBufferTracker,
@@ -83,13 +83,13 @@ impl Core {
             map,
             overdue_shard_map: None,
             cross_core_sends: Vec::new(),
-            inbox_bytes: 0,
+            migration_inbox_bytes: 0,
             group_directory,
             persistence,
             disk_stall: DiskStall::default(),
             peers: Peers::default(),
             outbox: ClientReplyOutbox::default(),
-            batcher: BatchTimer::default(),
+            batch_timer: BatchTimer::default(),
             long_commands: LongCommandScheduler::default(),
             read_buffers: ReadBufferTracker::default(),
             usage: MemoryUsage::default(),
@@ -113,7 +113,7 @@ impl Core {
 
     /// Returns a node's incarnation (data directory ID) at the last contact, or this node's own.
     pub(crate) fn incarnation_of(&self, node: NodeId) -> Option<Incarnation> {
-        let reached = self.peers.identity(node).map(|identity| identity.0);
+        let reached = self.peers.last_incarnation(node).map(|identity| identity.0);
         if node == self.config.node { Some(self.config.incarnation) } else { reached }
     }
 
@@ -131,7 +131,7 @@ impl Core {
     /// Returns the earliest timer of batched requests, the log, snapshots and memory reclamation.
     pub(crate) fn deadline(&self) -> Option<Time> {
         let deadlines = [
-            self.batcher.hold_requests_until(),
+            self.batch_timer.hold_requests_until(),
             self.persistence.deadline(),
             self.disk_stall.deadline(),
             self.snapshots.deadline(),
@@ -164,7 +164,7 @@ impl Core {
 
     /// Returns the cluster version to which the groups led by this core should be upgraded.
     pub(crate) fn target_cluster_version(&self) -> ClusterVersion {
-        self.cluster_version().min(self.peers.cluster_versions.newest)
+        self.cluster_version().min(self.peers.cluster_versions.newest_supported)
     }
 
     pub(crate) fn send_to_core(&mut self, to: CoreId, message: CoreMessage) {
@@ -205,7 +205,7 @@ impl Core {
     }
 
     /// Returns the total size of the node's state machines, using the last reported values for other cores.
-    pub(crate) const fn node_usage(&self) -> u64 {
+    pub(crate) const fn node_bytes(&self) -> u64 {
         self.usage.state_bytes + self.memory.share.other_cores_usage().state_bytes
     }
 

@@ -266,7 +266,7 @@ pub struct CloseConnection {
 /// A chunk of a snapshot file: `<group>-<index>.snap`, built under a temporary name.
 #[derive(Debug)]
 pub struct SnapshotWrite {
-    /// Identifies the snapshot on this core. Returned in `Input::SnapshotWritten` or
+    /// Identifies the snapshot on this core. Returned in `Input::SnapshotChunkWritten` or
     /// `Input::SnapshotFailed`.
     pub snapshot: u64,
     /// The group that the snapshot belongs to.

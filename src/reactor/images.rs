@@ -119,7 +119,7 @@ impl CowImageLimiter {
         let smp = u64::from(host.core.config.core_count);
         host.core.memory.cow_image_bytes = costs.iter().map(|cost| cost.bytes).sum();
         self.may_exceed_memory_budget =
-            costs.iter().map(|cost| cost.bytes_max).sum::<u64>() > budget / smp;
+            costs.iter().map(|cost| cost.worst_case_bytes).sum::<u64>() > budget / smp;
         if costs.is_empty() {
             self.pages_left_to_measure = 0;
         }
@@ -182,7 +182,7 @@ fn shrink_images_to_budget(
     }
     for cost in &mut costs {
         let CowImagePurpose::Backup(backup) = cost.purpose else { continue };
-        let freed = backups.release(&mut host.core, (cost.group, backup), excess);
+        let freed = backups.free_diffs(&mut host.core, (cost.group, backup), excess);
         (cost.bytes, excess) = (cost.bytes - freed, excess.saturating_sub(freed));
     }
     costs.cold_sort_by_key(|cost| std::cmp::Reverse(cost.bytes));

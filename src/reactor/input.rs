@@ -73,14 +73,14 @@ pub enum Input<'a> {
     },
     /// A snapshot chunk was written. After the last chunk, the file is durable under its final name, and the group's
     /// older snapshots are removed.
-    SnapshotWritten {
+    SnapshotChunkWritten {
         /// The ID of the snapshot being written, from its `SnapshotWrite` request.
-        snapshot: u64,
+        snapshot_id: u64,
     },
     /// A snapshot chunk could not be written because the disk is full. The partial file was removed.
     SnapshotFailed {
         /// The ID of the snapshot that could not be written, from its `SnapshotWrite` request.
-        snapshot: u64,
+        snapshot_id: u64,
     },
     /// The snapshot files of a group that left are gone (`Effects::snapshot_removals`).
     SnapshotsRemoved {
@@ -126,7 +126,7 @@ pub enum Input<'a> {
         epoch: u64,
     },
     /// A peer rejected this node as removed from the cluster, and sent its shard map. On core 0 only.
-    MapReceived {
+    RemovalNotice {
         /// The map's epoch.
         epoch: u64,
         /// The map, encoded.
@@ -199,7 +199,7 @@ pub enum Input<'a> {
     /// The wall clock was set, or has drifted from the monotonic clock. `ReactorConfig::wall_clock_offset_us` is now outdated.
     WallClockChanged {
         /// What to add to `Time` to get the wall clock from now on, µs.
-        offset: u64,
+        offset_us: u64,
     },
     /// The time that `Reactor::deadline` returned was reached.
     Tick,

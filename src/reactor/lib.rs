@@ -102,7 +102,7 @@ pub use state::clients::locality::SlotLocalityStats;
 pub use state::current_entry::EntryBeingApplied;
 pub use state::skipping::{LoggedCommandId, ParseCommandIdError};
 pub use state::snapshots::stream::{LoadedSnapshot, SnapshotLoader};
-pub use status::readiness::needed_replicas;
+pub use status::readiness::readiness_replicas;
 pub use status::usage::{CoreUsage, KeyUsage, SlotUsage};
 pub use status::{CoreMemoryStats, CoreStatus, GroupStatus, HashMismatchStatus, ReplicaView};
 pub use turn::Reactor;

@@ -81,7 +81,7 @@ impl Gateway {
     }
 
     /// Sends a request to every core, and replies `+OK` once all have executed it.
-    pub(crate) fn broadcast(&mut self, state: &mut Connection, query: CoreQuery) -> Verdict {
+    pub(crate) fn run_on_cores(&mut self, state: &mut Connection, query: CoreQuery) -> Verdict {
         self.query_all_cores(state, query, |_, _, writer| writer.ok())
     }
 

@@ -67,7 +67,7 @@ mod tests;
 mod tracking;
 mod transport;
 
-pub use access::{FrameDecision, NativeClient, acl_lookup};
+pub use access::{FrameDecision, NativeClient, has_subcommands};
 pub use commands::{invalid_settings, validate_setting};
 pub use connection::{READ_AHEAD_MAX, UNREAD_MAX};
 pub use context::{DropReason, LoadingProgress, Message, Output};

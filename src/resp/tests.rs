@@ -38,7 +38,7 @@ struct Harness {
     cluster: FakeCluster,
     now: Time,
     /// The bytes sent to each client that the test has not read yet.
-    sent: BTreeMap<ConnectionId, Vec<u8>>,
+    untaken_replies: BTreeMap<ConnectionId, Vec<u8>>,
     closed: Vec<ConnectionId>,
     paused_connections: Vec<ConnectionId>,
     /// The number of unread bytes of each client that has stopped reading.
@@ -95,7 +95,7 @@ impl Harness {
         let settings = Settings {
             core,
             core_count,
-            client_address: "node-1".to_owned(),
+            native_address: "node-1".to_owned(),
             listeners: addresses.map(|address| address.parse().expect("valid")).to_vec(),
             proxies_commands: false,
             command_timeout: Micros::from_secs(5),
@@ -116,7 +116,7 @@ impl Harness {
             gateway: Gateway::new(settings, test_view(|_| Some(1))),
             cluster,
             now: Time(0),
-            sent: BTreeMap::new(),
+            untaken_replies: BTreeMap::new(),
             closed: Vec::new(),
             paused_connections: Vec::new(),
             unread_bytes: BTreeMap::new(),
@@ -162,7 +162,7 @@ impl Harness {
     }
 
     #[track_caller]
-    fn assert_prefix(&mut self, client: ConnectionId, text: &str, prefix: &str) {
+    fn assert_reply_prefix(&mut self, client: ConnectionId, text: &str, prefix: &str) {
         let reply = self.send(client, text);
         assert!(reply.starts_with(prefix), "{text:.99}: {reply:.999}");
     }
@@ -188,7 +188,7 @@ impl Harness {
     }
 
     fn take_replies(&mut self, client: ConnectionId) -> String {
-        let bytes = self.sent.remove(&client).unwrap_or_default();
+        let bytes = self.untaken_replies.remove(&client).unwrap_or_default();
         String::from_utf8(bytes).expect("text")
     }
 
@@ -212,7 +212,7 @@ impl Harness {
                     self.gateway.on_native_connect(connection, self.now);
                 }
                 Output::EmbeddedClientIo(Action::Send { connection }) => {
-                    let bytes = self.gateway.native_unsent_bytes(connection).to_vec();
+                    let bytes = self.gateway.native_bytes_to_send(connection).to_vec();
                     self.gateway.on_native_bytes_sent(connection, bytes.len());
                     if self.is_partitioned {
                         self.undelivered_frames.push((connection, bytes));
@@ -228,7 +228,7 @@ impl Harness {
                         *unread += bytes.len();
                         self.gateway.set_unsent_bytes(connection, *unread, self.now);
                     }
-                    self.sent.entry(connection).or_default().extend(&bytes);
+                    self.untaken_replies.entry(connection).or_default().extend(&bytes);
                     self.gateway.recycle_buffer(bytes);
                 }
                 Output::SendAndReportWritten { .. } => {
@@ -292,7 +292,7 @@ fn reads_and_writes_wait_for_each_other_only_within_a_slot() {
     env.is_partitioned = true;
     let input = "SET a 3\r\nGET b\r\nSET c 4\r\nGET d\r\nGET a\r\nSET b 5\r\n";
     assert_eq!(env.send(client, input), "");
-    let in_flight = env.gateway.cx.calls.pending.iter().flatten().count();
+    let in_flight = env.gateway.cx.calls.pending_by_ticket.iter().flatten().count();
     assert_eq!(in_flight, 5, "all but the write of what is being read");
     env.heal_partition();
     assert_eq!(env.take_replies(client), "+OK\r\n$1\r\n2\r\n+OK\r\n$-1\r\n$1\r\n3\r\n+OK\r\n");
@@ -488,7 +488,7 @@ fn handshake_commands_are_answered() {
         ("RESET\r\n", "+RESET\r\n"),
         ("CLIENT GETNAME\r\n", "$-1\r\n"),
     ] {
-        env.assert_prefix(client, input, begins);
+        env.assert_reply_prefix(client, input, begins);
     }
     let other = env.connect(2);
     assert_eq!(env.send(client, "CLIENT KILL ID 2\r\n"), ":1\r\n");
@@ -500,7 +500,7 @@ fn handshake_commands_are_answered() {
 fn node_names_differ_in_their_first_digits() {
     let view = test_view(|_| None);
     let numbers = (1..1_000).chain([12_345_678, 123_456_789, 1 << 31, u64::from(u32::MAX)]);
-    let names: Vec<String> = numbers.map(|number| view.node_name(NodeId(number))).collect();
+    let names: Vec<String> = numbers.map(|number| view.redis_node_id(NodeId(number))).collect();
     let first: BTreeSet<&str> = names.iter().map(|name| &name[..8]).collect();
     assert_eq!(first.len(), names.len());
     assert!(names.iter().all(|name| name.len() == 40), "{names:?}");

@@ -145,7 +145,7 @@ impl<S: Copy> Transport<S> {
     ) -> Option<TransportOutput<S>> {
         let view = self.gateway.topology();
         let is_here = view.map.node(view.node).is_some_and(|node| node.client_address == address);
-        if is_here || address == self.gateway.client_address() {
+        if is_here || address == self.gateway.native_client_address() {
             let node = (view.node, self.gateway.cx.settings.core_count);
             self.links.insert(connection, GatewayLink::Local);
             let (core, now) = self.advance_time_and_get_client(now);

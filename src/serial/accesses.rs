@@ -13,7 +13,7 @@ pub(crate) struct Access {
     pub(crate) transaction: usize,
     pub(crate) key: usize,
     /// The key's state before the transaction, if the transaction's results reveal it.
-    pub(crate) observed: Option<i64>,
+    pub(crate) observed_state: Option<i64>,
     pub(crate) effect: Option<KeyEffect>,
 }
 
@@ -43,7 +43,7 @@ pub(crate) enum ValueOrigin {
     Initial,
     /// Exactly one transaction wrote the value. `index_in_txn` is a list element's position among its appends to the key.
     OneWriter {
-        access: usize,
+        access_index: usize,
         index_in_txn: usize,
     },
     SeveralWriters,
@@ -99,19 +99,19 @@ impl<'a> Accesses<'a> {
             accesses.transaction_offsets.push(accesses.all.len());
         }
         for &transaction in &accesses.txns_by_start {
-            for index in accesses.index_range(transaction) {
+            for index in accesses.txn_access_range(transaction) {
                 accesses.by_key[accesses.all[index].key].push(index);
             }
         }
         accesses
     }
 
-    pub(crate) fn index_range(&self, transaction: usize) -> std::ops::Range<usize> {
+    pub(crate) fn txn_access_range(&self, transaction: usize) -> std::ops::Range<usize> {
         self.transaction_offsets[transaction]..self.transaction_offsets[transaction + 1]
     }
 
     pub(crate) fn of_transaction(&self, transaction: usize) -> &[Access] {
-        &self.all[self.index_range(transaction)]
+        &self.all[self.txn_access_range(transaction)]
     }
 
     pub(crate) fn of_key(&self, key: usize) -> impl Iterator<Item = &Access> {
@@ -143,7 +143,7 @@ impl<'a> Accesses<'a> {
         steps.sort_by_key(|step| step.key);
         for steps in steps.chunk_by(|one, other| one.key == other.key) {
             let key = steps[0].key;
-            let mut access = Access { transaction, key, observed: None, effect: None };
+            let mut access = Access { transaction, key, observed_state: None, effect: None };
             let is_consistent = match history.keys[key].kind {
                 KeyType::List => self.summarize_list(&mut access, steps),
                 KeyType::Counter => self.summarize_counter(&mut access, steps, findings),
@@ -166,7 +166,7 @@ impl<'a> Accesses<'a> {
                 InternedOp::Append(item) => {
                     let index_in_txn = appended.len();
                     self.value_origins[*item] =
-                        ValueOrigin::OneWriter { access: self.all.len(), index_in_txn };
+                        ValueOrigin::OneWriter { access_index: self.all.len(), index_in_txn };
                     appended.push(crate::history::to_u32(*item));
                     access.effect = Some(KeyEffect::Append { count: appended.len() });
                     continue;
@@ -208,7 +208,7 @@ impl<'a> Accesses<'a> {
                 ValueOrigin::Initial
                 | ValueOrigin::OneWriter { .. }
                 | ValueOrigin::SeveralWriters => ValueOrigin::SeveralWriters,
-                _ => ValueOrigin::OneWriter { access: self.all.len(), index_in_txn: 0 },
+                _ => ValueOrigin::OneWriter { access_index: self.all.len(), index_in_txn: 0 },
             };
         }
         is_consistent
@@ -277,7 +277,7 @@ impl<'a> Accesses<'a> {
 impl Access {
     /// Records the key's state before the transaction. Returns whether that agrees with earlier observations.
     fn record_key_state_before_txn(&mut self, state: i64) -> bool {
-        *self.observed.get_or_insert(state) == state
+        *self.observed_state.get_or_insert(state) == state
     }
 
     pub(crate) fn report_read_before_write(&self, findings: &mut Findings<'_>) {

@@ -117,12 +117,12 @@ pub(crate) struct Findings<'a> {
     history: &'a History,
     pub(crate) anomalies: Vec<Anomaly>,
     /// The total number of anomalies, including those omitted from `anomalies`.
-    pub(crate) count: usize,
+    pub(crate) total_count: usize,
 }
 
 impl<'a> Findings<'a> {
     pub(crate) const fn new(history: &'a History) -> Self {
-        Self { history, anomalies: Vec::new(), count: 0 }
+        Self { history, anomalies: Vec::new(), total_count: 0 }
     }
 
     pub(crate) fn add(
@@ -130,7 +130,7 @@ impl<'a> Findings<'a> {
         kind: Kind,
         text: impl FnOnce(&mut TxnAndKeyLabeler<'_>) -> String,
     ) {
-        self.count += 1;
+        self.total_count += 1;
         if self.anomalies.iter().filter(|it| it.kind == kind).count() < EXAMPLES_MAX {
             let mut names = TxnAndKeyLabeler::new(self.history);
             let text = text(&mut names);
@@ -142,20 +142,21 @@ impl<'a> Findings<'a> {
 /// Labels transactions and keys for one anomaly's text, and records which ones were mentioned.
 pub(crate) struct TxnAndKeyLabeler<'a> {
     history: &'a History,
-    transactions: Vec<usize>,
+    mentioned_txns: Vec<usize>,
     mentioned_keys: Vec<usize>,
 }
 
 impl<'a> TxnAndKeyLabeler<'a> {
     pub(crate) const fn new(history: &'a History) -> Self {
-        Self { history, transactions: Vec::new(), mentioned_keys: Vec::new() }
+        Self { history, mentioned_txns: Vec::new(), mentioned_keys: Vec::new() }
     }
 
     pub(crate) fn txn_label(&mut self, index: usize) -> String {
-        let position = self.transactions.iter().position(|&it| it == index).unwrap_or_else(|| {
-            self.transactions.push(index);
-            self.transactions.len() - 1
-        });
+        let position =
+            self.mentioned_txns.iter().position(|&it| it == index).unwrap_or_else(|| {
+                self.mentioned_txns.push(index);
+                self.mentioned_txns.len() - 1
+            });
         format!("T{}", position + 1)
     }
 
@@ -169,7 +170,7 @@ impl<'a> TxnAndKeyLabeler<'a> {
     }
 
     pub(crate) fn mentioned_txns(&self) -> Vec<TxnRef> {
-        self.transactions.iter().map(|&index| self.txn_ref(index)).collect()
+        self.mentioned_txns.iter().map(|&index| self.txn_ref(index)).collect()
     }
 
     pub(crate) fn txn_ref(&self, index: usize) -> TxnRef {

@@ -47,7 +47,7 @@ impl CandidateFinder {
         let (mut possible, mut examined) = (Vec::new(), 0);
         while let Some(&member) = self.candidates.get(examined) {
             examined += 1;
-            self.search_steps_used += accesses.index_range(member).len() as u64;
+            self.search_steps_used += accesses.txn_access_range(member).len() as u64;
             match order.block_reason(member) {
                 Some(BlockReason::Predecessor) => self.add_predecessor(order, member),
                 Some(BlockReason::EarlierKeyAccess(key, role)) => {
@@ -81,7 +81,7 @@ impl CandidateFinder {
             let readers = order.unplaced_accesses(access.key, AccessRole::Reader);
             readers.take_while(|it| records[it.transaction].start <= self.deadline).any(|reader| {
                 self.search_steps_used += 1;
-                reader.observed == state
+                reader.observed_state == state
             })
         });
         (usize::MAX - awaited.count(), u64::MAX - records[transaction].start)

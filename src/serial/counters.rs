@@ -68,7 +68,7 @@ pub(crate) fn check_transfer_totals(accesses: &Accesses<'_>, findings: &mut Find
 
 fn to_counter_access(access: &Access) -> CounterAccess {
     let delta = if let Some(KeyEffect::Increment { delta }) = access.effect { delta } else { 0 };
-    let observed_value = access.observed.map(i128::from);
+    let observed_value = access.observed_state.map(i128::from);
     CounterAccess { transaction: access.transaction, observed_value, delta: delta.into() }
 }
 

@@ -6,11 +6,11 @@
 
 use std::collections::VecDeque;
 
-use crate::graph::{Dependency, Edge, Graph};
+use crate::graph::{DependencyKind, Edge, Graph};
 
 /// Returns a few dependency cycles, at least one if any exists. Each starts at a transaction, not a helper node.
 pub(crate) fn find_cycles(graph: &Graph) -> Vec<Vec<Edge>> {
-    use Dependency::{ReadWrite, RealTime, WriteRead, WriteWrite};
+    use DependencyKind::{ReadWrite, RealTime, WriteRead, WriteWrite};
     let mut cycles = Vec::new();
     if strong_components(graph, RealTime).is_empty() {
         return cycles;
@@ -36,7 +36,7 @@ pub(crate) fn find_cycles(graph: &Graph) -> Vec<Vec<Edge>> {
 /// Returns the non-trivial strongly connected components, each sorted, using only dependency kinds up to `last`.
 ///
 /// Source: Tarjan (1972). The stack is explicit because a path can be as long as the history.
-fn strong_components(graph: &Graph, last: Dependency) -> Vec<Vec<usize>> {
+fn strong_components(graph: &Graph, last: DependencyKind) -> Vec<Vec<usize>> {
     const UNVISITED: usize = 0;
     const ASSIGNED_TO_COMPONENT: usize = usize::MAX;
     // Tarjan's lowlink: for each node in `open`, the lowest 1-based position in `open` that it is known to reach.
@@ -95,7 +95,7 @@ enum VisitState<'a> {
 
 impl<'a> CycleSearch<'a> {
     /// Finds a short cycle in a component. Only the first few start nodes are tried, to avoid quadratic time.
-    fn short_cycle(&mut self, nodes: &[usize], last: Dependency) -> Vec<Edge> {
+    fn short_cycle(&mut self, nodes: &[usize], last: DependencyKind) -> Vec<Edge> {
         let graph = self.graph;
         for &node in nodes {
             self.visit_states[node] = VisitState::Unreached;
@@ -121,7 +121,12 @@ impl<'a> CycleSearch<'a> {
     }
 
     /// The shortest cycle through `start`, if it has fewer than `limit` transactions.
-    fn cycle_through(&mut self, start: usize, last: Dependency, limit: usize) -> Option<Vec<Edge>> {
+    fn cycle_through(
+        &mut self,
+        start: usize,
+        last: DependencyKind,
+        limit: usize,
+    ) -> Option<Vec<Edge>> {
         let graph: &'a Graph = self.graph;
         let (mut queue, mut reached) = (VecDeque::from([(start, 0)]), Vec::new());
         while let Some((node, distance)) = queue.pop_front()

@@ -1,13 +1,13 @@
 //! Classifies a dependency cycle, and describes its edges.
 
 use crate::anomaly::{Findings, Kind, TxnAndKeyLabeler};
-use crate::graph::{Dependency, Edge, Graph, WriteOrderEvidence};
+use crate::graph::{DependencyKind, Edge, Graph, WriteOrderEvidence};
 
 /// A dependency between two transactions: one edge, or a path through auxiliary junction nodes.
 struct TxnDependency {
     from: usize,
     to: usize,
-    dependency: Dependency,
+    kind: DependencyKind,
     key: usize,
     write_order_evidence: Option<WriteOrderEvidence>,
 }
@@ -19,7 +19,7 @@ pub(crate) fn report_cycle(graph: &Graph, cycle: &[Edge], findings: &mut Finding
         let (first, last) = (&path[0], &path[path.len() - 1]);
         let (from, to, key) = (first.from(), last.to(), first.key());
         let write_order_evidence = graph.write_order_evidence(last);
-        TxnDependency { from, to, dependency: first.dependency, key, write_order_evidence }
+        TxnDependency { from, to, kind: first.dependency, key, write_order_evidence }
     };
     let links: Vec<TxnDependency> = paths.map(link).collect();
     findings.add(classify_cycle(&links), |names| {
@@ -38,9 +38,9 @@ pub(crate) fn report_cycle(graph: &Graph, cycle: &[Edge], findings: &mut Finding
 }
 
 fn classify_cycle(links: &[TxnDependency]) -> Kind {
-    let count = |dependency| links.iter().filter(|link| link.dependency == dependency).count();
-    let (missed, seen) = (count(Dependency::ReadWrite), count(Dependency::WriteRead));
-    let is_timed = count(Dependency::RealTime) > 0;
+    let count = |dependency| links.iter().filter(|link| link.kind == dependency).count();
+    let (missed, seen) = (count(DependencyKind::ReadWrite), count(DependencyKind::WriteRead));
+    let is_timed = count(DependencyKind::RealTime) > 0;
     if let [one, other] = links {
         let is_torn = |link: &TxnDependency| {
             matches!(link.write_order_evidence, Some(WriteOrderEvidence::ConsistentRead { .. }))
@@ -48,7 +48,7 @@ fn classify_cycle(links: &[TxnDependency]) -> Kind {
         if is_torn(one) || is_torn(other) || (missed, seen) == (1, 1) && one.key != other.key {
             return Kind::PartlyApplied;
         }
-        if (missed, count(Dependency::WriteWrite)) == (1, 1) && one.key == other.key {
+        if (missed, count(DependencyKind::WriteWrite)) == (1, 1) && one.key == other.key {
             return Kind::LostUpdate;
         }
     }
@@ -64,18 +64,18 @@ fn classify_cycle(links: &[TxnDependency]) -> Kind {
 
 fn describe_dependency(link: &TxnDependency, names: &mut TxnAndKeyLabeler<'_>) -> String {
     let (from, to) = (names.txn_label(link.from), names.txn_label(link.to));
-    let reason = match link.dependency {
-        Dependency::WriteWrite => {
+    let reason = match link.kind {
+        DependencyKind::WriteWrite => {
             format!("{to} wrote {} after {from} did", names.key_label(link.key))
         }
-        Dependency::WriteRead => {
+        DependencyKind::WriteRead => {
             format!("{to} saw {from}'s write to {}", names.key_label(link.key))
         }
-        Dependency::ReadWrite => {
+        DependencyKind::ReadWrite => {
             format!("{from} missed {to}'s write to {}", names.key_label(link.key))
         }
-        Dependency::RealTime => format!("{from} ended before {to} began"),
-        Dependency::FromAuxiliaryNode => unreachable!("a link begins at a transaction"),
+        DependencyKind::RealTime => format!("{from} ended before {to} began"),
+        DependencyKind::FromAuxiliaryNode => unreachable!("a link begins at a transaction"),
     };
     let evidence = link.write_order_evidence.map(|evidence| {
         format!("\n  {to}'s value is the newer one: {}.", describe_evidence(evidence, link, names))

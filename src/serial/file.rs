@@ -62,7 +62,7 @@ impl Transaction {
     /// # Errors
     /// If the line is not a valid transaction.
     pub fn from_json(line: &str) -> Result<Self, InputError> {
-        const FIELDS: &str = "a transaction has `client`, `start`, `end`, `outcome` and `ops`";
+        const FIELDS_HINT: &str = "a transaction has `client`, `start`, `end`, `outcome` and `ops`";
         let mut fields = parse_object(line)?;
         if fields.contains_key(VERSION_FIELD) {
             let remedy = "write it only once, and name several files one by one";
@@ -70,10 +70,10 @@ impl Transaction {
         }
         let [client, start, end, outcome, operations] =
             ["client", "start", "end", "outcome", "ops"].map(|name| {
-                let missing = || InputError::new(format!("`{name}` is missing"), FIELDS);
+                let missing = || InputError::new(format!("`{name}` is missing"), FIELDS_HINT);
                 fields.remove(name).ok_or_else(missing)
             });
-        deny_unknown_fields(&fields, FIELDS)?;
+        deny_unknown_fields(&fields, FIELDS_HINT)?;
         let outcome = outcome?;
         let known = [Outcome::Ok, Outcome::Failed, Outcome::Unknown];
         let outcome = known.into_iter().find(|it| outcome == it.name()).ok_or_else(|| {
@@ -101,21 +101,23 @@ impl Transaction {
     /// Encodes the transaction as a JSON line, without the line break.
     pub fn to_json(&self) -> String {
         let operations = self.operations.iter().map(|operation| {
-            let key = to_json(operation.key());
+            let key = value_to_json(operation.key());
             match operation {
-                Operation::Append { value, .. } => json!(["append", key, to_json(value)]),
+                Operation::Append { value, .. } => json!(["append", key, value_to_json(value)]),
                 Operation::Write { value, .. } => {
-                    json!(["write", key, value.as_ref().map(to_json)])
+                    json!(["write", key, value.as_ref().map(value_to_json)])
                 }
                 Operation::Increment { by, result: None, .. } => json!(["increment", key, by]),
                 Operation::Increment { by, result, .. } => json!(["increment", key, by, result]),
-                Operation::Read { value, .. } => json!(["read", key, value.as_ref().map(to_json)]),
+                Operation::Read { value, .. } => {
+                    json!(["read", key, value.as_ref().map(value_to_json)])
+                }
                 Operation::ReadList { values, .. } => {
-                    json!(["read", key, values.iter().map(to_json).collect::<Json>()])
+                    json!(["read", key, values.iter().map(value_to_json).collect::<Json>()])
                 }
             }
         });
-        let (client, operations) = (to_json(&self.client), operations.collect::<Json>());
+        let (client, operations) = (value_to_json(&self.client), operations.collect::<Json>());
         let (start, end, outcome) = (self.start, self.end, self.outcome.name());
         format!(
             r#"{{"client":{client},"start":{start},"end":{end},"outcome":"{outcome}","ops":{operations}}}"#
@@ -200,7 +202,7 @@ fn parse_value(field: &str, json: &Json) -> Result<Value, InputError> {
     value.ok_or_else(|| invalid_field(field, json, "give a string or a signed 64-bit integer"))
 }
 
-fn to_json(value: &Value) -> Json {
+fn value_to_json(value: &Value) -> Json {
     match value {
         Value::Integer(number) => json!(number),
         Value::Text(text) => json!(text),

@@ -8,7 +8,7 @@ use crate::history::to_u32;
 
 /// The kind of ordering constraint that an edge between two transactions represents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Dependency {
+pub(crate) enum DependencyKind {
     /// The second half of a dependency routed through an auxiliary node. The edge into that node has the actual kind.
     FromAuxiliaryNode,
     /// The source transaction wrote the key before the target did.
@@ -38,7 +38,7 @@ pub(crate) struct Edge {
     key: u32,
     /// An index into the graph's `evidence`, or `u32::MAX` if there is none.
     order_evidence_index: u32,
-    pub(crate) dependency: Dependency,
+    pub(crate) dependency: DependencyKind,
 }
 
 impl Edge {
@@ -73,7 +73,13 @@ impl GraphBuilder {
         self.node_count - 1
     }
 
-    pub(crate) fn add_edge(&mut self, from: usize, to: usize, dependency: Dependency, key: usize) {
+    pub(crate) fn add_edge(
+        &mut self,
+        from: usize,
+        to: usize,
+        dependency: DependencyKind,
+        key: usize,
+    ) {
         assert_ne!(from, to, "{dependency:?} on key {key}");
         let (from, to, key) = (to_u32(from), to_u32(to), to_u32(key));
         self.edges.push(Edge { from, to, key, order_evidence_index: u32::MAX, dependency });
@@ -96,15 +102,15 @@ impl GraphBuilder {
             if count > 0 {
                 let next = self.add_auxiliary_node();
                 if let Some(previous) = time_node.replace(next) {
-                    self.add_edge(previous, next, Dependency::FromAuxiliaryNode, 0);
+                    self.add_edge(previous, next, DependencyKind::FromAuxiliaryNode, 0);
                 }
                 for &ended in &running[..count] {
-                    self.add_edge(ended, next, Dependency::RealTime, 0);
+                    self.add_edge(ended, next, DependencyKind::RealTime, 0);
                 }
                 running = &running[count..];
             }
             if let Some(time_node) = time_node {
-                self.add_edge(time_node, transaction, Dependency::FromAuxiliaryNode, 0);
+                self.add_edge(time_node, transaction, DependencyKind::FromAuxiliaryNode, 0);
             }
         }
     }

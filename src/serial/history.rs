@@ -65,7 +65,7 @@ pub(crate) struct TxnRecord {
     pub(crate) start: u64,
     pub(crate) end: u64,
     pub(crate) outcome: Outcome,
-    steps: Range<usize>,
+    step_range: Range<usize>,
 }
 
 impl TxnRecord {
@@ -134,12 +134,12 @@ impl History {
         for operation in operations {
             let is_read = matches!(operation, Operation::Read { .. } | Operation::ReadList { .. });
             if outcome == Outcome::Ok || !is_read {
-                let step = self.intern(operation, outcome)?;
+                let step = self.intern_operation(operation, outcome)?;
                 self.steps.push(step);
             }
         }
-        let steps = first..self.steps.len();
-        self.records.push(TxnRecord { client, start, end, outcome, steps });
+        let step_range = first..self.steps.len();
+        self.records.push(TxnRecord { client, start, end, outcome, step_range });
         Ok(())
     }
 
@@ -157,7 +157,7 @@ impl History {
     }
 
     pub(crate) fn steps_of(&self, transaction: usize) -> &[TxnStep] {
-        &self.steps[self.records[transaction].steps.clone()]
+        &self.steps[self.records[transaction].step_range.clone()]
     }
 
     pub(crate) fn list_elements_in(&self, elements: &Range<usize>) -> &[u32] {
@@ -173,7 +173,11 @@ impl History {
         }
     }
 
-    fn intern(&mut self, operation: Operation, outcome: Outcome) -> Result<TxnStep, InputError> {
+    fn intern_operation(
+        &mut self,
+        operation: Operation,
+        outcome: Outcome,
+    ) -> Result<TxnStep, InputError> {
         let key = self.intern_key(operation.key().clone());
         let (usage, action) = match operation {
             Operation::Append { value, .. } => {

@@ -3,7 +3,7 @@
 
 use crate::accesses::{Accesses, KeyEffect, ValueOrigin, index_to_key_state, key_state_to_index};
 use crate::anomaly::{Findings, Kind};
-use crate::graph::{Dependency, GraphBuilder};
+use crate::graph::{DependencyKind, GraphBuilder};
 use crate::history::{History, InternedOp, KeyType};
 use crate::writer_chain::{self, OrderedKeyWriters};
 
@@ -84,11 +84,11 @@ impl<'a> ListChecker<'a> {
                 continue;
             }
             let end = index_to_key_state(elements.len());
-            if access.observed == Some(end) {
+            if access.observed_state == Some(end) {
                 chain.push((end, writer));
             } else {
                 let junction = *end_node.get_or_insert_with(|| graph.add_auxiliary_node());
-                graph.add_edge(junction, writer, Dependency::FromAuxiliaryNode, key);
+                graph.add_edge(junction, writer, DependencyKind::FromAuxiliaryNode, key);
             }
         }
         writer_chain::add_dependency_edges(accesses, key, &chain, end_node, graph);
@@ -107,7 +107,8 @@ fn list_reads(history: &History) -> impl Iterator<Item = ListRead<'_>> {
 }
 
 fn look_up_element(accesses: &Accesses<'_>, item: u32) -> AppendedElement {
-    let ValueOrigin::OneWriter { access, index_in_txn } = accesses.value_origins[item as usize]
+    let ValueOrigin::OneWriter { access_index: access, index_in_txn } =
+        accesses.value_origins[item as usize]
     else {
         unreachable!("the origin of element {item} was checked");
     };
@@ -181,7 +182,8 @@ fn check_appends_are_atomic(
     findings: &mut Findings<'_>,
 ) {
     for access in accesses.of_key(key) {
-        let Some(&item) = access.observed.and_then(|it| elements[..key_state_to_index(it)].last())
+        let Some(&item) =
+            access.observed_state.and_then(|it| elements[..key_state_to_index(it)].last())
         else {
             continue;
         };

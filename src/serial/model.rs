@@ -96,7 +96,9 @@ pub fn generate(config: &Config) -> impl Iterator<Item = Transaction> + use<> {
         open_txns: (0..config.client_count).map(|_| None).collect(),
         delayed_txns: Vec::new(),
     };
-    std::iter::repeat_with(move || model.tick()).flatten().take(config.transaction_count)
+    std::iter::repeat_with(move || model.step_random_client())
+        .flatten()
+        .take(config.transaction_count)
 }
 
 type Store = BTreeMap<Value, StoredValue>;
@@ -120,13 +122,13 @@ struct ModelDatabase {
 struct OpenTxn {
     transaction: Transaction,
     /// The indexes of the remaining operations, grouped into atomic batches. The next batch to execute is last.
-    batches: Vec<Vec<usize>>,
+    remaining_batches: Vec<Vec<usize>>,
     snapshot: Option<Store>,
 }
 
 impl ModelDatabase {
     /// Advances a random simulated client by one step. Returns its transaction if the step completed it.
-    fn tick(&mut self) -> Option<Transaction> {
+    fn step_random_client(&mut self) -> Option<Transaction> {
         // Sometimes advance the time by zero, to simulate a coarse clock.
         self.now += self.random.u64(..3);
         if !self.delayed_txns.is_empty() && self.random.usize(..4 * self.config.client_count) == 0 {
@@ -145,7 +147,7 @@ impl ModelDatabase {
                 .then(|| self.begin(client));
             return None;
         };
-        let Some(batch) = running.batches.pop() else {
+        let Some(batch) = running.remaining_batches.pop() else {
             return Some(Transaction { end: self.now, ..running.transaction });
         };
         self.execute_batch(&mut running, &batch);
@@ -162,29 +164,34 @@ impl ModelDatabase {
             draw if draw - unknown_per_mille < failed_per_mille => Outcome::Failed,
             _ => Outcome::Ok,
         };
-        let mut batches: BTreeMap<(Option<&Value>, usize), Vec<usize>> = BTreeMap::new();
+        let mut remaining_batches: BTreeMap<(Option<&Value>, usize), Vec<usize>> = BTreeMap::new();
         for (at, operation) in operations.iter().enumerate() {
             let piece = match planted_bug {
                 Some(PlantedDatabaseBug::NonAtomicAcrossKeys) => (Some(operation.key()), 0),
                 Some(PlantedDatabaseBug::InterleavesTransactions) => (None, at),
                 _ => (None, 0),
             };
-            batches.entry(piece).or_default().push(at);
+            remaining_batches.entry(piece).or_default().push(at);
         }
-        let mut batches: Vec<Vec<usize>> = batches.into_values().rev().collect();
+        let mut remaining_batches: Vec<Vec<usize>> =
+            remaining_batches.into_values().rev().collect();
         if outcome == Outcome::Unknown && self.random.bool() {
             self.delayed_txns.push(operations.clone());
         }
         if outcome == Outcome::Unknown
             || outcome == Outcome::Failed && planted_bug != Some(PlantedDatabaseBug::NoRollback)
         {
-            batches.clear();
+            remaining_batches.clear();
         }
         let has_snapshot = planted_bug == Some(PlantedDatabaseBug::SnapshotIsolation)
             || planted_bug == Some(PlantedDatabaseBug::NoWriteConflictCheck);
         let client = i64::try_from(client).expect("an index into memory");
         let transaction = Transaction::new(client, self.now..=self.now, outcome, operations);
-        OpenTxn { transaction, batches, snapshot: has_snapshot.then(|| self.store.clone()) }
+        OpenTxn {
+            transaction,
+            remaining_batches,
+            snapshot: has_snapshot.then(|| self.store.clone()),
+        }
     }
 
     fn execute_batch(&mut self, running: &mut OpenTxn, batch: &[usize]) {

@@ -12,20 +12,20 @@
 
 use crate::accesses::{Access, Accesses, ValueOrigin, key_state_to_index};
 use crate::anomaly::Findings;
-use crate::graph::{Dependency, GraphBuilder, WriteOrderEvidence};
+use crate::graph::{DependencyKind, GraphBuilder, WriteOrderEvidence};
 use crate::history::{KeyType, to_u32};
 
 /// Reports reads of `key` whose value has no valid writer. Marks the sole writer of a read value as committed.
 pub(crate) fn check_reads(accesses: &mut Accesses<'_>, key: usize, findings: &mut Findings<'_>) {
     for &index in &accesses.by_key[key] {
         let read = accesses.all[index];
-        let Some(item) = read.observed.map(key_state_to_index) else { continue };
+        let Some(item) = read.observed_state.map(key_state_to_index) else { continue };
         match accesses.value_origins[item] {
-            ValueOrigin::OneWriter { access, .. } if access == index => {
+            ValueOrigin::OneWriter { access_index, .. } if access_index == index => {
                 read.report_read_before_write(findings);
             }
-            ValueOrigin::OneWriter { access, .. } => {
-                accesses.is_committed[accesses.all[access].transaction] = true;
+            ValueOrigin::OneWriter { access_index, .. } => {
+                accesses.is_committed[accesses.all[access_index].transaction] = true;
             }
             _ => _ = accesses.report_invalid_read(read.transaction, key, item, findings),
         }
@@ -107,7 +107,7 @@ impl RegisterVersions<'_> {
         for access in accesses.of_key(key) {
             let is_initial =
                 |found| accesses.value_origins[key_state_to_index(found)] == ValueOrigin::Initial;
-            let absence = access.observed.is_some_and(is_initial).then_some(initial);
+            let absence = access.observed_state.is_some_and(is_initial).then_some(initial);
             reads.extend(self.version_read_by(access).or(absence).map(|version| (access, version)));
         }
         for &(access, version) in reads.iter().filter(|(access, _)| access.effect.is_some()) {
@@ -122,27 +122,27 @@ impl RegisterVersions<'_> {
             let end = *version.after_readers_node.get_or_insert_with(|| {
                 let end = graph.add_auxiliary_node();
                 if let Some(writer) = version.writer {
-                    graph.add_edge(writer, end, Dependency::WriteWrite, key);
+                    graph.add_edge(writer, end, DependencyKind::WriteWrite, key);
                 }
                 end
             });
-            graph.add_edge(reader, end, Dependency::ReadWrite, key);
+            graph.add_edge(reader, end, DependencyKind::ReadWrite, key);
             if let Some(writer) = version.writer {
-                graph.add_edge(writer, reader, Dependency::WriteRead, key);
+                graph.add_edge(writer, reader, DependencyKind::WriteRead, key);
             }
             if let Some(successor) = version.next_writer.filter(|&it| it != reader) {
-                graph.add_edge(reader, successor, Dependency::ReadWrite, key);
+                graph.add_edge(reader, successor, DependencyKind::ReadWrite, key);
             }
         }
     }
 
     /// Returns the index of the version that `access` read, if it read a register value with a single writer.
-    fn version_read_by(&self, access: &Access) -> Option<usize> {
-        let is_register = self.accesses.history.keys[access.key].kind == KeyType::Register;
-        let value_id = key_state_to_index(access.observed.filter(|_| is_register)?);
+    fn version_read_by(&self, access_index: &Access) -> Option<usize> {
+        let is_register = self.accesses.history.keys[access_index.key].kind == KeyType::Register;
+        let value_id = key_state_to_index(access_index.observed_state.filter(|_| is_register)?);
         let origin = self.accesses.value_origins[value_id];
-        let ValueOrigin::OneWriter { access, .. } = origin else { return None };
-        Some(self.version_index_by_write[access] as usize)
+        let ValueOrigin::OneWriter { access_index, .. } = origin else { return None };
+        Some(self.version_index_by_write[access_index] as usize)
     }
 
     /// Adds real-time ordering edges for `versions[first..]`. Among the writes that began after a
@@ -200,7 +200,7 @@ impl RegisterVersions<'_> {
         let mut sources: Vec<usize> = versions.filter_map(|it| self.versions[it].writer).collect();
         sources.sort_unstable();
         sources.dedup();
-        let writes = sources.into_iter().flat_map(|source| accesses.index_range(source));
+        let writes = sources.into_iter().flat_map(|source| accesses.txn_access_range(source));
         for index in writes.take(reads.len() * WRITES_COMPARED_PER_READ_MAX) {
             let write = &accesses.all[index];
             if write.effect.is_some()
@@ -223,8 +223,8 @@ impl RegisterVersions<'_> {
             return;
         }
         let (from, dependency) = match (version.after_readers_node, version.writer) {
-            (Some(end), _) => (end, Dependency::FromAuxiliaryNode),
-            (None, Some(writer)) => (writer, Dependency::WriteWrite),
+            (Some(end), _) => (end, DependencyKind::FromAuxiliaryNode),
+            (None, Some(writer)) => (writer, DependencyKind::WriteWrite),
             (None, None) => return,
         };
         self.graph.add_edge(from, writer.expect("a written version"), dependency, version.key);

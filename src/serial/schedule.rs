@@ -36,7 +36,7 @@ pub(crate) struct SerialOrder<'a> {
     remaining_in_degrees: Vec<u32>,
     /// For each value ID, how many transactions that read the value are not in the serial order yet. All readers of a
     /// list are counted under the ID of its key's absent value (`absent_value_id`).
-    pending_readers: Vec<u32>,
+    unplaced_reader_counts: Vec<u32>,
     /// The previous key state for each write in the serial order so far, restored when backtracking.
     undo_log: Vec<i64>,
     /// Circular lists of the accesses not yet in the serial order, by start time: one for each key's readers and one
@@ -64,13 +64,14 @@ impl<'a> SerialOrder<'a> {
             search_state_hash: 0,
             search_steps_used: 0,
             remaining_in_degrees: in_edges.collect(),
-            pending_readers: vec![0; accesses.history.values.len()],
+            unplaced_reader_counts: vec![0; accesses.history.values.len()],
             undo_log: Vec::new(),
             unplaced_access_lists: (0..members).map(|member| [to_u32(member); 2]).collect(),
         };
-        let relevant = accesses.txns_by_start.iter().filter(|&&it| may_explain_read(accesses, it));
+        let relevant =
+            accesses.txns_by_start.iter().filter(|&&it| is_search_candidate(accesses, it));
         for &transaction in relevant {
-            for index in accesses.index_range(transaction) {
+            for index in accesses.txn_access_range(transaction) {
                 for role in access_roles(&accesses.all[index]) {
                     let head = schedule.list_head_index(accesses.all[index].key, role);
                     schedule.unplaced_access_lists[list_entry_index(index, role)] =
@@ -90,19 +91,19 @@ impl<'a> SerialOrder<'a> {
         }
         self.accesses.of_transaction(transaction).iter().find_map(|access| {
             let (key, state) = (access.key, self.key_states[access.key]);
-            if access.observed.is_some_and(|found| found != state) {
+            if access.observed_state.is_some_and(|found| found != state) {
                 return Some(BlockReason::EarlierKeyAccess(key, AccessRole::Writer));
             }
             let spoils_a_read = match access.effect? {
                 KeyEffect::Write { .. } => {
-                    let own_reads = u32::from(access.observed.is_some());
+                    let own_reads = u32::from(access.observed_state.is_some());
                     self.accesses.key_cannot_return_to_state(key, state)
-                        && self.pending_readers[key_state_to_index(state)] > own_reads
+                        && self.unplaced_reader_counts[key_state_to_index(state)] > own_reads
                 }
                 // No read saw this append, or it would be known to have committed. So every read of the list must come
                 // first.
                 KeyEffect::Append { .. } if !self.accesses.is_committed[transaction] => {
-                    self.pending_readers[self.accesses.history.keys[key].absent_value_id] > 0
+                    self.unplaced_reader_counts[self.accesses.history.keys[key].absent_value_id] > 0
                 }
                 _ => false,
             };
@@ -115,7 +116,7 @@ impl<'a> SerialOrder<'a> {
         // If the key never holds the value read again, this access can safely go next: the dependency graph has already
         // ordered that value's other readers before it, and no other writer can come first.
         let never_recurs = |found| self.accesses.key_cannot_return_to_state(access.key, found);
-        if access.observed.is_some_and(never_recurs) {
+        if access.observed_state.is_some_and(never_recurs) {
             return &[];
         }
         match access.effect {
@@ -228,7 +229,7 @@ impl<'a> SerialOrder<'a> {
             self.unplaced_access_lists[next as usize][0] = to_u32(list_entry_index(index, role));
         }
         if let Some(item) = self.observed_value_id(index) {
-            self.pending_readers[item] += 1;
+            self.unplaced_reader_counts[item] += 1;
         }
     }
 
@@ -239,21 +240,21 @@ impl<'a> SerialOrder<'a> {
             self.unplaced_access_lists[next as usize][0] = previous;
         }
         if let Some(item) = self.observed_value_id(index) {
-            self.pending_readers[item] -= 1;
+            self.unplaced_reader_counts[item] -= 1;
         }
     }
 
     fn observed_value_id(&self, index: usize) -> Option<usize> {
         let access = &self.accesses.all[index];
         let key = &self.accesses.history.keys[access.key];
-        access.observed.map(|found| match key.kind {
+        access.observed_state.map(|found| match key.kind {
             KeyType::List | KeyType::Counter => key.absent_value_id,
             _ => key_state_to_index(found),
         })
     }
 
     fn access_range_of_txn(&self, node: usize) -> std::ops::Range<usize> {
-        if self.graph.is_auxiliary_node(node) { 0..0 } else { self.accesses.index_range(node) }
+        if self.graph.is_auxiliary_node(node) { 0..0 } else { self.accesses.txn_access_range(node) }
     }
 
     fn list_head_index(&self, key: usize, role: AccessRole) -> usize {
@@ -263,7 +264,7 @@ impl<'a> SerialOrder<'a> {
 
 /// Whether the search must consider `transaction`: it committed, or its outcome is unknown and it wrote a value that is
 /// not unique. Had anyone read a unique value of it, it would already be marked as committed.
-fn may_explain_read(accesses: &Accesses<'_>, transaction: usize) -> bool {
+fn is_search_candidate(accesses: &Accesses<'_>, transaction: usize) -> bool {
     let is_anonymous = |access: &Access| match access.effect {
         Some(KeyEffect::Increment { .. }) => true,
         Some(KeyEffect::Write { value_id }) => {
@@ -276,7 +277,7 @@ fn may_explain_read(accesses: &Accesses<'_>, transaction: usize) -> bool {
 }
 
 fn access_roles(access: &Access) -> impl Iterator<Item = AccessRole> + use<> {
-    let reader = access.observed.map(|_| AccessRole::Reader);
+    let reader = access.observed_state.map(|_| AccessRole::Reader);
     reader.into_iter().chain(access.effect.map(|_| AccessRole::Writer))
 }
 

@@ -51,17 +51,17 @@ struct SearchPass<'a> {
     /// The fingerprints of the partial orders from which the search has backtracked.
     dead_ends: Set<u128>,
     /// The search's best progress: the longest prefix of `txns_by_end` that it has managed to order.
-    longest_prefix: usize,
-    /// For each key, the search's best depth (`longest_prefix`) when the key last kept a transaction from being placed.
+    longest_prefix_len: usize,
+    /// For each key, the search's best depth (`longest_prefix_len`) when the key last kept a transaction from being placed.
     /// When stuck, the search jumps back to choices about the keys that blocked it at its current best depth.
-    blocked_prefix_len_by_key: Vec<Option<usize>>,
+    blocked_depth_by_key: Vec<Option<usize>>,
 }
 
 /// A backtracking point, at which the search chose the next transaction of the serial order.
 struct BacktrackPoint {
     placed_node_count: usize,
     /// The position in `txns_by_end` of the first transaction that is not yet in the order.
-    first_unplaced_txn: usize,
+    first_unplaced_position: usize,
     /// The index of the next candidate transaction to try, if any. The candidates are recomputed when backtracking.
     next_candidate: Option<usize>,
 }
@@ -75,8 +75,8 @@ impl<'a> SearchPass<'a> {
             serial_order,
             backtrack_stack: Vec::new(),
             dead_ends: Set::default(),
-            longest_prefix: 0,
-            blocked_prefix_len_by_key: vec![None; accesses.history.keys.len()],
+            longest_prefix_len: 0,
+            blocked_depth_by_key: vec![None; accesses.history.keys.len()],
         }
     }
 
@@ -95,55 +95,60 @@ impl<'a> SearchPass<'a> {
                 return SearchResult::OrderFound(self.serial_order.placed_nodes);
             };
             let steps = self.search_steps_used();
-            if due > self.longest_prefix {
-                (self.longest_prefix, steps_to_furthest) = (due, steps);
+            if due > self.longest_prefix_len {
+                (self.longest_prefix_len, steps_to_furthest) = (due, steps);
             }
             if steps >= steps_max || steps - steps_to_furthest >= stalled_max {
-                return SearchResult::StepLimitReached(accesses.txns_by_end[self.longest_prefix]);
+                return SearchResult::StepLimitReached(
+                    accesses.txns_by_end[self.longest_prefix_len],
+                );
             }
             let list = self.candidate_finder.find_candidates(&self.serial_order, transaction);
             let is_dead = self.dead_ends.contains(&self.serial_order.search_state_hash);
             if let Some(&chosen) = list.get(choice).filter(|_| !is_dead) {
                 let next_candidate = Some(choice + 1).filter(|&next| next < list.len());
                 let placed_node_count = self.serial_order.placed_nodes.len();
-                let point =
-                    BacktrackPoint { placed_node_count, first_unplaced_txn: due, next_candidate };
+                let point = BacktrackPoint {
+                    placed_node_count,
+                    first_unplaced_position: due,
+                    next_candidate,
+                };
                 self.backtrack_stack.push(point);
                 self.serial_order.place_transaction(chosen);
                 choice = 0;
             } else if let Some(resumed) = self.backtrack() {
                 (due, choice) = resumed;
             } else {
-                return SearchResult::NoValidOrder(accesses.txns_by_end[self.longest_prefix]);
+                return SearchResult::NoValidOrder(accesses.txns_by_end[self.longest_prefix_len]);
             }
         }
     }
 
-    /// Backtracks to a decision with an untried candidate. Returns its `first_unplaced_txn` and the candidate's index.
+    /// Backtracks to a decision with an untried candidate. Returns its `first_unplaced_position` and the candidate's index.
     fn backtrack(&mut self) -> Option<(usize, usize)> {
-        let now = Some(self.longest_prefix);
+        let now = Some(self.longest_prefix_len);
         for &key in &self.candidate_finder.blocking_keys {
-            self.blocked_prefix_len_by_key[key] = now;
+            self.blocked_depth_by_key[key] = now;
         }
         loop {
             self.dead_ends.insert(self.serial_order.search_state_hash);
-            let BacktrackPoint { placed_node_count, first_unplaced_txn, next_candidate } =
+            let BacktrackPoint { placed_node_count, first_unplaced_position, next_candidate } =
                 self.backtrack_stack.pop()?;
             let placed = self.serial_order.placed_nodes[placed_node_count];
             let chosen = self.serial_order.accesses.of_transaction(placed);
             self.serial_order.truncate(placed_node_count);
-            let is_suspect = chosen.iter().any(|it| self.blocked_prefix_len_by_key[it.key] == now);
+            let is_suspect = chosen.iter().any(|it| self.blocked_depth_by_key[it.key] == now);
             if is_suspect {
                 // This transaction may have caused the dead end. An earlier choice on any of its keys may in turn have
                 // forced it, so make all its keys targets for backtracking.
                 for access in chosen {
-                    self.blocked_prefix_len_by_key[access.key] = now;
+                    self.blocked_depth_by_key[access.key] = now;
                 }
             }
             if let Some(next_candidate) = next_candidate
                 && (is_suspect || self.backtracking == Backtracking::Chronological)
             {
-                return Some((first_unplaced_txn, next_candidate));
+                return Some((first_unplaced_position, next_candidate));
             }
         }
     }

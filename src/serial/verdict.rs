@@ -46,14 +46,14 @@ pub fn check_with_search_budget(history: &History, effort: u32) -> Verdict {
     let lists = ListChecker::check(&mut accesses, &mut findings);
     check_values(&mut accesses, &mut findings);
     // Stop here, because the dependency graph is valid only if every value read can be traced to a writer.
-    if findings.count > 0 {
+    if findings.total_count > 0 {
         return violation_verdict(findings);
     }
     let graph = dependency_graph(&accesses, &lists);
     for cycle in cycles::find_cycles(&graph) {
         explanation::report_cycle(&graph, &cycle, &mut findings);
     }
-    if findings.count > 0 {
+    if findings.total_count > 0 {
         return violation_verdict(findings);
     }
     match search(&accesses, &graph, effort) {
@@ -102,5 +102,5 @@ fn dependency_graph(accesses: &Accesses<'_>, lists: &ListChecker<'_>) -> Graph {
 }
 
 fn violation_verdict(findings: Findings<'_>) -> Verdict {
-    Verdict::Violated { anomalies: findings.anomalies, anomaly_count: findings.count }
+    Verdict::Violated { anomalies: findings.anomalies, anomaly_count: findings.total_count }
 }

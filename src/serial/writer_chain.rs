@@ -2,7 +2,7 @@
 
 use crate::accesses::Accesses;
 use crate::anomaly::{Findings, Kind};
-use crate::graph::{Dependency, GraphBuilder};
+use crate::graph::{DependencyKind, GraphBuilder};
 
 /// One key's writers whose order is known, as sorted `(key state before the write, transaction)` pairs.
 pub(crate) type OrderedKeyWriters = Vec<(i64, usize)>;
@@ -10,7 +10,7 @@ pub(crate) type OrderedKeyWriters = Vec<(i64, usize)>;
 /// Returns the writers of `key` in order, including only those that first read a value that the key had just once.
 pub(crate) fn infer_writer_order(accesses: &Accesses<'_>, key: usize) -> OrderedKeyWriters {
     let writers = accesses.of_key(key).filter(|access| access.effect.is_some());
-    let placed = writers.filter_map(|access| Some((access.observed?, access.transaction)));
+    let placed = writers.filter_map(|access| Some((access.observed_state?, access.transaction)));
     let mut chain: OrderedKeyWriters =
         placed.filter(|&(state, _)| accesses.key_cannot_return_to_state(key, state)).collect();
     chain.sort_unstable();
@@ -39,17 +39,17 @@ pub(crate) fn add_dependency_edges(
 ) {
     let writers = || chain.iter().map(|&(_, writer)| writer);
     for (earlier, later) in writers().zip(writers().skip(1).chain(end_node)) {
-        graph.add_edge(earlier, later, Dependency::WriteWrite, key);
+        graph.add_edge(earlier, later, DependencyKind::WriteWrite, key);
     }
     for access in accesses.of_key(key) {
-        let (reader, Some(found)) = (access.transaction, access.observed) else { continue };
+        let (reader, Some(found)) = (access.transaction, access.observed_state) else { continue };
         let seen = chain.partition_point(|&(before, _)| before < found);
         if let Some(&(_, writer)) = chain[..seen].last() {
-            graph.add_edge(writer, reader, Dependency::WriteRead, key);
+            graph.add_edge(writer, reader, DependencyKind::WriteRead, key);
         }
         let missed = chain.get(seen).map(|&(_, writer)| writer).or(end_node);
         if let Some(missed) = missed.filter(|&missed| missed != reader) {
-            graph.add_edge(reader, missed, Dependency::ReadWrite, key);
+            graph.add_edge(reader, missed, DependencyKind::ReadWrite, key);
         }
     }
 }

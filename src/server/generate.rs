@@ -26,7 +26,7 @@ pub(super) fn command() -> Command {
 pub(super) fn run(program: Command, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     match matches.subcommand().expect("a command is required") {
         ("man", matches) => {
-            man_pages(program, matches.get_one::<PathBuf>("DIR").expect("required"))?;
+            write_man_pages(program, matches.get_one::<PathBuf>("DIR").expect("required"))?;
         }
         (_, matches) => print_completions(program, *matches.get_one("SHELL").expect("required"))?,
     }
@@ -43,7 +43,7 @@ fn print_completions(mut program: Command, shell: Shell) -> Result<(), Failure> 
     }
 }
 
-fn man_pages(program: Command, directory: &Path) -> Result<(), Failure> {
+fn write_man_pages(program: Command, directory: &Path) -> Result<(), Failure> {
     fs::create_dir_all(directory)
         .and_then(|()| clap_mangen::generate_to(program, directory))
         .map_err(|error| {

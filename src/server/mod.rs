@@ -51,7 +51,7 @@ pub fn main() -> ExitCode {
         return Failure::usage(cause).report();
     }
     if command_line::REMOTE_COMMANDS.contains(&name) {
-        match AccessFlags::from_arg_matches(matches).expect("it has these flags").read() {
+        match AccessFlags::from_arg_matches(matches).expect("it has these flags").load_access() {
             Ok(access) => sunstar_remote::connection::set_auth_and_tls(access),
             Err(cause) => return Failure::usage(cause).report(),
         }

@@ -81,7 +81,7 @@ impl DiskDamageTracker {
     }
 
     /// Marks a node's disk as undamaged if `condition` shows that it is repaired. Returns whether it is.
-    pub fn recheck(&mut self, node: NodeId, condition: RepairProgress) -> bool {
+    pub fn clear_if_repaired(&mut self, node: NodeId, condition: RepairProgress) -> bool {
         let RepairProgress { is_intact, would_restart_intact, is_voter } = condition;
         let is_repaired = match self.damage_of(node) {
             None => false,
@@ -130,13 +130,17 @@ mod tests {
         let (mut tracker, node) = (DiskDamageTracker::default(), NodeId(1));
         tracker.mark_damaged(node);
         let only_in_memory = RepairProgress { would_restart_intact: false, ..FULLY_REPAIRED };
-        assert!(!tracker.recheck(node, only_in_memory));
-        assert!(!tracker.recheck(node, RepairProgress { is_intact: false, ..FULLY_REPAIRED }));
+        assert!(!tracker.clear_if_repaired(node, only_in_memory));
+        assert!(
+            !tracker.clear_if_repaired(node, RepairProgress { is_intact: false, ..FULLY_REPAIRED })
+        );
         tracker.mark_disk_lost(node);
         tracker.mark_damaged(node);
         assert_eq!(tracker.damaged_nodes().collect::<Vec<_>>(), [(node, DiskDamage::Lost)]);
-        assert!(!tracker.recheck(node, RepairProgress { is_voter: false, ..FULLY_REPAIRED }));
-        assert!(tracker.recheck(node, FULLY_REPAIRED));
+        assert!(
+            !tracker.clear_if_repaired(node, RepairProgress { is_voter: false, ..FULLY_REPAIRED })
+        );
+        assert!(tracker.clear_if_repaired(node, FULLY_REPAIRED));
         assert_eq!(tracker.damage_of(node), None);
     }
 }

@@ -31,7 +31,7 @@ use super::world::{ClientEvent, World};
 pub(super) struct Client {
     /// The client's ID, unique within the run.
     id: u64,
-    protocol: Core,
+    native_core: Core,
     generator: CommandGenerator,
     /// The commands that have no outcome yet, by request ID.
     pending: VecMap<u64, Begun>,
@@ -55,10 +55,10 @@ pub(super) struct Client {
     random: fastrand::Rng,
     next_request_id: u64,
     /// Whether the client generates its own commands whenever it is polled with a workload.
-    pub(super) is_active: bool,
+    pub(super) generates_commands: bool,
     next_command_at: Time,
     /// When the client's process exits.
-    ends_at: Time,
+    exits_at: Time,
     /// Whether the client is shutting down gracefully, and so starts no more commands.
     pub(super) is_shutting_down: bool,
     /// The open connections, by the client's local IDs.
@@ -81,12 +81,12 @@ impl Client {
         addresses: &[String],
         options: Options,
         mut random: fastrand::Rng,
-        ends_at: Time,
+        exits_at: Time,
     ) -> Self {
         let options = Options { seed: random.u64(..), ..options };
         Self {
             id,
-            protocol: Core::new(addresses, options),
+            native_core: Core::new(addresses, options),
             redis_operations: VecMap::new(),
             unrecorded_requests: VecMap::new(),
             retries: Vec::new(),
@@ -99,9 +99,9 @@ impl Client {
             generator: CommandGenerator::new(id, random),
             pending: VecMap::new(),
             next_request_id: 1,
-            is_active: false,
+            generates_commands: false,
             next_command_at: Time(0),
-            ends_at,
+            exits_at,
             is_shutting_down: false,
             connections: VecSet::new(),
         }
@@ -109,12 +109,12 @@ impl Client {
 
     /// Shrinks the chunk sizes, so that all but the shortest commands, and long replies, are transferred in chunks.
     pub(super) fn use_small_chunks(&mut self) {
-        self.protocol.shrink_pieces(8 << self.random.u32(..5), 4 << self.random.u32(..5));
+        self.native_core.shrink_pieces(8 << self.random.u32(..5), 4 << self.random.u32(..5));
     }
 
     /// Restores the default chunk sizes for large requests and replies, undoing `use_small_chunks`.
     pub(super) fn use_default_chunks(&mut self) {
-        self.protocol.shrink_pieces(usize::MAX, usize::MAX);
+        self.native_core.shrink_pieces(usize::MAX, usize::MAX);
     }
 
     /// Commands without an outcome, the oldest first.
@@ -124,28 +124,28 @@ impl Client {
 
     /// Whether the client's lifetime is over or its shutdown is complete.
     pub(super) fn has_ended(&self, now: Time) -> bool {
-        now >= self.ends_at || self.is_shutting_down && self.protocol.is_closed()
+        now >= self.exits_at || self.is_shutting_down && self.native_core.is_closed()
     }
 
     /// Starts a graceful shutdown that waits for replies until `until` at the latest.
     pub(super) fn shut_down(&mut self, now: Time, until: Time) {
         self.is_shutting_down = true;
-        self.ends_at = self.ends_at.min(until);
-        self.protocol.shut_down(now);
+        self.exits_at = self.exits_at.min(until);
+        self.native_core.shut_down(now);
     }
 
     pub(super) fn handle_client_event(&mut self, event: &ClientEvent, now: Time) {
         match *event {
-            ClientEvent::Timer { .. } => self.protocol.handle_timeout(now),
+            ClientEvent::Timer { .. } => self.native_core.handle_timeout(now),
             ClientEvent::Connected { connection } => {
-                self.protocol.handle_connected(local_connection_id(connection), now);
+                self.native_core.handle_connected(local_connection_id(connection), now);
             }
             ClientEvent::Received { connection, ref bytes } => {
-                self.protocol.handle_bytes(local_connection_id(connection), bytes, now);
+                self.native_core.handle_bytes(local_connection_id(connection), bytes, now);
             }
             ClientEvent::Closed { connection } => {
                 self.connections.remove(&local_connection_id(connection));
-                self.protocol.handle_closed(local_connection_id(connection), now);
+                self.native_core.handle_closed(local_connection_id(connection), now);
             }
         }
     }
@@ -210,7 +210,7 @@ impl Client {
     fn submit_command(&mut self, command: Command<'_>, now: Time) -> u64 {
         let ticket = self.next_request_id;
         self.next_request_id += 1;
-        self.protocol.submit(now, ticket, command).expect("within the limits of key and value");
+        self.native_core.submit(now, ticket, command).expect("within the limits of key and value");
         ticket
     }
 
@@ -252,7 +252,7 @@ impl Client {
     fn submit_batch(&mut self, commands: Vec<(Vec<u8>, Operation)>, now: Time) {
         let ticket = self.next_request_id;
         let batch: Vec<_> = commands.iter().map(|(key, it)| to_native_command(key, it)).collect();
-        self.protocol
+        self.native_core
             .submit_multi(now, ticket, &batch)
             .expect("within all limits, and of one slot");
         for (key, operation) in commands {
@@ -271,7 +271,7 @@ impl Client {
         world: &mut World,
         records: &mut CommandHistory,
     ) -> Result<(), Failure> {
-        let workload = workload.filter(|_| self.is_active);
+        let workload = workload.filter(|_| self.generates_commands);
         self.drive_io(world, records)?;
         if let Some(workload) = workload {
             self.send_retries(world.now());
@@ -335,10 +335,10 @@ impl Client {
     /// Performs the client library's I/O actions and records its outcomes, until neither is left.
     fn drive_io(&mut self, world: &mut World, records: &mut CommandHistory) -> Result<(), Failure> {
         loop {
-            while let Some(action) = self.protocol.poll_action() {
+            while let Some(action) = self.native_core.poll_action() {
                 self.perform_action(action, world);
             }
-            if !self.take_outcomes(world, records)? {
+            if !self.record_outcomes(world, records)? {
                 return Ok(());
             }
         }
@@ -350,7 +350,10 @@ impl Client {
         let may_begin = !self.is_shutting_down && workload.is_some_and(has_capacity);
         let begins = may_begin.then_some(self.next_command_at);
         let calls = self.guarantee_probe.as_ref().and_then(GuaranteeProbe::deadline);
-        [self.protocol.deadline(), begins, calls, Some(self.ends_at)].into_iter().flatten().min()
+        [self.native_core.deadline(), begins, calls, Some(self.exits_at)]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Ends the client's process, and records its pending commands as unanswered.
@@ -369,10 +372,10 @@ impl Client {
                 world.connect(self.global_connection_id(connection), &address);
             }
             Action::Send { connection } => {
-                let bytes = self.protocol.unsent(connection);
+                let bytes = self.native_core.unsent(connection);
                 world.send(self.global_connection_id(connection), bytes);
                 let count = bytes.len();
-                self.protocol.handle_sent(connection, count);
+                self.native_core.handle_sent(connection, count);
             }
             Action::Close { connection } => {
                 self.connections.remove(&connection);

@@ -69,7 +69,7 @@ impl NodeClock {
     }
 
     /// Sets the wall clock to `ahead` µs after the true time.
-    pub(super) fn set_wall(&mut self, now: Time, ahead: i64) {
+    pub(super) fn set_wall_skew(&mut self, now: Time, ahead: i64) {
         let right = INITIAL_WALL_US + INITIAL_READING_US + now.0 - self.read(now).0;
         self.wall_clock_offset_us = right.saturating_add_signed(ahead);
     }

@@ -17,7 +17,7 @@ const AMPLE_MEMORY: u64 = 1 << 30;
 #[derive(Clone, Debug)]
 pub struct ClusterSpec {
     /// The core count of each node, in order of node ID from 1.
-    pub cores: Vec<u16>,
+    pub core_counts: Vec<u16>,
     /// The number of data groups.
     pub groups: u32,
     /// Whether a new cluster puts its slots in few groups (`reactor::Input::GatherSlotsAtBootstrap`).
@@ -52,7 +52,7 @@ pub struct ClusterSpec {
     /// only to whole connections.
     pub lossy_links: bool,
     /// The network's latency and loss in the absence of faults.
-    pub network: LinkQuality,
+    pub link_quality: LinkQuality,
     /// The free disk space reported to the reactors, unless the disk is full.
     pub free_disk_bytes: u64,
     /// The hardware speeds of each node. `None` means unlimited bandwidth.
@@ -63,7 +63,7 @@ impl ClusterSpec {
     /// Returns a cluster of single-core nodes, with limits so low that logs are recycled and snapshots are taken.
     pub fn small(nodes: usize, groups: u32) -> Self {
         Self {
-            cores: vec![1; nodes],
+            core_counts: vec![1; nodes],
             groups,
             concentrates_slots: false,
             has_auto_repair: false,
@@ -80,7 +80,7 @@ impl ClusterSpec {
             full_mesh_nodes_max: usize::MAX,
             cpu_wait: Micros(0),
             lossy_links: false,
-            network: LinkQuality::healthy(),
+            link_quality: LinkQuality::healthy(),
             free_disk_bytes: 0,
             hardware: None,
         }
@@ -93,16 +93,16 @@ impl ClusterSpec {
     }
 
     /// Returns the nodes' client addresses.
-    pub fn addresses(&self) -> Vec<String> {
-        self.map().nodes.into_iter().map(|node| node.client_address).collect()
+    pub fn client_addresses(&self) -> Vec<String> {
+        self.initial_map().nodes.into_iter().map(|node| node.client_address).collect()
     }
 
     /// Returns the cluster's initial shard map.
     ///
     /// # Panics
     /// If there are no nodes or groups.
-    pub fn map(&self) -> ShardMap {
-        let nodes = (1..=self.cores.len() as u64).map(NodeId).map(node_info).collect();
+    pub fn initial_map(&self) -> ShardMap {
+        let nodes = (1..=self.core_counts.len() as u64).map(NodeId).map(node_info).collect();
         let mut parts = ShardMap::initial(nodes, self.groups).expect("nodes and groups").to_parts();
         let merged: Vec<GroupInfo> = parts.groups.iter().step_by(2).cloned().collect();
         parts.groups.extend(merged.iter().flat_map(|group| self.additional_lanes(group)));

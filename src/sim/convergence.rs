@@ -5,7 +5,7 @@ use sunstar_base::{GroupId, Index, NodeId, SlotSet};
 use sunstar_placement::{GroupInfo, META, ShardMap};
 use sunstar_reactor::ReplicaView;
 
-use super::node::Membership;
+use super::node::MemberState;
 use super::process::SimulatedProcess;
 use super::world::World;
 
@@ -26,7 +26,7 @@ impl World {
         }
         for (id, node) in &self.nodes {
             let Some(process) = &node.process else {
-                _ = writeln!(text, "{id} does not run: {:?}", node.membership);
+                _ = writeln!(text, "{id} does not run: {:?}", node.member_state);
                 continue;
             };
             for group in process.cores().flat_map(|core| core.reactor.status(false).groups) {
@@ -50,7 +50,7 @@ impl World {
     /// Whether every node is running and follows the newest map, and each group's replicas agree on the leader, suspect
     /// no data loss and have applied all entries.
     pub fn has_converged(&self) -> bool {
-        let members = self.nodes.values().filter(|node| node.membership == Membership::Member);
+        let members = self.nodes.values().filter(|node| node.member_state == MemberState::Member);
         let map = self.shard_map();
         let mut groups: VecMap<GroupId, (Option<NodeId>, Index)> = VecMap::new();
         for node in members {

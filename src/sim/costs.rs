@@ -33,7 +33,7 @@ pub(super) struct SentTraffic {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeCosts {
     /// Open connections while the cluster is idle.
-    pub idle_sockets: usize,
+    pub sockets_when_idle: usize,
     /// Messages sent per second while the cluster is idle.
     pub idle_messages: u64,
     /// The peer traffic that the node sends when a slot moves between two groups on other nodes.
@@ -50,7 +50,7 @@ pub struct NodeCosts {
 /// If the slot does not move, or a node does not learn every group's leader. The cluster needs at least eight nodes,
 /// and a group for each.
 pub fn measure_costs(seed: u64, spec: ClusterSpec, heap: &dyn Fn() -> usize) -> [NodeCosts; 2] {
-    let (count, last) = (spec.cores.len() as u64, GroupId(spec.groups));
+    let (count, last) = (spec.core_counts.len() as u64, GroupId(spec.groups));
     let mut world = World::new(seed, spec);
     world.run_for(CLUSTER_SETTLE_TIME);
     let master = world.invariants.leader_of(META).expect("the cluster has started");
@@ -77,7 +77,7 @@ pub fn measure_costs(seed: u64, spec: ClusterSpec, heap: &dyn Fn() -> usize) -> 
         let before = heap();
         world.nodes.get_mut(id).expect("it was measured").process = None;
         costs[i] = NodeCosts {
-            idle_sockets: sockets[i],
+            sockets_when_idle: sockets[i],
             idle_messages: (idle[i].handshakes_and_pings.messages
                 + idle[i].message_batches.messages)
                 / seconds,
@@ -99,8 +99,8 @@ impl TrafficCounts {
 impl ClusterSpec {
     /// Disables the full mesh, and adds enough nodes that some share no group.
     pub(super) fn disable_full_mesh(&mut self) {
-        let nodes = self.cores.len().max(7);
-        self.cores = self.cores.iter().copied().cycle().take(nodes).collect();
+        let nodes = self.core_counts.len().max(7);
+        self.core_counts = self.core_counts.iter().copied().cycle().take(nodes).collect();
         self.full_mesh_nodes_max = 0;
     }
 }

@@ -63,7 +63,7 @@ pub struct Disk {
     map_writer: MapWriter,
     /// Each generation of the per-core directories. Empty before the first start, and has several entries only if a
     /// change of the core count left some behind.
-    dir_layouts: VecMap<u32, Vec<CoreFiles>>,
+    files_by_layout: VecMap<u32, Vec<CoreFiles>>,
     /// Which set of per-core directories the node used at its last start. Changing the core count creates a new set.
     current_dir_layout: u32,
     /// The operations in flight, ordered by completion time and then by start order.
@@ -121,7 +121,7 @@ enum Operation {
 
 /// The result of a disk operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DiskOutput {
+pub enum DiskCompletion {
     /// A log write is durable; see `Input::LogWritten`.
     LogWritten(WriteId),
     /// A read from the log has finished; see `Input::LogReadDone`.
@@ -135,7 +135,7 @@ pub enum DiskOutput {
     SegmentReady(SegmentId),
     /// A log segment could not be created, because the disk is full; see `Input::SegmentCreationFailed`.
     SegmentFailed(SegmentId),
-    /// A snapshot chunk was written; see `Input::SnapshotWritten`.
+    /// A snapshot chunk was written; see `Input::SnapshotChunkWritten`.
     SnapshotWritten(u64),
     /// A snapshot chunk could not be written, because the disk is full; see `Input::SnapshotFailed`.
     SnapshotFailed(u64),
@@ -147,7 +147,7 @@ pub enum DiskOutput {
     WriteFailed,
 }
 
-impl DiskOutput {
+impl DiskCompletion {
     /// Converts the completion to a reactor input. Returns `None` if it is fatal to the process.
     pub fn to_reactor_input(&self) -> Option<Input<'_>> {
         Some(match self {
@@ -156,8 +156,10 @@ impl DiskOutput {
             Self::LogRead { read_id, bytes } => Input::LogReadDone { id: *read_id, bytes },
             Self::SegmentReady(segment) => Input::SegmentReady { segment: *segment },
             Self::SegmentFailed(segment) => Input::SegmentCreationFailed { segment: *segment },
-            Self::SnapshotWritten(snapshot) => Input::SnapshotWritten { snapshot: *snapshot },
-            Self::SnapshotFailed(snapshot) => Input::SnapshotFailed { snapshot: *snapshot },
+            Self::SnapshotWritten(snapshot) => {
+                Input::SnapshotChunkWritten { snapshot_id: *snapshot }
+            }
+            Self::SnapshotFailed(snapshot) => Input::SnapshotFailed { snapshot_id: *snapshot },
             Self::SnapshotsRemoved(group) => Input::SnapshotsRemoved { group: *group },
             Self::MapWritten(epoch) => Input::ShardMapWritten { epoch: *epoch },
         })
@@ -174,7 +176,7 @@ impl Disk {
             random,
             root_dir: Volume::default(),
             map_writer: MapWriter::default(),
-            dir_layouts: VecMap::new(),
+            files_by_layout: VecMap::new(),
             current_dir_layout: 0,
             in_flight_operations: VecMap::new(),
             operations_started: 0,
@@ -195,9 +197,9 @@ impl Disk {
         assert!(end <= length, "{segment} is written up to {end}");
         assert!(write.offset.is_multiple_of(BLOCK as u64), "at {} of {segment}", write.offset);
         assert!(write.bytes.len().is_multiple_of(BLOCK), "{} bytes", write.bytes.len());
-        let unwritten = self.core(core).segments.is_unzeroed(segment);
+        let unwritten = self.core_files(core).segments.is_unzeroed(segment);
         let took = self.speed.write_time(write.bytes.len(), unwritten, &mut self.random);
-        let fault = self.core_mut(core).write_faults.pop_front();
+        let fault = self.core_files_mut(core).write_faults.pop_front();
         let due = self.bandwidth.enqueue(now, write.bytes.len()) + took;
         self.schedule_operation(due, core, Operation::Write(write, fault));
     }
@@ -222,17 +224,17 @@ impl Disk {
             let took = self.speed.flush_time(&mut self.random);
             return self.schedule_operation(now + took, core, Operation::NoSpace(segment));
         }
-        let files = self.core_mut(core);
+        let files = self.core_files_mut(core);
         files.segments.create(&mut files.volume, segment, bytes);
         let is_expedited = files.segments.is_expedited(segment);
         let zeroes = if is_expedited { 0 } else { usize::try_from(bytes).expect("it fits memory") };
-        let took = self.speed.create_time(zeroes, &mut self.random);
+        let took = self.speed.file_creation_time(zeroes, &mut self.random);
         self.schedule_operation(now + took, core, Operation::ZeroSegment(segment));
     }
 
     /// Skips the rest of a new segment's zeroing, because the log is waiting for it.
     pub fn expedite_segment(&mut self, now: Time, core: CoreId, segment: SegmentId) {
-        self.core_mut(core).segments.expedite(segment);
+        self.core_files_mut(core).segments.expedite(segment);
         let zeroed = |operation: &Operation| matches!(operation, Operation::ZeroSegment(id) if *id == segment);
         let later = self.in_flight_operations.iter().skip_while(|&(&(due, _), _)| due < now);
         let mut found = later.filter(|(_, (owner, operation))| *owner == core && zeroed(operation));
@@ -248,19 +250,19 @@ impl Disk {
     /// # Panics
     /// If the segment was never ready.
     pub fn remove_segment(&mut self, core: CoreId, segment: SegmentId) {
-        let files = self.core_mut(core);
+        let files = self.core_files_mut(core);
         files.segments.remove(&mut files.volume, segment);
     }
 
     /// Queues a snapshot chunk on the core's snapshot task; `SnapshotWritten` or `SnapshotFailed` follows.
     pub fn write_snapshot(&mut self, now: Time, core: CoreId, write: SnapshotWrite) {
-        self.core_mut(core).snapshots.tasks.push_back(SnapshotTask::Write(write));
+        self.core_files_mut(core).snapshots.tasks.push_back(SnapshotTask::Write(write));
         self.start_snapshot_task(now, core);
     }
 
     /// Queues the removal of a group's snapshots; `SnapshotsRemoved` follows.
     pub fn remove_snapshots(&mut self, now: Time, core: CoreId, group: GroupId) {
-        self.core_mut(core).snapshots.tasks.push_back(SnapshotTask::Remove(group));
+        self.core_files_mut(core).snapshots.tasks.push_back(SnapshotTask::Remove(group));
         self.start_snapshot_task(now, core);
     }
 
@@ -271,7 +273,7 @@ impl Disk {
     }
 
     /// Returns an operation that has completed by `now`, with its core. Call it until it returns `None`.
-    pub fn poll(&mut self, now: Time) -> Option<(CoreId, DiskOutput)> {
+    pub fn poll(&mut self, now: Time) -> Option<(CoreId, DiskCompletion)> {
         while self.deadline().is_some_and(|due| due <= now) {
             let (_, (core, operation)) =
                 self.in_flight_operations.pop_first().expect("it has a deadline");
@@ -283,33 +285,38 @@ impl Disk {
     }
 
     /// Applies an operation whose completion time has been reached.
-    fn complete(&mut self, now: Time, core: CoreId, operation: Operation) -> Option<DiskOutput> {
+    fn complete(
+        &mut self,
+        now: Time,
+        core: CoreId,
+        operation: Operation,
+    ) -> Option<DiskCompletion> {
         match operation {
             Operation::Write(write, fault) => Some(self.complete_write(core, &write, fault)),
             Operation::Read(LogRead { read_id, segment, offset, length }) => {
                 let range = offset..offset + length as u64;
                 let bytes = self.segment_file_mut(core, segment).read(range).unwrap_or_default();
-                Some(DiskOutput::LogRead { read_id, bytes })
+                Some(DiskCompletion::LogRead { read_id, bytes })
             }
             Operation::WriteEndMark(write) => {
-                self.core_mut(core).write_end_mark(&write);
+                self.core_files_mut(core).write_end_mark(&write);
                 None
             }
             Operation::ZeroSegment(segment) => {
-                let files = self.core_mut(core);
+                let files = self.core_files_mut(core);
                 files.segments.rename_to_final(&mut files.volume, segment);
                 let took = self.speed.flush_time(&mut self.random);
                 self.schedule_operation(now + took, core, Operation::SyncSegmentRename(segment));
                 None
             }
             Operation::SyncSegmentRename(segment) => {
-                let files = self.core_mut(core);
+                let files = self.core_files_mut(core);
                 files.volume.sync();
                 files.segments.open(&files.volume, segment);
-                Some(DiskOutput::SegmentReady(segment))
+                Some(DiskCompletion::SegmentReady(segment))
             }
-            Operation::NoSpace(segment) => Some(DiskOutput::SegmentFailed(segment)),
-            Operation::Snapshot(step) => self.snapshot_step(now, core, step),
+            Operation::NoSpace(segment) => Some(DiskCompletion::SegmentFailed(segment)),
+            Operation::Snapshot(step) => self.complete_snapshot_step(now, core, step),
             Operation::WriteMap(write) => self.complete_map_write(now, write),
         }
     }
@@ -319,27 +326,27 @@ impl Disk {
         self.in_flight_operations.insert((due, self.operations_started), (core, operation));
     }
 
-    fn core(&self, core: CoreId) -> &CoreFiles {
-        &self.cores()[usize::from(core.0)]
+    fn core_files(&self, core: CoreId) -> &CoreFiles {
+        &self.all_core_files()[usize::from(core.0)]
     }
 
-    fn core_mut(&mut self, core: CoreId) -> &mut CoreFiles {
-        &mut self.cores_mut()[usize::from(core.0)]
+    fn core_files_mut(&mut self, core: CoreId) -> &mut CoreFiles {
+        &mut self.all_core_files_mut()[usize::from(core.0)]
     }
 
     /// Returns each core's files, from the generation of per-core directories that is in use.
-    fn cores(&self) -> &[CoreFiles] {
-        self.dir_layouts.get(&self.current_dir_layout).map(Vec::as_slice).unwrap_or_default()
+    fn all_core_files(&self) -> &[CoreFiles] {
+        self.files_by_layout.get(&self.current_dir_layout).map(Vec::as_slice).unwrap_or_default()
     }
 
-    fn cores_mut(&mut self) -> &mut [CoreFiles] {
-        let cores = self.dir_layouts.get_mut(&self.current_dir_layout);
+    fn all_core_files_mut(&mut self) -> &mut [CoreFiles] {
+        let cores = self.files_by_layout.get_mut(&self.current_dir_layout);
         cores.map(Vec::as_mut_slice).unwrap_or_default()
     }
 
     fn segment_file_mut(&mut self, core: CoreId, segment: SegmentId) -> &mut FileContents {
-        let file = self.core(core).segments.file(segment);
-        self.core_mut(core).volume.file_mut(file)
+        let file = self.core_files(core).segments.file(segment);
+        self.core_files_mut(core).volume.file_mut(file)
     }
 }
 
@@ -371,11 +378,11 @@ impl Disk {
                 _ => {}
             }
         }
-        let cores = self.dir_layouts.values_mut().flatten();
+        let cores = self.files_by_layout.values_mut().flatten();
         let volumes = cores.map(|core| &mut core.volume).chain([&mut self.root_dir]);
         for volume in volumes {
             let volume_damage = volume.lose_power(&mut self.random);
-            lost.directory_changes += volume_damage.directory_changes;
+            lost.reverted_dir_changes += volume_damage.reverted_dir_changes;
             lost.reverted_sectors += volume_damage.reverted_sectors;
         }
         self.close_files();
@@ -387,14 +394,14 @@ impl Disk {
     /// # Panics
     /// If an operation is in flight.
     pub fn wipe(&mut self) {
-        self.mount(DiskContents::default());
+        self.swap_contents(DiskContents::default());
     }
 
     /// Replaces the disk's contents with `files`, and returns the previous contents.
-    pub(super) fn mount(&mut self, mut files: DiskContents) -> DiskContents {
+    pub(super) fn swap_contents(&mut self, mut files: DiskContents) -> DiskContents {
         assert!(self.in_flight_operations.is_empty(), "a process writes to it");
         std::mem::swap(&mut self.root_dir, &mut files.root_dir);
-        std::mem::swap(&mut self.dir_layouts, &mut files.core_files_by_dir_layout);
+        std::mem::swap(&mut self.files_by_layout, &mut files.core_files_by_dir_layout);
         std::mem::swap(&mut self.current_dir_layout, &mut files.current_dir_layout);
         files
     }
@@ -403,7 +410,7 @@ impl Disk {
     pub(super) fn copy(&self) -> DiskContents {
         let copy =
             |core: &CoreFiles| CoreFiles { volume: core.volume.clone(), ..CoreFiles::default() };
-        let layouts = self.dir_layouts.iter();
+        let layouts = self.files_by_layout.iter();
         let core_files_by_dir_layout =
             layouts.map(|(&id, it)| (id, it.iter().map(copy).collect())).collect();
         let (root_dir, current_dir_layout) = (self.root_dir.clone(), self.current_dir_layout);
@@ -427,7 +434,7 @@ impl Disk {
 
     /// Returns the number of cores with a log on this disk; 0 before the first start.
     pub fn core_count(&self) -> u16 {
-        u16::try_from(self.cores().len()).expect("cores are numbered by u16")
+        u16::try_from(self.all_core_files().len()).expect("cores are numbered by u16")
     }
 
     /// Returns the disk's latency settings.
@@ -452,7 +459,7 @@ impl Disk {
     /// Closes the files that the process had open.
     fn close_files(&mut self) {
         self.map_writer = MapWriter::default();
-        for core in self.cores_mut() {
+        for core in self.all_core_files_mut() {
             (core.segments, core.snapshots, core.end_mark) = Default::default();
             core.write_faults.clear();
             core.restore_missing_writes();

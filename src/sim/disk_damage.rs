@@ -14,7 +14,7 @@ use super::disk::{OpenError, WriteFault};
 use super::event::Event;
 use super::fault_mix::random_duration;
 use super::faults::Fault;
-use super::node::{Membership, StartError};
+use super::node::{MemberState, StartError};
 use super::replacement::ReportedMemberships;
 use super::volume_loss::VolumeLoss;
 use super::world::World;
@@ -84,11 +84,12 @@ impl World {
             Fault::WriteLost | Fault::WriteMisdirected => {
                 let lost = fault == Fault::WriteLost;
                 let write_fault = if lost { WriteFault::Lost } else { WriteFault::Misdirected };
-                let is_to_come = node.process.is_some() && disk.fail_write(core, write_fault);
+                let is_to_come =
+                    node.process.is_some() && disk.queue_write_fault(core, write_fault);
                 is_to_come.then(|| format!(" of {core}, the next"))
             }
             Fault::DiskForgot => {
-                disk.inspect().ok()?;
+                disk.dry_run_recovery().ok()?;
                 self.lose_power(id);
                 self.node_mut(id).disk.wipe_core(core);
                 Some(format!(" all of {core}"))
@@ -137,7 +138,7 @@ impl World {
     /// previous initial map, like a founding node that reaches no peer in time.
     pub(super) fn lose_disk(&mut self, id: NodeId) {
         self.node_mut(id).disk.wipe();
-        let is_member = self.nodes[&id].membership == Membership::Member
+        let is_member = self.nodes[&id].member_state == MemberState::Member
             && self.env.newest_map.node(id).is_some();
         if is_member && self.disk_repairs.random.u32(..STALE_MAP_ONE_IN) > 0 {
             let map = ShardMap::clone(&self.env.newest_map);
@@ -180,9 +181,9 @@ impl World {
             let votes = damage == DiskDamage::Lost
                 && if is_unattended { self.has_node_recovered(id) } else { self.replace_disk(id) };
             let condition = self.repair_progress(id, votes);
-            let is_repaired = self.disk_repairs.tracker.recheck(id, condition);
+            let is_repaired = self.disk_repairs.tracker.clear_if_repaired(id, condition);
             if is_repaired {
-                self.node_mut(id).disk.repair_snapshots();
+                self.node_mut(id).disk.undo_snapshot_damage();
             }
             let now = if is_repaired { "is sound again" } else { "is still ill" };
             self.env.trace.log(self.env.now, || format!("{id} {now}: {damage:?}, {condition:?}"));

@@ -9,7 +9,7 @@ use sunstar_reactor::{
 };
 use sunstar_wire::client::encode_open_session;
 
-use super::disk::DiskOutput;
+use super::disk::DiskCompletion;
 use super::faults::Fault;
 use super::world::World;
 
@@ -28,7 +28,7 @@ impl World {
     ///
     /// The survivor must be one that could win an election in every group. It then has every committed entry, so all
     /// guarantees still hold.
-    pub(super) fn lose_quorum(&mut self) -> bool {
+    pub(super) fn lose_and_recover_quorum(&mut self) -> bool {
         let nodes = self.members();
         let mut logs: VecMap<NodeId, Vec<SurvivingReplica>> = VecMap::new();
         for &id in &nodes {
@@ -115,8 +115,10 @@ impl World {
             }
             while let Some(due) = disk.deadline() {
                 match disk.poll(due) {
-                    Some((_, DiskOutput::SegmentReady(segment))) => offline.segment_ready(segment),
-                    Some((_, DiskOutput::LogWritten(write))) => offline.write_completed(write),
+                    Some((_, DiskCompletion::SegmentReady(segment))) => {
+                        offline.segment_ready(segment);
+                    }
+                    Some((_, DiskCompletion::LogWritten(write))) => offline.write_completed(write),
                     other => assert_eq!(other, None, "nothing else was asked"),
                 }
             }

@@ -127,7 +127,7 @@ pub(super) fn flip_bit(bytes: &mut [u8], random: &mut fastrand::Rng) {
 }
 
 /// Returns the reactor's ID for a simulated connection.
-pub(super) fn socket_id(wire: WireId) -> ConnectionId {
+pub(super) fn to_connection_id(wire: WireId) -> ConnectionId {
     ConnectionId(wire.0)
 }
 

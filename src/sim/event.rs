@@ -18,7 +18,7 @@ pub(super) enum Event {
     /// A disk operation completes. Ignored if the disk's deadline has changed.
     DiskCompletion { node: NodeId, at: Time },
     /// A client's timer fires. Ignored if the client has reset it.
-    Timer { client: u64, at: Time },
+    ClientTimer { client: u64, at: Time },
     /// A node's process is started, if none runs.
     StartNode { node: NodeId },
     /// A process that is shutting down exits, if it is still running.
@@ -34,7 +34,7 @@ pub(super) enum Event {
     /// The simulated operator retries pending shard map changes.
     PollMapAdmin,
     /// Lets the simulated cluster upgrade from the cluster version at which it started.
-    Upgrade,
+    AllowUpgrade,
 }
 
 /// The action that ends a fault.
@@ -75,7 +75,7 @@ impl Event {
             }
             Self::Tick { node, process_id } => [3, node.0, process_id.0],
             Self::DiskCompletion { node, at } => [4, node.0, at.0],
-            Self::Timer { client, at } => [5, client, at.0],
+            Self::ClientTimer { client, at } => [5, client, at.0],
             Self::StartNode { node } => [6, node.0, 0],
             Self::InjectFault(fault) => [7, fault as u64, 0],
             Self::EndFault(_) => [8, 0, 0],
@@ -83,7 +83,7 @@ impl Event {
             Self::CutLinks(_) => [10, 0, 0],
             Self::CheckRepairs => [11, 0, 0],
             Self::PollMapAdmin => [12, 0, 0],
-            Self::Upgrade => [13, 0, 0],
+            Self::AllowUpgrade => [13, 0, 0],
         }
     }
 }

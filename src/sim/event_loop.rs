@@ -16,7 +16,7 @@ use super::inbox::InboxItem;
 use super::process::SimulatedProcess;
 
 /// The maximum random time that each simulated event-loop iteration takes on top of its CPU cost, in µs.
-const TURN_MICROS_MAX: u64 = 50;
+const TURN_JITTER_MICROS_MAX: u64 = 50;
 
 /// The delay before the simulated service manager restarts a process that exited by itself.
 const RESTART_DELAY: Micros = Micros::from_millis(100);
@@ -26,7 +26,7 @@ const RESTART_DELAY: Micros = Micros::from_millis(100);
 enum Effect {
     SendToPeer(PeerSend),
     WriteLog(LogWrite),
-    Read(LogRead),
+    ReadLog(LogRead),
     SendToCore(CoreSend),
     Reply(Reply),
     RepliesForGateway(RepliesForGateway),
@@ -36,7 +36,7 @@ enum Effect {
     CreateSegment(SegmentId),
     ExpediteSegment(SegmentId),
     RemoveSegment(SegmentId),
-    Snapshot(SnapshotWrite),
+    WriteSnapshot(SnapshotWrite),
     RemoveSnapshots(GroupId),
     AdminResponse(AdminAnswer),
     WriteMap(ShardMapWrite),
@@ -136,7 +136,7 @@ impl SimulatedProcess {
         own.turn_count += 1;
         let meter = own.traffic_meter.as_mut();
         let spent = meter.map_or(Micros(0), |it| std::mem::take(&mut it.turn_cpu_time));
-        own.busy_until = io.env.now + spent + Micros(io.env.random.u64(1..=TURN_MICROS_MAX));
+        own.busy_until = io.env.now + spent + Micros(io.env.random.u64(1..=TURN_JITTER_MICROS_MAX));
         if effects.log_unreadable.is_some() {
             io.env.schedule_in(RESTART_DELAY, Event::StartNode { node: me });
             return TurnOutcome::Crashed;
@@ -154,7 +154,7 @@ impl SimulatedProcess {
             self.pump_peering(core, io);
         }
         if let Some(unwatched) = effects.unmonitored_nodes.take() {
-            self.core(core).peering.set_unmonitored_nodes(now, &unwatched);
+            self.core(core).peering.set_on_demand_nodes(now, &unwatched);
             self.pump_peering(core, io);
         }
         if let Some((_, freshness)) = effects.user_table.take() {
@@ -205,11 +205,11 @@ impl SimulatedProcess {
                 io.env.trace.hash_bytes(&write.bytes);
                 io.disk.write(true_now, core, write);
             }
-            Effect::Read(read) => io.disk.read(true_now, core, read),
+            Effect::ReadLog(read) => io.disk.read(true_now, core, read),
             Effect::CreateSegment(segment) => io.disk.create_segment(true_now, core, segment),
             Effect::ExpediteSegment(id) => io.disk.expedite_segment(true_now, core, id),
             Effect::RemoveSegment(segment) => io.disk.remove_segment(core, segment),
-            Effect::Snapshot(write) => {
+            Effect::WriteSnapshot(write) => {
                 io.env.trace.hash_bytes(&write.bytes);
                 io.disk.write_snapshot(true_now, core, write);
             }
@@ -231,13 +231,13 @@ fn effects_in_order(effects: Effects, random: &mut fastrand::Rng) -> Vec<Effect>
     let mut kinds: [Vec<Effect>; 12] = [
         effects.peer_sends.into_iter().map(Effect::SendToPeer).collect(),
         effects.log_writes.into_iter().map(Effect::WriteLog).collect(),
-        effects.log_read_requests.into_iter().map(Effect::Read).collect(),
+        effects.log_read_requests.into_iter().map(Effect::ReadLog).collect(),
         effects.core_sends.into_iter().map(Effect::SendToCore).collect(),
         replies.chain(changes).chain(closes).collect(),
         new_segments.map(Effect::CreateSegment).collect(),
         effects.segment_awaited_by_log.into_iter().map(Effect::ExpediteSegment).collect(),
         effects.segment_removals.into_iter().map(Effect::RemoveSegment).collect(),
-        effects.snapshot_writes.into_iter().map(Effect::Snapshot).collect(),
+        effects.snapshot_writes.into_iter().map(Effect::WriteSnapshot).collect(),
         effects.snapshot_removals.into_iter().map(Effect::RemoveSnapshots).collect(),
         effects.admin_answers.into_iter().map(Effect::AdminResponse).collect(),
         effects.shard_map_write.into_iter().map(Effect::WriteMap).collect(),

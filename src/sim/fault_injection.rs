@@ -12,9 +12,9 @@ use super::event::{Event, FaultEnd, Pid};
 use super::fault_mix::{DATA_LOSS_FAULTS, MAP_CHANGE_FAULTS, random_duration};
 use super::faults::{Fault, FaultCounts};
 use super::inbox::InboxItem;
-use super::network::PacketFaults;
+use super::network::PacketFaultCounts;
 use super::network_conditions::LinkQuality;
-use super::node::{Membership, Node};
+use super::node::{MemberState, Node};
 use super::process::SimulatedProcess;
 use super::world::World;
 
@@ -90,7 +90,7 @@ impl World {
         for id in ids {
             self.heal_node(id);
         }
-        self.finish_map_changes();
+        self.expedite_map_changes();
     }
 
     fn heal_node(&mut self, id: NodeId) {
@@ -113,7 +113,7 @@ impl World {
     /// How often each fault happened so far.
     pub fn fault_totals(&self) -> FaultCounts {
         let mut counts = self.fault_counts.clone();
-        let PacketFaults { retransmitted, lost, duplicated, reordered, stalled } =
+        let PacketFaultCounts { retransmitted, lost, duplicated, reordered, stalled } =
             self.env.network.packet_faults;
         counts.add(Fault::PacketResent, retransmitted);
         counts.add(Fault::BatchLost, lost);
@@ -136,7 +136,7 @@ impl World {
         let lost = nodes.get_mut(&id).expect("a node of the cluster").lose_power(env);
         env.trace.log(env.now, || format!("{id} loses its power: {lost:?}"));
         fault_counts.add(Fault::SectorTorn, lost.reverted_sectors as u64);
-        fault_counts.add(Fault::NameLost, lost.directory_changes as u64);
+        fault_counts.add(Fault::NameLost, lost.reverted_dir_changes as u64);
         self.on_process_death(id, Fault::PowerLoss);
     }
 
@@ -160,15 +160,15 @@ impl World {
     }
 
     /// Sets a node's wall clock to `ahead` µs after the true time.
-    pub fn set_wall_clock(&mut self, node: NodeId, ahead: i64) {
+    pub fn set_wall_skew(&mut self, node: NodeId, ahead: i64) {
         self.fault_counts.increment(Fault::ClockSet);
         let Self { nodes, env, .. } = self;
         let node = nodes.get_mut(&node).expect("it is one of ours");
         env.trace.log(env.now, || format!("the wall clock of {} is {ahead} µs ahead", node.id));
-        node.clock.set_wall(env.now, ahead);
-        let offset = node.clock.wall_clock_offset_us();
+        node.clock.set_wall_skew(env.now, ahead);
+        let offset_us = node.clock.wall_clock_offset_us();
         if let Some(process) = &mut node.process {
-            process.broadcast(env, || InboxItem::Input(Input::WallClockChanged { offset }));
+            process.broadcast(env, || InboxItem::Input(Input::WallClockChanged { offset_us }));
         }
     }
 
@@ -215,7 +215,7 @@ impl World {
             }
             Fault::WriteError => self.inject_write_error(id),
             Fault::Transfer | Fault::Reconfigure => self.change_random_group(fault, id),
-            _ if MAP_CHANGE_FAULTS.contains(&fault) => self.random_map_change(fault),
+            _ if MAP_CHANGE_FAULTS.contains(&fault) => self.change_map_randomly(fault),
             Fault::MeshFull => self.fill_core_queues(id),
             Fault::CoresChange => self.change_core_count(id),
             _ if DATA_LOSS_FAULTS.contains(&fault) => self.damage_disk(fault, id),
@@ -233,7 +233,7 @@ impl World {
             }
             FaultEnd::FlapLinks(routes, left) => self.flap_links(routes, left),
             FaultEnd::ResumeProcess(id, pid) => self.resume(id, Some(pid)),
-            FaultEnd::NormalNetwork => self.env.network.conditions = self.spec.network,
+            FaultEnd::NormalNetwork => self.env.network.conditions = self.spec.link_quality,
             FaultEnd::FreeDiskSpace(id) => self.node_mut(id).disk.set_full(false),
             FaultEnd::ResumeDisk(id) => {
                 self.nodes.get_mut(&id).expect("a node of the cluster").resume_disk(&mut self.env);
@@ -361,7 +361,7 @@ impl World {
             }
             _ => {
                 let ahead = random.i64(-3_600_000_000..=3_600_000_000);
-                self.set_wall_clock(id, ahead);
+                self.set_wall_skew(id, ahead);
             }
         }
     }
@@ -395,7 +395,7 @@ impl World {
         let core = self.fault_mix.rng_for(Fault::WriteError).u16(..);
         let node = self.node_mut(id);
         let Some(process) = &node.process else { return };
-        node.disk.fail_write(CoreId(core % process.core_count()), WriteFault::Failed);
+        node.disk.queue_write_fault(CoreId(core % process.core_count()), WriteFault::Failed);
     }
 
     fn pick_target_node(&mut self, fault: Fault) -> NodeId {
@@ -410,7 +410,7 @@ impl World {
 
     /// The nodes that belong to the cluster, running or not.
     pub(super) fn members(&self) -> Vec<NodeId> {
-        let members = self.nodes.values().filter(|node| node.membership == Membership::Member);
+        let members = self.nodes.values().filter(|node| node.member_state == MemberState::Member);
         members.map(|node| node.id).collect()
     }
 

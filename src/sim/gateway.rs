@@ -41,7 +41,7 @@ pub(super) struct GatewayConfig {
 
 impl GatewayConfig {
     /// Creates the gateway of one core on the machine `host`.
-    pub(super) fn open(
+    pub(super) fn create_gateway(
         self,
         config: &ReactorConfig,
         host: NodeId,
@@ -53,7 +53,7 @@ impl GatewayConfig {
         let settings = Settings {
             core: core.0,
             core_count,
-            client_address: Port::Client.address(host),
+            native_address: Port::Client.address(host),
             listeners: vec![PLACEHOLDER_ADDRESS],
             proxies_commands: self.forwards_commands,
             command_timeout: self.command_timeout,
@@ -96,7 +96,7 @@ impl SimulatedProcess {
             transport.gateway.set_cluster_version(version);
             match reactor.supports_atomic_commit(now) {
                 Some(true) => transport.gateway.enable_cross_group_txns(),
-                Some(false) => transport.gateway.split_cross_group_commands(),
+                Some(false) => transport.gateway.disable_cross_group_txns(),
                 None => {}
             }
         }
@@ -124,7 +124,7 @@ impl SimulatedProcess {
                     io.env.maybe_delay_commit(wire, &bytes);
                     self.send_bytes(io.env, wire, &bytes);
                 }
-                TransportOutput::CloseRemote(wire) => _ = self.drop_socket(io.env, wire),
+                TransportOutput::CloseRemote(wire) => _ = self.close_socket_silently(io.env, wire),
             }
         }
         if let Some(transport) = &self.core(core).transport {
@@ -229,7 +229,7 @@ impl Core {
         let mut nodes = BTreeMap::from([(old.node, me)]);
         for (&id, peer) in peers {
             let (resp_address, is_up, up_changed_at) =
-                (peer.resp_address.clone(), peer.up, peer.came_up_at);
+                (peer.resp_addresses.clone(), peer.up, peer.came_up_at);
             nodes.insert(id, NodeView { resp_address, plain_address: None, is_up, up_changed_at });
         }
         Some(TopologyView { map: map.clone(), leaders: leaders.collect(), nodes, ..*old })

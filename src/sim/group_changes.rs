@@ -31,7 +31,7 @@ impl World {
         };
         let Self { nodes, env, .. } = self;
         let host = nodes.get_mut(&recipient).expect("a node of the cluster");
-        host.replies.retain(|answer| answer.ticket & IGNORED_REQUEST_ID_BIT == 0);
+        host.admin_responses.retain(|answer| answer.ticket & IGNORED_REQUEST_ID_BIT == 0);
         let Some(process) = &mut host.process else { return };
         env.trace.log(env.now, || format!("{recipient} is asked for {group}: {operation:?}"));
         let core = ShardMap::core_of_group(group, process.core_count());

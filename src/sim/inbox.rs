@@ -5,7 +5,7 @@ use sunstar_peering::PeerEvent;
 use sunstar_reactor::Input;
 use sunstar_resp::Message;
 
-use super::disk::DiskOutput;
+use super::disk::DiskCompletion;
 use super::network::WireId;
 
 /// An input that waits for a core's next event-loop turn.
@@ -13,7 +13,7 @@ use super::network::WireId;
 pub(super) enum InboxItem {
     /// An input that is passed to the reactor unchanged.
     Input(Input<'static>),
-    DiskCompletion(DiskOutput),
+    DiskCompletion(DiskCompletion),
     /// An update about other nodes, broadcast by core 0.
     PeerUpdate(PeerEvent),
     /// A message from another core's gateway.

@@ -85,7 +85,7 @@ pub(super) struct LastingFaultInjector {
     /// The slots that clients use.
     slots_with_client_keys: Vec<Slot>,
     /// When the shard map changes stop.
-    ends_at: Time,
+    moves_end_at: Time,
     /// The time of the next slot move, and the slots of the previous one.
     next_slot_move_at: Time,
     last_moved_slot_ranges: Vec<(u16, u16)>,
@@ -122,7 +122,7 @@ impl LastingFaultInjector {
     pub(super) fn new(
         kind: LastingFaultKind,
         slots_with_client_keys: Vec<Slot>,
-        ends_at: Time,
+        moves_end_at: Time,
         mut random: fastrand::Rng,
     ) -> Self {
         let next_slot_move_at = Time(WARM_UP_TIME.0);
@@ -130,7 +130,7 @@ impl LastingFaultInjector {
         Self {
             kind,
             slots_with_client_keys,
-            ends_at,
+            moves_end_at,
             next_slot_move_at,
             last_moved_slot_ranges: Vec::new(),
             next_fault_at,
@@ -143,7 +143,7 @@ impl LastingFaultInjector {
     /// Moves slots and injects the fault when they are due. Cheap otherwise.
     pub(super) fn poll(&mut self, world: &mut World) {
         let now = world.now();
-        if now >= self.ends_at {
+        if now >= self.moves_end_at {
             return;
         }
         if now >= self.next_slot_move_at {
@@ -164,7 +164,7 @@ impl LastingFaultInjector {
     fn move_slots(&mut self, world: &mut World) {
         let groups: Vec<GroupId> = world.shard_map().groups.iter().map(|info| info.id).collect();
         // Scatter alternate slots only near the end of the run, since the many ranges make every later shard map large.
-        if self.scattered_moves_left > 0 && world.now() + Micros::from_secs(2) > self.ends_at {
+        if self.scattered_moves_left > 0 && world.now() + Micros::from_secs(2) > self.moves_end_at {
             return self.scatter_slots(world, &groups);
         }
         if self.last_moved_slot_ranges.is_empty() || self.random.u32(..3) > 0 {
@@ -217,7 +217,7 @@ impl LastingFaultInjector {
             LastingFaultKind::Sessions => {
                 return world.fault_targets.group_with_full_sessions = Some(destination);
             }
-            LastingFaultKind::Quorum if world.lose_quorum() => {}
+            LastingFaultKind::Quorum if world.lose_and_recover_quorum() => {}
             LastingFaultKind::Quorum => {
                 return self.next_fault_at = Some(world.now() + SLOT_DOWNTIME_MAX);
             }
@@ -263,7 +263,7 @@ impl LastingFaultInjector {
             self.wall_clock_offset_us += wrong;
         }
         for &node in &nodes {
-            world.set_wall_clock(node, self.wall_clock_offset_us);
+            world.set_wall_skew(node, self.wall_clock_offset_us);
         }
         match what {
             // Add a group, because its log timestamps will differ from those of the groups that existed before.
@@ -271,10 +271,10 @@ impl LastingFaultInjector {
                 world.edit_map(Fault::Join, PlacementOperation::Join { groups: 1, lanes: 1 });
             }
             0 | 1 => {}
-            2 => world.set_wall_clock(node, self.wall_clock_offset_us + wrong),
+            2 => world.set_wall_skew(node, self.wall_clock_offset_us + wrong),
             3 => {
                 world.kill(node);
-                world.set_wall_clock(node, self.wall_clock_offset_us + wrong);
+                world.set_wall_skew(node, self.wall_clock_offset_us + wrong);
                 world.restart_in(downtime, node);
             }
             // Restart all nodes with one clock set ahead, never behind. Log timestamps follow the slower of two nodes'
@@ -284,7 +284,7 @@ impl LastingFaultInjector {
                     world.kill(node);
                     world.restart_in(downtime, node);
                 }
-                world.set_wall_clock(node, self.wall_clock_offset_us + ahead);
+                world.set_wall_skew(node, self.wall_clock_offset_us + ahead);
             }
             5 => world.pause_for(node, downtime),
             _ => nodes.iter().for_each(|&node| world.pause_for(node, downtime)),

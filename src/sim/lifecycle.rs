@@ -28,7 +28,7 @@ use sunstar_peering::InitialState;
 use self::clients::Clients;
 use crate::cluster_spec::ClusterSpec;
 use crate::gateway::GatewayConfig;
-use crate::node::{Membership, UnmountedDisk};
+use crate::node::{MemberState, UnmountedDisk};
 use crate::run::{RunMonitor, RunProgressUpdate};
 use crate::run_report::{Failure, Report, RunOptions};
 use crate::world::World;
@@ -64,7 +64,7 @@ struct NodeInstance {
 /// The operator's record of a cluster.
 #[derive(Debug, Default)]
 struct Cluster {
-    identity: ClusterId,
+    id: ClusterId,
     /// The nodes of `--initial-nodes`.
     initial_nodes: Vec<NodeInstance>,
     /// The members' `--initial-cluster-state`.
@@ -126,15 +126,16 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
     fn new(seed: u64, monitor: &'a mut RunMonitor<'b>) -> Self {
         let mut random = Rng::with_seed(seed ^ 0x0073_746f_7279);
         let concentrates_slots = random.bool();
-        let cores = (0..HOST_COUNT).map(|_| 1 + u16::from(random.u8(..4) == 0)).collect();
+        let core_counts = (0..HOST_COUNT).map(|_| 1 + u16::from(random.u8(..4) == 0)).collect();
         let lanes = 1 + u16::from(random.u8(..6) == 0);
         let groups = if concentrates_slots { random.u32(3..=6) } else { random.u32(1..=3) };
         let small = ClusterSpec::small(HOST_COUNT, groups);
-        let spec = ClusterSpec { cores, concentrates_slots, has_auto_repair: true, lanes, ..small };
+        let spec =
+            ClusterSpec { core_counts, concentrates_slots, has_auto_repair: true, lanes, ..small };
         let mut world = World::new(seed, spec);
         world.env.gateway_config =
             Some(GatewayConfig { forwards_commands: true, command_timeout: Micros::from_secs(2) });
-        world.nodes.values_mut().for_each(|node| node.membership = Membership::Joining);
+        world.nodes.values_mut().for_each(|node| node.member_state = MemberState::Joining);
         if monitor.trace {
             world.begin_trace();
         }
@@ -234,7 +235,7 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
         let installed: Vec<NodeInstance> = self.node_by_host.values().copied().collect();
         installed.iter().try_for_each(|&node| self.drive_bootstrap(node))?;
         match self.random.choice(installed) {
-            Some(node) if self.random.bool() => self.clients.write(node, &mut self.world),
+            Some(node) if self.random.bool() => self.clients.increment(node, &mut self.world),
             _ => Ok(()),
         }
     }

@@ -28,7 +28,7 @@ use super::probes::Violation;
 use super::redis::is_refusal;
 
 /// A script that runs the semicolon-terminated commands in its arguments, and replies as `EXEC` would.
-const EXEC_SCRIPT: &str = "local replies, command = {}, {}
+const EXEC_EMULATION_SCRIPT: &str = "local replies, command = {}, {}
     for _, word in ipairs(ARGV) do
         if word ~= ';' then command[#command + 1] = word
         elseif command[1] == 'SPIN' then for _ = 1, tonumber(command[2]) do end command = {}
@@ -246,7 +246,7 @@ impl LimitTest {
                 words.extend(self.commands.iter().map(|it| call_of(it.split(' '))));
             }
             RequestForm::Script => {
-                words.extend(["RUN", "", "", "", EXEC_SCRIPT].map(Vec::from));
+                words.extend(["RUN", "", "", "", EXEC_EMULATION_SCRIPT].map(Vec::from));
                 words.extend(self.eval_keys_and_args().split(' ').map(Vec::from));
             }
         }
@@ -261,7 +261,11 @@ impl LimitTest {
                 return [&["MULTI".to_owned()], &self.commands[..], &["EXEC".to_owned()]].concat();
             }
             RequestForm::Script => {
-                format!("EVAL {} {}", EXEC_SCRIPT.replace(' ', "\t"), self.eval_keys_and_args())
+                format!(
+                    "EVAL {} {}",
+                    EXEC_EMULATION_SCRIPT.replace(' ', "\t"),
+                    self.eval_keys_and_args()
+                )
             }
         };
         vec![[&self.exactly_once_args[..], &[command]].concat().join(" ")]

@@ -24,7 +24,7 @@ use super::event::Event;
 use super::fault_mix::random_duration;
 use super::faults::Fault;
 use super::inbox::InboxItem;
-use super::node::{Membership, Node};
+use super::node::{MemberState, Node};
 use super::process::SimulatedProcess;
 use super::world::World;
 
@@ -44,14 +44,14 @@ const GROUPS_MAX: usize = 6;
 pub(super) struct MapAdmin {
     /// The unfinished tasks, by ID.
     tasks: BTreeMap<u64, AdminTask>,
-    last_id: u64,
+    last_task_id: u64,
     /// Whether the simulated operator's next poll is scheduled. True while any of its tasks is unfinished.
     is_poll_scheduled: bool,
     /// The slots that contain the simulated clients' keys. Random slot moves prefer them.
     slots_with_client_keys: Vec<Slot>,
     confirmed_changes: u64,
     /// The highest epoch in any response from the shard master.
-    epoch: u64,
+    highest_epoch: u64,
     random: fastrand::Rng,
 }
 
@@ -74,23 +74,23 @@ impl MapAdmin {
     pub(super) fn new(random: fastrand::Rng) -> Self {
         Self {
             tasks: BTreeMap::new(),
-            last_id: 0,
+            last_task_id: 0,
             is_poll_scheduled: false,
             slots_with_client_keys: Vec::new(),
             confirmed_changes: 0,
-            epoch: 0,
+            highest_epoch: 0,
             random,
         }
     }
 
     /// Whether all admin requests are finished, and no response has reported a shard map newer than `epoch`.
     pub(super) fn is_done(&self, epoch: u64) -> bool {
-        self.tasks.is_empty() && self.epoch <= epoch
+        self.tasks.is_empty() && self.highest_epoch <= epoch
     }
 
     fn add_task(&mut self, action: AdminAction, not_before: Time) {
-        self.last_id += 1;
-        self.tasks.insert(self.last_id, AdminTask { action, not_before, attempts: 0 });
+        self.last_task_id += 1;
+        self.tasks.insert(self.last_task_id, AdminTask { action, not_before, attempts: 0 });
     }
 
     fn is_removing_node(&self) -> bool {
@@ -117,7 +117,7 @@ impl World {
     }
 
     /// Returns the client addresses of the cluster's nodes.
-    pub fn addresses(&self) -> Vec<String> {
+    pub fn client_addresses(&self) -> Vec<String> {
         self.members().into_iter().map(|id| node_info(id).client_address).collect()
     }
 
@@ -126,7 +126,7 @@ impl World {
         tasks.map(|it| format!("wanted: {:?}, asked {} times", it.action, it.attempts)).collect()
     }
 
-    pub(super) fn random_map_change(&mut self, fault: Fault) {
+    pub(super) fn change_map_randomly(&mut self, fault: Fault) {
         let Some(operation) = self.choose_operation(fault) else { return };
         self.edit_map(fault, operation);
     }
@@ -144,7 +144,9 @@ impl World {
     ) -> Vec<(NodeId, PlacementView)> {
         let mut views = Vec::new();
         for node in self.nodes.values_mut() {
-            for answer in node.replies.extract_if(.., |answer| answer.ticket == REPORT_REQUEST_ID) {
+            for answer in
+                node.admin_responses.extract_if(.., |answer| answer.ticket == REPORT_REQUEST_ID)
+            {
                 if let AdminOutcome::ShardMaster(Ok(view)) = answer.answer {
                     views.push((node.id, view));
                 }
@@ -165,7 +167,7 @@ impl World {
     }
 
     /// Makes all pending map changes due at once. Called when the faults stop.
-    pub(super) fn finish_map_changes(&mut self) {
+    pub(super) fn expedite_map_changes(&mut self) {
         let now = self.env.now;
         for task in self.map_admin.tasks.values_mut() {
             task.not_before = now;
@@ -213,7 +215,7 @@ impl World {
 
     fn collect_map_responses(&mut self) {
         let answers = self.nodes.values_mut().flat_map(|node| {
-            node.replies.extract_if(.., |it| it.ticket & MAP_CHANGE_REQUEST_ID_BIT != 0)
+            node.admin_responses.extract_if(.., |it| it.ticket & MAP_CHANGE_REQUEST_ID_BIT != 0)
         });
         for response in answers.collect::<Vec<_>>() {
             if let AdminOutcome::ShardMaster(answer) = response.answer {
@@ -233,13 +235,13 @@ impl World {
                 self.map_admin.tasks.insert(number, task);
             }
             Ok(view) => {
-                self.map_admin.epoch = self.map_admin.epoch.max(view.epoch);
+                self.map_admin.highest_epoch = self.map_admin.highest_epoch.max(view.epoch);
                 self.map_admin.confirmed_changes += u64::from(fault.is_some());
                 self.env.trace.log(self.env.now, || format!("done: {operation:?}"));
                 if let Some(fault) = *fault {
                     self.fault_counts.increment(fault);
                 }
-                self.schedule_next_change(operation);
+                self.schedule_follow_up(operation);
             }
             Err(refusal) => {
                 self.env.trace.log(self.env.now, || format!("{operation:?}: {refusal:?}"));
@@ -248,7 +250,7 @@ impl World {
                         self.map_admin.tasks.insert(number, task);
                     }
                     // An earlier attempt made the change, but its response was lost.
-                    GroupError::NoChange => self.schedule_next_change(operation),
+                    GroupError::NoChange => self.schedule_follow_up(operation),
                     _ => self.abandon_change(operation),
                 }
             }
@@ -258,12 +260,12 @@ impl World {
     /// Cleans up after a change that was permanently rejected.
     fn abandon_change(&mut self, operation: &PlacementOperation) {
         if let PlacementOperation::AddNode { node, .. } = operation {
-            self.node_mut(*node).membership = Membership::Retired;
+            self.node_mut(*node).member_state = MemberState::Retired;
         }
     }
 
     /// Schedules the follow-up to a completed change, such as removing a drained node.
-    fn schedule_next_change(&mut self, operation: &PlacementOperation) {
+    fn schedule_follow_up(&mut self, operation: &PlacementOperation) {
         let random = &mut self.map_admin.random;
         let delay = self.fault_mix.is_active.then(|| random_duration(random, FOLLOW_UP_DELAY));
         let from = self.env.now + delay.unwrap_or(Micros(0));
@@ -296,14 +298,14 @@ impl World {
     /// Starts an added node with the newest map, once that map lists it.
     fn start_added_node(&mut self, number: u64, id: NodeId) {
         let map = ShardMap::clone(&self.env.newest_map);
-        let removed = self.node_mut(id).membership == Membership::Retired;
+        let removed = self.node_mut(id).member_state == MemberState::Retired;
         if map.node(id).is_none() && !removed {
             return;
         }
         self.map_admin.tasks.remove(&number);
         let after = random_duration(&mut self.map_admin.random, NODE_START_DELAY);
         let node = self.node_mut(id);
-        if node.membership == Membership::Joining {
+        if node.member_state == MemberState::Joining {
             node.set_join_map(map);
             self.restart_in(after, id);
         }
@@ -331,8 +333,8 @@ impl World {
                 let group = *self.fault_mix.rng_for(fault).choice(&staying)?;
                 (staying.len() > 1).then(|| PlacementOperation::Leave { groups: vec![group] })
             }
-            Fault::Move => self.random_move(&map, &staying),
-            Fault::AddNode => self.add_node(),
+            Fault::Move => self.random_slot_move(&map, &staying),
+            Fault::AddNode => self.try_add_joining_node(),
             Fault::Drain => {
                 let busy = self.map_admin.is_removing_node();
                 let node = *self.fault_mix.rng_for(fault).choice(&hosts)?;
@@ -344,7 +346,11 @@ impl World {
     }
 
     /// Picks slots to move: a few (mostly with keys), half of a group's, a random range, or all.
-    fn random_move(&mut self, map: &ShardMap, staying: &[GroupId]) -> Option<PlacementOperation> {
+    fn random_slot_move(
+        &mut self,
+        map: &ShardMap,
+        staying: &[GroupId],
+    ) -> Option<PlacementOperation> {
         let named = self.map_admin.slots_with_client_keys.clone();
         let random = self.fault_mix.rng_for(Fault::Move);
         let to = random.choice(staying.iter().copied()).filter(|_| staying.len() > 1)?;
@@ -377,8 +383,8 @@ impl World {
     }
 
     /// Adds a machine unless the node limit is reached, and returns the operation by which it joins.
-    fn add_node(&mut self) -> Option<PlacementOperation> {
-        let active = self.nodes.values().filter(|node| node.membership != Membership::Retired);
+    fn try_add_joining_node(&mut self) -> Option<PlacementOperation> {
+        let active = self.nodes.values().filter(|node| node.member_state != MemberState::Retired);
         if active.count() >= NODES_MAX {
             return None;
         }
@@ -393,7 +399,7 @@ impl World {
         let clock = NodeClock::new(Time(0), Micros(random.u64(0..1_000_000_000)));
         let mut seed = random.fork();
         let mut node = Node::new(id, smp, ShardMap::clone(&self.env.newest_map), clock, &mut seed);
-        node.membership = Membership::Joining;
+        node.member_state = MemberState::Joining;
         self.nodes.insert(id, node);
         join_operation(node_info(id))
     }

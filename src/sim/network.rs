@@ -65,11 +65,11 @@ pub(super) struct Network {
     /// Whether single batches of peer messages can be lost, duplicated and reordered.
     is_lossy: bool,
     random: fastrand::Rng,
-    pub(super) packet_faults: PacketFaults,
+    pub(super) packet_faults: PacketFaultCounts,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct PacketFaults {
+pub(super) struct PacketFaultCounts {
     pub(super) retransmitted: u64,
     pub(super) lost: u64,
     pub(super) duplicated: u64,
@@ -109,7 +109,7 @@ impl Network {
             conditions,
             is_lossy,
             random,
-            packet_faults: PacketFaults::default(),
+            packet_faults: PacketFaultCounts::default(),
         }
     }
 
@@ -156,7 +156,7 @@ impl Network {
         let mut delay = self.conditions.sample_packet_latency(&mut self.random);
         if !self.is_lossy && percent_chance(&mut self.random, self.conditions.lost_percent) {
             self.packet_faults.retransmitted += 1;
-            delay.0 += self.conditions.resend_delay(&mut self.random).0;
+            delay.0 += self.conditions.retransmit_delay(&mut self.random).0;
         }
         let Some(connection) = self.connections.get_mut(&wire) else { return };
         let mut passed = now;
@@ -284,7 +284,7 @@ impl Network {
                 if !is_affected || !std::mem::take(&mut stream.is_blocked) {
                     continue;
                 }
-                let resumed = now + self.conditions.resend_delay(&mut self.random);
+                let resumed = now + self.conditions.retransmit_delay(&mut self.random);
                 for (due, _) in &mut stream.packets {
                     *due = resumed.max(*due);
                     self.packet_arrivals.push(*due, (wire, to));
@@ -360,7 +360,7 @@ mod tests {
     }
 
     /// Returns the first byte of each packet that reaches `side` by `until`.
-    fn received(network: &mut Network, until: u64, side: Side) -> Vec<u8> {
+    fn first_bytes(network: &mut Network, until: u64, side: Side) -> Vec<u8> {
         let arrived =
             std::iter::from_fn(|| network.poll(Time(until))).filter(|it| it.receiving_side == side);
         arrived.filter_map(|it| it.packet.bytes().first().copied()).collect()
@@ -380,7 +380,7 @@ mod tests {
         network.conditions.lost_percent = 30;
         for _ in 0..20 {
             send_ten_packets(&mut network, 0);
-            let arrived = received(&mut network, 10_000_000, Side::Callee);
+            let arrived = first_bytes(&mut network, 10_000_000, Side::Callee);
             assert_eq!(arrived, (0..10).collect::<Vec<_>>());
         }
         assert!(network.packet_faults.retransmitted > 20, "{:?}", network.packet_faults);
@@ -393,11 +393,14 @@ mod tests {
         network.cut_route((HOST_A, HOST_B));
         let wire = send_ten_packets(&mut network, 0);
         network.send(Time(0), wire, Side::Callee, Packet::Batch(vec![77]));
-        assert!(received(&mut network, 5_000_000, Side::Callee).is_empty());
+        assert!(first_bytes(&mut network, 5_000_000, Side::Callee).is_empty());
         network.restore_route(Time(5_000_000), (HOST_A, HOST_B));
-        assert!(received(&mut network, 9_000_000, Side::Callee).is_empty(), "cut twice");
+        assert!(first_bytes(&mut network, 9_000_000, Side::Callee).is_empty(), "cut twice");
         network.restore_route(Time(9_000_000), (HOST_A, HOST_B));
-        assert_eq!(received(&mut network, 19_000_000, Side::Callee), (0..10).collect::<Vec<_>>());
+        assert_eq!(
+            first_bytes(&mut network, 19_000_000, Side::Callee),
+            (0..10).collect::<Vec<_>>()
+        );
         assert!(network.deadline().is_none() && network.packet_faults.stalled > 0);
     }
 
@@ -407,7 +410,7 @@ mod tests {
         network.cut_route((HOST_A, HOST_B));
         let wire = network.open(Time(0), HOST_A, HOST_B, Port::Peer);
         network.send(Time(0), wire, Side::Callee, Packet::Batch(vec![77]));
-        assert_eq!(received(&mut network, 5_000_000, Side::Caller), [77]);
+        assert_eq!(first_bytes(&mut network, 5_000_000, Side::Caller), [77]);
     }
 
     #[test]
@@ -452,9 +455,9 @@ mod tests {
         network.conditions.reordered_percent = 20;
         for _ in 0..20 {
             send_ten_packets(&mut network, 0);
-            received(&mut network, 10_000_000, Side::Callee);
+            first_bytes(&mut network, 10_000_000, Side::Callee);
         }
-        let PacketFaults { lost, duplicated, reordered, .. } = network.packet_faults;
+        let PacketFaultCounts { lost, duplicated, reordered, .. } = network.packet_faults;
         assert!(lost > 10 && duplicated > 10 && reordered > 10, "{:?}", network.packet_faults);
     }
 
@@ -463,7 +466,7 @@ mod tests {
         let mut network = new_network(false);
         let wire = send_ten_packets(&mut network, 0);
         network.close(Time(0), wire, Side::Caller);
-        assert_eq!(received(&mut network, 10_000_000, Side::Callee).len(), 10, "sent before");
+        assert_eq!(first_bytes(&mut network, 10_000_000, Side::Callee).len(), 10, "sent before");
         assert!(!network.connections.is_empty(), "the other end has not closed");
         network.close(Time(0), wire, Side::Callee);
         assert!(network.connections.is_empty());

@@ -21,7 +21,7 @@ pub struct LinkQuality {
     pub reordered_percent: u32,
 }
 
-const RESEND_DELAY_MIN: Micros = Micros::from_millis(200);
+const RETRANSMIT_DELAY_MIN: Micros = Micros::from_millis(200);
 
 impl LinkQuality {
     /// Returns the conditions of a healthy local network.
@@ -52,8 +52,8 @@ impl LinkQuality {
         Micros(self.latency.0 + random.u64(0..=self.jitter.0) + spike)
     }
 
-    pub(super) fn resend_delay(&self, random: &mut fastrand::Rng) -> Micros {
-        Micros(RESEND_DELAY_MIN.0 + random.u64(0..=RESEND_DELAY_MIN.0) + self.latency.0)
+    pub(super) fn retransmit_delay(&self, random: &mut fastrand::Rng) -> Micros {
+        Micros(RETRANSMIT_DELAY_MIN.0 + random.u64(0..=RETRANSMIT_DELAY_MIN.0) + self.latency.0)
     }
 }
 

@@ -13,7 +13,7 @@ use super::bootstrapper::Bootstrapper;
 use super::clock::NodeClock;
 use super::cluster_spec::ClusterSpec;
 use super::disk::{
-    Disk, DiskContents, DiskOutput, DiskSpeed, OpenError, OpenSettings, PowerLossDamage,
+    Disk, DiskCompletion, DiskContents, DiskSpeed, OpenError, OpenSettings, PowerLossDamage,
     RecoveredDisk,
 };
 use super::environment::Environment;
@@ -40,7 +40,7 @@ pub(super) struct Node {
     /// node joined or returned with a blank disk.
     startup_map: ShardMap,
     /// Whether `startup_map` was received from a running cluster.
-    has_joined: bool,
+    has_join_map: bool,
     core_count: u16,
     /// Whether the next process crashes while it moves groups between cores, after a change of the core count.
     crashes_in_reshard: bool,
@@ -49,8 +49,8 @@ pub(super) struct Node {
     /// The node's process while it is still discovering its cluster; `process` is unset meanwhile.
     pub(super) bootstrapper: Option<Bootstrapper>,
     /// The responses to admin requests that have not been collected yet.
-    pub(super) replies: Vec<AdminAnswer>,
-    pub(super) membership: Membership,
+    pub(super) admin_responses: Vec<AdminAnswer>,
+    pub(super) member_state: MemberState,
     /// Overrides `ClusterSpec::memory_max` for this node.
     pub(super) memory_max: Option<u64>,
 }
@@ -69,11 +69,11 @@ pub(super) struct UnmountedDisk {
     files: DiskContents,
     identity: SimNodeIdentity,
     startup_map: ShardMap,
-    has_joined: bool,
+    has_join_map: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Membership {
+pub(super) enum MemberState {
     /// The node is being added, and has not started yet.
     Joining,
     Member,
@@ -105,15 +105,15 @@ impl Node {
             clock,
             disk: Disk::new(DiskSpeed::default(), random.fork()),
             startup_map,
-            has_joined: false,
+            has_join_map: false,
             core_count,
             crashes_in_reshard: false,
             has_power: true,
             process: None,
             bootstrapper: None,
             identity: SimNodeIdentity { cluster: CLUSTER_ID, node_id: id, founding_settings: None },
-            replies: Vec::new(),
-            membership: Membership::Member,
+            admin_responses: Vec::new(),
+            member_state: MemberState::Member,
             memory_max: None,
         }
     }
@@ -140,7 +140,7 @@ impl Node {
             let settings = peering_settings(self, &config);
             let peering = Peering::new(now, settings, map.clone(), stored_incarnations(&self.disk));
             let transport =
-                env.gateway_config.map(|it| it.open(&config, self.id, map.clone(), now));
+                env.gateway_config.map(|it| it.create_gateway(&config, self.id, map.clone(), now));
             let mut reactor = Reactor::new(now, config, recovered)?;
             reactor.set_execution_limits(spec.limits);
             reactor.record_cpu_wait(spec.cpu_wait);
@@ -166,7 +166,8 @@ impl Node {
         let process_id = env.next_process_id();
         let process = SimulatedProcess::new(self.id, superblock.incarnation, process_id, started);
         let process = self.process.insert(process);
-        (process.has_formatted_disk, process.free_disk_bytes) = (was_blank, spec.free_disk_bytes);
+        (process.started_with_blank_disk, process.free_disk_bytes) =
+            (was_blank, spec.free_disk_bytes);
         env.trace.log(env.now, || format!("{} starts", self.id));
         env.schedule_in(Micros(1), Event::Tick { node: self.id, process_id });
         Ok(())
@@ -186,15 +187,15 @@ impl Node {
 
     fn open_disk(&mut self, spec: &ClusterSpec) -> Result<RecoveredDisk, OpenError> {
         let settings = OpenSettings {
-            cluster: self.identity.cluster,
+            cluster_id: self.identity.cluster,
             node: self.identity.node_id,
             fallback_map: &self.startup_map,
-            is_joining_cluster: self.has_joined,
+            is_joining_cluster: self.has_join_map,
             cores: self.core_count,
             segment_bytes: spec.segment_bytes,
             crashes_in_reshard: std::mem::take(&mut self.crashes_in_reshard),
         };
-        self.disk.start(&settings)
+        self.disk.recover(&settings)
     }
 
     fn config(
@@ -244,9 +245,9 @@ impl Node {
         env: &'a mut Environment,
     ) -> Option<(&'a mut SimulatedProcess, IoContext<'a>)> {
         let (now, wall_clock_offset_us) = (self.time(env), self.clock.wall_clock_offset_us());
-        let Self { process, disk, replies, .. } = self;
+        let Self { process, disk, admin_responses, .. } = self;
         let process = process.as_mut().filter(|process| !process.is_paused)?;
-        let io = IoContext { env, disk, admin_responses: replies, now, wall_clock_offset_us };
+        let io = IoContext { env, disk, admin_responses, now, wall_clock_offset_us };
         Some((process, io))
     }
 
@@ -262,7 +263,7 @@ impl Node {
 
     /// Whether a restart from the current disk would succeed, with no replica suspecting data loss.
     pub(super) fn would_restart_intact(&self, env: &Environment, spec: &ClusterSpec) -> bool {
-        let Ok((superblock, cores)) = self.disk.inspect() else { return false };
+        let Ok((superblock, cores)) = self.disk.dry_run_recovery() else { return false };
         let Ok(kept) = self.disk.stored_map() else { return false };
         let map = kept.as_ref().unwrap_or(&self.startup_map);
         let now = self.time(env);
@@ -299,12 +300,12 @@ impl Node {
     /// Gives a stopped node the map with which it joins, or rejoins with a blank disk.
     pub(super) fn set_join_map(&mut self, map: ShardMap) {
         assert!(self.process.is_none(), "{} runs", self.id);
-        (self.startup_map, self.has_joined, self.membership) = (map, true, Membership::Member);
+        (self.startup_map, self.has_join_map, self.member_state) = (map, true, MemberState::Member);
     }
 
     /// Sets the identity and map with which the next start formats the blank disk.
     pub(super) fn set_identity(&mut self, identity: SimNodeIdentity, map: ShardMap) {
-        (self.identity, self.startup_map, self.has_joined) =
+        (self.identity, self.startup_map, self.has_join_map) =
             (identity, map, identity.founding_settings.is_none());
     }
 
@@ -315,26 +316,27 @@ impl Node {
 
     /// Detaches the node's data directory, and leaves a blank one.
     pub(super) fn unmount(&mut self) -> UnmountedDisk {
-        let files = self.disk.mount(DiskContents::default());
+        let files = self.disk.swap_contents(DiskContents::default());
         self.unmounted_disk(files)
     }
 
     fn unmounted_disk(&self, files: DiskContents) -> UnmountedDisk {
-        let Self { identity, has_joined, .. } = *self;
-        UnmountedDisk { files, identity, startup_map: self.startup_map.clone(), has_joined }
+        let Self { identity, has_join_map, .. } = *self;
+        UnmountedDisk { files, identity, startup_map: self.startup_map.clone(), has_join_map }
     }
 
     /// Reattaches a data directory, and discards the current one.
     pub(super) fn remount(&mut self, disk: UnmountedDisk) {
-        let UnmountedDisk { files, identity, startup_map, has_joined } = disk;
-        self.disk.mount(files);
-        (self.identity, self.startup_map, self.has_joined) = (identity, startup_map, has_joined);
+        let UnmountedDisk { files, identity, startup_map, has_join_map } = disk;
+        self.disk.swap_contents(files);
+        (self.identity, self.startup_map, self.has_join_map) =
+            (identity, startup_map, has_join_map);
     }
 
     /// Stops a removed node permanently.
     pub(super) fn retire(&mut self, env: &mut Environment) {
         self.kill(env);
-        self.membership = Membership::Retired;
+        self.member_state = MemberState::Retired;
     }
 
     /// Returns the running process if its ID is `pid`.
@@ -424,7 +426,7 @@ impl Node {
             return false;
         }
         while let Some((core, done)) = self.disk.poll(env.now) {
-            if done == DiskOutput::WriteFailed {
+            if done == DiskCompletion::WriteFailed {
                 return self.kill(env);
             }
             if let Some(process) = &mut self.process {
@@ -455,7 +457,7 @@ impl Node {
 fn peering_settings(machine: &Node, config: &ReactorConfig) -> sunstar_peering::Settings {
     let ReactorConfig { cluster, node, incarnation, core, core_count, election_timeout, .. } =
         *config;
-    let resp_address = Some(Port::Redis.address(machine.id));
+    let resp_addresses = Some(Port::Redis.address(machine.id));
     sunstar_peering::Settings {
         cluster,
         node,
@@ -463,8 +465,8 @@ fn peering_settings(machine: &Node, config: &ReactorConfig) -> sunstar_peering::
         core,
         core_count,
         election_timeout,
-        resp_address,
-        plain_address: None,
+        resp_addresses,
+        plain_resp_addresses: None,
         founding_config: machine.identity.founding_settings,
         encode_map,
     }
@@ -495,7 +497,8 @@ mod tests {
     #[test]
     fn stale_core_wakeup_is_ignored_after_a_restart_with_fewer_cores() {
         let id = NodeId(1);
-        let mut world = World::new(7, ClusterSpec { cores: vec![3], ..ClusterSpec::small(1, 1) });
+        let mut world =
+            World::new(7, ClusterSpec { core_counts: vec![3], ..ClusterSpec::small(1, 1) });
         let step_until = |world: &mut World, done: &dyn Fn(&Node) -> bool| {
             while !done(&world.nodes[&id]) {
                 world.step();

@@ -43,7 +43,7 @@ impl World {
     /// Injects a random partition of kind `fault`, and schedules its end.
     pub(super) fn inject_partition(&mut self, fault: Fault, id: NodeId) {
         let routes = match fault {
-            Fault::Partition => self.partition_links(),
+            Fault::Partition => self.random_partition_links(),
             Fault::Bridge => self.links_bypassing_bridge(id),
             Fault::OneWayCut => self.one_way_links(id),
             _ => self.links_of(id),
@@ -107,7 +107,7 @@ impl World {
     }
 
     /// Returns the links between two random sets of hosts. Sometimes the clients keep access to both sets.
-    fn partition_links(&mut self) -> Vec<HostRoute> {
+    fn random_partition_links(&mut self) -> Vec<HostRoute> {
         let sides = self.fault_mix.rng_for(Fault::Partition).u64(..);
         let side = |host| is_host_in_bitmask(sides, host);
         let everywhere = sides >> 63 == 1;

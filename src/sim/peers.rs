@@ -1,7 +1,7 @@
 //! Drives a core's [`Peering`](sunstar_peering::Peering), which makes every decision about other nodes.
 
 use sunstar_base::CoreId;
-use sunstar_peering::{IncarnationStorage, Output, PeerIncarnationTable, ReachedNode};
+use sunstar_peering::{IncarnationFile, Output, PeerIncarnationTable, ReachedNode};
 use sunstar_reactor::{Input, PeerSend};
 
 use super::disk::{Disk, FileName};
@@ -28,7 +28,7 @@ impl SimulatedProcess {
                 }
                 Output::Close(wire, ending) => {
                     out.trace.log(out.now, || format!("{me} closes {wire:?}: {ending}"));
-                    self.drop_socket(out, wire);
+                    self.close_socket_silently(out, wire);
                 }
                 Output::Broadcast(update) => {
                     out.trace.log(out.now, || format!("{me} announces {update:?}"));
@@ -57,7 +57,7 @@ impl SimulatedProcess {
                 Output::NodeDown(node) => self.core(core).step(now, Input::NodeDown { node }),
                 Output::LinkReset(peer) => self.core(core).step(now, Input::PeerLinkReset { peer }),
                 Output::MapReceived(epoch, bytes) => {
-                    self.core(core).step(now, Input::MapReceived { epoch, bytes: &bytes });
+                    self.core(core).step(now, Input::RemovalNotice { epoch, bytes: &bytes });
                 }
                 Output::RivalClusterFound(rival) => self.rival_cluster = Some(rival),
             }
@@ -73,19 +73,19 @@ impl SimulatedProcess {
     }
 }
 
-impl IncarnationStorage for Disk {
+impl IncarnationFile for Disk {
     fn store(&mut self, text: &str) -> bool {
         if self.is_full() {
             return false;
         }
-        self.write_root_file(FileName::Peers, text.as_bytes());
+        self.write_root_file(FileName::PeerIncarnations, text.as_bytes());
         self.sync_root();
         true
     }
 }
 
 pub(super) fn stored_incarnations(disk: &Disk) -> PeerIncarnationTable {
-    let bytes = disk.read_root_file(FileName::Peers).unwrap_or_default();
+    let bytes = disk.read_root_file(FileName::PeerIncarnations).unwrap_or_default();
     let text = String::from_utf8(bytes).expect("written as text");
     PeerIncarnationTable::parse(&text).expect("as it was written")
 }

@@ -26,7 +26,7 @@ pub(super) struct RunPlan {
     pub(super) gateway_config: Option<GatewayConfig>,
     /// The native clients' options. Each client gets its own seed.
     pub(super) client_options: Options,
-    pub(super) fault_duration: Micros,
+    pub(super) fault_phase: Micros,
     pub(super) client_lifetime: Micros,
     /// How long the cluster stays at its first version, in runs that test an upgrade.
     pub(super) version_upgrade_delay: Option<Micros>,
@@ -63,17 +63,17 @@ impl RunPlan {
         let mut random = fastrand::Rng::with_seed(seed ^ 0x70_6c61_6e00);
         let mut spec = random_spec(&mut random);
         spec.lanes = random_lane_count(seed);
-        let mut workload = Workload::random(&mut random, &spec.map());
+        let mut workload = Workload::random(&mut random, &spec.initial_map());
         spec.segment_bytes = random_segment_bytes(&mut random, &workload);
-        let fault_duration = Micros::from_secs(random.u64(15..60));
+        let fault_phase = Micros::from_secs(random.u64(15..60));
         workload.pause_us =
-            fault_duration.0 * workload.clients as u64 / random.u64(COMMANDS_PER_RUN);
+            fault_phase.0 * workload.client_count as u64 / random.u64(COMMANDS_PER_RUN);
         let client_lifetime = Micros::from_secs(random.u64(5..60));
         let options = client_options(&mut random, spec.election_timeout);
         let version_upgrade_delay =
-            (random.u32(..4) == 0).then(|| Micros(random.u64(..2 * fault_duration.0)));
+            (random.u32(..4) == 0).then(|| Micros(random.u64(..2 * fault_phase.0)));
         let (redis_workload, gateway_config) =
-            random_redis_setup(&mut random, &workload, fault_duration);
+            random_redis_setup(&mut random, &workload, fault_phase);
         spec.limits = random_limits(seed, gateway_config.is_some());
         if version_upgrade_delay.is_none() && workload.value_bytes_max < 1_000 {
             maybe_shrink_memory(&mut spec, &mut random);
@@ -92,7 +92,7 @@ impl RunPlan {
             redis_workload,
             gateway_config,
             client_options: options,
-            fault_duration,
+            fault_phase,
             client_lifetime,
             version_upgrade_delay,
         }
@@ -110,19 +110,19 @@ impl RunPlan {
             Link | Clocks => (random.usize(3..=6), random.u32(2..=5)),
             _ => (7, 7),
         };
-        spec.cores = spec.cores.iter().copied().cycle().take(nodes).collect();
+        spec.core_counts = spec.core_counts.iter().copied().cycle().take(nodes).collect();
         (spec.groups, spec.lanes) = (groups, random_lane_count(seed));
         (spec.segment_bytes, spec.lossy_links) = (2 << 20, false);
-        let mut workload = Workload::random(&mut random, &spec.map());
-        let fault_duration = Micros::from_secs(random.u64(20..30));
-        workload.pause_us = fault_duration.0 * workload.clients as u64 / COMMANDS_PER_RUN.start;
+        let mut workload = Workload::random(&mut random, &spec.initial_map());
+        let fault_phase = Micros::from_secs(random.u64(20..30));
+        workload.pause_us = fault_phase.0 * workload.client_count as u64 / COMMANDS_PER_RUN.start;
         let mut options = client_options(&mut random, spec.election_timeout);
         (options.request_timeout, options.connect_timeout) =
             (spec.election_timeout, spec.election_timeout);
         // Keep the timeout short: a write of unknown outcome is retried only at the same group, even if that group is lost.
         options.operation_timeout = Micros::from_secs(4);
         let (redis_workload, gateway_config) =
-            random_redis_setup(&mut random, &workload, fault_duration);
+            random_redis_setup(&mut random, &workload, fault_phase);
         spec.limits = random_limits(seed, gateway_config.is_some());
         if kind == LastingFaultKind::Memory {
             // Raise the limits, because the check that expired keys get removed sets thousands of keys in one transaction.
@@ -136,15 +136,15 @@ impl RunPlan {
             redis_workload,
             gateway_config,
             client_options: options,
-            fault_duration,
-            client_lifetime: fault_duration,
+            fault_phase,
+            client_lifetime: fault_phase,
             version_upgrade_delay: None,
         }
     }
 
     /// Sets up a test of pipeline order during migration: all slots start in one group, and then spread to the others.
     pub(super) fn enable_slot_spreading(&mut self) {
-        self.spec.cores.truncate(3);
+        self.spec.core_counts.truncate(3);
         (self.spec.groups, self.spec.concentrates_slots) = (self.spec.groups.max(2), true);
         self.add_redis_clients();
     }
@@ -161,26 +161,26 @@ impl RunPlan {
         (self.gateway_config, self.version_upgrade_delay) =
             (Some(GatewayConfig { forwards_commands: true, command_timeout }), None);
         self.spec.limits.work_max = self.spec.limits.work_max.max(COLLECTIONS_INSTRUCTION_LIMIT);
-        self.fault_duration = Micros::from_secs(15);
+        self.fault_phase = Micros::from_secs(15);
         self.redis_workload =
-            self.workload.for_redis(2, 2 * self.fault_duration.0 / PIPELINE_PAUSES_PER_RUN);
+            self.workload.for_redis(2, 2 * self.fault_phase.0 / PIPELINE_PAUSES_PER_RUN);
     }
 
     /// Configures the run to test automatic repair and balancing: adds spare nodes, and time for many map changes.
-    pub(super) fn enable_supervision(&mut self) {
-        self.spec.cores = self.spec.cores.iter().copied().cycle().take(6).collect();
-        (self.spec.groups, self.fault_duration) = (self.spec.groups.max(2), Micros::from_secs(60));
+    pub(super) fn enable_auto_repair(&mut self) {
+        self.spec.core_counts = self.spec.core_counts.iter().copied().cycle().take(6).collect();
+        (self.spec.groups, self.fault_phase) = (self.spec.groups.max(2), Micros::from_secs(60));
     }
 
     /// Makes the run long and large enough for `changes` shard map changes.
-    pub(super) fn make_room_for_map_changes(&mut self, changes: u64) {
+    pub(super) fn scale_for_map_changes(&mut self, changes: u64) {
         self.spec.groups = self.spec.groups.max(2);
-        self.fault_duration = Micros(changes * MAP_CHANGE_DURATION_MAX.0);
+        self.fault_phase = Micros(changes * MAP_CHANGE_DURATION_MAX.0);
         let expected = changes * MAP_CHANGE_DURATION.0;
         self.workload.pause_us =
-            expected * self.workload.clients as u64 / (COMMANDS_PER_RUN.end + 3 * changes);
-        self.redis_workload.pause_us =
-            expected * self.redis_workload.clients as u64 / (PIPELINE_PAUSES_PER_RUN + changes);
+            expected * self.workload.client_count as u64 / (COMMANDS_PER_RUN.end + 3 * changes);
+        self.redis_workload.pause_us = expected * self.redis_workload.client_count as u64
+            / (PIPELINE_PAUSES_PER_RUN + changes);
     }
 }
 
@@ -190,7 +190,7 @@ fn random_spec(random: &mut fastrand::Rng) -> ClusterSpec {
     let election_timeout = Micros::from_millis(random.u64(3..=10) * 100);
     let mut spec = ClusterSpec::small(nodes, groups);
     let cores_max = [1, 1, 2, 3][random.usize(0..4)];
-    spec.cores = (0..nodes).map(|_| random.u16(1..=cores_max)).collect();
+    spec.core_counts = (0..nodes).map(|_| random.u16(1..=cores_max)).collect();
     spec.election_timeout = election_timeout;
     spec.heartbeat_interval = Micros(election_timeout.0 / 10);
     spec.read_lease = (random.u32(0..3) == 0).then_some(Lease { drift_percent: 10 });
@@ -217,12 +217,12 @@ fn random_limits(seed: u64, has_collections: bool) -> Limits {
     let mut limits = Limits {
         work_max: if is_ample { HIGH_INSTRUCTION_LIMIT } else { work_min + random.u64(..200_000) },
         reply_max: 16 << random.u32(10..13),
-        undo_bytes_max: 1 << random.u32(10..24),
+        undo_headroom_max: 1 << random.u32(10..24),
         memory_reserve_min: 1 << random.u32(12..17),
         time_slice_work: 1 << random.u32(slice_bits),
         // In half of the runs, make the largest unchunked reply so small that ordinary replies are fetched in chunks.
         inline_reply_bytes_max: if random.bool() { 64 << random.u32(..6) } else { usize::MAX },
-        long_reply_max: 0,
+        chunked_reply_max: 0,
     };
     let reply_max = limits.reply_max;
     set_reply_max(&mut limits, reply_max);
@@ -231,7 +231,7 @@ fn random_limits(seed: u64, has_collections: bool) -> Limits {
 
 /// Sets the same maximum size for whole and chunked replies, as the tests of the reply limit expect.
 fn set_reply_max(limits: &mut Limits, bytes: usize) {
-    (limits.reply_max, limits.long_reply_max) = (bytes, bytes);
+    (limits.reply_max, limits.chunked_reply_max) = (bytes, bytes);
     limits.inline_reply_bytes_max = limits.inline_reply_bytes_max.min(bytes);
 }
 
@@ -285,14 +285,14 @@ fn client_options(random: &mut fastrand::Rng, election_timeout: Micros) -> Optio
 
 impl fmt::Display for RunPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { spec, workload, client_options, fault_duration, .. } = self;
-        let cores: Vec<String> = spec.cores.iter().map(u16::to_string).collect();
+        let Self { spec, workload, client_options, fault_phase, .. } = self;
+        let cores: Vec<String> = spec.core_counts.iter().map(u16::to_string).collect();
         write!(
             f,
             "{} nodes of {} cores, {} groups with {}, election timeout {} ms, {}, segments of {} KiB, {} keys, \
              {} clients with {} commands each at a time and {} ms of patience, {} s of faults{}{}, \
              {} KiB of memory, replies of {} KiB, {} instructions in slices of {}",
-            spec.cores.len(),
+            spec.core_counts.len(),
             cores.join("+"),
             spec.groups,
             if spec.lanes > 1 { format!("up to {} lanes", spec.lanes) } else { "one lane".into() },
@@ -300,10 +300,10 @@ impl fmt::Display for RunPlan {
             if spec.read_lease.is_some() { "leases" } else { "no leases" },
             spec.segment_bytes >> 10,
             workload.keys().count(),
-            workload.clients,
+            workload.client_count,
             workload.in_flight_max,
             client_options.operation_timeout.0 / 1_000,
-            fault_duration.0 / 1_000_000,
+            fault_phase.0 / 1_000_000,
             if spec.lossy_links { ", harsh links" } else { "" },
             match self.gateway_config {
                 Some(_) if spec.concentrates_slots => ", forwarded Redis clients, gathered slots",

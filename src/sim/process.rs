@@ -20,7 +20,7 @@ use super::sockets::Socket;
 /// The tick intervals of a busy and of an idle process.
 const TICK_INTERVAL: Micros = Micros::from_millis(10);
 const IDLE_TICK_INTERVAL: Micros = Micros::from_millis(40);
-const WAKE_MICROS_MAX: u64 = 20;
+const WAKE_DELAY_MICROS_MAX: u64 = 20;
 
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "the conditions are independent")]
@@ -42,7 +42,7 @@ pub(super) struct SimulatedProcess {
     /// The free disk space reported to the reactors; see `ClusterSpec::free_disk_bytes`.
     pub(super) free_disk_bytes: u64,
     /// This process has formatted its disk.
-    pub(super) has_formatted_disk: bool,
+    pub(super) started_with_blank_disk: bool,
     /// A conflicting cluster that this process has discovered, and that takes precedence over its own cluster.
     pub(super) rival_cluster: Option<RivalCluster>,
 }
@@ -118,7 +118,7 @@ impl SimulatedProcess {
         let place = self.address(core);
         let own = self.core(core);
         if !std::mem::replace(&mut own.is_turn_scheduled, true) {
-            let soon = env.now + Micros(env.random.u64(1..=WAKE_MICROS_MAX));
+            let soon = env.now + Micros(env.random.u64(1..=WAKE_DELAY_MICROS_MAX));
             env.schedule.push(soon.max(own.busy_until), Event::RunCore(place));
         }
     }

@@ -87,8 +87,9 @@ impl World {
     /// Records the groups' responses to replacement requests.
     pub(super) fn collect_memberships(&mut self) {
         for node in self.nodes.values_mut() {
-            for answer in
-                node.replies.extract_if(.., |it| it.ticket & REPLACE_NODE_REQUEST_ID_BIT != 0)
+            for answer in node
+                .admin_responses
+                .extract_if(.., |it| it.ticket & REPLACE_NODE_REQUEST_ID_BIT != 0)
             {
                 if let AdminOutcome::Group(Ok(members)) = answer.answer {
                     self.disk_repairs.reported_members.record_members(members);

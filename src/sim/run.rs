@@ -75,13 +75,13 @@ pub fn run(seed: u64, limits: &RunOptions, watch: &mut RunMonitor<'_>) -> Report
         .siege
         .map_or_else(|| RunPlan::from_seed(seed), |kind| RunPlan::for_lasting_fault(seed, kind));
     if let Some(changes) = limits.map_changes {
-        plan.make_room_for_map_changes(changes);
+        plan.scale_for_map_changes(changes);
     }
     if limits.spreading {
         plan.enable_slot_spreading();
     }
     if limits.supervised {
-        plan.enable_supervision();
+        plan.enable_auto_repair();
     }
     if let Some(groups) = limits.groups {
         plan.spread_over_groups(groups);
@@ -96,7 +96,7 @@ pub fn run(seed: u64, limits: &RunOptions, watch: &mut RunMonitor<'_>) -> Report
 
 struct Run<'a, 'b> {
     plan: RunPlan,
-    limits: &'a RunOptions,
+    options: &'a RunOptions,
     monitor: &'a mut RunMonitor<'b>,
     world: World,
     clients: VecMap<u64, Client>,
@@ -114,11 +114,11 @@ struct Run<'a, 'b> {
     limit_tester: LimitTester,
     observations: Observations,
     /// The ID for the next simulated client. Zero is reserved for the simulation driver.
-    next_client: u64,
+    next_client_id: u64,
     /// Whether clients generate commands, and ended clients are replaced.
     is_load_on: bool,
-    records: CommandHistory,
-    /// The number of records in `records` already counted in `unknown_write_counts`.
+    history: CommandHistory,
+    /// The number of records in `history` already counted in `unknown_write_counts`.
     processed_record_count: usize,
     /// The number of writes of unknown outcome, by key.
     unknown_write_counts: BTreeMap<Vec<u8>, usize>,
@@ -132,7 +132,7 @@ struct Run<'a, 'b> {
 /// The ID of the run's own timer. Clients use the other IDs.
 const MAIN_LOOP_TIMER_ID: u64 = 0;
 
-const LIMIT_TEST_CLIENT: u64 = 1;
+const LIMIT_TEST_CLIENT_ID: u64 = 1;
 
 /// A time that is never reached: the exit time of clients that run until the simulation stops them.
 const NEVER: Time = Time(u64::MAX / 2);
@@ -141,26 +141,26 @@ const NEVER: Time = Time(u64::MAX / 2);
 const ROUND_INTERVAL: Micros = Micros::from_millis(200);
 
 /// A group with a healthy majority must accept a write within this many election timeouts of the last fault.
-const RECOVERY_IN_TIMEOUTS_MAX: u64 = 10;
+const RECOVERY_ELECTION_TIMEOUTS_MAX: u64 = 10;
 
 impl<'a, 'b> Run<'a, 'b> {
     fn new(
         seed: u64,
         plan: RunPlan,
-        limits: &'a RunOptions,
+        options: &'a RunOptions,
         monitor: &'a mut RunMonitor<'b>,
     ) -> Self {
         let mut world = World::new(seed, plan.spec.clone());
         world.env.gateway_config = plan.gateway_config;
-        world.env.commit_delays.ends_at = stop_delaying_commits_at(&plan, limits);
+        world.env.commit_delays.ends_at = commit_delay_end_time(&plan, options);
         let keys = plan.workload.keys().chain(plan.redis_workload.keys());
         world.register_slots_with_keys(keys.map(Slot::of_key));
         world.register_slots_with_keys(HASH_TAGS.map(|tag| Slot::of_key(tag.as_bytes())));
         if let Some(after) = plan.version_upgrade_delay {
             world.schedule_cluster_upgrade(after);
         }
-        if limits.supervised {
-            world.enable_unattended_disk_loss(&limits.without);
+        if options.supervised {
+            world.enable_unattended_disk_loss(&options.without);
         }
         if monitor.trace {
             world.begin_trace();
@@ -168,7 +168,7 @@ impl<'a, 'b> Run<'a, 'b> {
         let tester_random = fastrand::Rng::with_seed(seed ^ 0x7472_6961_6c73);
         Self {
             plan,
-            limits,
+            options,
             monitor,
             world,
             clients: VecMap::new(),
@@ -182,11 +182,11 @@ impl<'a, 'b> Run<'a, 'b> {
             next_load_report_at: Time(0),
             next_state_report_at: Time(0),
             bank_client_pause_us: None,
-            limit_tester: LimitTester::new(LIMIT_TEST_CLIENT, tester_random),
+            limit_tester: LimitTester::new(LIMIT_TEST_CLIENT_ID, tester_random),
             observations: Observations::default(),
-            next_client: LIMIT_TEST_CLIENT + 1,
+            next_client_id: LIMIT_TEST_CLIENT_ID + 1,
             is_load_on: false,
-            records: CommandHistory::new(),
+            history: CommandHistory::new(),
             processed_record_count: 0,
             unknown_write_counts: BTreeMap::new(),
             random: fastrand::Rng::with_seed(seed ^ 0x006c_6976_6573),
@@ -197,11 +197,11 @@ impl<'a, 'b> Run<'a, 'b> {
 
     fn run_phases(&mut self) -> Result<(), Failure> {
         self.add_retrying_clients();
-        match self.limits.siege {
+        match self.options.siege {
             Some(kind) => self.run_lasting_fault(kind)?,
             None => self.run_fault_phase()?,
         }
-        if self.limits.siege == Some(LastingFaultKind::Loss) {
+        if self.options.siege == Some(LastingFaultKind::Loss) {
             self.await_pending_commands()?;
             return self.check_history();
         }
@@ -216,26 +216,26 @@ impl<'a, 'b> Run<'a, 'b> {
         self.audit_retrying_clients()?;
         self.check_half_close()?;
         self.verify_limit_test_keys()?;
-        self.fill_memory()?;
+        self.fill_and_free_memory()?;
         self.check_hashes()?;
         self.check_history()
     }
 
     fn run_fault_phase(&mut self) -> Result<(), Failure> {
-        let faults_end = Time(self.plan.fault_duration.0);
-        let faults = self.limits.faults_until.map_or(faults_end, |it| Time(it.0).min(faults_end));
+        let faults_end = Time(self.plan.fault_phase.0);
+        let faults = self.options.faults_until.map_or(faults_end, |it| Time(it.0).min(faults_end));
         self.is_load_on = true;
-        if let Some(changes) = self.limits.map_changes {
-            self.world.start_map_churn(&self.limits.without);
+        if let Some(changes) = self.options.map_changes {
+            self.world.start_map_churn(&self.options.without);
             let changes_remain = |run: &Self| run.world.map_change_count() < changes;
             self.run_while(faults, changes_remain)?;
         } else {
-            self.world.start_faults(&self.limits.without);
+            self.world.start_faults(&self.options.without);
             self.run_until(faults)?;
         }
         self.world.heal();
         self.faults_stopped_at = self.world.now();
-        if self.limits.map_changes.is_some() {
+        if self.options.map_changes.is_some() {
             return Ok(());
         }
         self.run_until(faults_end)
@@ -278,7 +278,7 @@ impl<'a, 'b> Run<'a, 'b> {
         let now = self.world.now();
         let number = event.client();
         let Some(client) = self.clients.get_mut(&number) else {
-            return self.handle_redis(number, event);
+            return self.handle_redis_event(number, event);
         };
         client.handle_client_event(event, now);
         if client.has_ended(now) {
@@ -291,7 +291,7 @@ impl<'a, 'b> Run<'a, 'b> {
     fn poll_client(&mut self, number: u64) -> Result<(), Failure> {
         let Some(client) = self.clients.get_mut(&number) else { return Ok(()) };
         let workload = self.is_load_on.then_some(&self.plan.workload);
-        client.run_due_work(workload, &mut self.world, &mut self.records)?;
+        client.run_due_work(workload, &mut self.world, &mut self.history)?;
         self.check_native_limit_tests(number)
     }
 
@@ -305,15 +305,15 @@ impl<'a, 'b> Run<'a, 'b> {
         for number in ended {
             self.end_client(number);
         }
-        let until = self.limits.commands_until.map_or(NEVER, |until| Time(until.0));
+        let until = self.options.commands_until.map_or(NEVER, |until| Time(until.0));
         self.is_load_on &= now < until;
         self.report_fake_load();
         self.send_due_node_reports();
         self.spawn_and_poll_redis_clients();
-        while self.is_load_on && self.clients.len() < self.plan.workload.clients {
+        while self.is_load_on && self.clients.len() < self.plan.workload.client_count {
             let lifetime = self.random.u64(0..=2 * self.plan.client_lifetime.0);
             let number = self.add_client(self.plan.client_options, now + Micros(lifetime));
-            self.client(number).is_active = true;
+            self.client(number).generates_commands = true;
             self.poll_client(number)?;
         }
         let lifetime_rounds = self.plan.client_lifetime.0 / ROUND_INTERVAL.0;
@@ -325,7 +325,7 @@ impl<'a, 'b> Run<'a, 'b> {
 
     /// Switches the workload to a fresh key wherever a key has had too many writes of unknown outcome.
     fn rotate_keys(&mut self) {
-        let new = &self.records[self.processed_record_count..];
+        let new = &self.history[self.processed_record_count..];
         for record in new.iter().filter(|record| record.is_open()) {
             let count = self.unknown_write_counts.entry(record.key.clone()).or_default();
             *count += 1;
@@ -334,12 +334,12 @@ impl<'a, 'b> Run<'a, 'b> {
                 self.plan.redis_workload.rotate_key(&record.key);
             }
         }
-        self.processed_record_count = self.records.len();
+        self.processed_record_count = self.history.len();
     }
 
     fn stop_random_client(&mut self, now: Time) -> Result<(), Failure> {
         let nth = self.random.usize(0..self.clients.len());
-        let mut busy = self.clients.iter_mut().filter(|(_, client)| client.is_active);
+        let mut busy = self.clients.iter_mut().filter(|(_, client)| client.generates_commands);
         let Some((&number, client)) = busy.nth(nth) else { return Ok(()) };
         client.shut_down(now, now + self.plan.client_options.request_timeout);
         self.poll_client(number)
@@ -357,14 +357,14 @@ impl<'a, 'b> Run<'a, 'b> {
     /// Returns the time within which every command must have an outcome. It exceeds the client's timeout, because a
     /// command resent to another group or in another session may wait along with later commands.
     fn command_time_max(&self) -> Micros {
-        let bound = self.n_election_timeouts(RECOVERY_IN_TIMEOUTS_MAX);
+        let bound = self.n_election_timeouts(RECOVERY_ELECTION_TIMEOUTS_MAX);
         Micros(2 * self.plan.client_options.operation_timeout.0.max(2 * bound.0) + 1_000_000)
     }
 
     fn add_client(&mut self, options: Options, ends_at: Time) -> u64 {
-        let number = self.next_client;
-        self.next_client += 1;
-        let addresses = self.world.addresses();
+        let number = self.next_client_id;
+        self.next_client_id += 1;
+        let addresses = self.world.client_addresses();
         let random = self.random.fork();
         let mut client = Client::new(number, &addresses, options, random, ends_at);
         if self.plan.spec.limits.inline_reply_bytes_max < self.plan.spec.limits.reply_max
@@ -384,7 +384,7 @@ impl<'a, 'b> Run<'a, 'b> {
 
     fn end_client(&mut self, number: u64) {
         if let Some(client) = self.clients.remove(&number) {
-            client.terminate(&mut self.world, &mut self.records);
+            client.terminate(&mut self.world, &mut self.history);
         }
     }
 
@@ -408,7 +408,7 @@ impl<'a, 'b> Run<'a, 'b> {
     fn report(mut self, seed: u64, failure: Option<Failure>) -> Report {
         self.notify_monitor();
         let mut commands = CommandCounts::default();
-        for record in &self.records {
+        for record in &self.history {
             match record.outcome {
                 Outcome::Applied(_) => commands.applied += 1,
                 Outcome::Rejected { .. } => commands.rejected += 1,
@@ -440,12 +440,12 @@ fn counts_by_name(counts: &FaultCounts) -> BTreeMap<String, u64> {
 
 /// Returns when the simulation stops delaying transaction commits. Returns 0 (no delays) in runs with a lasting fault,
 /// with constant shard map changes, or without one-way partitions.
-fn stop_delaying_commits_at(plan: &RunPlan, limits: &RunOptions) -> Time {
+fn commit_delay_end_time(plan: &RunPlan, limits: &RunOptions) -> Time {
     let has_random_faults = limits.siege.is_none() && limits.map_changes.is_none();
     if !has_random_faults || limits.without.contains(Fault::OneWayCut.name()) {
         return Time(0);
     }
-    Time(limits.faults_until.map_or(plan.fault_duration, |until| until.min(plan.fault_duration)).0)
+    Time(limits.faults_until.map_or(plan.fault_phase, |until| until.min(plan.fault_phase)).0)
 }
 
 /// Whether the run of `seed` has cross-group transactions from its start, as about one in seven does.

@@ -14,7 +14,7 @@ use crate::cluster_spec::ClusterSpec;
 use crate::faults::Fault;
 use crate::gateway::GatewayConfig;
 use crate::hardware::Hardware;
-use crate::node::Membership;
+use crate::node::MemberState;
 use crate::reports;
 use crate::world::World;
 
@@ -38,11 +38,11 @@ pub struct PhaseCosts {
     /// The simulated time that the phase took.
     pub duration: Micros,
     /// The bytes that all nodes received from their peers.
-    pub traffic: u64,
+    pub traffic_bytes: u64,
     /// The most messages that one node received from its peers.
     pub peak_node_messages: u64,
     /// The most sockets that one node had at the end.
-    pub sockets: usize,
+    pub peak_node_sockets: usize,
     /// The snapshot transfers started to all nodes, excluding the shard master's.
     pub snapshot_transfers: usize,
     /// The clients' commands that were refused or have no known outcome.
@@ -65,7 +65,7 @@ impl ClusterSpec {
     /// Returns a cluster with the server's defaults: one group per core, slots kept together, and automatic repair.
     pub fn production_like(nodes: u16, cores: u16) -> Self {
         Self {
-            cores: vec![cores; nodes.into()],
+            core_counts: vec![cores; nodes.into()],
             concentrates_slots: true,
             has_auto_repair: true,
             segment_bytes: 4 << 20,
@@ -111,19 +111,19 @@ impl ScaleRun {
     /// Kills a node permanently, and runs until its replicas are rebuilt.
     pub fn lose_node(&mut self, node: NodeId) -> PhaseCosts {
         self.world.kill(node);
-        self.world.node_mut(node).membership = Membership::Retired;
+        self.world.node_mut(node).member_state = MemberState::Retired;
         self.run_phase("a repair", |it| it.world.is_caught_up())
     }
 
     /// Adds a node, and runs until it has its share of the replicas.
     pub fn add_node(&mut self) -> PhaseCosts {
-        let operation = self.world.add_joining_node(self.world.spec.cores[0]);
+        let operation = self.world.add_joining_node(self.world.spec.core_counts[0]);
         self.world.edit_map(Fault::AddNode, operation);
         self.run_phase("a join", |it| it.world.admin_tasks_done() && it.world.is_caught_up())
     }
 
     /// Kills all nodes at once, and starts them again.
-    pub fn restart(&mut self) -> PhaseCosts {
+    pub fn restart_all(&mut self) -> PhaseCosts {
         for node in self.world.nodes.keys().copied().collect::<Vec<_>>() {
             self.world.kill(node);
             self.world.restart_in(ROUND_INTERVAL, node);
@@ -198,11 +198,11 @@ impl ScaleRun {
             let mut messages = 0;
             for meter in process.traffic_meters() {
                 messages += std::mem::take(&mut meter.received_messages);
-                costs.traffic += std::mem::take(&mut meter.received_bytes);
+                costs.traffic_bytes += std::mem::take(&mut meter.received_bytes);
                 costs.snapshot_transfers += std::mem::take(&mut meter.snapshot_transfers).len();
             }
             costs.peak_node_messages = costs.peak_node_messages.max(messages);
-            costs.sockets = costs.sockets.max(process.sockets.len());
+            costs.peak_node_sockets = costs.peak_node_sockets.max(process.sockets.len());
         }
         costs
     }

@@ -15,7 +15,7 @@ use super::run_report::{Report, RunOptions};
 #[derive(Clone, Debug)]
 pub struct MinimizedRun {
     /// The simulation options that reproduce the failure in its minimized form.
-    pub limits: RunOptions,
+    pub options: RunOptions,
     /// The report of the minimized run.
     pub report: Report,
     /// The number of simulation runs spent on minimizing the failure.
@@ -34,7 +34,7 @@ pub fn shrink(
     run_simulation: &mut dyn FnMut(&RunOptions) -> Option<Report>,
 ) -> MinimizedRun {
     assert!(failed.failure.is_some(), "seed {} did not fail", failed.seed);
-    let smallest_run = MinimizedRun { limits: RunOptions::default(), report: failed, attempts: 0 };
+    let smallest_run = MinimizedRun { options: RunOptions::default(), report: failed, attempts: 0 };
     let mut search = Shrinker { smallest_run, attempts_max, run_simulation };
     search.stop_faults_earlier();
     search.remove_fault_kinds();
@@ -64,7 +64,7 @@ impl Shrinker<'_> {
         self.smallest_run.attempts += 1;
         let fails = report.failure.is_some();
         if fails {
-            self.smallest_run.limits = limits;
+            self.smallest_run.options = limits;
             self.smallest_run.report = report;
         }
         fails
@@ -73,14 +73,14 @@ impl Shrinker<'_> {
     /// Bisects the time at which fault injection stops.
     fn stop_faults_earlier(&mut self) {
         let mut passing = Micros(0);
-        let known = self.smallest_run.limits.faults_until;
+        let known = self.smallest_run.options.faults_until;
         let mut failing = known.unwrap_or(self.smallest_run.report.stormy);
         while failing.0 > passing.0 + BISECT_RESOLUTION.0
             && self.smallest_run.attempts < self.attempts_max
         {
             let middle = Micros(passing.0 + (failing.0 - passing.0) / 2);
             let limits =
-                RunOptions { faults_until: Some(middle), ..self.smallest_run.limits.clone() };
+                RunOptions { faults_until: Some(middle), ..self.smallest_run.options.clone() };
             if self.still_fails_with(limits) {
                 failing = middle;
             } else {
@@ -93,7 +93,7 @@ impl Shrinker<'_> {
     fn remove_fault_kinds(&mut self) {
         let kinds: Vec<String> = self.smallest_run.report.faults.keys().cloned().collect();
         for kind in kinds {
-            let mut limits = self.smallest_run.limits.clone();
+            let mut limits = self.smallest_run.options.clone();
             if limits.without.insert(kind) {
                 self.still_fails_with(limits);
             }
@@ -125,9 +125,9 @@ mod tests {
     fn irrelevant_faults_are_removed() {
         let smallest =
             shrink(fake_run(&RunOptions::default()), 100, &mut |limits| Some(fake_run(limits)));
-        let until = smallest.limits.faults_until.expect("found").0;
+        let until = smallest.options.faults_until.expect("found").0;
         assert!((3_000_000..=3_100_000).contains(&until), "{until}");
-        assert_eq!(smallest.limits.without, ["pause".to_owned()].into());
+        assert_eq!(smallest.options.without, ["pause".to_owned()].into());
         assert!(smallest.report.failure.is_some());
         assert!(smallest.attempts <= 16, "{}", smallest.attempts);
     }
@@ -147,6 +147,6 @@ mod tests {
             (runs <= 2).then(|| fake_run(limits))
         });
         assert_eq!((smallest.attempts, refusals), (2, 1));
-        assert_eq!(smallest.limits.faults_until, Some(Micros::from_secs(4)));
+        assert_eq!(smallest.options.faults_until, Some(Micros::from_secs(4)));
     }
 }

@@ -4,11 +4,13 @@
 
 use sunstar_base::limits::{CLIENT_FRAME_BODY_MAX, HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX};
 use sunstar_base::{AlignedBuf, ConnectionId, CoreId, PeerCore};
-use sunstar_peering::{InboundLink, PeerCloseReason, check_is_peer_batch_frame, check_request};
+use sunstar_peering::{
+    InboundLink, PeerCloseReason, check_client_frame_kind, check_is_peer_batch_frame,
+};
 use sunstar_reactor::Input;
 use sunstar_wire::frame::{Frame, FrameScan, scan_frame};
 
-use super::environment::{Environment, socket_id};
+use super::environment::{Environment, to_connection_id};
 use super::event_loop::IoContext;
 use super::gateway::PLACEHOLDER_ADDRESS;
 use super::inbox::InboxItem;
@@ -26,13 +28,13 @@ pub(super) struct Socket {
     /// The bytes received but not yet handled.
     input: AlignedBuf,
     /// Whether the peer has closed its end, so that no data follows `input`.
-    has_ended: bool,
+    received_eof: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SocketRole {
     /// A native client before its handshake.
-    Greeting,
+    AwaitingHandshake,
     Client,
     /// A connection to or from a peer node, other than an accepted inbound replication link.
     Peering,
@@ -44,7 +46,7 @@ pub(super) enum SocketRole {
 
 impl Socket {
     fn new(side: Side, role: SocketRole, core: Option<CoreId>) -> Self {
-        Self { side, role, core, input: AlignedBuf::new(), has_ended: false }
+        Self { side, role, core, input: AlignedBuf::new(), received_eof: false }
     }
 }
 
@@ -53,7 +55,7 @@ impl SimulatedProcess {
     pub(super) fn accept(&mut self, env: &mut Environment, wire: WireId, port: Port) {
         let any = CoreId(env.random.u16(0..self.core_count()));
         let (core, role) = match port {
-            Port::Client => (any, SocketRole::Greeting),
+            Port::Client => (any, SocketRole::AwaitingHandshake),
             Port::Redis => (any, SocketRole::Redis),
             Port::Peer => (CoreId(0), SocketRole::Peering),
         };
@@ -79,8 +81,8 @@ impl SimulatedProcess {
         let Some(socket) = self.sockets.get_mut(&wire) else { return false };
         match packet {
             Packet::Connect(_) | Packet::ConnectionAccepted => return true,
-            _ if socket.has_ended => return true,
-            Packet::Closed => socket.has_ended = true,
+            _ if socket.received_eof => return true,
+            Packet::Closed => socket.received_eof = true,
             Packet::Bytes(bytes) | Packet::Batch(bytes) => socket.input.extend_from_slice(bytes),
         }
         if let Some(core) = socket.core {
@@ -96,14 +98,14 @@ impl SimulatedProcess {
         let role = socket.role;
         let own = self.core(core);
         match role {
-            SocketRole::Greeting => own.handshake_deadlines.start_handshake(io.now, wire),
+            SocketRole::AwaitingHandshake => own.handshake_deadlines.start_handshake(io.now, wire),
             SocketRole::Client => {
                 let reply = own.peering.client_hello_reply(core, None);
                 self.send_bytes(io.env, wire, &reply);
             }
             SocketRole::Redis => {
                 let addresses = (PLACEHOLDER_ADDRESS, PLACEHOLDER_ADDRESS);
-                own.transport().gateway.on_connect(socket_id(wire), addresses, 0, io.now);
+                own.transport().gateway.on_connect(to_connection_id(wire), addresses, 0, io.now);
             }
             SocketRole::GatewayToNode(_) => unreachable!("it stays on the core that dialled"),
             SocketRole::Peering => own.peering.handle_accept(io.now, wire),
@@ -125,7 +127,8 @@ impl SimulatedProcess {
                 Ok(0) => break,
                 Ok(count) => taken += count,
                 Err(ending) => {
-                    let is_client = matches!(role, SocketRole::Greeting | SocketRole::Client);
+                    let is_client =
+                        matches!(role, SocketRole::AwaitingHandshake | SocketRole::Client);
                     assert!(is_client, "{} cannot read another node: {ending}", self.node);
                     return self.close_socket(core, io, wire);
                 }
@@ -134,11 +137,11 @@ impl SimulatedProcess {
         let Some(socket) = self.sockets.get_mut(&wire) else { return };
         input.consume(taken);
         socket.input = input;
-        if !socket.has_ended || socket.core != Some(core) {
+        if !socket.received_eof || socket.core != Some(core) {
             return;
         }
         if socket.role == SocketRole::Redis {
-            self.core(core).transport().gateway.input_ended(socket_id(wire), io.now);
+            self.core(core).transport().gateway.input_ended(to_connection_id(wire), io.now);
         } else {
             self.close_socket(core, io, wire);
         }
@@ -156,14 +159,14 @@ impl SimulatedProcess {
         let own = self.core(core);
         let body_max = match role {
             SocketRole::Redis => {
-                own.transport().gateway.on_input(socket_id(wire), bytes, io.now);
+                own.transport().gateway.on_input(to_connection_id(wire), bytes, io.now);
                 return Ok(bytes.len());
             }
             SocketRole::GatewayToNode(connection) => {
                 own.transport().on_remote_bytes(connection, bytes, io.now);
                 return Ok(bytes.len());
             }
-            SocketRole::Greeting => HANDSHAKE_BODY_MAX,
+            SocketRole::AwaitingHandshake => HANDSHAKE_BODY_MAX,
             SocketRole::Client => CLIENT_FRAME_BODY_MAX,
             SocketRole::Peering => own.peering.frame_body_bytes_max(wire),
             SocketRole::PeerInbound(_) => PEER_FRAME_BODY_MAX,
@@ -172,10 +175,10 @@ impl SimulatedProcess {
         let FrameScan::Frame(frame) = scanned else { return Ok(0) };
         match role {
             SocketRole::Redis | SocketRole::GatewayToNode(_) => unreachable!("handled above"),
-            SocketRole::Greeting => self.handle_handshake(core, io, wire, &frame)?,
+            SocketRole::AwaitingHandshake => self.handle_handshake(core, io, wire, &frame)?,
             SocketRole::Client => {
-                check_request(&frame)?;
-                let connection = socket_id(wire);
+                check_client_frame_kind(&frame)?;
+                let connection = to_connection_id(wire);
                 own.step(io.now, Input::ClientFrame { connection, frame: frame.bytes });
             }
             SocketRole::PeerInbound(from) => {
@@ -226,7 +229,8 @@ impl SimulatedProcess {
     /// Closes the clients that did not finish their handshake in time.
     pub(super) fn expire_handshakes(&mut self, core: CoreId, io: &mut IoContext<'_>) {
         while let Some(wire) = self.core(core).handshake_deadlines.pop_due(io.now) {
-            if self.socket_of(core, wire).is_some_and(|it| it.role == SocketRole::Greeting) {
+            if self.socket_of(core, wire).is_some_and(|it| it.role == SocketRole::AwaitingHandshake)
+            {
                 self.close_socket(core, io, wire);
             }
         }
@@ -234,11 +238,11 @@ impl SimulatedProcess {
 
     /// Closes a socket, and notifies the component that uses it.
     pub(super) fn close_socket(&mut self, core: CoreId, io: &mut IoContext<'_>, wire: WireId) {
-        let Some(role) = self.drop_socket(io.env, wire) else { return };
+        let Some(role) = self.close_socket_silently(io.env, wire) else { return };
         let own = self.core(core);
-        let connection = socket_id(wire);
+        let connection = to_connection_id(wire);
         match role {
-            SocketRole::Greeting => {}
+            SocketRole::AwaitingHandshake => {}
             SocketRole::Redis => own.transport().gateway.on_close(connection),
             SocketRole::GatewayToNode(link) => own.transport().link_closed(link, io.now),
             SocketRole::Client => own.step(io.now, Input::ClientClosed { connection }),
@@ -250,7 +254,7 @@ impl SimulatedProcess {
     }
 
     /// Closes a socket without notifying the component that used it.
-    pub(super) fn drop_socket(
+    pub(super) fn close_socket_silently(
         &mut self,
         env: &mut Environment,
         wire: WireId,

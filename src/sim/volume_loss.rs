@@ -143,7 +143,9 @@ impl World {
             let Some(members) = led.get(&info.id) else { return false };
             let counts = |&node: &NodeId| match members.incarnations.get(&node) {
                 Some(&named) => self.do_peers_accept_disk(node, named),
-                None => self.nodes.values().all(|it| stored_incarnations(&it.disk).is_first(node)),
+                None => {
+                    self.nodes.values().all(|it| stored_incarnations(&it.disk).is_unreplaced(node))
+                }
             };
             let changes = !members.outgoing.is_empty() || !members.voters_next.is_empty();
             members.committed

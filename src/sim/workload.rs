@@ -25,7 +25,7 @@ use sunstar_placement::ShardMap;
 /// The clients' keys, command mix and rates in one run, derived from its seed.
 #[derive(Clone, Debug)]
 pub(super) struct Workload {
-    pub(super) clients: usize,
+    pub(super) client_count: usize,
     /// The maximum number of commands in flight per client.
     pub(super) in_flight_max: usize,
     /// The mean pause between two commands of a client, in µs.
@@ -81,7 +81,7 @@ impl Workload {
         // Most runs have small values. Large ones make the log recycle its segments quickly.
         let value_bytes_max = if random.u32(0..3) == 0 { 8 << 10 } else { 200 };
         Self {
-            clients: random.usize(2..8),
+            client_count: random.usize(2..8),
             in_flight_max: random.usize(1..5),
             pause_us: 1_000 << random.u32(3..8),
             hot_key_percent: random.u32(0..80),
@@ -94,10 +94,10 @@ impl Workload {
         }
     }
 
-    /// Derives a workload for `clients` Redis clients. They get their own keys in three of this workload's slots.
-    pub(super) fn for_redis(&self, clients: usize, pause_us: u64) -> Self {
+    /// Derives a workload for `client_count` Redis clients. They get their own keys in three of this workload's slots.
+    pub(super) fn for_redis(&self, client_count: usize, pause_us: u64) -> Self {
         let mut keys = Vec::new();
-        for Key { name, .. } in self.keys.iter().take(if clients == 0 { 0 } else { 3 }) {
+        for Key { name, .. } in self.keys.iter().take(if client_count == 0 { 0 } else { 3 }) {
             for kind in [KeyKind::List, KeyKind::List, KeyKind::Register, KeyKind::Counter] {
                 let prefix = if kind == KeyKind::List { LIST_PREFIX } else { "redis" };
                 let name = [format!("{prefix}{}", keys.len()).into_bytes(), next_key_in_slot(name)]
@@ -106,7 +106,7 @@ impl Workload {
             }
         }
         Self {
-            clients,
+            client_count,
             in_flight_max: 8,
             pause_us,
             value_bytes_max: 40,
@@ -339,7 +339,7 @@ mod tests {
         let (mut seen, mut batches) = (BTreeSet::new(), 0);
         for seed in 0..50 {
             let mut random = fastrand::Rng::with_seed(seed);
-            let map = ClusterSpec::small(3, 4).map();
+            let map = ClusterSpec::small(3, 4).initial_map();
             let workload = Workload::random(&mut random, &map);
             let owners: BTreeSet<_> =
                 workload.keys().map(|key| map.group_of(Slot::of_key(key))).collect();
@@ -364,8 +364,10 @@ mod tests {
 
     #[test]
     fn a_rotated_key_stays_in_its_slot() {
-        let mut workload =
-            Workload::random(&mut fastrand::Rng::with_seed(7), &ClusterSpec::small(3, 4).map());
+        let mut workload = Workload::random(
+            &mut fastrand::Rng::with_seed(7),
+            &ClusterSpec::small(3, 4).initial_map(),
+        );
         let before: Vec<Vec<u8>> = workload.keys().map(<[u8]>::to_vec).collect();
         for _ in 0..2 {
             for key in workload.keys.clone() {
@@ -384,7 +386,7 @@ mod tests {
     #[test]
     fn no_value_is_written_twice() {
         let mut random = fastrand::Rng::with_seed(7);
-        let workload = Workload::random(&mut random, &ClusterSpec::small(3, 1).map());
+        let workload = Workload::random(&mut random, &ClusterSpec::small(3, 1).initial_map());
         let mut written = BTreeSet::new();
         for client in 1..4 {
             let mut chooser = CommandGenerator::new(client, random.fork());

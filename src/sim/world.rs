@@ -27,7 +27,7 @@ use super::invariants::Invariants;
 use super::lasting_fault::FaultTargets;
 use super::map_admin::MapAdmin;
 use super::network::{CLIENT_HOST, Delivery, Network, Side, WireId};
-use super::node::{CLUSTER_ID, Membership, Node};
+use super::node::{CLUSTER_ID, MemberState, Node};
 use super::packet::Packet;
 use super::process::SimulatedProcess;
 
@@ -40,7 +40,7 @@ pub struct World {
     /// Maps the clients' connection IDs to the network's.
     wire_ids: VecMap<ConnectionId, WireId>,
     /// Maps the network's connection IDs to the clients'.
-    connections: VecMap<WireId, ConnectionId>,
+    connection_ids: VecMap<WireId, ConnectionId>,
     /// The wake-up time of each client.
     timers: VecMap<u64, Time>,
     pub(super) invariants: Invariants,
@@ -106,12 +106,12 @@ impl World {
     /// Creates a cluster that is about to start for the first time. All of its randomness derives from `seed`.
     pub fn new(seed: u64, spec: ClusterSpec) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
-        let map = Rc::new(spec.map());
-        let network = Network::new(spec.network, spec.lossy_links, random.fork());
+        let map = Rc::new(spec.initial_map());
+        let network = Network::new(spec.link_quality, spec.lossy_links, random.fork());
         let mesh_delay = Micros(random.u64(1..20));
         let mut env = Environment::new(network, mesh_delay, random.fork(), map.clone());
         let mut nodes = VecMap::new();
-        for (info, &smp) in map.nodes.iter().zip(&spec.cores) {
+        for (info, &smp) in map.nodes.iter().zip(&spec.core_counts) {
             let clock = NodeClock::new(Time(0), Micros(random.u64(0..1_000_000_000)));
             let node = Node::new(info.id, smp, ShardMap::clone(&map), clock, &mut random);
             nodes.insert(info.id, node);
@@ -121,7 +121,7 @@ impl World {
             env,
             nodes,
             wire_ids: VecMap::new(),
-            connections: VecMap::new(),
+            connection_ids: VecMap::new(),
             timers: VecMap::new(),
             invariants: Invariants::default(),
             cluster_invariants: VecMap::new(),
@@ -180,7 +180,7 @@ impl World {
         let wire = self.env.open_connection(CLIENT_HOST, address);
         let before = self.wire_ids.insert(connection, wire);
         assert!(before.is_none(), "{connection} is in use");
-        self.connections.insert(wire, connection);
+        self.connection_ids.insert(wire, connection);
     }
 
     /// Sends bytes on a connection, possibly with an injected bit flip. Does nothing if the connection is closed.
@@ -211,7 +211,7 @@ impl World {
     /// Closes a connection. It produces no further events.
     pub fn close(&mut self, connection: ConnectionId) {
         if let Some(wire) = self.wire_ids.remove(&connection) {
-            self.connections.remove(&wire);
+            self.connection_ids.remove(&wire);
             self.env.close(wire, Side::Caller);
         }
     }
@@ -220,7 +220,7 @@ impl World {
     pub fn set_timer(&mut self, client: u64, at: Time) {
         if self.timers.get(&client) != Some(&at) {
             self.timers.insert(client, at);
-            self.env.schedule.push(at.max(self.env.now), Event::Timer { client, at });
+            self.env.schedule.push(at.max(self.env.now), Event::ClientTimer { client, at });
         }
     }
 
@@ -259,7 +259,7 @@ impl World {
     }
 
     fn deliver_to_client(&mut self, wire: WireId, packet: Packet) -> Option<ClientEvent> {
-        let &connection = self.connections.get(&wire)?;
+        let &connection = self.connection_ids.get(&wire)?;
         match packet {
             Packet::ConnectionAccepted => Some(ClientEvent::Connected { connection }),
             Packet::Bytes(bytes) => Some(ClientEvent::Received { connection, bytes }),
@@ -305,7 +305,7 @@ impl World {
                     self.on_process_death(node, Fault::WriteError);
                 }
             }
-            Event::Timer { client, at } => {
+            Event::ClientTimer { client, at } => {
                 if self.timers.get(&client) == Some(&at) {
                     self.timers.remove(&client);
                     return Some(ClientEvent::Timer { client });
@@ -324,7 +324,7 @@ impl World {
             Event::CutLinks(_) => {}
             Event::InjectFault(fault) => self.inject_fault(fault),
             Event::EndFault(fault_end) => self.end_fault(fault_end),
-            Event::Upgrade => self.upgrade(),
+            Event::AllowUpgrade => self.allow_upgrade(),
             Event::CheckRepairs => self.check_repairs(),
             Event::PollMapAdmin => self.on_map_admin_timer(),
         }
@@ -334,10 +334,10 @@ impl World {
     /// Keeps the cluster at its first version for the duration `after`. Call before the cluster starts.
     pub(super) fn schedule_cluster_upgrade(&mut self, after: Micros) {
         self.env.cluster_version_max = ClusterVersion::FIRST;
-        self.env.schedule_in(after, Event::Upgrade);
+        self.env.schedule_in(after, Event::AllowUpgrade);
     }
 
-    fn upgrade(&mut self) {
+    fn allow_upgrade(&mut self) {
         let version_max = ClusterVersion::NEWEST;
         self.env.cluster_version_max = version_max;
         let input = || InboxItem::Input(Input::CapClusterVersion { version_max });
@@ -348,7 +348,7 @@ impl World {
 
     fn start_node(&mut self, id: NodeId) {
         let node = self.nodes.get_mut(&id).expect("a node that is to start");
-        if node.process.is_none() && node.membership == Membership::Member {
+        if node.process.is_none() && node.member_state == MemberState::Member {
             let started = node.start(&mut self.env, &self.spec);
             if let Err(failure) = started {
                 self.on_start_failure(id, &failure);

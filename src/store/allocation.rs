@@ -20,7 +20,7 @@ pub(crate) fn allocated_size(bytes: u64) -> u64 {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemoryCost {
     /// The approximate memory use in this release, in bytes.
-    pub actual: u64,
+    pub bytes: u64,
     /// The memory use under cluster versions 4 and 5, which is needed to apply their log entries.
     pub legacy_bytes: u64,
 }
@@ -29,13 +29,13 @@ impl MemoryCost {
     /// Returns a memory cost of `bytes` in every cluster version, although older ones use a different formula.
     #[inline]
     pub const fn same_in_all_versions(bytes: u64) -> Self {
-        Self { actual: bytes, legacy_bytes: bytes }
+        Self { bytes, legacy_bytes: bytes }
     }
 
     /// Returns the memory cost in bytes by the current or the legacy formula, whichever the cluster version uses.
     #[inline]
     pub const fn bytes_for(self, rules: Rules) -> u64 {
-        if rules.counts_compact_storage() { self.actual } else { self.legacy_bytes }
+        if rules.counts_compact_storage() { self.bytes } else { self.legacy_bytes }
     }
 }
 
@@ -45,8 +45,8 @@ impl Add for MemoryCost {
 
     #[inline]
     fn add(self, other: Self) -> Self {
-        let actual = self.actual.wrapping_add(other.actual);
-        Self { actual, legacy_bytes: self.legacy_bytes.wrapping_add(other.legacy_bytes) }
+        let bytes = self.bytes.wrapping_add(other.bytes);
+        Self { bytes, legacy_bytes: self.legacy_bytes.wrapping_add(other.legacy_bytes) }
     }
 }
 
@@ -55,8 +55,8 @@ impl Sub for MemoryCost {
 
     #[inline]
     fn sub(self, other: Self) -> Self {
-        debug_assert!(self.actual >= other.actual && self.legacy_bytes >= other.legacy_bytes);
-        let actual = self.actual.wrapping_sub(other.actual);
-        Self { actual, legacy_bytes: self.legacy_bytes.wrapping_sub(other.legacy_bytes) }
+        debug_assert!(self.bytes >= other.bytes && self.legacy_bytes >= other.legacy_bytes);
+        let bytes = self.bytes.wrapping_sub(other.bytes);
+        Self { bytes, legacy_bytes: self.legacy_bytes.wrapping_sub(other.legacy_bytes) }
     }
 }

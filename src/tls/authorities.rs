@@ -128,7 +128,7 @@ impl Authorities {
         purpose: Purpose,
         now: UnixTime,
     ) -> Result<UnixTime, Error> {
-        let mut start = vec![leaf.with_synthesized_san()];
+        let mut start = vec![leaf.cert_with_synthesized_san()];
         for der in sent {
             start.push(Certificate::parse(der).ok_or(CertificateError::BadEncoding)?);
         }

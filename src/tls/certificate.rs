@@ -9,7 +9,7 @@ use der::asn1::{GeneralizedTime, UtcTime};
 use rustls::pki_types::UnixTime;
 
 use crate::der_elements::{
-    EXTENSIONS, GENERALIZED_TIME, SEQUENCE, UTC_TIME, VERSION_3, der_children, der_content,
+    EXTENSIONS_TAG, GENERALIZED_TIME, SEQUENCE, UTC_TIME, VERSION_3, der_children, der_content,
     value_for_oid,
 };
 use crate::names::canonical_name;
@@ -19,7 +19,7 @@ use crate::names::canonical_name;
 pub(crate) struct Certificate<'a> {
     /// The `TBSCertificate`, which the signature covers.
     pub(crate) signed_bytes: &'a [u8],
-    pub(crate) algorithm: &'a [u8],
+    pub(crate) signature_algorithm: &'a [u8],
     pub(crate) signature: &'a [u8],
     pub(crate) is_v3: bool,
     /// The serial number, signature algorithm, issuer, validity, subject and public key.
@@ -29,7 +29,7 @@ pub(crate) struct Certificate<'a> {
 
 impl<'a> Certificate<'a> {
     pub(crate) fn parse(der: &'a [u8]) -> Option<Self> {
-        let ([SEQUENCE, ..], &[signed_bytes, algorithm, signature]) =
+        let ([SEQUENCE, ..], &[signed_bytes, signature_algorithm, signature]) =
             (der, &der_children(der)?[..])
         else {
             return None;
@@ -39,10 +39,10 @@ impl<'a> Certificate<'a> {
         let (&tbs_fields, rest) = all[usize::from(is_v3)..].split_first_chunk()?;
         let extensions = match rest {
             [] => Vec::new(),
-            [wrapped @ [EXTENSIONS, ..]] if is_v3 => der_children(der_content(wrapped)?)?,
+            [wrapped @ [EXTENSIONS_TAG, ..]] if is_v3 => der_children(der_content(wrapped)?)?,
             _ => return None,
         };
-        Some(Self { signed_bytes, algorithm, signature, is_v3, tbs_fields, extensions })
+        Some(Self { signed_bytes, signature_algorithm, signature, is_v3, tbs_fields, extensions })
     }
 
     pub(crate) const fn issuer(&self) -> &'a [u8] {

@@ -5,8 +5,8 @@
 
 use crate::certificate::Certificate;
 use crate::der_elements::{
-    COMMON_NAME, DNS_NAME, IP_ADDRESS, SUBJECT_ALT_NAME, der_children, der_content, encode_der,
-    value_for_oid,
+    COMMON_NAME_OID, DNS_NAME_TAG, IP_ADDRESS_TAG, SUBJECT_ALT_NAME_OID, der_children, der_content,
+    encode_der, value_for_oid,
 };
 use crate::names::{attribute_values, canonical_name, decode_string};
 
@@ -23,19 +23,21 @@ pub(crate) fn permits_certificate(
 /// Returns all of a certificate's names, each encoded as a `GeneralName`.
 fn general_names(certificate: &Certificate<'_>, is_leaf: bool) -> Option<Vec<Vec<u8>>> {
     let (mut names, subject) = (Vec::new(), certificate.subject());
-    for name in certificate.extension(SUBJECT_ALT_NAME).map_or(Some(Vec::new()), der_children)? {
+    for name in
+        certificate.extension(SUBJECT_ALT_NAME_OID).map_or(Some(Vec::new()), der_children)?
+    {
         let mailbox = value_for_oid(name, SMTP_UTF8_MAILBOX_OID);
         names.push(match mailbox.filter(|_| name[0] == OTHER_NAME_TAG) {
             Some(wrapped) => encode_der(EMAIL_TAG, &[der_content(der_content(wrapped)?)?]),
             None => name.to_vec(),
         });
     }
-    if is_leaf && !names.iter().any(|it| it[0] == DNS_NAME) {
-        let common_names = attribute_values(subject, COMMON_NAME).filter_map(decode_string);
+    if is_leaf && !names.iter().any(|it| it[0] == DNS_NAME_TAG) {
+        let common_names = attribute_values(subject, COMMON_NAME_OID).filter_map(decode_string);
         let hosts = common_names.filter(|it| looks_like_hostname(it));
-        names.extend(hosts.map(|it| encode_der(DNS_NAME, &[it.as_bytes()])));
+        names.extend(hosts.map(|it| encode_der(DNS_NAME_TAG, &[it.as_bytes()])));
     }
-    for mailbox in attribute_values(subject, EMAIL_ADDRESS) {
+    for mailbox in attribute_values(subject, EMAIL_ADDRESS_OID) {
         names.push(encode_der(EMAIL_TAG, &[der_content(mailbox)?]));
     }
     if !der_content(subject)?.is_empty() {
@@ -55,7 +57,7 @@ fn looks_like_hostname(name: &str) -> bool {
 
 fn permits_names(constraints: &[u8], names: &[Vec<u8>]) -> Option<bool> {
     for list in der_children(constraints)? {
-        let is_excluded = list[0] != PERMITTED_SUBTREES;
+        let is_excluded = list[0] != PERMITTED_SUBTREES_TAG;
         let subtrees =
             der_children(list)?.into_iter().map(der_children).collect::<Option<Vec<_>>>()?;
         if subtrees.len() * names.len() > COMPARISONS_MAX {
@@ -90,12 +92,12 @@ fn subtree_covers(base: &[u8], name: &[u8], is_excluded: bool) -> Option<bool> {
     let texts = || str::from_utf8(base).ok().zip(str::from_utf8(name).ok());
     match tag {
         DIRECTORY_NAME_TAG => Some(canonical_name(name).starts_with(&canonical_name(base))),
-        IP_ADDRESS => {
+        IP_ADDRESS_TAG => {
             let (network, mask) = base.split_at(base.len() / 2);
             let mut bytes = name.iter().zip(network).zip(mask);
             Some(base.len() == 2 * name.len() && bytes.all(|((a, b), mask)| (a ^ b) & mask == 0))
         }
-        DNS_NAME => {
+        DNS_NAME_TAG => {
             let (base, name) = texts()?;
             // A wildcard name violates an exclusion if any host that it matches is excluded.
             let parents = name.strip_prefix("*.").zip(base.split_once('.'));
@@ -129,11 +131,11 @@ fn covers_host(base: &str, host: &str) -> bool {
 const COMPARISONS_MAX: usize = 250_000;
 
 // DER tags.
-const PERMITTED_SUBTREES: u8 = 0xa0;
+const PERMITTED_SUBTREES_TAG: u8 = 0xa0;
 const OTHER_NAME_TAG: u8 = 0xa0;
 const EMAIL_TAG: u8 = 0x81;
 const DIRECTORY_NAME_TAG: u8 = 0xa4;
 const URI_TAG: u8 = 0x86;
 
-const EMAIL_ADDRESS: &[u8] = &[0x06, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 1];
+const EMAIL_ADDRESS_OID: &[u8] = &[0x06, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 1];
 const SMTP_UTF8_MAILBOX_OID: &[u8] = &[0x06, 8, 0x2b, 6, 1, 5, 5, 7, 8, 9];

@@ -31,8 +31,11 @@ static RING_PROVIDER: LazyLock<CryptoProvider> = LazyLock::new(ring::default_pro
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     let WebPkiSupportedAlgorithms { all, mapping } =
         RING_PROVIDER.signature_verification_algorithms;
-    let added =
-        || ECDSA.iter().map(|it| (it.hash_algorithm.signature_scheme(), it as SignatureVerifier));
+    let added = || {
+        EXTRA_ECDSA_VERIFIERS
+            .iter()
+            .map(|it| (it.hash_algorithm.signature_scheme(), it as SignatureVerifier))
+    };
     // List P-521 last, so that the peer prefers the faster algorithms of `ring`.
     let schemes =
         mapping.iter().copied().chain([(SignatureScheme::ECDSA_NISTP521_SHA512, &[][..])]);
@@ -62,7 +65,7 @@ pub(crate) fn signature_algorithms() -> &'static WebPkiSupportedAlgorithms {
 }
 
 /// The verifiers that `ring` lacks. P-521 is first, because TLS 1.3 tries only a scheme's first verifier.
-static ECDSA: [Ecdsa; 5] = [
+static EXTRA_ECDSA_VERIFIERS: [Ecdsa; 5] = [
     Ecdsa { curve: Curve::P521, hash_algorithm: Hash::Sha512 },
     Ecdsa { curve: Curve::P521, hash_algorithm: Hash::Sha384 },
     Ecdsa { curve: Curve::P521, hash_algorithm: Hash::Sha256 },

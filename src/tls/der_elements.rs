@@ -37,16 +37,16 @@ pub(crate) const UTC_TIME: u8 = 0x17;
 pub(crate) const GENERALIZED_TIME: u8 = 0x18;
 pub(crate) const BMP_STRING: u8 = 0x1e;
 pub(crate) const SEQUENCE: u8 = 0x30;
-pub(crate) const DNS_NAME: u8 = 0x82;
-pub(crate) const IP_ADDRESS: u8 = 0x87;
-pub(crate) const EXTENSIONS: u8 = 0xa3;
+pub(crate) const DNS_NAME_TAG: u8 = 0x82;
+pub(crate) const IP_ADDRESS_TAG: u8 = 0x87;
+pub(crate) const EXTENSIONS_TAG: u8 = 0xa3;
 
 // Complete DER elements, including tag and length.
 pub(crate) const DER_TRUE: &[u8] = &[0x01, 1, 0xff];
 pub(crate) const VERSION_3: &[u8] = &[0xa0, 3, 0x02, 1, 2];
-pub(crate) const COMMON_NAME: &[u8] = &[0x06, 3, 0x55, 4, 3];
-pub(crate) const KEY_USAGE: &[u8] = &[0x06, 3, 0x55, 29, 15];
-pub(crate) const SUBJECT_ALT_NAME: &[u8] = &[0x06, 3, 0x55, 29, 17];
-pub(crate) const BASIC_CONSTRAINTS: &[u8] = &[0x06, 3, 0x55, 29, 19];
-pub(crate) const NAME_CONSTRAINTS: &[u8] = &[0x06, 3, 0x55, 29, 30];
-pub(crate) const CERT_POLICIES: &[u8] = &[0x06, 3, 0x55, 29, 32];
+pub(crate) const COMMON_NAME_OID: &[u8] = &[0x06, 3, 0x55, 4, 3];
+pub(crate) const KEY_USAGE_OID: &[u8] = &[0x06, 3, 0x55, 29, 15];
+pub(crate) const SUBJECT_ALT_NAME_OID: &[u8] = &[0x06, 3, 0x55, 29, 17];
+pub(crate) const BASIC_CONSTRAINTS_OID: &[u8] = &[0x06, 3, 0x55, 29, 19];
+pub(crate) const NAME_CONSTRAINTS_OID: &[u8] = &[0x06, 3, 0x55, 29, 30];
+pub(crate) const CERT_POLICIES_OID: &[u8] = &[0x06, 3, 0x55, 29, 32];

@@ -23,7 +23,7 @@ impl TlsError {
         Self { path: path.to_owned(), cause: cause.into() }
     }
 
-    pub(crate) fn for_path(path: &Path) -> impl Fn(Error) -> Self {
+    pub(crate) fn mapper_for_path(path: &Path) -> impl Fn(Error) -> Self {
         move |error| Self::new(path, describe_tls_error(&error))
     }
 }

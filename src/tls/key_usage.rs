@@ -7,8 +7,8 @@ use der::Decode;
 
 use crate::certificate::Certificate;
 use crate::der_elements::{
-    BASIC_CONSTRAINTS, CERT_POLICIES, DER_TRUE, KEY_USAGE, NAME_CONSTRAINTS, SUBJECT_ALT_NAME,
-    der_children, der_content, value_for_oid,
+    BASIC_CONSTRAINTS_OID, CERT_POLICIES_OID, DER_TRUE, KEY_USAGE_OID, NAME_CONSTRAINTS_OID,
+    SUBJECT_ALT_NAME_OID, der_children, der_content, value_for_oid,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,47 +20,47 @@ pub(crate) enum Purpose {
 impl<'a> Certificate<'a> {
     pub(crate) fn is_ca(&self) -> bool {
         (self.has_ca_flag() || self.is_legacy_root_ca())
-            && self.allows_usage(KEY_USAGE, KEY_CERT_SIGN)
+            && self.allows_usage(KEY_USAGE_OID, KEY_CERT_SIGN)
     }
 
     /// Returns whether this certificate may identify a server or client. A CA with name constraints may not, because
     /// its own name would bypass those constraints.
     pub(crate) fn may_be_leaf(&self) -> bool {
-        self.allows_usage(KEY_USAGE, DIGITAL_SIGNATURE | KEY_ENCIPHERMENT | KEY_AGREEMENT)
+        self.allows_usage(KEY_USAGE_OID, DIGITAL_SIGNATURE | KEY_ENCIPHERMENT | KEY_AGREEMENT)
             && !(self.has_ca_flag() && self.name_constraints().is_some())
     }
 
     pub(crate) fn is_valid_leaf_for(&self, purpose: Purpose) -> bool {
         self.permits_purpose(purpose)
             && match purpose {
-                Purpose::Server => self.allows_usage(NETSCAPE_TYPE, NETSCAPE_SERVER),
+                Purpose::Server => self.allows_usage(NETSCAPE_TYPE_OID, NETSCAPE_SERVER),
                 Purpose::Client => {
-                    self.allows_usage(NETSCAPE_TYPE, NETSCAPE_CLIENT)
-                        && self.allows_usage(KEY_USAGE, DIGITAL_SIGNATURE | KEY_AGREEMENT)
+                    self.allows_usage(NETSCAPE_TYPE_OID, NETSCAPE_CLIENT)
+                        && self.allows_usage(KEY_USAGE_OID, DIGITAL_SIGNATURE | KEY_AGREEMENT)
                 }
             }
     }
 
     /// Returns whether `extendedKeyUsage` permits `purpose`. In a CA, it restricts all certificates below.
     pub(crate) fn permits_purpose(&self, purpose: Purpose) -> bool {
-        let needed = if purpose == Purpose::Server { SERVER_AUTH } else { CLIENT_AUTH };
-        let usages = self.extension(EXTENDED_KEY_USAGE);
+        let needed = if purpose == Purpose::Server { SERVER_AUTH_OID } else { CLIENT_AUTH_OID };
+        let usages = self.extension(EXTENDED_KEY_USAGE_OID);
         usages.is_none_or(|it| der_children(it).is_some_and(|all| all.contains(&needed)))
     }
 
     /// Returns the maximum number of intermediate CAs below this certificate, if it is limited.
     pub(crate) fn path_length_max(&self) -> Option<der::Result<u64>> {
-        Some(u64::from_der(der_children(self.extension(BASIC_CONSTRAINTS)?)?.get(1)?))
+        Some(u64::from_der(der_children(self.extension(BASIC_CONSTRAINTS_OID)?)?.get(1)?))
     }
 
     pub(crate) fn name_constraints(&self) -> Option<&'a [u8]> {
-        self.extension(NAME_CONSTRAINTS)
+        self.extension(NAME_CONSTRAINTS_OID)
     }
 
     /// Returns whether this certificate has a restricting extension that is not enforced, such as an unknown critical one.
     pub(crate) fn has_unhandled_extension(&self) -> bool {
         self.extensions.iter().any(|it| match der_children(it).as_deref() {
-            None | Some([PROXY_CERT_INFO, ..]) => true,
+            None | Some([PROXY_CERT_INFO_OID, ..]) => true,
             Some([identifier, DER_TRUE, _]) => !KNOWN_EXTENSIONS.contains(identifier),
             Some(_) => false,
         })
@@ -73,9 +73,11 @@ impl<'a> Certificate<'a> {
     /// Returns whether this is a legacy root certificate that predates `basicConstraints`.
     fn is_legacy_root_ca(&self) -> bool {
         let has = |identifier| self.extension(identifier).is_some();
-        let has_ca_usage =
-            has(KEY_USAGE) || (has(NETSCAPE_TYPE) && self.allows_usage(NETSCAPE_TYPE, NETSCAPE_CA));
-        !has(BASIC_CONSTRAINTS) && self.issuer() == self.subject() && (!self.is_v3 || has_ca_usage)
+        let has_ca_usage = has(KEY_USAGE_OID)
+            || (has(NETSCAPE_TYPE_OID) && self.allows_usage(NETSCAPE_TYPE_OID, NETSCAPE_CA));
+        !has(BASIC_CONSTRAINTS_OID)
+            && self.issuer() == self.subject()
+            && (!self.is_v3 || has_ca_usage)
     }
 
     /// Returns whether the extension with the OID `identifier` is absent or has any of `bits` set.
@@ -89,7 +91,7 @@ impl<'a> Certificate<'a> {
 /// Whether an extension says `CA:TRUE`.
 pub(crate) fn sets_ca_flag(extension: &[u8]) -> bool {
     let constraints =
-        value_for_oid(extension, BASIC_CONSTRAINTS).and_then(der_content).and_then(der_content);
+        value_for_oid(extension, BASIC_CONSTRAINTS_OID).and_then(der_content).and_then(der_content);
     constraints.is_some_and(|it| it.starts_with(DER_TRUE))
 }
 
@@ -104,21 +106,21 @@ const NETSCAPE_CLIENT: u8 = 0x80;
 const NETSCAPE_SERVER: u8 = 0x40;
 const NETSCAPE_CA: u8 = 0x04;
 
-const NETSCAPE_TYPE: &[u8] = &[0x06, 9, 0x60, 0x86, 0x48, 1, 0x86, 0xf8, 0x42, 1, 1];
-const EXTENDED_KEY_USAGE: &[u8] = &[0x06, 3, 0x55, 29, 37];
-const SERVER_AUTH: &[u8] = &[0x06, 8, 0x2b, 6, 1, 5, 5, 7, 3, 1];
-const CLIENT_AUTH: &[u8] = &[0x06, 8, 0x2b, 6, 1, 5, 5, 7, 3, 2];
-const PROXY_CERT_INFO: &[u8] = &[0x06, 8, 0x2b, 6, 1, 5, 5, 7, 1, 14];
+const NETSCAPE_TYPE_OID: &[u8] = &[0x06, 9, 0x60, 0x86, 0x48, 1, 0x86, 0xf8, 0x42, 1, 1];
+const EXTENDED_KEY_USAGE_OID: &[u8] = &[0x06, 3, 0x55, 29, 37];
+const SERVER_AUTH_OID: &[u8] = &[0x06, 8, 0x2b, 6, 1, 5, 5, 7, 3, 1];
+const CLIENT_AUTH_OID: &[u8] = &[0x06, 8, 0x2b, 6, 1, 5, 5, 7, 3, 2];
+const PROXY_CERT_INFO_OID: &[u8] = &[0x06, 8, 0x2b, 6, 1, 5, 5, 7, 1, 14];
 
 /// The extensions that may be critical. Policy and revocation extensions matter only to verifiers that use them.
 const KNOWN_EXTENSIONS: [&[u8]; 12] = [
-    BASIC_CONSTRAINTS,
-    KEY_USAGE,
-    EXTENDED_KEY_USAGE,
-    NETSCAPE_TYPE,
-    SUBJECT_ALT_NAME,
-    NAME_CONSTRAINTS,
-    CERT_POLICIES,
+    BASIC_CONSTRAINTS_OID,
+    KEY_USAGE_OID,
+    EXTENDED_KEY_USAGE_OID,
+    NETSCAPE_TYPE_OID,
+    SUBJECT_ALT_NAME_OID,
+    NAME_CONSTRAINTS_OID,
+    CERT_POLICIES_OID,
     &[0x06, 3, 0x55, 29, 33],                  // policyMappings
     &[0x06, 3, 0x55, 29, 36],                  // policyConstraints
     &[0x06, 3, 0x55, 29, 54],                  // inhibitAnyPolicy

@@ -20,8 +20,9 @@ use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 use crate::certificate::Certificate;
 use crate::crypto::signature_algorithms;
 use crate::der_elements::{
-    CERT_POLICIES, COMMON_NAME, DER_TRUE, DNS_NAME, EXTENSIONS, IP_ADDRESS, OCTET_STRING, SEQUENCE,
-    SUBJECT_ALT_NAME, TEXT_TAGS, VERSION_3, der_children, der_content, encode_der,
+    CERT_POLICIES_OID, COMMON_NAME_OID, DER_TRUE, DNS_NAME_TAG, EXTENSIONS_TAG, IP_ADDRESS_TAG,
+    OCTET_STRING, SEQUENCE, SUBJECT_ALT_NAME_OID, TEXT_TAGS, VERSION_3, der_children, der_content,
+    encode_der,
 };
 use crate::error::from_webpki;
 use crate::key_usage::{Purpose, sets_ca_flag};
@@ -56,20 +57,20 @@ impl<'a> Leaf<'a> {
 
     fn parse(der: &'a [u8], names_host: bool) -> Option<Self> {
         let original = Certificate::parse(der)?;
-        let has_alternative_names = original.extension(SUBJECT_ALT_NAME).is_some();
+        let has_alternative_names = original.extension(SUBJECT_ALT_NAME_OID).is_some();
         let mut kept: Vec<_> =
             original.extensions.iter().copied().filter(|it| !is_ignorable_extension(it)).collect();
         let synthesized_alt_names = (names_host && !has_alternative_names)
-            .then(|| common_names(original.subject()))
+            .then(|| san_from_common_names(original.subject()))
             .flatten();
         let (mut webpki_der, mut signed_bytes) = (der.into(), original.signed_bytes.to_vec());
         let drops_extensions = kept.len() < original.extensions.len();
         if !original.is_v3 || drops_extensions || synthesized_alt_names.is_some() {
             kept.extend(synthesized_alt_names.as_deref());
-            let extensions = encode_der(EXTENSIONS, &[&encode_der(SEQUENCE, &kept)]);
+            let extensions = encode_der(EXTENSIONS_TAG, &[&encode_der(SEQUENCE, &kept)]);
             signed_bytes =
                 encode_der(SEQUENCE, &[VERSION_3, &original.tbs_fields.concat(), &extensions]);
-            let parts = [&signed_bytes[..], original.algorithm, original.signature];
+            let parts = [&signed_bytes[..], original.signature_algorithm, original.signature];
             webpki_der = encode_der(SEQUENCE, &parts).into();
         }
         Some(Self {
@@ -83,7 +84,7 @@ impl<'a> Leaf<'a> {
     }
 
     /// Returns the original certificate, plus any `subjectAltName` synthesized from its CN.
-    pub(crate) fn with_synthesized_san(&self) -> Certificate<'_> {
+    pub(crate) fn cert_with_synthesized_san(&self) -> Certificate<'_> {
         let mut named = self.original_cert.clone();
         named.extensions.extend(self.synthesized_alt_names.as_deref());
         named
@@ -165,22 +166,22 @@ impl SignatureVerificationAlgorithm for RewrittenCertVerifier<'_> {
 /// required.
 fn is_ignorable_extension(extension: &[u8]) -> bool {
     sets_ca_flag(extension)
-        || matches!(der_children(extension).as_deref(), Some([CERT_POLICIES, DER_TRUE, _]))
+        || matches!(der_children(extension).as_deref(), Some([CERT_POLICIES_OID, DER_TRUE, _]))
 }
 
 /// A `subjectAltName` extension with those CNs of `subject` that are host names or addresses.
-fn common_names(subject: &[u8]) -> Option<Vec<u8>> {
-    let texts = attribute_values(subject, COMMON_NAME)
+fn san_from_common_names(subject: &[u8]) -> Option<Vec<u8>> {
+    let texts = attribute_values(subject, COMMON_NAME_OID)
         .filter(|it| TEXT_TAGS.contains(&it[0]))
         .filter_map(|it| str::from_utf8(der_content(it)?).ok());
     let name = |text: &str| match text.parse() {
-        Ok(IpAddr::V4(address)) => Some(encode_der(IP_ADDRESS, &[&address.octets()])),
-        Ok(IpAddr::V6(address)) => Some(encode_der(IP_ADDRESS, &[&address.octets()])),
+        Ok(IpAddr::V4(address)) => Some(encode_der(IP_ADDRESS_TAG, &[&address.octets()])),
+        Ok(IpAddr::V6(address)) => Some(encode_der(IP_ADDRESS_TAG, &[&address.octets()])),
         Err(_) => DnsName::try_from(text.strip_prefix("*.").unwrap_or(text))
             .is_ok()
-            .then(|| encode_der(DNS_NAME, &[text.as_bytes()])),
+            .then(|| encode_der(DNS_NAME_TAG, &[text.as_bytes()])),
     };
     let names: Vec<u8> = texts.filter_map(name).flatten().collect();
     let value = encode_der(OCTET_STRING, &[&encode_der(SEQUENCE, &[&names])]);
-    (!names.is_empty()).then(|| encode_der(SEQUENCE, &[SUBJECT_ALT_NAME, &value]))
+    (!names.is_empty()).then(|| encode_der(SEQUENCE, &[SUBJECT_ALT_NAME_OID, &value]))
 }

@@ -3,7 +3,7 @@
 //! Source: RFC 5280, sections 4.1.2.4 and 7.1.
 
 use crate::der_elements::{
-    BMP_STRING, COMMON_NAME, TEXT_TAGS, der_children, der_content, value_for_oid,
+    BMP_STRING, COMMON_NAME_OID, TEXT_TAGS, der_children, der_content, value_for_oid,
 };
 
 /// Normalizes a distinguished name into sets of attributes, ignoring encoding, case and spacing.
@@ -33,7 +33,7 @@ pub(crate) fn attribute_values<'a>(
 
 /// Returns a distinguished name's CN, or else its last attribute, for use in messages.
 pub(crate) fn display_name(name: &[u8]) -> String {
-    let value = attribute_values(name, COMMON_NAME)
+    let value = attribute_values(name, COMMON_NAME_OID)
         .last()
         .or_else(|| der_children(name_attributes(name).last()?)?.pop());
     value.and_then(decode_string).unwrap_or_default().chars().take(64).collect()

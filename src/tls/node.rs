@@ -49,7 +49,7 @@ pub struct CertRequirements {
     /// The addresses at which other nodes connect to this node.
     pub node_addresses: Vec<String>,
     /// The addresses at which clients connect to this node.
-    pub client_addresses: Vec<String>,
+    pub client_facing_addresses: Vec<String>,
     /// Whether this node's settings name no other node.
     pub is_single_node: bool,
     /// Whether to always accept peer certificates that are server-only or lack a `subjectAltName`.
@@ -59,8 +59,8 @@ pub struct CertRequirements {
 /// A node's validated certificates and TLS configurations. Cheap to clone.
 #[derive(Clone)]
 pub struct NodeTls {
-    peer_config: Arc<ServerConfig>,
-    client_config: Arc<ServerConfig>,
+    peer_acceptor: Arc<ServerConfig>,
+    client_acceptor: Arc<ServerConfig>,
     diagnostics: Arc<CertDiagnostics>,
     /// The client configuration for connecting to other nodes.
     pub connector: ClientTls,
@@ -68,7 +68,7 @@ pub struct NodeTls {
     pub expires_at: u64,
     /// Whether this node's certificate for other nodes is marked for server use only, or lacks a `subjectAltName`. If
     /// so, the node also accepts such certificates from its peers.
-    pub nonstandard_cert: bool,
+    pub is_nonstandard: bool,
     /// Whether the peer certificate names this node's addresses. Can be false only for a single node.
     pub cert_names_own_addresses: bool,
     /// A warning that explains why some clients will reject this node's certificate.
@@ -96,15 +96,15 @@ impl NodeTls {
         };
         let node_cas = load_ca_file(&files.ca)?;
         let form = PeerCertInfo::verify_chain(&own.cert, &node_cas)
-            .map_err(TlsError::for_path(own_path))?;
+            .map_err(TlsError::mapper_for_path(own_path))?;
         if form.is_for_servers_only && files.client_ca.is_some() && !requirements.is_single_node {
-            return Err(TlsError::for_path(own_path)(CertError::ClientAuthRequired.into()));
+            return Err(TlsError::mapper_for_path(own_path)(CertError::ClientAuthRequired.into()));
         }
         let (cert_names_own_addresses, warning) =
             check_host_names(files, requirements, [&own, &public], form.is_nonstandard)?;
         let public_until = Leaf::parse_client_cert(&public.cert[0])
             .and_then(|leaf| leaf.verify_dates(UnixTime::now()))
-            .map_err(TlsError::for_path(&files.certificate))?;
+            .map_err(TlsError::mapper_for_path(&files.certificate))?;
 
         let is_lenient = requirements.allows_nonstandard_peers || form.is_nonstandard;
         let mut review = CertDiagnostics::default();
@@ -130,12 +130,12 @@ impl NodeTls {
             CertResolver { cert_for_nodes: own.clone(), cert_for_clients: own.clone() };
         let client_resolver = CertResolver { cert_for_nodes: own, cert_for_clients: public };
         Ok(Self {
-            peer_config: server_config(peer_resolver, nodes),
-            client_config: server_config(client_resolver, clients),
+            peer_acceptor: server_config(peer_resolver, nodes),
+            client_acceptor: server_config(client_resolver, clients),
             diagnostics: Arc::new(review),
             connector: outgoing.into(),
             expires_at: form.expires_at.min(public_until).as_secs(),
-            nonstandard_cert: form.is_nonstandard,
+            is_nonstandard: form.is_nonstandard,
             cert_names_own_addresses,
             warning: warning.map(Arc::new),
         })
@@ -148,12 +148,12 @@ impl NodeTls {
 
     /// Starts a server-side session with another node, which must present a certificate.
     pub fn accept_node(&self) -> Tunnel {
-        server_tunnel(&self.peer_config)
+        server_tunnel(&self.peer_acceptor)
     }
 
     /// Starts a server-side session with a client or an administrator.
     pub fn accept_client(&self) -> Tunnel {
-        server_tunnel(&self.client_config)
+        server_tunnel(&self.client_acceptor)
     }
 }
 
@@ -215,13 +215,14 @@ fn check_host_names(
     is_unusual: bool,
 ) -> Result<(bool, Option<TlsError>), TlsError> {
     let check = |identity: &CertifiedKey, path: &Path, addresses: &[String]| {
-        let leaf = Leaf::parse_host_cert(&identity.cert[0]).map_err(TlsError::for_path(path))?;
+        let leaf =
+            Leaf::parse_host_cert(&identity.cert[0]).map_err(TlsError::mapper_for_path(path))?;
         let named = addresses.iter().try_for_each(|it| leaf.verify_name(&server_name(it)?));
-        named.map_err(TlsError::for_path(path))
+        named.map_err(TlsError::mapper_for_path(path))
     };
     let own_path = files.peer_identity.as_ref().map_or(&files.certificate, |it| &it.0);
     let for_nodes = check(own, own_path, &requirements.node_addresses);
-    let for_clients = check(public, &files.certificate, &requirements.client_addresses);
+    let for_clients = check(public, &files.certificate, &requirements.client_facing_addresses);
     if requirements.is_single_node && (is_unusual || files.peer_identity.is_none()) {
         return Ok((for_nodes.is_ok(), for_clients.and(for_nodes).err()));
     }

@@ -29,17 +29,18 @@ pub(crate) fn load_certified_key(chain: &Path, key: &Path) -> Result<Arc<Certifi
         TlsError::new(key, cause)
     })?;
     let signer = crypto_provider().key_provider.load_private_key(secret);
-    let signer = signer.map_err(|_| TlsError::for_path(key)(CertError::UnsupportedKey.into()))?;
+    let signer =
+        signer.map_err(|_| TlsError::mapper_for_path(key)(CertError::UnsupportedKey.into()))?;
     let public = Leaf::parse_client_cert(&certificates[0])
         .and_then(|leaf| {
             Ok(ParsedCertificate::try_from(&leaf.webpki_der)?.subject_public_key_info())
         })
-        .map_err(TlsError::for_path(chain))?;
+        .map_err(TlsError::mapper_for_path(chain))?;
     if is_compressed_point(&public) {
-        return Err(TlsError::for_path(chain)(CertError::UnsupportedKey.into()));
+        return Err(TlsError::mapper_for_path(chain)(CertError::UnsupportedKey.into()));
     }
     if signer.public_key() != Some(public) {
-        return Err(TlsError::for_path(key)(InconsistentKeys::KeyMismatch.into()));
+        return Err(TlsError::mapper_for_path(key)(InconsistentKeys::KeyMismatch.into()));
     }
     Ok(Arc::new(CertifiedKey::new(certificates, signer)))
 }
@@ -51,7 +52,7 @@ pub(crate) fn load_ca_file(path: &Path) -> Result<Arc<Authorities>, TlsError> {
 
 pub(crate) fn trusted_certs(path: &Path) -> Result<Vec<TrustedCert>, TlsError> {
     let certificates = load_certificates(path)?.into_iter();
-    certificates.map(|it| TrustedCert::new(it).map_err(TlsError::for_path(path))).collect()
+    certificates.map(|it| TrustedCert::new(it).map_err(TlsError::mapper_for_path(path))).collect()
 }
 
 /// Returns whether a public key is a compressed elliptic-curve point, which TLS 1.3 does not allow.

@@ -10,18 +10,18 @@ impl Certificate<'_> {
     /// Returns whether the key of `issuer` signed this certificate, or `None` if that cannot be determined.
     pub(crate) fn is_signed_by(&self, issuer: &Certificate<'_>) -> Option<bool> {
         self.verify_signature(issuer).or_else(|| {
-            let wanted = der_children(self.extension(AUTHORITY_KEY_ID)?)?;
+            let wanted = der_children(self.extension(AUTHORITY_KEY_ID_OID)?)?;
             let wanted = wanted.first().filter(|it| it[0] == KEY_ID_TAG)?;
-            Some(der_content(wanted)? == der_content(issuer.extension(SUBJECT_KEY_ID)?)?)
+            Some(der_content(wanted)? == der_content(issuer.extension(SUBJECT_KEY_ID_OID)?)?)
         })
     }
 
     /// Returns whether this certificate is signed with SHA-1 or an older digest.
     pub(crate) fn has_weak_digest(&self) -> bool {
-        let parts = der_children(self.algorithm).unwrap_or_default();
+        let parts = der_children(self.signature_algorithm).unwrap_or_default();
         match parts.into_iter().filter_map(der_content).collect::<Vec<_>>()[..] {
             // RSA-PSS parameters that omit the digest mean the default, SHA-1.
-            [RSA_PSS_OID, parameters] => parameters.first() != Some(&PSS_DIGEST),
+            [RSA_PSS_OID, parameters] => parameters.first() != Some(&PSS_DIGEST_TAG),
             [identifier, ..] => WEAK_ALGORITHMS.contains(&identifier),
             [] => true,
         }
@@ -51,7 +51,7 @@ impl Certificate<'_> {
     fn verify_signature(&self, issuer: &Certificate<'_>) -> Option<bool> {
         // The result is unknown for a short key, because `ring` rejects all of its signatures, even valid ones.
         let (kind, key) = issuer.key_algorithm_and_bytes().filter(|_| !issuer.has_weak_key())?;
-        let wanted = (der_content(kind)?, der_content(self.algorithm)?);
+        let wanted = (der_content(kind)?, der_content(self.signature_algorithm)?);
         let mut all = signature_algorithms().all.iter();
         let verifier =
             all.find(|it| (&*it.public_key_alg_id(), &*it.signature_alg_id()) == wanted)?;
@@ -73,10 +73,10 @@ impl Certificate<'_> {
 // DER tags.
 const OID_TAG: u8 = 0x06;
 const KEY_ID_TAG: u8 = 0x80;
-const PSS_DIGEST: u8 = 0xa0;
+const PSS_DIGEST_TAG: u8 = 0xa0;
 
-const SUBJECT_KEY_ID: &[u8] = &[0x06, 3, 0x55, 29, 14];
-const AUTHORITY_KEY_ID: &[u8] = &[0x06, 3, 0x55, 29, 35];
+const SUBJECT_KEY_ID_OID: &[u8] = &[0x06, 3, 0x55, 29, 14];
+const AUTHORITY_KEY_ID_OID: &[u8] = &[0x06, 3, 0x55, 29, 35];
 
 // Object identifiers, without DER tag and length.
 const RSA_OID: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1];

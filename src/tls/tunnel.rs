@@ -32,9 +32,9 @@ pub struct Tunnel {
     connection: Connection,
     has_input_ended: bool,
     /// Whether the peer has sent application data. If so, a later failure is not a rejected handshake.
-    received_data: bool,
+    has_received_data: bool,
     /// The number of application data records queued so far.
-    record_count: u64,
+    sent_record_count: u64,
     /// Whether a write has failed. No later data may be sent, or the peer would see a gap in the stream.
     has_failed: bool,
 }
@@ -46,8 +46,8 @@ impl Tunnel {
         Self {
             connection,
             has_input_ended: false,
-            received_data: false,
-            record_count: 0,
+            has_received_data: false,
+            sent_record_count: 0,
             has_failed: false,
         }
     }
@@ -68,12 +68,12 @@ impl Tunnel {
             // Deliver plaintext even after an error, because the records before the damaged one are authentic.
             let mut reader = self.connection.reader();
             while let Ok(plain @ [_, ..]) = reader.fill_buf() {
-                self.received_data = true;
+                self.has_received_data = true;
                 take(plain);
                 let length = plain.len();
                 reader.consume(length);
             }
-            let explain = if self.received_data { session_error } else { handshake_error };
+            let explain = if self.has_received_data { session_error } else { handshake_error };
             self.has_input_ended = processed.map_err(|error| explain(&error))?.peer_has_closed();
         }
         Ok(())
@@ -87,7 +87,7 @@ impl Tunnel {
         if plain.is_empty() {
             return Ok(());
         }
-        self.record_count += plain.len().div_ceil(RECORD_BYTES) as u64;
+        self.sent_record_count += plain.len().div_ceil(RECORD_BYTES) as u64;
         self.has_failed = self.has_failed || self.connection.writer().write_all(plain).is_err();
         if self.has_failed { Err(session_error(&Error::EncryptError)) } else { Ok(()) }
     }
@@ -98,7 +98,7 @@ impl Tunnel {
             return false;
         };
         let limit = suite.common.confidentiality_limit;
-        self.record_count >= limit - limit / RECORD_LIMIT_HEADROOM_DIVISOR
+        self.sent_record_count >= limit - limit / RECORD_LIMIT_HEADROOM_DIVISOR
     }
 
     /// Queues a `close_notify` alert.
@@ -147,19 +147,19 @@ impl Tunnel {
 /// A blocking TLS stream that distinguishes a broken session, which merits a reconnect, from a rejected handshake.
 struct BlockingSession<S> {
     tls_stream: S,
-    received_data: bool,
+    has_received_data: bool,
 }
 
 impl<S: Stream + 'static> BlockingSession<S> {
     fn boxed(tls_stream: S) -> Box<dyn Stream> {
-        Box::new(Self { tls_stream, received_data: false })
+        Box::new(Self { tls_stream, has_received_data: false })
     }
 }
 
 impl<S> BlockingSession<S> {
     fn classify_error(&self, error: io::Error) -> io::Error {
         match error.get_ref().and_then(|cause| cause.downcast_ref()) {
-            Some(cause) if self.received_data => session_error(cause),
+            Some(cause) if self.has_received_data => session_error(cause),
             _ => error,
         }
     }
@@ -168,7 +168,7 @@ impl<S> BlockingSession<S> {
 impl<S: Read> Read for BlockingSession<S> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.tls_stream.read(buffer).map_err(|error| self.classify_error(error))?;
-        self.received_data |= count > 0;
+        self.has_received_data |= count > 0;
         Ok(count)
     }
 }

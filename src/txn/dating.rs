@@ -16,7 +16,7 @@ pub struct ValidityWindow {
     /// The time at which the transaction locked its last key, in Unix milliseconds.
     pub locked_at: u64,
     /// The earliest expiry of the keys that the commands accessed.
-    pub expiry: u64,
+    pub key_expiry: u64,
     /// Whether a command's result depends on the transaction's exact timestamp, not just on which keys have expired.
     pub needs_exact_time: bool,
 }
@@ -57,7 +57,7 @@ pub struct StepParams {
 
 impl Default for ValidityWindow {
     fn default() -> Self {
-        Self { locked_at: 0, expiry: u64::MAX, needs_exact_time: false }
+        Self { locked_at: 0, key_expiry: u64::MAX, needs_exact_time: false }
     }
 }
 
@@ -67,35 +67,36 @@ impl ValidityWindow {
     pub fn intersect(self, other: Self) -> Self {
         Self {
             locked_at: self.locked_at.max(other.locked_at),
-            expiry: self.expiry.min(other.expiry),
+            key_expiry: self.key_expiry.min(other.key_expiry),
             needs_exact_time: self.needs_exact_time || other.needs_exact_time,
         }
     }
 
-    /// Clears `locked_at` and `expiry`. Used when a slot executed at its own clock's time instead of the transaction's
+    /// Clears `locked_at` and `key_expiry`. Used when a slot executed at its own clock's time instead of the transaction's
     /// timestamp, because those times cannot be compared with other slots'.
     #[must_use]
     pub fn without_bounds(self) -> Self {
-        let needs_exact_time = self.needs_exact_time || self.expiry != u64::MAX;
+        let needs_exact_time = self.needs_exact_time || self.key_expiry != u64::MAX;
         Self { needs_exact_time, ..Self::default() }
     }
 
     /// Returns whether one of the transaction's keys expired before all of them were locked.
     pub const fn has_key_expired_before_lock(self) -> bool {
-        self.expiry <= self.locked_at
+        self.key_expiry <= self.locked_at
     }
 
     /// Encodes this time interval and appends it to `out`.
     pub fn write(self, out: &mut Vec<u8>) {
         out.extend(self.locked_at.to_le_bytes());
-        out.extend(self.expiry.to_le_bytes());
+        out.extend(self.key_expiry.to_le_bytes());
         out.push(self.needs_exact_time.into());
     }
 
     /// Decodes a validity interval from the front of `bytes`.
     pub fn read(bytes: &mut &[u8]) -> Option<Self> {
-        let (locked_at, expiry, [is_dated]) = (take_word(bytes)?, take_word(bytes)?, take(bytes)?);
-        Some(Self { locked_at, expiry, needs_exact_time: is_dated != 0 })
+        let (locked_at, key_expiry, [is_dated]) =
+            (take_word(bytes)?, take_word(bytes)?, take(bytes)?);
+        Some(Self { locked_at, key_expiry, needs_exact_time: is_dated != 0 })
     }
 }
 
@@ -133,7 +134,7 @@ impl StepParams {
     /// Returns whether the replies computed during prepare stay correct if the transaction commits at `timestamp`.
     pub const fn are_replies_valid_at(&self, timestamp: u64) -> bool {
         let range = self.validity;
-        timestamp == self.timestamp || !range.needs_exact_time && timestamp < range.expiry
+        timestamp == self.timestamp || !range.needs_exact_time && timestamp < range.key_expiry
     }
 
     /// Appends the encoded step parameters.

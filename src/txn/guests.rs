@@ -7,7 +7,7 @@ use sunstar_base::call::{arguments_of, call_of};
 use crate::encoding::take_slot;
 
 /// The ID suffix that marks a blocked client as able to share a transaction with other blocked clients.
-pub const SHARES_TXN_ID_SUFFIX: &str = "+";
+pub const CAN_SHARE_TXN_SUFFIX: &str = "+";
 
 /// The prefix of the reply that tells a blocked client that its key is ready, and that other blocked clients may join
 /// its transaction. Sent only if both the client and the group support that.

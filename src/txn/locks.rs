@@ -15,7 +15,7 @@ pub const WAIT_REPLY_PREFIX: &[u8] = b"+WAITING ";
 pub const OVERDUE_LOCK_REPLY_PREFIX: &[u8] = b"+WAITING overdue ";
 
 /// The prefix of the reply to [`LockOp::Acquire`]. The keys that could not be locked follow.
-pub const LOCK_REPLY_PREFIX: &[u8] = &[17];
+pub const ACQUIRE_REPLY_PREFIX: &[u8] = &[17];
 
 /// The reply prefix telling a blocked client ([`LockOp::Wait`]) that a key is ready and reserved for it. The key's
 /// position follows, in decimal.
@@ -73,7 +73,7 @@ pub struct WaitNotice {
     /// The token by which the group identifies the client when waking it.
     pub token: u64,
     /// The milliseconds after which the client must renew the wait.
-    pub pause_ms: u64,
+    pub renew_ms: u64,
 }
 
 impl WaitNotice {
@@ -84,7 +84,7 @@ impl WaitNotice {
         let fields =
             str::from_utf8(reply.strip_prefix(OVERDUE_LOCK_REPLY_PREFIX).unwrap_or(fields)).ok()?;
         let (token, pause_ms) = fields.trim_end().split_once(' ')?;
-        Some(Self { token: token.parse().ok()?, pause_ms: pause_ms.parse().ok()? })
+        Some(Self { token: token.parse().ok()?, renew_ms: pause_ms.parse().ok()? })
     }
 
     /// Encodes the `+WAITING` reply to a queued client: its wake-up token, and how soon it must renew its wait.
@@ -94,6 +94,6 @@ impl WaitNotice {
 
     /// Encodes the reply that tells a client to wait for a lock. `head`: `WAIT_REPLY_PREFIX` or [`OVERDUE_LOCK_REPLY_PREFIX`].
     pub fn encode_with_prefix(self, head: &[u8]) -> Vec<u8> {
-        [head, format!("{} {}\r\n", self.token, self.pause_ms).as_bytes()].concat()
+        [head, format!("{} {}\r\n", self.token, self.renew_ms).as_bytes()].concat()
     }
 }

@@ -11,7 +11,7 @@
 use sunstar_base::Slot;
 
 /// A slot's response to a prepare if its keys have changed since the gateway read them. Success is an empty result.
-pub const KEYS_CHANGED: &[u8] = &[1];
+pub const KEYS_CHANGED_REPLY: &[u8] = &[1];
 
 /// The encoded requests that a transaction coordinator sends to slots, or their responses, each with its slot.
 pub type MessagesBySlot = Vec<(Slot, Vec<u8>)>;

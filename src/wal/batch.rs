@@ -29,7 +29,7 @@ pub(super) struct BatchHeader {
 
 /// Bytes that `records` take as one batch, padding included.
 pub(super) fn encoded_len(records: &[GroupRecord]) -> usize {
-    let bytes = HEADER_BYTES + records.iter().map(GroupRecord::length).sum::<usize>();
+    let bytes = HEADER_BYTES + records.iter().map(GroupRecord::encoded_len).sum::<usize>();
     bytes.next_multiple_of(BLOCK)
 }
 
@@ -61,7 +61,7 @@ pub(super) fn encode_batch(
     put_at(bytes, AT_SALT, &header.salt.to_le_bytes());
     put_at(bytes, AT_NUMBER, &header.number.0.to_le_bytes());
     put_at(bytes, AT_DURABLE_UPTO, &header.durable_upto.0.to_le_bytes());
-    put_at(bytes, AT_LOG_START, &header.log_start.0.to_le_bytes());
+    put_at(bytes, AT_LOG_START_BATCH, &header.log_start.0.to_le_bytes());
     put_at(bytes, AT_RESTART_COUNT, &header.restart_count.to_le_bytes());
     put_at(bytes, AT_PREV_CRC, &header.prev_crc.to_le_bytes());
     put_at(bytes, AT_RECORD_COUNT, &count.to_le_bytes());
@@ -83,7 +83,7 @@ pub(super) fn encode_batch(
 pub(super) struct Batch<'a> {
     pub(super) header: BatchHeader,
     /// The header checksum, which the next batch carries as `prev_crc`.
-    pub(super) crc: u32,
+    pub(super) header_crc: u32,
     record_descriptors: &'a [u8],
     payload: &'a [u8],
     payload_crc: u32,
@@ -103,18 +103,18 @@ impl<'a> Batch<'a> {
         let payload_end = table_end.checked_add(u32_at(bytes, AT_PAYLOAD_BYTES) as usize)?;
         let checked = bytes.get(CRC_INPUT_START..table_end)?;
         let payload = bytes.get(table_end..payload_end)?;
-        let crc = u32_at(bytes, AT_CRC);
-        let whole = crc32c(checked) == crc || is_planted(PlantedBug::HeaderUnchecked);
+        let header_crc = u32_at(bytes, AT_CRC);
+        let whole = crc32c(checked) == header_crc || is_planted(PlantedBug::HeaderUnchecked);
         whole.then(|| Self {
             header: BatchHeader {
                 salt,
                 number: BatchNumber(u64_at(bytes, AT_NUMBER)),
                 durable_upto: BatchNumber(u64_at(bytes, AT_DURABLE_UPTO)),
-                log_start: BatchNumber(u64_at(bytes, AT_LOG_START)),
+                log_start: BatchNumber(u64_at(bytes, AT_LOG_START_BATCH)),
                 restart_count: u32_at(bytes, AT_RESTART_COUNT),
                 prev_crc: u32_at(bytes, AT_PREV_CRC),
             },
-            crc,
+            header_crc,
             record_descriptors: &bytes[HEADER_BYTES..table_end],
             payload,
             payload_crc: u32_at(bytes, AT_PAYLOAD_CRC),
@@ -210,13 +210,13 @@ pub(super) fn peek_descriptor_table_end(bytes: &[u8]) -> usize {
 }
 
 /// Returns the bytes that the header checksum covers (`None` if truncated), and the stored checksum.
-pub(super) fn header_and_crc(bytes: &[u8]) -> (Option<&[u8]>, u32) {
+pub(super) fn crc_input_and_stored_crc(bytes: &[u8]) -> (Option<&[u8]>, u32) {
     (bytes.get(CRC_INPUT_START..peek_descriptor_table_end(bytes)), u32_at(bytes, AT_CRC))
 }
 
 /// Whether the header and descriptor table match the header's checksum.
 pub(super) fn header_is_intact(bytes: &[u8]) -> bool {
-    let (checked, crc) = header_and_crc(bytes);
+    let (checked, crc) = crc_input_and_stored_crc(bytes);
     checked.is_some_and(|checked| crc32c(checked) == crc)
 }
 
@@ -233,7 +233,7 @@ const CRC_INPUT_START: usize = 8;
 const AT_SALT: usize = 8;
 const AT_NUMBER: usize = 16;
 const AT_DURABLE_UPTO: usize = 24;
-const AT_LOG_START: usize = 32;
+const AT_LOG_START_BATCH: usize = 32;
 const AT_RESTART_COUNT: usize = 40;
 const AT_PREV_CRC: usize = 44;
 const AT_RECORD_COUNT: usize = 48;

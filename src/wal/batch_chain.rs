@@ -30,20 +30,20 @@ pub(super) struct BatchChain {
     recovered_groups: BTreeMap<GroupId, RecoveredGroup>,
     payload_budget: PayloadBudget,
     /// The groups whose entries are currently ignored, because earlier entries are lost.
-    groups_with_lost_entries: VecMap<GroupId, GroupLogGap>,
+    gaps_by_group: VecMap<GroupId, GroupLogGap>,
     /// For each group, the damaged log ranges that a `LossRecord` already covers. Replay does not count them as new.
     reported_damage_ids: VecMap<GroupId, VecSet<DamageId>>,
     pub(super) damaged_ranges: Vec<DamagedRange>,
     /// Whether batches with unknown contents are lost, so that any group may have lost data.
     pub(super) has_lost_unknown_batches: bool,
     /// The segment and offset of the batch after the last replayed one, if it was fully written and then damaged.
-    pub(super) damaged_next_batch: Option<(SegmentId, u64)>,
+    pub(super) damaged_next_batch_at: Option<(SegmentId, u64)>,
     rewritten_entries: VecMap<GroupId, RewrittenEntries>,
     /// Each group's last index in the segments that were released for reuse. Recovery drops the entries up to it, or a
     /// replica that lost its snapshot would rely on entries that are about to be overwritten.
     pub(super) last_released_indices: VecMap<GroupId, Index>,
     pub(super) last_batch: BatchNumber,
-    pub(super) last_crc: u32,
+    pub(super) last_header_crc: u32,
     /// The restart counter of the process that wrote the last replayed batch.
     restart_count: u32,
     /// The last batch that contains records.
@@ -91,7 +91,7 @@ impl BatchChain {
 
     pub(super) fn is_valid_next_batch(&self, header: &BatchHeader) -> bool {
         header.number == self.last_batch.next()
-            && (header.prev_crc == self.last_crc || is_planted(PlantedBug::ChainUnchecked))
+            && (header.prev_crc == self.last_header_crc || is_planted(PlantedBug::ChainUnchecked))
             && header.restart_count >= self.restart_count
     }
 
@@ -130,7 +130,7 @@ impl BatchChain {
             seen(&batch);
             offset += batch.disk_bytes();
         }
-        self.damaged_next_batch = None;
+        self.damaged_next_batch_at = None;
         self.detect_damaged_next_batch(segment, salt, bytes, offset);
     }
 
@@ -144,9 +144,9 @@ impl BatchChain {
     ) {
         let rest = bytes.get(offset..).unwrap_or_default();
         if self.batch_count > 0
-            && damage::is_batch_damaged(rest, salt, self.last_batch.next(), self.last_crc)
+            && damage::is_batch_damaged(rest, salt, self.last_batch.next(), self.last_header_crc)
         {
-            self.damaged_next_batch = Some((segment, offset as u64));
+            self.damaged_next_batch_at = Some((segment, offset as u64));
         }
     }
 
@@ -183,7 +183,7 @@ impl BatchChain {
             }
             offset += batch.disk_bytes();
             self.write_head = Some(WriteHead { segment, salt, offset: offset as u64 });
-            self.damaged_next_batch = None;
+            self.damaged_next_batch_at = None;
             self.detect_damaged_next_batch(segment, salt, bytes, offset);
         }
     }
@@ -214,7 +214,7 @@ impl BatchChain {
         let (first_batch, last_batch) = (number, number);
         let damage = DamagedRange { segment, offset: at, first_batch, last_batch, lost_entries };
         self.damaged_ranges.push(damage);
-        self.record_extent(at, batch)?;
+        self.record_batch_extent(at, batch)?;
         for descriptor in batch.record_descriptors() {
             if let Some(index) = descriptor.entry_index() {
                 self.mark_entry_lost(descriptor.group(), index, descriptor.is_entry_copy());
@@ -234,7 +234,7 @@ impl BatchChain {
         self.damaged_ranges.push(damage);
         self.has_lost_unknown_batches = true;
         for (&group, recovered) in &mut self.recovered_groups {
-            self.groups_with_lost_entries.insert(group, GroupLogGap::LostUnknownBatches);
+            self.gaps_by_group.insert(group, GroupLogGap::LostUnknownBatches);
             recovered.entries_lost = true;
             recovered.votes_lost = true;
         }
@@ -250,10 +250,10 @@ impl BatchChain {
             return;
         }
         self.group_or_insert(group).entries_lost = true;
-        match self.groups_with_lost_entries.get(&group) {
+        match self.gaps_by_group.get(&group) {
             Some(GroupLogGap::LostUnknownBatches) => return,
             Some(GroupLogGap::LostEntry(first)) if *first <= index => return,
-            _ => _ = self.groups_with_lost_entries.insert(group, GroupLogGap::LostEntry(index)),
+            _ => _ = self.gaps_by_group.insert(group, GroupLogGap::LostEntry(index)),
         }
         self.truncate_after(group, index.previous());
     }
@@ -268,7 +268,7 @@ impl BatchChain {
     fn group_or_insert(&mut self, group: GroupId) -> &mut RecoveredGroup {
         let lost = self.has_lost_unknown_batches;
         if lost && !self.recovered_groups.contains_key(&group) {
-            self.groups_with_lost_entries.insert(group, GroupLogGap::LostUnknownBatches);
+            self.gaps_by_group.insert(group, GroupLogGap::LostUnknownBatches);
         }
         self.recovered_groups.entry(group).or_insert_with(|| RecoveredGroup {
             entries_lost: lost,
@@ -284,7 +284,7 @@ impl BatchChain {
         durable: bool,
     ) -> Result<(), String> {
         let number = batch.header.number;
-        self.record_extent(offset, batch)?;
+        self.record_batch_extent(offset, batch)?;
         for record in batch.records() {
             self.replay_record(number, record?, durable)?;
         }
@@ -293,12 +293,13 @@ impl BatchChain {
     }
 
     /// Records where the batch lies in its segment file. Fails if its number, read from disk, cannot be in that segment.
-    fn record_extent(&mut self, offset: u64, batch: &Batch<'_>) -> Result<(), String> {
+    fn record_batch_extent(&mut self, offset: u64, batch: &Batch<'_>) -> Result<(), String> {
         let number = batch.header.number;
         if !self.segment_index.batch_fits_last_segment(number) {
             return Err("its number is none of its segment".to_owned());
         }
-        self.segment_index.record_extent(number, Extent { offset, bytes: batch.disk_bytes() });
+        self.segment_index
+            .record_batch_extent(number, Extent { offset, bytes: batch.disk_bytes() });
         Ok(())
     }
 
@@ -333,7 +334,7 @@ impl BatchChain {
     /// if the record closes the gap.
     fn accept_record_after_loss(&mut self, written: &GroupRecord) -> bool {
         let group = written.group;
-        let gap = self.groups_with_lost_entries.get(&group);
+        let gap = self.gaps_by_group.get(&group);
         let Some(&gap) = gap.filter(|_| !is_planted(PlantedBug::HolesIgnored)) else { return true };
         let closes = match (&written.record, gap) {
             (Record::Entry(entry), GroupLogGap::LostEntry(index)) if entry.index <= index => true,
@@ -349,7 +350,7 @@ impl BatchChain {
             (Record::HardState(_) | Record::RepeatedReset(_) | Record::LossRepaired, _) => false,
         };
         if closes {
-            self.groups_with_lost_entries.remove(&group);
+            self.gaps_by_group.remove(&group);
             self.group_or_insert(group).entries_lost = false;
         }
         true
@@ -358,7 +359,7 @@ impl BatchChain {
     fn advance_past_batch(&mut self, batch: &Batch<'_>) {
         let number = batch.header.number;
         self.last_batch = number;
-        self.last_crc = batch.crc;
+        self.last_header_crc = batch.header_crc;
         self.restart_count = batch.header.restart_count;
         if !batch.is_empty() {
             self.last_data_batch = self.last_batch;

@@ -32,13 +32,13 @@ pub enum BuildStep {
 pub struct LogBuilder<I> {
     log: Log,
     /// The groups whose records have yet to be added to the new log.
-    groups: I,
+    remaining_groups: I,
     /// The records of the group being copied that have yet to be added to the new log.
-    records: VecDeque<GroupRecord>,
+    remaining_records: VecDeque<GroupRecord>,
     /// The file operations (segment creations and writes) that the iterator has yet to yield.
     pending_steps: VecDeque<BuildStep>,
     /// A reusable buffer that collects segment writes until they are queued as `BuildStep`s.
-    write_buffer: Vec<SegmentWrite>,
+    segment_writes: Vec<SegmentWrite>,
 }
 
 impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> LogBuilder<I> {
@@ -49,21 +49,21 @@ impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> LogBuilder<I> {
     pub fn new(config: LogConfig, groups: impl IntoIterator<IntoIter = I>) -> Self {
         Self {
             log: Log::new(config),
-            groups: groups.into_iter(),
-            records: VecDeque::new(),
+            remaining_groups: groups.into_iter(),
+            remaining_records: VecDeque::new(),
             pending_steps: VecDeque::new(),
-            write_buffer: Vec::new(),
+            segment_writes: Vec::new(),
         }
     }
 
     /// Stages enough records for one batch. Returns false if no records are left.
     fn stage_batch(&mut self) -> bool {
         while self.log.staged_bytes() < BATCH_BYTES_MAX {
-            if let Some(record) = self.records.pop_front() {
+            if let Some(record) = self.remaining_records.pop_front() {
                 self.log.stage_record(record.group, record.record);
-            } else if let Some((group, found)) = self.groups.next() {
+            } else if let Some((group, found)) = self.remaining_groups.next() {
                 let records = records_for_recovered_group(found);
-                self.records.extend(records.map(|record| GroupRecord { group, record }));
+                self.remaining_records.extend(records.map(|record| GroupRecord { group, record }));
             } else {
                 break;
             }
@@ -73,7 +73,7 @@ impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> LogBuilder<I> {
 
     /// Encodes the buffered records as one batch, or requests a new segment file if there is no space for it.
     fn seal_batch(&mut self) {
-        if self.log.seal_batch(&mut self.write_buffer).is_none() {
+        if self.log.seal_batch(&mut self.segment_writes).is_none() {
             let mut wanted = Vec::new();
             self.log.segments_to_create(&mut wanted);
             assert!(!wanted.is_empty(), "what is staged fits a segment, and none is there");
@@ -87,7 +87,7 @@ impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> LogBuilder<I> {
 
     /// Queues the segment writes for the caller. They count as complete at once, because it performs them in order.
     fn queue_writes(&mut self) {
-        for write in self.write_buffer.drain(..) {
+        for write in self.segment_writes.drain(..) {
             self.log.write_completed(write.id);
             self.pending_steps.push_back(BuildStep::Write(write));
         }
@@ -101,7 +101,7 @@ impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> Iterator for LogBuilder<I> {
         while self.pending_steps.is_empty() {
             if self.stage_batch() {
                 self.seal_batch();
-            } else if self.log.seal_closing_batch(&mut self.write_buffer).is_some() {
+            } else if self.log.seal_closing_batch(&mut self.segment_writes).is_some() {
                 self.queue_writes();
             } else {
                 return None;

@@ -11,7 +11,7 @@ pub struct LogConfig {
     /// The size of each segment file: at least 8 whole blocks, and [`super::SEGMENT_BYTES_MIN`] in production.
     pub segment_bytes: u64,
     /// The seed of the segment salts. Constant for a log, and secret, so that no payload can imitate a batch.
-    pub seed: u64,
+    pub salt_seed: u64,
 }
 
 impl LogConfig {
@@ -28,6 +28,6 @@ impl LogConfig {
 
     /// Returns the seed for this log's segment salts, which differs from those of the node's other cores.
     pub(super) fn per_core_salt_seed(&self) -> u64 {
-        self.seed ^ u64::from(self.owner.core.0) << 48
+        self.salt_seed ^ u64::from(self.owner.core.0) << 48
     }
 }

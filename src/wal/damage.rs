@@ -98,7 +98,7 @@ fn is_header_damaged(bytes: &[u8]) -> bool {
             right(&head)
         })
     });
-    let (checked, crc) = batch::header_and_crc(bytes);
+    let (checked, crc) = batch::crc_input_and_stored_crc(bytes);
     miscounted || checked.is_some_and(|checked| differs_by_one_byte(checked, crc))
 }
 

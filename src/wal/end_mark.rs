@@ -144,7 +144,7 @@ fn encode_copy(config: &LogConfig, batch: BatchNumber) -> Vec<u8> {
     put_at(&mut block, AT_VERSION, &VERSION.to_le_bytes());
     put_at(&mut block, AT_INCARNATION, &config.owner.incarnation.0.to_le_bytes());
     put_at(&mut block, AT_SEED, &config.per_core_salt_seed().to_le_bytes());
-    put_at(&mut block, AT_BATCH, &batch.0.to_le_bytes());
+    put_at(&mut block, AT_BATCH_NUMBER, &batch.0.to_le_bytes());
     let crc = crc32c(&block[AT_VERSION..COPY_BYTES]);
     put_at(&mut block, AT_CRC, &crc.to_le_bytes());
     assert_eq!(decode_copy(config, &block), Ok(Some(batch)), "an end mark does not read back");
@@ -168,7 +168,7 @@ fn decode_copy(config: &LogConfig, block: &[u8]) -> Result<Option<BatchNumber>, 
     if owner != (config.owner.incarnation.0, config.per_core_salt_seed()) {
         return Err(EndMarkFault::ForeignLog);
     }
-    Ok(Some(BatchNumber(u64_at(bytes, AT_BATCH))))
+    Ok(Some(BatchNumber(u64_at(bytes, AT_BATCH_NUMBER))))
 }
 
 const MAGIC: &[u8; 8] = b"SUNSTEND";
@@ -178,6 +178,6 @@ const AT_CRC: usize = 8;
 const AT_VERSION: usize = 12;
 const AT_INCARNATION: usize = 16;
 const AT_SEED: usize = 24;
-const AT_BATCH: usize = 32;
+const AT_BATCH_NUMBER: usize = 32;
 /// The encoded size of one copy of the end mark. It fits one sector, which a disk writes atomically.
 const COPY_BYTES: usize = 40;

@@ -36,11 +36,11 @@ pub struct BatchView {
     /// All batches up to this number were durable when this batch was sealed.
     pub durable_upto: BatchNumber,
     /// Where the log started when this batch was written: the oldest batch that was still needed.
-    pub log_start: BatchNumber,
+    pub log_start_batch: BatchNumber,
     /// The process run (counted over restarts) that wrote the batch.
     pub restart_count: u32,
     /// The checksum of the batch header.
-    pub crc: u32,
+    pub header_crc: u32,
     /// The header checksum of the previous batch.
     pub prev_crc: u32,
     /// Bytes on disk, padding included.
@@ -69,7 +69,7 @@ pub struct RecordView {
     /// The leader's timestamp, if the record is an entry.
     pub timestamp: Option<WallTime>,
     /// Bytes of payload.
-    pub bytes: u64,
+    pub payload_bytes: u64,
 }
 
 /// The contents of one segment file, parsed independently of other segments.
@@ -119,15 +119,15 @@ impl LogView {
     }
 
     /// Returns the oldest batch that the log still needs.
-    pub fn log_start(&self) -> BatchNumber {
-        self.batches().map(|(_, batch)| batch.log_start).max().unwrap_or_default()
+    pub fn log_start_batch(&self) -> BatchNumber {
+        self.batches().map(|(_, batch)| batch.log_start_batch).max().unwrap_or_default()
     }
 
     /// Whether the batch numbered just before `batch` exists, with the checksum that `batch` records for it.
     pub fn has_previous_batch(&self, batch: &BatchView) -> bool {
         let before = |other: &BatchView| {
             other.number.next() == batch.number
-                && other.crc == batch.prev_crc
+                && other.header_crc == batch.prev_crc
                 && other.restart_count <= batch.restart_count
         };
         batch.number <= BatchNumber(1) || self.batches().any(|(_, other)| before(other))
@@ -160,9 +160,9 @@ fn batch_view(batch: &Batch<'_>, offset: u64, payload_is_intact: bool) -> BatchV
         offset,
         number: header.number,
         durable_upto: header.durable_upto,
-        log_start: header.log_start,
+        log_start_batch: header.log_start,
         restart_count: header.restart_count,
-        crc: batch.crc,
+        header_crc: batch.header_crc,
         prev_crc: header.prev_crc,
         disk_bytes: batch.disk_bytes() as u64,
         payload_is_intact,
@@ -180,7 +180,7 @@ fn record_view(descriptor: RecordDescriptor<'_>) -> RecordView {
         term: descriptor.term(),
         index: descriptor.index(),
         timestamp: is_entry.then(|| descriptor.timestamp()),
-        bytes: descriptor.payload_length() as u64,
+        payload_bytes: descriptor.payload_length() as u64,
     }
 }
 

@@ -18,7 +18,7 @@
 //! - A *batch* holds the records of one turn: entries, hard states, log resets. Batches are numbered from 1 over the
 //!   log's whole life, and each carries the checksum of the header before it (the chain), the number up to which all
 //!   batches were durable when it was made (`durable_upto`), and the number of the oldest batch still needed
-//!   (`log_start`).
+//!   (`log_start_batch`).
 //! - A *segment* is a preallocated file. It begins with a header and a preamble: a batch that repeats the hard state of
 //!   every group, so that every older segment can be released as soon as its entries are covered by snapshots. Segments
 //!   are released oldest first, and reused.
@@ -89,7 +89,7 @@ pub use planted::PLANTED_BUGS;
 pub use read_span::SegmentReadRange;
 pub use record::{EntryRecord, HardStateRecord, LossRecord, SnapshotPosition};
 pub use recovery::{LogState, RecoveredGroup, RecoveredLog, Recovery};
-pub use reserve::DiskReserve;
+pub use reserve::DiskSpaceTracker;
 pub use segment_index::GroupPinningOldestSegment;
 pub use snapshot::{SnapshotError, SnapshotHeader, SnapshotReader, SnapshotWriter, read_snapshot};
 pub use superblock::{Superblock, SuperblockCopyState, SuperblockError};

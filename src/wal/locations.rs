@@ -31,7 +31,7 @@ pub(super) struct EntryRun {
 }
 
 impl EntryRun {
-    pub(super) fn last(&self) -> Index {
+    pub(super) fn last_index(&self) -> Index {
         Index(self.first_index.0 + u64::from(self.count) - 1)
     }
 
@@ -42,13 +42,13 @@ impl EntryRun {
 
     /// Returns the part of this range of entries that lies within `first..=last`, if any.
     fn intersect(&self, first: Index, last: Index) -> Option<Self> {
-        let (first, last) = (self.first_index.max(first), self.last().min(last));
+        let (first, last) = (self.first_index.max(first), self.last_index().min(last));
         (first <= last).then(|| Self::new(first, last, self.batch))
     }
 
     /// Whether an entry at `index` in `batch` continues this range of consecutive entries.
     fn is_next_entry(&self, index: Index, batch: BatchNumber) -> bool {
-        self.batch == batch && self.last().next() == index
+        self.batch == batch && self.last_index().next() == index
     }
 }
 
@@ -57,7 +57,7 @@ impl EntryLocations {
     pub(super) fn append(&mut self, index: Index, batch: BatchNumber) {
         while self.entry_runs.pop_back_if(|run| run.first_index >= index).is_some() {}
         if let Some(last) = self.entry_runs.back_mut() {
-            if last.last() >= index {
+            if last.last_index() >= index {
                 *last = EntryRun::new(last.first_index, index.previous(), last.batch);
             }
             if last.is_next_entry(index, batch) {
@@ -70,7 +70,7 @@ impl EntryLocations {
 
     pub(super) fn truncate_after(&mut self, index: Index) {
         while self.entry_runs.pop_back_if(|run| run.first_index > index).is_some() {}
-        if let Some(last) = self.entry_runs.back_mut().filter(|last| last.last() > index) {
+        if let Some(last) = self.entry_runs.back_mut().filter(|last| last.last_index() > index) {
             *last = EntryRun::new(last.first_index, index, last.batch);
         }
     }
@@ -78,11 +78,11 @@ impl EntryLocations {
     /// Moves the location of the entry at `index` to `batch`. Returns its previous batch.
     pub(super) fn relocate(&mut self, index: Index, batch: BatchNumber) -> Option<BatchNumber> {
         self.has_rewrites = true;
-        let mut at = self.entry_runs.partition_point(|run| run.last() < index);
+        let mut at = self.entry_runs.partition_point(|run| run.last_index() < index);
         let before = self.entry_runs.get(at).copied().filter(|run| run.first_index <= index);
         if let Some(run) = before {
             self.entry_runs.remove(at);
-            let rest = run.intersect(index.next(), run.last());
+            let rest = run.intersect(index.next(), run.last_index());
             let front = run.intersect(run.first_index, index.previous());
             for part in rest.into_iter().chain(front) {
                 self.entry_runs.insert(at, part);
@@ -117,8 +117,8 @@ impl EntryLocations {
         batches: Range<BatchNumber>,
         index: Index,
     ) -> Option<Index> {
-        let later_runs = self.entry_runs.iter().rev().take_while(|run| run.last() > index);
-        later_runs.into_iter().find(|run| batches.contains(&run.batch)).map(EntryRun::last)
+        let later_runs = self.entry_runs.iter().rev().take_while(|run| run.last_index() > index);
+        later_runs.into_iter().find(|run| batches.contains(&run.batch)).map(EntryRun::last_index)
     }
 
     /// Returns the earliest batch that contains an entry at or after `index`.
@@ -129,8 +129,8 @@ impl EntryLocations {
 
     /// Returns the runs of consecutive entries, clipped to start at `index` or later.
     pub(super) fn entry_runs_from(&self, index: Index) -> impl Iterator<Item = EntryRun> {
-        let at = self.entry_runs.partition_point(|run| run.last() < index);
-        self.entry_runs.range(at..).filter_map(move |run| run.intersect(index, run.last()))
+        let at = self.entry_runs.partition_point(|run| run.last_index() < index);
+        self.entry_runs.range(at..).filter_map(move |run| run.intersect(index, run.last_index()))
     }
 }
 
@@ -145,7 +145,7 @@ mod tests {
     /// Returns the first index, last index and batch of each run of entries.
     fn entry_ranges_as_tuples(locations: &EntryLocations) -> Vec<(u64, u64, u64)> {
         let runs = locations.entry_runs.iter();
-        runs.map(|run| (run.first_index.0, run.last().0, run.batch.0)).collect()
+        runs.map(|run| (run.first_index.0, run.last_index().0, run.batch.0)).collect()
     }
 
     fn build_entry_locations(entries: &[(u64, u64)]) -> EntryLocations {
@@ -208,7 +208,7 @@ mod tests {
                 }
             }
             let listed = locations.entry_runs_from(Index(0)).flat_map(|run| {
-                (run.first_index.0..=run.last().0).map(move |index| (Index(index), run.batch))
+                (run.first_index.0..=run.last_index().0).map(move |index| (Index(index), run.batch))
             });
             assert!(listed.eq(map.iter().map(|(&index, &at)| (index, at))), "step {step}");
             let batches = BatchNumber(batch.0.saturating_sub(5))..BatchNumber(batch.0);

@@ -45,7 +45,7 @@ pub struct Log {
     /// The IDs of the damaged log ranges that recovery found, for the data-loss records that report them.
     damage_ids: Vec<DamageId>,
     /// The in-memory index of all records that are in a batch. Excludes the records buffered for the next batch.
-    index: SegmentIndex,
+    segment_index: SegmentIndex,
     /// The records that are buffered in memory for the next batches, in order.
     staged_records: Vec<GroupRecord>,
     staged_bytes: usize,
@@ -58,7 +58,7 @@ pub struct Log {
     /// The sequence number of the next segment. Higher than any found on disk.
     next_sequence: u64,
     /// The header checksum of the last batch issued.
-    last_crc: u32,
+    last_header_crc: u32,
     /// Each batch's header names the highest earlier batch that was durable. This is that value in the newest header.
     logged_durable_upto: BatchNumber,
     /// The last issued batch with new records, as opposed to those repeated at the start of each segment.
@@ -97,14 +97,14 @@ impl Log {
             config,
             restart_count: recovered.restart_count + u32::from(!is_planted(PlantedBug::RunReused)),
             damage_ids: recovered.damage_ids,
-            index: recovered.segment_index,
+            segment_index: recovered.segment_index,
             staged_records: Vec::new(),
             staged_bytes: 0,
             staged_entry_copy_count: 0,
             segment_preamble_buffer: Vec::new(),
             write_head: recovered.write_head,
             next_sequence: recovered.next_sequence,
-            last_crc: recovered.last_crc,
+            last_header_crc: recovered.last_header_crc,
             logged_durable_upto: recovered.logged_durable_upto,
             last_data_batch: recovered.last_data_batch,
             write_window: InFlightWrites::new(recovered.last_batch),
@@ -149,7 +149,7 @@ impl Log {
     /// forever. Takes effect once their removal is in a sealed batch. Their votes and data-loss records then vanish
     /// with the old segments, so the caller must start a returning group afresh.
     pub fn forget_retired_groups(&mut self) {
-        self.index.forget_retired_groups();
+        self.segment_index.forget_retired_groups();
     }
 
     /// Stages a record that the group's replica may have lost data. Every new segment repeats the record until
@@ -170,7 +170,7 @@ impl Log {
 
     pub(super) fn stage_record(&mut self, group: GroupId, record: Record) {
         let record = GroupRecord { group, record };
-        self.staged_bytes += record.length();
+        self.staged_bytes += record.encoded_len();
         self.staged_entry_copy_count += usize::from(record.is_entry_copy());
         self.staged_records.push(record);
     }
@@ -200,7 +200,7 @@ impl Log {
     /// # Panics
     /// If entries of a group are not consecutive, or one entry is too large for a segment.
     pub fn seal_batch(&mut self, writes: &mut Vec<SegmentWrite>) -> Option<BatchNumber> {
-        let count = self.next_batch_len();
+        let count = self.next_batch_record_count();
         if count == 0 {
             return None;
         }
@@ -217,7 +217,7 @@ impl Log {
         assert_eq!(written, Some(length), "batch {number} differs from its extent");
         self.last_data_batch = number;
         for record in staged.drain(..count) {
-            self.staged_bytes -= record.length();
+            self.staged_bytes -= record.encoded_len();
             self.staged_entry_copy_count -= usize::from(record.is_entry_copy());
         }
         self.staged_records = staged;
@@ -279,7 +279,7 @@ impl Log {
     ///
     /// Each file is requested once. After a failure the next call requests it again, so the caller must back off.
     pub fn segments_to_create(&mut self, out: &mut Vec<SegmentId>) {
-        out.extend(self.spare_pool.replenish(self.write_position()));
+        out.extend(self.spare_pool.request_if_low(self.write_position()));
     }
 
     /// Returns the segment file being created, if staged records are blocked on it, which makes it urgent. Returns
@@ -287,7 +287,7 @@ impl Log {
     pub fn awaited_segment(&self) -> Option<SegmentId> {
         let has_begun = self.next_sequence > 0;
         let blocked = has_begun && self.has_staged() && !self.has_spare() && {
-            let length = batch::encoded_len(&self.staged_records[..self.next_batch_len()]);
+            let length = batch::encoded_len(&self.staged_records[..self.next_batch_record_count()]);
             self.segment_free_bytes() < length + RESERVED_TAIL_BYTES
         };
         if blocked { self.spare_pool.requested_segment() } else { None }
@@ -350,7 +350,7 @@ impl Log {
     }
 
     fn allowed_spare_count(&self, files_max: u64) -> usize {
-        let spares = files_max.saturating_sub(self.live_segments() as u64);
+        let spares = files_max.saturating_sub(self.live_segment_count() as u64);
         // Allow one spare less while a segment file is being created: it already has its full size on disk, and zeroing
         // it takes long while the log is idle.
         let base = SPARES_MAX - u64::from(self.spare_pool.requested_segment().is_some());
@@ -360,7 +360,7 @@ impl Log {
     /// Records that a durable snapshot covers the entries of `group` up to `index`, and releases unneeded segments.
     pub fn trim(&mut self, group: GroupId, index: Index) {
         let index = if is_planted(PlantedBug::TrimsTooFar) { index.next() } else { index };
-        self.index.trim(group, index);
+        self.segment_index.trim(group, index);
         self.release_segments();
     }
 
@@ -382,23 +382,23 @@ impl Log {
 
     /// Bytes of the segments in use.
     pub fn live_bytes(&self) -> u64 {
-        self.live_segments() as u64 * self.config.segment_bytes
+        self.live_segment_count() as u64 * self.config.segment_bytes
     }
 
     /// How many segments are in use.
-    pub fn live_segments(&self) -> usize {
-        self.index.segments.len()
+    pub fn live_segment_count(&self) -> usize {
+        self.segment_index.segments.len()
     }
 
     /// Adds to `out`, in order, the groups that still need entries in the oldest segment. The segment can be freed once
     /// each of them has taken a snapshot or has had those entries rewritten.
     pub fn groups_pinning_oldest(&self, out: &mut Vec<GroupPinningOldestSegment>) {
-        self.index.groups_pinning_oldest(out);
+        self.segment_index.groups_pinning_oldest(out);
     }
 
     /// The oldest segment that is needed, if it is not the one being written.
-    pub fn oldest_segment(&self) -> Option<SegmentId> {
-        self.index.oldest_segment().map(|oldest| oldest.id)
+    pub fn oldest_needed_segment(&self) -> Option<SegmentId> {
+        self.segment_index.oldest_needed_segment().map(|oldest| oldest.id)
     }
 
     /// The segment being written.
@@ -408,14 +408,14 @@ impl Log {
 
     /// How many of the staged records go into the next batch: at least one, if there is any.
     #[inline]
-    fn next_batch_len(&self) -> usize {
+    fn next_batch_record_count(&self) -> usize {
         let bytes_max = BATCH_BYTES_MAX.min(self.segment_length() / 4);
         if self.staged_bytes <= bytes_max {
             return self.staged_records.len();
         }
         let mut bytes = 0;
         let fitting = self.staged_records.iter().take_while(|record| {
-            bytes += record.length();
+            bytes += record.encoded_len();
             bytes <= bytes_max
         });
         fitting.count().max(1)
@@ -444,8 +444,8 @@ impl Log {
         };
         self.next_sequence += 1;
         let mut records = std::mem::take(&mut self.segment_preamble_buffer);
-        self.index.build_preamble(&mut records);
-        self.index.begin_segment(segment, header.first_batch, header.salt);
+        self.segment_index.build_preamble(&mut records);
+        self.segment_index.begin_segment(segment, header.first_batch, header.salt);
         self.write_head = Some(WriteHead { segment, salt: header.salt, offset: 0 });
 
         let mut bytes = Vec::with_capacity(BLOCK + batch::encoded_len(&records));
@@ -467,9 +467,9 @@ impl Log {
     fn index_batch(&mut self, records: &[GroupRecord], bytes: usize) {
         let number = self.write_window.last_issued().next();
         let offset = self.write_head.expect("room was made").offset;
-        self.index.record_extent(number, Extent { offset, bytes });
+        self.segment_index.record_batch_extent(number, Extent { offset, bytes });
         for record in records {
-            let applied = self.index.apply_record(number, record);
+            let applied = self.segment_index.apply_record(number, record);
             applied.unwrap_or_else(|gap| panic!("staged out of order: {gap}"));
         }
     }
@@ -485,13 +485,13 @@ impl Log {
         let durable_upto =
             if early { self.write_window.last_issued() } else { self.write_window.durable_upto() };
         let number = self.write_window.issue_batch();
-        let log_start = self.index.log_start();
+        let log_start = self.segment_index.log_start_batch();
         let is_ordered = durable_upto < number && log_start <= number;
         assert!(is_ordered, "{log_start} {durable_upto} {number}");
         let head = self.write_head.as_mut().expect("room was made");
-        let (salt, restart_count, prev_crc) = (head.salt, self.restart_count, self.last_crc);
+        let (salt, restart_count, prev_crc) = (head.salt, self.restart_count, self.last_header_crc);
         let header = BatchHeader { salt, number, durable_upto, log_start, restart_count, prev_crc };
-        self.last_crc = batch::encode_batch(&mut bytes, &header, records);
+        self.last_header_crc = batch::encode_batch(&mut bytes, &header, records);
         self.logged_durable_upto = durable_upto;
         let id = WriteId(number.0);
         let write = SegmentWrite { id, segment: head.segment, offset: head.offset, bytes };
@@ -516,7 +516,7 @@ impl Log {
     /// Releases unneeded segments, and recycles those whose release is durable.
     fn release_segments(&mut self) {
         let (issued, durable) = (self.write_window.last_issued(), self.write_window.durable_upto());
-        while let Some(segment) = self.index.pop_free_segment(issued, durable) {
+        while let Some(segment) = self.segment_index.pop_free_segment(issued, durable) {
             self.spare_pool.release(segment, issued.next());
         }
         self.spare_pool.recycle(durable);

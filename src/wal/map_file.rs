@@ -90,7 +90,7 @@ impl ShardMapFile {
     }
 
     /// Returns the checksum stored in a map file, or `None` if the file is too short.
-    pub fn checksum(bytes: &[u8]) -> Option<u32> {
+    pub fn stored_checksum(bytes: &[u8]) -> Option<u32> {
         (bytes.len() >= HEADER_BYTES).then(|| u32_at(bytes, AT_CRC))
     }
 }

@@ -114,7 +114,7 @@ impl SegmentPool {
     }
 
     /// Returns the ID of a segment file to create, if the log is running out of space and none is being created.
-    pub(super) fn replenish(&mut self, at: WritePosition) -> Option<SegmentId> {
+    pub(super) fn request_if_low(&mut self, at: WritePosition) -> Option<SegmentId> {
         if self.pending_creation.is_some() || !self.is_running_low(at) {
             return None;
         }
@@ -173,51 +173,54 @@ mod tests {
     #[test]
     fn requests_a_file_at_segment_start_and_at_half_full() {
         let mut pool = SegmentPool::new(VecDeque::new(), 5);
-        assert_eq!(pool.replenish(write_position(1, SEGMENT_BYTES)), Some(SegmentId(5)));
-        assert_eq!(pool.replenish(write_position(1, 1)), None, "one is on its way");
+        assert_eq!(pool.request_if_low(write_position(1, SEGMENT_BYTES)), Some(SegmentId(5)));
+        assert_eq!(pool.request_if_low(write_position(1, 1)), None, "one is on its way");
         pool.segment_ready(SegmentId(5), write_position(1, SEGMENT_BYTES));
-        assert_eq!(pool.replenish(write_position(1, SEGMENT_BYTES / 2)), None);
-        assert_eq!(pool.replenish(write_position(1, SEGMENT_BYTES / 2 - 1)), Some(SegmentId(6)));
+        assert_eq!(pool.request_if_low(write_position(1, SEGMENT_BYTES / 2)), None);
+        assert_eq!(
+            pool.request_if_low(write_position(1, SEGMENT_BYTES / 2 - 1)),
+            Some(SegmentId(6))
+        );
         pool.segment_ready(SegmentId(6), write_position(1, SEGMENT_BYTES / 2 - 1));
-        assert_eq!(pool.replenish(write_position(1, 0)), None, "two are enough");
+        assert_eq!(pool.request_if_low(write_position(1, 0)), None, "two are enough");
     }
 
     #[test]
     fn slow_file_creation_causes_earlier_requests() {
         let mut pool = SegmentPool::new(VecDeque::new(), 0);
-        assert_eq!(pool.replenish(write_position(1, SEGMENT_BYTES)), Some(SegmentId(0)));
+        assert_eq!(pool.request_if_low(write_position(1, SEGMENT_BYTES)), Some(SegmentId(0)));
         // The log wrote half a segment while the file was being created, so the pool now aims for 2.5 free segments.
         pool.segment_ready(SegmentId(0), write_position(1, SEGMENT_BYTES / 2));
-        assert_eq!(pool.replenish(write_position(1, SEGMENT_BYTES / 2)), Some(SegmentId(1)));
+        assert_eq!(pool.request_if_low(write_position(1, SEGMENT_BYTES / 2)), Some(SegmentId(1)));
         pool.segment_ready(SegmentId(1), write_position(1, SEGMENT_BYTES / 2));
         // The second file was ready at once, so the pool halves its estimate of the bytes logged while it waits for one.
-        assert_eq!(pool.replenish(write_position(1, SEGMENT_BYTES / 2)), None);
-        assert_eq!(pool.replenish(write_position(1, 0)), None);
+        assert_eq!(pool.request_if_low(write_position(1, SEGMENT_BYTES / 2)), None);
+        assert_eq!(pool.request_if_low(write_position(1, 0)), None);
         assert_eq!(pool.take_spare(), Some(SegmentId(0)));
-        assert_eq!(pool.replenish(write_position(2, SEGMENT_BYTES)), None);
-        assert_eq!(pool.replenish(write_position(2, SEGMENT_BYTES - 1)), Some(SegmentId(2)));
+        assert_eq!(pool.request_if_low(write_position(2, SEGMENT_BYTES)), None);
+        assert_eq!(pool.request_if_low(write_position(2, SEGMENT_BYTES - 1)), Some(SegmentId(2)));
     }
 
     #[test]
     fn the_number_of_spares_is_bounded() {
         let mut pool = SegmentPool::new(VecDeque::new(), 0);
-        assert_eq!(pool.replenish(write_position(1, SEGMENT_BYTES)), Some(SegmentId(0)));
+        assert_eq!(pool.request_if_low(write_position(1, SEGMENT_BYTES)), Some(SegmentId(0)));
         pool.segment_ready(SegmentId(0), write_position(90, 0));
         for file in 1..3 {
-            assert_eq!(pool.replenish(write_position(90, 0)), Some(SegmentId(file)));
+            assert_eq!(pool.request_if_low(write_position(90, 0)), Some(SegmentId(file)));
             pool.segment_ready(SegmentId(file), write_position(90, 0));
         }
-        assert_eq!(pool.replenish(write_position(90, 0)), None);
+        assert_eq!(pool.request_if_low(write_position(90, 0)), None);
     }
 
     #[test]
     fn released_segments_count_only_if_a_spare_exists() {
         let mut pool = SegmentPool::new([SegmentId(3)].into(), 9);
         pool.release(SegmentId(1), BatchNumber(7));
-        assert_eq!(pool.replenish(write_position(4, 0)), None);
+        assert_eq!(pool.request_if_low(write_position(4, 0)), None);
         assert_eq!(pool.take_spare(), Some(SegmentId(3)));
         assert!(pool.spare_count() == 0);
-        let wanted = pool.replenish(write_position(5, SEGMENT_BYTES));
+        let wanted = pool.request_if_low(write_position(5, SEGMENT_BYTES));
         assert_eq!(wanted, Some(SegmentId(9)), "until it is known to be free");
         pool.recycle(BatchNumber(7));
         assert_eq!(pool.take_spare(), Some(SegmentId(1)));
@@ -248,9 +251,9 @@ mod tests {
     #[test]
     fn a_file_that_could_not_be_made_is_asked_for_again() {
         let mut pool = SegmentPool::new(VecDeque::new(), 0);
-        assert_eq!(pool.replenish(write_position(0, 0)), Some(SegmentId(0)));
+        assert_eq!(pool.request_if_low(write_position(0, 0)), Some(SegmentId(0)));
         pool.segment_creation_failed(SegmentId(0));
         assert_eq!(pool.requested_segment(), None);
-        assert_eq!(pool.replenish(write_position(0, 0)), Some(SegmentId(0)));
+        assert_eq!(pool.request_if_low(write_position(0, 0)), Some(SegmentId(0)));
     }
 }

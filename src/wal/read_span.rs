@@ -85,7 +85,7 @@ impl SegmentReadRange {
     }
 
     pub(super) fn last_index(&self) -> Index {
-        self.wanted_entries.last().expect("at least one").entry_run.last()
+        self.wanted_entries.last().expect("at least one").entry_run.last_index()
     }
 
     /// Decodes the wanted entries from `bytes`. Each group's entries are in order.
@@ -119,7 +119,9 @@ impl SegmentReadRange {
             segment: self.segment,
             offset: self.offset + part.offset as u64,
             batch: run.batch,
-            entries: (run.first_index.0..=run.last().0).map(|i| (part.group, Index(i))).collect(),
+            entries: (run.first_index.0..=run.last_index().0)
+                .map(|i| (part.group, Index(i)))
+                .collect(),
         }
     }
 }
@@ -147,7 +149,8 @@ impl BatchEntries {
                 | Record::LossRepaired => {}
             }
         }
-        let (group, first, last) = (self.group, self.entry_run.first_index, self.entry_run.last());
+        let (group, first, last) =
+            (self.group, self.entry_run.first_index, self.entry_run.last_index());
         let wanted = entries.split_off(&first).into_values().take_while(|e| e.index <= last);
         let wanted: Vec<_> = wanted.collect();
         let complete = wanted.len() as u64 == last.0 + 1 - first.0;

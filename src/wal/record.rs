@@ -98,7 +98,7 @@ pub(super) enum Record {
 }
 
 impl GroupRecord {
-    pub(super) fn length(&self) -> usize {
+    pub(super) fn encoded_len(&self) -> usize {
         DESCRIPTOR_BYTES + self.payload().len()
     }
 
@@ -145,7 +145,7 @@ impl GroupRecord {
             let length = u32::try_from(entry.payload.len()).expect("an entry fits a segment");
             bytes[AT_ENTRY_KIND] = entry.kind;
             put_at(&mut bytes, AT_TIMESTAMP, &entry.timestamp.0.to_le_bytes());
-            put_at(&mut bytes, AT_LENGTH, &length.to_le_bytes());
+            put_at(&mut bytes, AT_PAYLOAD_LENGTH, &length.to_le_bytes());
         }
         // A wrong length would shift the payloads of all later records, under a valid checksum.
         assert_eq!(RecordDescriptor(&bytes).payload_length(), self.payload().len(), "kind {kind}");
@@ -177,7 +177,7 @@ impl RecordDescriptor<'_> {
     }
 
     pub(super) fn payload_length(self) -> usize {
-        u32_at(self.0, AT_LENGTH) as usize
+        u32_at(self.0, AT_PAYLOAD_LENGTH) as usize
     }
 
     /// Decodes the record. Returns `None` if its kind is unknown.
@@ -258,8 +258,8 @@ const AT_ENTRY_KIND: usize = 5;
 const AT_TERM: usize = 8;
 const AT_INDEX: usize = 16;
 const AT_TIMESTAMP: usize = 24;
-const AT_LENGTH: usize = 32;
-const _: () = assert!(AT_LENGTH + size_of::<u32>() <= DESCRIPTOR_BYTES);
+const AT_PAYLOAD_LENGTH: usize = 32;
+const _: () = assert!(AT_PAYLOAD_LENGTH + size_of::<u32>() <= DESCRIPTOR_BYTES);
 
 const KIND_ENTRY: u8 = 1;
 const KIND_HARD_STATE: u8 = 2;

@@ -51,7 +51,7 @@ pub struct Recovery {
 struct BatchHeaderMaxima {
     durable_upto: BatchNumber,
     /// The first batch of the oldest segment still needed.
-    log_start: BatchNumber,
+    log_start_batch: BatchNumber,
     restart_count: u32,
 }
 
@@ -99,7 +99,7 @@ pub struct LogState {
     pub(super) segment_index: SegmentIndex,
     pub(super) write_head: Option<WriteHead>,
     pub(super) last_batch: BatchNumber,
-    pub(super) last_crc: u32,
+    pub(super) last_header_crc: u32,
     /// The last batch that the disk itself records as durable. Up to it, damage can be told from an unfinished write.
     pub(super) logged_durable_upto: BatchNumber,
     /// The number of the log's last non-empty batch.
@@ -208,7 +208,7 @@ impl Recovery {
     /// Returns the log's first segment. If several segments start with the same batch number, the older ones were
     /// abandoned, so the newest is returned.
     fn first_segment(&self) -> Option<SegmentId> {
-        let start = self.header_maxima.log_start;
+        let start = self.header_maxima.log_start_batch;
         let begins = |segment: &&SegmentId| self.headers[*segment].first_batch == start;
         self.replayed_segments.iter().rfind(begins).copied()
     }
@@ -281,7 +281,7 @@ impl Recovery {
             begins.map(|header| header.sequence).max()
         };
         let precedes = |first| Some(header.sequence) < newest(first);
-        if precedes(maxima.log_start) || precedes(header.first_batch) {
+        if precedes(maxima.log_start_batch) || precedes(header.first_batch) {
             return;
         }
         if self.batch_chains.is_empty() {
@@ -297,7 +297,8 @@ impl Recovery {
         // A gap need not be an error: a log that once lost its newest batches continued from the last intact one, and
         // may have reused their segment. So check which batch this segment follows.
         let preamble = Batch::parse(&bytes[BLOCK..], header.salt);
-        let follows_another = preamble.is_some_and(|it| it.header.prev_crc != chain.last_crc);
+        let follows_another =
+            preamble.is_some_and(|it| it.header.prev_crc != chain.last_header_crc);
         if is_missing && behind && follows_another {
             chain.replay_error = Some(LogError::MissingSegment { start: chain.last_batch.next() });
             return;
@@ -374,7 +375,7 @@ impl Recovery {
     /// # Errors
     /// If anything that was durable is damaged or missing.
     pub fn finish(mut self) -> Result<RecoveredLog, LogError> {
-        if self.header_maxima.log_start == BatchNumber(0) || self.first_batch_is_torn() {
+        if self.header_maxima.log_start_batch == BatchNumber(0) || self.first_batch_is_torn() {
             return self.finish_empty_log();
         }
         let mut chain = self.take_verified_batch_chain()?;
@@ -409,7 +410,7 @@ impl Recovery {
             chain.mark_batches_lost(segment, offset, upto.0);
             chain.last_batch = upto;
             chain.write_head = None;
-        } else if let Some((segment, offset)) = chain.damaged_next_batch {
+        } else if let Some((segment, offset)) = chain.damaged_next_batch_at {
             chain.mark_batches_lost(segment, offset, chain.last_batch.next().0);
             chain.write_head = None;
         }
@@ -422,7 +423,7 @@ impl Recovery {
         let is_first = |segment: &&SegmentId| self.headers[*segment].first_batch == first;
         let segment = self.replayed_segments.iter().rfind(is_first);
         let is_chained = |id| self.batch_chains.iter().any(|chain| chain.contains_segment(id));
-        self.header_maxima.log_start == first
+        self.header_maxima.log_start_batch == first
             && self.header_maxima.durable_upto < first
             && !segment.is_some_and(|&id| is_chained(id))
     }
@@ -439,7 +440,7 @@ impl Recovery {
 
     /// Takes the sequence of checksum-linked batches that is the current log, after checking that it is complete.
     fn take_verified_batch_chain(&mut self) -> Result<BatchChain, LogError> {
-        let start = self.header_maxima.log_start;
+        let start = self.header_maxima.log_start_batch;
         let first = self.first_segment().ok_or(LogError::MissingSegment { start })?;
         let position = self.batch_chains.iter().position(|chain| chain.contains_segment(first));
         let Some(position) = position else {
@@ -491,7 +492,7 @@ impl Recovery {
             logged_durable_upto: self.header_maxima.durable_upto,
             damage_ids: Vec::new(),
             last_batch: chain.last_batch,
-            last_crc: chain.last_crc,
+            last_header_crc: chain.last_header_crc,
             last_data_batch: chain.last_data_batch,
             write_head: chain.write_head,
             segment_index: chain.segment_index,
@@ -516,7 +517,7 @@ fn flag_groups_with_lost_votes(
 impl BatchHeaderMaxima {
     fn raise_from_batch_header(&mut self, batch: &Batch<'_>) {
         self.durable_upto = self.durable_upto.max(batch.header.durable_upto);
-        self.log_start = self.log_start.max(batch.header.log_start);
+        self.log_start_batch = self.log_start_batch.max(batch.header.log_start);
         self.restart_count = self.restart_count.max(batch.header.restart_count);
     }
 }

@@ -15,7 +15,7 @@ const CREATE_RETRY_DELAY: Micros = Micros::from_secs(1);
 
 /// Wraps the `Log` methods that deal with new segment files, to decide when to create one and whether the disk is full.
 #[derive(Debug, Default)]
-pub struct DiskReserve {
+pub struct DiskSpaceTracker {
     /// Whether the log has no spare segment and failed to create one. Cleared once a spare is ready or not needed.
     is_full: bool,
     /// Whether a segment or snapshot ran out of disk space. Cleared when a segment is created or no longer needed.
@@ -27,7 +27,7 @@ pub struct DiskReserve {
     yields_to_snapshot: bool,
 }
 
-impl DiskReserve {
+impl DiskSpaceTracker {
     /// Whether the log cannot grow beyond its current segment.
     #[inline]
     pub fn is_full(&self) -> bool {
@@ -42,7 +42,7 @@ impl DiskReserve {
 
     /// Whether the disk is full and under half a segment of log space is left, which is kept for terms and votes.
     #[inline]
-    pub fn is_low(&self, log: &Log) -> bool {
+    pub fn is_critically_low(&self, log: &Log) -> bool {
         self.is_full && free_bytes_after_staged(log) < log.segment_bytes() / 2
     }
 
@@ -108,7 +108,7 @@ mod tests {
     use crate::{LogConfig, LogOwner};
 
     fn next_segment_to_create(
-        reserve: &mut DiskReserve,
+        reserve: &mut DiskSpaceTracker,
         log: &mut Log,
         now: Time,
     ) -> Option<SegmentId> {
@@ -118,9 +118,9 @@ mod tests {
     }
 
     /// Returns a log with one spare, where creating a second spare failed at time 0.
-    fn log_short_of_space() -> (DiskReserve, Log) {
-        let config = LogConfig { owner: LogOwner::default(), segment_bytes: 1 << 20, seed: 1 };
-        let (mut reserve, mut log) = (DiskReserve::default(), Log::new(config));
+    fn log_short_of_space() -> (DiskSpaceTracker, Log) {
+        let config = LogConfig { owner: LogOwner::default(), segment_bytes: 1 << 20, salt_seed: 1 };
+        let (mut reserve, mut log) = (DiskSpaceTracker::default(), Log::new(config));
         let first =
             next_segment_to_create(&mut reserve, &mut log, Time(0)).expect("a first segment");
         reserve.segment_ready(&mut log, first);
@@ -142,7 +142,9 @@ mod tests {
         assert_eq!(next_segment_to_create(reserve, log, Time(2)), None);
         let retry_at = Time(1) + CREATE_RETRY_DELAY;
         assert_eq!(next_segment_to_create(reserve, log, retry_at), Some(segment));
-        assert!(reserve.is_nearly_full(log) && reserve.is_full() && !reserve.is_low(log));
+        assert!(
+            reserve.is_nearly_full(log) && reserve.is_full() && !reserve.is_critically_low(log)
+        );
         reserve.segment_ready(log, segment);
         assert!(!reserve.is_nearly_full(log) && !reserve.is_full());
     }

@@ -119,7 +119,7 @@ impl SegmentIndex {
     }
 
     /// Records the position of `batch` in the last segment.
-    pub(super) fn record_extent(&mut self, batch: BatchNumber, extent: Extent) {
+    pub(super) fn record_batch_extent(&mut self, batch: BatchNumber, extent: Extent) {
         let current = self.segments.back_mut().expect("a batch lies in a segment");
         current.batch_extents.push(current.first_batch, batch, extent);
     }
@@ -131,7 +131,7 @@ impl SegmentIndex {
     }
 
     /// Returns the oldest batch still needed. Earlier batches may be gone.
-    pub(super) fn log_start(&self) -> BatchNumber {
+    pub(super) fn log_start_batch(&self) -> BatchNumber {
         self.segments.front().expect("a batch lies in a segment").first_batch
     }
 
@@ -162,14 +162,14 @@ impl SegmentIndex {
                 let is_needed = index > group_state.snapshot_index;
                 self.record_entry(group, batch, index, replaces);
                 if is_needed {
-                    self.pin_last_segment(group, index, written.length());
+                    self.pin_last_segment(group, index, written.encoded_len());
                 }
             }
             Record::EntryCopy(entry) if group_state.is_entry_dropped(entry.index) => {
                 return Ok(false);
             }
             Record::EntryCopy(entry) => {
-                self.record_entry_copy(group, batch, entry.index, written.length());
+                self.record_entry_copy(group, batch, entry.index, written.encoded_len());
             }
             Record::HardState(state) => group_state.hard_state = Some(*state),
             Record::RepeatedReset(mark) if group_state.was_reset_to_snapshot(*mark) => {
@@ -246,7 +246,7 @@ impl SegmentIndex {
         if index > self.snapshot_index(group) {
             self.pin_last_segment(group, index, bytes);
         }
-        let Some(at) = before.map(|before| self.segment_of(before)) else { return };
+        let Some(at) = before.map(|before| self.segment_position_of(before)) else { return };
         // The group needs the old segment until its last entry there has been copied, so recheck only after that entry.
         if self.segments[at].pinning_groups.get(&group).is_some_and(|pin| pin.last == index) {
             self.recompute_last_needed_entry(at, group, index);
@@ -264,7 +264,7 @@ impl SegmentIndex {
     /// Recomputes the last entry that the group needs in segment `at`, after its entries from `from` on were dropped or
     /// moved.
     fn recompute_last_needed_entry(&mut self, at: usize, group: GroupId, from: Index) {
-        let (batches, trimmed) = (self.batch_range(at), self.snapshot_index(group));
+        let (batches, trimmed) = (self.batches_of_segment(at), self.snapshot_index(group));
         let held = &mut self.segments[at].pinning_groups;
         let Some(pin) = held.get_mut(&group).filter(|pin| pin.last >= from) else { return };
         let locations = self.locations.get(&group);
@@ -279,11 +279,11 @@ impl SegmentIndex {
     }
 
     /// Returns the position in `segments` of the segment that contains `batch`.
-    fn segment_of(&self, batch: BatchNumber) -> usize {
+    fn segment_position_of(&self, batch: BatchNumber) -> usize {
         self.segments.partition_point(|segment| segment.first_batch <= batch) - 1
     }
 
-    fn batch_range(&self, at: usize) -> Range<BatchNumber> {
+    fn batches_of_segment(&self, at: usize) -> Range<BatchNumber> {
         let next = self.segments.get(at + 1).map(|next| next.first_batch);
         self.segments[at].first_batch..next.unwrap_or(BatchNumber(u64::MAX))
     }
@@ -324,11 +324,11 @@ impl SegmentIndex {
 
     /// Of the oldest segments, which are freed together, returns the first that a group still needs, or the very oldest
     /// if none is needed. Never returns the segment being written.
-    pub(super) fn oldest_segment(&self) -> Option<&Segment> {
-        self.oldest_segment_position().map(|at| &self.segments[at])
+    pub(super) fn oldest_needed_segment(&self) -> Option<&Segment> {
+        self.oldest_needed_position().map(|at| &self.segments[at])
     }
 
-    fn oldest_segment_position(&self) -> Option<usize> {
+    fn oldest_needed_position(&self) -> Option<usize> {
         let mut next = self.segments.iter().take(self.next_release_segment_count());
         let at = next.position(|segment| !segment.pinning_groups.is_empty()).unwrap_or_default();
         (at + 1 < self.segments.len()).then_some(at)
@@ -346,9 +346,9 @@ impl SegmentIndex {
     }
 
     /// Returns how many of the newest segments cannot be released because of a `retain_entries` request.
-    pub(super) fn retained_segments(&self) -> usize {
+    pub(super) fn retained_segment_count(&self) -> usize {
         let from = self.retain_from_batch.filter(|_| !self.segments.is_empty());
-        from.map_or(0, |batch| self.segments.len() - self.segment_of(batch))
+        from.map_or(0, |batch| self.segments.len() - self.segment_position_of(batch))
     }
 
     /// Removes and returns the oldest segment, if no group needs it and the records that freed it are durable.
@@ -358,7 +358,7 @@ impl SegmentIndex {
         durable: BatchNumber,
     ) -> Option<SegmentId> {
         let together = self.next_release_segment_count();
-        if self.segments.len() < together + self.retained_segments().max(1) {
+        if self.segments.len() < together + self.retained_segment_count().max(1) {
             return None;
         }
         for segment in self.segments.iter_mut().take(together) {
@@ -379,7 +379,7 @@ impl SegmentIndex {
     /// was stored only in the dropped segments.
     pub(super) fn drop_segments_before(&mut self, first: SegmentId) -> VecMap<GroupId, Index> {
         while self.segments.pop_front_if(|oldest| oldest.id != first).is_some() {}
-        let before = BatchNumber(0)..self.log_start();
+        let before = BatchNumber(0)..self.log_start_batch();
         let last = |(&group, locations): (&GroupId, &EntryLocations)| {
             Some((group, locations.last_entry_in_batches(before.clone(), Index::ZERO)?))
         };
@@ -437,7 +437,7 @@ impl SegmentIndex {
             // Stop at an entry in an earlier batch than its (rewritten) predecessor, because reads only go forwards.
             runs.scan((from, BatchNumber(0)), move |(next, batch), run| {
                 let follows = run.first_index == *next && (*batch..=durable).contains(&run.batch);
-                (*next, *batch) = (run.last().next(), run.batch);
+                (*next, *batch) = (run.last_index().next(), run.batch);
                 follows.then_some((group, run))
             })
         };
@@ -464,14 +464,14 @@ impl SegmentIndex {
     pub(super) fn log_bytes_since_entry(&self, group: GroupId, from: Index) -> Option<u64> {
         let first = self.locations.get(&group)?.entry_runs_from(from).next()?;
         let (_, extent) = self.locate_batch(first.batch);
-        let segments = self.segments.range(self.segment_of(first.batch)..);
+        let segments = self.segments.range(self.segment_position_of(first.batch)..);
         let ends: u64 = segments.map(|segment| segment.batch_extents.last_batch_end_offset()).sum();
         Some(ends.saturating_sub(extent.offset))
     }
 
     /// Returns the segment and position of a batch that contains entries.
     fn locate_batch(&self, batch: BatchNumber) -> (&Segment, Extent) {
-        let segment = &self.segments[self.segment_of(batch)];
+        let segment = &self.segments[self.segment_position_of(batch)];
         let extent = segment.batch_extents.find(segment.first_batch, batch);
         (segment, extent.unwrap_or_else(|| panic!("batch {batch} was not placed")))
     }
@@ -488,7 +488,8 @@ impl SegmentIndex {
 
     /// Appends the groups that need the oldest segment, ordered by id.
     pub(super) fn groups_pinning_oldest(&self, out: &mut Vec<GroupPinningOldestSegment>) {
-        let held = self.oldest_segment().into_iter().flat_map(|oldest| &oldest.pinning_groups);
+        let held =
+            self.oldest_needed_segment().into_iter().flat_map(|oldest| &oldest.pinning_groups);
         for (&group, &SegmentPin { last, entry_bytes }) in held {
             out.push(GroupPinningOldestSegment { group, last, bytes_to_rewrite: entry_bytes });
         }
@@ -501,9 +502,9 @@ impl SegmentIndex {
         from: BatchNumber,
         bytes_max: usize,
     ) -> Option<SegmentReadRange> {
-        let at = self.oldest_segment_position()?;
+        let at = self.oldest_needed_position()?;
         let oldest = &self.segments[at];
-        let mut batches = self.batch_range(at);
+        let mut batches = self.batches_of_segment(at);
         batches.start = batches.start.max(from);
         let mut needed = VecMap::new();
         for &group in oldest.pinning_groups.keys() {

@@ -48,26 +48,32 @@ pub enum SnapshotError {
 /// [`Self::encode_footer`] once. Every part's length is a multiple of eight.
 #[derive(Clone, Debug)]
 pub struct SnapshotWriter {
-    header: Vec<u8>,
+    encoded_header: Vec<u8>,
     chunk_count: u64,
     content_bytes: u64,
     /// A running checksum over the checksums of the parts written so far.
-    crc: u32,
+    sections_crc: u32,
     /// Whether the footer has been written. Readers reject any data after it.
     is_footer_written: bool,
 }
 
 impl SnapshotWriter {
     /// Creates a writer for the snapshot that `header` describes.
-    pub fn new(header: &SnapshotHeader) -> Self {
-        let header = encode_header(header);
-        let crc = crc32c(&header[AT_CRC..CRC_INPUT_START]);
-        Self { header, chunk_count: 0, content_bytes: 0, crc, is_footer_written: false }
+    pub fn new(encoded_header: &SnapshotHeader) -> Self {
+        let encoded_header = encode_header(encoded_header);
+        let sections_crc = crc32c(&encoded_header[AT_CRC..CRC_INPUT_START]);
+        Self {
+            encoded_header,
+            chunk_count: 0,
+            content_bytes: 0,
+            sections_crc,
+            is_footer_written: false,
+        }
     }
 
     /// Returns the encoded header, which starts the file.
     pub fn encoded_header(&self) -> Vec<u8> {
-        self.header.clone()
+        self.encoded_header.clone()
     }
 
     /// Encodes `bytes` as the next chunk.
@@ -81,7 +87,7 @@ impl SnapshotWriter {
         let crc = crc32c_append(crc32c(&length), bytes).to_le_bytes();
         self.chunk_count += 1;
         self.content_bytes += bytes.len() as u64;
-        self.crc = crc32c_append(self.crc, &crc);
+        self.sections_crc = crc32c_append(self.sections_crc, &crc);
 
         let mut part =
             Vec::with_capacity(CHUNK_HEADER_BYTES + bytes.len().next_multiple_of(ALIGNMENT));
@@ -97,10 +103,10 @@ impl SnapshotWriter {
         self.is_footer_written = true;
         let mut part = vec![0; FOOTER_BYTES];
         put_at(&mut part, AT_FOOTER_TAG, &FOOTER_TAG.to_le_bytes());
-        put_at(&mut part, AT_FOOTER_CHUNKS, &self.chunk_count.to_le_bytes());
+        put_at(&mut part, AT_FOOTER_CHUNK_COUNT, &self.chunk_count.to_le_bytes());
         put_at(&mut part, AT_FOOTER_CONTENT_BYTES, &self.content_bytes.to_le_bytes());
-        put_at(&mut part, AT_FOOTER_SECTIONS_CRC, &self.crc.to_le_bytes());
-        let crc = crc32c(&part[AT_FOOTER_CHUNKS..]);
+        put_at(&mut part, AT_FOOTER_SECTIONS_CRC, &self.sections_crc.to_le_bytes());
+        let crc = crc32c(&part[AT_FOOTER_CHUNK_COUNT..]);
         put_at(&mut part, AT_FOOTER_CRC, &crc.to_le_bytes());
         part
     }
@@ -212,7 +218,7 @@ struct SectionParser {
     /// The file offset of the next chunk or footer.
     offset: usize,
     /// A running checksum over the checksums of the parts parsed so far.
-    crc: u32,
+    sections_crc: u32,
     chunk_count: u64,
     content_bytes: u64,
 }
@@ -220,7 +226,7 @@ struct SectionParser {
 impl SectionParser {
     fn parse_header(&mut self, bytes: &[u8]) -> Result<SnapshotHeader, SnapshotError> {
         let (header, end) = decode_header(bytes)?;
-        self.crc = crc32c(&bytes[AT_CRC..CRC_INPUT_START]);
+        self.sections_crc = crc32c(&bytes[AT_CRC..CRC_INPUT_START]);
         self.offset = end;
         Ok(header)
     }
@@ -235,7 +241,7 @@ impl SectionParser {
             return Ok(Section::Footer);
         }
         let chunk = read_chunk(bytes, offset, tag as usize)?;
-        self.crc = crc32c_append(self.crc, &part[4..]);
+        self.sections_crc = crc32c_append(self.sections_crc, &part[4..]);
         self.chunk_count += 1;
         self.content_bytes += chunk.len() as u64;
         self.offset += CHUNK_HEADER_BYTES + chunk.len().next_multiple_of(ALIGNMENT);
@@ -245,10 +251,10 @@ impl SectionParser {
     fn parse_footer(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         let offset = self.offset;
         let footer = bytes.get(..FOOTER_BYTES).ok_or(SnapshotError::Truncated { offset })?;
-        let right = crc32c(&footer[AT_FOOTER_CHUNKS..]) == u32_at(footer, AT_FOOTER_CRC)
-            && u64_at(footer, AT_FOOTER_CHUNKS) == self.chunk_count
+        let right = crc32c(&footer[AT_FOOTER_CHUNK_COUNT..]) == u32_at(footer, AT_FOOTER_CRC)
+            && u64_at(footer, AT_FOOTER_CHUNK_COUNT) == self.chunk_count
             && u64_at(footer, AT_FOOTER_CONTENT_BYTES) == self.content_bytes
-            && u32_at(footer, AT_FOOTER_SECTIONS_CRC) == self.crc;
+            && u32_at(footer, AT_FOOTER_SECTIONS_CRC) == self.sections_crc;
         if !right && !is_planted(PlantedBug::FooterUnchecked) {
             return Err(SnapshotError::Damaged { offset });
         }
@@ -288,7 +294,7 @@ const FOOTER_TAG: u32 = u32::MAX;
 
 const AT_FOOTER_TAG: usize = 0;
 const AT_FOOTER_CRC: usize = 4;
-const AT_FOOTER_CHUNKS: usize = 8;
+const AT_FOOTER_CHUNK_COUNT: usize = 8;
 const AT_FOOTER_CONTENT_BYTES: usize = 16;
 const AT_FOOTER_SECTIONS_CRC: usize = 24;
 const FOOTER_BYTES: usize = 32;

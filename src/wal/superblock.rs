@@ -34,7 +34,7 @@ pub struct Superblock {
     /// The random seed for the checksum salts of all cores' log segments. It applies to the logs of this `generation`.
     pub segment_salt_seed: u64,
     /// The version of the rule that assigns groups to cores: [`Superblock::CORE_MAPPING_VERSION`] or older.
-    pub core_mapping: u8,
+    pub core_mapping_version: u8,
 }
 
 /// Why a superblock cannot be read.
@@ -94,11 +94,11 @@ impl Superblock {
         put_at(&mut bytes, AT_NODE, &self.node.0.to_le_bytes());
         put_at(&mut bytes, AT_INCARNATION, &self.incarnation.0.to_le_bytes());
         put_at(&mut bytes, AT_SEGMENT_BYTES, &self.segment_bytes.to_le_bytes());
-        put_at(&mut bytes, AT_INITIAL_GROUPS, &self.initial_group_count.to_le_bytes());
+        put_at(&mut bytes, AT_INITIAL_GROUP_COUNT, &self.initial_group_count.to_le_bytes());
         put_at(&mut bytes, AT_CORE_COUNT, &self.core_count.to_le_bytes());
         put_at(&mut bytes, AT_GENERATION, &self.generation.to_le_bytes());
         put_at(&mut bytes, AT_SALT_SEED, &self.segment_salt_seed.to_le_bytes());
-        (bytes[AT_COPY_NUMBER], bytes[AT_CORE_MAPPING]) = (slot, self.core_mapping);
+        (bytes[AT_COPY_NUMBER], bytes[AT_CORE_MAPPING_VERSION]) = (slot, self.core_mapping_version);
         let crc = crc32c(&bytes[CRC_INPUT_START..]);
         put_at(&mut bytes, AT_CRC, &crc.to_le_bytes());
         assert_eq!(Self::decode_copy(&bytes, slot), Ok(Some(*self)), "does not read back");
@@ -109,7 +109,7 @@ impl Superblock {
     pub fn log_config(&self, core: CoreId) -> LogConfig {
         let Self { cluster, node, incarnation, segment_bytes, segment_salt_seed, .. } = *self;
         let owner = LogOwner { cluster, node, incarnation, core };
-        LogConfig { owner, segment_bytes, seed: segment_salt_seed }
+        LogConfig { owner, segment_bytes, salt_seed: segment_salt_seed }
     }
 
     /// Reads both slots (each as found; short or empty counts as damaged). Returns the newest
@@ -163,11 +163,11 @@ impl Superblock {
             node: NodeId(u64_at(bytes, AT_NODE)),
             incarnation: Incarnation(u64_at(bytes, AT_INCARNATION)),
             segment_bytes: u64_at(bytes, AT_SEGMENT_BYTES),
-            initial_group_count: u32_at(bytes, AT_INITIAL_GROUPS),
+            initial_group_count: u32_at(bytes, AT_INITIAL_GROUP_COUNT),
             core_count: u16_at(bytes, AT_CORE_COUNT),
             generation: u32_at(bytes, AT_GENERATION),
             segment_salt_seed: u64_at(bytes, AT_SALT_SEED),
-            core_mapping: bytes[AT_CORE_MAPPING],
+            core_mapping_version: bytes[AT_CORE_MAPPING_VERSION],
         }))
     }
 
@@ -196,10 +196,10 @@ const AT_CLUSTER: usize = 24;
 const AT_NODE: usize = 32;
 const AT_INCARNATION: usize = 40;
 const AT_SEGMENT_BYTES: usize = 48;
-const AT_INITIAL_GROUPS: usize = 56;
+const AT_INITIAL_GROUP_COUNT: usize = 56;
 const AT_CORE_COUNT: usize = 60;
 const AT_COPY_NUMBER: usize = 62;
-const AT_CORE_MAPPING: usize = 63;
+const AT_CORE_MAPPING_VERSION: usize = 63;
 const AT_GENERATION: usize = 64;
 const AT_SALT_SEED: usize = 72;
 
@@ -218,7 +218,7 @@ mod tests {
             segment_bytes: 64 << 20,
             generation: 5,
             segment_salt_seed: 0xA1B2_C3D4_E5F6_0718,
-            core_mapping: Superblock::CORE_MAPPING_VERSION,
+            core_mapping_version: Superblock::CORE_MAPPING_VERSION,
         }
     }
 

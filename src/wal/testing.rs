@@ -16,14 +16,18 @@ use crate::{
 const SECTOR_BYTES: usize = 512;
 
 /// Returns an arbitrary, fixed owner of a log.
-pub fn log_owner() -> LogOwner {
+pub fn sample_log_owner() -> LogOwner {
     let (cluster, node) = (ClusterId(0xC1), NodeId(2));
     LogOwner { cluster, node, incarnation: Incarnation(3), core: CoreId(1) }
 }
 
 /// Returns the configuration of a log whose segments have `segment_blocks` blocks.
 pub fn test_config(segment_blocks: u64) -> LogConfig {
-    LogConfig { owner: log_owner(), segment_bytes: segment_blocks * BLOCK as u64, seed: 0x5EED }
+    LogConfig {
+        owner: sample_log_owner(),
+        segment_bytes: segment_blocks * BLOCK as u64,
+        salt_seed: 0x5EED,
+    }
 }
 
 /// A simulated disk: segment files, and in-flight writes that a power loss may discard.
@@ -52,7 +56,7 @@ impl Disk {
     /// Performs all of `writes`, in order.
     pub fn perform_writes(&mut self, log: &mut Log, writes: &mut Vec<SegmentWrite>) {
         for write in writes.drain(..) {
-            self.apply(&write, |_| true);
+            self.write_sectors(&write, |_| true);
             log.write_completed(write.id);
         }
     }
@@ -71,19 +75,19 @@ impl Disk {
     /// Completes the write at `position` of those in flight.
     pub fn complete_write(&mut self, position: usize) -> WriteId {
         let write = self.pending_writes.swap_remove(position);
-        self.apply(&write, |_| true);
+        self.write_sectors(&write, |_| true);
         write.id
     }
 
     /// Simulates a power loss. `survives` decides for each sector in flight whether it reached the disk.
     pub fn lose_power(&mut self, mut survives: impl FnMut() -> bool) {
         for write in std::mem::take(&mut self.pending_writes) {
-            self.apply(&write, |_| survives());
+            self.write_sectors(&write, |_| survives());
         }
     }
 
     /// Stores each sector of `write` for whose number `survives` returns true.
-    pub fn apply(&mut self, write: &SegmentWrite, mut survives: impl FnMut(usize) -> bool) {
+    pub fn write_sectors(&mut self, write: &SegmentWrite, mut survives: impl FnMut(usize) -> bool) {
         assert!(write.offset.is_multiple_of(BLOCK as u64));
         assert!(write.bytes.len().is_multiple_of(BLOCK));
         let start = usize::try_from(write.offset).expect("it fits in memory");

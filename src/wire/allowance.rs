@@ -153,7 +153,7 @@ mod tests {
     use crate::frame::append_frame;
     use crate::tests::encode_aligned;
 
-    const SOFT_LIMIT: MaxmemoryLimit = MaxmemoryLimit {
+    const SAMPLE_SOFT_LIMIT: MaxmemoryLimit = MaxmemoryLimit {
         bytes_max: 9,
         counts_keys_without_ttl: true,
         counts_keys_with_ttl: true,
@@ -167,7 +167,8 @@ mod tests {
         append_frame(FrameKind::Write, b"commands", &mut payload);
         assert_eq!(StateSizeLimitView::from_entry(&AlignedBuf::copy_of(&payload)), None);
         encode_size_limit(5, Defer, None, empty(), &mut payload);
-        let data = Some(MaxmemoryLimit { bytes_max: 7, counts_keys_with_ttl: false, ..SOFT_LIMIT });
+        let data =
+            Some(MaxmemoryLimit { bytes_max: 7, counts_keys_with_ttl: false, ..SAMPLE_SOFT_LIMIT });
         encode_size_limit(u64::MAX, Reject, data, members.into_iter(), &mut payload);
         append_frame(FrameKind::Write, b"more", &mut payload);
         let payload = AlignedBuf::copy_of(&payload);
@@ -187,10 +188,10 @@ mod tests {
         let frame = encode_aligned(|out| encode_size_limit(0x0102, Reject, None, members(), out));
         assert_eq!(frame[4], 66);
         assert_eq!(frame[16..], [2, 1, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 3, 0, 128, 30]);
-        let data = Some(MaxmemoryLimit { is_hard: true, ..SOFT_LIMIT });
+        let data = Some(MaxmemoryLimit { is_hard: true, ..SAMPLE_SOFT_LIMIT });
         let frame = encode_aligned(|out| encode_size_limit(1, Defer, data, members(), out));
         assert_eq!(frame[24..40], [14, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 3, 0, 128, 30]);
-        let data = Some(SOFT_LIMIT);
+        let data = Some(SAMPLE_SOFT_LIMIT);
         let frame =
             encode_aligned(|out| encode_size_limit(1, DeferAndRenewLocks, data, empty(), out));
         assert_eq!(frame[24], 62);

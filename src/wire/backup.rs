@@ -15,13 +15,13 @@ pub const FETCH_SLOTS_MAX: usize = 1_024;
 pub const WRITE_PAUSE_MAX: Micros = Micros::from_secs(1);
 
 /// How long a core keeps a group's in-memory snapshots after the backup's last request for that group.
-pub const SNAPSHOT_LIFETIME: Micros = Micros::from_secs(120);
+pub const SNAPSHOT_IDLE_TIMEOUT: Micros = Micros::from_secs(120);
 
 /// A request to one replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupRequest {
     /// The request ID, which the reply echoes.
-    pub request: u64,
+    pub request_id: u64,
     /// The replica's group.
     pub group: GroupId,
     /// The backup's ID.
@@ -40,13 +40,13 @@ pub enum BackupStep {
         proposal_pause: Micros,
     },
     /// Resume proposing after a `PinSnapshot`.
-    Resume {
+    ResumeProposals {
         /// The replica keeps the snapshot that it just took for the backup only if the snapshot has this log index.
         snapshot_index_to_keep: Option<Index>,
     },
     /// Requests slot data from the replica's newest snapshot. The response is a [`FetchReply`].
     Fetch(FetchRequest),
-    /// Keep only the newest snapshots, for another [`SNAPSHOT_LIFETIME`].
+    /// Keep only the newest snapshots, for another [`SNAPSHOT_IDLE_TIMEOUT`].
     KeepSnapshots {
         /// The number of snapshots to keep.
         count: u8,
@@ -70,7 +70,7 @@ impl BackupRequest {
     /// Appends the request's frame to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         append_frame_with(FrameKind::Backup, out, |out| {
-            out.extend(self.request.to_le_bytes());
+            out.extend(self.request_id.to_le_bytes());
             out.extend(self.group.0.to_le_bytes());
             out.extend(self.backup_id.to_le_bytes());
             self.step.encode(out);
@@ -83,8 +83,8 @@ impl BackupRequest {
     /// If the frame is not a valid backup request.
     pub fn parse(frame: &Frame<'_>) -> Result<Self, WireError> {
         let mut fields = FieldReader(frame.body_if_kind_matches(FrameKind::Backup)?);
-        let (request, group, backup_id) = (fields.u64()?, GroupId(fields.u32()?), fields.u64()?);
-        Ok(Self { request, group, backup_id, step: BackupStep::parse(fields)? })
+        let (request_id, group, backup_id) = (fields.u64()?, GroupId(fields.u32()?), fields.u64()?);
+        Ok(Self { request_id, group, backup_id, step: BackupStep::parse(fields)? })
     }
 }
 
@@ -92,7 +92,9 @@ impl BackupStep {
     fn encode(&self, out: &mut Vec<u8>) {
         let (kind, argument) = match self {
             Self::PinSnapshot { proposal_pause } => (1, proposal_pause.0),
-            Self::Resume { snapshot_index_to_keep: index } => (2, index.map_or(0, |it| it.0)),
+            Self::ResumeProposals { snapshot_index_to_keep: index } => {
+                (2, index.map_or(0, |it| it.0))
+            }
             Self::Fetch(fetch) => (3, fetch.index.0),
             Self::KeepSnapshots { count } => (4, u64::from(*count)),
         };
@@ -113,8 +115,8 @@ impl BackupStep {
     fn parse(mut fields: FieldReader<'_>) -> Result<Self, WireError> {
         Ok(match (fields.u8()?, fields.u64()?) {
             (1, pause) => Self::PinSnapshot { proposal_pause: Micros(pause) },
-            (2, 0) => Self::Resume { snapshot_index_to_keep: None },
-            (2, index) => Self::Resume { snapshot_index_to_keep: Some(Index(index)) },
+            (2, 0) => Self::ResumeProposals { snapshot_index_to_keep: None },
+            (2, index) => Self::ResumeProposals { snapshot_index_to_keep: Some(Index(index)) },
             (3, index) => {
                 let (bytes, next_chunk, pairs) = (fields.u32()?, fields.u64()?, fields.blob()?);
                 check_count("slots", pairs.len() / 10, FETCH_SLOTS_MAX)?;
@@ -138,18 +140,18 @@ pub struct PinnedSnapshotInfo {
     /// The wrapping sum of the content hashes of the snapshot's slots.
     pub content_hash: u64,
     /// Whether proposals are still paused.
-    pub is_paused: bool,
+    pub are_proposals_paused: bool,
     /// The slots that the group served.
-    pub served_slots: SlotOffsets,
+    pub served_slots: SlotClockOffsets,
     /// The slots that the group had frozen for migration to another group.
-    pub frozen_slots: SlotOffsets,
+    pub frozen_slots: SlotClockOffsets,
 }
 
 impl PinnedSnapshotInfo {
     /// Encodes the metadata of the pinned snapshot.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = [self.index.0, self.epoch, self.content_hash].map(u64::to_le_bytes).concat();
-        out.push(self.is_paused.into());
+        out.push(self.are_proposals_paused.into());
         self.served_slots.encode(&mut out);
         self.frozen_slots.encode(&mut out);
         out
@@ -165,9 +167,9 @@ impl PinnedSnapshotInfo {
             index: Index(fields.u64()?),
             epoch: fields.u64()?,
             content_hash: fields.u64()?,
-            is_paused: fields.u8()? != 0,
-            served_slots: SlotOffsets::parse(&mut fields)?,
-            frozen_slots: SlotOffsets::parse(&mut fields)?,
+            are_proposals_paused: fields.u8()? != 0,
+            served_slots: SlotClockOffsets::parse(&mut fields)?,
+            frozen_slots: SlotClockOffsets::parse(&mut fields)?,
         })
     }
 }
@@ -206,9 +208,9 @@ impl<'a> FetchReply<&'a [u8]> {
 
 /// Ascending slots, each with the offset in milliseconds that converts its expiries to wall time. Stored as ranges.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SlotOffsets(Vec<(Slot, Slot, i64)>);
+pub struct SlotClockOffsets(Vec<(Slot, Slot, i64)>);
 
-impl FromIterator<(Slot, i64)> for SlotOffsets {
+impl FromIterator<(Slot, i64)> for SlotClockOffsets {
     fn from_iter<I: IntoIterator<Item = (Slot, i64)>>(slots: I) -> Self {
         let mut runs: Vec<(Slot, Slot, i64)> = Vec::new();
         for (slot, ahead) in slots {
@@ -221,7 +223,7 @@ impl FromIterator<(Slot, i64)> for SlotOffsets {
     }
 }
 
-impl SlotOffsets {
+impl SlotClockOffsets {
     /// Returns each slot with its time offset in milliseconds.
     pub fn iter(&self) -> impl Iterator<Item = (Slot, i64)> {
         self.0.iter().flat_map(|&(first, last, ahead)| {
@@ -320,7 +322,7 @@ mod tests {
 
     fn round_trip(step: BackupStep, body_max: usize) -> Result<(), WireError> {
         let (request, mut out) =
-            (BackupRequest { request: 1, group: GroupId(2), backup_id: 3, step }, Vec::new());
+            (BackupRequest { request_id: 1, group: GroupId(2), backup_id: 3, step }, Vec::new());
         request.encode(&mut out);
         let frame = scan_trusted(&out).unwrap();
         let body = &frame.body[..frame.body.len().min(body_max)];
@@ -335,7 +337,7 @@ mod tests {
         };
         for step in [
             BackupStep::PinSnapshot { proposal_pause: Micros(4) },
-            BackupStep::Resume { snapshot_index_to_keep: Some(Index(4)) },
+            BackupStep::ResumeProposals { snapshot_index_to_keep: Some(Index(4)) },
             BackupStep::KeepSnapshots { count: 4 },
             fetch(FETCH_SLOTS_MAX),
         ] {

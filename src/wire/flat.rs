@@ -84,7 +84,9 @@ impl<'a> FlatTable<'a> {
         field: VOffsetT,
     ) -> Result<Option<&'a [[u8; SIZE]]>, WireError> {
         let Some(offset) = self.field_offset(field) else { return Ok(None) };
-        self.elements(offset).map(Some).ok_or_else(|| malformed_error("a vector leads out of it"))
+        self.vector_elements(offset)
+            .map(Some)
+            .ok_or_else(|| malformed_error("a vector leads out of it"))
     }
 
     /// Reads a vector that the schema requires.
@@ -125,7 +127,7 @@ impl<'a> FlatTable<'a> {
     }
 
     #[inline]
-    fn elements<const SIZE: usize>(&self, at: usize) -> Option<&'a [[u8; SIZE]]> {
+    fn vector_elements<const SIZE: usize>(&self, at: usize) -> Option<&'a [[u8; SIZE]]> {
         let offset = u32::from_le_bytes(bytes_at(self.table_bytes, at)?) as usize;
         let start = self.table_offset + at + offset;
         let count = u32::from_le_bytes(bytes_at(self.body, start)?) as usize;
@@ -136,7 +138,7 @@ impl<'a> FlatTable<'a> {
 }
 
 impl<'a> Field<'a> {
-    pub(super) const fn bytes(bytes: &'a [u8]) -> Self {
+    pub(super) const fn from_bytes(bytes: &'a [u8]) -> Self {
         Self::Vector { count: bytes.len(), bytes }
     }
 
@@ -156,7 +158,7 @@ impl<'a> Field<'a> {
 
     /// Returns the field's inline size in the table.
     #[inline]
-    const fn size(&self) -> usize {
+    const fn inline_size(&self) -> usize {
         match self {
             Self::Absent => 0,
             Self::U8(_) => 1,
@@ -194,17 +196,17 @@ fn write_flat_body<const FIELDS: usize>(fields: &[Field<'_>; FIELDS], out: &mut 
     let body = out.len();
     let vtable = 2 * size_of::<VOffsetT>() + FIELDS * size_of::<VOffsetT>();
     let start = align_for_4_byte_prefix(ROOT_OFFSET_BYTES + vtable);
-    let all = |size| size * fields.iter().filter(|field| field.size() == size).count();
+    let all = |size| size * fields.iter().filter(|field| field.inline_size() == size).count();
     // Place the widest fields first, so that all are aligned.
     let mut long = VTABLE_OFFSET_BYTES;
     let mut word = long + all(8);
     let mut byte = word + all(4);
     let table = byte + all(1);
     let mut head = [0; BYTES_BEFORE_VECTORS_MAX];
-    put(&mut head, 0, u32_bytes(start));
-    put(&mut head, ROOT_OFFSET_BYTES, u16_bytes(vtable));
-    put(&mut head, ROOT_OFFSET_BYTES + size_of::<VOffsetT>(), u16_bytes(table));
-    put(&mut head, start, u32_bytes(start - ROOT_OFFSET_BYTES));
+    put(&mut head, 0, encode_u32(start));
+    put(&mut head, ROOT_OFFSET_BYTES, encode_u16(vtable));
+    put(&mut head, ROOT_OFFSET_BYTES + size_of::<VOffsetT>(), encode_u16(table));
+    put(&mut head, start, encode_u32(start - ROOT_OFFSET_BYTES));
     let mut end = start + table;
     for (number, field) in fields.iter().enumerate() {
         let place = match *field {
@@ -215,11 +217,11 @@ fn write_flat_body<const FIELDS: usize>(fields: &[Field<'_>; FIELDS], out: &mut 
             Field::Vector { .. } | Field::ChunkedBytes(_) => {
                 let vector = align_for_4_byte_prefix(end);
                 end = vector + VECTOR_COUNT_BYTES + field.vector_data_bytes() + 1;
-                let offset = u32_bytes(vector - start - word);
+                let offset = encode_u32(vector - start - word);
                 set_field(&mut head, start, &mut word, offset)
             }
         };
-        put(&mut head, ROOT_OFFSET_BYTES + (2 + number) * size_of::<VOffsetT>(), u16_bytes(place));
+        put(&mut head, ROOT_OFFSET_BYTES + (2 + number) * size_of::<VOffsetT>(), encode_u16(place));
     }
     out.reserve(end.next_multiple_of(ALIGNMENT));
     out.extend_from_slice(&head[..start + table]);
@@ -230,7 +232,7 @@ fn write_flat_body<const FIELDS: usize>(fields: &[Field<'_>; FIELDS], out: &mut 
             _ => continue,
         };
         out.resize(body + align_for_4_byte_prefix(out.len() - body), 0);
-        out.extend_from_slice(&u32_bytes(count));
+        out.extend_from_slice(&encode_u32(count));
         out.extend_from_slice(bytes);
         for part in parts {
             out.extend_from_slice(part);
@@ -272,12 +274,12 @@ fn put<const SIZE: usize>(head: &mut [u8; BYTES_BEFORE_VECTORS_MAX], at: usize, 
 }
 
 #[inline]
-fn u32_bytes(number: usize) -> [u8; 4] {
+fn encode_u32(number: usize) -> [u8; 4] {
     u32::try_from(number).expect("a body has some megabytes at most").to_le_bytes()
 }
 
 #[inline]
-fn u16_bytes(number: usize) -> [u8; 2] {
+fn encode_u16(number: usize) -> [u8; 2] {
     u16::try_from(number).expect("a table has some bytes").to_le_bytes()
 }
 
@@ -327,7 +329,7 @@ mod tests {
                     Field::U64(3),
                     Field::U32(group),
                     Field::from_structs(&rows),
-                    Field::bytes(&data),
+                    Field::from_bytes(&data),
                     Field::U8(atomic.into()),
                 ];
                 append_flat_frame(FrameKind::Write, &fields, out);

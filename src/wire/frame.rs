@@ -123,7 +123,7 @@ pub enum FrameScan<'a> {
     /// The buffer holds only a part of a frame.
     Incomplete {
         /// The buffer length that the next scan needs: the size of the header, or of the whole frame.
-        needed: usize,
+        total_needed: usize,
     },
     /// A complete frame. The next one starts `bytes.len()` bytes later.
     Frame(Frame<'a>),
@@ -168,12 +168,12 @@ pub fn scan_frame(buffer: &[u8], body_max: usize) -> Result<FrameScan<'_>, Frame
         return Err(FrameError::Misaligned);
     }
     let Some(bytes) = buffer.first_chunk::<HEADER_LEN>() else {
-        return Ok(FrameScan::Incomplete { needed: HEADER_LEN });
+        return Ok(FrameScan::Incomplete { total_needed: HEADER_LEN });
     };
     let header = Header::read(bytes);
     let kind = header.check(bytes, body_max)?;
     let Some(frame) = header.frame(kind, buffer) else {
-        return Ok(FrameScan::Incomplete { needed: header.frame_length() });
+        return Ok(FrameScan::Incomplete { total_needed: header.frame_length() });
     };
     if crc32c(&frame.bytes[HEADER_LEN..]) == header.body_crc {
         Ok(FrameScan::Frame(frame))

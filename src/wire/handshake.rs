@@ -143,8 +143,8 @@ impl ClientHello {
     pub fn encode_with_credentials(&self, credentials: Option<Credentials<'_>>, out: &mut Vec<u8>) {
         let mut encoder = FrameEncoder::default();
         let args = schema::ClientHelloArgs {
-            user: credentials.map(|(user, _)| encoder.bytes(user)),
-            password: credentials.map(|(_, password)| encoder.bytes(password)),
+            user: credentials.map(|(user, _)| encoder.add_bytes(user)),
+            password: credentials.map(|(_, password)| encoder.add_bytes(password)),
             protocol: self.protocol,
             cluster: self.cluster.0,
             group: self.group.0,

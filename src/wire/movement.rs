@@ -49,7 +49,7 @@ impl AllFields<'_> {
         let torn: Vec<_> = self.torn.iter().map(run).collect();
         let groups: Vec<_> = self.groups.iter().map(|group| group.0).collect();
         let holdings: Vec<_> = self.holdings.iter().map(build_held_slot_range).collect();
-        let data = (!self.data.is_empty()).then(|| encoder.bytes(self.data));
+        let data = (!self.data.is_empty()).then(|| encoder.add_bytes(self.data));
         let body = encoder.body();
         let args = schema::StepArgs {
             kind: self.kind,

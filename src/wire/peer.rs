@@ -329,7 +329,7 @@ pub struct UsersMessage<'a> {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PeerVersions {
     /// The newest cluster version that the sender's release supports, or its configured maximum.
-    pub newest: ClusterVersion,
+    pub newest_supported: ClusterVersion,
     /// The highest cluster version that the sender knows to be in force.
     pub in_force: ClusterVersion,
 }

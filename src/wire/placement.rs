@@ -43,7 +43,7 @@ pub enum MapBytesError {
 }
 
 /// The maximum number of groups or slot ranges in one list.
-const SLOTS_MAX: usize = SLOT_COUNT as usize;
+const LIST_LEN_MAX: usize = SLOT_COUNT as usize;
 
 /// Encodes a shard map.
 pub fn encode_map(map: &ShardMap) -> Vec<u8> {
@@ -189,7 +189,7 @@ fn build_groups(groups: &[Group], body: &mut Body) -> TableVectorOffset<schema::
 }
 
 fn parse_groups(groups: TableVector<'_, schema::Group<'_>>) -> Result<Vec<Group>, WireError> {
-    check_count("groups", groups.map_or(0, |groups| groups.len()), SLOTS_MAX)?;
+    check_count("groups", groups.map_or(0, |groups| groups.len()), LIST_LEN_MAX)?;
     groups.into_iter().flatten().map(|group| parse_group(&group)).collect()
 }
 
@@ -199,7 +199,7 @@ fn build_ranges(runs: &[SlotRange], body: &mut Body) -> VectorOffset<schema::Slo
 }
 
 fn parse_ranges(runs: Option<Vector<'_, schema::SlotRun>>) -> Result<Vec<SlotRange>, WireError> {
-    check_count("runs of slots", runs.map_or(0, |runs| runs.len()), SLOTS_MAX)?;
+    check_count("runs of slots", runs.map_or(0, |runs| runs.len()), LIST_LEN_MAX)?;
     let run = |run: &schema::SlotRun| (run.first(), run.last(), GroupId(run.group()));
     Ok(runs.into_iter().flatten().map(run).collect())
 }
@@ -235,7 +235,7 @@ fn build_group_ids(ids: &[GroupId], body: &mut Body) -> VectorOffset<u32> {
 }
 
 fn parse_group_ids(ids: Option<Vector<'_, u32>>) -> Result<Vec<GroupId>, WireError> {
-    check_count("groups", ids.map_or(0, |ids| ids.len()), SLOTS_MAX)?;
+    check_count("groups", ids.map_or(0, |ids| ids.len()), LIST_LEN_MAX)?;
     Ok(ids.into_iter().flatten().map(GroupId).collect())
 }
 

@@ -85,7 +85,7 @@ impl ChannelFilter {
     }
 
     /// Whether a bit is set.
-    pub const fn contains(&self, bit: usize) -> bool {
+    pub const fn has_bit(&self, bit: usize) -> bool {
         self.0[bit / 8] >> (bit % 8) & 1 == 1
     }
 }
@@ -125,7 +125,7 @@ pub struct Batch {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PubSubReply {
     /// The number of receivers or subscribers.
-    pub match_count: u32,
+    pub subscribers: u32,
     /// The channel names for [`Request::ListChannels`], or the output of a forwarded command such as `CLIENT LIST`.
     pub names: BTreeSet<Vec<u8>>,
     /// Whether names were omitted because they exceed [`NAME_LIST_REPLY_BYTES_MAX`].
@@ -154,7 +154,7 @@ pub enum Packet {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recipients {
     /// Only the submitter's node.
-    Node,
+    LocalNode,
     /// The members of this group.
     GroupMembers(GroupId),
     /// All nodes of the cluster.
@@ -302,8 +302,8 @@ impl BatchId {
 
 impl PubSubReply {
     /// Adds another gateway's answer to the same request.
-    pub fn add(&mut self, other: Self) {
-        self.match_count = self.match_count.saturating_add(other.match_count);
+    pub fn merge(&mut self, other: Self) {
+        self.subscribers = self.subscribers.saturating_add(other.subscribers);
         self.names.extend(other.names);
         self.is_partial |= other.is_partial;
     }
@@ -312,7 +312,7 @@ impl PubSubReply {
     fn write(&self, remaining: &mut usize, out: &mut Vec<u8>) {
         let size = self.names.iter().map(|name| size_of::<u32>() + name.len()).sum();
         let left = remaining.checked_sub(size).filter(|_| !self.is_partial);
-        out.extend(self.match_count.to_le_bytes());
+        out.extend(self.subscribers.to_le_bytes());
         let Some(left) = left else { return out.extend(u32::MAX.to_le_bytes()) };
         *remaining = left;
         out.extend(u32::try_from(self.names.len()).expect("they fit the room").to_le_bytes());
@@ -320,10 +320,10 @@ impl PubSubReply {
     }
 
     fn read(fields: &mut FieldReader<'_>) -> Result<Self, WireError> {
-        let (match_count, names) = (fields.u32()?, fields.u32()?);
+        let (subscribers, names) = (fields.u32()?, fields.u32()?);
         let is_partial = names == u32::MAX;
         let names = (0..if is_partial { 0 } else { names }).map(|_| fields.blob().map(Vec::from));
-        Ok(Self { match_count, names: names.collect::<Result<_, _>>()?, is_partial })
+        Ok(Self { subscribers, names: names.collect::<Result<_, _>>()?, is_partial })
     }
 }
 
@@ -431,10 +431,10 @@ mod tests {
     #[test]
     fn an_acknowledgement_says_which_names_did_not_fit() {
         let answer =
-            |size| PubSubReply { match_count: 7, names: [vec![0; size]].into(), is_partial: false };
+            |size| PubSubReply { subscribers: 7, names: [vec![0; size]].into(), is_partial: false };
         let half = || answer(NAME_LIST_REPLY_BYTES_MAX / 2);
         let bytes = Packet::Ack(SAMPLE_BATCH_ID, vec![half(), half(), answer(1)]).encode();
-        let partial = PubSubReply { match_count: 7, is_partial: true, ..PubSubReply::default() };
+        let partial = PubSubReply { subscribers: 7, is_partial: true, ..PubSubReply::default() };
         let expected = Packet::Ack(SAMPLE_BATCH_ID, vec![half(), partial, answer(1)]);
         assert!(Packet::parse(&bytes) == Ok(expected));
     }

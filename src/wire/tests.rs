@@ -41,7 +41,7 @@ pub(super) fn operation(sequence: u64, kind: OperationKind, key: &[u8]) -> Opera
     Operation { sequence: Sequence(sequence), kind, flags: 0, key, value: b"", expected: b"" }
 }
 
-pub(super) const APPEND_HEAD: AppendHead =
+pub(super) const SAMPLE_HEAD: AppendHead =
     AppendHead { previous_index: Index(3), previous_term: Term(1), commit_index: Index(2) };
 
 pub(super) fn sample_map() -> ClusterView {
@@ -236,7 +236,7 @@ fn sample_batch() -> AlignedBuf {
     let entry =
         |payload| PeerEntry { term: Term(2), timestamp: 1_700_000_000_000_000, kind: 0, payload };
     let entries = [entry(&b"one"[..]), entry(b""), entry(b"three")];
-    builder.push_append(GroupId(5), Term(3), APPEND_HEAD, entries.into_iter());
+    builder.push_append(GroupId(5), Term(3), SAMPLE_HEAD, entries.into_iter());
     encode_aligned(|out| builder.finish(out))
 }
 
@@ -245,8 +245,8 @@ fn sample_packed_batch() -> AlignedBuf {
     let mut builder = PeerBatchBuilder::new();
     let entry = |payload| PeerEntry { term: Term(2), timestamp: 5, kind: 1, payload };
     let entries = [entry(&b"one"[..]), entry(b"")];
-    builder.push_append(GroupId(5), Term(3), APPEND_HEAD, entries.into_iter());
-    builder.push_append(GroupId(6), Term(4), APPEND_HEAD, [entry(b"three")].into_iter());
+    builder.push_append(GroupId(5), Term(3), SAMPLE_HEAD, entries.into_iter());
+    builder.push_append(GroupId(6), Term(4), SAMPLE_HEAD, [entry(b"three")].into_iter());
     let response =
         PeerBody::AppendResponse { match_index: Index(9), provisional: true, partial: false };
     builder.push(GroupId(7), Term(5), &response);
@@ -270,7 +270,7 @@ fn sample_frames() -> Vec<AlignedBuf> {
     frames.push(encode_aligned(|out| message.encode(out)));
     let fetch = FetchRequest { index: Index(8), bytes: 9, next_chunk: 1, slots: vec![(slot, 7)] };
     let (group, step) = (run.group, BackupStep::Fetch(fetch));
-    let backup = BackupRequest { request: 1, group, backup_id: 2, step };
+    let backup = BackupRequest { request_id: 1, group, backup_id: 2, step };
     frames.push(encode_aligned(|out| backup.encode(out)));
     // Leave the list of memory reservations empty: it has no length field, so the parser could not detect truncation.
     frames.push(encode_aligned(|out| {
@@ -365,9 +365,9 @@ fn a_frame_is_incomplete_until_its_last_byte() {
     for sample in sample_frames() {
         for length in 0..sample.len() {
             let part = AlignedBuf::copy_of(&sample[..length]);
-            let needed = if length < 16 { 16 } else { sample.len() };
+            let total_needed = if length < 16 { 16 } else { sample.len() };
             let scanned = scan_frame(&part, PEER_FRAME_BODY_MAX);
-            assert_eq!(scanned, Ok(FrameScan::Incomplete { needed }));
+            assert_eq!(scanned, Ok(FrameScan::Incomplete { total_needed }));
         }
     }
 }

@@ -4,7 +4,7 @@ mod clients;
 pub(crate) mod world;
 
 use sunstar::base::{Index, Micros};
-use sunstar::wire::backup::{BackupStep, SNAPSHOT_LIFETIME};
+use sunstar::wire::backup::{BackupStep, SNAPSHOT_IDLE_TIMEOUT};
 use sunstar_backup::{BackupError, BackupIo, ReplicaId, Request};
 
 use self::world::World;
@@ -17,7 +17,7 @@ fn first_leader(world: &World) -> ReplicaId {
 /// Runs `rounds` rounds and returns the index at which `replica` answers a read.
 fn index_after(world: &mut World, replica: ReplicaId, rounds: usize) -> Index {
     world.run(rounds);
-    world.exchange(&[(replica, Request::Read)]).remove(0).expect("reads go on").index
+    world.exchange(&[(replica, Request::ReadIndex)]).remove(0).expect("reads go on").index
 }
 
 /// Adds restore points during faults and shard map changes, and one more after the faults.
@@ -109,7 +109,7 @@ fn pauses_and_images_of_abandoned_backups_end_by_themselves() {
     let paused = index_after(&mut world, replica, 0);
     assert_eq!(index_after(&mut world, replica, 500), paused);
     assert!(index_after(&mut world, replica, 600) > paused);
-    world.cluster.now = world.cluster.now + SNAPSHOT_LIFETIME;
+    world.cluster.now = world.cluster.now + SNAPSHOT_IDLE_TIMEOUT;
     world.run(1);
     assert!(pin(&mut world, 5));
 }

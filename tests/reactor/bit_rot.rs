@@ -49,7 +49,7 @@ impl BitRot {
         let first = batches.iter().any(|(of, batch)| {
             let begin = offset(batch);
             let there = *of == segment && (begin..begin + length(batch)).contains(&at);
-            there && batch.number == view.log_start()
+            there && batch.number == view.log_start_batch()
         });
         let refusable = at < SECTOR || first;
         Some(Self { place: Target::Segment(segment, at), mask, refusable })
@@ -79,7 +79,7 @@ pub(crate) fn offset(batch: &BatchView) -> usize {
 
 /// Returns a batch's unpadded length: a 64-byte header, 40 bytes per record, and the payloads.
 fn length(batch: &BatchView) -> usize {
-    let payloads: u64 = batch.records.iter().map(|record| record.bytes).sum();
+    let payloads: u64 = batch.records.iter().map(|record| record.payload_bytes).sum();
     let length = 64 + 40 * batch.records.len() + usize::try_from(payloads).expect("in a batch");
     assert!(length as u64 <= batch.disk_bytes, "{batch:?}");
     length

@@ -24,7 +24,11 @@ fn a_restarted_replica_is_behind_until_it_has_its_log_and_what_it_missed() {
     let goal = replica(&cluster, leader).commit_index;
     cluster.start(node);
     let replay = cluster.reactor(node).replay_progress();
-    assert!(replay.unapplied >= 8 && replay.unapplied == replay.entries && !replay.blocks_commands);
+    assert!(
+        replay.unapplied >= 8
+            && replay.unapplied == replay.total_entries
+            && !replay.blocks_commands
+    );
     cluster.run_until(4_000, |cluster| replica(cluster, node).catching_up == 0);
     assert!(replica(&cluster, node).applied_index >= goal);
     assert_eq!(cluster.reactor(node).replay_progress().unapplied, 0);

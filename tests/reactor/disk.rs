@@ -53,7 +53,8 @@ impl Disk {
     /// Puts those sectors of a write on the disk that `survives` names.
     pub(super) fn write(&mut self, write: &LogWrite, survives: impl Fn(usize) -> bool) {
         let LogWrite { write_id: id, segment, offset, ref bytes } = *write;
-        self.log.apply(&SegmentWrite { id, segment, offset, bytes: bytes.clone() }, survives);
+        self.log
+            .write_sectors(&SegmentWrite { id, segment, offset, bytes: bytes.clone() }, survives);
     }
 
     pub(crate) fn segment_mut(&mut self, segment: SegmentId) -> &mut [u8] {
@@ -81,8 +82,8 @@ impl Completion {
             Self::Read(read) => Input::LogReadDone { id: read.read_id, bytes },
             Self::Segment(segment) => Input::SegmentReady { segment },
             Self::NoSegment(segment) => Input::SegmentCreationFailed { segment },
-            Self::Snapshot(snapshot) => Input::SnapshotWritten { snapshot },
-            Self::NoSnapshot(snapshot) => Input::SnapshotFailed { snapshot },
+            Self::Snapshot(snapshot_id) => Input::SnapshotChunkWritten { snapshot_id },
+            Self::NoSnapshot(snapshot_id) => Input::SnapshotFailed { snapshot_id },
             Self::Removal(group) => Input::SnapshotsRemoved { group },
             Self::Map(epoch) => Input::ShardMapWritten { epoch },
             Self::Users(version) => Input::UsersWritten { version },

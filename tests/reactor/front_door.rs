@@ -111,7 +111,7 @@ impl Door {
         let settings = Settings {
             core: 0,
             core_count: 1,
-            client_address: cluster.map().nodes[0].client_address.clone(),
+            native_address: cluster.map().nodes[0].client_address.clone(),
             listeners: Vec::new(),
             proxies_commands,
             command_timeout: Micros::from_secs(5),
@@ -438,7 +438,7 @@ impl Door {
         let Link { node, remote, stalled_until, .. } = self.links[&(at, connection)];
         let (now, lost) = (self.cluster.now, self.lost);
         let is_stalled = now < stalled_until || self.stalled.contains(&(at, node));
-        let frames = AlignedBuf::copy_of(self.at(at).native_unsent_bytes(connection));
+        let frames = AlignedBuf::copy_of(self.at(at).native_bytes_to_send(connection));
         self.at(at).on_native_bytes_sent(connection, frames.len());
         self.frames.extend_from_slice(&frames);
         self.is_deaf |= contains(&frames, self.deaf_after);

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use sunstar::acl::{Acl, Edit, LoginPolicy};
 use sunstar::base::{ClusterVersion, Freshness, GroupId, Slot, UserTable};
-use sunstar::resp::acl_lookup;
+use sunstar::resp::has_subcommands;
 
 use super::front_door::Door;
 use super::redis_databases::{play, with_keys};
@@ -86,7 +86,7 @@ fn a_script_is_bound_by_the_rights_of_its_user() {
     let mut guard = Acl::new(LoginPolicy::default(), Freshness::Current);
     let rules = with_keys(&door, "on >pw ~$a &news +@all -@keyspace");
     let edit = Edit::Set(b"u".to_vec(), rules.split(' ').map(Vec::from).collect());
-    let (bytes, _) = guard.users().apply(&edit, acl_lookup, [1; 32]).expect("valid rules");
+    let (bytes, _) = guard.users().apply(&edit, has_subcommands, [1; 32]).expect("valid rules");
     guard.update_users(&UserTable { version: 1, bytes }, Freshness::Current);
     door.gateway.set_acl(&Rc::new(guard.into()));
     let eval = r#"EVAL "return redis.pcall(unpack(ARGV))" 1"#;

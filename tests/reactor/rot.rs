@@ -281,7 +281,7 @@ fn batch_with(disk: &Disk, kind: &str) -> (SegmentId, usize) {
 /// Returns the payload positions of the batches that contain copied entries.
 fn copies(disk: &Disk) -> Vec<(SegmentId, usize)> {
     let view = disk.log_view();
-    let (start, upto) = (view.log_start(), view.durable_upto());
+    let (start, upto) = (view.log_start_batch(), view.durable_upto());
     let counts = view.batches().filter(|(_, batch)| (start..=upto).contains(&batch.number));
     let with_copies = counts.filter(|(_, batch)| batch.records.iter().any(|r| r.kind == "copy"));
     let payload = |records: usize| 64 + 40 * records;

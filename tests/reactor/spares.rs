@@ -54,7 +54,7 @@ fn drain_spares(cluster: &mut Cluster) {
 }
 
 fn unready(cluster: &Cluster) -> Vec<String> {
-    Reactor::unready_groups(&[cluster.reactor(N1)])
+    Reactor::unready_reasons(&[cluster.reactor(N1)])
 }
 
 fn groups(cluster: &Cluster) -> Vec<u32> {

@@ -49,7 +49,11 @@ fn one_follower_confirms_most_reads() {
     reader.cluster.sent.clear();
     for _ in 0..100 {
         reader.read();
-        assert_eq!(reader.cluster.reactor(reader.leader).read_deadline(), None, "nothing waits");
+        assert_eq!(
+            reader.cluster.reactor(reader.leader).read_fan_out_deadline(),
+            None,
+            "nothing waits"
+        );
     }
     let sent = reader.sent();
     assert!(sent[0].0 > 0 && 3 * sent[0].0 < 2 * sent[1].0, "{sent:?}");

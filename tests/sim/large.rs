@@ -3,8 +3,9 @@
 use sunstar::sim::{ClusterSpec, NodeCosts, measure_costs};
 
 fn ordinary_node(nodes: u16, full_mesh_nodes_max: usize) -> NodeCosts {
-    let cores = vec![2; nodes.into()];
-    let spec = ClusterSpec { cores, full_mesh_nodes_max, ..ClusterSpec::small(1, nodes.into()) };
+    let core_counts = vec![2; nodes.into()];
+    let spec =
+        ClusterSpec { core_counts, full_mesh_nodes_max, ..ClusterSpec::small(1, nodes.into()) };
     measure_costs(1, spec, &|| 0)[0]
 }
 
@@ -14,7 +15,7 @@ fn strangers_cost_an_idle_node_no_messages_or_sockets() {
     // Four neighbours and three hubs get five pings and five pongs a second.
     assert_eq!((small.idle_messages, large.idle_messages), (70, 70));
     // Each direction has one socket for the failure detector, and at most one for each of the two cores.
-    assert!(large.idle_sockets <= 7 * 2 * 3, "{large:?}");
+    assert!(large.sockets_when_idle <= 7 * 2 * 3, "{large:?}");
 }
 
 #[test]

@@ -29,7 +29,7 @@ struct Trial {
 
 impl Trial {
     fn new(seed: u64, shape: ClusterSpec) -> Self {
-        let core = Core::new(&shape.addresses(), Options { seed, ..Options::default() });
+        let core = Core::new(&shape.client_addresses(), Options { seed, ..Options::default() });
         let world = World::new(seed, shape);
         Self { world, core, tickets: 0, outstanding: BTreeSet::new(), applied: BTreeMap::new() }
     }
@@ -117,7 +117,8 @@ impl Trial {
 #[test]
 fn a_cluster_starts_and_serves() {
     for (nodes, cores, groups) in [(3, 1, 2), (3, 3, 4), (5, 2, 3), (1, 1, 1)] {
-        let shape = ClusterSpec { cores: vec![cores; nodes], ..ClusterSpec::small(nodes, groups) };
+        let shape =
+            ClusterSpec { core_counts: vec![cores; nodes], ..ClusterSpec::small(nodes, groups) };
         let mut trial = Trial::new(7, shape);
         for i in 0..20 {
             trial.append(&format!("key{}", i % 5));
@@ -219,7 +220,7 @@ fn storm(seed: u64, only: &[Fault]) -> (FaultCounts, u64) {
     let mut random = fastrand::Rng::with_seed(seed);
     let mut shape =
         ClusterSpec::small(if seed.is_multiple_of(4) { 5 } else { 3 }, 1 + (seed % 3) as u32);
-    shape.cores.iter_mut().for_each(|cores| *cores = random.u16(1..=3));
+    shape.core_counts.iter_mut().for_each(|cores| *cores = random.u16(1..=3));
     shape.read_lease = seed.is_multiple_of(3).then_some(Lease { drift_percent: 10 });
     shape.lossy_links = seed % 4 == 1;
     let mut trial = Trial::new(seed, shape);

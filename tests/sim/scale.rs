@@ -17,7 +17,7 @@ fn life(nodes: u16, cores: u16, keys: u64) -> [(&'static str, PhaseCosts); 5] {
         shown("rest", scale.run_steady_load()),
         shown("lose", scale.lose_node(NodeId(5))),
         shown("gain", scale.add_node()),
-        shown("restart", scale.restart()),
+        shown("restart", scale.restart_all()),
     ];
     scale.verify_history();
     phases
@@ -34,12 +34,18 @@ fn ten_times_the_groups_cost_a_node_at_most_twelve_times_as_much() {
     for ((phase, small), (_, large)) in small.into_iter().zip(large) {
         let is_in_proportion = large.peak_node_messages <= 12 * small.peak_node_messages;
         assert!(is_in_proportion, "{phase}: {small:?}, {large:?}");
-        assert!(large.sockets <= 12 * small.sockets, "{phase}: {small:?}, {large:?}");
+        assert!(
+            large.peak_node_sockets <= 12 * small.peak_node_sockets,
+            "{phase}: {small:?}, {large:?}"
+        );
     }
     for (_, spread) in [small[0], large[0]] {
         assert_eq!(spread.failed_commands, 0, "{spread:?}");
         // Each key goes to three replicas, and each slot takes a few messages and entries.
-        assert!(spread.traffic < keys * VALUE_BYTES as u64 * 7 / 2 + 16_384 * 1_100, "{spread:?}");
+        assert!(
+            spread.traffic_bytes < keys * VALUE_BYTES as u64 * 7 / 2 + 16_384 * 1_100,
+            "{spread:?}"
+        );
         assert!(spread.latency_max < Micros::from_millis(250), "{spread:?}");
     }
 }

@@ -245,8 +245,8 @@ impl Node {
                 }),
                 Arrival::Written(write_id) => reactor.step(now, Input::LogWritten { write_id }),
                 Arrival::Segment(segment) => reactor.step(now, Input::SegmentReady { segment }),
-                Arrival::Snapshot(snapshot) => {
-                    reactor.step(now, Input::SnapshotWritten { snapshot });
+                Arrival::Snapshot(snapshot_id) => {
+                    reactor.step(now, Input::SnapshotChunkWritten { snapshot_id });
                 }
                 Arrival::Map(epoch) => reactor.step(now, Input::ShardMapWritten { epoch }),
             }

@@ -77,7 +77,7 @@ impl Clients {
         let settings = Settings {
             core: 0,
             core_count: 1,
-            client_address: map.nodes[0].client_address.clone(),
+            native_address: map.nodes[0].client_address.clone(),
             listeners: Vec::new(),
             proxies_commands: true,
             command_timeout: Micros::from_secs(4),

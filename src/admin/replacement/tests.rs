@@ -77,8 +77,8 @@ fn replacement_is_not_done_while_the_accepted_node_is_down() {
     let group =
         GroupReplacementProgress { group: GroupId(1), step: ReplacementStep::Done, trouble: None };
     let groups = vec![group];
-    let done = Replacement { node: N2, incarnation: NEW, accepted: true, up: true, groups };
+    let done = ReplacementProgress { node: N2, incarnation: NEW, accepted: true, up: true, groups };
     assert!(done.is_done());
-    assert!(!Replacement { up: false, ..done.clone() }.is_done());
-    assert!(!Replacement { accepted: false, ..done }.is_done());
+    assert!(!ReplacementProgress { up: false, ..done.clone() }.is_done());
+    assert!(!ReplacementProgress { accepted: false, ..done }.is_done());
 }

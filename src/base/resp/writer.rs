@@ -54,7 +54,7 @@ impl<'a> Writer<'a> {
 
     /// Writes a simple string that need not be UTF-8, replacing CR and LF with spaces.
     pub fn simple_bytes(&mut self, text: &[u8]) {
-        self.sanitized_line(b'+', text);
+        self.write_sanitized_line(b'+', text);
     }
 
     /// Writes an error, which must start with its code. CR and LF become spaces.
@@ -64,7 +64,7 @@ impl<'a> Writer<'a> {
 
     /// Writes an error that need not be UTF-8, replacing CR and LF with spaces.
     pub fn error_bytes(&mut self, text: &[u8]) {
-        self.sanitized_line(b'-', text);
+        self.write_sanitized_line(b'-', text);
     }
 
     /// Writes an integer.
@@ -120,7 +120,7 @@ impl<'a> Writer<'a> {
     pub fn big_number(&mut self, text: &[u8]) {
         match self.protocol {
             Protocol::Resp2 => self.bulk(text),
-            Protocol::Resp3 => self.sanitized_line(b'(', text),
+            Protocol::Resp3 => self.write_sanitized_line(b'(', text),
         }
     }
 
@@ -216,7 +216,7 @@ impl<'a> Writer<'a> {
         convert(reply, self.protocol, self.out)
     }
 
-    fn sanitized_line(&mut self, kind: u8, text: &[u8]) {
+    fn write_sanitized_line(&mut self, kind: u8, text: &[u8]) {
         self.out.push(kind);
         let clean = |byte: &u8| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte };
         self.out.extend(text.iter().map(clean));

@@ -27,7 +27,7 @@ pub(super) struct StagedBatch {
     /// Whether this is an atomic batch, to which no further command may be added.
     pub(super) atomic: bool,
     /// Whether this batch must wait until all earlier writes have completed, to preserve their order.
-    pub(super) must_wait: bool,
+    pub(super) awaits_earlier_writes: bool,
 }
 
 impl StagedBatch {
@@ -55,7 +55,7 @@ impl StagedBatch {
     pub(super) fn clear(&mut self) {
         self.builder.clear();
         self.callers.clear();
-        (self.atomic, self.must_wait) = (false, false);
+        (self.atomic, self.awaits_earlier_writes) = (false, false);
     }
 }
 

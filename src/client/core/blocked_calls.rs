@@ -22,7 +22,7 @@ pub(super) struct BlockedCalls {
     ticket_by_token: BTreeMap<i64, u64>,
     by_renewal_time: BTreeSet<(Time, WaitId)>,
     /// The blocking commands whose caller gets even a "still waiting" reply, which is normally held back.
-    immediate_tickets: BTreeSet<u64>,
+    undeferred_tickets: BTreeSet<u64>,
     /// If it is unknown whether a blocking command ran, the client keeps retrying for this long after its deadline.
     /// Defaults to the command's own timeout in whole seconds.
     pub(super) grace_period: Option<Micros>,
@@ -32,13 +32,13 @@ pub(super) struct BlockedCalls {
 struct BlockedCall {
     renew_at: Time,
     evidence: Evidence,
-    waiting_reply: Vec<u8>,
+    still_waiting_reply: Vec<u8>,
 }
 
 impl BlockedCalls {
     /// Keeps a blocking command pending until it gets an element or must renew its wait at the server. Returns when to
     /// renew, or `None` if it completes now. `notice`: the server's "waiting" reply, at `range` in the frame's values.
-    pub(super) fn defer(
+    pub(super) fn defer_completion(
         &mut self,
         key @ (ticket, token): WaitId,
         evidence: Evidence,
@@ -47,14 +47,14 @@ impl BlockedCalls {
         now: Time,
         out: &mut Completions,
     ) -> Option<Time> {
-        let is_immediate = self.immediate_tickets.contains(&ticket);
+        let is_immediate = self.undeferred_tickets.contains(&ticket);
         if is_immediate || self.ticket_by_token.contains_key(&token) {
             out.push_applied(ticket, Effect::Done, 0, evidence, range);
             return None;
         }
         let renew_at = now + parse_wait_renewal_delay(notice);
-        let waiting_reply = notice.to_vec();
-        self.calls.insert(key, BlockedCall { renew_at, evidence, waiting_reply });
+        let still_waiting_reply = notice.to_vec();
+        self.calls.insert(key, BlockedCall { renew_at, evidence, still_waiting_reply });
         self.ticket_by_token.insert(token, ticket);
         self.by_renewal_time.insert((renew_at, key));
         Some(renew_at)
@@ -81,10 +81,10 @@ impl BlockedCalls {
 
     pub(super) fn set_immediate(&mut self, ticket: u64, is_immediate: bool, out: &mut Completions) {
         if !is_immediate {
-            self.immediate_tickets.remove(&ticket);
+            self.undeferred_tickets.remove(&ticket);
             return;
         }
-        self.immediate_tickets.insert(ticket);
+        self.undeferred_tickets.insert(ticket);
         if let Some(key) = self.wait_id_for_ticket(ticket) {
             self.complete(key, None, out);
         }
@@ -97,9 +97,9 @@ impl BlockedCalls {
 
     fn complete(&mut self, key: WaitId, served: Option<&[u8]>, out: &mut Completions) {
         let (ticket, _) = key;
-        let BlockedCall { evidence, waiting_reply, .. } = self.remove(key);
+        let BlockedCall { evidence, still_waiting_reply, .. } = self.remove(key);
         let (number, reply) =
-            served.map_or((0, waiting_reply), |reply| (Applied::SERVED, reply.to_vec()));
+            served.map_or((0, still_waiting_reply), |reply| (Applied::SERVED, reply.to_vec()));
         out.push_applied(ticket, Effect::Done, number, evidence, 0..reply.len());
         out.attach_value_buffer(|| reply);
     }

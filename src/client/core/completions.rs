@@ -28,13 +28,13 @@ pub(super) struct InternalOutcome {
     pub(super) evidence: Evidence,
     pub(super) value: Vec<u8>,
     /// A caller's command whose reply did not fit in a frame, and whose chunked transfer has not started yet.
-    pub(super) command: Option<UnroutedCommand>,
+    pub(super) long_reply_command: Option<UnroutedCommand>,
 }
 
 impl InternalOutcome {
     pub(super) const fn new(ticket: u64, outcome: Outcome<'static>, evidence: Evidence) -> Self {
         let value = Vec::new();
-        Self { ticket, outcome, evidence, value, command: None }
+        Self { ticket, outcome, evidence, value, long_reply_command: None }
     }
 }
 
@@ -62,7 +62,7 @@ pub(super) struct Completions {
     /// Whether the newest completions refer to a reply buffer that `attach_value_buffer` has not provided yet.
     awaits_value_buffer: bool,
     /// The range of the most recently taken value, if it was fetched in chunks.
-    long_value: Option<Range<usize>>,
+    long_value_range: Option<Range<usize>>,
     pub(super) internal_outcomes: Vec<InternalOutcome>,
 }
 
@@ -135,8 +135,8 @@ impl Completions {
 
     /// Removes and returns the oldest completion.
     #[inline]
-    pub(super) fn take(&mut self) -> Option<Completion<'_>> {
-        if self.long_value.take().is_some() {
+    pub(super) fn pop_oldest(&mut self) -> Option<Completion<'_>> {
+        if self.long_value_range.take().is_some() {
             self.current_buffer = Vec::new();
         }
         // Copy field by field: moving the whole struct also copies its padding, in small moves that stall the CPU.
@@ -148,7 +148,7 @@ impl Completions {
             starts_value_buffer,
             is_chunked,
         } = *self.queue.front()?;
-        self.long_value = is_chunked.then(|| value_byte_range.clone());
+        self.long_value_range = is_chunked.then(|| value_byte_range.clone());
         if starts_value_buffer {
             self.current_buffer = self.buffers.pop_front().expect("supplied with its rows");
         }
@@ -169,14 +169,14 @@ impl Completions {
 
     /// Returns the ticket of the oldest completion.
     #[inline]
-    pub(super) fn next_ticket(&self) -> Option<u64> {
+    pub(super) fn peek_ticket(&self) -> Option<u64> {
         self.queue.front().map(|row| row.ticket)
     }
 
     /// Hands over the buffer and byte range of the last dequeued reply, if it was a large one fetched in chunks.
     #[inline]
     pub(super) fn take_long_value(&mut self) -> Option<(Vec<u8>, Range<usize>)> {
-        self.long_value.take().map(|value| (std::mem::take(&mut self.current_buffer), value))
+        self.long_value_range.take().map(|value| (std::mem::take(&mut self.current_buffer), value))
     }
 
     #[inline]
@@ -203,13 +203,13 @@ mod tests {
         queue.attach_value_buffer(|| b" 3rd".to_vec());
         let expected = [Some(&b"first"[..]), None, Some(b"2nd"), Some(b""), Some(b"3rd")];
         for (ticket, expected) in (0..).zip(expected) {
-            let completion = queue.take().expect("queued");
+            let completion = queue.pop_oldest().expect("queued");
             let value = match completion.outcome {
                 Outcome::Applied(applied) => Some(applied.value),
                 _ => None,
             };
             assert_eq!((completion.ticket, value), (ticket, expected));
         }
-        assert!(queue.take().is_none() && queue.buffers.is_empty());
+        assert!(queue.pop_oldest().is_none() && queue.buffers.is_empty());
     }
 }

@@ -59,7 +59,7 @@ pub(super) struct FrameRef {
     pub(super) channel_index: usize,
     pub(super) request_id: u64,
     /// The number of bytes in the link's `output` that precede this frame.
-    pub(super) offset: usize,
+    pub(super) output_offset: usize,
 }
 
 impl Link {
@@ -85,14 +85,14 @@ impl Link {
     }
 
     /// Queues a command frame for sending. `channel_index` is the index of the group's channel that owns the frame.
-    pub(super) fn send(&mut self, batch: &mut Batch, channel_index: usize) {
+    pub(super) fn queue_frame(&mut self, batch: &mut Batch, channel_index: usize) {
         // A write needs checksums even over an in-process connection, because its frame is stored in the log unchanged.
         if self.zero_copy_frames.is_none() || batch.session_sequence.is_some() {
             batch.frame.add_checksums();
         }
-        let (request_id, offset) = (batch.request_id, self.output.len());
+        let (request_id, output_offset) = (batch.request_id, self.output.len());
         match &mut self.zero_copy_frames {
-            Some(refs) => refs.push(FrameRef { channel_index, request_id, offset }),
+            Some(refs) => refs.push(FrameRef { channel_index, request_id, output_offset }),
             None => self.output.extend_from_slice(batch.frame.bytes()),
         }
     }

@@ -24,7 +24,7 @@ pub(super) struct LockWaiters {
 #[derive(Debug)]
 pub(super) struct LockWaiter {
     /// The ID that identifies this entry in the group's queue of lock waiters.
-    pub(super) id: [u8; 8],
+    pub(super) entry_id: [u8; 8],
     pub(super) slot: Slot,
     pub(super) awaited_lock: Vec<u8>,
     pub(super) commands: Vec<UnroutedCommand>,
@@ -38,7 +38,7 @@ pub(super) struct GrantedLockWait {
     pub(super) queue_entry_id: [u8; 8],
     pub(super) slot: Slot,
     /// The request ID (ticket) of the last command that waited for the lock through this queue entry.
-    pub(super) ticket: u64,
+    pub(super) last_ticket: u64,
 }
 
 impl LockWaiters {
@@ -63,7 +63,8 @@ impl LockWaiters {
     pub(super) fn insert(&mut self, id: u64, name: [u8; 8], (slot, awaited_lock): (Slot, Vec<u8>)) {
         self.by_lock.insert((slot, awaited_lock.clone()), id);
         let (commands, renew_at, wakeup_token) = (Vec::new(), None, None);
-        let waiter = LockWaiter { id: name, slot, awaited_lock, commands, renew_at, wakeup_token };
+        let waiter =
+            LockWaiter { entry_id: name, slot, awaited_lock, commands, renew_at, wakeup_token };
         self.entries.insert(id, waiter);
     }
 

@@ -15,7 +15,7 @@ use super::wire_fields::WireFields;
 use crate::api::{Effect, Evidence, OPERATION_OVERHEAD_BYTES, Outcome, Rejection};
 
 /// A large command is uploaded in chunks, except for up to this many bytes, which go with the final request.
-pub(super) const UNCHUNKED_MAX: usize = 512 << 10;
+pub(super) const INLINE_BYTES_MAX: usize = 512 << 10;
 
 /// An encoded command in three parts: prefix, body and suffix. If it is too large for one frame, the body is uploaded
 /// in chunks. If the body is exactly a `SET`'s value, the server stores it without copying.
@@ -81,8 +81,8 @@ impl LongCall {
                 CommandKind::NativeOperations(commands.len())
             }
         };
-        let body = longest_argument(&call)
-            .filter(|body| call.len() - body.len() <= UNCHUNKED_MAX.min(call_max))
+        let body = longest_argument_range(&call)
+            .filter(|body| call.len() - body.len() <= INLINE_BYTES_MAX.min(call_max))
             .unwrap_or(0..call.len());
         let (before, after) = (call[..body.start].to_vec(), call[body.end..].to_vec());
         let (slot, reads) = (commands[0].slot(), commands[0].is_read());
@@ -102,7 +102,7 @@ impl LongCall {
     }
 }
 
-fn longest_argument(call: &[u8]) -> Option<Range<usize>> {
+fn longest_argument_range(call: &[u8]) -> Option<Range<usize>> {
     let (mut at, mut longest) = (0, 0..0);
     while at < call.len() {
         let length = u32::from_le_bytes(*call[at..].first_chunk()?) as usize;
@@ -150,7 +150,7 @@ impl CommandKind {
                 let evidence = Evidence { atomic: count > 1, ..evidence };
                 for (ticket, [status, number @ ..]) in (ticket..).zip(rows.as_chunks::<9>().0) {
                     let number = i64::from_le_bytes(*number);
-                    finish(ticket, Status::from_number(*status), number, evidence, out);
+                    complete(ticket, Status::from_number(*status), number, evidence, out);
                 }
                 return;
             }
@@ -160,7 +160,7 @@ impl CommandKind {
                 let evidence = Evidence { atomic: count > 1, ..evidence };
                 for (at, ticket) in (ticket..).take(count).enumerate() {
                     let status = if at == failed { status } else { Status::Aborted };
-                    finish(ticket, status, 0, evidence, out);
+                    complete(ticket, status, 0, evidence, out);
                 }
                 return;
             }
@@ -173,7 +173,7 @@ impl CommandKind {
     }
 }
 
-fn finish(ticket: u64, status: Status, number: i64, evidence: Evidence, out: &mut Completions) {
+fn complete(ticket: u64, status: Status, number: i64, evidence: Evidence, out: &mut Completions) {
     match status_to_result(status) {
         Ok(effect) => out.push_applied(ticket, effect, number, evidence, 0..0),
         Err(rejection) => out.fail(ticket, Outcome::Rejected(rejection), evidence),

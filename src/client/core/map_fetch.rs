@@ -10,7 +10,7 @@ use super::shared::SharedState;
 pub(super) struct MapFetch {
     seeds: Vec<String>,
     /// The round-robin index of the next address to try: seeds first, then the nodes in the map.
-    next_address: usize,
+    next_address_index: usize,
     /// The connection of the fetch in progress, if any.
     link: Option<ConnectionId>,
     /// The number of consecutive failed fetches.
@@ -32,8 +32,8 @@ const FETCH_PAUSE_MAX: Micros = Micros::from_millis(500);
 impl MapFetch {
     pub(super) fn new(seeds: &[String], random: &mut fastrand::Rng) -> Self {
         // Start at a random seed address, so that clients with the same list do not all contact the same node.
-        let next_address = random.usize(0..seeds.len());
-        Self { seeds: seeds.to_vec(), next_address, ..Self::default() }
+        let next_address_index = random.usize(0..seeds.len());
+        Self { seeds: seeds.to_vec(), next_address_index, ..Self::default() }
     }
 
     pub(super) const fn seed_count(&self) -> usize {
@@ -45,7 +45,7 @@ impl MapFetch {
         if let Some(connection) = self.link.take() {
             shared.close_link(connection);
         }
-        (self.next_address, self.resume_at, shared.map_stale) = (0, shared.now, true);
+        (self.next_address_index, self.resume_at, shared.map_stale) = (0, shared.now, true);
     }
 
     /// Resets the back-off, because a map with a newer epoch exists.
@@ -65,8 +65,8 @@ impl MapFetch {
             return;
         }
         let known = shared.routing.as_ref().map_or(0, |routing| routing.addresses.len());
-        let at = self.next_address % (self.seeds.len() + known);
-        self.next_address = at + 1;
+        let at = self.next_address_index % (self.seeds.len() + known);
+        self.next_address_index = at + 1;
         let mapped = shared.routing.iter().flat_map(|routing| routing.addresses.values());
         let address = self.seeds.iter().chain(mapped).nth(at).expect("at is in range").clone();
         self.link = Some(shared.connect(LinkPurpose::MapFetch, GroupId::default(), address));
@@ -77,7 +77,7 @@ impl MapFetch {
         let request = shared.next_request_id();
         shared.links.get_mut(&connection).expect("ready").deadline = deadline;
         shared.schedule_wakeup(deadline);
-        encode_map_request(request, shared.output(connection));
+        encode_map_request(request, shared.output_for_send(connection));
     }
 
     /// Schedules a retry if the fetch's connection closed before a map arrived.

@@ -51,7 +51,7 @@ struct RedirectState {
     /// No request for the slot is sent before this time.
     resume_at: Time,
     /// The commands waiting for the pause to end, in arrival order.
-    paused: Vec<UnroutedCommand>,
+    paused_commands: Vec<UnroutedCommand>,
 }
 
 /// A `WrongSlot` reply that redirects the client to another group.
@@ -139,7 +139,7 @@ impl SlotRedirects {
 
     /// Removes the redirect of `slot`, so that the shard map applies again. Returns the paused commands.
     pub(super) fn remove_redirect(&mut self, slot: Slot) -> Vec<UnroutedCommand> {
-        self.by_slot.remove(&slot).map_or_else(Vec::new, |state| state.paused)
+        self.by_slot.remove(&slot).map_or_else(Vec::new, |state| state.paused_commands)
     }
 
     /// Queues a command until its slot's pause ends, and returns that time.
@@ -148,7 +148,7 @@ impl SlotRedirects {
     /// If the slot is not paused.
     pub(super) fn pause_command(&mut self, slot: Slot, command: UnroutedCommand) -> Time {
         let state = self.by_slot.get_mut(&slot).expect("only a detour is paused");
-        state.paused.push(command);
+        state.paused_commands.push(command);
         let resume_at = state.resume_at;
         self.next_resume_at = Some(self.next_resume_at.map_or(resume_at, |at| at.min(resume_at)));
         resume_at
@@ -165,12 +165,13 @@ impl SlotRedirects {
             // A new shard map clears a migration's redirects, but not those caused by a lock, so expire these once idle.
             self.by_slot.retain(|_, it| {
                 !(it.target_matches_map
-                    && it.paused.is_empty()
+                    && it.paused_commands.is_empty()
                     && it.redirected_at + REDIRECT_RESET_PERIOD <= now)
             });
-            for state in self.by_slot.values_mut().filter(|state| !state.paused.is_empty()) {
+            for state in self.by_slot.values_mut().filter(|state| !state.paused_commands.is_empty())
+            {
                 if state.resume_at <= now {
-                    unrouted.append(&mut state.paused);
+                    unrouted.append(&mut state.paused_commands);
                 } else {
                     let until = state.resume_at;
                     self.next_resume_at =
@@ -184,13 +185,16 @@ impl SlotRedirects {
     /// Discards all redirects when a newer shard map arrives. Returns the paused commands.
     pub(super) fn clear(&mut self) -> Vec<UnroutedCommand> {
         self.next_resume_at = None;
-        std::mem::take(&mut self.by_slot).into_values().flat_map(|state| state.paused).collect()
+        std::mem::take(&mut self.by_slot)
+            .into_values()
+            .flat_map(|state| state.paused_commands)
+            .collect()
     }
 
     /// Moves the paused commands that have timed out into `expired`. Returns the earliest remaining deadline.
     pub(super) fn expire(&mut self, now: Time, expired: &mut Vec<UnroutedCommand>) -> Option<Time> {
         self.next_resume_at?;
-        let waiting = self.by_slot.values_mut().map(|state| &mut state.paused);
+        let waiting = self.by_slot.values_mut().map(|state| &mut state.paused_commands);
         waiting.filter_map(|waiting| take_expired(waiting, now, expired)).min()
     }
 }

@@ -68,7 +68,7 @@ impl ScriptSources {
 
     /// Puts the source text back into a call that names scripts by hash, except for those in `sent_sources`, which
     /// earlier calls already carry. Returns false if a source is missing.
-    pub(super) fn restore(
+    pub(super) fn reinsert_sources(
         &self,
         command: &mut UnroutedCommand,
         sent_sources: &mut BTreeSet<Name>,

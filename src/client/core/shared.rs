@@ -62,7 +62,7 @@ pub(super) struct SharedState {
     pub(super) next_request_id: u64,
     pub(super) blocked_calls: BlockedCalls,
     /// The ID for the next connection. IDs are never reused.
-    pub(super) next_connection: u64,
+    pub(super) next_connection_id: u64,
     /// Buffers of completed batches, kept for reuse.
     pub(super) staged_batch_pool: Vec<StagedBatch>,
     pub(super) spare_frames: Vec<SealedRequest>,
@@ -131,7 +131,7 @@ impl SharedState {
             redirected_commands: Vec::new(),
             next_request_id: 1,
             blocked_calls: BlockedCalls::default(),
-            next_connection: 1,
+            next_connection_id: 1,
             staged_batch_pool: Vec::new(),
             spare_frames: Vec::new(),
             spare_callers: Vec::new(),
@@ -177,7 +177,7 @@ impl SharedState {
             (link.map_requested_at, self.leader_refresh_at) =
                 (Some(self.now), self.now + LEADER_REFRESH_INTERVAL);
             let request = self.next_request_id();
-            encode_map_request(request, self.output(connection));
+            encode_map_request(request, self.output_for_send(connection));
         }
     }
 
@@ -235,8 +235,8 @@ impl SharedState {
         group: GroupId,
         address: String,
     ) -> ConnectionId {
-        let connection = ConnectionId(self.next_connection);
-        self.next_connection += 1;
+        let connection = ConnectionId(self.next_connection_id);
+        self.next_connection_id += 1;
         let deadline = self.now + self.options.connect_timeout;
         self.schedule_wakeup(deadline);
         let link = Link { purpose, group, opened_at: self.now, deadline, ..Link::default() };
@@ -294,12 +294,12 @@ impl SharedState {
         }
     }
 
-    pub(super) fn is_ready(&self, connection: ConnectionId) -> bool {
+    pub(super) fn is_link_ready(&self, connection: ConnectionId) -> bool {
         self.links.get(&connection).is_some_and(|link| link.phase == LinkPhase::Ready)
     }
 
     /// Returns the output buffer of `connection`, and queues a `Send` action for it.
-    pub(super) fn output(&mut self, connection: ConnectionId) -> &mut Vec<u8> {
+    pub(super) fn output_for_send(&mut self, connection: ConnectionId) -> &mut Vec<u8> {
         &mut self.schedule_send(connection).output
     }
 
@@ -348,13 +348,15 @@ impl SharedState {
         range: Range<usize>,
     ) {
         let Self { blocked_calls, completions, now, .. } = self;
-        if let Some(until) = blocked_calls.defer(key, evidence, notice, range, *now, completions) {
+        if let Some(until) =
+            blocked_calls.defer_completion(key, evidence, notice, range, *now, completions)
+        {
             self.schedule_wakeup(until);
         }
     }
 
     /// Completes the blocking commands (such as `BLPOP`) whose callers must renew their wait by `time`.
-    pub(super) fn release_blocked_calls(&mut self, time: Time) {
+    pub(super) fn complete_due_blocked_calls(&mut self, time: Time) {
         if let Some(next) = self.blocked_calls.complete_due(time, &mut self.completions) {
             self.schedule_wakeup(next);
         }

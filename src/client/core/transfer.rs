@@ -30,7 +30,7 @@ pub(super) struct ChunkedTransfers {
     pub(super) fetch_budget: usize,
     pub(super) fetch_budget_max: usize,
     /// The deadline for reads that wait for memory to fetch a large reply. Each fully fetched reply extends it.
-    pub(super) queue_deadline: Time,
+    pub(super) fetch_queue_deadline: Time,
     /// The limit on string length, encoded to be sent along with each call. Set only if it is below the default.
     pub(super) string_bytes_max: Option<[u8; 4]>,
     /// With `Options::in_order`, the latest chunked write submitted since the last poll.
@@ -79,7 +79,7 @@ impl Default for ChunkedTransfers {
             fetch_queue: BTreeSet::new(),
             fetching_bytes: 0,
             fetch_budget: usize::MAX,
-            queue_deadline: Time(0),
+            fetch_queue_deadline: Time(0),
             fetch_budget_max: usize::MAX,
             string_bytes_max: None,
             last_chunked_write: None,

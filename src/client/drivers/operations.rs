@@ -105,7 +105,7 @@ macro_rules! operations {
             &self,
             mut request: $crate::api::collections::Request<'_, T>,
         ) -> Result<At<T>, $crate::api::collections::RequestError> {
-            request.start(self.operation_timeout());
+            request.wrap_in_block_start(self.operation_timeout());
             loop {
                 let outcome = self.execute(request.command()).await;
                 let Some(answer) = request.handle_answer(outcome)? else { continue };

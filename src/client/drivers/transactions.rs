@@ -100,7 +100,7 @@ macro_rules! transactions {
             async fn answer(&mut self, call: Vec<u8>) -> Result<Answer, TransactionError> {
                 let mut reading = WatchedRead::begin(&mut self.attempt, call)?;
                 self.client.drive(&mut reading).await;
-                reading.finish()
+                reading.into_answer()
             }
         }
 

@@ -9,7 +9,7 @@ family! {
         { synopsis: "source destination [DB destination-db] [REPLACE]", keys: &[first(RO_ACCESS), key_in_second_argument(OW_UPDATE)],
           event: EmitAsNewKey(generic("copy_to")) }
     DEL("del", -2, [WRITE REMOVES_KEYS PER_KEY], Safe, "1.0.0", "Deletes one or more keys.")
-        { synopsis: "key ...", keys: &[keys_from_position(1, RM_DELETE)], event: StoreOrDelete(generic("del")),
+        { synopsis: "key ...", keys: &[keys_from_position(1, RM_DELETE)], event: EmitOrDel(generic("del")),
           tips: &[MULTI_SHARD, SUM_OF_REPLIES_TIP] }
     DUMP("dump", 2, [READONLY], Safe, "2.6.0", "Serializes the value of a key.")
         { synopsis: "key", keys: &[first(RO_ACCESS)], tips: &[NONDETERMINISTIC], version: ClusterVersion::THIRD }
@@ -17,10 +17,10 @@ family! {
         { synopsis: "key ...", keys: &[keys_from_position(1, RO)], tips: &[MULTI_SHARD, SUM_OF_REPLIES_TIP] }
     EXPIRE("expire", -3, [WRITE FAST], Safe, "1.0.0", "Sets the expiration time of a key in seconds.")
         { synopsis: "key seconds [condition: NX | XX | GT | LT]", keys: &[first(RW_UPDATE)],
-          event: StoreOrDelete(generic("expire")) }
+          event: EmitOrDel(generic("expire")) }
     EXPIREAT("expireat", -3, [WRITE FAST], Safe, "1.2.0", "Sets the expiration time of a key to a Unix timestamp.")
         { synopsis: "key unix-time-seconds [condition: NX | XX | GT | LT]", keys: &[first(RW_UPDATE)],
-          event: StoreOrDelete(generic("expire")) }
+          event: EmitOrDel(generic("expire")) }
     EXPIRETIME("expiretime", 2, [READONLY FAST], Safe, "7.0.0",
         "Returns the expiration time of a key as a Unix timestamp.")
         { synopsis: "key", keys: &[first(RO_ACCESS)] }
@@ -28,14 +28,14 @@ family! {
         { synopsis: "key db", keys: &[first(RW_ACCESS_UPDATE)],
           event: Rename(generic("move_from"), generic("move_to")), version: ClusterVersion::THIRD }
     PERSIST("persist", 2, [WRITE FAST], Safe, "2.2.0", "Removes the expiration time of a key.")
-        { synopsis: "key", keys: &[first(RW_UPDATE)], event: StoreOrDelete(generic("persist")) }
+        { synopsis: "key", keys: &[first(RW_UPDATE)], event: EmitOrDel(generic("persist")) }
     PEXPIRE("pexpire", -3, [WRITE FAST], Safe, "2.6.0", "Sets the expiration time of a key in milliseconds.")
         { synopsis: "key milliseconds [condition: NX | XX | GT | LT]", keys: &[first(RW_UPDATE)],
-          event: StoreOrDelete(generic("expire")) }
+          event: EmitOrDel(generic("expire")) }
     PEXPIREAT("pexpireat", -3, [WRITE FAST], Safe, "2.6.0",
         "Sets the expiration time of a key to a Unix milliseconds timestamp.")
         { synopsis: "key unix-time-milliseconds [condition: NX | XX | GT | LT]", keys: &[first(RW_UPDATE)],
-          event: StoreOrDelete(generic("expire")) }
+          event: EmitOrDel(generic("expire")) }
     PEXPIRETIME("pexpiretime", 2, [READONLY FAST], Safe, "7.0.0",
         "Returns the expiration time of a key as a Unix milliseconds timestamp.")
         { synopsis: "key", keys: &[first(RO_ACCESS)] }
@@ -54,7 +54,7 @@ family! {
         { synopsis: "key [BY pattern] [LIMIT <limit: offset count>] [GET pattern ...] [order: ASC | DESC] [ALPHA] \
               [STORE destination]",
           keys: &[first(RO_ACCESS), key_spec_with_search(KeySearchMethod::SortPatterns, 2, RO_ACCESS),
-              key_spec_with_search(KeySearchMethod::SortStore, 2, OW_UPDATE)], event: StoreOrDelete(list("sortstore")), topics: SORT_CATEGORIES,
+              key_spec_with_search(KeySearchMethod::SortStore, 2, OW_UPDATE)], event: EmitOrDel(list("sortstore")), topics: SORT_CATEGORIES,
           version: ClusterVersion::THIRD }
     SORT_RO("sort_ro", -2, [READONLY ELEMENTS KEY_PATTERNS], Dangerous, "7.0.0", "SORT without STORE.")
         { synopsis: "key [BY pattern] [LIMIT <limit: offset count>] [GET pattern ...] [order: ASC | DESC] [ALPHA]",
@@ -68,7 +68,7 @@ family! {
     TYPE("type", 2, [READONLY FAST], Safe, "1.0.0", "Determines the type of value stored at a key.")
         { synopsis: "key", keys: &[first(RO)] }
     UNLINK("unlink", -2, [WRITE FAST REMOVES_KEYS PER_KEY], Safe, "4.0.0", "Asynchronously deletes one or more keys.")
-        { synopsis: "key ...", keys: &[keys_from_position(1, RM_DELETE)], event: StoreOrDelete(generic("del")),
+        { synopsis: "key ...", keys: &[keys_from_position(1, RM_DELETE)], event: EmitOrDel(generic("del")),
           tips: &[MULTI_SHARD, SUM_OF_REPLIES_TIP] }
 }
 

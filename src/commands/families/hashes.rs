@@ -6,7 +6,7 @@ family! {
     Hash(HashCommand), Command::collection_defaults("hash", Categories::HASH);
 
     HDEL("hdel", -3, [WRITE FAST], Safe, "2.0.0", "Removes fields.")
-        { synopsis: "key field ...", keys: &[first(RW_DELETE)], event: EditEachKey(hash("hdel")) }
+        { synopsis: "key field ...", keys: &[first(RW_DELETE)], event: EmitPerChangedKey(hash("hdel")) }
     HEXISTS("hexists", 3, [READONLY FAST], Safe, "2.0.0", "Tests for a field.")
         { synopsis: "key field", keys: &[first(RO)] }
     HEXPIRE("hexpire", -6, [WRITE FAST], Safe, "7.4.0", "Sets the lifetime of fields in seconds.")
@@ -24,15 +24,15 @@ family! {
         { synopsis: "key", keys: &[first(RO_ACCESS)], tips: &[UNORDERED_OUTPUT_TIP] }
     HGETDEL("hgetdel", -5, [WRITE FAST], Safe, "8.0.0", "Reads fields and removes them.")
         { synopsis: "key FIELDS <fields: numfields field ...>", keys: &[first(RW_ACCESS_DELETE)],
-          event: EditEachKey(hash("hdel")), version: ClusterVersion::FOURTH }
+          event: EmitPerChangedKey(hash("hdel")), version: ClusterVersion::FOURTH }
     HGETEX("hgetex", -5, [WRITE FAST], Safe, "8.0.0", "Reads fields and sets their lifetime.")
         { synopsis: "key [expiration: EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT \
               unix-time-milliseconds | PERSIST] FIELDS <fields: numfields field ...>", keys: &[first(RW_ACCESS_UPDATE)],
           key_notes: Some("RW and UPDATE because it changes the TTL"), event: ChosenByHandler, version: ClusterVersion::FIFTH }
     HINCRBY("hincrby", 4, [WRITE DENYOOM FAST], Safe, "2.0.0", "Adds an integer to a field.")
-        { synopsis: "key field increment", keys: &[first(RW_ACCESS_UPDATE)], event: EditEvenIfUnchanged(hash("hincrby")) }
+        { synopsis: "key field increment", keys: &[first(RW_ACCESS_UPDATE)], event: EmitEvenIfUnchanged(hash("hincrby")) }
     HINCRBYFLOAT("hincrbyfloat", 4, [WRITE DENYOOM FAST], Safe, "2.6.0", "Adds a decimal to a field.")
-        { synopsis: "key field increment", keys: &[first(RW_ACCESS_UPDATE)], event: EditEvenIfUnchanged(hash("hincrbyfloat")) }
+        { synopsis: "key field increment", keys: &[first(RW_ACCESS_UPDATE)], event: EmitEvenIfUnchanged(hash("hincrbyfloat")) }
     HKEYS("hkeys", 2, [READONLY], Safe, "2.0.0", "Lists the fields.")
         { synopsis: "key", keys: &[first(RO_ACCESS)], tips: &[UNORDERED_OUTPUT_TIP] }
     HLEN("hlen", 2, [READONLY FAST], Safe, "2.0.0", "Counts the fields.")
@@ -40,7 +40,7 @@ family! {
     HMGET("hmget", -3, [READONLY FAST], Safe, "2.0.0", "Reads several fields.")
         { synopsis: "key field ...", keys: &[first(RO_ACCESS)] }
     HMSET("hmset", -4, [WRITE DENYOOM FAST], Safe, "2.0.0", "Writes fields.")
-        { synopsis: "key <data: field value> ...", keys: &[first(RW_UPDATE)], event: EditEvenIfUnchanged(hash("hset")) }
+        { synopsis: "key <data: field value> ...", keys: &[first(RW_UPDATE)], event: EmitEvenIfUnchanged(hash("hset")) }
     HPERSIST("hpersist", -5, [WRITE FAST], Safe, "7.4.0", "Makes fields last.")
         { synopsis: "key FIELDS <fields: numfields field ...>", keys: &[first(RW_UPDATE)], event: ChosenByHandler,
           version: ClusterVersion::FIFTH }
@@ -62,13 +62,13 @@ family! {
         { synopsis: "key cursor [MATCH pattern] [COUNT count] [NOVALUES]", keys: &[first(RO_ACCESS)],
           tips: &[NONDETERMINISTIC] }
     HSET("hset", -4, [WRITE DENYOOM FAST], Safe, "2.0.0", "Writes fields and counts the new ones.")
-        { synopsis: "key <data: field value> ...", keys: &[first(RW_UPDATE)], event: EditEvenIfUnchanged(hash("hset")) }
+        { synopsis: "key <data: field value> ...", keys: &[first(RW_UPDATE)], event: EmitEvenIfUnchanged(hash("hset")) }
     HSETEX("hsetex", -6, [WRITE DENYOOM FAST], Safe, "8.0.0", "Writes fields and sets their lifetime.")
         { synopsis: "key [key-condition: NX | XX] [condition: FNX | FXX] [expiration: EX seconds | PX milliseconds | EXAT \
               unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL] FIELDS <fields: numfields <data: field value> ...>",
           keys: &[first(RW_UPDATE)], event: ChosenByHandler, version: ClusterVersion::FIFTH }
     HSETNX("hsetnx", 4, [WRITE DENYOOM FAST], Safe, "2.0.0", "Writes a field unless it exists.")
-        { synopsis: "key field value", keys: &[first(RW_INSERT)], event: EditEachKey(hash("hset")) }
+        { synopsis: "key field value", keys: &[first(RW_INSERT)], event: EmitPerChangedKey(hash("hset")) }
     HSTRLEN("hstrlen", 3, [READONLY FAST], Safe, "3.2.0", "Measures a field's value.")
         { synopsis: "key field", keys: &[first(RO)] }
     HTTL("httl", -5, [READONLY FAST], Safe, "7.4.0", "Reads the time that fields have left in seconds.")

@@ -4,8 +4,8 @@ pub(super) use sunstar_base::ClusterVersion;
 
 pub(super) use crate::BehaviorInScripts::{Allowed, NotAllowed, ReplacedByCommand, UnknownCommand};
 pub(super) use crate::KeyspaceEventRule::{
-    ChosenByArguments, ChosenByHandler, EditEachKey, EditEvenIfUnchanged, EditTwoKeys,
-    EmitAsNewKey, NoEvent, Rename, StoreEach, StoreOrDelete, StreamAppend, TwoEvents,
+    ChosenByArguments, ChosenByHandler, EmitAsNewKey, EmitEvenIfUnchanged, EmitForTwoKeys,
+    EmitOrDel, EmitPerArg, EmitPerChangedKey, NoEvent, Rename, StreamAppend, TwoEvents,
 };
 pub(super) use crate::event::{generic, hash, list, set, sorted_set, stream, string};
 pub(super) use crate::{

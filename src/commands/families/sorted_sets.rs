@@ -11,10 +11,10 @@ family! {
           event: ChosenByArguments(mpop_event) }
     BZPOPMAX("bzpopmax", -3, [WRITE BLOCKING FAST PLAIN_POP], Safe, "5.0.0", "ZPOPMAX that waits.")
         { synopsis: "key ... timeout", keys: &[KeySpec::range(1, -2, RW_ACCESS_DELETE)],
-          event: EditEachKey(sorted_set("zpopmax")) }
+          event: EmitPerChangedKey(sorted_set("zpopmax")) }
     BZPOPMIN("bzpopmin", -3, [WRITE BLOCKING FAST PLAIN_POP], Safe, "5.0.0", "ZPOPMIN that waits.")
         { synopsis: "key ... timeout", keys: &[KeySpec::range(1, -2, RW_ACCESS_DELETE)],
-          event: EditEachKey(sorted_set("zpopmin")) }
+          event: EmitPerChangedKey(sorted_set("zpopmin")) }
     ZADD("zadd", -4, [WRITE DENYOOM FAST], Safe, "1.2.0", "Adds members or sets their scores.")
         { synopsis: "key [condition: NX | XX] [comparison: GT | LT] [CH] [INCR] <data: score member> ...",
           keys: &[first(RW_UPDATE)], event: ChosenByArguments(zadd_event) }
@@ -26,9 +26,9 @@ family! {
         { synopsis: "numkeys key ... [WITHSCORES]", keys: &[counted_keys(1, RO_ACCESS)] }
     ZDIFFSTORE("zdiffstore", -4, [WRITE DENYOOM], Safe, "6.2.0", "Stores a difference.")
         { synopsis: "destination numkeys key ...", keys: &[first(OW_UPDATE), counted_keys(2, RO_ACCESS)],
-          event: StoreOrDelete(sorted_set("zdiffstore")) }
+          event: EmitOrDel(sorted_set("zdiffstore")) }
     ZINCRBY("zincrby", 4, [WRITE DENYOOM FAST], Safe, "1.2.0", "Adds to a score.")
-        { synopsis: "key increment member", keys: &[first(RW_ACCESS_UPDATE)], event: EditEachKey(sorted_set("zincr")) }
+        { synopsis: "key increment member", keys: &[first(RW_ACCESS_UPDATE)], event: EmitPerChangedKey(sorted_set("zincr")) }
     ZINTER("zinter", -3, [READONLY], Safe, "6.2.0", "Lists an intersection.")
         { synopsis: "numkeys key ... [WEIGHTS weight ...] [AGGREGATE <aggregate: SUM | MIN | MAX | COUNT>] [WITHSCORES]",
           keys: &[counted_keys(1, RO_ACCESS)] }
@@ -36,7 +36,7 @@ family! {
         { synopsis: "numkeys key ... [LIMIT limit]", keys: &[counted_keys(1, RO_ACCESS)] }
     ZINTERSTORE("zinterstore", -4, [WRITE DENYOOM], Safe, "2.0.0", "Stores an intersection.")
         { synopsis: "destination numkeys key ... [WEIGHTS weight ...] [AGGREGATE <aggregate: SUM | MIN | MAX | COUNT>]",
-          keys: &[first(OW_UPDATE), counted_keys(2, RO_ACCESS)], event: StoreOrDelete(sorted_set("zinterstore")) }
+          keys: &[first(OW_UPDATE), counted_keys(2, RO_ACCESS)], event: EmitOrDel(sorted_set("zinterstore")) }
     ZLEXCOUNT("zlexcount", 4, [READONLY FAST], Safe, "2.8.9", "Counts a range of names.")
         { synopsis: "key min max", keys: &[first(RO_ACCESS)] }
     ZMPOP("zmpop", -4, [WRITE], Safe, "7.0.0", "Pops from the first key that exists.")
@@ -45,9 +45,9 @@ family! {
     ZMSCORE("zmscore", -3, [READONLY FAST], Safe, "6.2.0", "Reads several scores.")
         { synopsis: "key member ...", keys: &[first(RO_ACCESS)] }
     ZPOPMAX("zpopmax", -2, [WRITE FAST], Safe, "5.0.0", "Pops the highest scores.")
-        { synopsis: "key [count]", keys: &[first(RW_ACCESS_DELETE)], event: EditEachKey(sorted_set("zpopmax")) }
+        { synopsis: "key [count]", keys: &[first(RW_ACCESS_DELETE)], event: EmitPerChangedKey(sorted_set("zpopmax")) }
     ZPOPMIN("zpopmin", -2, [WRITE FAST], Safe, "5.0.0", "Pops the lowest scores.")
-        { synopsis: "key [count]", keys: &[first(RW_ACCESS_DELETE)], event: EditEachKey(sorted_set("zpopmin")) }
+        { synopsis: "key [count]", keys: &[first(RW_ACCESS_DELETE)], event: EmitPerChangedKey(sorted_set("zpopmin")) }
     ZRANDMEMBER("zrandmember", -2, [READONLY], Safe, "6.2.0", "Picks members at random.")
         { synopsis: "key [options: count [WITHSCORES]]", keys: &[first(RO_ACCESS)], tips: &[NONDETERMINISTIC] }
     ZRANGE("zrange", -4, [READONLY], Safe, "1.2.0", "Lists a range of ranks, scores or names.")
@@ -59,17 +59,17 @@ family! {
         { synopsis: "key min max [WITHSCORES] [LIMIT <limit: offset count>]", keys: &[first(RO_ACCESS)] }
     ZRANGESTORE("zrangestore", -5, [WRITE DENYOOM], Safe, "6.2.0", "Stores a range.")
         { synopsis: "dst src min max [sortby: BYSCORE | BYLEX] [REV] [LIMIT <limit: offset count>]",
-          keys: &[first(OW_UPDATE), key_in_second_argument(RO_ACCESS)], event: StoreOrDelete(sorted_set("zrangestore")) }
+          keys: &[first(OW_UPDATE), key_in_second_argument(RO_ACCESS)], event: EmitOrDel(sorted_set("zrangestore")) }
     ZRANK("zrank", -3, [READONLY FAST], Safe, "2.0.0", "Finds a member's rank.")
         { synopsis: "key member [WITHSCORE]", keys: &[first(RO_ACCESS)] }
     ZREM("zrem", -3, [WRITE FAST], Safe, "1.2.0", "Removes members.")
-        { synopsis: "key member ...", keys: &[first(RW_DELETE)], event: EditEachKey(sorted_set("zrem")) }
+        { synopsis: "key member ...", keys: &[first(RW_DELETE)], event: EmitPerChangedKey(sorted_set("zrem")) }
     ZREMRANGEBYLEX("zremrangebylex", 4, [WRITE], Safe, "2.8.9", "Removes a range of names.")
-        { synopsis: "key min max", keys: &[first(RW_DELETE)], event: EditEachKey(sorted_set("zremrangebylex")) }
+        { synopsis: "key min max", keys: &[first(RW_DELETE)], event: EmitPerChangedKey(sorted_set("zremrangebylex")) }
     ZREMRANGEBYRANK("zremrangebyrank", 4, [WRITE], Safe, "2.0.0", "Removes a range of ranks.")
-        { synopsis: "key start stop", keys: &[first(RW_DELETE)], event: EditEachKey(sorted_set("zremrangebyrank")) }
+        { synopsis: "key start stop", keys: &[first(RW_DELETE)], event: EmitPerChangedKey(sorted_set("zremrangebyrank")) }
     ZREMRANGEBYSCORE("zremrangebyscore", 4, [WRITE], Safe, "1.2.0", "Removes a range of scores.")
-        { synopsis: "key min max", keys: &[first(RW_DELETE)], event: EditEachKey(sorted_set("zremrangebyscore")) }
+        { synopsis: "key min max", keys: &[first(RW_DELETE)], event: EmitPerChangedKey(sorted_set("zremrangebyscore")) }
     ZREVRANGE("zrevrange", -4, [READONLY], Safe, "1.2.0", "Lists ranks, highest first.")
         { synopsis: "key start stop [WITHSCORES]", keys: &[first(RO_ACCESS)] }
     ZREVRANGEBYLEX("zrevrangebylex", -4, [READONLY], Safe, "2.8.9", "Lists names, highest first.")
@@ -88,12 +88,12 @@ family! {
           keys: &[counted_keys(1, RO_ACCESS)] }
     ZUNIONSTORE("zunionstore", -4, [WRITE DENYOOM], Safe, "2.0.0", "Stores a union.")
         { synopsis: "destination numkeys key ... [WEIGHTS weight ...] [AGGREGATE <aggregate: SUM | MIN | MAX | COUNT>]",
-          keys: &[first(OW_UPDATE), counted_keys(2, RO_ACCESS)], event: StoreOrDelete(sorted_set("zunionstore")) }
+          keys: &[first(OW_UPDATE), counted_keys(2, RO_ACCESS)], event: EmitOrDel(sorted_set("zunionstore")) }
 }
 
 fn zadd_event(args: &[&[u8]]) -> KeyspaceEventRule {
     let other = args[2..].iter().find(|word| !is_one_of(word, &["NX", "XX", "GT", "LT", "CH"]));
-    EditEachKey(sorted_set(if other.is_some_and(|word| is_one_of(word, &["INCR"])) {
+    EmitPerChangedKey(sorted_set(if other.is_some_and(|word| is_one_of(word, &["INCR"])) {
         "zincr"
     } else {
         "zadd"

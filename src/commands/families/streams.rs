@@ -25,25 +25,25 @@ family! {
         { synopsis: "key group consumer min-idle-time id ... [IDLE ms] [TIME unix-time-milliseconds] [RETRYCOUNT count] \
               [FORCE] [JUSTID] [LASTID lastid]", keys: &[first(RW_UPDATE)], tips: &[NONDETERMINISTIC], version: CONSUMER_GROUPS_VERSION }
     XDEL("xdel", -3, [WRITE FAST], Safe, "5.0.0", "Removes entries.")
-        { synopsis: "key id ...", keys: &[first(RW_DELETE)], event: EditEachKey(stream("xdel")) }
+        { synopsis: "key id ...", keys: &[first(RW_DELETE)], event: EmitPerChangedKey(stream("xdel")) }
     XDELEX("xdelex", -5, [WRITE FAST], Safe, "8.2.0", "Removes entries with regard to the consumer groups.")
         { synopsis: "key [condition: KEEPREF | DELREF | ACKED] IDS <ids: numids id ...>", keys: &[first(RW_DELETE)],
           version: CONSUMER_GROUPS_VERSION }
     XGROUP("xgroup", -2, [], Safe, "5.0.0", "Manages consumer groups.") { version: CONSUMER_GROUPS_VERSION } [
         XGROUP_CREATE("xgroup|create", -5, [WRITE DENYOOM], Safe, "5.0.0", "Adds a consumer group.")
             { synopsis: "key group id [MKSTREAM] [ENTRIESREAD entries-read]", keys: &[key_in_second_argument(RW_INSERT)],
-              event: EditEachKey(stream("xgroup-create")), version: CONSUMER_GROUPS_VERSION }
+              event: EmitPerChangedKey(stream("xgroup-create")), version: CONSUMER_GROUPS_VERSION }
         XGROUP_CREATECONSUMER("xgroup|createconsumer", 5, [WRITE DENYOOM], Safe, "6.2.0", "Adds a consumer.")
-            { synopsis: "key group consumer", keys: &[key_in_second_argument(RW_INSERT)], event: EditEachKey(stream("xgroup-createconsumer")),
+            { synopsis: "key group consumer", keys: &[key_in_second_argument(RW_INSERT)], event: EmitPerChangedKey(stream("xgroup-createconsumer")),
               version: CONSUMER_GROUPS_VERSION }
         XGROUP_DELCONSUMER("xgroup|delconsumer", 5, [WRITE], Safe, "5.0.0", "Removes a consumer and its pending entries.")
-            { synopsis: "key group consumer", keys: &[key_in_second_argument(RW_DELETE)], event: EditEachKey(stream("xgroup-delconsumer")),
+            { synopsis: "key group consumer", keys: &[key_in_second_argument(RW_DELETE)], event: EmitPerChangedKey(stream("xgroup-delconsumer")),
               version: CONSUMER_GROUPS_VERSION }
         XGROUP_DESTROY("xgroup|destroy", 4, [WRITE], Safe, "5.0.0", "Removes a consumer group.")
-            { synopsis: "key group", keys: &[key_in_second_argument(RW_DELETE)], event: EditEachKey(stream("xgroup-destroy")), version: CONSUMER_GROUPS_VERSION }
+            { synopsis: "key group", keys: &[key_in_second_argument(RW_DELETE)], event: EmitPerChangedKey(stream("xgroup-destroy")), version: CONSUMER_GROUPS_VERSION }
         XGROUP_SETID("xgroup|setid", -5, [WRITE], Safe, "5.0.0", "Sets the ID after which a consumer group reads.")
             { synopsis: "key group id [ENTRIESREAD entries-read]", keys: &[key_in_second_argument(RW_UPDATE)],
-              event: EditEachKey(stream("xgroup-setid")), version: CONSUMER_GROUPS_VERSION }
+              event: EmitPerChangedKey(stream("xgroup-setid")), version: CONSUMER_GROUPS_VERSION }
         XGROUP_HELP("xgroup|help", 2, [LOADING STALE], Safe, "5.0.0", "Explains the subcommands.")
             { in_scripts: NotAllowed, version: CONSUMER_GROUPS_VERSION }
     ]
@@ -78,9 +78,9 @@ family! {
         { synopsis: "key end start [COUNT count]", keys: &[first(RO_ACCESS)] }
     XSETID("xsetid", -3, [WRITE DENYOOM FAST], Safe, "5.0.0", "Sets the last ID.")
         { synopsis: "key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]",
-          keys: &[first(RW_UPDATE)], event: EditEvenIfUnchanged(stream("xsetid")) }
+          keys: &[first(RW_UPDATE)], event: EmitEvenIfUnchanged(stream("xsetid")) }
     XTRIM("xtrim", -4, [WRITE], Safe, "5.0.0", "Removes the oldest entries.")
         { synopsis: "key <strategy: MAXLEN | MINID> [operator] threshold [LIMIT count] \
               [condition: KEEPREF | DELREF | ACKED]", keys: &[first(RW_DELETE)],
-          event: EditEachKey(stream("xtrim")), tips: &[NONDETERMINISTIC] }
+          event: EmitPerChangedKey(stream("xtrim")), tips: &[NONDETERMINISTIC] }
 }

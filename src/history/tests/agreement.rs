@@ -14,7 +14,7 @@ const SEARCH_STEPS: u64 = 200_000;
 fn random_params(seed: u64) -> HistoryParams {
     let mut random = fastrand::Rng::with_seed(seed);
     HistoryParams {
-        operations: random.usize(5..120),
+        operation_count: random.usize(5..120),
         key_count: random.u64(1..9),
         client_count: random.u64(1..8),
         group_count: random.u32(1..3),
@@ -61,7 +61,7 @@ fn changed_answers_are_found_and_the_checks_agree() {
     for seed in 0..6_000 {
         let mut records = generate(&random_params(seed));
         let mut random = fastrand::Rng::with_seed(!seed);
-        if !change_answer(&mut records, &mut random) {
+        if !corrupt_answer(&mut records, &mut random) {
             continue;
         }
         changed += 1;
@@ -92,7 +92,7 @@ fn replay_and_search_agree_on_sequential_histories() {
         let mut records = generate(&params);
         let mut random = fastrand::Rng::with_seed(!seed);
         for _ in 0..random.u32(..2) {
-            change_answer(&mut records, &mut random);
+            corrupt_answer(&mut records, &mut random);
         }
         // Separate the timestamps, because a command may end at the same time as the next one starts.
         for (record, turn) in records.iter_mut().zip(1_u64..) {
@@ -142,7 +142,7 @@ fn checks_agree_with_brute_force() {
     for seed in 0..6_000 {
         let mut random = fastrand::Rng::with_seed(seed);
         let params = HistoryParams {
-            operations: random.usize(2..8),
+            operation_count: random.usize(2..8),
             key_count: 4,
             client_count: random.u64(2..5),
             group_count: 1,
@@ -158,7 +158,7 @@ fn checks_agree_with_brute_force() {
             record.key = b"key-0".to_vec();
         }
         if random.bool() {
-            change_answer(&mut records, &mut random);
+            corrupt_answer(&mut records, &mut random);
         }
         let keys = RecordsByKey::from_records(&records);
         let (mut any_order, mut placed_order) = (true, true);
@@ -241,7 +241,7 @@ impl BruteForceOrderSearch<'_> {
 }
 
 /// Mutates one random answer that reveals something about its key. Returns whether there was one.
-fn change_answer(records: &mut [Record], random: &mut fastrand::Rng) -> bool {
+fn corrupt_answer(records: &mut [Record], random: &mut fastrand::Rng) -> bool {
     let is_informative = |record: &Record| {
         let answer = record.answer()?;
         let is_blind_write = matches!(record.operation, crate::Operation::Put { .. });

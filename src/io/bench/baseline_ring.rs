@@ -26,7 +26,7 @@ pub struct BaselineRing {
     /// The wrapping count of receive buffers provided to the kernel.
     provided_buffer_count: u16,
     /// The log's file and its length.
-    log: Option<(File, u64)>,
+    log_file: Option<(File, u64)>,
     log_offset: u64,
     /// The buffers of the log writes in flight. Write number `n` uses entry `n % WRITES_MAX`.
     in_flight_write_buffers: [DiskWriteBuffer; Self::WRITES_MAX],
@@ -92,11 +92,12 @@ impl BaselineRing {
     /// # Errors
     /// If the kernel rejects the setup, as Linux before 6.1 does.
     #[expect(unsafe_code, reason = "the kernel is given the address of the provided buffers' ring")]
-    pub fn new(sockets: Vec<TcpStream>, log: Option<File>) -> io::Result<Self> {
+    pub fn new(sockets: Vec<TcpStream>, log_file: Option<File>) -> io::Result<Self> {
         sockets.iter().try_for_each(|socket| socket.set_nodelay(true))?;
         let connection =
             |socket| Connection { socket, send_buffer: Vec::new(), is_receiving: false };
-        let log = log.map(|file| file.metadata().map(|data| (file, data.len()))).transpose()?;
+        let log_file =
+            log_file.map(|file| file.metadata().map(|data| (file, data.len()))).transpose()?;
         let mut this = Self {
             ring: IoUring::builder()
                 .setup_single_issuer()
@@ -105,7 +106,7 @@ impl BaselineRing {
             connections: sockets.into_iter().map(connection).collect(),
             buffer_pool: vec![Page([0; PAGE_BYTES]); 1 + usize::from(BUFFER_COUNT) * BUFFER_PAGES],
             provided_buffer_count: 0,
-            log,
+            log_file,
             log_offset: 0,
             in_flight_write_buffers: Default::default(),
             pending_operations: 0,
@@ -145,7 +146,7 @@ impl BaselineRing {
             events += usize::from(self.maybe_send(number, &mut mailbox.unsent)?);
         }
         if let Some(record) = record {
-            self.write(record)?;
+            self.submit_log_write(record)?;
         }
         self.enter(events, timeout)?;
         self.counts.poll_count += 1;
@@ -184,9 +185,9 @@ impl BaselineRing {
         Ok(true)
     }
 
-    fn write(&mut self, record: &[u8]) -> io::Result<()> {
+    fn submit_log_write(&mut self, record: &[u8]) -> io::Result<()> {
         assert!(self.counts.can_write(), "the kernel still reads the slot: {:?}", self.counts);
-        let (file, file_length) = self.log.as_ref().expect("a record needs a log");
+        let (file, file_length) = self.log_file.as_ref().expect("a record needs a log");
         let slot = self.counts.writes_started % Self::WRITES_MAX;
         let pages = &mut self.in_flight_write_buffers[slot].pages;
         pages.resize_with(record.len().div_ceil(PAGE_BYTES), || Page([0; PAGE_BYTES]));
@@ -252,7 +253,7 @@ impl BaselineRing {
             // SAFETY: the kernel has filled `length` bytes of this buffer, and leaves it alone until it is
             // provided again.
             inbox.extend_from_slice(unsafe {
-                std::slice::from_raw_parts(self.buffer(buffer), length)
+                std::slice::from_raw_parts(self.buffer_ptr(buffer), length)
             });
             self.provide_buffer(buffer);
         }
@@ -285,7 +286,7 @@ impl BaselineRing {
     /// Gives the kernel a buffer to receive into.
     #[expect(unsafe_code, reason = "the ring of provided buffers is shared with the kernel")]
     fn provide_buffer(&mut self, buffer: u16) {
-        let address = self.buffer(buffer) as u64;
+        let address = self.buffer_ptr(buffer) as u64;
         let entries = self.buffer_pool.as_mut_ptr().cast::<BufRingEntry>();
         // SAFETY: the entry lies in the first page. With `DEFER_TASKRUN` the kernel reads that page only while
         // this thread is in `enter`.
@@ -300,7 +301,7 @@ impl BaselineRing {
         tail.store(self.provided_buffer_count, Ordering::Release);
     }
 
-    fn buffer(&mut self, buffer: u16) -> *mut u8 {
+    fn buffer_ptr(&mut self, buffer: u16) -> *mut u8 {
         assert!(buffer < BUFFER_COUNT, "buffer {buffer} was never provided");
         self.buffer_pool.as_mut_ptr().wrapping_add(1 + usize::from(buffer) * BUFFER_PAGES).cast()
     }

@@ -57,7 +57,7 @@ impl LockedDir {
     ///
     /// # Errors
     /// If the directory belongs to a different cluster than the one in `config`, or the file system fails.
-    pub(crate) fn open(self, config: &NodeConfig) -> Result<DataDir, DataDirError> {
+    pub(crate) fn open_or_format(self, config: &NodeConfig) -> Result<DataDir, DataDirError> {
         let newly_formatted = self.superblock.is_none();
         let superblock = self.superblock.map_or_else(|| format_data_dir(config), Ok)?;
         verify_identity(config, &superblock)?;
@@ -74,7 +74,7 @@ impl LockedDir {
 impl DataDir {
     #[cfg(test)]
     pub(crate) fn open(config: &NodeConfig) -> Result<Self, DataDirError> {
-        LockedDir::new(config)?.open(config)
+        LockedDir::new(config)?.open_or_format(config)
     }
 
     /// Undoes the formatting done during this startup. The superblock is removed last, so that the node can still start
@@ -247,7 +247,7 @@ fn format_data_dir(config: &NodeConfig) -> Result<Superblock, DataDirError> {
         segment_bytes: config.segment_bytes,
         generation: layout.generation(),
         segment_salt_seed: random_nonzero()?,
-        core_mapping: Superblock::CORE_MAPPING_VERSION,
+        core_mapping_version: Superblock::CORE_MAPPING_VERSION,
     };
     write_superblock(&config.data_dir, superblock)
 }

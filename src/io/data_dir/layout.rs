@@ -104,7 +104,7 @@ impl DirLayout {
 }
 
 /// Returns the directory that contains generation `layout` of the per-core directories.
-pub fn core_root(data_dir: &Path, layout: u32) -> PathBuf {
+pub fn layout_root(data_dir: &Path, layout: u32) -> PathBuf {
     DirLayout::new(data_dir, layout).root()
 }
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use sunstar_peering::{IncarnationStorage, PeerIncarnationTable};
+use sunstar_peering::{IncarnationFile, PeerIncarnationTable};
 
 use super::error::{DataDirError, io_error};
 use super::files::{read_if_exists, replace_without_dir_sync, sync_directory};
@@ -23,7 +23,7 @@ impl PeersFile<'_> {
     }
 }
 
-impl IncarnationStorage for PeersFile<'_> {
+impl IncarnationFile for PeersFile<'_> {
     fn store(&mut self, text: &str) -> bool {
         let written = match replace_without_dir_sync(self.0, FILE_NAME, text.as_bytes()) {
             // A full disk is harmless before the rename, because the old file is unchanged.

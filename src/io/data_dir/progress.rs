@@ -26,7 +26,7 @@ pub(crate) struct RecoveryProgress {
 #[derive(Debug, Default)]
 struct CoreReplay {
     total_entries: AtomicU64,
-    entries_to_replay: AtomicU64,
+    unapplied_entries: AtomicU64,
     blocks_commands: AtomicBool,
 }
 
@@ -63,14 +63,14 @@ impl RecoveryProgress {
 
     pub(crate) fn record_replay(&self, core: CoreId, replay: ReplayProgress) {
         let known = &self.replay_by_core[usize::from(core.0)];
-        known.total_entries.store(replay.entries, Ordering::SeqCst);
-        known.entries_to_replay.store(replay.unapplied, Ordering::SeqCst);
+        known.total_entries.store(replay.total_entries, Ordering::SeqCst);
+        known.unapplied_entries.store(replay.unapplied, Ordering::SeqCst);
         known.blocks_commands.store(replay.blocks_commands, Ordering::SeqCst);
     }
 
     /// Returns how many log entries remain to be replayed on the cores that have finished reading their files.
-    pub(crate) fn entries_to_replay(&self) -> u64 {
-        self.replay_by_core.iter().map(|core| core.entries_to_replay.load(Ordering::SeqCst)).sum()
+    pub(crate) fn unapplied_entries(&self) -> u64 {
+        self.replay_by_core.iter().map(|core| core.unapplied_entries.load(Ordering::SeqCst)).sum()
     }
 
     fn total_entries(&self) -> u64 {
@@ -92,7 +92,7 @@ impl RecoveryProgress {
         let share = |percent: u64, done: u64, all: u64| percent * done.min(all) / all.max(1);
         let percent = if self.is_loaded() {
             let rest = 100 - DISK_READ_PROGRESS_PERCENT;
-            100 - share(rest, self.entries_to_replay(), self.total_entries())
+            100 - share(rest, self.unapplied_entries(), self.total_entries())
         } else {
             let [done, all] =
                 [&self.done_bytes, &self.total_bytes].map(|it| it.load(Ordering::Relaxed));
@@ -126,7 +126,7 @@ impl RecoveryProgress {
             core_count: self.core_count,
             loaded_cores: self.loaded_cores.load(Ordering::Relaxed),
             total_entries: self.total_entries(),
-            entries_to_replay: self.entries_to_replay(),
+            unapplied_entries: self.unapplied_entries(),
             initializing_cores: self.initializing_cores.load(Ordering::Relaxed),
             total_bytes: self.total_bytes.load(Ordering::Relaxed),
             done_bytes: self.done_bytes.load(Ordering::Relaxed),
@@ -140,7 +140,7 @@ pub(crate) struct ProgressReport {
     core_count: usize,
     loaded_cores: usize,
     total_entries: u64,
-    entries_to_replay: u64,
+    unapplied_entries: u64,
     initializing_cores: usize,
     total_bytes: u64,
     done_bytes: u64,
@@ -178,9 +178,9 @@ impl fmt::Display for ProgressReport {
                 "the disk makes the first segment of the log of {beginning} of {cores} cores"
             );
         }
-        if self.loaded_cores == self.core_count && self.entries_to_replay > 0 {
+        if self.loaded_cores == self.core_count && self.unapplied_entries > 0 {
             let (applied, entries) =
-                (self.total_entries.saturating_sub(self.entries_to_replay), self.total_entries);
+                (self.total_entries.saturating_sub(self.unapplied_entries), self.total_entries);
             return write!(f, "applied {applied} of {entries} log entries");
         }
         let (done, expected) = (self.done_bytes / MB, self.total_bytes / MB);
@@ -223,7 +223,7 @@ mod tests {
         assert_eq!(text(2), "recovering: 1 of 4 cores, 512 of 2048 MB, 256 MB/s, 6 s left");
         progress.add_done_bytes(1_536 * MB);
         let mut replay = ReplayProgress::default();
-        (replay.entries, replay.unapplied) = (80, 60);
+        (replay.total_entries, replay.unapplied) = (80, 60);
         progress.record_replay(CoreId(3), replay);
         (0..3).for_each(|_| progress.mark_core_loaded());
         assert_eq!(text(7), "recovering: applied 20 of 80 log entries");

@@ -13,7 +13,7 @@ use rustix::fs::{Advice, fadvise};
 use sunstar_base::Micros;
 use sunstar_wal::BLOCK;
 
-use crate::system::{BlockMemory, Clock, direct_io, threads};
+use crate::system::{AlignedBuffer, Clock, direct_io, threads};
 
 /// The maximum number of chunks queued for the consumer. Zero results in double buffering.
 const QUEUED_CHUNKS_MAX: usize = 0;
@@ -29,10 +29,10 @@ pub(super) struct FilePrefetcher {
 
 /// A chunk of a file. Dropping it returns its buffer to the reading thread.
 pub(super) struct Chunk {
-    memory: BlockMemory,
+    memory: AlignedBuffer,
     length: usize,
     pub(super) is_last: bool,
-    free_buffer_sender: Sender<BlockMemory>,
+    free_buffer_sender: Sender<AlignedBuffer>,
 }
 
 impl FilePrefetcher {
@@ -49,8 +49,12 @@ impl FilePrefetcher {
         let (filled_chunk_sender, chunks) = mpsc::sync_channel(QUEUED_CHUNKS_MAX);
         let (free_buffer_sender, free_buffers) = mpsc::channel();
         threads::spawn("read-ahead", move || {
-            let reader =
-                ChunkReader { bytes_max, filled_chunk_sender, free_buffers, free_buffer_sender };
+            let reader = ChunkReader {
+                chunk_bytes_max: bytes_max,
+                filled_chunk_sender,
+                free_buffers,
+                free_buffer_sender,
+            };
             let read = files.iter().try_for_each(|path| reader.read(path, durably));
             if let Err(StopReason::Failed(error)) = read {
                 // The receiver has been dropped if recovery was aborted.
@@ -97,10 +101,10 @@ impl Drop for Chunk {
 /// The background half of a `FilePrefetcher`, which reads files into buffers and sends them to the consumer.
 struct ChunkReader {
     /// The maximum chunk size in bytes; a multiple of the block size.
-    bytes_max: usize,
+    chunk_bytes_max: usize,
     filled_chunk_sender: SyncSender<io::Result<Chunk>>,
-    free_buffers: Receiver<BlockMemory>,
-    free_buffer_sender: Sender<BlockMemory>,
+    free_buffers: Receiver<AlignedBuffer>,
+    free_buffer_sender: Sender<AlignedBuffer>,
 }
 
 enum StopReason {
@@ -126,7 +130,7 @@ impl ChunkReader {
         let mut remaining =
             usize::try_from(file.metadata()?.len()).expect("a file that fits memory");
         loop {
-            let length = remaining.min(self.bytes_max);
+            let length = remaining.min(self.chunk_bytes_max);
             let mut memory = self.free_buffers.try_recv().unwrap_or_default();
             let whole = length.next_multiple_of(BLOCK);
             memory.ensure_len(whole);

@@ -25,12 +25,12 @@ use crate::system::{Clock, is_disk_full};
 /// The log and files recovered from a core's directory, with the state needed to resume writing.
 pub(crate) struct RecoveredFiles {
     directory: PathBuf,
-    /// The contents of the log; empty once taken by `restore`.
+    /// The contents of the log; empty once taken by `restore_snapshots`.
     log: wal::RecoveredLog,
     /// All segment files, used or blank.
     pub(crate) segments: Vec<SegmentId>,
     /// The newest snapshot of each group.
-    pub(crate) snapshots: Vec<(GroupId, Index, PathBuf)>,
+    pub(crate) snapshot_files: Vec<(GroupId, Index, PathBuf)>,
     pub(crate) stats: ReadStats,
 }
 
@@ -63,16 +63,16 @@ pub(crate) fn recover_core_files(
     // A file renamed just before a process crash may not have a durable directory entry. The node relies on the file
     // from now on, so it must survive a power failure.
     File::open(directory).and_then(|it| it.sync_all()).map_err(io_error(directory))?;
-    let mut snapshots = Vec::new();
+    let mut snapshot_files = Vec::new();
     for (&group, &index) in &listed.snapshots {
         let path = directory.join(snapshot_name(group, index));
         progress.add_total_bytes(fs::metadata(&path).map_err(io_error(&path))?.len());
-        snapshots.push((group, index, path));
+        snapshot_files.push((group, index, path));
     }
     let segments = listed.segments;
     let (log, stats) =
         read_log(directory, &segments, log, payload_memory_budget(CACHED_PAYLOAD_BYTES), progress)?;
-    Ok(RecoveredFiles { directory: directory.into(), log, segments, snapshots, stats })
+    Ok(RecoveredFiles { directory: directory.into(), log, segments, snapshot_files, stats })
 }
 
 impl RecoveredFiles {
@@ -85,18 +85,18 @@ impl RecoveredFiles {
     ///
     /// # Errors
     /// If a snapshot cannot be read or has an unsupported format.
-    pub(crate) fn restore(
+    pub(crate) fn restore_snapshots(
         &mut self,
         core: CoreId,
         progress: &RecoveryProgress,
     ) -> Result<Recovered, LoadError> {
         let clock = Clock::start();
         let unread = |source| LoadError::RecoverFiles { core, source };
-        let paths = self.snapshots.iter().map(|(.., path)| path.clone()).collect();
+        let paths = self.snapshot_files.iter().map(|(.., path)| path.clone()).collect();
         let files = FilePrefetcher::start(paths, SNAPSHOT_CHUNK_BYTES, false);
         let mut files = files.map_err(io_error(&self.directory)).map_err(unread)?;
         let mut recovered = Recovered { log: mem::take(&mut self.log), ..Recovered::default() };
-        for (group, index, path) in &self.snapshots {
+        for (group, index, path) in &self.snapshot_files {
             let mut loader = SnapshotLoader::default();
             let mut last = false;
             while !last {

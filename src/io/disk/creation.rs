@@ -28,7 +28,8 @@ use sunstar_wal::SegmentId;
 
 use super::files::{create_direct, open_segment, segment_name, sync_directory, write_blocks};
 use crate::system::{
-    BlockMemory, CancelFlag, Clock, EventFdNotifier, Mailbox, Worker, die, direct_io, is_disk_full,
+    AlignedBuffer, CancelFlag, Clock, EventFdNotifier, WakingSender, Worker, die, direct_io,
+    is_disk_full,
 };
 
 /// The bytes per write when zero-filling a new segment. It is small, since a concurrent log write waits for it.
@@ -72,7 +73,7 @@ impl SegmentCreator {
         length: u64,
         bell: &Arc<EventFdNotifier>,
     ) -> io::Result<Self> {
-        let ((mailbox, created_files), directory) = (Mailbox::new(bell), directory.to_owned());
+        let ((mailbox, created_files), directory) = (WakingSender::new(bell), directory.to_owned());
         let worker = Worker::start(
             "segments",
             move |(segment, throttle): (SegmentId, ZeroingThrottle), stop| {
@@ -180,8 +181,8 @@ fn write_zeroes(
     keep_going: impl Fn(u64, Micros) -> io::Result<bool>,
 ) -> io::Result<()> {
     let file = create_direct(path)?;
-    let is_allocated = direct_io::allocate(&file, length)?;
-    let (clock, mut zeroes) = (Clock::start(), BlockMemory::default());
+    let is_allocated = direct_io::try_fallocate(&file, length)?;
+    let (clock, mut zeroes) = (Clock::start(), AlignedBuffer::default());
     zeroes.ensure_len(slice);
     for offset in (0..length).step_by(slice) {
         let count =

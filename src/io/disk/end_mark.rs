@@ -9,7 +9,7 @@ use sunstar_base::Time;
 use sunstar_wal::{BLOCK, BatchNumber, EndMark, EndMarkWrite, LogConfig};
 
 use super::files::{open_end_mark, sync_directory, write_blocks};
-use crate::system::{BlockMemory, FileIo, die, is_disk_full};
+use crate::system::{AlignedBuffer, FileIo, die, is_disk_full};
 
 /// The I/O tag of writes to the file that records the log's end. No log write uses this value.
 pub(super) const END_MARK_IO_TAG: u64 = u64::MAX;
@@ -74,8 +74,8 @@ pub fn read_end_mark(directory: &Path, log: LogConfig) -> io::Result<EndMark> {
     Ok(EndMark::read(log, &bytes))
 }
 
-fn aligned_copy(write: &EndMarkWrite) -> BlockMemory {
-    let mut memory = BlockMemory::default();
+fn aligned_copy(write: &EndMarkWrite) -> AlignedBuffer {
+    let mut memory = AlignedBuffer::default();
     memory.ensure_len(BLOCK);
     memory[..BLOCK].copy_from_slice(&write.bytes);
     memory

@@ -33,7 +33,7 @@ use self::removal::remove_gradually;
 use self::segments::OpenSegments;
 use self::snapshots::{SnapshotFiles, SnapshotTask};
 use self::write_timer::WriteTimer;
-use super::system::{BlockMemory, EventFdNotifier, FileIo, Mailbox, Ring, Worker, die};
+use super::system::{AlignedBuffer, EventFdNotifier, FileIo, Ring, WakingSender, Worker, die};
 
 /// The maximum number of read buffers kept for reuse, and the maximum size of each.
 const SPARE_BUFFERS_MAX: usize = 16;
@@ -53,10 +53,10 @@ pub(super) struct Disk {
     end_mark_file: Option<EndMarkFile>,
     /// The file reads and writes that the next `submit` passes to the I/O backend.
     queued_file_io: Vec<FileIo>,
-    spare_buffers: Vec<BlockMemory>,
+    spare_buffers: Vec<AlignedBuffer>,
     segment_creator: SegmentCreator,
     segment_remover: Worker<SegmentId>,
-    snapshots: Worker<SnapshotTask>,
+    snapshot_worker: Worker<SnapshotTask>,
     snapshot_results: Receiver<Input<'static>>,
     next_space_check: Time,
     pub(super) write_timer: WriteTimer,
@@ -74,7 +74,7 @@ impl Disk {
         // A segment that cannot be opened fails the start, rather than some later write.
         let mut files = OpenSegments::new(directory);
         segments.iter().try_for_each(|&segment| files.get(segment).map(drop))?;
-        let (done, snapshot_results) = Mailbox::new(notifier);
+        let (done, snapshot_results) = WakingSender::new(notifier);
         let mut snapshots = SnapshotFiles::new(directory);
         let dir_path = directory.to_owned();
         Ok(Self {
@@ -91,7 +91,7 @@ impl Disk {
                     tracing::debug!(%segment, %error, "a spare log segment could not be removed");
                 }
             })?,
-            snapshots: Worker::start("snapshots", move |task, stop| {
+            snapshot_worker: Worker::start("snapshots", move |task, stop| {
                 done.post(snapshots.run_task(task, stop));
             })?,
             snapshot_results,
@@ -120,11 +120,11 @@ impl Disk {
     }
 
     /// Queues a log write, which is durable when it completes.
-    pub(super) fn write(&mut self, LogWrite { write_id, segment, offset, bytes }: LogWrite) {
+    pub(super) fn queue_write(&mut self, LogWrite { write_id, segment, offset, bytes }: LogWrite) {
         let length = bytes.len();
-        let transfer = self.new_file_io(write_id.0, segment, offset, length);
+        let transfer = self.new_segment_read(write_id.0, segment, offset, length);
         let mut transfer = transfer.unwrap_or_else(|error| die("opening a log segment", &error));
-        (transfer.is_write, transfer.buffer) = (true, BlockMemory::from_vec(bytes));
+        (transfer.is_write, transfer.buffer) = (true, AlignedBuffer::from_vec(bytes));
         self.segment_creator.record_log_write(length);
         self.write_timer.begin_write(write_id);
         self.queued_file_io.push(transfer);
@@ -137,8 +137,8 @@ impl Disk {
         Some(rustix::fs::fstatvfs(file).map_or(0, |it| it.f_bavail.saturating_mul(it.f_frsize)))
     }
 
-    pub(super) fn read(&mut self, LogRead { read_id, segment, offset, length }: LogRead) {
-        match self.new_file_io(read_id, segment, offset, length) {
+    pub(super) fn queue_read(&mut self, LogRead { read_id, segment, offset, length }: LogRead) {
+        match self.new_segment_read(read_id, segment, offset, length) {
             Ok(mut transfer) => {
                 transfer.buffer = self.spare_buffers.pop().unwrap_or_default();
                 transfer.buffer.ensure_len(length);
@@ -224,16 +224,16 @@ impl Disk {
     }
 
     pub(super) fn write_snapshot(&self, write: SnapshotWrite) {
-        self.snapshots.submit(SnapshotTask::Write(write));
+        self.snapshot_worker.submit(SnapshotTask::Write(write));
     }
 
     /// Begins to remove a group's snapshots.
     pub(super) fn remove_snapshots(&self, group: GroupId) {
-        self.snapshots.submit(SnapshotTask::Remove(group));
+        self.snapshot_worker.submit(SnapshotTask::Remove(group));
     }
 
     /// Builds a read of the given segment range. The caller must attach a buffer.
-    fn new_file_io(
+    fn new_segment_read(
         &mut self,
         tag: u64,
         segment: SegmentId,
@@ -244,6 +244,6 @@ impl Disk {
         let is_aligned = offset.is_multiple_of(BLOCK as u64) && length.is_multiple_of(BLOCK);
         let fits = offset + length as u64 <= self.segment_bytes;
         assert!(is_aligned && fits, "{length} bytes at {offset} of {segment}");
-        Ok(FileIo { tag, is_write: false, file, offset, buffer: BlockMemory::default(), length })
+        Ok(FileIo { tag, is_write: false, file, offset, buffer: AlignedBuffer::default(), length })
     }
 }

@@ -22,7 +22,7 @@ use super::files::{
     create_direct, parse_snapshot_name, snapshot_name, sync_directory, write_blocks,
 };
 use super::removal::remove_gradually;
-use crate::system::{BlockMemory, CancelFlag, Clock, die, is_disk_full};
+use crate::system::{AlignedBuffer, CancelFlag, Clock, die, is_disk_full};
 
 pub(super) enum SnapshotTask {
     Write(SnapshotWrite),
@@ -36,11 +36,11 @@ const WRITE_PAUSE_MAX: Micros = Micros::from_millis(50);
 struct PartialSnapshotFile {
     file: File,
     /// The aligned buffer, reused for each write.
-    write_buffer: BlockMemory,
+    write_buffer: AlignedBuffer,
     /// The bytes written so far; a multiple of the block size.
     written_bytes: u64,
     /// The bytes not yet written. Between chunks, this is less than a block.
-    unwritten_bytes: Vec<u8>,
+    buffered_tail: Vec<u8>,
 }
 
 /// The state of the thread that writes snapshot files.
@@ -75,14 +75,14 @@ impl SnapshotFiles {
         let SnapshotWrite { snapshot, group, index, .. } = *write;
         let path = self.directory.join(snapshot_name(group, index));
         match self.write_chunk(&path, write, stop) {
-            Ok(()) => Ok(Input::SnapshotWritten { snapshot }),
+            Ok(()) => Ok(Input::SnapshotChunkWritten { snapshot_id: snapshot }),
             Err(error) if is_disk_full(&error) => {
                 tracing::warn!(%group, %index, %error, "no room for a snapshot");
                 // Close the file, because its disk space is not freed while it is open.
                 self.partial_files.remove(&snapshot);
-                match fs::remove_file(temporary_name(&path)) {
+                match fs::remove_file(temporary_path(&path)) {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-                    _ => Ok(Input::SnapshotFailed { snapshot }),
+                    _ => Ok(Input::SnapshotFailed { snapshot_id: snapshot }),
                 }
             }
             Err(error) => Err(error),
@@ -98,7 +98,7 @@ impl SnapshotFiles {
         let SnapshotWrite { snapshot, group, index, offset, ref bytes, last } = *write;
         if offset == 0 {
             self.partial_files
-                .insert(snapshot, PartialSnapshotFile::create(&temporary_name(path))?);
+                .insert(snapshot, PartialSnapshotFile::create(&temporary_path(path))?);
         }
         let file =
             self.partial_files.get_mut(&snapshot).expect("a snapshot's first piece is at offset 0");
@@ -111,7 +111,7 @@ impl SnapshotFiles {
         }
         file.finish()?;
         self.partial_files.remove(&snapshot);
-        fs::rename(temporary_name(path), path)?;
+        fs::rename(temporary_path(path), path)?;
         sync_directory(&self.directory)?;
         self.remove(|file_group, file_index| file_group == group && file_index != index, stop)
     }
@@ -131,15 +131,15 @@ impl SnapshotFiles {
 
 impl PartialSnapshotFile {
     fn create(path: &Path) -> io::Result<Self> {
-        let (file, write_buffer) = (create_direct(path)?, BlockMemory::default());
-        Ok(Self { file, write_buffer, written_bytes: 0, unwritten_bytes: Vec::new() })
+        let (file, write_buffer) = (create_direct(path)?, AlignedBuffer::default());
+        Ok(Self { file, write_buffer, written_bytes: 0, buffered_tail: Vec::new() })
     }
 
     fn append(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let end = self.written_bytes + self.unwritten_bytes.len() as u64;
+        let end = self.written_bytes + self.buffered_tail.len() as u64;
         assert!(offset == end, "a piece for {offset} of a snapshot of {end} bytes");
-        self.unwritten_bytes.extend_from_slice(bytes);
-        self.write(self.unwritten_bytes.len() / BLOCK * BLOCK)
+        self.buffered_tail.extend_from_slice(bytes);
+        self.write(self.buffered_tail.len() / BLOCK * BLOCK)
     }
 
     /// Writes the first `length` buffered bytes, which must be a multiple of the block size.
@@ -148,23 +148,23 @@ impl PartialSnapshotFile {
             return Ok(());
         }
         self.write_buffer.ensure_len(length);
-        self.write_buffer[..length].copy_from_slice(&self.unwritten_bytes[..length]);
+        self.write_buffer[..length].copy_from_slice(&self.buffered_tail[..length]);
         write_blocks(&self.file, &self.write_buffer[..length], self.written_bytes)?;
-        self.unwritten_bytes.drain(..length);
+        self.buffered_tail.drain(..length);
         self.written_bytes += length as u64;
         Ok(())
     }
 
     /// Writes the last bytes, and makes the whole file durable.
     fn finish(&mut self) -> io::Result<()> {
-        let length = self.written_bytes + self.unwritten_bytes.len() as u64;
-        self.unwritten_bytes.resize(self.unwritten_bytes.len().next_multiple_of(BLOCK), 0);
-        self.write(self.unwritten_bytes.len())?;
+        let length = self.written_bytes + self.buffered_tail.len() as u64;
+        self.buffered_tail.resize(self.buffered_tail.len().next_multiple_of(BLOCK), 0);
+        self.write(self.buffered_tail.len())?;
         self.file.set_len(length)?;
         self.file.sync_data()
     }
 }
 
-fn temporary_name(path: &Path) -> PathBuf {
+fn temporary_path(path: &Path) -> PathBuf {
     path.with_extension("snap.tmp")
 }

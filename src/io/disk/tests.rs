@@ -139,14 +139,14 @@ fn prepared_segment_has_full_length_and_stores_writes() {
 
         let bytes: Vec<u8> = (0..2 * BLOCK).map(|_| fastrand::u8(..)).collect();
         let offset = SEGMENT_BYTES - bytes.len() as u64;
-        disk.write(LogWrite { write_id: WriteId(9), segment, offset, bytes: bytes.clone() });
+        disk.queue_write(LogWrite { write_id: WriteId(9), segment, offset, bytes: bytes.clone() });
         assert_eq!(complete_writes(&mut disk), [9]);
         let found = fs::read(&file).expect("there");
         assert!(found[zeroes.len() - bytes.len()..] == bytes, "the bytes are in the file");
         assert_eq!(found.len(), zeroes.len(), "and it has not grown");
 
         let mut reopened = open_disk(path, &[segment]);
-        reopened.read(LogRead { read_id: 10, segment, offset, length: bytes.len() });
+        reopened.queue_read(LogRead { read_id: 10, segment, offset, length: bytes.len() });
         run_file_io(&mut reopened, |input| {
             assert!(matches!(input, Input::LogReadDone { id: 10, bytes: read } if read == bytes));
         });
@@ -163,7 +163,7 @@ fn first_segment_exists_before_the_disk_is_opened() {
         assert!(metadata.blocks() * 512 >= SEGMENT_BYTES, "all of it is allocated");
         let mut disk = open_disk(path, &[segment]);
         let write = LogWrite { write_id: WriteId(1), segment, offset: 0, bytes: vec![1; BLOCK] };
-        disk.write(write);
+        disk.queue_write(write);
         assert_eq!(complete_writes(&mut disk), [1]);
     });
 }
@@ -178,7 +178,7 @@ fn each_of_many_writes_in_flight_completes_once() {
         let block = |write_id: usize| vec![u8::try_from(write_id % 251 + 1).expect("small"); BLOCK];
         for at in 0..blocks {
             let (write_id, offset) = (WriteId(at as u64), (at * BLOCK) as u64);
-            disk.write(LogWrite { write_id, segment, offset, bytes: block(at) });
+            disk.queue_write(LogWrite { write_id, segment, offset, bytes: block(at) });
         }
         assert!(complete_writes(&mut disk).into_iter().eq(0..blocks as u64), "each once");
         let found = fs::read(path.join(segment_name(segment))).expect("there");
@@ -201,20 +201,21 @@ fn snapshot_appears_atomically_and_replaces_older_ones() {
         fs::write(path.join("4-27.snap"), b"damaged, and not gone by").expect("written");
         for (snapshot, index) in [(1, 10), (2, 25)] {
             disk.write_snapshot(chunk(snapshot, index, 0, b"begin", false));
-            assert!(matches!(await_disk_result(&mut disk), Input::SnapshotWritten { .. }));
+            assert!(matches!(await_disk_result(&mut disk), Input::SnapshotChunkWritten { .. }));
             assert!(!names().contains(&format!("4-{index}.snap")), "not before it is whole");
             disk.write_snapshot(chunk(snapshot, index, 5, b"end", true));
-            assert!(matches!(await_disk_result(&mut disk), Input::SnapshotWritten { .. }));
+            assert!(matches!(await_disk_result(&mut disk), Input::SnapshotChunkWritten { .. }));
         }
         assert_eq!(names(), ["4-25.snap"]);
         fs::write(path.join("4-30.snap.tmp"), b"unfinished").expect("written");
         let progress = RecoveryProgress::default();
-        let log = LogConfig { owner: LogOwner::default(), segment_bytes: SEGMENT_BYTES, seed: 0 };
+        let log =
+            LogConfig { owner: LogOwner::default(), segment_bytes: SEGMENT_BYTES, salt_seed: 0 };
         let mut found = recover_core_files(path, log, &progress).expect("readable");
-        assert_eq!(found.snapshots, [(GroupId(4), Index(25), path.join("4-25.snap"))]);
+        assert_eq!(found.snapshot_files, [(GroupId(4), Index(25), path.join("4-25.snap"))]);
         assert_eq!(names(), ["4-25.snap"], "what a crash left is removed");
         // The bytes written above are not a valid snapshot, so recovery treats it as damaged and keeps a copy.
-        let recovered = found.restore(CoreId(0), &progress).expect("readable");
+        let recovered = found.restore_snapshots(CoreId(0), &progress).expect("readable");
         assert_eq!(recovered.snapshots_lost, [GroupId(4)]);
         assert_eq!(fs::read(path.join("4-25.snap")).expect("there"), b"beginend");
         assert_eq!(names(), ["4-25.snap", "4-25.snap.damaged"]);
@@ -223,7 +224,7 @@ fn snapshot_appears_atomically_and_replaces_older_ones() {
         std::os::unix::fs::symlink("/dev/full", path.join("4-25.snap.damaged"))
             .expect("a new name");
         let mut found = recover_core_files(path, log, &progress).expect("readable");
-        let recovered = found.restore(CoreId(0), &progress).expect("no room matters");
+        let recovered = found.restore_snapshots(CoreId(0), &progress).expect("no room matters");
         assert_eq!(recovered.snapshots_lost, [GroupId(4)]);
         assert_eq!(names(), ["4-25.snap"]);
     });
@@ -253,7 +254,7 @@ fn segment_with_skipped_zeroing_is_full_length_and_blank() {
         assert!(blocks.blocks() * 512 >= SEGMENT_BYTES, "all of it is allocated");
         assert!(fs::read(&file).expect("there").iter().all(|&byte| byte == 0));
         let offset = SEGMENT_BYTES - BLOCK as u64;
-        disk.write(LogWrite { write_id: WriteId(2), segment, offset, bytes: vec![7; BLOCK] });
+        disk.queue_write(LogWrite { write_id: WriteId(2), segment, offset, bytes: vec![7; BLOCK] });
         assert_eq!(complete_writes(&mut disk), [2]);
         assert!(fs::read(&file).expect("there").ends_with(&[7; BLOCK]));
     });

@@ -22,7 +22,7 @@ use sunstar_wire::handshake::{PeerHello, PeerHelloReply, PeerPurpose};
 use super::error::RunError;
 use crate::config::NodeConfig;
 use crate::data_dir::{LockedDir, RecoveryProgress, StoredMap, random_nonzero};
-use crate::security::{Port, Security};
+use crate::security::{PortKind, Security};
 use crate::starting::StartupReporter;
 use crate::system::{Clock, threads};
 
@@ -69,7 +69,7 @@ pub(super) fn discover_cluster(
     clock: Clock,
 ) -> Result<NodeConfig, RunError> {
     let listed = config.shard_map.nodes.iter().map(|node| (node.id, node.peer_address.clone()));
-    let lanes = config.initial_lanes.clone();
+    let lanes = config.possible_lane_counts.clone();
     let mut bootstrap =
         Bootstrap::new(clock.now(), config.node, listed, founding, lanes, config.election_timeout);
     let ((report, events), mut calls) = (channel(), Vec::new());
@@ -108,7 +108,7 @@ fn config_for_cluster(
     bootstrap: &Bootstrap,
     origin: StartMode,
 ) -> Result<NodeConfig, RunError> {
-    if matches!(origin, StartMode::Member(..)) {
+    if matches!(origin, StartMode::Rejoin(..)) {
         let node = config.node;
         tracing::warn!(
             "the cluster knows {node} by another data directory. If that one is lost, let this one in with \
@@ -118,14 +118,14 @@ fn config_for_cluster(
     let random = u32::try_from(random_nonzero()? >> 32).expect("half of the bits");
     let new_cluster = NewCluster {
         nodes: config.shard_map.nodes.clone(),
-        groups: config.initial_groups,
+        group_count: config.initial_groups,
         random_id_bits: config.cluster_version_max.rules().draws_identity().then_some(random),
     };
     let found = bootstrap
         .cluster_for_start_mode(origin, new_cluster, decode_map)
         .map_err(io::Error::other)?;
     let (cluster, founding) = (found.cluster, Some(found.founding_config));
-    let (shard_map, initial_groups) = (found.shard_map, found.groups);
+    let (shard_map, initial_groups) = (found.shard_map, found.initial_group_count);
     Ok(NodeConfig { cluster, bootstrap_settings: founding, shard_map, initial_groups, ..config })
 }
 
@@ -200,7 +200,7 @@ fn read_hello(stream: TcpStream, security: &Security) -> io::Result<PeerHello> {
     stream.peek(&mut first)?;
     let stream: Box<dyn Stream> = match &security.tls {
         Some(tls) if first == [HANDSHAKE_BYTE] => tls.accept_node().over(stream),
-        _ if security.accepts_plaintext(Port::Peer) => Box::new(stream),
+        _ if security.accepts_plaintext(PortKind::Peer) => Box::new(stream),
         _ => return Err(ErrorKind::PermissionDenied.into()),
     };
     read_frame(stream, HANDSHAKE_BODY_MAX, PeerHello::parse)

@@ -35,7 +35,7 @@ pub(super) struct CoreStartup {
     pub(super) node: Arc<StateSharedByCores>,
     pub(super) directory: PathBuf,
     /// The maximum number of log writes in flight.
-    pub(super) writes_in_flight: usize,
+    pub(super) write_queue_depth: usize,
     pub(super) mesh: CoreMesh,
     pub(super) users: UserTable,
     pub(super) skipped_commands: Vec<LoggedCommandId>,
@@ -114,11 +114,11 @@ impl CoreStartup {
         let (node, core) = (&self.node, self.id);
         let progress = &node.startup_reporter.progress;
         let config = ReactorConfig {
-            log_writes_in_flight_max: self.writes_in_flight,
+            log_writes_in_flight_max: self.write_queue_depth,
             ..reactor_config(&node.config, &node.superblock, &node.clock, core)
         };
-        let mut recovered = found.restore(core, progress)?;
-        recovered.has_joined = node.superblock.initial_group_count == 0;
+        let mut recovered = found.restore_snapshots(core, progress)?;
+        recovered.created_by_join = node.superblock.initial_group_count == 0;
         let (batches, torn_bytes) = (recovered.log.batch_count, recovered.log.torn_bytes);
         let snapshots = recovered.snapshots.len();
         let mut reactor = Reactor::new(node.clock.now(), config, recovered).map_err(|source| {
@@ -148,13 +148,13 @@ impl CoreStartup {
             log_ms = found.stats.log_load_time.0 / 1_000,
             snapshots_ms = found.stats.snapshot_load_time.0 / 1_000,
             took_ms = node.clock.now().since(began).0 / 1_000,
-            writes_in_flight = self.writes_in_flight,
-            entries = replay.entries,
+            writes_in_flight = self.write_queue_depth,
+            entries = replay.total_entries,
             "{state}"
         );
         progress.record_replay(core, replay);
         if replay.unapplied == 0 {
-            node.startup_reporter.core_recovered(node.config.node);
+            node.startup_reporter.record_core_recovered(node.config.node);
         }
         progress.mark_core_loaded();
         Ok(reactor)
@@ -186,8 +186,8 @@ pub(super) fn reactor_config(
         core_count: config.core_count(),
         shard_map: config.shard_map.clone(),
         // The seed differs in every run, so that election timeouts do not keep colliding.
-        seed: clock.wall_clock_offset() ^ incarnation.0.rotate_left(u32::from(core.0)),
-        wall_clock_offset_us: clock.wall_clock_offset(),
+        seed: clock.wall_offset_at_start() ^ incarnation.0.rotate_left(u32::from(core.0)),
+        wall_clock_offset_us: clock.wall_offset_at_start(),
         election_timeout: config.election_timeout,
         heartbeat_interval: config.heartbeat_interval,
         lease: (config.lease_drift_percent > 0)

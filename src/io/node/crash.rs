@@ -5,11 +5,11 @@ use std::{panic, process};
 
 use sunstar_reactor::EntryBeingApplied;
 
-use crate::system::fatal_signals::on_fatal_signal;
+use crate::system::fatal_signals::install_crash_handler;
 
 /// Installs hooks that log any panic and abort the process, because a dead core would leave its groups in an unknown state.
-pub(super) fn report_crashes() {
-    on_fatal_signal(report_current_entry);
+pub(super) fn install_crash_hooks() {
+    install_crash_handler(report_current_entry);
     let before = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
         tracing::error!(panic = %info, "bug: the process stops");

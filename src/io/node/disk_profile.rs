@@ -15,7 +15,7 @@ use sunstar_wal::BLOCK;
 
 use super::file_system::create_durable_file;
 use crate::data_dir::{DataDirError, create_directory, replace_file};
-use crate::system::{BlockMemory, Clock};
+use crate::system::{AlignedBuffer, Clock};
 
 /// The maximum number of log writes in flight per core. The disk profile may lower it.
 pub(super) const LOG_WRITES_IN_FLIGHT_MAX: usize = 4;
@@ -49,7 +49,7 @@ impl DiskProfile {
     pub(super) fn measure(directory: &Path, duration: Micros) -> io::Result<Self> {
         let file = tempfile::Builder::new().make_in(directory, create_durable_file)?.into_file();
         let (mut memory, length) =
-            (BlockMemory::default(), TEST_FILE_BYTES_PER_WRITER * LOG_WRITES_IN_FLIGHT_MAX);
+            (AlignedBuffer::default(), TEST_FILE_BYTES_PER_WRITER * LOG_WRITES_IN_FLIGHT_MAX);
         memory.ensure_len(length);
         // Use random data, because some virtual disks skip writes of zeros.
         fastrand::fill(&mut memory[..length]);
@@ -71,7 +71,7 @@ impl DiskProfile {
     }
 
     /// The fewest writes in flight that saturate a slow disk.
-    pub(super) fn writes_in_flight(&self) -> usize {
+    pub(super) fn saturating_depth(&self) -> usize {
         let samples = self.durable_writes.iter();
         let best = samples.clone().map(|sample| sample.per_second).max().unwrap_or(0);
         if best >= FAST_WRITE_RATE {
@@ -85,10 +85,10 @@ impl DiskProfile {
 
 /// Returns how many log writes each core may have in flight. An invalid disk profile is ignored, since it only affects
 /// performance.
-pub(super) fn log_writes_in_flight(data_dir: &Path) -> usize {
+pub(super) fn log_write_depth(data_dir: &Path) -> usize {
     let path = data_dir.join(FILE_NAME);
     match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<DiskProfile>(&bytes)?)) {
-        Ok(profile) => return profile.writes_in_flight(),
+        Ok(profile) => return profile.saturating_depth(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => tracing::warn!(
             path = %path.display(),
@@ -160,7 +160,7 @@ mod tests {
             ([(99, 100); 3], 4),
         ] {
             let profile = DiskProfile { durable_writes: samples.map(sample) };
-            assert_eq!(profile.writes_in_flight(), expected, "{samples:?}");
+            assert_eq!(profile.saturating_depth(), expected, "{samples:?}");
         }
     }
 }

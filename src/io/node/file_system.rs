@@ -9,7 +9,7 @@ use sunstar_wal::BLOCK;
 
 use super::preflight::PreflightError;
 use crate::data_dir::{DataDirError, disable_copy_on_write};
-use crate::system::{BlockMemory, direct_io, is_disk_full};
+use crate::system::{AlignedBuffer, direct_io, is_disk_full};
 
 /// Whether log writes use direct I/O or the page cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub(super) enum WriteMode {
 
 impl WriteMode {
     /// Returns how many log writes may be in flight. `saturating` gives the limit for direct I/O.
-    pub(super) fn writes_in_flight(self, saturating: impl FnOnce() -> usize) -> usize {
+    pub(super) fn write_depth(self, saturating: impl FnOnce() -> usize) -> usize {
         match self {
             Self::Direct => saturating(),
             // Allow only one write in flight, because the page cache reports an error once per open file. A concurrent
@@ -39,7 +39,7 @@ pub(super) const PAGE_CACHE_ADVICE: &str = "The log is synced through the page c
 
 /// Checks that `directory` is not on an in-memory file system, and accepts a durable write.
 pub(super) fn check_disk(directory: &Path) -> Result<WriteMode, PreflightError> {
-    let in_memory = memory_file_system(directory).map_err(|source| DataDirError::Io {
+    let in_memory = memory_fs_name(directory).map_err(|source| DataDirError::Io {
         action: "look at the file system of",
         path: directory.to_owned(),
         source,
@@ -67,7 +67,7 @@ pub(super) fn check_disk(directory: &Path) -> Result<WriteMode, PreflightError> 
 ///
 /// # Errors
 /// If the file system of `directory` cannot be determined.
-pub fn memory_file_system(directory: &Path) -> io::Result<Option<&'static str>> {
+pub fn memory_fs_name(directory: &Path) -> io::Result<Option<&'static str>> {
     const TMPFS: u64 = 0x0102_1994;
     const RAMFS: u64 = 0x8584_58f6;
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
@@ -110,8 +110,8 @@ fn probe_write_mode(path: &Path) -> io::Result<WriteMode> {
 fn probe_direct_io_once(path: &Path) -> io::Result<WriteMode> {
     // A crash may have left the probe file behind.
     let _ = fs::remove_file(path);
-    let (mut file, mut memory) = (create_durable_file(path)?, BlockMemory::default());
-    direct_io::allocate(&file, 2 * BLOCK as u64)?;
+    let (mut file, mut memory) = (create_durable_file(path)?, AlignedBuffer::default());
+    direct_io::try_fallocate(&file, 2 * BLOCK as u64)?;
     memory.ensure_len(BLOCK);
     file.write_all(&memory[..BLOCK])?;
     // Direct I/O works if the block just written is not in the page cache, or else if an unaligned write is rejected.

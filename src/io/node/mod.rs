@@ -22,13 +22,13 @@ pub use self::check::{CheckStatus, Finding, check_machine};
 use self::core_start::CoreStartup;
 pub use self::disk_profile::DiskProfile;
 pub use self::error::RunError;
-pub use self::file_system::memory_file_system;
+pub use self::file_system::memory_fs_name;
 use self::file_system::{PAGE_CACHE_ADVICE, WriteMode, check_disk};
 pub use self::password_reset::reset_default_user;
 pub use self::preflight::PreflightError;
 use self::preflight::{bind, check_settings, check_system};
 pub use self::quorum_recovery::{OfflineNode, RecoverQuorumError};
-pub use self::signals::on_hangup;
+pub use self::signals::on_sighup;
 use sunstar_base::CoreId;
 use sunstar_reactor::LoggedCommandId;
 
@@ -75,7 +75,7 @@ pub fn run_skipping_commands(
     config: NodeConfig,
     skipped: &[LoggedCommandId],
 ) -> Result<(), RunError> {
-    crash::report_crashes();
+    crash::install_crash_hooks();
     serve(config, skipped, |node| {
         signals::watch_stop_signals(node).map(|handle| move || handle.close())
     })
@@ -112,7 +112,7 @@ fn serve<F: FnOnce()>(
         let peer_port = listeners.peer.as_ref().expect("no core has taken it");
         config = bootstrap::discover_cluster(config, founding, peer_port, &reporter, clock)?;
     }
-    let data_dir = locked.open(&config)?;
+    let data_dir = locked.open_or_format(&config)?;
     let config = config_with_newest_shard_map(config)?;
     reporter.report_loading(config.shard_map.nodes.len());
     bootstrap::dial_founder(&config, data_dir.superblock().incarnation, reporter.progress.clone())?;
@@ -127,15 +127,15 @@ fn serve<F: FnOnce()>(
     log_startup(&node, &listeners);
     let finished = started(node.clone())?;
     early_signals.inspect(signal_hook::iterator::Handle::close);
-    let writes_in_flight =
-        write_path.writes_in_flight(|| disk_profile::log_writes_in_flight(&node.config.data_dir));
+    let write_queue_depth =
+        write_path.write_depth(|| disk_profile::log_write_depth(&node.config.data_dir));
     let mut cores = Vec::new();
     for (id, mesh) in (0..).map(CoreId).zip(meshes) {
         let start = CoreStartup {
             id,
             node: node.clone(),
             directory: data_dir.layout().core_dir(id.0),
-            writes_in_flight,
+            write_queue_depth,
             mesh,
             users: users.clone(),
             skipped_commands: skipped.clone(),

@@ -3,7 +3,7 @@
 
 use sunstar_acl::{DEFAULT_USER, Digest, Edit, Users};
 use sunstar_base::UserTable;
-use sunstar_resp::acl_lookup;
+use sunstar_resp::has_subcommands;
 
 use crate::config::NodeConfig;
 use crate::data_dir::{DataDir, read_users, write_users};
@@ -27,7 +27,7 @@ pub fn reset_default_user(
     let rules = format!("reset on ~* &* +@all #{}", password.to_hex().escape_ascii());
     let edit = Edit::Set(DEFAULT_USER.to_vec(), rules.split(' ').map(Vec::from).collect());
     // The zeros stand in for the secret of node-to-node logins. They are unused, as the stored table has one.
-    let (bytes, _) = users.apply(&edit, acl_lookup, [0; 32])?;
+    let (bytes, _) = users.apply(&edit, has_subcommands, [0; 32])?;
     let table = UserTable { version: stored.version + USER_TABLE_VERSION_JUMP, bytes };
     Ok(write_users(&config.data_dir, config.cluster, &table)?)
 }

@@ -119,7 +119,7 @@ impl OfflineNode {
         let mut found = recover_core_files(&directory, superblock.log_config(core), &progress)
             .map_err(|source| RunError::RecoverFiles { core, source })?;
         let config = reactor_config(&self.config, &superblock, &self.clock, core);
-        let recovered = found.restore(core, &progress)?;
+        let recovered = found.restore_snapshots(core, &progress)?;
         let offline = OfflineCore::recover(config, recovered);
         offline.map_err(|source| RunError::RecoverCore { core, directory, source })
     }

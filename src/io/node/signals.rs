@@ -59,7 +59,7 @@ pub(super) fn exit_on_signal() -> io::Result<Handle> {
 ///
 /// # Errors
 /// If the thread or the signal handler cannot be set up.
-pub fn on_hangup(reload: impl Fn() + Send + 'static) -> io::Result<()> {
+pub fn on_sighup(reload: impl Fn() + Send + 'static) -> io::Result<()> {
     let mut signals = Signals::new([SIGHUP])?;
     let take = move || signals.forever().for_each(|_| reload());
     threads::spawn("hangups", take)?;

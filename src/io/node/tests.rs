@@ -125,7 +125,7 @@ impl Connection {
         }
     }
 
-    fn greet_client(&mut self, cluster: u64, group: u32) -> ClientHelloReply {
+    fn greet_as_client(&mut self, cluster: u64, group: u32) -> ClientHelloReply {
         self.send_hello(cluster, group);
         self.hello_reply()
     }
@@ -141,7 +141,7 @@ impl Connection {
         with_parsed_frame(&reply, |frame| ClientHelloReply::parse(frame).expect("a reply"))
     }
 
-    fn greet_peer(&mut self, change: impl FnOnce(&mut PeerHello)) -> PeerHelloReply {
+    fn greet_as_peer(&mut self, change: impl FnOnce(&mut PeerHello)) -> PeerHelloReply {
         let mut hello = PeerHello {
             protocol: PROTOCOL_VERSION,
             cluster: ClusterId(7),
@@ -184,7 +184,7 @@ fn a_client_is_served_by_the_core_of_the_group_it_names() {
     let served = TestNode::start();
     for group in [1, 2, 3, 4, 1] {
         let mut connection = served.connect_client();
-        let reply = connection.greet_client(7, group);
+        let reply = connection.greet_as_client(7, group);
         assert_eq!(reply.refusal, None);
         assert_eq!((reply.node, reply.smp), (NodeId(1), 2));
         assert_eq!(u32::from(reply.core.0), group % 2, "the home of group {group}");
@@ -193,8 +193,12 @@ fn a_client_is_served_by_the_core_of_the_group_it_names() {
             .send(&encode_to_vec(|out| append_frame(FrameKind::MapRequest, b"no such table", out)));
         assert!(connection.is_closed());
     }
-    assert_eq!(served.connect_client().greet_client(0, 0).refusal, None, "any cluster, any core");
-    let refused = served.connect_client().greet_client(8, 1).refusal.expect("another cluster");
+    assert_eq!(
+        served.connect_client().greet_as_client(0, 0).refusal,
+        None,
+        "any cluster, any core"
+    );
+    let refused = served.connect_client().greet_as_client(8, 1).refusal.expect("another cluster");
     assert!(refused.contains("cluster"), "{refused}");
     served.stop();
 }
@@ -254,7 +258,7 @@ fn malformed_bytes_close_the_connection_on_every_port() {
             assert!(connection.is_closed());
         }
     }
-    assert_eq!(served.connect_client().greet_client(7, 1).refusal, None, "it still serves");
+    assert_eq!(served.connect_client().greet_as_client(7, 1).refusal, None, "it still serves");
     served.stop();
 }
 
@@ -262,7 +266,7 @@ fn malformed_bytes_close_the_connection_on_every_port() {
 fn peer_incarnation_is_remembered_across_restarts() {
     let mut served = TestNode::start();
     let mut connection = served.connect_to_peer_port();
-    let reply = connection.greet_peer(|_| {});
+    let reply = connection.greet_as_peer(|_| {});
     assert_eq!((reply.refusal, reply.node, reply.smp), (None, NodeId(1), 2));
     connection.send(&encode_to_vec(|out| Ping { number: 5, ..Ping::default() }.encode(out)));
     let pong = connection.receive().expect("answered");
@@ -271,18 +275,18 @@ fn peer_incarnation_is_remembered_across_restarts() {
         assert_eq!(Ping::parse(frame).expect("intact").number, 5);
     });
     let other = |hello: &mut PeerHello| hello.incarnation = Incarnation(23);
-    let refused = served.connect_to_peer_port().greet_peer(other).refusal.expect("another disk");
+    let refused = served.connect_to_peer_port().greet_as_peer(other).refusal.expect("another disk");
     assert!(refused.contains("formatted anew"), "{refused}");
 
     let (config, directory) = (served.config.clone(), served.directory.take());
     served.stop();
     let again = TestNode::start_with(config);
-    assert!(again.connect_to_peer_port().greet_peer(other).refusal.is_some(), "it remembers");
+    assert!(again.connect_to_peer_port().greet_as_peer(other).refusal.is_some(), "it remembers");
     let to_core_1 = |hello: &mut PeerHello| {
         hello.purpose = PeerPurpose::ReplicaLink;
         hello.wanted_core = CoreId(1);
     };
-    assert_eq!(again.connect_to_peer_port().greet_peer(to_core_1).refusal, None);
+    assert_eq!(again.connect_to_peer_port().greet_as_peer(to_core_1).refusal, None);
     again.stop();
     drop(directory);
 }

@@ -24,7 +24,7 @@ pub(super) struct AbandonedTxnDetector {
 
 impl AbandonedTxnDetector {
     /// Returns settings for starting a gateway to finish a cross-group transaction that stayed open over two checks.
-    pub(super) fn check(&mut self, now: Time, reactor: &Reactor) -> Option<RespConfig> {
+    pub(super) fn needed_gateway(&mut self, now: Time, reactor: &Reactor) -> Option<RespConfig> {
         if now.since(self.checked_at) < CHECK_INTERVAL {
             return None;
         }

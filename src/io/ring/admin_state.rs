@@ -14,7 +14,7 @@ use sunstar_reactor::AdminOutcome;
 use super::shared::StateSharedByCores;
 use crate::config::IoBackend;
 use crate::sampler::{MetricsSamplerHandle, with_process_usage};
-use crate::system::Mailbox;
+use crate::system::WakingSender;
 
 /// The maximum number of pending queries per kind. The oldest is evicted, since a group's leader may never respond.
 const PENDING_QUERIES_MAX: usize = 256;
@@ -39,7 +39,7 @@ pub(super) struct PendingQueries<T> {
 
 impl AdminState {
     pub(super) fn start(node: &StateSharedByCores) -> io::Result<Self> {
-        let (mailbox, query_receiver) = Mailbox::new(node.notifier(CoreId(0)));
+        let (mailbox, query_receiver) = WakingSender::new(node.notifier(CoreId(0)));
         let inbox = QuerySender::new(move |query| mailbox.post(query));
         let allows_io_uring = node.config.io_backend != IoBackend::Epoll;
         let progress = node.startup_reporter.progress.clone();

@@ -21,7 +21,7 @@ use super::core::Core;
 use super::mesh_message::MeshMessage;
 use crate::config::RespConfig;
 use crate::data_dir::{PeersFile, StoredMap};
-use crate::security::Port;
+use crate::security::PortKind;
 use crate::system::syscall_count;
 
 impl Core {
@@ -30,7 +30,8 @@ impl Core {
         let addresses = own_info.into_iter().flat_map(|it| [&it.client_address, &it.peer_address]);
         let names = HostNames::new(addresses.map(String::as_str));
         let security = &self.auth.security;
-        let (tls, accepts_plain) = (security.tls.clone(), security.accepts_plaintext(Port::Admin));
+        let (tls, accepts_plain) =
+            (security.tls.clone(), security.accepts_plaintext(PortKind::Admin));
         self.admin_state().server.serve(stream, names, tls, accepts_plain);
     }
 
@@ -102,7 +103,7 @@ impl Core {
             }
             Query::NodeIdentity { node, new_incarnation, responder } => {
                 let is_other = self.peering.nodes().contains_key(&node);
-                responder.answer(is_other.then(|| self.member_identity(node, new_incarnation)));
+                responder.answer(is_other.then(|| self.accept_and_identify(node, new_incarnation)));
             }
         }
     }
@@ -201,12 +202,12 @@ impl Core {
             self.peer_status_reports().map(|peer| (peer, self.peering.digest_of(peer.node)));
         ClusterHealth {
             node: self.node.config.node,
-            cluster: self.node.config.cluster,
+            cluster_id: self.node.config.cluster,
             wall_time: self.node.clock.wall_time(self.now),
             map,
             own_health_digest: sample.health_digest.clone(),
             shard_master_status: sample.shard_master_status.clone(),
-            peers: peers.collect(),
+            peer_digests: peers.collect(),
             is_complete: !self.peering.awaits_digests(),
         }
     }
@@ -222,7 +223,7 @@ impl Core {
             down_s: self.now.since(peer.down_since).0 / 1_000_000,
             losses: peer.down_count,
             knows: self.reactor.version_supported_by(node).map(|it| it.0),
-            serves_redis: peer.resp_address.is_some(),
+            serves_redis: peer.resp_addresses.is_some(),
         })
     }
 
@@ -232,7 +233,11 @@ impl Core {
     }
 
     /// Accepts the data directory ID `accept` for `node`, if given. Returns the node's accepted and rejected IDs.
-    fn member_identity(&mut self, node: NodeId, accept: Option<Incarnation>) -> NodeIdentityResult {
+    fn accept_and_identify(
+        &mut self,
+        node: NodeId,
+        accept: Option<Incarnation>,
+    ) -> NodeIdentityResult {
         if let Some(incarnation) = accept {
             let time = (self.now, self.node.clock.wall_time(self.now));
             let mut peers_file = PeersFile(&self.node.config.data_dir);

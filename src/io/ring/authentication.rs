@@ -9,7 +9,7 @@ use sunstar_acl::{Acl, EditAnswer, UsersEditor};
 use sunstar_admin::{Query, Responder};
 use sunstar_base::collections::{Map, VecMap};
 use sunstar_base::{CoreId, Freshness, GroupId};
-use sunstar_resp::{NativeClient, acl_lookup};
+use sunstar_resp::{NativeClient, has_subcommands};
 
 use super::sockets::Token;
 use crate::security::Security;
@@ -65,7 +65,7 @@ impl AuthState {
             acl: Rc::new(Acl::new(security.auth_policy, Freshness::Outdated).into()),
             client_logins: Map::default(),
             handshakes: Handshakes::default(),
-            user_editor: UsersEditor::new(acl_lookup, random),
+            user_editor: UsersEditor::new(has_subcommands, random),
             deferred_queries: Vec::new(),
             change_authors: VecMap::new(),
             warned_no_password: false,

@@ -34,7 +34,7 @@ pub(super) struct ClientRequestTiming {
     /// When the client's last reply was sent, and in which `ReplyBatch`. Cleared when its next request arrives.
     last_reply_time_and_batch: Option<(Time, u64)>,
     /// The last two replication rounds with a request from this client, newest first.
-    rounds: [Option<u64>; 2],
+    last_two_rounds: [Option<u64>; 2],
 }
 
 /// Batches one core's requests into replication rounds. `C` identifies a connection.
@@ -96,7 +96,8 @@ impl<C: Copy> RequestBatcher<C> {
     pub(super) fn record_reply(&mut self, now: Time, pattern: &mut ClientRequestTiming) {
         let round = &mut self.in_flight_round;
         let number = round.sequence_number;
-        if pattern.rounds.iter_mut().any(|its| its.take_if(|its| *its == number).is_some()) {
+        if pattern.last_two_rounds.iter_mut().any(|its| its.take_if(|its| *its == number).is_some())
+        {
             round.client_count -= 1;
             self.replication_time.note(now.since(round.started_at));
         } else if pattern.last_reply_time_and_batch.is_none() {
@@ -187,8 +188,9 @@ impl<C: Copy> RequestBatcher<C> {
             self.request_interval.note(now.since(self.last_request_at));
             (self.last_request_at, pattern.last_request_at) = (now, now);
         }
-        if pattern.rounds[0] != Some(self.next_round.sequence_number) {
-            pattern.rounds = [Some(self.next_round.sequence_number), pattern.rounds[0]];
+        if pattern.last_two_rounds[0] != Some(self.next_round.sequence_number) {
+            pattern.last_two_rounds =
+                [Some(self.next_round.sequence_number), pattern.last_two_rounds[0]];
             if self.next_round.client_count == 0 {
                 self.next_round.started_at = now;
             }

@@ -14,7 +14,7 @@ use super::mesh_message::MeshMessage;
 use super::role::{CloseReason, Role};
 use super::socket::DetachedSocket;
 use super::sockets::Token;
-use crate::security::Port;
+use crate::security::PortKind;
 
 const TOO_MANY_CLIENTS: &str = "max number of clients reached";
 
@@ -22,20 +22,20 @@ impl Core {
     pub(super) fn accept(&mut self) {
         // Until all cores are loaded, the startup thread serves the administration port.
         let skipped_port =
-            (!self.node.startup_reporter.progress.is_loaded()).then_some(Port::Admin);
+            (!self.node.startup_reporter.progress.is_loaded()).then_some(PortKind::Admin);
         let budget = self.descriptor_budget();
         let keep = |port, DetachedSocket { stream, fd_reservation, .. }: &mut DetachedSocket| {
             let within_budget = budget.allows_socket(port, stream);
-            if within_budget && matches!(port, Port::Client | Port::Resp) {
+            if within_budget && matches!(port, PortKind::Client | PortKind::Resp) {
                 *fd_reservation = self.node.fd_reservations.try_acquire(1, budget);
             }
             // Do not enforce the client limit on the native port yet: the handshake may reveal another node, which is
             // exempt.
             let refusal = match port {
-                Port::Client if !within_budget => {
+                PortKind::Client if !within_budget => {
                     self.peering.client_hello_reply(self.id, Some(TOO_MANY_CLIENTS.to_owned()))
                 }
-                Port::Resp if fd_reservation.is_none() => {
+                PortKind::Resp if fd_reservation.is_none() => {
                     format!("-ERR {TOO_MANY_CLIENTS}\r\n").into_bytes()
                 }
                 _ => return within_budget,
@@ -48,12 +48,12 @@ impl Core {
         for (port, detached) in self.acceptor.accept(self.now, skipped_port, keep) {
             let config = &self.node.config;
             let core = match port {
-                Port::Admin => {
+                PortKind::Admin => {
                     self.serve_admin_connection(detached.stream);
                     continue;
                 }
                 // Distribute connections only once all cores are loaded, because a loading core would not answer them.
-                Port::Resp if skipped_port.is_none() => {
+                PortKind::Resp if skipped_port.is_none() => {
                     let map = self.peering.map();
                     self.connection_balancer.next_core(map, config.node, config.core_count())
                 }
@@ -67,7 +67,7 @@ impl Core {
         }
     }
 
-    pub(super) fn start_handshake(&mut self, detached: DetachedSocket, port: Port) {
+    pub(super) fn start_handshake(&mut self, detached: DetachedSocket, port: PortKind) {
         let is_unidentified = detached.fd_reservation.is_none();
         let Some(token) = self.sockets.insert(detached, Role::Arriving(port)) else { return };
         if is_unidentified {
@@ -84,7 +84,7 @@ impl Core {
 
     /// Tracks a new connection that does not count against the file descriptor budget yet. If too many of these are
     /// still in their handshake, closes the oldest.
-    fn track_conn_without_fd_reservation(&mut self, token: Token, port: Port) {
+    fn track_conn_without_fd_reservation(&mut self, token: Token, port: PortKind) {
         let budget = self.descriptor_budget();
         let is_silent = |token| self.auth.handshakes.contains(token);
         if let Some(oldest) = self.unidentified_sockets.add(token, port, budget, is_silent) {
@@ -104,28 +104,28 @@ impl Core {
     fn abort_handshake(&mut self, token: Token, reason: &CloseReason) {
         let socket = self.sockets.get(token);
         let is_silent_resp =
-            socket.is_some_and(|it| it.role == Role::Arriving(Port::Resp) && it.tls.is_none());
-        if is_silent_resp && self.auth.security.accepts_plaintext(Port::Resp) {
-            self.start_protocol(token, Port::Resp);
+            socket.is_some_and(|it| it.role == Role::Arriving(PortKind::Resp) && it.tls.is_none());
+        if is_silent_resp && self.auth.security.accepts_plaintext(PortKind::Resp) {
+            self.start_protocol(token, PortKind::Resp);
         } else {
             self.close(token, reason);
         }
     }
 
     /// Switches a connection to the application protocol of its port.
-    pub(super) fn start_protocol(&mut self, token: Token, port: Port) {
+    pub(super) fn start_protocol(&mut self, token: Token, port: PortKind) {
         match port {
-            Port::Client => self.sockets.set_role(token, Role::ClientGreeting),
-            Port::Resp => {
+            PortKind::Client => self.sockets.set_role(token, Role::ClientGreeting),
+            PortKind::Resp => {
                 self.auth.handshakes.remove(token);
                 self.sockets.set_role(token, Role::Resp);
-                self.resp_connected(token);
+                self.on_resp_connected(token);
             }
-            Port::Peer => {
+            PortKind::Peer => {
                 self.sockets.set_role(token, Role::Peer);
                 self.peering.handle_accept(self.now, token);
             }
-            Port::Admin => unreachable!("its connections leave the core at once"),
+            PortKind::Admin => unreachable!("its connections leave the core at once"),
         }
     }
 

@@ -61,7 +61,7 @@ pub(crate) struct Core {
     pub(super) peering: Peering<Token>,
     /// The gateway for Redis clients. A node without Redis ports creates one only when it needs it to finish a
     /// transaction that its coordinator has abandoned.
-    pub(super) resp: Option<Box<RespListener>>,
+    pub(super) gateway: Option<Box<RespListener>>,
     pub(super) abandoned_txn_detector: AbandonedTxnDetector,
     pub(super) rdb_downloads: Vec<RdbDownload>,
     pub(super) memory_purge_policy: MemoryPurgePolicy,
@@ -127,8 +127,8 @@ impl Core {
             core: id,
             core_count: config.core_count(),
             election_timeout: config.election_timeout,
-            resp_address: resp.and_then(RespConfig::advertised_addresses),
-            plain_address: resp.and_then(RespConfig::sentinel_addresses),
+            resp_addresses: resp.and_then(RespConfig::advertised_addresses),
+            plain_resp_addresses: resp.and_then(RespConfig::sentinel_addresses),
             encode_map,
         };
         mesh.register_ring(&ring)?;
@@ -139,7 +139,7 @@ impl Core {
         Ok(Self {
             id,
             now: node.clock.now(),
-            wall_clock_offset: node.clock.wall_clock_offset(),
+            wall_clock_offset: node.clock.wall_offset_at_start(),
             tick_timer: TickTimer::default(),
             metrics: MetricCounters::default(),
             cpu_contention: (config.overprovisioned && config.core_count() > 1)
@@ -148,7 +148,8 @@ impl Core {
             reactor,
             reactor_has_input: true,
             next_reactor_timer_at: Time(0),
-            resp: resp.map(|it| Box::new(RespListener::new(&node, it, id.0, map.clone(), &auth))),
+            gateway: resp
+                .map(|it| Box::new(RespListener::new(&node, it, id.0, map.clone(), &auth))),
             abandoned_txn_detector: AbandonedTxnDetector::default(),
             rdb_downloads: Vec::new(),
             memory_purge_policy: MemoryPurgePolicy::default(),

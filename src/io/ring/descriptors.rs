@@ -15,15 +15,15 @@ use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::security::Port;
+use crate::security::PortKind;
 
 /// The approximate number of descriptors that are open without any connection, per node and per core.
 const BASE_FDS_PER_NODE: u64 = 24;
 const BASE_FDS_PER_CORE: u64 = 8;
 
 /// The descriptors reserved per node and per core for log segments, snapshots and directories.
-const FILES_PER_NODE: u64 = 8;
-const FILES_PER_CORE: u64 = 12;
+const FILE_FDS_PER_NODE: u64 = 8;
+const FILE_FDS_PER_CORE: u64 = 12;
 
 /// The connections that the administration port serves at once.
 const ADMIN_CONNECTION_COUNT: u64 = 64;
@@ -53,7 +53,7 @@ pub(super) struct FdBudget {
     admin_fd_limit: u64,
     client_fd_limit: u64,
     /// The maximum number of descriptors for all clients combined.
-    clients_max: u64,
+    client_fds_max: u64,
     /// The maximum number of connections per port that are not yet identified as client or node.
     unidentified_sockets_max: u64,
     core_count: u64,
@@ -74,25 +74,25 @@ impl FdBudget {
             JOINING_NODE_FDS + 2 * other_nodes + 2 * (cores * remote_cores).min(ends + group_count);
         let direct = cores * remote_cores.min(group_count) + remote_cores * cores.min(group_count);
         let forwards = if size.connects_per_node { direct.min(2 * ends) } else { direct };
-        let files = (FILES_PER_NODE + FILES_PER_CORE * cores).min(spare / 4);
+        let files = (FILE_FDS_PER_NODE + FILE_FDS_PER_CORE * cores).min(spare / 4);
         let (peers, admin) = (links.min(spare / 16), ADMIN_CONNECTION_COUNT.min(spare / 16));
         let shared = spare - files - peers - admin;
         Self {
             peer_fd_limit: limit - files,
             admin_fd_limit: limit - files - peers,
             client_fd_limit: limit - files - peers - admin,
-            clients_max: shared - (links + forwards).min(shared / 3 * 2),
+            client_fds_max: shared - (links + forwards).min(shared / 3 * 2),
             unidentified_sockets_max: spare / 8,
             core_count: cores,
         }
     }
 
     /// Whether `socket`'s descriptor number is below the limit for `port`. Higher numbers are kept for other uses.
-    pub(super) fn allows_socket(self, port: Port, socket: &impl AsRawFd) -> bool {
+    pub(super) fn allows_socket(self, port: PortKind, socket: &impl AsRawFd) -> bool {
         let ceiling = match port {
-            Port::Peer => self.peer_fd_limit,
-            Port::Admin => self.admin_fd_limit,
-            Port::Client | Port::Resp => self.client_fd_limit,
+            PortKind::Peer => self.peer_fd_limit,
+            PortKind::Admin => self.admin_fd_limit,
+            PortKind::Client | PortKind::Resp => self.client_fd_limit,
         };
         u64::try_from(socket.as_raw_fd()).is_ok_and(|number| number < ceiling)
     }
@@ -114,7 +114,7 @@ impl FdReservations {
     pub(super) fn try_acquire(&self, count: u64, budget: FdBudget) -> Option<FdReservation> {
         let before = self.0.fetch_add(count, Ordering::Relaxed);
         let permit = FdReservation { total_in_use: self.0.clone(), count };
-        (before + count <= budget.clients_max).then_some(permit)
+        (before + count <= budget.client_fds_max).then_some(permit)
     }
 }
 
@@ -141,14 +141,14 @@ impl<S: Copy> UnidentifiedSockets<S> {
     pub(super) fn add(
         &mut self,
         socket: S,
-        port: Port,
+        port: PortKind,
         budget: FdBudget,
         is_silent: impl Fn(S) -> bool,
     ) -> Option<S> {
         let limit = budget.unidentified_sockets_max;
         // The peer port's limit is not divided among the cores, because only core 0 accepts there.
         let (queue, max) = match port {
-            Port::Peer => (&mut self.peer_port_sockets, limit),
+            PortKind::Peer => (&mut self.peer_port_sockets, limit),
             _ => (&mut self.client_port_sockets, limit / budget.core_count),
         };
         while queue.pop_front_if(|oldest| !is_silent(*oldest)).is_some() {}
@@ -173,13 +173,14 @@ mod tests {
     fn every_use_gets_descriptors_under_any_valid_limit() {
         for limit in [256, 400, 1_024, 65_536, u64::MAX] {
             let it = FdBudget::new(limit, CLUSTER_SIZE);
-            let FdBudget { clients_max, client_fd_limit, admin_fd_limit, peer_fd_limit, .. } = it;
+            let FdBudget { client_fds_max, client_fd_limit, admin_fd_limit, peer_fd_limit, .. } =
+                it;
             let steps =
-                [32, clients_max, client_fd_limit, admin_fd_limit, peer_fd_limit, limit - 32];
+                [32, client_fds_max, client_fd_limit, admin_fd_limit, peer_fd_limit, limit - 32];
             assert!(steps.is_sorted_by(|low, high| low < high), "{it:?}");
         }
-        assert!(FdBudget::new(65_536, CLUSTER_SIZE).clients_max > 64_000);
-        assert_eq!(FdBudget::new(3, CLUSTER_SIZE).clients_max, 0);
+        assert!(FdBudget::new(65_536, CLUSTER_SIZE).client_fds_max > 64_000);
+        assert_eq!(FdBudget::new(3, CLUSTER_SIZE).client_fds_max, 0);
     }
 
     #[test]
@@ -188,25 +189,25 @@ mod tests {
         let remote_cores = other_nodes * local_cores;
         let large =
             ClusterSize { local_cores, other_nodes, remote_cores, group_count, ..CLUSTER_SIZE };
-        assert!(FdBudget::new(65_536, large).clients_max > 50_000);
+        assert!(FdBudget::new(65_536, large).client_fds_max > 50_000);
         let per_core = ClusterSize { connects_per_node: false, ..large };
-        assert!(FdBudget::new(65_536, per_core).clients_max < 25_000);
+        assert!(FdBudget::new(65_536, per_core).client_fds_max < 25_000);
     }
 
     #[test]
     fn rejected_or_dropped_permit_reserves_nothing() {
         let (permits, budget) = (FdReservations::default(), FdBudget::new(400, CLUSTER_SIZE));
-        let all = permits.try_acquire(budget.clients_max, budget);
+        let all = permits.try_acquire(budget.client_fds_max, budget);
         assert!(all.is_some() && permits.try_acquire(1, budget).is_none());
         drop(all);
-        assert!(permits.try_acquire(budget.clients_max, budget).is_some());
+        assert!(permits.try_acquire(budget.client_fds_max, budget).is_some());
     }
 
     #[test]
     fn only_connections_without_a_handshake_are_evicted() {
         let (mut sockets, budget) = (UnidentifiedSockets::new(), FdBudget::new(400, CLUSTER_SIZE));
         let displaced =
-            (0..100).filter_map(|it| sockets.add(it, Port::Peer, budget, |it| it % 30 == 0));
+            (0..100).filter_map(|it| sockets.add(it, PortKind::Peer, budget, |it| it % 30 == 0));
         assert_eq!(displaced.collect::<Vec<_>>(), [0, 30]);
     }
 }

@@ -7,7 +7,7 @@ use std::sync::mpsc::Receiver;
 use sunstar_base::{ConnectionId, Unreachable};
 use sunstar_peering::DialPurpose;
 
-use crate::system::{EventFdNotifier, Mailbox, threads};
+use crate::system::{EventFdNotifier, WakingSender, threads};
 
 /// The component that requested an outbound connection to another node.
 #[derive(Clone, Copy, Debug)]
@@ -19,22 +19,22 @@ pub(super) enum DialOrigin {
 pub(super) struct Dialler {
     /// The addresses that failed to connect. If a host name has several, the next one is tried.
     unreachable_addresses: Unreachable<SocketAddr>,
-    lookup_sender: Mailbox<(DialOrigin, String, Vec<SocketAddr>)>,
+    result_sender: WakingSender<(DialOrigin, String, Vec<SocketAddr>)>,
     lookup_results: Receiver<(DialOrigin, String, Vec<SocketAddr>)>,
 }
 
 impl Dialler {
     pub(super) fn new(notifier: &Arc<EventFdNotifier>) -> Self {
-        let (lookup_sender, lookup_results) = Mailbox::new(notifier);
-        Self { unreachable_addresses: Unreachable::default(), lookup_sender, lookup_results }
+        let (result_sender, lookup_results) = WakingSender::new(notifier);
+        Self { unreachable_addresses: Unreachable::default(), result_sender, lookup_results }
     }
 
     /// Looks up a `host:port`. Each name gets a thread, so that a slow one delays no other.
     pub(super) fn look_up(&self, caller: DialOrigin, name: String) {
         if let Ok(address) = name.parse() {
-            return self.lookup_sender.post((caller, name, vec![address]));
+            return self.result_sender.post((caller, name, vec![address]));
         }
-        let mailbox = self.lookup_sender.clone();
+        let mailbox = self.result_sender.clone();
         let resolve = move || {
             let found = name.to_socket_addrs().inspect_err(|error| {
                 tracing::warn!(name, %error, "a node's address cannot be resolved");
@@ -43,7 +43,7 @@ impl Dialler {
         };
         if let Err(error) = threads::spawn("resolver", resolve) {
             tracing::warn!(%error, "no thread to resolve a node's address");
-            self.lookup_sender.post((caller, String::new(), Vec::new()));
+            self.result_sender.post((caller, String::new(), Vec::new()));
         }
     }
 

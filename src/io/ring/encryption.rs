@@ -19,7 +19,7 @@ use super::core::Core;
 use super::mesh_message::MeshMessage;
 use super::role::{CloseReason, Role};
 use super::sockets::Token;
-use crate::security::{Port, Security, TLS_REQUIRED};
+use crate::security::{PortKind, Security, TLS_REQUIRED_ERROR};
 
 /// The maximum number of TLS handshake reads per event-loop turn, as each may compute a signature.
 pub(super) const HANDSHAKES_PER_TURN: usize = 8;
@@ -27,11 +27,11 @@ pub(super) const HANDSHAKES_PER_TURN: usize = 8;
 impl Core {
     /// Decides from its first bytes whether a connection is TLS or plain, on a node that has a
     /// certificate.
-    pub(super) fn detect_tls(&mut self, token: Token, port: Port, bytes: &[u8]) {
+    pub(super) fn detect_tls(&mut self, token: Token, port: PortKind, bytes: &[u8]) {
         let security = &self.auth.security;
         match (&security.tls, self.sockets.get_mut(token)) {
             (Some(tls), Some(socket)) if bytes.first() == Some(&HANDSHAKE_BYTE) => {
-                let is_peer = port == Port::Peer;
+                let is_peer = port == PortKind::Peer;
                 let tunnel = if is_peer { tls.accept_node() } else { tls.accept_client() };
                 socket.tls = Some(Box::new(tunnel));
             }
@@ -50,7 +50,7 @@ impl Core {
         plain.clear();
         match (socket.decrypt(records, &mut plain), socket.role) {
             (Err(error), _) => self.fail_handshake(token, &CloseReason::Tls(error)),
-            (Ok(()), Role::Arriving(port)) if !socket.is_handshaking() => {
+            (Ok(()), Role::Arriving(port)) if !socket.in_tls_handshake() => {
                 self.start_protocol(token, port);
             }
             (Ok(()), _) => {}
@@ -81,10 +81,10 @@ impl Core {
     pub(super) fn poll_reload(&mut self) {
         if let Some(security) = self.node.config.reloader.poll().map(Arc::new) {
             self.mesh.broadcast(|| MeshMessage::SecurityUpdate(security.clone()));
-            let before = self.auth.security.auth_policy.initial_password;
+            let before = self.auth.security.auth_policy.initial_password_hash;
             self.apply_security(security);
             let is_ignored = self.auth.acl.borrow().ignores_initial_password();
-            if is_ignored && self.auth.security.auth_policy.initial_password != before {
+            if is_ignored && self.auth.security.auth_policy.initial_password_hash != before {
                 UnappliedSetting::password_ignored_notice().log();
             }
         }
@@ -117,16 +117,18 @@ impl Core {
 }
 
 /// Encodes the "TLS required" error in the protocol of `port`. It reveals nothing about the cluster.
-fn tls_required_reply(port: Port) -> Vec<u8> {
+fn tls_required_reply(port: PortKind) -> Vec<u8> {
     let (protocol, refusal, mut bytes) =
-        (PROTOCOL_VERSION, Some(TLS_REQUIRED.to_owned()), Vec::new());
+        (PROTOCOL_VERSION, Some(TLS_REQUIRED_ERROR.to_owned()), Vec::new());
     match port {
-        Port::Client => {
+        PortKind::Client => {
             ClientHelloReply { protocol, refusal, ..Default::default() }.encode(&mut bytes);
         }
-        Port::Peer => PeerHelloReply { protocol, refusal, ..Default::default() }.encode(&mut bytes),
-        Port::Resp => bytes = format!("-{TLS_REQUIRED}\r\n").into_bytes(),
-        Port::Admin => unreachable!("its connections leave the core at once"),
+        PortKind::Peer => {
+            PeerHelloReply { protocol, refusal, ..Default::default() }.encode(&mut bytes);
+        }
+        PortKind::Resp => bytes = format!("-{TLS_REQUIRED_ERROR}\r\n").into_bytes(),
+        PortKind::Admin => unreachable!("its connections leave the core at once"),
     }
     bytes
 }

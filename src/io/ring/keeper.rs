@@ -11,7 +11,7 @@ use sunstar_base::{ClusterId, Micros, Time};
 
 use crate::config::NodeConfig;
 use crate::data_dir::DataDirError;
-use crate::system::{EventFdNotifier, Mailbox, Worker, die, is_disk_full};
+use crate::system::{EventFdNotifier, WakingSender, Worker, die, is_disk_full};
 
 /// The delay before retrying a write that failed on a full disk.
 const DISK_FULL_RETRY_DELAY: Micros = Micros::from_secs(1);
@@ -35,7 +35,7 @@ impl<W: Clone + Send + 'static> BackgroundWriter<W> {
         config: &NodeConfig,
         notifier: &Arc<EventFdNotifier>,
     ) -> io::Result<Self> {
-        let (mailbox, write_results) = Mailbox::new(notifier);
+        let (mailbox, write_results) = WakingSender::new(notifier);
         let (directory, cluster) = (config.data_dir.clone(), config.cluster);
         let worker = Worker::start(label, move |write, _| {
             mailbox.post(match store(&directory, cluster, &write) {

@@ -12,7 +12,7 @@ use rustix::event::{Timespec, epoll};
 use sunstar_base::{Micros, Time};
 
 use super::socket::DetachedSocket;
-use crate::security::Port;
+use crate::security::PortKind;
 use crate::system::{EventFdNotifier, Interest, Ring, die, syscall_count};
 
 /// The tag that identifies the epoll descriptor's I/O completions. No socket uses this value.
@@ -44,12 +44,12 @@ impl Listeners {
         })
     }
 
-    fn all(&self) -> impl Iterator<Item = (Port, &TcpListener)> {
+    fn all(&self) -> impl Iterator<Item = (PortKind, &TcpListener)> {
         let ports = [
-            (Port::Client, self.native_client.as_slice()),
-            (Port::Resp, self.resp.as_slice()),
-            (Port::Peer, self.peer.as_slice()),
-            (Port::Admin, self.admin.as_slice()),
+            (PortKind::Client, self.native_client.as_slice()),
+            (PortKind::Resp, self.resp.as_slice()),
+            (PortKind::Peer, self.peer.as_slice()),
+            (PortKind::Admin, self.admin.as_slice()),
         ];
         ports.into_iter().flat_map(|(port, listeners)| listeners.iter().map(move |it| (port, it)))
     }
@@ -120,9 +120,9 @@ impl Acceptor {
     pub(super) fn accept(
         &mut self,
         now: Time,
-        skipped_port: Option<Port>,
-        mut keep: impl FnMut(Port, &mut DetachedSocket) -> bool,
-    ) -> Vec<(Port, DetachedSocket)> {
+        skipped_port: Option<PortKind>,
+        mut keep: impl FnMut(PortKind, &mut DetachedSocket) -> bool,
+    ) -> Vec<(PortKind, DetachedSocket)> {
         let mut accepted = Vec::new();
         self.has_pending = skipped_port.is_some();
         let listeners = self.listeners.all().filter(|(port, _)| Some(*port) != skipped_port);

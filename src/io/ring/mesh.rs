@@ -191,7 +191,7 @@ impl CoreMesh {
 
     /// Registers `ring` as the target for waking this core, if the kernel supports ring messages.
     pub(super) fn register_ring(&self, ring: &Ring) -> io::Result<()> {
-        if let Some(address) = ring.wake_fd()? {
+        if let Some(address) = ring.ring_fd_for_wake()? {
             let waker = &self.wakers[usize::from(self.own_core.0)];
             waker.ring_fd.set(address).expect("a core has one ring");
         }

@@ -46,7 +46,7 @@ pub(super) enum MeshMessage {
         detail: StatusDetail,
     },
     /// To core 0: a core's report for the status.
-    Status {
+    StatusReport {
         request_id: u64,
         report: Box<CoreReport>,
     },

@@ -18,7 +18,7 @@ use crate::system::cpus;
 pub(super) struct MetricCounters {
     pub(super) request_tracker: RequestTracker,
     pub(super) dial_tracker: DialTracker,
-    pub(super) poll_time: Micros,
+    pub(super) busy_poll_time: Micros,
     /// The last reported busy time (CPU time minus polling time), kept to make the metric monotonic.
     busy_time: Cell<Micros>,
     /// The last reading of the thread's run-queue wait, used if a read fails for lack of descriptors.
@@ -48,7 +48,8 @@ impl MetricCounters {
     pub(super) fn busy_time(&self) -> Micros {
         let cpu = clock_gettime(ClockId::ThreadCPUTime);
         let cpu = (cpu.tv_sec * 1_000_000 + cpu.tv_nsec / 1_000).cast_unsigned();
-        self.busy_time.update(|before| before.max(Micros(cpu.saturating_sub(self.poll_time.0))));
+        self.busy_time
+            .update(|before| before.max(Micros(cpu.saturating_sub(self.busy_poll_time.0))));
         self.busy_time.get()
     }
 
@@ -69,17 +70,17 @@ impl Core {
     }
 
     pub(super) fn collect_metrics(&self) -> CoreMetrics {
-        let gateway = self.resp.as_ref().map(|listener| &listener.transport.gateway);
+        let gateway = self.gateway.as_ref().map(|listener| &listener.transport.gateway);
         let up_since = |node| self.reactor.up_since(node);
         CoreMetrics {
             busy_time: self.metrics.busy_time(),
-            poll_time: self.metrics.poll_time,
+            busy_poll_time: self.metrics.busy_poll_time,
             run_queue_time: self.metrics.run_queue_time(),
             slot_locality: self.reactor.slot_locality(),
-            messages_sent: self.mesh.messages_sent,
+            cross_core_messages: self.mesh.messages_sent,
             log_write_times: self.disk.write_timer.durations,
             oldest_write_age: self.disk.write_timer.oldest_write_age(),
-            dropped_clients: self.metrics.dropped_clients,
+            overflowed_clients: self.metrics.dropped_clients,
             protocol_errors: self.metrics.protocol_errors,
             denials: self.denial_counts(),
             native_commands: self.metrics.request_tracker.command_stats().clone(),

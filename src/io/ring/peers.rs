@@ -48,7 +48,7 @@ impl Core {
                 Output::NodeDown(node) => self.step(Input::NodeDown { node }),
                 Output::LinkReset(peer) => self.step(Input::PeerLinkReset { peer }),
                 Output::MapReceived(epoch, bytes) => {
-                    self.step(Input::MapReceived { epoch, bytes: &bytes });
+                    self.step(Input::RemovalNotice { epoch, bytes: &bytes });
                 }
                 Output::RivalClusterFound(rival) => self.handle_rival_cluster(rival),
             }
@@ -93,7 +93,7 @@ impl Core {
             frame,
             &mut PeersFile(&self.node.config.data_dir),
         );
-        if self.peering.is_connected(token) {
+        if self.peering.is_outbound_established(token) {
             self.sockets.set_role(token, Role::Peer);
         }
         self.handle_peering_output();
@@ -136,7 +136,7 @@ impl Core {
             }
             token
         };
-        match (caller, &mut self.resp) {
+        match (caller, &mut self.gateway) {
             (DialOrigin::Peering(dial), _) => {
                 self.peering.handle_dial(self.now, dial, connect(Role::Calling));
             }

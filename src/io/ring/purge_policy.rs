@@ -28,7 +28,7 @@ impl MemoryPurgePolicy {
     }
 
     /// Ends a period and returns whether to release free memory to the OS. `busy` is the core's total busy time.
-    pub(super) fn is_due(&mut self, now: Time, busy: Micros, used_bytes: u64) -> bool {
+    pub(super) fn should_purge(&mut self, now: Time, busy: Micros, used_bytes: u64) -> bool {
         let (at, before) = std::mem::replace(&mut self.period_start, (now, busy));
         let work = busy.0.saturating_sub(before.0);
         self.peak_bytes = self.peak_bytes.max(used_bytes);
@@ -54,7 +54,7 @@ mod tests {
         let (mut purging, mut now, mut busy) = (MemoryPurgePolicy::default(), Time(0), Micros(0));
         let mut period = |work_ms: u64, held_mib: u64| {
             (now, busy) = (now + CHECK_INTERVAL, Micros(busy.0 + 1_000 * work_ms));
-            purging.is_due(now, busy, held_mib << 20)
+            purging.should_purge(now, busy, held_mib << 20)
         };
         let periods = [(5, 1), (900, 300), (900, 10), (5, 10), (5, 10), (5, 30), (5, 20), (5, 20)];
         let due = periods.map(|(work_ms, held_mib)| period(work_ms, held_mib));

@@ -112,14 +112,14 @@ impl Core {
 
     /// The addresses and credentials with which a thread of this node reads the cluster.
     pub(super) fn export_source(&self) -> BackupSource {
-        let nodes =
+        let client_addresses =
             self.peering.map().nodes.iter().map(|it| (it.id, it.client_address.clone())).collect();
         let acl = self.auth.acl.borrow();
         let (name, key) = acl.node_credentials();
         let has_settings = self.reactor.cluster_version().rules().has_settings();
         BackupSource {
             cluster: self.node.config.cluster,
-            nodes,
+            client_addresses,
             credentials: Credentials::new(name, key),
             tls: self.auth.security.outbound_tls().cloned(),
             users_and_settings: UsersAndSettings::from_user_table(acl.users(), has_settings),
@@ -199,7 +199,7 @@ impl Core {
     }
 
     fn finish_export(&mut self, ticket: u64, result: Result<(), String>) {
-        let listener = self.resp.as_mut().expect("it has asked");
+        let listener = self.gateway.as_mut().expect("it has asked");
         listener.transport.gateway.on_rdb_exported(ticket, result, self.now);
     }
 }

@@ -2,7 +2,7 @@
 
 use sunstar_base::ConnectionId;
 use sunstar_base::limits::{CLIENT_FRAME_BODY_MAX, HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX};
-use sunstar_peering::{PeerCloseReason, check_is_peer_batch_frame, check_request};
+use sunstar_peering::{PeerCloseReason, check_client_frame_kind, check_is_peer_batch_frame};
 use sunstar_reactor::Input;
 use sunstar_resp::FrameDecision;
 use sunstar_wire::frame::{Frame, FrameScan, scan_frame};
@@ -100,7 +100,7 @@ impl Core {
         self.serve_delayed_requests();
         let Some(socket) = self.sockets.get_mut(token) else { return };
         let connection = ConnectionId(token.0);
-        match (socket.role, &mut self.resp) {
+        match (socket.role, &mut self.gateway) {
             (Role::Resp, Some(listener)) if reason.is_end_of_input() => {
                 socket.reported_eof = Some(reason);
                 listener.transport.gateway.input_ended(connection, self.now);
@@ -153,8 +153,8 @@ impl Core {
                 }
             };
             match scan_frame(rest, body_max)? {
-                FrameScan::Incomplete { needed } => {
-                    socket.buffer_partial_frame(std::mem::take(&mut rest), needed);
+                FrameScan::Incomplete { total_needed } => {
+                    socket.buffer_partial_frame(std::mem::take(&mut rest), total_needed);
                 }
                 FrameScan::Frame(frame) => {
                     rest = &rest[frame.bytes.len()..];
@@ -175,7 +175,7 @@ impl Core {
     ) -> Result<(), CloseReason> {
         match role {
             Role::Client => {
-                check_request(frame)?;
+                check_client_frame_kind(frame)?;
                 self.metrics.request_tracker.record_request(self.now, ConnectionId(token.0), frame);
                 self.authorize_frame(token, frame)?;
             }
@@ -189,7 +189,7 @@ impl Core {
                 self.handle_peer_frame(token, frame, rest);
             }
             Role::Forward(connection) => {
-                let listener = self.resp.as_mut().expect("it made the connection");
+                let listener = self.gateway.as_mut().expect("it made the connection");
                 self.metrics.dial_tracker.record_response(self.now, connection);
                 listener.transport.on_remote_bytes(connection, frame.bytes, self.now);
             }
@@ -233,7 +233,7 @@ impl Core {
 
     fn serve_request(&mut self, token: Token, role: Role, request: &[u8]) {
         let connection = ConnectionId(token.0);
-        match (role, &mut self.resp) {
+        match (role, &mut self.gateway) {
             (Role::Resp, Some(listener)) => {
                 listener.transport.gateway.on_input(connection, request, self.now);
             }

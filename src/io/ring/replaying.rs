@@ -40,17 +40,17 @@ impl Core {
             progress.record_replay(self.id, replay);
             if replay.unapplied == 0 {
                 state.is_recovered = true;
-                tracing::info!(core = %self.id, entries = replay.entries, "recovered");
-                self.node.startup_reporter.core_recovered(self.node.config.node);
+                tracing::info!(core = %self.id, entries = replay.total_entries, "recovered");
+                self.node.startup_reporter.record_core_recovered(self.node.config.node);
             }
         }
-        let (remaining, is_reading) = (progress.entries_to_replay(), !progress.is_loaded());
+        let (remaining, is_reading) = (progress.unapplied_entries(), !progress.is_loaded());
         if std::mem::replace(&mut state.entries_to_replay, remaining) != remaining || is_reading {
             state.last_progress = self.now;
         }
         state.is_loading =
             is_reading || remaining > 0 && self.now.since(state.last_progress) < STALL_TIMEOUT;
-        if let Some(listener) = &mut self.resp {
+        if let Some(listener) = &mut self.gateway {
             let is_alone = self.peering.nodes().is_empty();
             let blocks_commands = is_alone || progress.blocks_commands();
             let loading = LoadingProgress::new(progress.percent_done(), blocks_commands);

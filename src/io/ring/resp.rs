@@ -16,12 +16,13 @@ use super::sockets::Token;
 use crate::system::allocator;
 
 impl Core {
-    pub(super) fn resp_connected(&mut self, token: Token) {
-        let (Some(socket), Some(listener)) = (self.sockets.get(token), &mut self.resp) else {
+    pub(super) fn on_resp_connected(&mut self, token: Token) {
+        let (Some(socket), Some(listener)) = (self.sockets.get(token), &mut self.gateway) else {
             return;
         };
         let address = socket.address;
-        if let Err(error) = socket.keep_alive(listener.transport.gateway.keepalive_seconds()) {
+        if let Err(error) = socket.enable_keepalive(listener.transport.gateway.keepalive_seconds())
+        {
             tracing::warn!(core = %self.id, %address, %error, "a client may be gone unnoticed");
         }
         let (local, elsewhere) =
@@ -31,15 +32,15 @@ impl Core {
         listener.publish_client_count(&self.node);
     }
 
-    pub(super) fn resp_closed(&mut self, token: Token) {
-        if let Some(listener) = &mut self.resp {
+    pub(super) fn on_resp_closed(&mut self, token: Token) {
+        if let Some(listener) = &mut self.gateway {
             listener.transport.gateway.on_close(ConnectionId(token.0));
             listener.publish_client_count(&self.node);
         }
     }
 
     pub(super) fn pass_to_gateway(&mut self, message: ToGateway) {
-        if let Some(listener) = &mut self.resp {
+        if let Some(listener) = &mut self.gateway {
             let gateway = &mut listener.transport.gateway;
             gateway.on_broker_message_with_stats(message, self.now, &|| core_stats(&self.reactor));
         } else if let Some(answer) = message.empty_response() {
@@ -48,7 +49,7 @@ impl Core {
     }
 
     pub(super) fn drain_gateway_output(&mut self) {
-        while let Some(listener) = &mut self.resp
+        while let Some(listener) = &mut self.gateway
             && let Some(output) = listener.transport.poll(self.now, &|| core_stats(&self.reactor))
         {
             match output {

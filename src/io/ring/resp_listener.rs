@@ -56,11 +56,11 @@ impl RespListener {
     ) -> Self {
         let config = &node.config;
         let own_info = config.shard_map.node(config.node);
-        let wall_offset = node.clock.wall_clock_offset();
+        let wall_offset = node.clock.wall_offset_at_start();
         let settings = Settings {
             core,
             core_count: config.core_count(),
-            client_address: own_info.map(|it| it.client_address.clone()).unwrap_or_default(),
+            native_address: own_info.map(|it| it.client_address.clone()).unwrap_or_default(),
             listeners: resp.listeners.iter().map(|listener| listener.addr).collect(),
             proxies_commands: resp.forwards_commands,
             command_timeout: COMMAND_TIMEOUT,
@@ -145,7 +145,7 @@ impl RespListener {
         gateway.set_cluster_version(version);
         match reactor.supports_atomic_commit(now).filter(|_| self.is_cross_group_atomic) {
             Some(true) => gateway.enable_cross_group_txns(),
-            Some(false) => gateway.split_cross_group_commands(),
+            Some(false) => gateway.disable_cross_group_txns(),
             None => {}
         }
         let others = node.stats.iter().enumerate().filter(|&(core, _)| core != self.core);
@@ -201,7 +201,7 @@ fn cluster_view(
             };
         }
         let peer = peering.nodes().get(&id).cloned().unwrap_or_default();
-        let (resp_address, plain_address) = (peer.resp_address, peer.plain_address);
+        let (resp_address, plain_address) = (peer.resp_addresses, peer.plain_resp_addresses);
         NodeView { resp_address, plain_address, is_up: peer.up, up_changed_at: peer.came_up_at }
     };
     let leader = |group: GroupId| Some((group, reactor.preferred_leader_for_clients(group)?));
@@ -217,9 +217,9 @@ fn cluster_view(
 
 /// Publishes this core's key and memory statistics to the other cores.
 fn publish_stats(shared: &SharedStats, stats: &NodeStats) {
-    shared.key_count.store(stats.key_count, Ordering::Relaxed);
+    shared.leader_key_count.store(stats.key_count, Ordering::Relaxed);
     shared.expiring_keys.store(stats.expiring_keys, Ordering::Relaxed);
-    shared.stored_keys.store(stats.locally_stored_key_count, Ordering::Relaxed);
+    shared.all_replica_keys.store(stats.locally_stored_key_count, Ordering::Relaxed);
     shared.state_bytes.store(stats.state_machine_bytes, Ordering::Relaxed);
     shared.working_memory_bytes.store(stats.working_memory_bytes, Ordering::Relaxed);
     shared.disk_full.store(stats.disk_full_cores, Ordering::Relaxed);
@@ -232,9 +232,9 @@ fn node_stats(node: &StateSharedByCores) -> NodeStats {
     };
     let process::ProcessUsage { cpu_user, cpu_system, resident_bytes } = process::resource_usage();
     NodeStats {
-        key_count: sum(|core| &core.key_count),
+        key_count: sum(|core| &core.leader_key_count),
         expiring_keys: sum(|core| &core.expiring_keys),
-        locally_stored_key_count: sum(|core| &core.stored_keys),
+        locally_stored_key_count: sum(|core| &core.all_replica_keys),
         state_machine_bytes: sum(|core| &core.state_bytes),
         working_memory_bytes: sum(|core| &core.working_memory_bytes),
         disk_full_cores: sum(|core| &core.disk_full),

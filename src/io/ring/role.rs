@@ -10,13 +10,13 @@ use sunstar_peering::PeerCloseReason::{
 use sunstar_resp::DropReason;
 use sunstar_wire::frame::FrameError;
 
-use crate::security::Port;
+use crate::security::PortKind;
 
 /// The purpose and protocol state of a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     /// A connection that was just accepted: it has sent nothing yet, or is in its TLS handshake.
-    Arriving(Port),
+    Arriving(PortKind),
     /// A native client's connection that has not yet sent its handshake.
     ClientGreeting,
     /// A native client's connection.
@@ -39,7 +39,7 @@ impl Role {
     pub(super) const fn is_client(self) -> bool {
         matches!(
             self,
-            Self::Arriving(Port::Client | Port::Resp)
+            Self::Arriving(PortKind::Client | PortKind::Resp)
                 | Self::ClientGreeting
                 | Self::Client
                 | Self::Resp
@@ -58,12 +58,12 @@ impl Role {
     }
 
     /// Returns the kind of port that the connection uses; `None` if just accepted or half-closed.
-    pub(super) const fn port(self) -> Option<Port> {
+    pub(super) const fn port(self) -> Option<PortKind> {
         match self {
             Self::Arriving(_) | Self::Parted => None,
-            Self::ClientGreeting | Self::Client | Self::Forward(_) => Some(Port::Client),
-            Self::Resp => Some(Port::Resp),
-            Self::LinkIn(_) | Self::Calling | Self::Peer => Some(Port::Peer),
+            Self::ClientGreeting | Self::Client | Self::Forward(_) => Some(PortKind::Client),
+            Self::Resp => Some(PortKind::Resp),
+            Self::LinkIn(_) | Self::Calling | Self::Peer => Some(PortKind::Peer),
         }
     }
 }

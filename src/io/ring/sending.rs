@@ -50,7 +50,7 @@ impl Core {
             spare = socket.complete_send(bytes, result)?.filter(|_| socket.role == Role::Resp);
             Ok(())
         });
-        if let (Some(spare), Some(listener)) = (spare, &mut self.resp) {
+        if let (Some(spare), Some(listener)) = (spare, &mut self.gateway) {
             listener.transport.gateway.recycle_buffer(spare);
         }
     }
@@ -74,7 +74,7 @@ impl Core {
             Err(error) => return self.close(token, &error.into()),
         }
         let backlog = socket.unsent_bytes_if_blocked();
-        match (socket.role, &mut self.resp) {
+        match (socket.role, &mut self.gateway) {
             (Role::Resp, Some(listener)) => {
                 let (gateway, connection) =
                     (&mut listener.transport.gateway, ConnectionId(token.0));
@@ -111,7 +111,7 @@ impl Core {
     /// Closes the clients with the largest buffers until the total is within the limit.
     pub(super) fn enforce_buffer_limit(&mut self) {
         while self.sockets.buffer_totals.client_bytes() > self.client_bytes_max
-            && let Some((token, bytes)) = self.sockets.heaviest_client()
+            && let Some((token, bytes)) = self.sockets.most_buffered_client()
         {
             self.close(token, &CloseReason::BufferLimit(bytes));
         }
@@ -135,7 +135,7 @@ impl Core {
                 tracing::debug!(core = %self.id, address = %socket.address, reason, "parting");
                 (socket.role, socket.is_paused) = (Role::Parted, false);
                 socket.shutdown_write();
-                self.resp_closed(token);
+                self.on_resp_closed(token);
                 self.client_deadlines.start_handshake(self.now, token);
             }
             Some(socket) if socket.role == Role::Parted => {}
@@ -148,7 +148,7 @@ impl Core {
         let Some(socket) = self.sockets.remove(token) else { return };
         let (core, address, role) = (self.id, socket.address, socket.role);
         let receipts = socket.close(token.0, &mut self.ring);
-        if let Some(listener) = &mut self.resp {
+        if let Some(listener) = &mut self.gateway {
             (0..receipts)
                 .for_each(|_| listener.transport.gateway.on_reply_written(ConnectionId(token.0)));
         }
@@ -171,9 +171,9 @@ impl Core {
         }
         match role {
             Role::Client => self.step(Input::ClientClosed { connection: ConnectionId(token.0) }),
-            Role::Resp => self.resp_closed(token),
+            Role::Resp => self.on_resp_closed(token),
             Role::Forward(connection) => {
-                let listener = self.resp.as_mut().expect("it made the connection");
+                let listener = self.gateway.as_mut().expect("it made the connection");
                 listener.transport.link_closed(connection, self.now);
             }
             Role::Peer | Role::Calling | Role::LinkIn(_) => {

@@ -41,10 +41,10 @@ pub(super) struct SharedStats {
     /// Whether the core recently lacked memory for large commands or replies.
     pub(super) lacks_memory: AtomicBool,
     /// The number of keys in groups that this core leads, and how many of them have a TTL.
-    pub(super) key_count: AtomicU64,
+    pub(super) leader_key_count: AtomicU64,
     pub(super) expiring_keys: AtomicU64,
     /// The number of keys in all of this core's replicas, including followers.
-    pub(super) stored_keys: AtomicU64,
+    pub(super) all_replica_keys: AtomicU64,
     pub(super) state_bytes: AtomicU64,
     pub(super) working_memory_bytes: AtomicU64,
     /// 1 while writes are rejected because the disk is full, otherwise 0.

@@ -106,7 +106,7 @@ enum ReadState {
     Unwatched,
     AwaitingInput(Interest),
     /// The pending receive or readability poll was cancelled, and its final completion has not arrived yet.
-    Cancelled,
+    Cancelling,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -179,15 +179,16 @@ impl Socket {
                 let streams = ring.features().multishot
                     && !self.role.may_change_core()
                     && self.reads_until_unthrottled == 0;
-                let interest = if streams { Interest::Receive } else { Interest::Readable };
+                let interest =
+                    if streams { Interest::MultishotReceive } else { Interest::Readable };
                 ring.watch_fd(tag, &self.stream, interest);
                 self.read_state = ReadState::AwaitingInput(interest);
             }
-            (ReadState::AwaitingInput(Interest::Receive), wants)
+            (ReadState::AwaitingInput(Interest::MultishotReceive), wants)
                 if !wants || self.reads_until_unthrottled > 0 =>
             {
-                ring.cancel(tag, Interest::Receive);
-                self.read_state = ReadState::Cancelled;
+                ring.cancel(tag, Interest::MultishotReceive);
+                self.read_state = ReadState::Cancelling;
             }
             _ => {}
         }
@@ -274,7 +275,7 @@ impl Socket {
         self.read_state = ReadState::Unwatched;
     }
 
-    pub(super) fn is_handshaking(&self) -> bool {
+    pub(super) fn in_tls_handshake(&self) -> bool {
         self.tls.as_ref().is_some_and(|tunnel| tunnel.is_handshaking())
     }
 
@@ -477,7 +478,7 @@ impl Socket {
     ///
     /// # Errors
     /// If a socket option cannot be set.
-    pub(super) fn keep_alive(&self, seconds: u64) -> io::Result<()> {
+    pub(super) fn enable_keepalive(&self, seconds: u64) -> io::Result<()> {
         use rustix::net::sockopt::{
             set_socket_keepalive, set_tcp_keepcnt, set_tcp_keepidle, set_tcp_keepintvl,
         };

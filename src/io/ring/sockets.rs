@@ -113,12 +113,12 @@ impl Sockets {
 
     pub(super) fn submit_peer_io(&mut self, ring: &mut Ring) {
         let tokens = &mut self.peers_with_io_to_submit;
-        submit(tokens, &mut self.entries, &mut self.with_input_ready, ring);
+        submit_socket_io(tokens, &mut self.entries, &mut self.with_input_ready, ring);
     }
 
     pub(super) fn submit_client_io(&mut self, ring: &mut Ring) {
         let tokens = &mut self.clients_with_io_to_submit;
-        submit(tokens, &mut self.entries, &mut self.with_input_ready, ring);
+        submit_socket_io(tokens, &mut self.entries, &mut self.with_input_ready, ring);
     }
 
     /// Buffers received bytes that cannot be consumed yet.
@@ -144,7 +144,7 @@ impl Sockets {
     }
 
     /// Returns the client socket with the most buffered bytes, and that byte count.
-    pub(super) fn heaviest_client(&self) -> Option<(Token, usize)> {
+    pub(super) fn most_buffered_client(&self) -> Option<(Token, usize)> {
         let usage = self.clients().map(|(token, socket)| (token, socket.memory_bytes()));
         usage.max_by_key(|&(_, bytes)| bytes)
     }
@@ -196,7 +196,7 @@ impl Sockets {
     }
 }
 
-fn submit(
+fn submit_socket_io(
     changed: &mut Vec<Token>,
     entries: &mut [TableEntry],
     unread: &mut Vec<Token>,

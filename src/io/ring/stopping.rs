@@ -67,7 +67,7 @@ impl Core {
             self.accept();
             self.acceptor.close();
             self.stop_progress.stopped_accepting_at = Some(self.now);
-            if let Some(listener) = &mut self.resp {
+            if let Some(listener) = &mut self.gateway {
                 listener.transport.gateway.begin_shutdown();
             }
         }
@@ -110,7 +110,7 @@ impl Core {
     /// Whether this core has no pending replies and all its cross-core messages were received.
     fn is_drained(&self) -> bool {
         self.reactor.has_no_pending_requests()
-            && self.resp.as_ref().is_none_or(|listener| listener.transport.gateway.is_drained())
+            && self.gateway.as_ref().is_none_or(|listener| listener.transport.gateway.is_drained())
             && self.sockets.all_sent()
             && self.mesh.are_all_messages_delivered()
     }

@@ -14,7 +14,7 @@ use super::mesh_message::MeshMessage;
 use super::resp_listener::RespListener;
 use super::socket::Socket;
 use super::sockets::Token;
-use crate::security::Port;
+use crate::security::PortKind;
 use crate::system::{Completion, allocator, cpus, die};
 
 /// The maximum number of messages received from each other core per event-loop turn.
@@ -40,7 +40,7 @@ impl Core {
         if self.batcher.start_round_if_due(self.now) {
             self.serve_delayed_requests();
         }
-        if let Some(gateway) = self.resp.as_mut().map(|it| &mut it.transport.gateway)
+        if let Some(gateway) = self.gateway.as_mut().map(|it| &mut it.transport.gateway)
             && (gateway.is_copying_large_payload()
                 || gateway.batching_deadline().is_some_and(|due| due <= self.now))
         {
@@ -48,7 +48,7 @@ impl Core {
         }
         self.drain_gateway_output();
         let did_work = self.finish_turn();
-        if let Some(listener) = &mut self.resp {
+        if let Some(listener) = &mut self.gateway {
             listener.transport.gateway.end_turn();
         }
         // Run the gateway again, because replies may have unblocked commands for the next event-loop iteration.
@@ -136,7 +136,7 @@ impl Core {
             return false;
         }
         self.tick_timer.mark_busy();
-        if let Some(listener) = &mut self.resp {
+        if let Some(listener) = &mut self.gateway {
             listener.mark_view_and_stats_stale();
         }
         let mut effects = self.reactor_effects.take().unwrap_or_default();
@@ -158,20 +158,20 @@ impl Core {
             self.refresh_permissions();
         }
         if let Some(unwatched) = effects.unmonitored_nodes.take() {
-            self.peering.set_unmonitored_nodes(self.now, &unwatched);
+            self.peering.set_on_demand_nodes(self.now, &unwatched);
             self.handle_peering_output();
         }
         for send in effects.peer_sends.drain(..) {
             self.send_to_peer(send);
         }
         for write in effects.log_writes.drain(..) {
-            self.disk.write(write);
+            self.disk.queue_write(write);
         }
         if let Some(error) = &effects.log_unreadable {
             die("reading the log to apply it", error);
         }
         for read in effects.log_read_requests.drain(..) {
-            self.disk.read(read);
+            self.disk.queue_read(read);
         }
         for CoreSend { to, message } in effects.core_sends.drain(..) {
             self.send_to_core(to, message);
@@ -180,10 +180,10 @@ impl Core {
             self.reply(connection, bytes);
         }
         for RepliesForGateway { connection, replies } in effects.gateway_replies.drain(..) {
-            let listener = self.resp.as_mut().expect("it made the connection");
+            let listener = self.gateway.as_mut().expect("it made the connection");
             listener.transport.on_local_replies(connection, replies, self.now);
         }
-        if let Some(listener) = &mut self.resp
+        if let Some(listener) = &mut self.gateway
             && !effects.invalidations.is_empty()
         {
             listener.transport.gateway.on_keys_changed(std::mem::take(&mut effects.invalidations));
@@ -192,7 +192,7 @@ impl Core {
             self.pass_to_gateway(message);
         }
         for CloseConnection { connection, reason } in effects.connections_to_close.drain(..) {
-            match &mut self.resp {
+            match &mut self.gateway {
                 Some(listener) if is_local_connection(connection) => {
                     tracing::error!(core = %self.id, reason, "the reactor could not read a frame of the gateway's");
                     listener.transport.link_closed(connection, self.now);
@@ -267,32 +267,38 @@ impl Core {
         }
         let policy = &mut self.memory_purge_policy;
         if policy.is_period_over(self.now)
-            && policy.is_due(self.now, self.metrics.busy_time(), self.reactor.memory_held_bytes())
+            && policy.should_purge(
+                self.now,
+                self.metrics.busy_time(),
+                self.reactor.memory_held_bytes(),
+            )
         {
             allocator::release_free_pages();
         }
-        if let Some(listener) = &mut self.resp {
+        if let Some(listener) = &mut self.gateway {
             listener.tick(self.now, &self.node, &self.reactor, &self.peering);
             if listener.transport.gateway.is_busy() {
                 self.tick_timer.mark_busy();
             }
-        } else if let Some(resp) = self.abandoned_txn_detector.check(self.now, &self.reactor) {
+        } else if let Some(resp) =
+            self.abandoned_txn_detector.needed_gateway(self.now, &self.reactor)
+        {
             tracing::info!(core = %self.id, "a gateway without a port starts, to finish abandoned transactions");
             let map = self.peering.map().clone();
-            self.resp =
+            self.gateway =
                 Some(Box::new(RespListener::new(&self.node, &resp, self.id.0, map, &self.auth)));
         }
     }
 
     /// Notifies the reactor and the gateway if the wall clock was set or has drifted, which has to be detected by polling.
     fn check_wall_clock(&mut self) {
-        let Some(offset) = self.node.clock.wall_offset_if_changed(self.wall_clock_offset) else {
+        let Some(offset_us) = self.node.clock.wall_offset_if_changed(self.wall_clock_offset) else {
             return;
         };
-        self.wall_clock_offset = offset;
-        self.step(Input::WallClockChanged { offset });
-        if let Some(listener) = &mut self.resp {
-            listener.transport.gateway.set_wall_clock_offset(offset);
+        self.wall_clock_offset = offset_us;
+        self.step(Input::WallClockChanged { offset_us });
+        if let Some(listener) = &mut self.gateway {
+            listener.transport.gateway.set_wall_clock_offset(offset_us);
         }
     }
 
@@ -312,7 +318,7 @@ impl Core {
             MeshMessage::ClientSocket(detached, credentials) => {
                 self.adopt_client(detached, credentials.as_deref());
             }
-            MeshMessage::RespClient(detached) => self.start_handshake(detached, Port::Resp),
+            MeshMessage::RespClient(detached) => self.start_handshake(detached, PortKind::Resp),
             MeshMessage::SecurityUpdate(security) => self.apply_security(security),
             MeshMessage::EditUsers { request_id, request } => {
                 let (author, edit) = *request;
@@ -328,7 +334,7 @@ impl Core {
             }
             MeshMessage::ToGateway(message) => {
                 let reason = "only gateways with ports write, and all cores have one";
-                let listener = self.resp.as_mut().expect(reason);
+                let listener = self.gateway.as_mut().expect(reason);
                 listener.transport.gateway.on_message(from.0, *message, self.now);
             }
             MeshMessage::LeaderZoneNodes(nodes) => {
@@ -336,9 +342,11 @@ impl Core {
             }
             MeshMessage::StatusRequest { request_id, detail } => {
                 let report = Box::new(self.status_report(detail));
-                self.mesh.send(from, MeshMessage::Status { request_id, report });
+                self.mesh.send(from, MeshMessage::StatusReport { request_id, report });
             }
-            MeshMessage::Status { request_id, report } => self.collect_report(request_id, *report),
+            MeshMessage::StatusReport { request_id, report } => {
+                self.collect_report(request_id, *report);
+            }
             MeshMessage::AdminRequest { request_id, group, operation } => {
                 self.step(Input::AdminGroup { ticket: request_id, group, operation });
             }

@@ -20,12 +20,12 @@ const USER_EDIT_REQUEST_BIT: u64 = 1 << 63;
 /// A request ID that no query uses, so that the response is discarded.
 const UNUSED_REQUEST_ID: u64 = 0;
 /// The maximum number of deferred admin requests, and of tracked group changes.
-const PENDING_REQUESTS_MAX: usize = 256;
+const PENDING_ADMIN_REQUESTS_MAX: usize = 256;
 
 impl Core {
     /// Refreshes every connection's permissions, and closes connections whose user no longer exists.
     pub(super) fn refresh_permissions(&mut self) {
-        if let Some(listener) = &mut self.resp {
+        if let Some(listener) = &mut self.gateway {
             listener.transport.gateway.set_acl(&self.auth.acl);
         }
         for token in self.sockets.matching_tokens(|socket| socket.role == Role::Client) {
@@ -124,7 +124,7 @@ impl Core {
     ) {
         let freshness = self.auth.acl.borrow().users_freshness();
         if freshness == Freshness::Outdated
-            && self.auth.deferred_queries.len() < PENDING_REQUESTS_MAX
+            && self.auth.deferred_queries.len() < PENDING_ADMIN_REQUESTS_MAX
         {
             return self.auth.deferred_queries.push(Query::Authorize(auth_request, responder));
         }
@@ -153,8 +153,8 @@ impl Core {
 
     /// Sends the user table editor's proposals to the shard master, and its results to the requesters. Runs on core 0.
     pub(super) fn drive_user_editor(&mut self) {
-        let gateway = self.resp.as_ref().map(|listener| &listener.transport.gateway);
-        if let Some(settings) = gateway.and_then(Gateway::unstored_settings) {
+        let gateway = self.gateway.as_ref().map(|listener| &listener.transport.gateway);
+        if let Some(settings) = gateway.and_then(Gateway::keyspace_events_to_store) {
             let acl = self.auth.acl.borrow();
             self.auth.user_editor.store_unstored_settings(settings, &acl, self.now);
         }
@@ -180,14 +180,14 @@ impl Core {
     }
 
     pub(super) fn on_users_edited(&mut self, ticket: u64, answer: EditAnswer) {
-        let listener = self.resp.as_mut().expect("it has asked");
+        let listener = self.gateway.as_mut().expect("it has asked");
         listener.transport.gateway.on_users_edited(ticket, answer, self.now);
     }
 
     /// Reports to the shard master which user is about to change `group`.
     pub(super) fn record_change_author(&mut self, ticket: u64, group: GroupId, author: String) {
         self.auth.change_authors.insert(ticket, (group, author.clone()));
-        if self.auth.change_authors.len() > PENDING_REQUESTS_MAX {
+        if self.auth.change_authors.len() > PENDING_ADMIN_REQUESTS_MAX {
             self.auth.change_authors.pop_first();
         }
         let request = MasterRequest::Attribute { group, author, is_withdrawn: false };

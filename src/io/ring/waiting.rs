@@ -19,11 +19,11 @@ impl Core {
             WaitParams { min_events: 1, timeout: self.tick_timer.next_tick_at().since(self.now) };
         let mut wait = self.batcher.wait_params(self.now).unwrap_or(until_tick);
         let pipelines_due =
-            self.resp.as_ref().and_then(|it| it.transport.gateway.batching_deadline());
+            self.gateway.as_ref().and_then(|it| it.transport.gateway.batching_deadline());
         let precise = [
             pipelines_due,
             self.reactor.log_write_deadline(),
-            self.reactor.read_deadline(),
+            self.reactor.read_fan_out_deadline(),
             self.reactor.batch_deadline(),
         ];
         for due in precise.into_iter().flatten() {
@@ -32,7 +32,10 @@ impl Core {
         let has_work = self.reactor_has_input
             || self.sockets.has_input_ready()
             || self.next_reactor_timer_at <= self.now
-            || self.resp.as_ref().is_some_and(|it| it.transport.gateway.is_copying_large_payload());
+            || self
+                .gateway
+                .as_ref()
+                .is_some_and(|it| it.transport.gateway.is_copying_large_payload());
         if has_work {
             self.ring.wait(WaitParams::NON_BLOCKING);
             return;
@@ -67,7 +70,7 @@ impl Core {
             std::hint::spin_loop();
             let before = std::mem::replace(&mut now, self.node.clock.now());
             // Count polling time only up to `until`: any excess means that the thread was descheduled and used no CPU.
-            self.metrics.poll_time.0 += now.min(until).since(before).0;
+            self.metrics.busy_poll_time.0 += now.min(until).since(before).0;
         }
         at_most <= span
     }

@@ -16,7 +16,7 @@ use crate::data_dir::RecoveryProgress;
 /// connection.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 const PARSER_LIMITS: Limits =
-    Limits { argument_max: REQUEST_BYTES_MAX, arguments_max: REQUEST_BYTES_MAX };
+    Limits { argument_bytes_max: REQUEST_BYTES_MAX, argument_count_max: REQUEST_BYTES_MAX };
 
 /// Replies `LOADING` until the client disconnects or a core is loaded. `stream` needs a read timeout.
 pub(super) fn serve_client(

@@ -19,7 +19,7 @@ use sunstar_base::{Micros, NodeId, Time};
 use sunstar_tls::{HANDSHAKE_BYTE, NodeTls, Stream};
 
 use crate::data_dir::RecoveryProgress;
-use crate::security::{Port, Security};
+use crate::security::{PortKind, Security};
 use crate::system::{Clock, service_manager, threads};
 
 const LOG_TARGET: &str = "sunstar_io::admin::starting";
@@ -94,7 +94,7 @@ impl StartupReporter {
     }
 
     /// Notes that a core has applied its log. The last core logs a summary of the recovery.
-    pub(crate) fn core_recovered(&self, node: NodeId) {
+    pub(crate) fn record_core_recovered(&self, node: NodeId) {
         if self.progress.mark_core_recovered() {
             let since = self.clock.now().since(self.started_at);
             let report = self.progress.report(since);
@@ -124,7 +124,7 @@ impl ReporterThread {
         service_manager::notify_recovering(&self.status_line());
         while self.poll_phase(phases) && !self.progress.is_loaded() {
             let waits = matches!(self.phase, Phase::Discovering(Some(_)));
-            if self.is_report_due(&mut reported_at, if waits { interval } else { LOG_INTERVAL }) {
+            if self.take_report_due(&mut reported_at, if waits { interval } else { LOG_INTERVAL }) {
                 tracing::info!(target: LOG_TARGET, node = %self.node, "{}", self.status_line());
                 if waits {
                     interval = STALLED_LOG_INTERVAL;
@@ -168,10 +168,10 @@ impl ReporterThread {
             service_manager::notify_ready(&self.status_line());
         }
         while !self.progress.is_recovered() {
-            let remaining = self.progress.entries_to_replay();
+            let remaining = self.progress.unapplied_entries();
             let is_stalled = remaining == last_remaining;
             let interval = if is_stalled { STALLED_LOG_INTERVAL } else { LOG_INTERVAL };
-            if self.is_report_due(&mut reported_at, interval) {
+            if self.take_report_due(&mut reported_at, interval) {
                 let reason = if is_stalled { "; waiting for a leader or for memory" } else { "" };
                 let line = format!("{}{reason}", self.status_line());
                 tracing::info!(target: LOG_TARGET, node = %self.node, "{line}");
@@ -189,7 +189,7 @@ impl ReporterThread {
         service_manager::notify_ready("running");
     }
 
-    fn is_report_due(&self, reported_at: &mut Time, interval: Micros) -> bool {
+    fn take_report_due(&self, reported_at: &mut Time, interval: Micros) -> bool {
         let now = self.clock.now();
         let is_due = now.since(*reported_at) >= interval;
         if is_due {
@@ -216,7 +216,7 @@ impl ReporterThread {
             && let Ok((stream, address)) = admin.accept()
         {
             // Plaintext is accepted in every TLS mode, since the response reveals no more than a health probe.
-            let opened = open_stream(stream, ports.security.tls.as_ref(), true);
+            let opened = negotiate_tls(stream, ports.security.tls.as_ref(), true);
             if let Err(error) = opened.and_then(|stream| self.respond_http(stream)) {
                 tracing::debug!(target: LOG_TARGET, %address, %error, "administration connection closed");
             }
@@ -240,10 +240,13 @@ impl ReporterThread {
             {
                 let (security, progress) = (ports.security.clone(), self.progress.clone());
                 let answer = move || {
-                    let accepts_plain = security.accepts_plaintext(Port::Resp);
+                    let accepts_plain = security.accepts_plaintext(PortKind::Resp);
                     loop {
-                        match open_stream(stream.try_clone()?, security.tls.as_ref(), accepts_plain)
-                        {
+                        match negotiate_tls(
+                            stream.try_clone()?,
+                            security.tls.as_ref(),
+                            accepts_plain,
+                        ) {
                             // Retry after a read timeout, because a client may connect long before its first command.
                             Err(error)
                                 if error.kind() == io::ErrorKind::WouldBlock
@@ -275,7 +278,7 @@ impl ReporterThread {
 }
 
 /// Waits for the first byte, which says whether the connection uses TLS.
-fn open_stream(
+fn negotiate_tls(
     stream: TcpStream,
     tls: Option<&NodeTls>,
     accepts_plain: bool,

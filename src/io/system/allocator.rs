@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     /// The addresses and usable sizes of several blocks that are allocated at one time.
-    fn allocate(size: usize, alignment: usize) -> [(usize, usize); 9] {
+    fn sample_allocations(size: usize, alignment: usize) -> [(usize, usize); 9] {
         let layout = Layout::from_size_align(size, alignment).unwrap();
         // SAFETY: no size is zero, and each block is freed once, after its last use.
         unsafe {
@@ -83,7 +83,7 @@ mod tests {
     #[test]
     fn words_are_aligned_without_padding() {
         for size in [8, 48, 80, 1_280, 20 << 10] {
-            let blocks = allocate(size, MIN_ALIGN);
+            let blocks = sample_allocations(size, MIN_ALIGN);
             assert_eq!(blocks.map(|it| (it.0 % MIN_ALIGN, it.1)), [(0, size); 9]);
         }
     }
@@ -92,7 +92,11 @@ mod tests {
     #[test]
     fn a_buffer_of_whole_disk_blocks_is_aligned_for_the_disk() {
         for count in (1..40).chain([100, 129, 1_000]) {
-            assert_eq!(allocate(count * BLOCK, 1).map(|it| it.0 % BLOCK), [0; 9], "{count}");
+            assert_eq!(
+                sample_allocations(count * BLOCK, 1).map(|it| it.0 % BLOCK),
+                [0; 9],
+                "{count}"
+            );
         }
     }
 }

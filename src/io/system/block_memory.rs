@@ -6,13 +6,13 @@ use sunstar_wal::BLOCK;
 
 /// A buffer whose address is a multiple of [`BLOCK`]. Moving the value does not move its bytes.
 #[derive(Default)]
-pub(crate) struct BlockMemory {
+pub(crate) struct AlignedBuffer {
     storage: Vec<u8>,
     /// Where in `storage` the first block begins.
     start: usize,
 }
 
-impl BlockMemory {
+impl AlignedBuffer {
     /// Reuses the allocation of `bytes` if it is aligned, and otherwise copies it. The server's allocator aligns a
     /// buffer of whole blocks.
     pub(crate) fn from_vec(bytes: Vec<u8>) -> Self {
@@ -39,7 +39,7 @@ impl BlockMemory {
     }
 }
 
-impl Index<RangeTo<usize>> for BlockMemory {
+impl Index<RangeTo<usize>> for AlignedBuffer {
     type Output = [u8];
 
     fn index(&self, range: RangeTo<usize>) -> &[u8] {
@@ -47,7 +47,7 @@ impl Index<RangeTo<usize>> for BlockMemory {
     }
 }
 
-impl IndexMut<RangeTo<usize>> for BlockMemory {
+impl IndexMut<RangeTo<usize>> for AlignedBuffer {
     fn index_mut(&mut self, range: RangeTo<usize>) -> &mut [u8] {
         &mut self.storage[self.start..][range]
     }

@@ -12,7 +12,7 @@ pub(crate) struct Clock {
     /// The time since boot when the process started.
     uptime_at_start: Duration,
     /// The offset from `Time` to the wall clock at the start, in µs.
-    wall_clock_offset: u64,
+    wall_offset_at_start: u64,
 }
 
 /// The `Time` at process start, in µs. It is nonzero so that earlier times are representable.
@@ -24,8 +24,8 @@ const REPORTED_CLOCK_JUMP_US_MIN: u64 = 20_000;
 
 impl Clock {
     pub(crate) fn start() -> Self {
-        let clock = Self { uptime_at_start: time_since_boot(), wall_clock_offset: 0 };
-        Self { wall_clock_offset: clock.wall_offset_now(), ..clock }
+        let clock = Self { uptime_at_start: time_since_boot(), wall_offset_at_start: 0 };
+        Self { wall_offset_at_start: clock.wall_offset_now(), ..clock }
     }
 
     pub(crate) fn now(&self) -> Time {
@@ -33,8 +33,8 @@ impl Clock {
     }
 
     /// The offset from `Time` to the wall clock at the start. It differs for every run of a node.
-    pub(crate) fn wall_clock_offset(&self) -> u64 {
-        self.wall_clock_offset
+    pub(crate) fn wall_offset_at_start(&self) -> u64 {
+        self.wall_offset_at_start
     }
 
     /// Returns the current offset from `Time` to the wall clock, if it has shifted from `known`.
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn wall_clock_shift_is_reported_only_if_it_happened() {
         let clock = Clock::start();
-        let known = clock.wall_clock_offset();
+        let known = clock.wall_offset_at_start();
         assert_eq!(clock.wall_offset_if_changed(known), None);
         let before = known - 2 * REPORTED_CLOCK_JUMP_US_MIN;
         let moved = clock.wall_offset_if_changed(before).expect("it was set ahead since");

@@ -21,7 +21,7 @@ pub(crate) fn open(options: &mut OpenOptions, flags: i32, path: &Path) -> io::Re
 }
 
 /// Allocates a file's first `length` bytes. Returns `false` if its file system allocates blocks only when they are written.
-pub(crate) fn allocate(file: &File, length: u64) -> io::Result<bool> {
+pub(crate) fn try_fallocate(file: &File, length: u64) -> io::Result<bool> {
     match fallocate(file, FallocateFlags::empty(), 0, length) {
         Ok(()) => Ok(true),
         Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(false),

@@ -162,7 +162,7 @@ impl Epoll {
 /// Maps an interest to epoll flags. A multishot receive falls back to polling for readability.
 const fn epoll_flags(interest: Interest) -> EventFlags {
     match interest {
-        Interest::Readable | Interest::Receive => EventFlags::IN,
+        Interest::Readable | Interest::MultishotReceive => EventFlags::IN,
         Interest::Writable => EventFlags::OUT,
     }
 }

@@ -13,7 +13,7 @@ use libc::{SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV, c_int, c_void};
 const SIGNALS: [c_int; 5] = [SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV];
 
 /// The size of each thread's signal stack. The Rust runtime's own is too small for logging.
-const STACK_BYTES: usize = 256 << 10;
+const SIGNAL_STACK_BYTES: usize = 256 << 10;
 
 /// The timeout of a crash report in seconds, since it may deadlock on a lock held at the crash.
 const CRASH_REPORT_TIMEOUT_S: u32 = 5;
@@ -27,13 +27,13 @@ struct SignalHandlerState {
 }
 
 /// Installs handlers that call `report_crash` on the crashing thread. The signal then ends the process as usual.
-pub(crate) fn on_fatal_signal(report_crash: fn(c_int)) {
+pub(crate) fn install_crash_handler(report_crash: fn(c_int)) {
     let install = |signal| {
-        // SAFETY: zeros are a valid `sigaction`, both structs outlive the call, and `handle` has the signature that
+        // SAFETY: zeros are a valid `sigaction`, both structs outlive the call, and `handle_signal` has the signature that
         // `SA_SIGINFO` demands.
         unsafe {
             let [mut action, mut before]: [libc::sigaction; 2] = mem::zeroed();
-            action.sa_sigaction = handle as *const () as usize;
+            action.sa_sigaction = handle_signal as *const () as usize;
             action.sa_flags = libc::SA_SIGINFO | libc::SA_ONSTACK;
             let result = libc::sigaction(signal, &raw const action, &raw mut before);
             assert_eq!(result, 0, "signal {signal} can be caught");
@@ -48,15 +48,18 @@ pub(crate) fn on_fatal_signal(report_crash: fn(c_int)) {
 
 /// Installs an alternate signal stack for this thread. It is never freed, and unused until a crash.
 pub(crate) fn reserve_signal_stack() -> io::Result<()> {
-    let memory = Box::leak(Box::<[u8]>::new_uninit_slice(STACK_BYTES));
-    let stack =
-        libc::stack_t { ss_sp: memory.as_mut_ptr().cast(), ss_flags: 0, ss_size: STACK_BYTES };
+    let memory = Box::leak(Box::<[u8]>::new_uninit_slice(SIGNAL_STACK_BYTES));
+    let stack = libc::stack_t {
+        ss_sp: memory.as_mut_ptr().cast(),
+        ss_flags: 0,
+        ss_size: SIGNAL_STACK_BYTES,
+    };
     // SAFETY: the memory lives for ever, and nothing else refers to it.
     let result = unsafe { libc::sigaltstack(&raw const stack, ptr::null_mut()) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-extern "C" fn handle(signal: c_int, info: *mut libc::siginfo_t, _: *mut c_void) {
+extern "C" fn handle_signal(signal: c_int, info: *mut libc::siginfo_t, _: *mut c_void) {
     // SAFETY: `alarm` takes no pointer and is async-signal-safe (signal-safety(7)).
     unsafe { libc::alarm(CRASH_REPORT_TIMEOUT_S) };
     let before = HANDLER_STATE.get().and_then(|state| {

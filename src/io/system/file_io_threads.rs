@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
-use super::notifier::{EventFdNotifier, Mailbox};
+use super::notifier::{EventFdNotifier, WakingSender};
 use super::operations::{Completion, FileIo};
 use super::worker::Worker;
 
@@ -17,7 +17,7 @@ const THREADS_MAX: usize = 8;
 pub(super) struct FileIoThreads {
     /// The I/O threads. There is at least one, and another is spawned when all are busy.
     threads: Vec<IoThread>,
-    completion_sender: Mailbox<FinishedIo>,
+    completion_sender: WakingSender<FinishedIo>,
     completions: Receiver<FinishedIo>,
 }
 
@@ -35,7 +35,7 @@ struct FinishedIo {
 impl FileIoThreads {
     /// Starts the first I/O thread. `notifier` is signalled whenever an operation completes.
     pub(super) fn start(notifier: &Arc<EventFdNotifier>) -> io::Result<Self> {
-        let (completion_sender, completions) = Mailbox::new(notifier);
+        let (completion_sender, completions) = WakingSender::new(notifier);
         let mut started = Self { threads: Vec::new(), completion_sender, completions };
         started.add_thread()?;
         Ok(started)

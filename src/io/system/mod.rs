@@ -21,10 +21,10 @@ pub(super) mod threads;
 mod uring;
 mod worker;
 
-pub(super) use block_memory::BlockMemory;
+pub(super) use block_memory::AlignedBuffer;
 pub(super) use clock::{Clock, is_clock_synchronized};
 pub(super) use failure::{die, is_disk_full};
-pub(super) use notifier::{EventFdNotifier, Mailbox};
+pub(super) use notifier::{EventFdNotifier, WakingSender};
 pub(super) use operations::{Completion, FileIo, Interest, WaitParams};
 pub(super) use ring::Ring;
 pub(super) use uring::{Features, probe_io_uring};

@@ -45,12 +45,12 @@ impl Wake for EventFdNotifier {
 }
 
 /// The sending half of a channel from background threads to a core. Each send wakes the core.
-pub(crate) struct Mailbox<T> {
+pub(crate) struct WakingSender<T> {
     sender: Sender<T>,
     notifier: Arc<EventFdNotifier>,
 }
 
-impl<T> Mailbox<T> {
+impl<T> WakingSender<T> {
     pub(crate) fn new(notifier: &Arc<EventFdNotifier>) -> (Self, Receiver<T>) {
         let (sender, receiver) = channel();
         (Self { sender, notifier: notifier.clone() }, receiver)
@@ -64,7 +64,7 @@ impl<T> Mailbox<T> {
     }
 }
 
-impl<T> Clone for Mailbox<T> {
+impl<T> Clone for WakingSender<T> {
     fn clone(&self) -> Self {
         Self { sender: self.sender.clone(), notifier: self.notifier.clone() }
     }

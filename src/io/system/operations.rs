@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use sunstar_base::Micros;
 
-use super::block_memory::BlockMemory;
-use super::receive_buffers::Buffer;
+use super::block_memory::AlignedBuffer;
+use super::receive_buffers::ReceivedBuffer;
 
 /// The highest tag (caller-chosen ID) that a poll or wake-up operation may have.
 pub(super) const TAG_MAX: u64 = (1 << 60) - 1;
@@ -18,7 +18,7 @@ pub(crate) enum Interest {
     Readable,
     Writable,
     /// Receives all bytes that arrive, until it is cancelled. Needs `Features::multishot`.
-    Receive,
+    MultishotReceive,
 }
 
 /// A direct read or write of `memory[..length]`.
@@ -27,7 +27,7 @@ pub(crate) struct FileIo {
     pub(crate) is_write: bool,
     pub(crate) file: Arc<File>,
     pub(crate) offset: u64,
-    pub(crate) buffer: BlockMemory,
+    pub(crate) buffer: AlignedBuffer,
     pub(crate) length: usize,
 }
 
@@ -36,7 +36,7 @@ pub(crate) enum Completion {
     /// The descriptor is readable, or its poll or receive operation has ended for another reason.
     Readable(u64),
     Writable(u64),
-    Received(u64, Buffer),
+    Received(u64, ReceivedBuffer),
     /// A multishot receive ended because the connection failed.
     ReceiveFailed(u64, io::Error),
     Sent(u64, Vec<u8>, io::Result<usize>),

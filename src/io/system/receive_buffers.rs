@@ -27,7 +27,7 @@ pub(super) struct ReceiveBuffers {
 }
 
 /// A buffer of received bytes, aligned for frames. It must be returned with `Ring::recycle_buffer`.
-pub(crate) struct Buffer {
+pub(crate) struct ReceivedBuffer {
     start: *mut u8,
     length: usize,
     id: u16,
@@ -55,14 +55,14 @@ impl ReceiveBuffers {
     ///
     /// # Safety
     /// A completion must just have reported `length` bytes in buffer `id`.
-    pub(super) unsafe fn take_filled(&self, id: u16, length: usize) -> Buffer {
+    pub(super) unsafe fn take_filled(&self, id: u16, length: usize) -> ReceivedBuffer {
         let is_in_bounds = id < BUFFER_COUNT && length <= BUFFER_BYTES.into();
         assert!(is_in_bounds, "{length} bytes in buffer {id}");
-        Buffer { start: self.buffer_ptr(id), length, id }
+        ReceivedBuffer { start: self.buffer_ptr(id), length, id }
     }
 
     #[expect(clippy::needless_pass_by_value, reason = "the kernel overwrites it from now on")]
-    pub(super) fn recycle(&mut self, buffer: Buffer) {
+    pub(super) fn recycle(&mut self, buffer: ReceivedBuffer) {
         assert_eq!(buffer.start, self.buffer_ptr(buffer.id), "a buffer of another ring");
         self.provide_to_kernel(buffer.id);
     }
@@ -84,14 +84,14 @@ impl ReceiveBuffers {
     }
 }
 
-impl Buffer {
+impl ReceivedBuffer {
     /// Whether the buffer is full, so that more data probably follows in another one.
     pub(crate) fn is_full(&self) -> bool {
         self.length == usize::from(BUFFER_BYTES)
     }
 }
 
-impl Deref for Buffer {
+impl Deref for ReceivedBuffer {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {

@@ -5,7 +5,7 @@ use std::os::fd::{AsFd, OwnedFd};
 
 use super::epoll::Epoll;
 use super::operations::{Completion, FileIo, Interest, TAG_MAX, WaitParams};
-use super::receive_buffers::Buffer;
+use super::receive_buffers::ReceivedBuffer;
 use super::uring::{Features, Uring};
 
 /// A thread's I/O queue. Each operation starts at the next [`wait`](Self::wait) at the latest.
@@ -46,14 +46,14 @@ impl Ring {
     }
 
     /// A descriptor by which other rings can [`wake`](Self::wake) this one, if it has [`Features::msg_ring`].
-    pub(crate) fn wake_fd(&self) -> io::Result<Option<OwnedFd>> {
+    pub(crate) fn ring_fd_for_wake(&self) -> io::Result<Option<OwnedFd>> {
         match self {
-            Self::Uring(ring) if ring.features().msg_ring => ring.wake_fd().map(Some),
+            Self::Uring(ring) if ring.features().msg_ring => ring.ring_fd_for_wake().map(Some),
             _ => Ok(None),
         }
     }
 
-    /// Watches a descriptor: once, except with `Interest::Receive`. To drop the descriptor before the watch completes,
+    /// Watches a descriptor: once, except with `Interest::MultishotReceive`. To drop the descriptor before the watch completes,
     /// call [`cancel`](Self::cancel) and then [`close`](Self::close).
     pub(crate) fn watch_fd(&mut self, tag: u64, fd: impl AsFd, interest: Interest) {
         match self {
@@ -102,7 +102,7 @@ impl Ring {
         }
     }
 
-    pub(crate) fn recycle_buffer(&mut self, buffer: Buffer) {
+    pub(crate) fn recycle_buffer(&mut self, buffer: ReceivedBuffer) {
         match self {
             Self::Uring(ring) => ring.recycle_buffer(buffer),
             Self::Epoll(_) => unreachable!("epoll receives into no buffer"),
@@ -121,7 +121,7 @@ impl Ring {
     /// is ready.
     pub(crate) fn poll(&mut self) -> bool {
         match self {
-            Self::Uring(ring) => ring.is_ready() && ring.wait(WaitParams::NON_BLOCKING),
+            Self::Uring(ring) => ring.has_events() && ring.wait(WaitParams::NON_BLOCKING),
             Self::Epoll(epoll) => {
                 epoll.yield_to_io_threads();
                 epoll.wait(WaitParams::NON_BLOCKING)

@@ -19,7 +19,7 @@ use io_uring::{EnterFlags, IoUring, Probe, cqueue, opcode};
 
 use super::failure::die;
 use super::operations::{Completion, FileIo, Interest, TAG_MAX, WaitParams};
-use super::receive_buffers::{BUFFER_GROUP_ID, Buffer, ReceiveBuffers};
+use super::receive_buffers::{BUFFER_GROUP_ID, ReceiveBuffers, ReceivedBuffer};
 use super::syscall_count;
 
 /// The optional `io_uring` features, newer than Linux 5.11, that a ring uses.
@@ -44,15 +44,15 @@ impl Features {
 const TAG_BITS: u32 = TAG_MAX.count_ones();
 const OP_READABLE: u64 = Interest::Readable as u64;
 const OP_WRITABLE: u64 = Interest::Writable as u64;
-const OP_RECEIVE: u64 = Interest::Receive as u64;
+const OP_RECEIVE: u64 = Interest::MultishotReceive as u64;
 const OP_WITH_BUFFER: u64 = 3;
 const OP_WAKE: u64 = 4;
 const OP_IGNORED: u64 = 5;
 
 /// The number of deferred completions that Linux 6.13+ processes per `io_uring_enter`, unless more are awaited.
-const COMPLETIONS_PER_ENTER: usize = 20;
+const DEFERRED_CQES_PER_ENTER: usize = 20;
 /// The maximum number of extra system calls per event-loop turn to fetch deferred completions.
-const COMPLETION_SYSCALLS_MAX: usize = 8;
+const EXTRA_ENTERS_PER_TURN_MAX: usize = 8;
 
 enum PendingOperation {
     Send(u64, Vec<u8>),
@@ -113,7 +113,7 @@ impl Uring {
         self.features
     }
 
-    pub(super) fn wake_fd(&self) -> io::Result<OwnedFd> {
+    pub(super) fn ring_fd_for_wake(&self) -> io::Result<OwnedFd> {
         // SAFETY: the ring owns the descriptor, and outlives this borrow.
         unsafe { BorrowedFd::borrow_raw(self.queues.as_raw_fd()) }.try_clone_to_owned()
     }
@@ -123,7 +123,7 @@ impl Uring {
         let entry = match interest {
             Interest::Readable => opcode::PollAdd::new(fd, libc::POLLIN as u32).build(),
             Interest::Writable => opcode::PollAdd::new(fd, libc::POLLOUT as u32).build(),
-            Interest::Receive => opcode::RecvMulti::new(fd, BUFFER_GROUP_ID).build(),
+            Interest::MultishotReceive => opcode::RecvMulti::new(fd, BUFFER_GROUP_ID).build(),
         };
         self.push(&entry.user_data(user_data(interest as u64, tag)));
     }
@@ -163,7 +163,7 @@ impl Uring {
         self.push(&entry.build().flags(Flags::SKIP_SUCCESS).user_data(user_data(OP_WAKE, tag)));
     }
 
-    pub(super) fn recycle_buffer(&mut self, buffer: Buffer) {
+    pub(super) fn recycle_buffer(&mut self, buffer: ReceivedBuffer) {
         self.buffers.as_mut().expect("it came from them").recycle(buffer);
     }
 
@@ -171,9 +171,9 @@ impl Uring {
         // `push` submits early when the queue is full, so completions may already be pending.
         let has_events = self.completions.iter().any(Completion::counts_toward_min_events);
         let events = self.enter(if has_events { WaitParams::NON_BLOCKING } else { wait });
-        if self.features.defer_taskrun && events >= COMPLETIONS_PER_ENTER {
-            for _ in 0..COMPLETION_SYSCALLS_MAX {
-                if self.enter(WaitParams::NON_BLOCKING) < COMPLETIONS_PER_ENTER {
+        if self.features.defer_taskrun && events >= DEFERRED_CQES_PER_ENTER {
+            for _ in 0..EXTRA_ENTERS_PER_TURN_MAX {
+                if self.enter(WaitParams::NON_BLOCKING) < DEFERRED_CQES_PER_ENTER {
                     break;
                 }
             }
@@ -182,7 +182,7 @@ impl Uring {
     }
 
     /// Whether a wait would find an event. Makes no system call.
-    pub(super) fn is_ready(&mut self) -> bool {
+    pub(super) fn has_events(&mut self) -> bool {
         self.queues.submission().taskrun() || !self.queues.completion().is_empty()
     }
 

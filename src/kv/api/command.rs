@@ -57,7 +57,7 @@ pub enum Operation<'a> {
         /// The slot of the command's keys.
         slot: Slot,
         /// The command's encoded arguments: see [`arguments_of`](sunstar_base::call::arguments_of).
-        call: &'a [u8],
+        args: &'a [u8],
     },
 }
 
@@ -75,14 +75,14 @@ impl<'a> Operation<'a> {
     #[inline]
     pub(crate) fn locate_key(&self) -> Location {
         match *self {
-            Self::Call { slot, call } => guess_key_slot_and_hash(slot, call),
+            Self::Call { slot, args } => guess_key_slot_and_hash(slot, args),
             _ => Location::of_key(self.key()),
         }
     }
 
     /// The bytes of the key and the value that the operation may store.
     #[inline]
-    pub(crate) const fn size(&self) -> usize {
+    pub(crate) const fn key_value_bytes(&self) -> usize {
         match *self {
             Self::Put { key, value }
             | Self::Append { key, value }
@@ -135,7 +135,7 @@ pub struct Command<'a> {
 
 /// A command's position in its group's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Position {
+pub struct LogPosition {
     /// The index of the log entry.
     pub index: Index,
     /// The command's zero-based position within the log entry.
@@ -221,7 +221,7 @@ pub struct Answer {
     /// is a lock, and `WindowExceeded` marks a missing script source here. Otherwise 0.
     pub number: i64,
     /// The log position of the command's first execution, or its current position if it was never executed.
-    pub log_position: Position,
+    pub log_position: LogPosition,
     /// Whether the command is a duplicate, answered from the session's cached results.
     pub is_duplicate: bool,
     /// A call's reply in RESP3 if the status is `Ok`, or the locks to wait for after a lock conflict; otherwise `None`.
@@ -229,7 +229,7 @@ pub struct Answer {
 }
 
 impl Answer {
-    pub(crate) const fn refused(status: Status, log_position: Position) -> Self {
+    pub(crate) const fn refused(status: Status, log_position: LogPosition) -> Self {
         Self { status, number: 0, log_position, is_duplicate: false, reply: None }
     }
 }

@@ -13,12 +13,12 @@ pub struct Limits {
     /// The reply size limit in bytes for clients without support for chunked replies. At most [`CALL_REPLY_MAX`].
     pub reply_max: usize,
     /// The reply size limit in bytes for clients that support chunked replies.
-    pub long_reply_max: usize,
+    pub chunked_reply_max: usize,
     /// The size in bytes above which a reply is fetched in chunks. At least 64, so that a notice to a blocked client
     /// fits, and at most `reply_max`.
     pub inline_reply_bytes_max: usize,
     /// The bytes by which a running command may exceed its memory limit, to keep old values for a possible rollback.
-    pub undo_bytes_max: u64,
+    pub undo_headroom_max: u64,
     /// The base size of the memory reserve for commands that add no user data. 1/16 of the memory limit is added.
     pub memory_reserve_min: u64,
     /// The number of instructions after which a call yields to its core's event loop. Does not affect results.
@@ -31,9 +31,9 @@ impl Limits {
     pub const STANDARD: Self = Self {
         work_max: 400_000_000,
         reply_max: CALL_REPLY_MAX,
-        long_reply_max: usize::MAX,
+        chunked_reply_max: usize::MAX,
         inline_reply_bytes_max: CALL_REPLY_MAX,
-        undo_bytes_max: 64 << 20,
+        undo_headroom_max: 64 << 20,
         memory_reserve_min: 256 << 10,
         time_slice_work: 400_000,
     };

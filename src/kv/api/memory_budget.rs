@@ -131,7 +131,7 @@ pub(crate) struct MemoryBudget {
     bookkeeping_reserve_bytes: u64,
     journal_bytes_max: u64,
     /// The limit on [`SlotTables::total_data`] for a command that adds user data.
-    data_bytes_max: u64,
+    maxmemory_bytes: u64,
     /// Whether the command may return a partial result, because it will not be retried with a higher memory limit.
     pub(crate) is_last_attempt: bool,
 }
@@ -145,7 +145,7 @@ impl MemoryBudget {
         bytes_max: u64::MAX,
         bookkeeping_reserve_bytes: 0,
         journal_bytes_max: 0,
-        data_bytes_max: u64::MAX,
+        maxmemory_bytes: u64::MAX,
         is_last_attempt: false,
     };
 
@@ -164,7 +164,7 @@ impl MemoryBudget {
             overhead_bytes,
             bytes_max,
             bookkeeping_reserve_bytes,
-            journal_bytes_max: limits.undo_bytes_max,
+            journal_bytes_max: limits.undo_headroom_max,
             ..Self::UNLIMITED
         }
     }
@@ -172,7 +172,7 @@ impl MemoryBudget {
     /// Applies the group's `maxmemory` limit to the next command on these tables.
     #[inline]
     pub(crate) const fn set_data_limit(&mut self, limit: DataLimit, tables: &SlotTables) {
-        self.data_bytes_max =
+        self.maxmemory_bytes =
             tables.total_data().bytes.saturating_add(limit.growth_bytes_max(tables));
     }
 
@@ -189,7 +189,7 @@ impl MemoryBudget {
         tables: &SlotTables,
         more: u64,
     ) -> Result<(), OutOfMemory> {
-        match (tables.total_data().bytes + more).saturating_sub(self.data_bytes_max) {
+        match (tables.total_data().bytes + more).saturating_sub(self.maxmemory_bytes) {
             0 => Ok(()),
             excess_bytes => Err(OutOfMemory::DataLimit { excess_bytes }),
         }
@@ -201,7 +201,7 @@ impl MemoryBudget {
         &self,
         tables: &SlotTables,
     ) -> Result<(), OutOfMemory> {
-        let data_max = self.data_bytes_max.saturating_add(self.journal_bytes_max);
+        let data_max = self.maxmemory_bytes.saturating_add(self.journal_bytes_max);
         if tables.total_data().bytes <= data_max { Ok(()) } else { self.check_maxmemory(tables) }
     }
 
@@ -212,12 +212,12 @@ impl MemoryBudget {
 
     /// Returns a threshold for skipping the exact memory check. A native-protocol command certainly fits if the size of
     /// the key tables plus twice its own size is below it.
-    pub(crate) const fn memory_check_threshold(bytes_max: u64, others: u64) -> u64 {
+    pub(crate) const fn skip_check_below_bytes(bytes_max: u64, others: u64) -> u64 {
         bytes_max.saturating_sub(others + 2 * ONE_BYTE_GROWTH_MAX)
     }
 
     /// Counts the `bytes` that were uploaded in chunks for this command as its own memory use, not as existing data.
-    pub(crate) const fn exclude_uploaded_bytes(&mut self, bytes: u64) {
+    pub(crate) const fn charge_uploaded_bytes(&mut self, bytes: u64) {
         self.bytes_used_at_command_start = self.bytes_used_at_command_start.saturating_sub(bytes);
         self.uploaded_bytes = bytes;
     }

@@ -10,7 +10,7 @@ use sunstar_txn::envelope::CallArgs;
 use super::failure::{NOT_AN_INTEGER, Outcome, SYNTAX, static_error};
 use super::number;
 
-pub(crate) const NO_KEYS_ERROR: &str = "ERR numkeys should be greater than 0";
+pub(crate) const ZERO_NUMKEYS_ERROR: &str = "ERR numkeys should be greater than 0";
 
 /// A command and its arguments, of which the first is its name in upper case.
 #[derive(Clone, Copy)]
@@ -27,7 +27,8 @@ impl<'a> Args<'a> {
     /// Returns the command's keys. An empty key that a script declares belongs to no slot, and is left out.
     pub(crate) fn keys(self) -> impl Iterator<Item = &'a [u8]> {
         let Self { command, all } = self;
-        let positions = command.keys.iter().flat_map(|keys| keys.find(all.len(), |at| all[at]));
+        let positions =
+            command.keys.iter().flat_map(|keys| keys.positions(all.len(), |at| all[at]));
         let keys = positions.map(|at| all[at]);
         keys.filter(|key| !key.is_empty() || !command.has(Flags::NO_MANDATORY_KEYS))
     }
@@ -35,7 +36,7 @@ impl<'a> Args<'a> {
     pub(crate) fn read_and_written_keys(self) -> (Vec<&'a [u8]>, Vec<&'a [u8]>) {
         let (mut sources, mut targets) = (Vec::new(), Vec::new());
         for keys in self.command.keys {
-            for key in keys.find(self.len(), |at| self[at]).map(|at| self.all[at]) {
+            for key in keys.positions(self.len(), |at| self[at]).map(|at| self.all[at]) {
                 sources.extend((!keys.access.contains(Access::OW)).then_some(key));
                 let writes =
                     keys.access.intersects(Access::OW | Access::RW) && !self.command.is_read();
@@ -64,11 +65,11 @@ pub(crate) enum CollectionEnd {
 impl CollectionEnd {
     /// Parses `word` as one of the two keywords for the first and the last end, such as `LEFT` and `RIGHT`.
     pub(crate) fn parse(word: &[u8], [first, last]: [&str; 2]) -> Outcome<Self> {
-        let is_last = is_arg(word, last);
-        if is_last || is_arg(word, first) { Ok(Self::last_or_first(is_last)) } else { Err(SYNTAX) }
+        let is_last = arg_eq(word, last);
+        if is_last || arg_eq(word, first) { Ok(Self::from_is_last(is_last)) } else { Err(SYNTAX) }
     }
 
-    pub(crate) const fn last_or_first(is_last: bool) -> Self {
+    pub(crate) const fn from_is_last(is_last: bool) -> Self {
         if is_last { Self::Last } else { Self::First }
     }
 
@@ -81,7 +82,7 @@ impl CollectionEnd {
     }
 }
 
-pub(crate) fn is_arg(argument: &[u8], word: &str) -> bool {
+pub(crate) fn arg_eq(argument: &[u8], word: &str) -> bool {
     argument.eq_ignore_ascii_case(word.as_bytes())
 }
 
@@ -90,7 +91,7 @@ pub(crate) fn parse_int(text: &[u8]) -> Outcome<i64> {
 }
 
 /// Parses an integer into its magnitude and whether it is negative.
-pub(crate) fn parse_signed(text: &[u8]) -> Outcome<(usize, bool)> {
+pub(crate) fn parse_abs_and_sign(text: &[u8]) -> Outcome<(usize, bool)> {
     match parse_int(text)? {
         i64::MIN => Err(static_error(
             "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
@@ -108,7 +109,9 @@ pub(crate) fn parse_at_least(least: i64, text: &[u8], error: &'static str) -> Ou
 }
 
 /// Splits the arguments after `EXEC` into the watched keys, each with its version token, and the queued calls.
-pub(crate) fn split_exec_args(words: CallArgs<'_>) -> Option<(&[[&[u8]; 2]], CallArgs<'_>)> {
+pub(crate) fn split_watches_and_calls(
+    words: CallArgs<'_>,
+) -> Option<(&[[&[u8]; 2]], CallArgs<'_>)> {
     let (count, rest) = words.split_first()?;
     let count = usize::try_from(number::parse_u64(count)?).ok()?;
     let (watched, queued) = rest.split_at_checked(count.checked_mul(2)?)?;
@@ -133,10 +136,10 @@ pub(crate) fn is_novalues_or_noscores(
 ) -> Outcome<bool> {
     let (kind, error) = match word {
         _ if !rules.has_newer_options() => return Ok(false),
-        _ if is_arg(word, "NOVALUES") => {
+        _ if arg_eq(word, "NOVALUES") => {
             (Kind::Hash, "ERR NOVALUES option can only be used in HSCAN")
         }
-        _ if is_arg(word, "NOSCORES") => {
+        _ if arg_eq(word, "NOSCORES") => {
             (Kind::SortedSet, "ERR NOSCORES option can only be used in ZSCAN")
         }
         _ => return Ok(false),

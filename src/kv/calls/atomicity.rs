@@ -60,10 +60,10 @@ pub(crate) fn check_reply_limits(space: &Keyspace<'_>, reply: &Reply) -> Outcome
 
 pub(crate) fn check_work_and_reply_limits(space: &Keyspace<'_>, reply_bytes: usize) -> Outcome {
     if meter::is_over_limit() {
-        return Err(work::work_limit_error());
+        return Err(work::call_work_error());
     }
     // A reply that cannot be chunked must fit one frame, including its header.
-    let head = if space.chunk_owner.is_some() { space.reply_header_len } else { 0 };
+    let head = if space.chunk_owner.is_some() { space.txn_header_len } else { 0 };
     let body_bytes = reply_bytes.saturating_sub(head);
     if body_bytes > space.reply_bytes_max() { Err(reply_too_long(space)) } else { Ok(()) }
 }

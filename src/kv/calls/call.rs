@@ -61,7 +61,7 @@ impl<'a> Call<'a> {
     pub(crate) fn may_block(self, space: &Keyspace<'_>) -> bool {
         let command = match self.id() {
             Some(Id::CALL_ONCE) if let [name, ..] = strip_at_most_once_envelope(self.args) => {
-                Command::by_name(name)
+                Command::by_call_name(name)
             }
             _ => self.command,
         };
@@ -75,7 +75,7 @@ impl<'a> Call<'a> {
         self.command.or_else(|| Command::from_call(args)).is_some_and(|it| match (it.id, args) {
             (Id::CALL_SESSION, [_, sub, ..]) => sub.eq_ignore_ascii_case(b"INFO"),
             (Id::CALL_KEYSPACE, [_, name, ..]) => {
-                Command::named(name).is_some_and(Command::is_read)
+                Command::for_client(name).is_some_and(Command::is_read)
             }
             _ => it.is_read(),
         })

@@ -20,7 +20,7 @@ pub(crate) enum Failure {
     /// The call needs more memory than its log entry's limit allows.
     NoMemory(OutOfMemory),
     /// A value would be too long.
-    TooLarge,
+    ValueTooLarge,
     /// A key is in a slot that the group does not serve.
     SlotNotServed,
     /// A key is locked. The call is undone, and its client sends it again.
@@ -66,11 +66,11 @@ impl From<OutOfMemory> for Failure {
 impl Failure {
     /// Returns whether a Sunstar limit or lock caused the failure. From cluster version 4 on, that undoes the call.
     pub(crate) const fn is_limit_error(&self) -> bool {
-        matches!(self, Self::Limit(_) | Self::TooLarge | Self::NoMemory(_) | Self::Locked)
+        matches!(self, Self::Limit(_) | Self::ValueTooLarge | Self::NoMemory(_) | Self::Locked)
     }
 
     /// Rewords the failure as a limit error. `NoMemory` and `Locked` stay as they are, since they are sent as status codes.
-    pub(crate) fn with_message(self, words: impl FnOnce(&str) -> String) -> Self {
+    pub(crate) fn into_limit_error(self, words: impl FnOnce(&str) -> String) -> Self {
         match self {
             Self::NoMemory(_) | Self::Locked => self,
             _ => limit_error(words(self.message())),
@@ -81,7 +81,7 @@ impl Failure {
         match self {
             Self::Error(text) | Self::Limit(text) => text,
             Self::NoMemory(_) => "OOM command not allowed when used memory > 'maxmemory'.",
-            Self::TooLarge => TOO_LARGE_TEXT,
+            Self::ValueTooLarge => TOO_LARGE_TEXT,
             Self::SlotNotServed | Self::Locked => sunstar_base::scope::SLOT_ELSEWHERE,
             Self::WouldBlock(_) => "ERR the command would block",
         }

@@ -17,13 +17,13 @@ pub(crate) enum LockBehavior {
     IgnoreLocks,
 }
 
-pub(crate) struct KeyUsage {
+pub(crate) struct CallLockState {
     pub(crate) lock_behavior: LockBehavior,
     pub(crate) lock_requester: LockRequester,
     /// The transaction's locks in this slot. It may use these keys even if later reserved for a blocked client.
     pub(crate) owned_locks: Vec<KeyLock>,
     /// The keys that the call has used so far. For a plain command, recorded only while any lock exists.
-    pub(crate) keys: RefCell<Vec<KeyLock>>,
+    pub(crate) used_keys: RefCell<Vec<KeyLock>>,
     pub(crate) lock_conflict: Cell<Option<Conflict>>,
     /// Among a transaction's keys: when the last expired key expired, and when the next key will expire.
     pub(crate) nearest_expiries: Cell<(u64, u64)>,
@@ -48,13 +48,13 @@ pub(crate) struct GroupTxnStep {
     pub(crate) is_reply_too_large: bool,
 }
 
-impl KeyUsage {
+impl CallLockState {
     pub(crate) const fn new(lock_behavior: LockBehavior) -> Self {
         Self {
             lock_behavior,
             lock_requester: LockRequester { owner_id: None, priority: None },
             owned_locks: Vec::new(),
-            keys: RefCell::new(Vec::new()),
+            used_keys: RefCell::new(Vec::new()),
             lock_conflict: Cell::new(None),
             nearest_expiries: Cell::new((0, u64::MAX)),
             has_read_clock: Cell::new(false),

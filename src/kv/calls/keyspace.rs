@@ -16,7 +16,7 @@ use sunstar_store::collection::{Collection, Kind};
 use sunstar_store::effects::EventType;
 use sunstar_store::encoding::content_hash;
 use sunstar_store::slots::{
-    AccessKind, KeyCursor, PREFETCH_BATCH, SlotTables, WatchMark, prefetch_keys,
+    AccessKind, KeyCursor, PREFETCH_BATCH, SlotTables, WatchMarkId, prefetch_keys,
 };
 use sunstar_store::string::{LongString, StrRef};
 use sunstar_store::table::{Entry, Location, Name};
@@ -24,13 +24,13 @@ use sunstar_txn::ReadKeys;
 
 use super::arguments::Args;
 use super::failure::{CROSS_SLOT, Failure, Outcome, WRONG_TYPE, limit_error};
-use super::key_usage::{KeyUsage, LockBehavior};
+use super::key_usage::{CallLockState, LockBehavior};
 use super::ready_keys::ReadyKeys;
 use super::remote::CrossSlotRequests;
 use super::reply::Reply;
 use super::wait::WaitAttempt;
 use super::work;
-use crate::api::command::Position;
+use crate::api::command::LogPosition;
 use crate::api::limits::Limits;
 use crate::api::memory_budget::MemoryBudget;
 use crate::locks::conflicts::Conflict;
@@ -51,7 +51,7 @@ pub(crate) struct Keyspace<'a> {
     /// The call's slot, whose clock is used. In a multi-slot call, the slot of the current command's first key.
     pub(crate) slot: Slot,
     pub(crate) scope: Scope,
-    pub(crate) log_origin: GroupLogPosition,
+    pub(crate) group_position: GroupLogPosition,
     pub(crate) limits: &'a Limits,
     pub(crate) budget: MemoryBudget,
     /// The call's temporary memory in bytes, excluding keys, undo data and `cross_slot_requests` (see `memory`).
@@ -90,10 +90,10 @@ pub(crate) struct Keyspace<'a> {
     /// The slots that a command such as `DBSIZE` sees while it runs as one part of a cross-group transaction.
     pub(crate) slot_range: Option<RangeInclusive<Slot>>,
     /// The number of bytes at the start of the reply that are for the transaction's coordinator, not for the client.
-    pub(crate) reply_header_len: usize,
-    pub(crate) key_usage: KeyUsage,
+    pub(crate) txn_header_len: usize,
+    pub(crate) lock_state: CallLockState,
     /// Whether a popped element could not be pushed back because its key is locked.
-    pub(crate) has_lock_conflict: bool,
+    pub(crate) is_push_back_locked: bool,
     pub(crate) has_used_other_slots: Cell<bool>,
     random_numbers_drawn: Cell<u64>,
     /// Whether random seeds include the slot, as fixed at a transaction's prepare so that an upgrade cannot change it.
@@ -116,7 +116,7 @@ enum StateAccess<'a> {
 pub(crate) struct GroupLogPosition {
     pub(crate) group: GroupId,
     /// The command's position in the group's log. For a read, the last applied entry.
-    pub(crate) log_position: Position,
+    pub(crate) log_position: LogPosition,
 }
 
 #[derive(Clone, Copy)]
@@ -128,7 +128,7 @@ pub(crate) struct DatabaseKey<'a> {
 /// A call's log position, limits and memory budget.
 #[derive(Clone, Copy)]
 pub(crate) struct CallContext<'a> {
-    pub(crate) log_origin: GroupLogPosition,
+    pub(crate) position: GroupLogPosition,
     pub(crate) limits: &'a Limits,
     pub(crate) budget: MemoryBudget,
 }
@@ -138,16 +138,16 @@ impl<'a> Keyspace<'a> {
         state: &'a State,
         dispatcher: Handler,
         slot: Slot,
-        log_origin: GroupLogPosition,
+        position: GroupLogPosition,
         limits: &'a Limits,
     ) -> Self {
-        let bounds = CallContext { log_origin, limits, budget: state.read_memory_budget };
+        let bounds = CallContext { position, limits, budget: state.read_memory_budget };
         Self::from_state_access(StateAccess::Read(state), dispatcher, slot, bounds)
     }
 
     /// Returns the call's log position, limits and memory budget, for running part of the call on copied keys.
     pub(crate) const fn call_context(&self) -> CallContext<'a> {
-        CallContext { log_origin: self.log_origin, limits: self.limits, budget: self.budget }
+        CallContext { position: self.group_position, limits: self.limits, budget: self.budget }
     }
 
     pub(crate) const fn for_write(
@@ -163,7 +163,7 @@ impl<'a> Keyspace<'a> {
         state_access: StateAccess<'a>,
         dispatcher: Handler,
         slot: Slot,
-        CallContext { log_origin, limits, budget }: CallContext<'a>,
+        CallContext { position: log_origin, limits, budget }: CallContext<'a>,
     ) -> Self {
         Self {
             state_access,
@@ -171,7 +171,7 @@ impl<'a> Keyspace<'a> {
             original_dispatcher: dispatcher,
             slot,
             scope: Scope::of(0),
-            log_origin,
+            group_position: log_origin,
             limits,
             budget,
             working_memory_bytes: 0,
@@ -192,9 +192,9 @@ impl<'a> Keyspace<'a> {
             cross_slot_requests: None,
             trial_run_state: None,
             slot_range: None,
-            reply_header_len: 0,
-            key_usage: KeyUsage::new(LockBehavior::WaitWithoutLocking),
-            has_lock_conflict: false,
+            txn_header_len: 0,
+            lock_state: CallLockState::new(LockBehavior::WaitWithoutLocking),
+            is_push_back_locked: false,
             has_used_other_slots: Cell::new(false),
             random_numbers_drawn: Cell::new(0),
             rng_seed_includes_slot: None,
@@ -270,26 +270,26 @@ impl<'a> Keyspace<'a> {
             }
             tables if tables.serves_slot(slot) => Ok(()),
             tables if tables.owns(slot) && is_planted(PlantedBug::HeldNeighbourUsed) => Ok(()),
-            tables if tables.owns(slot) => Err(self.conflict(Conflict::with_locked_slot(slot))),
+            tables if tables.owns(slot) => Err(self.fail_locked(Conflict::with_locked_slot(slot))),
             _ => Err(Failure::SlotNotServed),
         }
     }
 
     /// Records a lock conflict and returns the failure. The call waits for its first conflict only.
     #[cold]
-    pub(crate) fn conflict(&self, conflict: Conflict) -> Failure {
-        self.key_usage.lock_conflict.update(|first| first.or(Some(conflict)));
+    pub(crate) fn fail_locked(&self, conflict: Conflict) -> Failure {
+        self.lock_state.lock_conflict.update(|first| first.or(Some(conflict)));
         Failure::Locked
     }
 
     /// Returns whether the call has a lock conflict for which it can join the lock queue.
     pub(crate) fn may_queue_for_lock(&self) -> bool {
-        let conflict = self.key_usage.lock_conflict.get();
+        let conflict = self.lock_state.lock_conflict.get();
         conflict.is_some_and(|it| it.owner != 0 || self.rules().locks_keys())
     }
 
     /// Makes the slot of `key` the current slot.
-    pub(crate) fn set_slot(&mut self, key: &[u8]) -> &mut Self {
+    pub(crate) fn select_slot_of(&mut self, key: &[u8]) -> &mut Self {
         self.slot = Slot::of_key(key);
         self
     }
@@ -324,14 +324,14 @@ impl<'a> Keyspace<'a> {
     #[inline]
     pub(crate) fn check_value_length(&self, length: usize) -> Outcome {
         let length_max = self.tables().log_context().value_len_max();
-        if length > length_max { Err(Failure::TooLarge) } else { Ok(()) }
+        if length > length_max { Err(Failure::ValueTooLarge) } else { Ok(()) }
     }
 
     /// Refuses to extend a string to `length` bytes, if that is too long.
     #[inline]
     pub(crate) fn check_new_string_length(&self, length: usize) -> Outcome {
         if length > self.string_bytes_max {
-            return Err(Failure::TooLarge);
+            return Err(Failure::ValueTooLarge);
         }
         self.check_value_length(length)
     }
@@ -374,7 +374,7 @@ impl<'a> Keyspace<'a> {
             StateAccess::Read(state) => &state.random_numbers_drawn,
             StateAccess::Write(_) => &self.random_numbers_drawn,
         };
-        let Position { index, within_entry } = self.log_origin.log_position;
+        let LogPosition { index, within_entry } = self.group_position.log_position;
         let words = [index.0, within_entry.into(), draws.replace(draws.get() + 1)];
         let mut seed = self.tables().now_ms(self.slot);
         if self.rng_seed_includes_slot() {
@@ -396,24 +396,24 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Returns the current time in milliseconds, on the clock by which the keys of this slot expire.
-    pub(crate) fn now_ms(&self) -> u64 {
-        self.key_usage.has_read_clock.set(true);
+    pub(crate) fn slot_ms(&self) -> u64 {
+        self.lock_state.has_read_clock.set(true);
         self.tables().now_ms(self.slot)
     }
 
     /// Returns the offset from the slot's log time to wall-clock time, in milliseconds.
-    pub(crate) fn log_to_wall_ms(&self) -> i64 {
-        self.tables().log_to_wall_ms(self.slot)
+    pub(crate) fn wall_offset_ms(&self) -> i64 {
+        self.tables().wall_clock_offset_ms(self.slot)
     }
 
     /// Returns the wall-clock time in Unix milliseconds. Unlike slot time, it is comparable across slots and backups.
     pub(crate) fn unix_ms(&self) -> u64 {
-        self.now_ms().saturating_add_signed(self.log_to_wall_ms())
+        self.slot_ms().saturating_add_signed(self.wall_offset_ms())
     }
 
     /// Returns the time against which this slot's keys expire, in Unix milliseconds, signed like Redis' expiry times.
     pub(crate) fn now(&self) -> i64 {
-        self.now_ms().cast_signed()
+        self.slot_ms().cast_signed()
     }
 
     /// Returns a key's entry, unless the key does not exist or has expired.
@@ -428,7 +428,7 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Returns a key's string. Fails if the key holds another type.
-    pub(crate) fn value(&self, key: &[u8]) -> Outcome<Option<StrRef<'_>>> {
+    pub(crate) fn string_value(&self, key: &[u8]) -> Outcome<Option<StrRef<'_>>> {
         entry_as_string(self.entry(key))
     }
 
@@ -450,7 +450,7 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Returns a key's collection; an empty one if the key is not there.
-    pub(crate) fn collection(&self, key: &[u8], kind: Kind) -> Outcome<Collection<'_>> {
+    pub(crate) fn collection_or_empty(&self, key: &[u8], kind: Kind) -> Outcome<Collection<'_>> {
         self.entry_as_collection(key, self.entry(key), kind, None)
     }
 
@@ -554,7 +554,7 @@ impl<'a> Keyspace<'a> {
 
     /// Returns the length of a key's string, or 0 if the key does not exist.
     pub(crate) fn string_len(&self, key: &[u8]) -> Outcome<usize> {
-        Ok(self.value(key)?.map_or(0, StrRef::len))
+        Ok(self.string_value(key)?.map_or(0, StrRef::len))
     }
 
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
@@ -621,21 +621,21 @@ impl<'a> Keyspace<'a> {
     /// Like [`Self::write_at`], but does not mark the key as changed if the bytes are already equal.
     pub(crate) fn write_if_changed(&mut self, key: &[u8], at: usize, bytes: &[u8]) {
         let current = self.entry(key).and_then(Entry::as_string);
-        if !current.is_some_and(|it| it.matches_at(at, bytes)) || !self.has_watch_marks() {
+        if !current.is_some_and(|it| it.matches_at(at, bytes)) || !self.uses_watch_marks() {
             self.write_at(key, at, bytes);
         }
     }
 
     /// Returns the marker that `WATCH` stored to detect changes to a missing key.
-    pub(crate) fn watch_mark(&self, key: &[u8]) -> Option<WatchMark> {
+    pub(crate) fn watch_mark(&self, key: &[u8]) -> Option<WatchMarkId> {
         let (slot, name) = self.slot_and_name(key);
-        self.tables().watch_mark(slot, name)
+        self.tables().watch_mark_id(slot, name)
     }
 
     /// Marks a watched key that does not exist, so that `EXEC` detects if it is created and deleted again.
     pub(crate) fn mark_watched(&mut self, key: &[u8]) {
         let ((slot, name), position) =
-            (self.slot_and_name(key), self.log_origin.log_position.within_entry);
+            (self.slot_and_name(key), self.group_position.log_position.within_entry);
         self.key_cursor(key);
         self.tables_mut().add_watcher(slot, name, position);
     }
@@ -654,7 +654,7 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Returns whether the cluster version stores a marker record when a client `WATCH`es a missing key.
-    pub(crate) fn has_watch_marks(&self) -> bool {
+    pub(crate) fn uses_watch_marks(&self) -> bool {
         self.tables().log_context().has_watch_marks()
     }
 
@@ -679,7 +679,7 @@ impl<'a> Keyspace<'a> {
 
     pub(crate) const fn reply_bytes_max(&self) -> usize {
         let may_be_long = self.chunk_owner.is_some();
-        if may_be_long { self.limits.long_reply_max } else { self.limits.reply_max }
+        if may_be_long { self.limits.chunked_reply_max } else { self.limits.reply_max }
     }
 
     pub(crate) fn work_max(&self) -> u64 {

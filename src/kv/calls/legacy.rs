@@ -11,9 +11,9 @@ use sunstar_commands::{Command, Flags};
 use sunstar_store::encoding::content_hash;
 
 /// A cross-group script guesses other slots' replies from a cache of earlier ones. The cache is cleared when it exceeds
-/// `PREDICTED_REPLIES_MAX` replies, and skips replies longer than `REMEMBERED_REPLY_BYTES_MAX`.
+/// `PREDICTED_REPLIES_MAX` replies, and skips replies longer than `PREDICTED_REPLY_BYTES_MAX`.
 const PREDICTED_REPLIES_MAX: usize = 2_048;
-const REMEMBERED_REPLY_BYTES_MAX: usize = 256;
+const PREDICTED_REPLY_BYTES_MAX: usize = 256;
 
 /// The replies that a cross-group script has received, used to guess those still missing. Keyed by a hash of the whole
 /// request, or of just its command and key.
@@ -35,7 +35,7 @@ impl ScriptReplyPredictor {
         if self.replies_by_request_hash.len() == PREDICTED_REPLIES_MAX {
             self.replies_by_request_hash.clear();
         }
-        if reply.len() <= REMEMBERED_REPLY_BYTES_MAX {
+        if reply.len() <= PREDICTED_REPLY_BYTES_MAX {
             self.replies_by_request_hash.insert(hash, reply.to_vec());
         }
     }
@@ -69,7 +69,7 @@ impl ScriptRequest<'_> {
             }
             _ => {}
         }
-        if Command::by_name(self.args[0]).is_some_and(|it| it.has(Flags::DENYOOM)) {
+        if Command::by_call_name(self.args[0]).is_some_and(|it| it.has(Flags::DENYOOM)) {
             hints.remember_reply(self.command_and_key_hash(b"EXISTS", 2), b":1\r\n");
         }
         // Also cache the reply by its full request, unless that is just command and key, which are cached below.

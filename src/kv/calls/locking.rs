@@ -6,7 +6,7 @@ use sunstar_store::table::{Location, Name};
 
 use super::arguments::Args;
 use super::failure::{Failure, Outcome};
-use super::key_usage::{KeyUsage, LockBehavior};
+use super::key_usage::{CallLockState, LockBehavior};
 use super::keyspace::Keyspace;
 use crate::locks::conflicts::{Conflict, LockRequester, required_lock};
 use crate::locks::queue::WantedLocks;
@@ -15,7 +15,7 @@ use crate::planted::{PlantedBug, is_planted};
 impl Keyspace<'_> {
     #[inline]
     fn checks_locks(&self) -> bool {
-        match self.key_usage.lock_behavior {
+        match self.lock_state.lock_behavior {
             LockBehavior::WaitWithoutLocking => self.tables().has_locks(),
             role => role == LockBehavior::WaitAndLockKeys,
         }
@@ -62,14 +62,14 @@ impl Keyspace<'_> {
         }
         let (at, name) =
             (Location { slot, hash: name.hash() }, Name { database: self.scope.database, ..name });
-        if self.key_usage.lock_behavior == LockBehavior::WaitAndLockKeys
+        if self.lock_state.lock_behavior == LockBehavior::WaitAndLockKeys
             && let Some(entry) = tables.entry_if_slot_has_ttls(slot, name)
         {
             let to_unix_ms =
-                |deadline: u64| deadline.saturating_add_signed(tables.log_to_wall_ms(slot));
+                |deadline: u64| deadline.saturating_add_signed(tables.wall_clock_offset_ms(slot));
             let [passed, upcoming] =
                 tables.previous_and_next_expiry(slot, entry).map(|it| it.map(to_unix_ms));
-            self.key_usage.nearest_expiries.update(|(last, next)| {
+            self.lock_state.nearest_expiries.update(|(last, next)| {
                 (last.max(passed.unwrap_or(0)), next.min(upcoming.unwrap_or(u64::MAX)))
             });
         }
@@ -79,10 +79,10 @@ impl Keyspace<'_> {
     /// Records that the TTL which a reply reports is correct for another `millis`. If the transaction gets its locks
     /// later, it reruns with a newer timestamp. Otherwise it might measure the TTL from before the TTL was even set.
     pub(crate) fn record_ttl_reply_valid_for(&self, millis: i64) {
-        let locks_keys = self.key_usage.lock_behavior == LockBehavior::WaitAndLockKeys;
+        let locks_keys = self.lock_state.lock_behavior == LockBehavior::WaitAndLockKeys;
         if locks_keys && self.rules().dates_remaining_lifetimes() {
             let end = self.unix_ms().saturating_add_signed(millis + 1);
-            self.key_usage.nearest_expiries.update(|(last, next)| (last, next.min(end)));
+            self.lock_state.nearest_expiries.update(|(last, next)| (last, next.min(end)));
         }
     }
 
@@ -91,16 +91,16 @@ impl Keyspace<'_> {
         if !self.checks_locks() {
             return Ok(());
         }
-        let mut keys = self.key_usage.keys.borrow_mut();
+        let mut keys = self.lock_state.used_keys.borrow_mut();
         if keys.len() >= 2 * KeyLock::LOCKS_PER_RECORD_MAX {
             KeyLock::normalize(&mut keys);
         }
         keys.push(key);
-        self.lock_conflict(key).map_or(Ok(()), |conflict| Err(self.conflict(conflict)))
+        self.lock_conflict(key).map_or(Ok(()), |conflict| Err(self.fail_locked(conflict)))
     }
 
     pub(crate) fn lock_conflict(&self, key: KeyLock) -> Option<Conflict> {
-        let KeyUsage { lock_requester, ref owned_locks, .. } = self.key_usage;
+        let CallLockState { lock_requester, ref owned_locks, .. } = self.lock_state;
         let conflict = lock_requester.conflicting_lock(self.tables(), key)?;
         if key.is_covered_by_any(owned_locks) {
             LockRequester { priority: Some(0), ..lock_requester }
@@ -120,41 +120,41 @@ impl Keyspace<'_> {
         }
         match tables.has_locked_slots() {
             _ if is_planted(PlantedBug::KeyspaceIgnoresHolds) => Ok(()),
-            true => Err(self.conflict(Conflict { key, owner: 0, holder_start_time: 0 })),
+            true => Err(self.fail_locked(Conflict { key, owner: 0, holder_start_time: 0 })),
             false => self.check_lock(key),
         }
     }
 
     /// Runs `work`, recording in `usage` which keys it uses, for lock checks. Returns the result and `usage`.
-    pub(crate) fn with_key_usage<T>(
+    pub(crate) fn with_lock_state<T>(
         &mut self,
-        usage: KeyUsage,
+        usage: CallLockState,
         work: impl FnOnce(&mut Self) -> T,
-    ) -> (T, KeyUsage) {
-        let before = std::mem::replace(&mut self.key_usage, usage);
+    ) -> (T, CallLockState) {
+        let before = std::mem::replace(&mut self.lock_state, usage);
         let result = work(self);
-        (result, std::mem::replace(&mut self.key_usage, before))
+        (result, std::mem::replace(&mut self.lock_state, before))
     }
 
     /// Aborts a transaction request that covers all of a group's slots at once, so that the transaction is retried with
     /// one request per slot. Scripts cannot catch this error.
     #[cold]
     pub(crate) fn abort_group_txn_step(&mut self) -> Failure {
-        self.key_usage.group_txn_step.iter_mut().for_each(|it| it.must_prepare_each_slot = true);
+        self.lock_state.group_txn_step.iter_mut().for_each(|it| it.must_prepare_each_slot = true);
         Failure::Locked
     }
 
     /// Encodes the locks that the client must wait for after a conflict; empty if it can only retry.
     #[cold]
     pub(crate) fn encode_locks_to_await(&self) -> Vec<u8> {
-        let Some(conflict) = self.key_usage.lock_conflict.get() else { return Vec::new() };
-        let mut keys = self.key_usage.keys.take();
+        let Some(conflict) = self.lock_state.lock_conflict.get() else { return Vec::new() };
+        let mut keys = self.lock_state.used_keys.take();
         // A blocked client waits only for the lock that stopped it. It may itself have reserved one of its keys, so by
         // waiting for all locks on them it would wait for itself.
-        if self.key_usage.lock_requester.priority.is_some() {
+        if self.lock_state.lock_requester.priority.is_some() {
             keys.clear();
         }
-        let awaits_one = keys.is_empty() || self.key_usage.is_blocked_client;
+        let awaits_one = keys.is_empty() || self.lock_state.is_blocked_client;
         let awaited_owner = if awaits_one { conflict.owner } else { 0 };
         keys.push(conflict.key);
         WantedLocks { awaited_owner, keys }.into_bytes(self.tables())

@@ -30,7 +30,7 @@ impl Keyspace<'_> {
 
     /// Returns the part of the call's working memory that counts against its budget.
     #[inline]
-    pub(crate) fn working_memory(&self) -> usize {
+    pub(crate) fn charged_working_bytes(&self) -> usize {
         if !self.charges_working_memory() {
             return 0;
         }
@@ -41,7 +41,7 @@ impl Keyspace<'_> {
     /// The bytes that the group's tables and the call use together.
     #[inline]
     pub(crate) fn used_bytes(&self) -> u64 {
-        self.tables().memory() + self.tables().journal_bytes() + self.working_memory() as u64
+        self.tables().memory() + self.tables().journal_bytes() + self.charged_working_bytes() as u64
     }
 
     /// Runs `work` with `bytes` of temporary memory counted against the call's memory budget.
@@ -65,7 +65,7 @@ impl Keyspace<'_> {
     /// Like [`Self::check_memory`], but for a command's temporary memory, which older cluster versions do not count.
     pub(crate) fn check_working_memory(&self, bytes: usize) -> Outcome {
         let bytes = bytes.saturating_sub(UNCOUNTED_WORKING_BYTES);
-        let counts = self.charges_working_memory() && bytes + self.working_memory() > 0;
+        let counts = self.charges_working_memory() && bytes + self.charged_working_bytes() > 0;
         if counts { self.check_memory(bytes) } else { Ok(()) }
     }
 

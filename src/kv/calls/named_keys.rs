@@ -8,7 +8,7 @@ use sunstar_store::indexes::{KeyLock, LockMode};
 use sunstar_store::table::{Location, Name};
 use sunstar_txn::envelope::{CallArgs, Envelope, strip_at_most_once_envelope};
 
-use super::arguments::{Args, split_exec_args};
+use super::arguments::{Args, split_watches_and_calls};
 use super::inline_args::Arguments;
 
 /// The nesting limit for calls, so a crafted call cannot overflow the stack. Gateways never nest this deep.
@@ -24,7 +24,7 @@ pub fn lock_for_key(slot: Slot, key: &[u8], mode: LockMode) -> KeyLock {
 pub fn add_locks_for_declared_keys(call: &[u8], locks: &mut Vec<KeyLock>) -> bool {
     let Some(args) = arguments_of(call) else { return false };
     let [b"EXEC", rest @ ..] = unscoped(&args) else { return collect_command_locks(&args, locks) };
-    let Some((watched, queued)) = split_exec_args(rest) else { return false };
+    let Some((watched, queued)) = split_watches_and_calls(rest) else { return false };
     let watched = watched.iter().map(|[key, _]| Location::of_key(key));
     locks.extend(watched.map(|at| KeyLock::of_key(at, LockMode::Exclusive)));
     let mut is_complete = true;
@@ -63,7 +63,7 @@ fn visit_nested_command_keys(args: &[&[u8]], depth_left: u32, visit: &mut impl F
             return visit_nested_command_keys(wrapped, depth_left, visit);
         }
         (_, []) => return,
-        (_, [b"EXEC", rest @ ..]) => split_exec_args(rest).unwrap_or_default().1,
+        (_, [b"EXEC", rest @ ..]) => split_watches_and_calls(rest).unwrap_or_default().1,
         _ => {
             let command = Command::from_call(all).filter(|it| it.arity_ok(all.len()));
             let keys = command.into_iter().flat_map(|command| Args { command, all }.keys());
@@ -77,7 +77,7 @@ fn visit_nested_command_keys(args: &[&[u8]], depth_left: u32, visit: &mut impl F
 }
 
 /// Returns the first of a call's declared keys that belongs to the given slot.
-pub fn first_key(call: &[u8], slot: Slot) -> Option<Vec<u8>> {
+pub fn first_key_in_slot(call: &[u8], slot: Slot) -> Option<Vec<u8>> {
     let (call, mut first) = (sources::split(call).map_or(call, |(_, rest)| rest), None);
     visit_keys(&arguments_of(call)?, &mut |key| {
         if first.is_none() && Slot::of_key(key) == slot {
@@ -99,8 +99,8 @@ mod tests {
         let queued = call_of([&b"EXEC"[..], b"0", &call("GET other"), &call("INCR hot")]);
         let slot = Slot::of_key(b"hot");
         for call in [call("RUN - - - source 1 hot"), call("CROSS IN claim SET hot 1"), queued] {
-            assert_eq!(first_key(&call, slot).as_deref(), Some(&b"hot"[..]));
+            assert_eq!(first_key_in_slot(&call, slot).as_deref(), Some(&b"hot"[..]));
         }
-        assert_eq!(first_key(&call("SET other hot"), slot), None);
+        assert_eq!(first_key_in_slot(&call("SET other hot"), slot), None);
     }
 }

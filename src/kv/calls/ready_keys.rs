@@ -13,17 +13,17 @@ pub(crate) struct ReadyKeys {
     queue: VecDeque<ReadyKey>,
     /// One shared copy of each queued key name, because the undo journal assumes that a long key is stored once however
     /// often it is queued. Created on first use, so that most calls have no set to drop.
-    keys: Option<BTreeSet<Rc<[u8]>>>,
+    interned_keys: Option<BTreeSet<Rc<[u8]>>>,
 }
 
 impl ReadyKeys {
     pub(crate) const fn new() -> Self {
-        Self { queue: VecDeque::new(), keys: None }
+        Self { queue: VecDeque::new(), interned_keys: None }
     }
 
     /// Queues a key, unless it equals the last one queued.
     pub(crate) fn push(&mut self, kind: Kind, database: u8, key: &[u8]) {
-        let keys = self.keys.get_or_insert_default();
+        let keys = self.interned_keys.get_or_insert_default();
         let ready_key = (kind, database, keys.get(key).map_or_else(|| key.into(), Rc::clone));
         if self.queue.back() != Some(&ready_key) {
             keys.insert(Rc::clone(&ready_key.2));

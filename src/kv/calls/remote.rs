@@ -68,7 +68,7 @@ struct SlotRequests {
     unread_replies_range: std::ops::Range<usize>,
     has_guessed_reply: bool,
     /// The position of this slot's first request among all the requests that the transaction has made.
-    earlier_request_count: usize,
+    first_request_index: usize,
 }
 
 impl SlotRequests {
@@ -109,7 +109,7 @@ impl CrossSlotRequests {
         let slot = self.slot_ranges.as_ref().map_or(slot, |ranges| ranges.first_of(slot));
         let calls = self.by_slot.entry(slot).or_default();
         if calls.requests.is_empty() {
-            calls.earlier_request_count = self.known_reply_count + self.guessed_reply_count;
+            calls.first_request_index = self.known_reply_count + self.guessed_reply_count;
         }
         push_argument(&mut calls.requests, request);
         let mut rest = &self.participant_replies[calls.unread_replies_range.clone()];
@@ -132,7 +132,7 @@ impl CrossSlotRequests {
 
     /// Guesses a request's reply by reusing what the slot replied to the same request in the transaction's earlier
     /// attempt. It is only a guess because the preceding requests have changed, though that rarely matters.
-    pub(crate) fn earlier_reply(&mut self, slot: Slot, digest: u64) -> Option<Vec<u8>> {
+    pub(crate) fn guess_from_last_attempt(&mut self, slot: Slot, digest: u64) -> Option<Vec<u8>> {
         let calls = self.by_slot.get_mut(&slot)?;
         let mut rest = &self.participant_replies[calls.unread_replies_range.clone()];
         let replies = std::iter::from_fn(|| take_word(&mut rest).zip(take_argument(&mut rest)));
@@ -162,7 +162,7 @@ impl CrossSlotRequests {
 
     pub(crate) fn slot_requests_in_use_order(&self) -> Vec<(Slot, Vec<u8>)> {
         let mut needs: Vec<_> = self.slots_with_requests().collect();
-        needs.sort_by_key(|(_, it)| it.earlier_request_count);
+        needs.sort_by_key(|(_, it)| it.first_request_index);
         needs.into_iter().map(|(slot, it)| (slot, it.requests.clone())).collect()
     }
 

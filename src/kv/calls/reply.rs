@@ -228,7 +228,7 @@ impl Reply {
     }
 
     /// Appends a count as an integer.
-    pub(crate) fn count(&mut self, count: usize) {
+    pub(crate) fn integer_usize(&mut self, count: usize) {
         self.writer().amount(count);
     }
 
@@ -262,7 +262,7 @@ impl Reply {
             self.filled_buffers.push_shared(string, range);
         } else {
             self.tail.reserve(range.len() + 2);
-            for block in string.blocks(range) {
+            for block in string.slices(range) {
                 meter::charge_bytes(0, block.len());
                 self.push_raw(block);
             }
@@ -298,11 +298,11 @@ impl Reply {
     }
 
     /// Writes the header of a map whose entries become nested arrays in RESP2.
-    pub(crate) fn nested_map(&mut self, pairs: usize) {
+    pub(crate) fn map_or_pairs(&mut self, pairs: usize) {
         self.writer().stored_nested_map(pairs);
     }
 
-    pub(crate) fn set_header(&mut self, members: usize) {
+    pub(crate) fn begin_set(&mut self, members: usize) {
         self.writer().set(members);
     }
 

@@ -59,25 +59,25 @@ pub(crate) fn start_meter(work_max: u64, policy: &'static CommandWorkLimits) {
 
 pub(crate) fn check_work_limits(elements: usize) -> Outcome {
     if elements > meter::work_limits().elements_max {
-        return Err(size_limit_error());
+        return Err(command_work_error());
     }
-    if meter::is_over_limit() { Err(work_limit_error()) } else { Ok(()) }
+    if meter::is_over_limit() { Err(call_work_error()) } else { Ok(()) }
 }
 
 pub(crate) fn check_byte_limit(bytes: usize) -> Outcome {
     let bytes_max = meter::work_limits().bytes_max;
-    if bytes <= bytes_max { check_work_limits(0) } else { Err(size_limit_error()) }
+    if bytes <= bytes_max { check_work_limits(0) } else { Err(command_work_error()) }
 }
 
 /// Checks the work limits for processing `count` elements of the collection's average size.
-pub(crate) fn check_element_limits(collection: &Collection<'_>, count: usize) -> Outcome {
+pub(crate) fn check_work_for_elements(collection: &Collection<'_>, count: usize) -> Outcome {
     check_work_limits(count)?;
-    check_byte_limit(collection.size() / collection.len().max(1) * count)
+    check_byte_limit(collection.data_bytes() / collection.len().max(1) * count)
 }
 
 /// Checks the work limits for removing or keeping a range of `count` elements.
 pub(crate) fn check_trim_work_limits(collection: &Collection<'_>, count: usize) -> Outcome {
-    check_element_limits(collection, count.min(collection.len() - count))
+    check_work_for_elements(collection, count.min(collection.len() - count))
 }
 
 /// Counts a command's base CPU cost, which grows with the number and size of its arguments, against the work limit.
@@ -113,14 +113,14 @@ pub(crate) fn sort_by<T>(items: &mut [T], mut order: impl FnMut(&T, &T) -> std::
 }
 
 #[cold]
-pub(crate) fn work_limit_error() -> Failure {
+pub(crate) fn call_work_error() -> Failure {
     limit_error(
         "ERR too much work for one call: do less in each transaction, script or command".into(),
     )
 }
 
 #[cold]
-fn size_limit_error() -> Failure {
+fn command_work_error() -> Failure {
     let CommandWorkLimits { elements_max: elements, bytes_max: bytes, .. } = meter::work_limits();
     limit_error(format!(
         "ERR too much work for one command (the limit is {elements} elements or {} MiB): \

@@ -12,7 +12,7 @@ use sunstar_txn::guests::JOIN_TXN_SUBCOMMAND;
 
 use crate::api::command::Operation;
 use crate::calls::Args;
-use crate::calls::arguments::split_exec_args;
+use crate::calls::arguments::split_watches_and_calls;
 
 /// A description lists at most `LISTED_ITEMS_MAX` commands and keys per command, and `KEY_BYTES_MAX` bytes of each key.
 const LISTED_ITEMS_MAX: usize = 8;
@@ -31,7 +31,7 @@ impl Operation<'_> {
             Self::CompareAndSet { .. } => "compare and set",
             Self::Increment { .. } => "INCRBY",
             Self::Compare { .. } => "compare",
-            Self::Call { call, .. } => return describe_nested_calls([call].into_iter(), 0),
+            Self::Call { args, .. } => return describe_nested_calls([args].into_iter(), 0),
         };
         format!("{name} \"{}\"", escape_truncated(self.key()))
     }
@@ -53,7 +53,7 @@ fn describe_call(args: &[&[u8]], depth: u32) -> String {
             format!("{} {}", escape_truncated(name), escape_truncated(step))
         }
         [b"EXEC", rest @ ..] => {
-            let calls = split_exec_args(rest).unwrap_or_default().1.iter();
+            let calls = split_watches_and_calls(rest).unwrap_or_default().1.iter();
             format!("EXEC: {}", describe_nested_calls(calls.copied(), depth))
         }
         [name, ..] => describe_command(all).unwrap_or_else(|| escape_truncated(name)),
@@ -81,13 +81,13 @@ fn describe_envelope(envelope: &Envelope<'_>, all: &[&[u8]], depth: u32) -> Stri
             return describe_nested_calls(calls.iter().copied(), depth);
         }
         Envelope::TxnStep(TryExecute { call, .. }) => inner(call),
-        Envelope::TxnStep(PrepareCommands(_, requests, _)) => describe_all(requests),
+        Envelope::TxnStep(PrepareCommands(_, requests, _)) => describe_requests(requests),
         Envelope::TxnStep(Prepare(header, body, _) | Commit { header, body, .. }) => {
             let is_grouped = header.covers_all_slots_in_group;
             let plans =
                 if is_grouped { arguments_of(body).unwrap_or_default() } else { vec![body] };
             let writes = plans.into_iter().filter_map(|plan| arguments_of(plan)?.get(3).copied());
-            describe_all(&writes.collect::<Vec<_>>().concat())
+            describe_requests(&writes.collect::<Vec<_>>().concat())
         }
         Envelope::TxnStep(_) => {
             return join_truncated(all.iter().take(2).map(|word| escape_truncated(word)), " ");
@@ -98,7 +98,7 @@ fn describe_envelope(envelope: &Envelope<'_>, all: &[&[u8]], depth: u32) -> Stri
 }
 
 /// Returns a one-line description of the encoded requests that a transaction has prepared in a slot.
-pub(super) fn describe_all(mut requests: &[u8]) -> String {
+pub(super) fn describe_requests(mut requests: &[u8]) -> String {
     let describe = |request| {
         let args = arguments_of(request)?;
         let (scope, all) = Scope::default().enter(&args);
@@ -161,6 +161,9 @@ mod tests {
             r#"SET "a\n" in database 3, SWAPDB 0 1, DEL "1" "2" "3" "4" "5" "6" "7" "8" and 1 more, DEL "{}...""#,
             "k".repeat(100)
         );
-        assert_eq!(describe_all(&call_of(requests.map(|it| call_of(it.split(' '))))), expected);
+        assert_eq!(
+            describe_requests(&call_of(requests.map(|it| call_of(it.split(' '))))),
+            expected
+        );
     }
 }

@@ -96,7 +96,7 @@ const fn call_handler(id: CallCommand) -> Handler {
     match id {
         CallCommand::CALL_CLOCK => keys::slot_wall_clock,
         CallCommand::CALL_COUNTSLOT => slots::count_slot_keys,
-        CallCommand::CALL_COUNTSLOTS => slots::count_slots,
+        CallCommand::CALL_COUNTSLOTS => slots::count_keys_in_slots,
         CallCommand::CALL_EXEC => exec::exec,
         CallCommand::CALL_FLUSHSLOT => slots::flush_slot,
         CallCommand::CALL_KEYSPACE => all_slots::handle_keyspace_call,
@@ -115,7 +115,7 @@ const fn call_handler(id: CallCommand) -> Handler {
         CallCommand::CALL_SESSION => once::handle_session_command,
         CallCommand::CALL_SLOTHASH => load_backup::slot_hash,
         CallCommand::CALL_STOPPED => scripts::ms_since_script_abort,
-        CallCommand::CALL_SWAPSLOTS => slots::swap_slots,
+        CallCommand::CALL_SWAPSLOTS => slots::swap_slot_databases,
         CallCommand::CALL_UNWATCH => watch::unwatch,
         CallCommand::CALL_VERSION => watch::reply_key_versions,
         CallCommand::CALL_WATCH => watch::watch,

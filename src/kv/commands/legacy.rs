@@ -24,7 +24,7 @@ pub fn is_allowed_when_full(call: &[u8]) -> bool {
             matches!(step, ReleasePipelineLock(_) | Malformed(Some(Step::Release)))
         }
         [b"BLOCK", b"RENEW" | b"CANCEL" | b"RETURN" | b"PUSH", ..] => true,
-        [name, rest @ ..] => Command::by_name(name).is_some_and(|it| match (it.id, rest) {
+        [name, rest @ ..] => Command::by_call_name(name).is_some_and(|it| match (it.id, rest) {
             (Id::CALL_RUN, [b"allow-oom", ..]) | (Id::CALL_REGISTRY, [b"FORGET", ..]) => true,
             _ if it.has(Flags::ELEMENTS) => !it.has(Flags::READONLY | Flags::DENYOOM),
             _ => it.has(Flags::REMOVES_KEYS),

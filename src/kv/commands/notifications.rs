@@ -3,8 +3,9 @@
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_commands::Id;
 use sunstar_commands::KeyspaceEventRule::{
-    self, ChosenByArguments, ChosenByHandler, EditEachKey, EditEvenIfUnchanged, EditTwoKeys,
-    EmitAsNewKey, NoEvent, Rename, StoreEach, StoreOrDelete, StoreWithTtl, StreamAppend, TwoEvents,
+    self, ChosenByArguments, ChosenByHandler, EmitAsNewKey, EmitEvenIfUnchanged, EmitForTwoKeys,
+    EmitOrDel, EmitPerArg, EmitPerChangedKey, EmitThenTtlEvent, NoEvent, Rename, StreamAppend,
+    TwoEvents,
 };
 use sunstar_store::effects::{DEL_EVENT, EventRecorder, EventType, KeyChange, NEW_KEY_EVENT};
 
@@ -46,29 +47,34 @@ pub(super) fn run_recording_events(
     };
     // Note the length, to detect trimming later. It includes the stream's header, so a new stream starts at 1.
     let before = matches!(event, StreamAppend(..)).then(|| length(space).unwrap_or(1));
-    let expiry = matches!(event, StoreWithTtl(_)).then(|| space.expiry(args[1]));
+    let expiry = matches!(event, EmitThenTtlEvent(_)).then(|| space.expiry(args[1]));
     space.tables_mut().events_mut().replace_key_changes(Some(Vec::new()));
     let outcome = run(space);
     let events = space.tables_mut().events_mut();
     let mut touches = events.replace_key_changes(None).expect("such commands do not nest");
     outcome?;
     if let StreamAppend(added, trimmed) = event {
-        event =
-            if length(space) <= before { TwoEvents(added, trimmed) } else { EditEachKey(added) };
+        event = if length(space) <= before {
+            TwoEvents(added, trimmed)
+        } else {
+            EmitPerChangedKey(added)
+        };
     }
-    if let StoreWithTtl(stored) = event {
+    if let EmitThenTtlEvent(stored) = event {
         event = match space.expiry(args[1]) {
-            same if Some(same) == expiry => StoreOrDelete(stored),
+            same if Some(same) == expiry => EmitOrDel(stored),
             0 => TwoEvents(stored, (b'g', "persist")),
             _ => TwoEvents(stored, (b'g', "expire")),
         };
     }
-    if matches!(event, EditEvenIfUnchanged(_)) && touches.is_empty() && space.contains(args[1]) {
+    if matches!(event, EmitEvenIfUnchanged(_)) && touches.is_empty() && space.contains(args[1]) {
         let (database, key) = (space.scope.database, args[1].into());
         touches.push(KeyChange { database, key, is_new: false, is_removed: false });
     }
     // Merge consecutive writes to a key into one change, except for commands that emit an event for each write.
-    if !(matches!(event, StoreEach(_)) || matches!(event, EditTwoKeys(..)) && args[1] == args[2]) {
+    if !(matches!(event, EmitPerArg(_))
+        || matches!(event, EmitForTwoKeys(..)) && args[1] == args[2])
+    {
         touches.dedup_by(|next, first| {
             let is_same = (next.database, &next.key) == (first.database, &first.key);
             first.is_removed = if is_same { next.is_removed } else { first.is_removed };
@@ -99,20 +105,19 @@ fn record_events(
                 }
                 return add(to, touch);
             }
-            StoreOrDelete(_) | StoreEach(_) | EmitAsNewKey(_) | TwoEvents(..)
-                if touch.is_removed => {}
-            EditEachKey(label)
-            | EditEvenIfUnchanged(label)
-            | StoreOrDelete(label)
-            | StoreEach(label)
+            EmitOrDel(_) | EmitPerArg(_) | EmitAsNewKey(_) | TwoEvents(..) if touch.is_removed => {}
+            EmitPerChangedKey(label)
+            | EmitEvenIfUnchanged(label)
+            | EmitOrDel(label)
+            | EmitPerArg(label)
             | EmitAsNewKey(label) => add(label, touch),
             TwoEvents(first, second) => {
                 add(first, touch);
                 add(second, touch);
             }
             ChosenByHandler => named.iter().for_each(|&label| add(label, touch)),
-            EditTwoKeys(first, second) => add(if position == 0 { first } else { second }, touch),
-            NoEvent | StreamAppend(..) | StoreWithTtl(_) | ChosenByArguments(_) => {
+            EmitForTwoKeys(first, second) => add(if position == 0 { first } else { second }, touch),
+            NoEvent | StreamAppend(..) | EmitThenTtlEvent(_) | ChosenByArguments(_) => {
                 unreachable!("`run_recording_events` has resolved {event:?}")
             }
         }

@@ -147,12 +147,12 @@ fn encode_all(commands: &[&str]) -> Vec<u8> {
 }
 
 /// Returns the arguments of an `EXEC` that watches no keys.
-fn exec(commands: impl IntoIterator<Item = Vec<u8>>) -> Vec<Vec<u8>> {
+fn exec_args(commands: impl IntoIterator<Item = Vec<u8>>) -> Vec<Vec<u8>> {
     [b"EXEC".to_vec(), b"0".to_vec()].into_iter().chain(commands).collect()
 }
 
-fn call_op(call: &[u8]) -> Operation<'_> {
-    Operation::Call { slot: slot(), call }
+fn call_op(args: &[u8]) -> Operation<'_> {
+    Operation::Call { slot: slot(), args }
 }
 
 /// Returns a cross-group transaction whose commit is decided in the slot of the hash tag `{t}`.

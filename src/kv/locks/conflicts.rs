@@ -89,7 +89,7 @@ pub(crate) fn conflict_in_slots(
     tables.locks().filter(|lock| counts(lock)).find_map(|lock| {
         let key =
             lock.keys.iter().find(|key| key.slot().is_none_or(|slot| slots.contains(&slot)))?;
-        Some(Conflict::from_lock(lock, key.exclusive()))
+        Some(Conflict::from_lock(lock, key.to_exclusive()))
     })
 }
 
@@ -105,7 +105,7 @@ pub(crate) fn required_lock(
     let key = KeyLock::of_key(at, mode);
     let is_due = || tables.has_expired_data(at.slot, name);
     let slot_has_locks = || tables.locks_on(at.slot).next().is_some();
-    if mode == LockMode::Shared && slot_has_locks() && is_due() { key.exclusive() } else { key }
+    if mode == LockMode::Shared && slot_has_locks() && is_due() { key.to_exclusive() } else { key }
 }
 
 /// Returns whether no lock keeps a native-protocol operation from using `key`. The group must serve the key's slot.
@@ -119,7 +119,8 @@ fn is_locked(tables: &SlotTables, at: Location, key: &[u8], mode: LockMode) -> b
     let name = Name::of_user_key(key);
     let required = required_lock(tables, at, name, mode);
     LockRequester::default().conflicting_lock(tables, required).is_some()
-        && !(is_planted(PlantedBug::AbsentKeyUnlocked) && tables.live_entry_at(at, name).is_none())
+        && !(is_planted(PlantedBug::AbsentKeyUnlocked)
+            && tables.live_entry_hashed(at, name).is_none())
 }
 
 /// Returns whether a transaction may be about to create or remove a key of the slot.

@@ -126,7 +126,7 @@ pub(crate) fn enqueue(
     let Some(is_overdue) = blocked_keys(tables, queued).map(|it| it.1).max() else {
         return LOCK_AVAILABLE_REPLY.to_vec();
     };
-    let notice = WaitNotice { token: wakeup_token(tables, queued), pause_ms: RENEWAL_INTERVAL_MS };
+    let notice = WaitNotice { token: wakeup_token(tables, queued), renew_ms: RENEWAL_INTERVAL_MS };
     let prefix = if is_overdue { OVERDUE_LOCK_REPLY_PREFIX } else { WAIT_REPLY_PREFIX };
     notice.encode_with_prefix(prefix)
 }
@@ -139,7 +139,7 @@ pub(crate) fn dequeue(tables: &mut SlotTables, record_slot: Slot, ticket: u64) {
 
 /// Returns the wakeup IDs of clients whose awaited locks are free or whose slot has migrated. Empty if no lock changed.
 pub(crate) fn take_wakeup_tokens(tables: &mut SlotTables) -> Vec<u64> {
-    if !(tables.has_waiters() && tables.take_lock_changes()) {
+    if !(tables.has_waiters() && tables.take_may_have_unblocked()) {
         return Vec::new();
     }
     let is_due = |queued: &&Lock| {
@@ -184,7 +184,7 @@ fn blocked_keys<'a>(
     queued: &'a Lock,
 ) -> impl Iterator<Item = (KeyLock, bool)> {
     let awaited_owner =
-        tables.lock_record(queued).and_then(|it| take_word(&mut it.value())).unwrap_or(0);
+        tables.lock_record(queued).and_then(|it| take_word(&mut it.short_value())).unwrap_or(0);
     let position = QueuePosition { ticket: queued.owner, arrival_rank: Some(queued.age_order) };
     queued.keys.iter().filter_map(move |&key| {
         if let Some((lock, part)) = find_conflicting_lock(tables, key, |it| {

@@ -19,7 +19,7 @@ use sunstar_base::Slot;
 use sunstar_store::indexes::LockMode;
 
 use super::batch::{Batch, KEY_LOCKED_OUTCOME};
-use crate::api::command::{Answer, Command, Operation, Position, Status};
+use crate::api::command::{Answer, Command, LogPosition, Operation, Status};
 use crate::commands::native::execute::{Outcome, execute};
 use crate::locks::conflicts::is_unlocked;
 use crate::planted::{PlantedBug, is_planted};
@@ -35,11 +35,12 @@ impl Batch<'_> {
     /// If `first` is not in the current log entry, the keys are in more than one slot, or a sequence number occurs twice.
     pub fn apply_atomic(
         &mut self,
-        first: Position,
+        first: LogPosition,
         commands: &[Option<Command<'_>>],
     ) -> Vec<Answer> {
         assert!(first.index == self.log_index, "{first:?} applied in entry {}", self.log_index);
-        let places = (first.within_entry..).map(|within_entry| Position { within_entry, ..first });
+        let places =
+            (first.within_entry..).map(|within_entry| LogPosition { within_entry, ..first });
         // Redis commands are not allowed in an atomic batch of native operations; they use `EXEC` for atomicity.
         let known = |command: &Option<Command<'_>>| {
             command.is_some_and(|command| !matches!(command.operation, Operation::Call { .. }))
@@ -61,7 +62,7 @@ impl Batch<'_> {
             .collect();
         let locked = answers.last_mut().filter(|it| (it.status, it.number) == KEY_LOCKED_OUTCOME);
         if let Some(last) = locked {
-            last.reply = self.locks_to_await(&known);
+            last.reply = self.encode_locks_to_await(&known);
         }
         answers
     }
@@ -98,7 +99,7 @@ impl Batch<'_> {
     /// Answers a retried command from the session's result cache. For a new command, caches and returns `outcome`.
     fn cache_or_replay_answer(
         &mut self,
-        place: Position,
+        place: LogPosition,
         command: &Command<'_>,
         outcome: Outcome,
     ) -> Answer {
@@ -108,7 +109,7 @@ impl Batch<'_> {
             SequenceState::Forgotten => refused(Status::Forgotten),
             SequenceState::WindowExceeded => refused(Status::WindowExceeded),
             SequenceState::New => {
-                let (Position { index, within_entry }, (status, number)) = (place, outcome);
+                let (LogPosition { index, within_entry }, (status, number)) = (place, outcome);
                 let result = CachedResult { number, index, within_entry, status };
                 self.session_totals.cache_result(self.session, command.sequence, result);
                 result.answer(false)
@@ -118,7 +119,7 @@ impl Batch<'_> {
 }
 
 /// Rejects one command of an atomic batch that contains an unsupported command. `known`: this command is supported.
-const fn reject_unsupported(position: Position, known: bool) -> Answer {
+const fn reject_unsupported(position: LogPosition, known: bool) -> Answer {
     Answer::refused(if known { Status::Aborted } else { Status::UnknownCommand }, position)
 }
 

@@ -12,7 +12,7 @@ use sunstar_store::table::Location;
 use sunstar_txn::{FOREIGN_KEY_ANSWER, Step};
 
 use super::{CALL_SUSPENDED_PANIC_TEXT, Dataset, Machine};
-use crate::api::command::{Answer, Command, Operation, Position, SessionError, Status};
+use crate::api::command::{Answer, Command, LogPosition, Operation, SessionError, Status};
 use crate::api::limits::Limits;
 use crate::api::memory_budget::{DataLimit, EntryMemoryLimits, MemoryBudget, OutOfMemory};
 use crate::api::reply_bytes::ReplyBytes;
@@ -52,7 +52,7 @@ pub struct Batch<'a> {
     /// The bytes of sessions and metadata when the batch began.
     overhead_bytes: u64,
     /// While the key tables use fewer bytes than this, native-protocol commands skip the memory limit check.
-    memory_check_threshold: u64,
+    skip_check_below_bytes: u64,
     /// The bytes of the replies to the batch's calls so far. One frame must hold them all.
     reply_bytes: usize,
     /// Whether a command was deferred for lack of memory or of a script's source, so all later commands are deferred too.
@@ -60,11 +60,11 @@ pub struct Batch<'a> {
     /// Whether the previous command could not run, or depended on a command that could not.
     is_previous_command_blocked: bool,
     /// Returns whether the command at a log position may run only if the previous command did.
-    depends_on_previous: &'a dyn Fn(Position) -> bool,
+    depends_on_previous: &'a dyn Fn(LogPosition) -> bool,
     /// The slots in which a command hit a lock. Later commands of the same ordered sequence must not overtake it there.
-    locked_slots: BTreeSet<Slot>,
+    slots_with_conflicts: BTreeSet<Slot>,
     /// Returns whether the command at a log position is independent of earlier commands, and so may run before them.
-    may_overtake_earlier: &'a dyn Fn(Position) -> bool,
+    may_overtake_earlier: &'a dyn Fn(LogPosition) -> bool,
     /// The ID under which the client's chunked uploads and replies are stored, if it supports chunked replies.
     chunk_owner: Option<Owner>,
     /// The length beyond which the batch's calls may not extend a string.
@@ -91,13 +91,13 @@ impl Machine {
         let (session, session_totals) = sessions.begin_batch(session, lowest_awaited, timestamp)?;
         let overhead_bytes = session_bytes + session.memory_bytes() + metadata;
         let bytes_max = self.memory_limits.size_limit.bytes_max;
-        let mut memory_check_threshold =
-            MemoryBudget::memory_check_threshold(bytes_max, overhead_bytes);
+        let mut skip_check_below_bytes =
+            MemoryBudget::skip_check_below_bytes(bytes_max, overhead_bytes);
         if let Some(limit) = self.memory_limits.data_limit {
             let bytes_max =
                 state.tables.memory().saturating_add(limit.growth_bytes_max(&state.tables));
-            memory_check_threshold =
-                memory_check_threshold.min(MemoryBudget::memory_check_threshold(bytes_max, 0));
+            skip_check_below_bytes =
+                skip_check_below_bytes.min(MemoryBudget::skip_check_below_bytes(bytes_max, 0));
         }
         Ok(Batch {
             state,
@@ -106,7 +106,7 @@ impl Machine {
             log_index: index,
             group: self.group,
             rules,
-            memory_check_threshold,
+            skip_check_below_bytes,
             memory_limits: &mut self.memory_limits,
             limits: if rules.meters_calls() { &self.limits } else { &Limits::STANDARD },
             overhead_bytes,
@@ -114,7 +114,7 @@ impl Machine {
             defers_later_commands: false,
             is_previous_command_blocked: false,
             depends_on_previous: &|_| false,
-            locked_slots: BTreeSet::new(),
+            slots_with_conflicts: BTreeSet::new(),
             may_overtake_earlier: &|_| false,
             chunk_owner: None,
             string_bytes_max: usize::MAX,
@@ -125,14 +125,14 @@ impl Machine {
 
 impl<'a> Batch<'a> {
     /// Sets which commands are deferred if the previous command of the batch cannot run. Needs cluster version 5.
-    pub fn set_command_dependencies(&mut self, follows: &'a dyn Fn(Position) -> bool) {
+    pub fn set_command_dependencies(&mut self, follows: &'a dyn Fn(LogPosition) -> bool) {
         if self.rules.stops_chains() && !is_planted(PlantedBug::ChainGoesOn) {
             self.depends_on_previous = follows;
         }
     }
 
     /// Sets which commands may overtake earlier ones on the same slot. Each starts a new run of ordered commands.
-    pub fn set_may_overtake_earlier(&mut self, starts_sequence: &'a dyn Fn(Position) -> bool) {
+    pub fn set_may_overtake_earlier(&mut self, starts_sequence: &'a dyn Fn(LogPosition) -> bool) {
         self.may_overtake_earlier = starts_sequence;
     }
 
@@ -154,7 +154,7 @@ impl<'a> Batch<'a> {
     /// If `first` is not in the current log entry.
     pub fn apply_all<'c>(
         &mut self,
-        first: Position,
+        first: LogPosition,
         commands: impl Iterator<Item = Option<Command<'c>>>,
         mut on_answer: impl FnMut(Option<Command<'c>>, Answer),
     ) {
@@ -171,14 +171,14 @@ impl<'a> Batch<'a> {
             }
             if count > 1 {
                 let call_at = |at: usize| match next[at] {
-                    Some(Command { operation: Operation::Call { call, .. }, .. }) => call,
+                    Some(Command { operation: Operation::Call { args, .. }, .. }) => args,
                     _ => &[],
                 };
                 let tables = &self.state.tables;
                 prefetch_keys_of_calls(tables, &located[..count], AccessKind::Write, &call_at);
             }
             for (command, at) in next[..count].iter().zip(&located) {
-                on_answer(*command, self.apply_at(position, *command, *at));
+                on_answer(*command, self.apply_at_location(position, *command, *at));
                 position.within_entry += 1;
             }
             if count < PREFETCH_BATCH {
@@ -191,9 +191,9 @@ impl<'a> Batch<'a> {
     ///
     /// # Panics
     /// If `position` is not in the current log entry.
-    pub fn apply(&mut self, position: Position, command: Option<Command<'_>>) -> Answer {
+    pub fn apply(&mut self, position: LogPosition, command: Option<Command<'_>>) -> Answer {
         let at = command.map_or_else(Location::default, |it| it.operation.locate_key());
-        self.apply_at(position, command, at)
+        self.apply_at_location(position, command, at)
     }
 
     /// Rejects a command that [`apply`](Self::apply) would execute: a Redis call with an error reply, any other with
@@ -202,7 +202,7 @@ impl<'a> Batch<'a> {
     /// # Panics
     /// If `place` is not in the current log entry.
     #[cold]
-    pub fn skip_command(&mut self, place: Position, command: Option<Command<'_>>) -> Answer {
+    pub fn skip_command(&mut self, place: LogPosition, command: Option<Command<'_>>) -> Answer {
         assert!(place.index == self.log_index, "{place:?} skipped in entry {}", self.log_index);
         let is_new =
             |it: &Command<'_>| matches!(self.session.look_up(it.sequence), SequenceState::New);
@@ -223,7 +223,12 @@ impl<'a> Batch<'a> {
     }
 
     /// Like [`Self::apply`], with the location `at` of the command's key already computed.
-    fn apply_at(&mut self, place: Position, command: Option<Command<'_>>, at: Location) -> Answer {
+    fn apply_at_location(
+        &mut self,
+        place: LogPosition,
+        command: Option<Command<'_>>,
+        at: Location,
+    ) -> Answer {
         assert!(place.index == self.log_index, "{place:?} applied in entry {}", self.log_index);
         let refused = |status| Answer::refused(status, place);
         let Some(command) = command else { return refused(Status::UnknownCommand) };
@@ -250,34 +255,39 @@ impl<'a> Batch<'a> {
         }
     }
 
-    fn execute(&mut self, log_position: Position, command: &Command<'_>, at: Location) -> Answer {
+    fn execute(
+        &mut self,
+        log_position: LogPosition,
+        command: &Command<'_>,
+        at: Location,
+    ) -> Answer {
         let is_call = matches!(command.operation, Operation::Call { .. });
         self.defers_later_commands |= is_call && !self.has_reply_capacity();
         let change_mark =
             self.state.tables.key_changes_mut().map_or(0, |changes| changes.position());
         self.is_previous_command_blocked = self.is_previous_command_blocked
             && (self.depends_on_previous)(log_position)
-            || !self.locked_slots.is_empty()
+            || !self.slots_with_conflicts.is_empty()
                 && self.would_overtake_lock_waiter(log_position, command);
         let (outcome, reply) = match command.operation {
             // The rejection is cached, so that a late duplicate is not executed once memory is available.
             _ if self.defers_later_commands || self.is_previous_command_blocked => {
                 ((Status::WindowExceeded, 0), None)
             }
-            Operation::Call { slot, call }
-                if self.call_fits_limits(call)
+            Operation::Call { slot, args }
+                if self.call_fits_limits(args)
                     && let Some(reply) =
-                        fast_path::try_execute(&mut self.state.tables, slot, call) =>
+                        fast_path::try_execute(&mut self.state.tables, slot, args) =>
             {
                 ((Status::Ok, 0), Some(reply))
             }
-            Operation::Call { slot, call } => {
-                let log_origin = GroupLogPosition { group: self.group, log_position };
+            Operation::Call { slot, args } => {
+                let position = GroupLogPosition { group: self.group, log_position };
                 let bounds =
-                    CallContext { log_origin, limits: self.limits, budget: self.memory_budget() };
+                    CallContext { position, limits: self.limits, budget: self.memory_budget() };
                 let (owner, string_max) = (self.chunk_owner, self.string_bytes_max);
                 let Self { state, reply_buffer, .. } = self;
-                match entry::execute(state, slot, owner, string_max, call, bounds, reply_buffer) {
+                match entry::execute(state, slot, owner, string_max, args, bounds, reply_buffer) {
                     Ok(Status::Ok) => {
                         ((Status::Ok, 0), Some(ReplyBytes::from(&self.reply_buffer[..])))
                     }
@@ -293,8 +303,8 @@ impl<'a> Batch<'a> {
                 }
             }
             ref operation
-                if self.state.tables.memory() + 2 * operation.size() as u64
-                    <= self.memory_check_threshold =>
+                if self.state.tables.memory() + 2 * operation.key_value_bytes() as u64
+                    <= self.skip_check_below_bytes =>
             {
                 (execute_with_key_location(&mut self.state.tables, operation, at), None)
             }
@@ -303,7 +313,7 @@ impl<'a> Batch<'a> {
         self.is_previous_command_blocked |=
             outcome.0 == Status::WrongSlot || reply.as_deref() == Some(FOREIGN_KEY_ANSWER);
         let looked_up = if is_call { self.state.lookup_counts.take().to_packed_i64() } else { 0 };
-        let (Position { index, within_entry }, (status, number)) = (log_position, outcome);
+        let (LogPosition { index, within_entry }, (status, number)) = (log_position, outcome);
         if let Some(changes) = self.state.tables.key_changes_mut() {
             changes.attribute_to_command((self.group, index, within_entry), change_mark);
         }
@@ -314,8 +324,11 @@ impl<'a> Batch<'a> {
         let result = CachedResult { number, index, within_entry, status };
         self.cache_result(command.sequence, result, reply.as_ref());
         // Add the blocking locks and the keyspace hit and miss counts after caching the result, so a retry omits them.
-        let reply =
-            if outcome == KEY_LOCKED_OUTCOME { self.locks_to_await(&[*command]) } else { reply };
+        let reply = if outcome == KEY_LOCKED_OUTCOME {
+            self.encode_locks_to_await(&[*command])
+        } else {
+            reply
+        };
         Answer { reply, number: number | looked_up, ..result.answer(false) }
     }
 
@@ -341,26 +354,26 @@ impl<'a> Batch<'a> {
             |limit: DataLimit| growth + 2 * ONE_BYTE_GROWTH_MAX <= limit.growth_bytes_max(tables);
         self.rules.undoes_calls()
             && self.limits.work_max >= fast_path::FAST_PATH_WORK_MAX
-            && tables.memory() + self.reply_bytes as u64 + growth <= self.memory_check_threshold
+            && tables.memory() + self.reply_bytes as u64 + growth <= self.skip_check_below_bytes
             && self.memory_limits.data_limit.is_none_or(fits_data)
     }
 
     #[cold]
-    fn would_overtake_lock_waiter(&mut self, position: Position, command: &Command<'_>) -> bool {
+    fn would_overtake_lock_waiter(&mut self, position: LogPosition, command: &Command<'_>) -> bool {
         if (self.may_overtake_earlier)(position) {
-            self.locked_slots.clear();
+            self.slots_with_conflicts.clear();
         }
-        self.locked_slots.contains(&command.operation.slot())
-            && !matches!(command.operation, Operation::Call { call, .. } if Step::passes_holds(call))
+        self.slots_with_conflicts.contains(&command.operation.slot())
+            && !matches!(command.operation, Operation::Call { args, .. } if Step::passes_holds(args))
     }
 
     /// Encodes the reply that tells a client which locks to wait for, after `commands` have run into a locked key.
     /// `commands` is one Redis call, or native commands on one slot.
     #[cold]
-    pub(super) fn locks_to_await(&mut self, commands: &[Command<'_>]) -> Option<ReplyBytes> {
+    pub(super) fn encode_locks_to_await(&mut self, commands: &[Command<'_>]) -> Option<ReplyBytes> {
         let (tables, first) =
             (&self.state.tables, commands.first().filter(|_| self.rules.locks_keys())?);
-        self.locked_slots.insert(first.operation.slot());
+        self.slots_with_conflicts.insert(first.operation.slot());
         let wanted = match first.operation {
             _ if !self.has_reply_capacity() => return None,
             Operation::Call { .. } => std::mem::take(&mut self.reply_buffer),

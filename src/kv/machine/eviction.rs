@@ -30,15 +30,17 @@ pub struct EvictionList {
 }
 
 impl Machine {
-    /// Returns the part of [`Self::memory_bytes`] used by clients' keys and values in served slots, excluding working memory.
+    /// Returns the part of [`Self::bytes`] used by clients' keys and values in served slots, excluding working memory.
     pub fn data_size(&self) -> UserDataSize {
-        self.cached_summary.as_ref().map_or_else(|| self.tables().data_size(), |it| it.data_size)
+        self.cached_summary
+            .as_ref()
+            .map_or_else(|| self.tables().served_data_size(), |it| it.data_size)
     }
 
     /// Recomputes [`Self::data_size`] from every key; a difference is a bug. A suspended machine returns the cached value.
     pub fn recomputed_data_size(&self) -> UserDataSize {
         let summary = self.cached_summary.as_ref();
-        summary.map_or_else(|| self.tables().recomputed_data_size(), |it| it.data_size)
+        summary.map_or_else(|| self.tables().recomputed_served_data_size(), |it| it.data_size)
     }
 
     /// Sets the group's share of `maxmemory` for the rest of the log entry. Has no effect before cluster version 6.

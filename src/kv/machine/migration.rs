@@ -49,13 +49,13 @@ impl Machine {
         };
         let table = self.tables().snapshot_slot_table(slot);
         let export =
-            SlotExport::new(slot, table, is_final, self.add_slot_clock_offset(slot, self.clock()));
+            SlotExport::new(slot, table, is_final, self.to_slot_time(slot, self.expiry_clock()));
         Ok(export.with_memory_estimate_rules(self.rules()))
     }
 
     /// Stamps a chunk of the migrating `slot` with the time `now` at which it is sent, not the time it was built.
     pub fn set_chunk_send_time(&self, slot: Slot, chunk: &mut [u8], now: WallTime) {
-        set_chunk_slot_time(chunk, self.add_slot_clock_offset(slot, now.max(self.clock())));
+        set_chunk_slot_time(chunk, self.to_slot_time(slot, now.max(self.expiry_clock())));
     }
 
     /// Starts serving a new, empty slot that no group has ever owned. Does nothing if the slot is already served.
@@ -128,7 +128,7 @@ impl Machine {
             }
         }
         self.advance_imported_slot_clock(&header);
-        let SlotChunkHeader { is_last: is_round_done, is_final, hash_after: hash, .. } = header;
+        let SlotChunkHeader { ends_round: is_round_done, is_final, hash_after: hash, .. } = header;
         let import =
             ImportProgress { next: import.next + 1, hash, is_final, is_round_done, ..import };
         self.set_slot_state(header.slot, SlotState::Arriving(import));
@@ -285,7 +285,7 @@ impl Machine {
     }
 
     /// Converts the group's log time to the clock by which the slot's keys expire, which a migration may have offset.
-    fn add_slot_clock_offset(&self, slot: Slot, log_time: WallTime) -> WallTime {
+    fn to_slot_time(&self, slot: Slot, log_time: WallTime) -> WallTime {
         let offset = self.tables().offsets().get(slot).saturating_mul(1_000);
         WallTime(log_time.0.saturating_add_signed(offset))
     }
@@ -296,7 +296,8 @@ impl Machine {
         if !self.rules().has_slot_times() || is_planted(PlantedBug::SlotSetsClock) {
             return self.advance_clock(slot_time);
         }
-        let offset = SlotClockOffsets::estimate_offset(slot_time.0 / 1_000, self.clock().0 / 1_000);
+        let offset =
+            SlotClockOffsets::estimate_offset(slot_time.0 / 1_000, self.expiry_clock().0 / 1_000);
         let known = if sequence == 0 { offset } else { self.tables().offsets().get(slot) };
         self.tables_mut().set_clock_offset(slot, offset.max(known));
     }

@@ -26,7 +26,7 @@ use sunstar_store::table::{Entry, Location, Name};
 use sunstar_txn::Unfinished;
 
 use self::summary::{DatasetSizeStats, MachineSummary, PendingNotifications};
-use crate::api::command::{Position, SessionError, Status, WrongSlot, guess_key_slot_and_hash};
+use crate::api::command::{LogPosition, SessionError, Status, WrongSlot, guess_key_slot_and_hash};
 use crate::api::limits::Limits;
 use crate::api::memory_budget::{EntryMemoryLimits, MemoryBudget, RequiredMemory, SizeLimit};
 use crate::calls::keyspace::GroupLogPosition;
@@ -213,7 +213,7 @@ impl Machine {
 
     /// Returns the time by which keys expire: the latest log timestamp. In cluster version 1, importing a slot may
     /// advance it to the source group's time; later versions keep a clock offset per slot (`clock_offsets`).
-    pub const fn clock(&self) -> WallTime {
+    pub const fn expiry_clock(&self) -> WallTime {
         self.applied.expiry_clock
     }
 
@@ -344,7 +344,7 @@ impl Machine {
     ///
     /// # Errors
     /// If the read saw a key that has expired at `now` but not yet by the log. Only the log can expire a key, so the
-    /// read must be retried once [`clock`](Self::clock) reaches the returned time.
+    /// read must be retried once [`Self::expiry_clock`] reaches the returned time.
     pub fn read_at_time<T>(&self, now: WallTime, read: impl FnOnce() -> T) -> Result<T, WallTime> {
         self.tables().set_read_clock(now.0 / 1_000);
         let answer = read();
@@ -369,7 +369,7 @@ impl Machine {
             || is_planted(PlantedBug::HeldSlotRead) && self.tables().owns(at.slot);
         let value = || {
             self.tables().touch(at, Name::of_user_key(key));
-            self.tables().live_entry_at(at, Name::of_user_key(key))
+            self.tables().live_entry_hashed(at, Name::of_user_key(key))
         };
         if read { Ok(value()) } else { Err(WrongSlot) }
     }
@@ -439,7 +439,7 @@ impl Machine {
         if !self.tables().owns(slot) {
             return (Status::WrongSlot, Vec::new());
         }
-        let log_position = Position { index: self.applied.index, within_entry: 0 };
+        let log_position = LogPosition { index: self.applied.index, within_entry: 0 };
         let origin = GroupLogPosition { group: self.group, log_position };
         entry::execute_read(self.state(), slot, owner, call, origin, &self.limits)
     }
@@ -517,7 +517,7 @@ impl Machine {
         &mut self.dataset_mut().state
     }
 
-    pub(crate) const fn open_sessions(&self) -> &Sessions {
+    pub(crate) const fn sessions(&self) -> &Sessions {
         &self.dataset().sessions
     }
 
@@ -549,8 +549,8 @@ impl Machine {
         let Dataset { sessions, state: State { tables, .. } } = self.dataset();
         DatasetSizeStats {
             key_count: tables.entry_count() - tables.internal_count(),
-            expiring_keys: tables.expiring_keys(),
-            internal_records: tables.internal_count() - tables.transient_record_count(),
+            expiring_key_count: tables.expiring_keys(),
+            internal_record_count: tables.internal_count() - tables.transient_record_count(),
             bytes: tables.memory() + sessions.memory_bytes() + self.host_metadata().len() as u64,
             session_count: sessions.len(),
         }
@@ -564,7 +564,7 @@ impl Machine {
 
     /// Returns how many of [`Self::key_count`] have an expiry.
     pub fn expiring_key_count(&self) -> u64 {
-        self.size_stats().expiring_keys
+        self.size_stats().expiring_key_count
     }
 
     /// Adds each database's key and TTL counts to `totals`, except for database 0. Adds nothing while a long-running
@@ -582,7 +582,7 @@ impl Machine {
 
     /// Returns how many records of `ONCE` replies there are: one for each session and slot.
     pub fn exactly_once_record_count(&self) -> u64 {
-        self.size_stats().internal_records
+        self.size_stats().internal_record_count
     }
 
     /// Returns the approximate memory use of keys, values and sessions (each with a fixed overhead) and of the

@@ -11,7 +11,7 @@ impl Machine {
         self.tables_unless_suspended().into_iter().flat_map(|tables| {
             let owned = tables.ownership().served_slots().iter();
             let rules = tables.log_context().rules;
-            owned.map(move |slot| (slot, tables.slot_totals(slot).0.bytes.bytes_for(rules)))
+            owned.map(move |slot| (slot, tables.slot_totals(slot).0.memory_bytes.bytes_for(rules)))
         })
     }
 

@@ -17,8 +17,8 @@ pub(super) struct MachineSummary {
 #[derive(Clone, Copy)]
 pub(super) struct DatasetSizeStats {
     pub(super) key_count: u64,
-    pub(super) expiring_keys: u64,
-    pub(super) internal_records: u64,
+    pub(super) expiring_key_count: u64,
+    pub(super) internal_record_count: u64,
     pub(super) bytes: u64,
     pub(super) session_count: usize,
 }

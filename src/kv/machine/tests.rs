@@ -49,7 +49,7 @@ fn machine_matches_the_reference_model() {
             }
             assert_eq!(machine.slot_counts(), model.slot_counts(), "seed {seed}: {entry:?}");
             assert_eq!(machine.key_count(), model.keys.len() as u64, "seed {seed}: {entry:?}");
-            assert_eq!(machine.session_count(), model.open_sessions(), "seed {seed}: {entry:?}");
+            assert_eq!(machine.session_count(), model.session_count(), "seed {seed}: {entry:?}");
             assert_eq!(machine.host_metadata(), &model.metadata, "seed {seed}: {entry:?}");
             assert_eq!(machine.bytes(), model.bytes(), "seed {seed}: {entry:?}");
             assert_eq!(machine.applied(), (entry.index, entry.term, model.now()));
@@ -156,7 +156,7 @@ fn batched_commands_match_commands_applied_singly() {
         (0..60).map(|number| format!("{{tag{}}}{number}", number % 3)).collect();
     let mut sequence = 0;
     for index in 1..200 {
-        let first = Position { index: Index(index), within_entry: 0 };
+        let first = LogPosition { index: Index(index), within_entry: 0 };
         let count = random.usize(..50);
         let commands = std::iter::repeat_with(|| {
             sequence += 1;
@@ -177,7 +177,7 @@ fn batched_commands_match_commands_applied_singly() {
             machine.begin_batch(session, lowest_awaited).expect("open")
         });
         let one =
-            |(within_entry, command)| alone.apply(Position { within_entry, ..first }, command);
+            |(within_entry, command)| alone.apply(LogPosition { within_entry, ..first }, command);
         let expected: Vec<_> = (0..).zip(commands.iter().copied()).map(one).collect();
         let mut answers = Vec::new();
         together.apply_all(first, commands.iter().copied(), |_, answer| answers.push(answer));

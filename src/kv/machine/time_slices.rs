@@ -41,7 +41,7 @@ impl Machine {
 
     /// Returns the metered instructions executed on this thread so far. Only differences are meaningful.
     #[inline]
-    pub fn work_done() -> u64 {
+    pub fn thread_work() -> u64 {
         meter::thread_total_work()
     }
 

@@ -39,8 +39,8 @@ impl Machine {
     }
 
     /// Returns the milliseconds to add to an expiry time stored in `slot` to convert it to wall-clock time.
-    pub fn log_to_wall_ms(&self, slot: Slot) -> i64 {
-        self.tables().log_to_wall_ms(slot)
+    pub fn wall_offset_ms(&self, slot: Slot) -> i64 {
+        self.tables().wall_clock_offset_ms(slot)
     }
 }
 
@@ -130,7 +130,7 @@ mod tests {
         fn call(&mut self, words: &[&[u8]]) {
             self.2 += 1;
             let call = call_of(words);
-            let operation = Operation::Call { slot: Slot::of_key(words[1]), call: &call };
+            let operation = Operation::Call { slot: Slot::of_key(words[1]), args: &call };
             let mut batch = self.0.begin_batch(self.1, Sequence(self.2)).expect("open");
             batch.apply_op(0, self.2, operation);
         }

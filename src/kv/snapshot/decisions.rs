@@ -11,7 +11,7 @@ use sunstar_store::collection::ValueFormat;
 use sunstar_store::indexes::{Lock, LockKind};
 use sunstar_store::slots::LogEntryContext;
 use sunstar_store::table::records::{
-    KEY_LOCK_PREFIX, PREPARE_RECORD, TXN_DECISION_PREFIX, txn_decision_record_name,
+    KEY_LOCK_PREFIX, PREPARE_RECORD_NAME, TXN_DECISION_PREFIX, txn_decision_record_name,
 };
 use sunstar_store::table::{Entry, Name};
 use sunstar_store::transfer::{EntryChange, SlotChunk, SlotContent};
@@ -66,7 +66,9 @@ impl CommitDecisions {
                     _ = self.slots_by_txn.remove(name.key);
                 }
                 EntryChange::Put { name, format, value, .. } if name.is_internal => {
-                    let Some(lock) = Lock::read(slot, name.key, 0).filter(Lock::spans_slots) else {
+                    let Some(lock) =
+                        Lock::from_record_name(slot, name.key, 0).filter(Lock::spans_slots)
+                    else {
                         continue;
                     };
                     let own =
@@ -100,7 +102,7 @@ impl CommitDecisions {
         let slot = content.slot();
         let is_prepared = |it: &&Entry| {
             it.is_internal_record()
-                && (it.key() == [PREPARE_RECORD]
+                && (it.key() == [PREPARE_RECORD_NAME]
                     || it.key().starts_with(&[KEY_LOCK_PREFIX, LockKind::Prepared as u8]))
         };
         let holders = content.key_table().entries().filter(is_prepared).filter_map(transaction_of);
@@ -141,7 +143,7 @@ impl CommitDecisions {
             state.tables.raw_cursor(slot, entry.name()).copy_value_from(entry, 0, entry.expiry());
         }
         let (limits, budget) = (&Limits::STANDARD, MemoryBudget::UNLIMITED);
-        let bounds = CallContext { log_origin: GroupLogPosition::default(), limits, budget };
+        let bounds = CallContext { position: GroupLogPosition::default(), limits, budget };
         let mut space = Keyspace::for_write(&mut state, run_command, slot, bounds);
         // Prepared transactions never write the same key, so they can be applied in any order.
         let own_result =

@@ -46,7 +46,7 @@ impl GarbageQueue {
         let kept = self.sessions.len().saturating_sub(keys_max);
         let left = keys_max - (self.sessions.len() - kept);
         self.sessions.truncate(kept);
-        self.reclaimer.free(left) || !self.sessions.is_empty()
+        self.reclaimer.free_some(left) || !self.sessions.is_empty()
     }
 
     /// Returns how many keys are not freed yet. Sessions do not count.

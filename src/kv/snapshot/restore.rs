@@ -115,7 +115,7 @@ pub struct Restorer {
     /// The end of the most recent range of served slots. Ranges must ascend.
     last_served_range_end: Option<Slot>,
     /// The last frozen or importing slot read. A snapshot must list those in ascending order, after all served slots.
-    migrating_slot: Option<Slot>,
+    last_migrating_slot: Option<Slot>,
     /// The slot whose entries are being read. Slots must ascend, and no session may follow.
     current_slot: Option<Slot>,
     /// The sequence number of the most recent result record, if its reply may still follow.
@@ -134,7 +134,7 @@ impl Restorer {
             sessions: Sessions::default(),
             state: State::new(&SlotSet::new()),
             last_served_range_end: None,
-            migrating_slot: None,
+            last_migrating_slot: None,
             current_slot: None,
             last_result_sequence: None,
             expected_hash: None,
@@ -181,30 +181,32 @@ impl Restorer {
         let states =
             offsets && self.state.tables.offsets().next_slot_with_offset(Slot::default()).is_none();
         let rules = self.last_applied.map(|it| it.cluster_version.rules()).unwrap_or_default();
-        let has_slot_states = self.last_served_range_end.or(self.migrating_slot).is_some();
+        let has_slot_states = self.last_served_range_end.or(self.last_migrating_slot).is_some();
         match kind {
             kind::HEADER_RECORD if self.last_applied.is_none() => self.read_header(reader),
             kind::METADATA_RECORD if states && !has_slot_states => self.read_metadata(reader),
-            kind::SERVED_SLOTS if states && self.migrating_slot.is_none() => {
+            kind::SERVED_SLOTS_RECORD if states && self.last_migrating_slot.is_none() => {
                 self.read_served_range(reader)
             }
-            kind::FROZEN_SLOT | kind::IMPORTING_SLOT if states => {
+            kind::FROZEN_SLOT_RECORD | kind::IMPORTING_SLOT_RECORD if states => {
                 self.read_migrating_slot(kind, reader)
             }
-            kind::CLOCK_OFFSET if offsets => self.read_clock_offset(reader),
+            kind::CLOCK_OFFSET_RECORD if offsets => self.read_clock_offset(reader),
             kind::SESSION_RECORD if sessions => self.read_session(kind, reader),
             kind::SESSION_WITH_OWNER if sessions && rules.has_session_owners() => {
                 self.read_session(kind, reader)
             }
-            kind::CACHED_RESULT if sessions && self.sessions.len() > 0 => {
+            kind::RESULT_RECORD if sessions && self.sessions.len() > 0 => {
                 self.read_cached_result(reader)
             }
-            kind::CACHED_REPLY if sessions && self.last_result_sequence.is_some() => {
+            kind::REPLY_RECORD if sessions && self.last_result_sequence.is_some() => {
                 self.read_reply(reader)
             }
             kind::SLOT_RECORD if is_in_body => self.read_slot(reader),
-            kind::KEY_ENTRY if is_in_body && self.current_slot.is_some() => self.read_entry(reader),
-            kind::SCRIPT_SOURCE if is_in_body && rules.keeps_scripts() => {
+            kind::KEY_RECORD if is_in_body && self.current_slot.is_some() => {
+                self.read_entry(reader)
+            }
+            kind::SCRIPT_RECORD if is_in_body && rules.keeps_scripts() => {
                 self.read_script_source(reader)
             }
             kind::END_RECORD if is_in_body => self.read_end(reader),
@@ -289,7 +291,7 @@ impl Restorer {
         let bad = RestoreError::BadSlot(number);
         let slot = Slot::new(number).ok_or(bad)?;
         let frozen_at_index = Index(reader.u64()?);
-        let state = if kind == kind::FROZEN_SLOT {
+        let state = if kind == kind::FROZEN_SLOT_RECORD {
             SlotState::Frozen { frozen_at_index }
         } else {
             let (next, hash) = (reader.u64()?, reader.u64()?);
@@ -305,11 +307,11 @@ impl Restorer {
             SlotState::Arriving(ImportProgress { id, next, hash, is_final, is_round_done })
         };
         let applied = self.last_applied.map_or(Index(0), |applied| applied.index);
-        let is_out_of_order = Some(slot) <= self.migrating_slot;
+        let is_out_of_order = Some(slot) <= self.last_migrating_slot;
         if is_out_of_order || self.state.tables.owns(slot) || frozen_at_index > applied {
             return Err(bad);
         }
-        self.migrating_slot = Some(slot);
+        self.last_migrating_slot = Some(slot);
         self.state.tables.ownership_mut().set(slot, state);
         Ok(())
     }

@@ -37,17 +37,17 @@ const COLLECTION_CHUNK_BYTES: usize = 4 << 10;
 pub(crate) mod kind {
     pub(crate) const HEADER_RECORD: u8 = 1;
     pub(crate) const SESSION_RECORD: u8 = 2;
-    pub(crate) const CACHED_RESULT: u8 = 3;
+    pub(crate) const RESULT_RECORD: u8 = 3;
     pub(crate) const SLOT_RECORD: u8 = 4;
-    pub(crate) const KEY_ENTRY: u8 = 5;
+    pub(crate) const KEY_RECORD: u8 = 5;
     pub(crate) const END_RECORD: u8 = 6;
-    pub(crate) const SERVED_SLOTS: u8 = 7;
-    pub(crate) const FROZEN_SLOT: u8 = 8;
-    pub(crate) const IMPORTING_SLOT: u8 = 9;
+    pub(crate) const SERVED_SLOTS_RECORD: u8 = 7;
+    pub(crate) const FROZEN_SLOT_RECORD: u8 = 8;
+    pub(crate) const IMPORTING_SLOT_RECORD: u8 = 9;
     pub(crate) const METADATA_RECORD: u8 = 10;
-    pub(crate) const CACHED_REPLY: u8 = 11;
-    pub(crate) const CLOCK_OFFSET: u8 = 12;
-    pub(crate) const SCRIPT_SOURCE: u8 = 13;
+    pub(crate) const REPLY_RECORD: u8 = 11;
+    pub(crate) const CLOCK_OFFSET_RECORD: u8 = 12;
+    pub(crate) const SCRIPT_RECORD: u8 = 13;
     pub(crate) const SESSION_WITH_OWNER: u8 = 14;
 }
 
@@ -82,9 +82,9 @@ pub struct Snapshot {
     /// The hash of the state, for the end record.
     state_hash: u64,
     /// The expected sum of the hashes of the metadata, slot states, sessions, keys and values.
-    expected_hash: u64,
-    /// The sum of the hashes of the records written so far. It must equal `expected_hash` at the end.
-    written_hash: u64,
+    expected_hash_sum: u64,
+    /// The sum of the hashes of the records written so far. It must equal `expected_hash_sum` at the end.
+    written_hash_sum: u64,
     next_record: NextRecord,
     /// How much of the next entry is written, if it is a large collection or a long string.
     large_value_cursor: ValueDiffCursor,
@@ -188,7 +188,8 @@ impl Snapshot {
     fn write_metadata(&mut self, out: &mut Vec<u8>, at: usize) -> NextRecord {
         let part = self.metadata.snapshot_chunk_at(at);
         if part.is_empty() {
-            self.written_hash = self.written_hash.wrapping_add(self.metadata.recomputed_hash());
+            self.written_hash_sum =
+                self.written_hash_sum.wrapping_add(self.metadata.recomputed_hash());
             self.metadata = HostMetadata::default();
             return NextRecord::ServedSlots(Slot::default());
         }
@@ -202,10 +203,10 @@ impl Snapshot {
             return NextRecord::MigratingSlot(Slot::default());
         };
         for slot in (first.number()..=last.number()).filter_map(Slot::new) {
-            self.written_hash =
-                self.written_hash.wrapping_add(hash_slot_state(slot, SlotState::Served));
+            self.written_hash_sum =
+                self.written_hash_sum.wrapping_add(hash_slot_state(slot, SlotState::Served));
         }
-        encode(out, kind::SERVED_SLOTS, &[first.number(), last.number()], &[]);
+        encode(out, kind::SERVED_SLOTS_RECORD, &[first.number(), last.number()], &[]);
         Slot::new(last.number() + 1)
             .map_or(NextRecord::MigratingSlot(Slot::default()), NextRecord::ServedSlots)
     }
@@ -214,14 +215,14 @@ impl Snapshot {
         let Some((slot, state)) = self.slot_ownership.migrating_slots_from(from).next() else {
             return NextRecord::ClockOffset(Slot::default());
         };
-        self.written_hash = self.written_hash.wrapping_add(hash_slot_state(slot, state));
+        self.written_hash_sum = self.written_hash_sum.wrapping_add(hash_slot_state(slot, state));
         match state {
             SlotState::Absent | SlotState::Served => {}
             SlotState::Frozen { frozen_at_index } => {
-                encode(out, kind::FROZEN_SLOT, &[slot.number()], &[frozen_at_index.0]);
+                encode(out, kind::FROZEN_SLOT_RECORD, &[slot.number()], &[frozen_at_index.0]);
             }
             SlotState::Arriving(ImportProgress { id, next, hash, is_final, is_round_done }) => {
-                encode(out, kind::IMPORTING_SLOT, &[slot.number()], &[id.0, next, hash]);
+                encode(out, kind::IMPORTING_SLOT_RECORD, &[slot.number()], &[id.0, next, hash]);
                 let flags = (u8::from(is_final) * flag::FINAL_IMPORT_ROUND)
                     | (u8::from(is_round_done) * flag::IMPORT_ROUND_COMPLETE);
                 out.push(flags);
@@ -235,8 +236,9 @@ impl Snapshot {
         let Some((slot, offset)) = self.slot_clock_offsets.next_slot_with_offset(from) else {
             return NextRecord::Session(0);
         };
-        self.written_hash = self.written_hash.wrapping_add(hash_slot_clock_offset(slot, offset));
-        encode(out, kind::CLOCK_OFFSET, &[slot.number()], &[offset.cast_unsigned()]);
+        self.written_hash_sum =
+            self.written_hash_sum.wrapping_add(hash_slot_clock_offset(slot, offset));
+        encode(out, kind::CLOCK_OFFSET_RECORD, &[slot.number()], &[offset.cast_unsigned()]);
         Slot::new(slot.number() + 1).map_or(NextRecord::Session(0), NextRecord::ClockOffset)
     }
 
@@ -245,7 +247,8 @@ impl Snapshot {
             self.sessions = SessionList::new();
             return NextRecord::Slot(0, 0);
         };
-        self.written_hash = self.written_hash.wrapping_add(session.recomputed_content_hash());
+        self.written_hash_sum =
+            self.written_hash_sum.wrapping_add(session.recomputed_content_hash());
         let head = [id.0, session.last_use().0, session.lowest_sequence().0];
         match session.owner() {
             Some(owner) => {
@@ -263,11 +266,11 @@ impl Snapshot {
             return NextRecord::Session(at + 1);
         };
         let words = [sequence.0, result.number.cast_unsigned(), result.index.0];
-        encode(out, kind::CACHED_RESULT, &[], &words);
+        encode(out, kind::RESULT_RECORD, &[], &words);
         out.extend_from_slice(&result.within_entry.to_le_bytes());
         out.push(result.status.code());
         if let Some(reply) = session.reply(sequence) {
-            out.push(kind::CACHED_REPLY);
+            out.push(kind::REPLY_RECORD);
             push_argument(out, reply);
         }
         NextRecord::CachedResults(at, position + 1)
@@ -289,8 +292,8 @@ impl Snapshot {
                 let (form, value, rest) =
                     entry.encode_next_part(None, self.large_value_cursor, part_bytes);
                 encode_entry(out, entry, form, &value);
-                let hash = entry.name().record_hash(form, &value, entry.meta());
-                self.written_hash = self.written_hash.wrapping_add(hash);
+                let hash = entry.name().content_hash_delta(form, &value, entry.meta());
+                self.written_hash_sum = self.written_hash_sum.wrapping_add(hash);
                 self.large_value_cursor = rest.unwrap_or_default();
                 NextRecord::Slot(slot, from + usize::from(rest.is_none()))
             }
@@ -305,14 +308,15 @@ impl Snapshot {
 
     fn write_script_source(&mut self, out: &mut Vec<u8>) -> NextRecord {
         let Some(source) = self.script_sources.pop_front() else { return NextRecord::End };
-        self.written_hash = self.written_hash.wrapping_add(sources::hash_script_source(&source));
-        out.push(kind::SCRIPT_SOURCE);
+        self.written_hash_sum =
+            self.written_hash_sum.wrapping_add(sources::hash_script_source(&source));
+        out.push(kind::SCRIPT_RECORD);
         push_argument(out, &source);
         NextRecord::ScriptSource
     }
 
     fn write_end(&self, out: &mut Vec<u8>) -> NextRecord {
-        let (written, expected) = (self.written_hash, self.expected_hash);
+        let (written, expected) = (self.written_hash_sum, self.expected_hash_sum);
         assert!(written == expected, "{}: content changed by itself in memory", self.group);
         encode(out, kind::END_RECORD, &[], &[self.session_count, self.key_count, self.state_hash]);
         NextRecord::Done
@@ -329,7 +333,7 @@ fn encode(out: &mut Vec<u8>, kind: u8, slots: &[u16], words: &[u64]) {
 fn encode_entry(out: &mut Vec<u8>, entry: &Entry, form: ValueFormat, value: &[u8]) {
     let (name, KeyMeta { version, expiry }) = (entry.name(), entry.meta());
     let expires = if expiry == 0 { 0 } else { flag::HAS_EXPIRY };
-    out.extend_from_slice(&[kind::KEY_ENTRY, name.encoding_flags() | expires | form.flags()]);
+    out.extend_from_slice(&[kind::KEY_RECORD, name.encoding_flags() | expires | form.flags()]);
     for length in [name.encoded_len(), value.len()] {
         let length = u32::try_from(length).expect("keys and values are far below 4 GiB");
         out.extend_from_slice(&length.to_le_bytes());
@@ -349,7 +353,7 @@ impl Machine {
     /// Takes a copy-on-write snapshot. The time is proportional to the number of sessions, not of keys.
     pub fn snapshot(&self) -> Snapshot {
         let (tables, sessions, sources) =
-            (self.tables(), self.open_sessions(), &self.state().script_sources);
+            (self.tables(), self.sessions(), &self.state().script_sources);
         let hashes = [tables.content_hash(), sessions.content_hash(), self.metadata().hash()];
         let slot_hashes = [tables.ownership().hash(), tables.offsets().hash(), sources.hash()];
         let hashes = hashes.into_iter().chain(slot_hashes);
@@ -366,8 +370,8 @@ impl Machine {
             script_sources: sources.all_oldest_first(),
             session_count: sessions.len() as u64,
             state_hash: self.state_hash(),
-            expected_hash: hashes.fold(0, u64::wrapping_add),
-            written_hash: 0,
+            expected_hash_sum: hashes.fold(0, u64::wrapping_add),
+            written_hash_sum: 0,
             next_record: NextRecord::Header,
             large_value_cursor: ValueDiffCursor::default(),
         }

@@ -23,7 +23,7 @@ enum ReplyPart {
 
 impl ReplyPart {
     /// Returns the string that backs this reply segment, and the segment's range in it.
-    fn text(&self) -> (StrRef<'_>, Range<usize>) {
+    fn string_and_range(&self) -> (StrRef<'_>, Range<usize>) {
         match self {
             Self::Owned(bytes) => (StrRef::Short(bytes), 0..bytes.len()),
             Self::SharedSlice(string, range) => (StrRef::Long(string), range.clone()),
@@ -56,7 +56,7 @@ impl ReplyParts {
     }
 
     fn push_part(&mut self, part: ReplyPart) {
-        let length = part.text().1.len();
+        let length = part.string_and_range().1.len();
         if length > 0 {
             self.parts.push((self.len, part));
             self.len += length;
@@ -88,10 +88,10 @@ impl ReplyParts {
             self.parts.partition_point(|(start, _)| *start <= range.start).saturating_sub(1);
         let parts = self.parts[first..].iter().take_while(move |(start, _)| *start < range.end);
         parts.flat_map(move |(start, part)| {
-            let (text, part_range) = part.text();
+            let (text, part_range) = part.string_and_range();
             let to_offset =
                 |at: usize| part_range.start + at.saturating_sub(*start).min(part_range.len());
-            text.blocks(to_offset(range.start)..to_offset(range.end))
+            text.slices(to_offset(range.start)..to_offset(range.end))
         })
     }
 
@@ -99,8 +99,8 @@ impl ReplyParts {
     pub(crate) fn into_string(self) -> LongString {
         let mut string = LongString::new();
         for (_, part) in self.parts {
-            let (text, range) = part.text();
-            text.blocks(range).for_each(|block| string.append(block));
+            let (text, range) = part.string_and_range();
+            text.slices(range).for_each(|block| string.append(block));
         }
         string
     }

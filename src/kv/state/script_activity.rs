@@ -42,7 +42,7 @@ impl ScriptActivity {
 
     pub(crate) fn push(&mut self, note: ScriptEvent<'_>) {
         if self.remaining_bytes() > 0 {
-            note.write(&mut self.monitor_and_acl_events);
+            note.encode_into(&mut self.monitor_and_acl_events);
         }
     }
 
@@ -63,7 +63,7 @@ impl ScriptActivity {
         if let Some(activity) = activity {
             for &(command, calls, failed_calls) in &self.command_counts {
                 let name = command.name.as_bytes();
-                ScriptEvent::CommandStats { name, calls, failed_calls }.write(activity);
+                ScriptEvent::CommandStats { name, calls, failed_calls }.encode_into(activity);
             }
             activity.extend_from_slice(&self.monitor_and_acl_events);
         }

@@ -13,7 +13,7 @@ use sunstar_base::limits::{SESSION_WINDOW_MAX, SESSIONS_MAX};
 use sunstar_base::{Index, Micros, Sequence, SessionId, SessionOwner, WallTime};
 use sunstar_store::encoding::content_hash;
 
-use crate::api::command::{Answer, Position, SessionError, Status};
+use crate::api::command::{Answer, LogPosition, SessionError, Status};
 use crate::api::reply_bytes::ReplyBytes;
 
 /// The idle time, in log time, after which a session is closed when another session is opened.
@@ -41,7 +41,7 @@ pub(crate) struct CachedResult {
 impl CachedResult {
     /// Builds the command's answer. `is_duplicate` is whether the command is a retry of one already executed.
     pub(crate) const fn answer(self, is_duplicate: bool) -> Answer {
-        let log_position = Position { index: self.index, within_entry: self.within_entry };
+        let log_position = LogPosition { index: self.index, within_entry: self.within_entry };
         Answer { status: self.status, number: self.number, log_position, is_duplicate, reply: None }
     }
 }

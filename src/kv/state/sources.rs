@@ -67,7 +67,7 @@ impl ScriptSources {
 
 pub(crate) fn script_sha1(source: &[u8]) -> Name {
     sunstar_meter::tick(source.len() as u64 / 4);
-    sunstar_lua::script_sha1(source)
+    sunstar_lua::sha1_hex_array(source)
 }
 
 pub(crate) fn hash_script_source(source: &[u8]) -> u64 {

@@ -9,12 +9,12 @@ use sunstar_txn::{Transaction, Unfinished};
 /// Decodes the transaction header at the start of a prepare record or decision record.
 pub(crate) fn transaction_of(record: &Entry) -> Option<Transaction> {
     let text = record.as_string()?;
-    Transaction::take(&mut text.blocks(0..text.len().min(Transaction::BYTES)).next()?)
+    Transaction::take(&mut text.slices(0..text.len().min(Transaction::BYTES)).next()?)
 }
 
 /// Returns whether the lease of a transaction that is prepared in this slot has ended, so that its coordinator may be gone.
 pub(crate) fn is_lease_expired(tables: &SlotTables, slot: Slot, record: &Entry) -> bool {
-    let head = record.as_string().and_then(|text| text.blocks(0..text.len()).next());
+    let head = record.as_string().and_then(|text| text.slices(0..text.len()).next());
     let lease_end = head.and_then(|head| take_word(&mut head.get(Transaction::BYTES..)?));
     lease_end.is_none_or(|lease_end| lease_end <= tables.now_ms(slot))
 }

@@ -15,7 +15,7 @@ pub(crate) struct Waiter {
     pub(crate) lease_end: u64,
     pub(crate) leader_term: u64,
     /// The IDs of the wait queues that the waiter is in; empty once it is served.
-    pub(crate) queues: Vec<u64>,
+    pub(crate) queue_ids: Vec<u64>,
     /// For a blocked `XREAD`, the ID to read after in each stream, with `$` resolved when the client began to wait.
     pub(crate) xread_after_ids: Vec<StreamId>,
     /// The encoded data with which another client's transaction can also pop for this client. Empty if not requested.
@@ -79,7 +79,7 @@ impl Waiter {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let lengths = [self.queues.len(), self.xread_after_ids.len(), self.call.len()];
+        let lengths = [self.queue_ids.len(), self.xread_after_ids.len(), self.call.len()];
         let [queues, positions, call] = lengths.map(|count| count as u64);
         let join_request = &self.encoded_join_txn_request;
         let join_len = self.has_joined_txn().then_some(join_request.len() as u64);
@@ -91,7 +91,7 @@ impl Waiter {
             let [time, index, position] = popped.pop_order;
             [popped.queue_id, popped.expiry_before_pop, time, index, position]
         });
-        let words = head.iter().chain(source.iter().flatten()).chain(&self.queues);
+        let words = head.iter().chain(source.iter().flatten()).chain(&self.queue_ids);
         let words = words.flat_map(|word| word.to_le_bytes());
         let words = words.chain(self.xread_after_ids.iter().flat_map(|id| id.to_bytes()));
         let words = words.chain(join_len.into_iter().flat_map(u64::to_le_bytes));
@@ -101,14 +101,14 @@ impl Waiter {
     fn decode(bytes: &[u8]) -> Result<Self, UnexpectedEnd> {
         let mut reader = Reader(bytes);
         let (deadline, lease_end, leader_term) = (reader.u64()?, reader.u64()?, reader.u64()?);
-        let (queues, xread_after_ids, command) = (reader.u64()?, reader.u64()?, reader.u64()?);
+        let (queue_ids, xread_after_ids, command) = (reader.u64()?, reader.u64()?, reader.u64()?);
         let mut popped_key_state = None;
         if command & POPPED_KEY_STATE_FLAG != 0 {
             let (queue_id, expiry_before_pop) = (reader.u64()?, reader.u64()?);
             let pop_order = [reader.u64()?, reader.u64()?, reader.u64()?];
             popped_key_state = Some(PoppedKeyState { queue_id, expiry_before_pop, pop_order });
         }
-        let queues = (0..queues).map(|_| reader.u64()).collect::<Result<_, _>>()?;
+        let queue_ids = (0..queue_ids).map(|_| reader.u64()).collect::<Result<_, _>>()?;
         let xread_after_ids =
             (0..xread_after_ids).map(|_| reader.take(16).map(StreamId::from_bytes));
         let xread_after_ids = xread_after_ids.collect::<Result<_, _>>()?;
@@ -120,7 +120,7 @@ impl Waiter {
             deadline,
             lease_end,
             leader_term,
-            queues,
+            queue_ids,
             xread_after_ids,
             encoded_join_txn_request: take(join_len)?,
             call: take(command & !(POPPED_KEY_STATE_FLAG | JOIN_TXN_REQUEST_FLAG))?,

@@ -33,14 +33,14 @@ pub(super) enum RequestKind {
 pub(super) struct QueuedRetry {
     pub(super) pending_request: PendingRequest,
     /// The RESP-encoded command.
-    pub(super) request: Vec<u8>,
+    pub(super) encoded_request: Vec<u8>,
 }
 
 impl QueuedRetry {
     pub(super) fn new(pending_request: PendingRequest, arguments: &[&[u8]]) -> Self {
-        let mut request = Vec::new();
-        write_request(arguments, &mut request);
-        Self { pending_request, request }
+        let mut encoded_request = Vec::new();
+        write_request(arguments, &mut encoded_request);
+        Self { pending_request, encoded_request }
     }
 }
 
@@ -59,7 +59,7 @@ pub(super) struct Reply {
     /// The request's range in the link's send buffer.
     request_range: Range<usize>,
     /// The reply's range in the link's receive buffer.
-    bytes: Range<usize>,
+    input_range: Range<usize>,
 }
 
 /// The buffers and pending requests for one server, whether or not it is connected.
@@ -86,15 +86,15 @@ impl Link {
 
     /// Encodes a command and queues it for sending.
     pub(super) fn enqueue(&mut self, pending: PendingRequest, arguments: &[&[u8]]) {
-        let requests = self.send_buffer.append_buffer();
+        let requests = self.send_buffer.buffer_for_append();
         let before = requests.len();
         write_request(arguments, requests);
         self.pending_requests.push_back((pending, requests.len() - before));
     }
 
     pub(super) fn enqueue_retry(&mut self, retry: &QueuedRetry) {
-        self.send_buffer.append_buffer().extend_from_slice(&retry.request);
-        self.pending_requests.push_back((retry.pending_request, retry.request.len()));
+        self.send_buffer.buffer_for_append().extend_from_slice(&retry.encoded_request);
+        self.pending_requests.push_back((retry.pending_request, retry.encoded_request.len()));
     }
 
     pub(super) fn unsent_bytes(&self) -> &[u8] {
@@ -112,7 +112,7 @@ impl Link {
     }
 
     pub(super) fn receive(&mut self, bytes: &[u8]) {
-        self.receive_buffer.append_buffer().extend_from_slice(bytes);
+        self.receive_buffer.buffer_for_append().extend_from_slice(bytes);
     }
 
     /// Returns the next reply, if it has been received completely.
@@ -129,18 +129,18 @@ impl Link {
         let (pending_request, request) = pending.ok_or(ReadError::Malformed(0))?;
         self.sent_bytes -= request;
         let request_range = self.send_buffer.consume(request);
-        let bytes = self.receive_buffer.consume(length);
-        Ok(Some(Reply { pending_request, request_range, bytes }))
+        let input_range = self.receive_buffer.consume(length);
+        Ok(Some(Reply { pending_request, request_range, input_range }))
     }
 
     pub(super) fn reply_bytes(&self, reply: &Reply) -> &[u8] {
-        &self.receive_buffer.bytes[reply.bytes.clone()]
+        &self.receive_buffer.bytes[reply.input_range.clone()]
     }
 
     /// Copies the request that `reply` answers, so that it can be retried.
     pub(super) fn copy_for_retry(&self, reply: &Reply) -> QueuedRetry {
-        let request = self.send_buffer.bytes[reply.request_range.clone()].to_vec();
-        QueuedRetry { pending_request: reply.pending_request, request }
+        let encoded_request = self.send_buffer.bytes[reply.request_range.clone()].to_vec();
+        QueuedRetry { pending_request: reply.pending_request, encoded_request }
     }
 
     /// Resets the link after a disconnect. Returns each unanswered request, and whether any of its bytes were sent.
@@ -149,7 +149,10 @@ impl Link {
         let (mut requests, mut sent) = (self.send_buffer.unconsumed(), self.sent_bytes);
         for (pending_request, length) in self.pending_requests.drain(..) {
             let (request, rest) = requests.split_at(length);
-            lost.push((QueuedRetry { pending_request, request: request.to_vec() }, sent > 0));
+            lost.push((
+                QueuedRetry { pending_request, encoded_request: request.to_vec() },
+                sent > 0,
+            ));
             requests = rest;
             sent = sent.saturating_sub(length);
         }
@@ -169,7 +172,7 @@ const COMPACTION_THRESHOLD: usize = 64 << 10;
 
 impl ByteQueue {
     /// Returns the buffer for appending, compacting it first if necessary.
-    fn append_buffer(&mut self) -> &mut Vec<u8> {
+    fn buffer_for_append(&mut self) -> &mut Vec<u8> {
         if self.consumed == self.bytes.len() || self.consumed > COMPACTION_THRESHOLD {
             self.bytes.drain(..self.consumed);
             self.consumed = 0;
@@ -224,7 +227,7 @@ mod tests {
                     assert_eq!(reply.pending_request.deadline, Time(answered));
                     let bytes = link.reply_bytes(&reply);
                     assert!(bytes.starts_with(format!("*2\r\n:{number}\r").as_bytes()));
-                    let request = link.copy_for_retry(&reply).request;
+                    let request = link.copy_for_retry(&reply).encoded_request;
                     assert!(request.ends_with(format!("\r\n{number}\r\n").as_bytes()));
                     answered += 1;
                 }
@@ -242,7 +245,7 @@ mod tests {
         link.mark_sent(request_len + 1);
         let lost = link.reset();
         assert_eq!(lost.iter().map(|(_, sent)| *sent).collect::<Vec<_>>(), [true, true, false]);
-        assert!(lost.iter().all(|(retry, _)| retry.request == b"*1\r\n$3\r\nSET\r\n"));
+        assert!(lost.iter().all(|(retry, _)| retry.encoded_request == b"*1\r\n$3\r\nSET\r\n"));
         assert!(link.unsent_bytes().is_empty() && link.deadline().is_none());
     }
 

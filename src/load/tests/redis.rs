@@ -16,7 +16,7 @@ pub(super) struct FakeRedis {
     /// The listen addresses. Several form a cluster, with the slots divided evenly.
     pub(super) addresses: Vec<String>,
     /// Closes a connection after this many commands, executing the last without replying. 0 means never.
-    pub(super) commands_per_connection: usize,
+    pub(super) disconnect_after_commands: usize,
     pub(super) slot_map_replies: usize,
     pub(super) moved_replies: usize,
 }
@@ -85,7 +85,7 @@ fn serve(mut redis: FakeRedis, listeners: &[TcpListener], stopped: &UnixStream) 
 impl Connection {
     /// Reads commands and replies to them. Returns false once the connection is closed.
     fn serve_commands(&mut self, redis: &mut FakeRedis) -> std::io::Result<bool> {
-        const PARSER_LIMITS: Limits = Limits { argument_max: 1 << 20, arguments_max: 8 };
+        const PARSER_LIMITS: Limits = Limits { argument_bytes_max: 1 << 20, argument_count_max: 8 };
         let mut buffer = vec![0; 64 << 10];
         match self.stream.read(&mut buffer) {
             Ok(0) => return Ok(false),
@@ -103,7 +103,7 @@ impl Connection {
             redis.execute(self.server, &arguments, &mut writer);
             self.received.drain(..length);
             self.command_count += 1;
-            if self.command_count == redis.commands_per_connection {
+            if self.command_count == redis.disconnect_after_commands {
                 self.stream.write_all(&replies[..before])?;
                 return Ok(false);
             }

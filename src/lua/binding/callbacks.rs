@@ -32,11 +32,11 @@ pub(crate) enum NativeCallStatus {
     /// The function succeeded and pushed the given number of results.
     Returned(ReturnValueCount),
     /// The function failed with a message, to which the caller's source position is added.
-    ErrorMessage,
+    FailedWithMessage,
     /// The error is a message about the argument with this zero-based index.
     ArgumentError(usize),
     /// The function failed with an error value that is raised unchanged.
-    Thrown,
+    FailedWithValue,
 }
 
 /// The number of return values that a library function has pushed onto the Lua stack.
@@ -102,17 +102,17 @@ unsafe extern "C" fn call_rust_function(
         let small = |count: usize| {
             c_int::try_from(count).expect("a native has some thousand values at most")
         };
-        let (results, status) = match status {
+        let (result_count, status) = match status {
             NativeCallStatus::Returned(ReturnValueCount(count)) => (small(count), 0),
-            NativeCallStatus::ErrorMessage => (1, -1),
-            NativeCallStatus::Thrown => (1, -2),
+            NativeCallStatus::FailedWithMessage => (1, -1),
+            NativeCallStatus::FailedWithValue => (1, -2),
             NativeCallStatus::ArgumentError(index) => (1, small(index + 1)),
         };
-        ffi::NativeCallResult { instructions_used, memory_used, results, status }
+        ffi::NativeCallResult { instructions_used, memory_used, result_count, status }
     }));
     let outcome = result.unwrap_or_else(|panic| {
         dispatcher.caught_panic = Some(panic);
-        ffi::NativeCallResult { instructions_used: 0, memory_used: 0, results: 0, status: -3 }
+        ffi::NativeCallResult { instructions_used: 0, memory_used: 0, result_count: 0, status: -3 }
     });
     // SAFETY: `out` points to a local variable of `call_native`.
     unsafe { out.write(outcome) }

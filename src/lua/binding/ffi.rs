@@ -52,7 +52,7 @@ pub(super) mod tag {
 pub(super) struct NativeCallResult {
     pub(super) instructions_used: usize,
     pub(super) memory_used: usize,
-    pub(super) results: c_int,
+    pub(super) result_count: c_int,
     pub(super) status: c_int,
 }
 

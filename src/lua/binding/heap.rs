@@ -56,7 +56,7 @@ impl<'v> Heap<'v> {
     }
 
     /// Returns the globals of stock Lua, before the first run.
-    pub(crate) fn globals(self) -> Table<'v> {
+    pub(crate) fn stock_globals(self) -> Table<'v> {
         // SAFETY: a live thread, which always has globals.
         unsafe { Table::new(ffi::sandbox_globals(self.0)) }
     }

@@ -132,7 +132,7 @@ impl State {
     }
 
     /// Continues the run that [`Self::load`] began, with one of the library's functions and other globals.
-    pub(crate) fn invoke(
+    pub(crate) fn call_function(
         &mut self,
         natives: &mut dyn NativeFunctions,
         function: GcRootIndex,

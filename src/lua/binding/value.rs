@@ -11,7 +11,7 @@ pub(crate) enum Value<'v> {
     Nil,
     Boolean(bool),
     /// `cjson.null`, the only userdata.
-    Null,
+    JsonNull,
     Number(f64),
     String(LuaString<'v>),
     Table(Table<'v>),
@@ -36,7 +36,7 @@ impl Value<'_> {
         match self {
             Self::Nil => "nil",
             Self::Boolean(_) => "boolean",
-            Self::Null => "userdata",
+            Self::JsonNull => "userdata",
             Self::Number(_) => "number",
             Self::String(_) => "string",
             Self::Table(_) => "table",
@@ -62,7 +62,7 @@ impl Value<'_> {
                 tag::TYPE_TABLE => Self::Table(Table::new(content.object)),
                 tag::TYPE_NIL => Self::Nil,
                 tag::TYPE_BOOLEAN => Self::Boolean(content.boolean != 0),
-                tag::TYPE_LIGHT_USERDATA => Self::Null,
+                tag::TYPE_LIGHT_USERDATA => Self::JsonNull,
                 tag::TYPE_FUNCTION => Self::Function(opaque(content.object)),
                 tag::TYPE_THREAD => Self::Coroutine(opaque(content.object)),
                 _ => unreachable!("no script has a value with the tag {tag}"),
@@ -78,7 +78,7 @@ impl Value<'_> {
             Self::Boolean(flag) => {
                 TValue { content: Content { boolean: flag.into() }, tag: tag::TYPE_BOOLEAN }
             }
-            Self::Null => object(tag::TYPE_LIGHT_USERDATA, null_mut()),
+            Self::JsonNull => object(tag::TYPE_LIGHT_USERDATA, null_mut()),
             Self::Number(number) => TValue { content: Content { number }, tag: tag::TYPE_NUMBER },
             Self::String(text) => object(tag::TYPE_STRING, text.0.cast()),
             Self::Table(table) => object(tag::TYPE_TABLE, table.0),

@@ -34,7 +34,7 @@ fn to_hex(_: &mut LibraryState, args: Arguments) -> Result {
     let bits = to_i32(args, 0)?;
     let digits = if args.values.len() > 1 { to_i32(args, 1)? } else { 8 };
     let text = if digits < 0 { format!("{bits:08X}") } else { format!("{bits:08x}") };
-    Ok(args.set_result(args.meter.new_string(&text[8 - digits.unsigned_abs().min(8) as usize..])?))
+    Ok(args.set_result(args.heap.new_string(&text[8 - digits.unsigned_abs().min(8) as usize..])?))
 }
 
 /// Converts an argument to 32 bits. Adding 2^52 + 2^51 rounds it and leaves it, modulo 2^32, in the low bits.

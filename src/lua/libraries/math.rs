@@ -23,7 +23,7 @@ pub(super) const FUNCTIONS: FunctionTable = &[
     ("pow", |_, args| apply_binary(args, crate::number::pow)),
     ("frexp", frexp),
     ("random", random),
-    ("randomseed", random_seed),
+    ("randomseed", seed_random),
 ];
 
 /// POSIX's `lrand48`, so that `math.randomseed` starts the same sequence as in Redis.
@@ -36,7 +36,7 @@ impl Random {
         Self(mix(mix(!seed)) >> 16)
     }
 
-    fn fraction(&mut self) -> f64 {
+    fn next_fraction(&mut self) -> f64 {
         const MAX: u32 = i32::MAX.cast_unsigned();
         self.0 = self.0.wrapping_mul(0x5_deec_e66d).wrapping_add(11);
         f64::from((self.0 >> 17 & 0x7fff_ffff) as u32 % MAX) / f64::from(MAX)
@@ -44,22 +44,22 @@ impl Random {
 }
 
 fn apply_unary(args: Arguments, function: fn(f64) -> f64) -> Result {
-    args.meter.charge(30, 0)?;
+    args.heap.charge(30, 0)?;
     Ok(args.set_result(Value::Number(function(args.number_at(0)?))))
 }
 
 fn apply_binary(args: Arguments, function: fn(f64, f64) -> f64) -> Result {
-    args.meter.charge(30, 0)?;
+    args.heap.charge(30, 0)?;
     Ok(args.set_result(Value::Number(function(args.number_at(0)?, args.number_at(1)?))))
 }
 
 fn frexp(_: &mut LibraryState, args: Arguments) -> Result {
     let (fraction, exponent) = libm::frexp(args.number_at(0)?);
-    Ok(args.meter.push_results([fraction, exponent.into()].map(Value::Number)))
+    Ok(args.heap.push_results([fraction, exponent.into()].map(Value::Number)))
 }
 
 fn random(run: &mut LibraryState, args: Arguments) -> Result {
-    let fraction = run.rng.fraction();
+    let fraction = run.rng.next_fraction();
     let (low, high) = match args.values.len() {
         0 => return Ok(args.set_result(Value::Number(fraction))),
         1 => (1.0, f64::from(args.int_at(0)?)),
@@ -70,7 +70,7 @@ fn random(run: &mut LibraryState, args: Arguments) -> Result {
     Ok(args.set_result(Value::Number((fraction * (high - low + 1.0)).floor() + low)))
 }
 
-fn random_seed(run: &mut LibraryState, args: Arguments) -> Result {
+fn seed_random(run: &mut LibraryState, args: Arguments) -> Result {
     run.rng = Random(u64::from(args.int_at(0)?.cast_unsigned()) << 16 | 0x330e);
-    Ok(args.meter.push_results([]))
+    Ok(args.heap.push_results([]))
 }

@@ -19,19 +19,19 @@ fn pack(_: &mut LibraryState, args: Arguments) -> Result {
     if args.values.is_empty() {
         return Err("bad argument #0 to 'pack' (MessagePack pack needs input.)".into());
     }
-    let mut packer = Packer { meter: args.meter, out: Vec::with_capacity(128) };
+    let mut packer = Packer { heap: args.heap, out: Vec::with_capacity(128) };
     args.values.iter().try_for_each(|&value| packer.pack_value(value, 0))?;
-    Ok(args.set_result(args.meter.new_string(packer.out)?))
+    Ok(args.set_result(args.heap.new_string(packer.out)?))
 }
 
 struct Packer<'a> {
-    meter: &'a MeteredHeap<'a>,
+    heap: &'a MeteredHeap<'a>,
     out: Vec<u8>,
 }
 
 impl<'a> Packer<'a> {
     fn pack_value(&mut self, value: Value<'a>, depth: usize) -> Result<()> {
-        self.meter.charge(10, 9)?;
+        self.heap.charge(10, 9)?;
         match value {
             Value::Number(number) => self.pack_number(number),
             Value::Boolean(flag) => self.out.push(0xc2 + u8::from(flag)),
@@ -42,7 +42,7 @@ impl<'a> Packer<'a> {
                     Ok(size) => self.out.extend([0xd9, size]),
                     Err(_) => self.write_size_header(0xa0, 0xda, text.len()),
                 }
-                self.meter.charge_and_append(&mut self.out, text)?;
+                self.heap.charge_and_append(&mut self.out, text)?;
             }
             Value::Table(table) if depth < PACK_DEPTH_MAX => self.pack_table(table, depth + 1)?,
             _ => self.out.push(0xc0),
@@ -51,12 +51,12 @@ impl<'a> Packer<'a> {
     }
 
     fn pack_table(&mut self, table: Table<'a>, depth: usize) -> Result<()> {
-        let entries = self.meter.table_entries(table)?;
+        let entries = self.heap.table_entries(table)?;
         let size = entries.len();
         if number::max_array_index(&entries) == Some(size) {
             self.write_size_header(0x90, 0xdc, size);
             return (1..=size).try_for_each(|index| {
-                self.pack_value(self.meter.get_table_element(table, index)?, depth)
+                self.pack_value(self.heap.get_table_element(table, index)?, depth)
             });
         }
         self.write_size_header(0x80, 0xde, size);
@@ -114,7 +114,7 @@ fn unpack(args: Arguments, limit: i32, offset: i32) -> Result {
         return Err(text.into());
     };
     let beyond = || format!("Start offset {offset} greater than input length {size}.");
-    let mut unpacker = Unpacker { meter: args.meter, rest: data.get(offset..).ok_or_else(beyond)? };
+    let mut unpacker = Unpacker { heap: args.heap, rest: data.get(offset..).ok_or_else(beyond)? };
     let (takes_all, mut values) = ((limit, offset) == (0, 0), Vec::new());
     while !unpacker.rest.is_empty() && (takes_all || values.len() < limit) {
         check_argument(values.len() < RETURN_VALUES_MAX, 0, "too many values: use unpack_limit")?;
@@ -125,11 +125,11 @@ fn unpack(args: Arguments, limit: i32, offset: i32) -> Result {
         0 => values.insert(0, number::integer_to_value(-1)),
         left => values.insert(0, number::count_to_value(size - left)),
     }
-    Ok(args.meter.push_results(values))
+    Ok(args.heap.push_results(values))
 }
 
 struct Unpacker<'a> {
-    meter: &'a MeteredHeap<'a>,
+    heap: &'a MeteredHeap<'a>,
     rest: &'a [u8],
 }
 
@@ -155,11 +155,11 @@ impl<'a> Unpacker<'a> {
             let Some(parent) = open.last_mut() else { return Ok(value) };
             parent.filled_count += 1;
             if !parent.is_map {
-                self.meter.set_table_element(parent.table, parent.filled_count, value)?;
+                self.heap.set_table_element(parent.table, parent.filled_count, value)?;
             } else if parent.filled_count % 2 == 1 {
                 parent.key = value;
             } else {
-                self.meter.set_table_entry(parent.table, parent.key, value)?;
+                self.heap.set_table_entry(parent.table, parent.key, value)?;
             }
         }
     }
@@ -169,16 +169,16 @@ impl<'a> Unpacker<'a> {
         &mut self,
         open: &mut Vec<PartlyUnpackedTable<'a>>,
     ) -> Result<Option<Value<'a>>> {
-        self.meter.charge(8, 0)?;
+        self.heap.charge(8, 0)?;
         let marker = self.take(1)?[0];
         let (is_map, size) = match marker {
             0x80..=0x9f => (marker < 0x90, usize::from(marker & 15)),
-            0xdc..=0xdf => (marker >= 0xde, self.read_u32(2 << (marker & 1))? as usize),
+            0xdc..=0xdf => (marker >= 0xde, self.read_size(2 << (marker & 1))? as usize),
             _ => return self.unpack_scalar(marker).map(Some),
         };
-        self.meter.charge(0, 128)?;
+        self.heap.charge(0, 128)?;
         let size = if is_map { 2 * size } else { size };
-        let table = self.meter.new_table()?;
+        let table = self.heap.new_table()?;
         open.push(PartlyUnpackedTable { table, is_map, size, filled_count: 0, key: Value::Nil });
         Ok(None)
     }
@@ -186,10 +186,10 @@ impl<'a> Unpacker<'a> {
     fn unpack_scalar(&mut self, marker: u8) -> Result<Value<'a>> {
         Ok(match marker {
             ..0x80 | 0xe0.. => number::integer_to_value(marker.cast_signed().into()),
-            0xa0..=0xbf => self.meter.new_string(self.take(usize::from(marker & 31))?)?,
+            0xa0..=0xbf => self.heap.new_string(self.take(usize::from(marker & 31))?)?,
             0xc0 => Value::Nil,
             0xc2 | 0xc3 => Value::Boolean(marker == 0xc3),
-            0xca => Value::Number(f32::from_bits(self.read_u32(4)?).into()),
+            0xca => Value::Number(f32::from_bits(self.read_size(4)?).into()),
             0xcb => Value::Number(f64::from_bits(number::read_big_endian(self.take(8)?))),
             0xcc..=0xd3 => {
                 let size = 1 << (marker & 3);
@@ -198,14 +198,14 @@ impl<'a> Unpacker<'a> {
                 Value::Number(number::from_integer_bits(bits, size, marker >= 0xcf))
             }
             0xd9..=0xdb => {
-                let size = self.read_u32(1 << (marker - 0xd9))?;
-                self.meter.new_string(self.take(size as usize)?)?
+                let size = self.read_size(1 << (marker - 0xd9))?;
+                self.heap.new_string(self.take(size as usize)?)?
             }
             _ => return Err("Bad data format in input.".into()),
         })
     }
 
-    fn read_u32(&mut self, size: usize) -> Result<u32> {
+    fn read_size(&mut self, size: usize) -> Result<u32> {
         Ok(number::read_big_endian(self.take(size)?).try_into().expect("at most four bytes"))
     }
 

@@ -27,7 +27,7 @@ pub(crate) enum LibraryKind {
     Math,
     MessagePack,
     Redis,
-    RedisEval,
+    RedisEvalOnly,
     FunctionLoad,
     String,
     Struct,
@@ -62,7 +62,7 @@ pub(crate) struct LibraryState<'a> {
     /// Settings by instance of `cjson`; empty until it is used.
     json_settings: Vec<json::Settings>,
     /// The `cjson` instance of the running library function: 0 unless it was created by `cjson.new`.
-    json_instance: usize,
+    json_instance_index: usize,
 }
 
 /// Scratch buffers for `redis.call`, reused across calls and runs.
@@ -98,7 +98,7 @@ impl<'a> LibraryState<'a> {
             registry: registry::Registry::default(),
             rng: math::Random::new(seed),
             json_settings: Vec::new(),
-            json_instance: 0,
+            json_instance_index: 0,
         }
     }
 
@@ -112,9 +112,9 @@ impl binding::NativeFunctions for LibraryState<'_> {
     /// Dispatches to the library function that [`install_library`] registered as `number`.
     fn call<'v>(&mut self, heap: Heap<'v>, number: usize, values: &[Value<'v>]) -> NativeResult {
         let meter = &MeteredHeap::new(heap, self.cost_model);
-        self.json_instance = number >> 16;
+        self.json_instance_index = number >> 16;
         let function = LIBRARIES[number >> 8 & 0xff][number & 0xff].1;
-        meter.finish_call(function(self, Arguments { values, meter }))
+        meter.finish_call(function(self, Arguments { values, heap: meter }))
     }
 }
 
@@ -130,7 +130,7 @@ pub(crate) fn install_library<'v>(
     }
     let (name, version) = match group {
         LibraryKind::Json => {
-            set("null", Value::Null);
+            set("null", Value::JsonNull);
             ("cjson", "2.1.0")
         }
         LibraryKind::MessagePack => ("cmsgpack", "lua-cmsgpack 0.4.0"),

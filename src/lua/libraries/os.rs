@@ -14,7 +14,7 @@ const INSTRUCTIONS_PER_SECOND: f64 = 2e8;
 
 #[expect(clippy::cast_precision_loss, reason = "far below 2^53")]
 fn clock(run: &mut LibraryState, args: Arguments) -> Result {
-    args.meter.charge(40, 0)?;
+    args.heap.charge(40, 0)?;
     meter::charge_lookup();
     let used = run.instruction_limit.saturating_sub_signed(meter::read_meter().instructions_left);
     Ok(args.set_result(Value::Number(used as f64 / INSTRUCTIONS_PER_SECOND)))

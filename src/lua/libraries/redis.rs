@@ -20,7 +20,7 @@ pub(super) const FUNCTIONS: FunctionTable = &[
 /// The `redis` functions that only `EVAL` scripts have, not function libraries.
 pub(super) const EVAL_ONLY_FUNCTIONS: FunctionTable = &[
     ("breakpoint", |_, args| Ok(args.set_result(Value::Boolean(false)))),
-    ("debug", |_, args| Ok(args.meter.push_results([]))),
+    ("debug", |_, args| Ok(args.heap.push_results([]))),
     ("replicate_commands", |_, args| Ok(args.set_result(Value::Boolean(true)))),
 ];
 
@@ -47,32 +47,32 @@ fn call(run: &mut LibraryState, args: Arguments, raises: bool) -> Result {
         Value::String(name) => host.call_as(name.bytes(), command, reply),
         _ => host.call(command, reply),
     })?;
-    args.meter.charge(work.try_into().unwrap_or(usize::MAX), 0)?;
+    args.heap.charge(work.try_into().unwrap_or(usize::MAX), 0)?;
     if run.cost_model.collects_garbage
         && let Some(credit) = host.take_credit()
     {
         meter::increase_script_limits(credit);
         run.instruction_limit += credit.extra_instructions;
     }
-    let value = reply::decode(args.meter, reply, run.is_resp3)?;
+    let value = reply::decode(args.heap, reply, run.is_resp3)?;
     let has_failed = reply.starts_with(b"-");
     run.buffers.clear(BUFFER_CAPACITY_MAX);
     if raises && has_failed {
-        return Err(args.meter.throw_error(value));
+        return Err(args.heap.throw_error(value));
     }
     Ok(args.set_result(value))
 }
 
 fn pcall(run: &mut LibraryState, args: Arguments) -> Result {
     match call(run, args, false) {
-        Err(Error::Redis(text)) => Ok(args.set_result(args.meter.error_reply(text.as_bytes())?)),
+        Err(Error::Redis(text)) => Ok(args.set_result(args.heap.error_table(text.as_bytes())?)),
         result => result,
     }
 }
 
 fn acl_check(run: &mut LibraryState, args: Arguments) -> Result {
     let host = run.host.as_mut().ok_or(CALL_DURING_LOAD_ERROR)?;
-    args.meter.charge(200, 0)?;
+    args.heap.charge(200, 0)?;
     let is_permitted =
         with_command_args(args, &mut run.buffers.argument_text, |command| host.permits(command))?;
     Ok(args.set_result(Value::Boolean(is_permitted.map_err(Error::Redis)?)))
@@ -86,7 +86,7 @@ fn with_command_args<T>(
     host: impl FnOnce(&[&[u8]]) -> T,
 ) -> Result<T> {
     let count = args.values.len();
-    args.meter.charge(20 + 5 * count, 0)?;
+    args.heap.charge(20 + 5 * count, 0)?;
     let (mut few, mut many) = ([&[][..]; ARGUMENTS_ON_STACK], Vec::new());
     let command = few.get_mut(..count).unwrap_or_else(|| {
         many.resize(count, &[][..]);
@@ -99,9 +99,9 @@ fn with_command_args<T>(
         match *value {
             Value::String(text) => {
                 *word = text.bytes();
-                args.meter.charge_copy(2, word.len())?;
+                args.heap.charge_copy(2, word.len())?;
             }
-            Value::Number(number) => push_number(args.meter, words, number)?,
+            Value::Number(number) => append_number_text(args.heap, words, number)?,
             _ => return Err(error("Lua redis lib command arguments must be strings or integers")),
         }
     }
@@ -125,7 +125,7 @@ fn with_command_args<T>(
 }
 
 /// Appends the length of the number's text in one byte, and the text.
-fn push_number(meter: &MeteredHeap, words: &mut Vec<u8>, number: f64) -> Result<()> {
+fn append_number_text(meter: &MeteredHeap, words: &mut Vec<u8>, number: f64) -> Result<()> {
     meter.charge(number::format_cost(number), 0)?;
     let mut push = |text: &[u8]| {
         words.push(text.len().try_into().expect("a double has 17 digits"));
@@ -140,16 +140,16 @@ fn push_number(meter: &MeteredHeap, words: &mut Vec<u8>, number: f64) -> Result<
 
 fn error_reply(_: &mut LibraryState, args: Arguments) -> Result {
     let [Value::String(text)] = args.values else {
-        return Ok(args.set_result(args.meter.error_reply(WRONG_ARGUMENTS)?));
+        return Ok(args.set_result(args.heap.error_table(WRONG_ARGUMENTS)?));
     };
     let text = text.bytes();
-    Ok(args.set_result(args.meter.error_reply(until_nul(text.strip_prefix(b"-").unwrap_or(text)))?))
+    Ok(args.set_result(args.heap.error_table(until_nul(text.strip_prefix(b"-").unwrap_or(text)))?))
 }
 
 fn status_reply(_: &mut LibraryState, args: Arguments) -> Result {
     Ok(args.set_result(match args.values {
-        [text @ Value::String(_)] => args.meter.single_field_table("ok", *text)?,
-        _ => args.meter.error_reply(WRONG_ARGUMENTS)?,
+        [text @ Value::String(_)] => args.heap.single_field_table("ok", *text)?,
+        _ => args.heap.error_table(WRONG_ARGUMENTS)?,
     }))
 }
 
@@ -159,10 +159,10 @@ pub(super) fn log(run: &mut LibraryState, args: Arguments) -> Result {
     }
     let level =
         args.int_at(0).map_err(|_| error("First argument must be a number (log level)."))?;
-    args.meter.charge(if level < 2 { 500 } else { 5000 }, 0)?;
+    args.heap.charge(if level < 2 { 500 } else { 5000 }, 0)?;
     let mut line = Vec::new();
     for &value in &args.values[1..] {
-        if let Some(word) = args.meter.coerce_to_string(value)? {
+        if let Some(word) = args.heap.coerce_to_string(value)? {
             line.extend(word.iter().chain(b" ").take(LOG_MESSAGE_MAX - line.len()));
         }
     }
@@ -177,7 +177,7 @@ pub(super) fn log(run: &mut LibraryState, args: Arguments) -> Result {
         }
         _ => return Err(error("Invalid debug level.")),
     }
-    Ok(args.meter.push_results([]))
+    Ok(args.heap.push_results([]))
 }
 
 /// Implements `redis.set_repl`, which only validates its argument, because every replica runs the whole script.
@@ -189,7 +189,7 @@ fn set_replication(_: &mut LibraryState, args: Arguments) -> Result {
         let text = "Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.";
         return Err(error(text));
     }
-    Ok(args.meter.push_results([]))
+    Ok(args.heap.push_results([]))
 }
 
 fn set_protocol(run: &mut LibraryState, args: Arguments) -> Result {
@@ -200,13 +200,13 @@ fn set_protocol(run: &mut LibraryState, args: Arguments) -> Result {
         return Err(error("RESP version must be 2 or 3."));
     };
     run.is_resp3 = version == 3;
-    Ok(args.meter.push_results([]))
+    Ok(args.heap.push_results([]))
 }
 
 fn sha1(_: &mut LibraryState, args: Arguments) -> Result {
     let &[value] = args.values else { return Err(error("wrong number of arguments")) };
-    let bytes = args.meter.coerce_to_string(value)?.unwrap_or_default();
-    args.meter.charge(100 + bytes.len(), 0)?;
+    let bytes = args.heap.coerce_to_string(value)?.unwrap_or_default();
+    args.heap.charge(100 + bytes.len(), 0)?;
     let mut digest = sha1_smol::Sha1::new();
     // The script has already paid for the hashing, but a long input must still yield so as not to block the core.
     meter::run_suspendable(|| {
@@ -215,5 +215,5 @@ fn sha1(_: &mut LibraryState, args: Arguments) -> Result {
             digest.update(chunk);
         }
     });
-    Ok(args.set_result(args.meter.new_string(digest.digest().to_string())?))
+    Ok(args.set_result(args.heap.new_string(digest.digest().to_string())?))
 }

@@ -36,13 +36,13 @@ pub(super) fn register(run: &mut LibraryState, args: Arguments) -> Result {
     if run.registry.is_registration_closed {
         return Err(error("redis.register_function can only be called on FUNCTION LOAD command"));
     }
-    args.meter.charge(100, 256)?;
+    args.heap.charge(100, 256)?;
     let registered = match *args.values {
-        [Value::Table(table)] => parse_named_args(args.meter, table),
+        [Value::Table(table)] => parse_named_args(args.heap, table),
         [_] => Err(error(
             "calling redis.register_function with a single argument is only applicable to Lua table (representing named arguments).",
         )),
-        [name, callback] => parse_positional(args.meter, name, callback),
+        [name, callback] => parse_positional(args.heap, name, callback),
         _ => Err(error("wrong number of arguments to redis.register_function")),
     }?;
     let key = registered.0.name.as_bytes().to_ascii_lowercase();
@@ -50,7 +50,7 @@ pub(super) fn register(run: &mut LibraryState, args: Arguments) -> Result {
     if run.registry.functions.insert(key, registered).is_some() {
         return Err(error("Function already exists in the library"));
     }
-    Ok(args.meter.push_results([]))
+    Ok(args.heap.push_results([]))
 }
 
 fn parse_positional<'v>(

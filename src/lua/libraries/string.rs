@@ -8,14 +8,14 @@ pub(super) const FUNCTIONS: FunctionTable = &[("format", format), ("rep", repeat
 
 fn repeat(_: &mut LibraryState, args: Arguments) -> Result {
     let (text, count) = (args.string_at(0)?, usize::try_from(args.int_at(1)?).unwrap_or(0));
-    args.meter.charge(10, text.len().saturating_mul(count))?;
-    Ok(args.set_result(args.meter.new_string(text.repeat(count))?))
+    args.heap.charge(10, text.len().saturating_mul(count))?;
+    Ok(args.set_result(args.heap.new_string(text.repeat(count))?))
 }
 
 fn format(_: &mut LibraryState, args: Arguments) -> Result {
     let template = args.string_at(0)?;
     let (mut rest, mut out, mut index) = (template, Vec::new(), 0);
-    args.meter.charge(rest.len(), 0)?;
+    args.heap.charge(rest.len(), 0)?;
     while let Some(&byte) = rest.split_off_first() {
         if byte != b'%' || skip_byte(&mut rest, b'%') {
             out.push(byte);
@@ -23,11 +23,11 @@ fn format(_: &mut LibraryState, args: Arguments) -> Result {
         }
         index += 1;
         check_argument(index < args.values.len(), index, "no value")?;
-        args.meter.charge(40, 0)?;
-        args.meter
+        args.heap.charge(40, 0)?;
+        args.heap
             .charge_and_append(&mut out, &FormatSpec::parse(&mut rest)?.apply(args, index)?)?;
     }
-    Ok(args.set_result(args.meter.new_string(out)?))
+    Ok(args.set_result(args.heap.new_string(out)?))
 }
 
 /// A `%` conversion specification of `string.format`.
@@ -63,12 +63,12 @@ impl<'a> FormatSpec<'a> {
             b'd' | b'i' | b'o' | b'u' | b'x' | b'X' => self.format_integer(args.number_at(index)?),
             b'e' | b'E' | b'f' | b'g' | b'G' => {
                 let text = self.format_float(args.number_at(index)?);
-                args.meter.charge(100 + 20 * text.len().max(self.precision.unwrap_or(0)), 0)?;
+                args.heap.charge(100 + 20 * text.len().max(self.precision.unwrap_or(0)), 0)?;
                 text
             }
             b'q' => {
                 let text = args.string_at(index)?;
-                args.meter.charge(2 * text.len(), 0)?;
+                args.heap.charge(2 * text.len(), 0)?;
                 quote(text)
             }
             b's' => self.format_string(args.string_at(index)?),

@@ -68,13 +68,13 @@ fn pack(_: &mut LibraryState, args: Arguments) -> Result {
                 let text = args.string_at(index)?;
                 check_argument(text.len() >= field.size, index + 1, "string too short")?;
                 let text = if field.size == 0 { text } else { &text[..field.size] };
-                args.meter.charge_and_append(&mut out, text)?;
+                args.heap.charge_and_append(&mut out, text)?;
                 out.extend((field.format_char == b's').then_some(0));
             }
             _ => out.extend(field.encode(args.number_at(index)?)),
         }
     }
-    Ok(args.set_result(args.meter.new_string(out)?))
+    Ok(args.set_result(args.heap.new_string(out)?))
 }
 
 fn unpack(_: &mut LibraryState, args: Arguments) -> Result {
@@ -88,13 +88,13 @@ fn unpack(_: &mut LibraryState, args: Arguments) -> Result {
         let rest = data.get(offset..).ok_or_else(too_short)?;
         let size = match (field.format_char, field.size) {
             (b'c', 0) => {
-                let size = args.meter.to_number(values.pop().unwrap_or_default())?;
+                let size = args.heap.to_number(values.pop().unwrap_or_default())?;
                 let size = number::to_u64(size.ok_or("format 'c0' needs a previous size")?);
                 size.try_into().unwrap_or(usize::MAX)
             }
             (b's', _) => {
                 let size = until_nul(rest).len();
-                args.meter.charge(size / 4, 0)?;
+                args.heap.charge(size / 4, 0)?;
                 (size < rest.len()).then_some(size).ok_or("unfinished string in data")?
             }
             (_, size) => size,
@@ -105,13 +105,13 @@ fn unpack(_: &mut LibraryState, args: Arguments) -> Result {
                 return Err("stack overflow (too many results)".into());
             }
             b'x' => {}
-            b'c' | b's' => values.push(args.meter.new_string(bytes)?),
+            b'c' | b's' => values.push(args.heap.new_string(bytes)?),
             _ => values.push(Value::Number(field.decode(bytes))),
         }
         offset += size + usize::from(field.format_char == b's');
     }
     values.push(number::count_to_value(offset + 1));
-    Ok(args.meter.push_results(values))
+    Ok(args.heap.push_results(values))
 }
 
 fn packed_size(_: &mut LibraryState, args: Arguments) -> Result {
@@ -128,7 +128,7 @@ fn packed_size(_: &mut LibraryState, args: Arguments) -> Result {
 /// Parses the format, which is the first argument.
 fn parse_format(args: Arguments) -> Result<Vec<Field>> {
     let format = args.string_at(0)?;
-    args.meter.charge(10 * format.len(), 32 * format.len())?;
+    args.heap.charge(10 * format.len(), 32 * format.len())?;
     let (mut rest, mut fields) = (until_nul(format), Vec::new());
     let (mut is_big_endian, mut alignment_max) = (false, 1);
     while let Some(&format_char) = rest.split_off_first() {

@@ -10,52 +10,52 @@ use crate::{Host, ScriptLimitIncrease};
 
 /// A mock server with two test commands: `RAW` replies with its argument, and `CREDIT` raises the script's limits.
 #[derive(Default)]
-struct ScriptableHost {
-    fixture: MockHost,
-    pending_script_limit_raise: Option<ScriptLimitIncrease>,
+struct TestCommandHost {
+    mock_host: MockHost,
+    pending_limit_increase: Option<ScriptLimitIncrease>,
 }
 
-impl Host for ScriptableHost {
+impl Host for TestCommandHost {
     fn call(&mut self, args: &[&[u8]], reply: &mut Vec<u8>) -> u64 {
         let response: &[u8] = match args[0] {
             b"RAW" => args[1],
             b"CREDIT" => {
-                self.pending_script_limit_raise =
+                self.pending_limit_increase =
                     Some(ScriptLimitIncrease { extra_instructions: 3_000, extra_memory: 20_000 });
                 b":1\r\n"
             }
             name if !(3..=8).contains(&name.len()) => b"-ERR unknown\r\n",
-            _ => return self.fixture.call(args, reply),
+            _ => return self.mock_host.call(args, reply),
         };
-        self.fixture.calls.push(args.join(&b' '));
+        self.mock_host.calls.push(args.join(&b' '));
         reply.extend(response);
         7
     }
 
     fn permits(&mut self, args: &[&[u8]]) -> Result<bool, String> {
-        self.fixture.permits(args)
+        self.mock_host.permits(args)
     }
 
     fn take_credit(&mut self) -> Option<ScriptLimitIncrease> {
-        self.pending_script_limit_raise.take()
+        self.pending_limit_increase.take()
     }
 
     fn meters_all_bytes(&self) -> bool {
-        self.fixture.meters_all_bytes
+        self.mock_host.meters_all_bytes
     }
 
     fn follows_redis_7_4(&self) -> bool {
-        self.fixture.meters_all_bytes
+        self.mock_host.meters_all_bytes
     }
 }
 
 /// Runs a case. Returns the work charged to the call, and a summary of the reply, commands and meter readings.
 fn run_case(case: &Case, interpreter: &mut Interpreter, limits: Limits) -> (u64, String) {
-    let mut host = ScriptableHost::default();
-    host.fixture.meters_all_bytes = limits.has_os_clock;
+    let mut host = TestCommandHost::default();
+    host.mock_host.meters_all_bytes = limits.has_os_clock;
     sunstar_meter::begin_call(u64::MAX);
     let reply = escape_reply(&case.run(interpreter, &mut host));
-    let (used, calls) = (sunstar_meter::used(), escape_reply(&host.fixture.calls.join(&b'\n')));
+    let (used, calls) = (sunstar_meter::used(), escape_reply(&host.mock_host.calls.join(&b'\n')));
     (used, format!("{reply} {calls} {used} {:?}", interpreter.last_script_meter_reading))
 }
 
@@ -76,12 +76,15 @@ fn replies_and_charges_match_released_versions() {
     let tight =
         [(700, 1 << 20), (2_500, 1 << 20), (20_000, 1 << 20), (1 << 20, 3_000), (1 << 20, 40_000)];
     let mut columns = Vec::from([DEFAULT_LIMITS, fourth, fifth].map(|rules| {
-        let limits =
-            |(load_instructions, memory_max)| Limits { load_instructions, memory_max, ..rules };
+        let limits = |(library_load_work_max, memory_max)| Limits {
+            library_load_work_max,
+            memory_max,
+            ..rules
+        };
         let tight = tight.map(limits);
         [rules].into_iter().chain(tight).map(|it| (Interpreter::new(it), it)).collect::<Vec<_>>()
     }));
-    let generous = Limits { load_instructions: 1 << 40, ..fifth };
+    let generous = Limits { library_load_work_max: 1 << 40, ..fifth };
     columns.push(vec![(Interpreter::new(generous), generous)]);
     columns[3][0].0.enable_gc_stress();
 

@@ -27,7 +27,7 @@ const CALLBACK_SCRIPTS: &[&str] = &[
 
 /// Very high limits, because the many forced garbage collections all count against the script's instruction limit.
 const STRESS_LIMITS: Limits =
-    Limits { load_instructions: 1 << 40, memory_max: DEFAULT_LIMITS.memory_max, ..GC_LIMITS };
+    Limits { library_load_work_max: 1 << 40, memory_max: DEFAULT_LIMITS.memory_max, ..GC_LIMITS };
 
 /// CVE-2025-49844: `load` calls its reader again after the first `nil`. A garbage collection in that call must not free
 /// the chunk's name, which Lua has just created.

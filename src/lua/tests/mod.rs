@@ -16,7 +16,7 @@ use crate::{Host, LimitExceeded, ScriptInvocation, Source};
 
 /// Limits that are small enough to reach quickly in an unoptimised build.
 const SMALL_LIMITS: Limits = Limits {
-    load_instructions: 500_000,
+    library_load_work_max: 500_000,
     compile_work_max: 500_000,
     memory_max: 2 << 20,
     ..DEFAULT_LIMITS
@@ -24,7 +24,7 @@ const SMALL_LIMITS: Limits = Limits {
 
 /// Small limits with garbage collection on (as since cluster version 4), and enough instructions for several cycles.
 const GC_LIMITS: Limits =
-    Limits { load_instructions: 4_000_000, collects_garbage: true, ..SMALL_LIMITS };
+    Limits { library_load_work_max: 4_000_000, collects_garbage: true, ..SMALL_LIMITS };
 
 /// A mock host that replies as Redis does with the data of `tests/system/lua/record.py`.
 #[derive(Default)]
@@ -74,12 +74,12 @@ impl Host for MockHost {
 fn invocation(source: &str) -> ScriptInvocation<'_> {
     ScriptInvocation {
         source: Source::Borrowed(source.as_bytes()),
-        function: None,
+        function_name: None,
         keys: &[b"key"],
         args: &[b"one", b"2"],
         seed: 7,
         reply_bytes_max: 1 << 16,
-        work_max: DEFAULT_LIMITS.load_instructions,
+        work_max: DEFAULT_LIMITS.library_load_work_max,
         collects_garbage: true,
     }
 }
@@ -114,7 +114,7 @@ fn escape_reply(reply: &[u8]) -> String {
 struct Case {
     source: String,
     is_library: bool,
-    replies: Vec<&'static str>,
+    expected_replies: Vec<&'static str>,
 }
 
 impl Case {
@@ -125,7 +125,7 @@ impl Case {
             match kind {
                 "eval" => cases.push(Self::script(&rest.replace('¶', "\n"))),
                 "fcall" => cases.push(Self::library(&rest.replace('¶', "\n"))),
-                "" => cases.last_mut().unwrap().replies.push(&rest[1..]),
+                "" => cases.last_mut().unwrap().expected_replies.push(&rest[1..]),
                 _ => assert_eq!(kind, "#"),
             }
         }
@@ -133,7 +133,7 @@ impl Case {
     }
 
     fn script(source: &str) -> Self {
-        Self { source: source.into(), is_library: false, replies: Vec::new() }
+        Self { source: source.into(), is_library: false, expected_replies: Vec::new() }
     }
 
     fn library(source: &str) -> Self {
@@ -146,9 +146,9 @@ impl Case {
         {
             return crate::reply::encode_error(text.as_bytes());
         }
-        let function = self.is_library.then_some(&b"f"[..]);
-        let work_max = interpreter.work_max();
-        let invocation = ScriptInvocation { function, work_max, ..invocation(&self.source) };
+        let function_name = self.is_library.then_some(&b"f"[..]);
+        let work_max = interpreter.library_load_work_max();
+        let invocation = ScriptInvocation { function_name, work_max, ..invocation(&self.source) };
         result_to_reply(interpreter.run(&invocation, host))
     }
 }
@@ -172,9 +172,11 @@ fn compare_with_redis(limits: Limits) {
             escape_reply(&out)
         }));
         replies.dedup();
-        if replies != case.replies {
-            differences
-                .push(format!("{}\n ours  {replies:?}\n Redis {:?}", case.source, case.replies));
+        if replies != case.expected_replies {
+            differences.push(format!(
+                "{}\n ours  {replies:?}\n Redis {:?}",
+                case.source, case.expected_replies
+            ));
         }
     }
     assert!(differences.is_empty(), "{}", differences.join("\n"));

@@ -59,7 +59,7 @@ fn check_interpreter_reuse(cases: &[Case], limits: Limits) -> String {
 fn earlier_runs_do_not_affect_results() {
     let mut cases = Case::load_recorded();
     cases.extend(DETERMINISM_PROBES.iter().copied().map(Case::script));
-    let limits = Limits { load_instructions: 3_000_000, memory_max: 8 << 20, ..SMALL_LIMITS };
+    let limits = Limits { library_load_work_max: 3_000_000, memory_max: 8 << 20, ..SMALL_LIMITS };
     expect!["32110227a078761bff545ef73463de634eec9c2c"]
         .assert_eq(&check_interpreter_reuse(&cases, limits));
     let cases: Vec<_> = RUNAWAY_SCRIPTS.iter().copied().map(Case::script).collect();

@@ -10,7 +10,7 @@ use crate::{Content, Entry};
 /// A model of one of a multi-leader group's Raft logs (a lane), with every node's copy of it.
 #[derive(Debug)]
 pub(super) struct ReplicatedLog {
-    pub(super) lane: GroupId,
+    pub(super) lane_id: GroupId,
     node_logs: Vec<Vec<Entry>>,
     commit_indices: Vec<usize>,
     pub(super) leader: usize,
@@ -19,9 +19,9 @@ pub(super) struct ReplicatedLog {
 
 impl ReplicatedLog {
     /// Creates a log that contains only its first leader's empty entry.
-    pub(super) fn new(lane: GroupId, nodes: usize, leader: usize) -> Self {
+    pub(super) fn new(lane_id: GroupId, nodes: usize, leader: usize) -> Self {
         let (node_logs, commit_indices) = (vec![Vec::new(); nodes], vec![0; nodes]);
-        let mut logs = Self { lane, node_logs, commit_indices, leader, term: Term(0) };
+        let mut logs = Self { lane_id, node_logs, commit_indices, leader, term: Term(0) };
         logs.become_leader(leader);
         logs
     }
@@ -32,7 +32,7 @@ impl ReplicatedLog {
     }
 
     /// Whether a node knows the entry of this term to be committed at this index.
-    pub(super) fn has_committed(&self, node: usize, (term, index): (Term, Index)) -> bool {
+    pub(super) fn is_entry_committed(&self, node: usize, (term, index): (Term, Index)) -> bool {
         self.committed(node).iter().any(|entry| (entry.term, entry.index) == (term, index))
     }
 

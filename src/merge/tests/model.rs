@@ -32,7 +32,7 @@ const CONFIG: MergeConfig = MergeConfig { clock_ahead_max: Micros(50), backlog_b
 
 /// A model state machine, which applies the entries of several Raft logs in their merged order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Machine {
+struct StateMachine {
     /// The lane and index of each applied entry, in order.
     applied_order: Vec<(GroupId, Index)>,
     /// For each session, the sequence numbers of its executed writes. A session's key is the index that opened it.
@@ -40,7 +40,7 @@ struct Machine {
     executed_writes: Vec<WriteId>,
 }
 
-impl Machine {
+impl StateMachine {
     fn apply(&mut self, merged: &Merged) {
         self.applied_order.push((merged.lane, merged.entry.index));
         let Content::Commands(bytes) = &merged.entry.content else { return };
@@ -55,8 +55,8 @@ impl Machine {
 
 struct Replica {
     merge: Merge,
-    machine: Machine,
-    latest_snapshot: (Cut, Machine),
+    machine: StateMachine,
+    latest_snapshot: (Cut, StateMachine),
     /// For each of the group's Raft logs, the number of committed entries already passed to this replica's `Merge`.
     entries_given_to_merge: BTreeMap<GroupId, usize>,
     /// The unanswered writes that were submitted to this replica.
@@ -94,7 +94,7 @@ struct World {
     replicas: Vec<Replica>,
     clients: Vec<Client>,
     /// When each write was begun, and when it was answered.
-    history: BTreeMap<WriteId, (usize, Option<usize>)>,
+    write_spans: BTreeMap<WriteId, (usize, Option<usize>)>,
     /// When each read was begun, and how many writes it saw.
     read_observations: Vec<(usize, usize)>,
     event_counts: EventCounts,
@@ -119,9 +119,10 @@ fn all_replicas_merge_what_the_specification_does() {
         let EventCounts { elections, snapshots_installed, .. } = events;
         let answered_early = events.writes_answered_before_apply;
         let event_counts = [elections, snapshots_installed, answered_early, reads];
-        let CoverageCounts { duplicates, timestamp_ties, lanes_added, lanes_removed } = coverage;
+        let CoverageCounts { retried_writes, timestamp_ties, lanes_added, lanes_removed } =
+            coverage;
         let seed_counts =
-            [event_counts, [duplicates, timestamp_ties, lanes_added, lanes_removed]].concat();
+            [event_counts, [retried_writes, timestamp_ties, lanes_added, lanes_removed]].concat();
         counts.iter_mut().zip(seed_counts).for_each(|(count, more)| *count += more);
     }
     println!("{counts:?}");
@@ -136,7 +137,7 @@ fn run_simulation(seed: u64) -> (EventCounts, CoverageCounts, usize) {
         world.random_step();
     }
     world.run_until_idle();
-    let logs = world.lanes.values().map(|logs| (logs.lane, logs.committed(logs.leader)));
+    let logs = world.lanes.values().map(|logs| (logs.lane_id, logs.committed(logs.leader)));
     let specified = reference_merge(&logs.collect(), &first);
     for (node, replica) in world.replicas.iter().enumerate() {
         assert_eq!(replica.machine.applied_order, specified.order, "node {node}");
@@ -157,8 +158,8 @@ impl World {
         let first = Cut::first(lanes.keys().copied());
         let replica = |_| Replica {
             merge: Merge::new(CONFIG, first.clone()),
-            machine: Machine::default(),
-            latest_snapshot: (first.clone(), Machine::default()),
+            machine: StateMachine::default(),
+            latest_snapshot: (first.clone(), StateMachine::default()),
             entries_given_to_merge: BTreeMap::new(),
             pending_writes: Vec::new(),
             pending_reads: Vec::new(),
@@ -169,7 +170,7 @@ impl World {
             step_number: 0,
             replicas: (0..NODE_COUNT).map(replica).collect(),
             clients: (0..CLIENTS).map(|_| Client::default()).collect(),
-            history: BTreeMap::new(),
+            write_spans: BTreeMap::new(),
             read_observations: Vec::new(),
             event_counts: EventCounts::default(),
             lanes,
@@ -196,7 +197,7 @@ impl World {
             850..900 => self.submit_read(lane, node),
             900..950 => _ = self.append_empty_entry(lane),
             950..960 => self.send_leader_clock(lane, node),
-            960..970 => self.event_counts.elections += usize::from(self.logs(lane).elect(node)),
+            960..970 => self.event_counts.elections += usize::from(self.lane_log(lane).elect(node)),
             970..975 => self.replicas[node].clock_skew = self.random.i64(-100..100),
             975..983 => self.save_snapshot(node),
             983..988 => self.restart(node),
@@ -213,7 +214,7 @@ impl World {
         self.random.choice(self.lanes.keys().copied()).expect("there are lanes")
     }
 
-    fn logs(&mut self, lane: GroupId) -> &mut ReplicatedLog {
+    fn lane_log(&mut self, lane: GroupId) -> &mut ReplicatedLog {
         self.lanes.get_mut(&lane).expect("it was chosen of them")
     }
 
@@ -223,13 +224,13 @@ impl World {
 
     fn replicate(&mut self, lane: GroupId, to: usize, count: usize) {
         let now = self.clock(to);
-        for timestamp in self.logs(lane).replicate(to, count) {
+        for timestamp in self.lane_log(lane).replicate(to, count) {
             self.replicas[to].merge.appended(now, lane, timestamp);
         }
     }
 
     fn advance_commit(&mut self, lane: GroupId, node: usize) {
-        let logs = self.logs(lane);
+        let logs = self.lane_log(lane);
         logs.advance_commit();
         logs.announce_commit(node);
     }
@@ -263,23 +264,23 @@ impl World {
 
     /// Appends an entry to the Raft log `lane` at its leader, unless admission control (`Merge::admit`) rejects it.
     fn append_entry(&mut self, lane: GroupId, content: Content) -> Option<(usize, (Term, Index))> {
-        let leader = self.logs(lane).leader;
-        let (now, last) = (self.clock(leader), self.logs(lane).last_timestamp(leader));
+        let leader = self.lane_log(lane).leader;
+        let (now, last) = (self.clock(leader), self.lane_log(lane).last_timestamp(leader));
         let merge = &mut self.replicas[leader].merge;
         merge.admit(lane, 24).ok()?;
         let timestamp = merge.stamp(now, last);
         merge.appended(now, lane, timestamp);
-        Some((leader, self.logs(lane).append(content, timestamp)))
+        Some((leader, self.lane_log(lane).append(content, timestamp)))
     }
 
     /// Appends an empty entry to the lane, if other lanes are waiting for it.
     fn append_empty_entry(&mut self, lane: GroupId) -> bool {
-        let leader = self.logs(lane).leader;
-        let (now, last) = (self.clock(leader), self.logs(lane).last_timestamp(leader));
+        let leader = self.lane_log(lane).leader;
+        let (now, last) = (self.clock(leader), self.lane_log(lane).last_timestamp(leader));
         let merge = &mut self.replicas[leader].merge;
         let Some(wanted) = merge.wanted(lane, last) else { return false };
         merge.appended(now, lane, wanted);
-        self.logs(lane).append(Content::Nothing, wanted);
+        self.lane_log(lane).append(Content::Nothing, wanted);
         true
     }
 
@@ -290,7 +291,7 @@ impl World {
         if !submitter.is_waiting {
             submitter.is_waiting = true;
             submitter.sequence += u64::from(submitter.session > Index(0));
-            self.history.insert((client, submitter.sequence), (self.step_number, None));
+            self.write_spans.insert((client, submitter.sequence), (self.step_number, None));
         }
         let (write_id, session) = ((client, submitter.sequence), submitter.session);
         let (lane, has_result) = (self.random_lane(), write_id.1 == 0 || self.random.bool());
@@ -319,7 +320,7 @@ impl World {
         let is_fixed = |write: &mut PendingWrite| {
             let PendingWrite { lane, position, has_result, .. } = *write;
             let fixed = position.1 <= merge.fixed_index(lane);
-            !has_result && fixed && lanes[&lane].has_committed(node, position)
+            !has_result && fixed && lanes[&lane].is_entry_committed(node, position)
         };
         let fixed: Vec<_> = pending_writes.extract_if(.., is_fixed).collect();
         let early = |it: &&PendingWrite| !machine.applied_order.contains(&(it.lane, it.position.1));
@@ -336,7 +337,7 @@ impl World {
             if write.1 == 0 {
                 client.session = index;
             }
-            self.history.insert(write, (self.history[&write].0, Some(self.step_number)));
+            self.write_spans.insert(write, (self.write_spans[&write].0, Some(self.step_number)));
         }
     }
 
@@ -362,8 +363,8 @@ impl World {
     }
 
     fn send_leader_clock(&mut self, lane: GroupId, to: usize) {
-        let leader = self.logs(lane).leader;
-        let last = self.logs(lane).last_timestamp(leader);
+        let leader = self.lane_log(lane).leader;
+        let last = self.lane_log(lane).last_timestamp(leader);
         let theirs = self.replicas[leader].merge.stamp(self.clock(leader), last);
         let now = self.clock(to);
         self.replicas[to].merge.heard(now, lane, theirs);
@@ -434,11 +435,12 @@ impl World {
     fn check_history(&self, writes: &[WriteId]) {
         let positions = writes.iter().enumerate().map(|(position, &write)| (write, position));
         let positions: BTreeMap<WriteId, usize> = positions.collect();
-        for (write, (_, answered)) in self.history.iter().filter(|(write, _)| write.1 > 0) {
+        for (write, (_, answered)) in self.write_spans.iter().filter(|(write, _)| write.1 > 0) {
             let Some(answered) = answered else { continue };
             let position = positions.get(write).copied();
             let position = position.unwrap_or_else(|| panic!("{write:?} was answered and is lost"));
-            let later_writes = self.history.iter().filter(|(_, (started, _))| started > answered);
+            let later_writes =
+                self.write_spans.iter().filter(|(_, (started, _))| started > answered);
             for (later, (started, _)) in later_writes {
                 let before = positions.get(later).is_some_and(|&later| later < position);
                 assert!(

@@ -43,7 +43,7 @@ pub(super) struct ExpectedMerge {
 /// Counts of the edge cases that the test must cover: retried writes, equal timestamps, added and removed lanes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct CoverageCounts {
-    pub(super) duplicates: usize,
+    pub(super) retried_writes: usize,
     /// How often a command entry has the same timestamp as the entry merged before it, from another Raft log.
     pub(super) timestamp_ties: usize,
     pub(super) lanes_added: usize,
@@ -78,7 +78,7 @@ pub(super) fn reference_merge(
                 if write_id.1 > 0 && known.insert(write_id) {
                     specified.writes.push(write_id);
                 } else {
-                    coverage_counts.duplicates += usize::from(write_id.1 > 0);
+                    coverage_counts.retried_writes += usize::from(write_id.1 > 0);
                 }
             }
             Content::AddLane(new) if Some(*new) > newest => {

@@ -11,10 +11,10 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 0,
         alert_after: Some("2m"),
-        condition: "A transaction across groups has locked keys for over 30 s, so commands on them fail",
+        description: "A transaction across groups has locked keys for over 30 s, so commands on them fail",
         remedy: "The transaction is very large, or another of its groups is down. Bring that group back, and the keys are freed.",
         check: Check::PerCore(|_, core| {
-            let millis = core.meters.txn_stats.oldest_prepare_ms;
+            let millis = core.meters.txn_stats.oldest_prepare_age_ms;
             (millis > 30_000)
                 .then(|| format!("has a slot that a transaction has held for {} s", millis / 1_000))
         }),
@@ -24,9 +24,9 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 0,
         alert_after: Some("5m"),
-        condition: "100 commands in a minute got `Overloaded` or `TRYAGAIN`",
+        description: "100 commands in a minute got `Overloaded` or `TRYAGAIN`",
         remedy: "Keep fewer commands in flight, or add capacity.",
-        check: Check::CounterRate(100, "commands told to retry later", |it| {
+        check: Check::CountPerMinute(100, "commands told to retry later", |it| {
             it.command_stats.error_count_by_name("overloaded")
                 + it.command_stats.error_count_by_name("TRYAGAIN")
         }),
@@ -36,25 +36,25 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 4,
         alert_after: Some("5m"),
-        condition: "Over 10% of the commands in a minute failed, and at least 20",
+        description: "Over 10% of the commands in a minute failed, and at least 20",
         remedy: "Look up the error, and check the application.",
-        check: Check::Node(failing_commands),
+        check: Check::Node(check_error_rate),
     },
     Rule {
         name: "commands_slow",
         severity: Warning,
         grace_s: 10,
         alert_after: Some("5m"),
-        condition: "Over 10% of 20 or more commands in a minute took over 500 ms",
+        description: "Over 10% of 20 or more commands in a minute took over 500 ms",
         remedy: "Check log write times, round trips and core load.",
-        check: Check::Node(slow_commands),
+        check: Check::Node(check_command_latency),
     },
     Rule {
         name: "sessions_high",
         severity: Warning,
         grace_s: 0,
         alert_after: Some("5m"),
-        condition: "A group holds 90% of the native sessions it may",
+        description: "A group holds 90% of the native sessions it may",
         remedy: "Reuse clients, and close them when done.",
         check: Check::PerLeaderReplica(|_, it| {
             (it.sessions >= SESSIONS_MAX as u64 * 9 / 10)
@@ -66,10 +66,10 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 0,
         alert_after: Some("5m"),
-        condition: "A client was closed for its buffers within the last minute",
+        description: "A client was closed for its buffers within the last minute",
         remedy: "Make clients read their replies, or raise `--memory`.",
-        check: Check::CounterRate(1, "clients closed for oversized buffers", |it| {
-            it.report.sum(|core| core.meters.dropped_clients)
+        check: Check::CountPerMinute(1, "clients closed for oversized buffers", |it| {
+            it.report.sum(|core| core.meters.overflowed_clients)
         }),
     },
     Rule {
@@ -77,26 +77,26 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 0,
         alert_after: Some("10m"),
-        condition: "10 connections in a minute sent malformed frames or were refused",
+        description: "10 connections in a minute sent malformed frames or were refused",
         remedy: "The log names their addresses. Check ports and cluster names.",
-        check: Check::CounterRate(10, "malformed or refused connections", |it| {
+        check: Check::CountPerMinute(10, "malformed or refused connections", |it| {
             it.report.sum(|core| core.meters.protocol_errors)
         }),
     },
 ];
 
-fn failing_commands(RuleInput { node, last_minute, .. }: &RuleInput<'_>) -> Option<String> {
+fn check_error_rate(RuleInput { node, last_minute, .. }: &RuleInput<'_>) -> Option<String> {
     let errors = last_minute.increase(|it| it.command_stats.error_count());
     if errors < 20 || errors <= last_minute.increase(|it| it.command_stats.command_count()) / 10 {
         return None;
     }
-    let names = last_minute.to.command_stats.errors.keys();
+    let names = last_minute.to.command_stats.application_errors.keys();
     let name = names
         .max_by_key(|name| last_minute.increase(|it| it.command_stats.error_count_by_name(name)))?;
     Some(format!("{errors} commands failed on {node} in the last minute, most often with {name}"))
 }
 
-fn slow_commands(RuleInput { node, last_minute, .. }: &RuleInput<'_>) -> Option<String> {
+fn check_command_latency(RuleInput { node, last_minute, .. }: &RuleInput<'_>) -> Option<String> {
     let durations = last_minute.command_durations();
     let millis = durations.percentile(90).filter(|_| durations.count() >= 20)?.0 / 1_000;
     (millis > 500).then(|| format!("a tenth of the commands on {node} take over {millis} ms"))

@@ -22,16 +22,16 @@ pub(super) const RULES: &[Rule] = &[
         severity: Notice,
         grace_s: 4,
         alert_after: Some("5m"),
-        condition: "A new cluster is adopting its version",
+        description: "A new cluster is adopting its version",
         remedy: "Wait a moment.",
-        check: Check::Readiness(check_version_change),
+        check: Check::Readiness(check_initial_version),
     },
     Rule {
         name: "commit_stalled",
         severity: Critical,
         grace_s: 6,
         alert_after: Some("30s"),
-        condition: "A leader has new entries and commits none",
+        description: "A leader has new entries and commits none",
         remedy: "Check the disks and links of the members.",
         check: Check::PerLeaderReplica(|facts, now| {
             let before = facts.last_interval.from.report.replica(now.group)?;
@@ -46,7 +46,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 0,
         alert_after: Some("5m"),
-        condition: "A group's term rose by five within a minute",
+        description: "A group's term rose by five within a minute",
         remedy: "Look for stalls, slow disks and packet loss.",
         check: Check::WholeCluster(frequent_elections),
     },
@@ -55,9 +55,9 @@ pub(super) const RULES: &[Rule] = &[
         severity: Critical,
         grace_s: 0,
         alert_after: Some("0s"),
-        condition: "Replicas were found to differ within the last minute",
+        description: "Replicas were found to differ within the last minute",
         remedy: "Find the differing node in the logs and test its RAM.",
-        check: Check::CounterRate(1, "state mismatches between replicas", |it| {
+        check: Check::CountPerMinute(1, "state mismatches between replicas", |it| {
             it.report.sum(|core| core.status.divergences)
         }),
     },
@@ -66,7 +66,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Critical,
         grace_s: 0,
         alert_after: Some("1m"),
-        condition: "A group serves nothing until all groups are reconciled after recover-quorum",
+        description: "A group serves nothing until all groups are reconciled after recover-quorum",
         remedy: "Start or recover g0 and the groups that the log of its leader names.",
         check: Check::PerReplica(|it| {
             it.recovering.then(|| format!("{} waits for the other groups", it.group))
@@ -77,7 +77,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 0,
         alert_after: Some("5m"),
-        condition: "A replica serves nothing until it has the leader's state",
+        description: "A replica serves nothing until it has the leader's state",
         remedy: "If this lasts, the log of the node says why.",
         check: Check::PerReplica(|it| {
             it.quarantined.then(|| format!("its replica of {} is quarantined", it.group))
@@ -88,7 +88,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 4,
         alert_after: Some("15m"),
-        condition: "A replica may have lost data and counts in no majority",
+        description: "A replica may have lost data and counts in no majority",
         remedy: "Keep the other members up until they have repaired it. If a majority is in doubt, see Lost majority in the recovery manual.",
         check: Check::PerReplica(|it| {
             let lost = match it.doubt? {
@@ -104,7 +104,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Critical,
         grace_s: 4,
         alert_after: Some("1m"),
-        condition: "A group has waited over 3 seconds for one of its lanes",
+        description: "A group has waited over 3 seconds for one of its lanes",
         remedy: "Check the node that leads the lane, and its links.",
         check: Check::PerReplica(|replica| {
             let slowest = replica.lanes.iter().max_by_key(|lane| lane.lag_us)?;
@@ -118,7 +118,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Notice,
         grace_s: 2,
         alert_after: Some("1h"),
-        condition: "A group's voters are not those of the shard map",
+        description: "A group's voters are not those of the shard map",
         remedy: "If this lasts, check that the new members are up and have room.",
         check: Check::GroupMembership(check_member_change),
     },
@@ -127,7 +127,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 2,
         alert_after: Some("15m"),
-        condition: "A leader cannot reach a member of its group",
+        description: "A leader cannot reach a member of its group",
         remedy: "Bring the node back. `sunstar ctl plan` says when it is replaced.",
         check: Check::GroupMembership(|group| {
             check_members(group, |it| (!it.up).then(|| "is down".to_owned()))
@@ -138,7 +138,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 6,
         alert_after: Some("10m"),
-        condition: "A reachable member lacks over 1,000 entries",
+        description: "A reachable member lacks over 1,000 entries",
         remedy: "Check its disk, load and network.",
         check: Check::GroupMembership(|group| {
             check_members(group, |it| {
@@ -151,7 +151,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 2,
         alert_after: Some("15m"),
-        condition: "A group has fewer replicas than are set, although there are nodes for more",
+        description: "A group has fewer replicas than are set, although there are nodes for more",
         remedy: "Add a replica.",
         check: Check::GroupMembership(missing_replicas),
     },
@@ -160,7 +160,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 30,
         alert_after: Some("10m"),
-        condition: "None of a group's slots in transit has finished moving",
+        description: "None of a group's slots in transit has finished moving",
         remedy: "Check that both groups have leaders and the new owner has room.",
         check: Check::PerLeaderReplica(|facts, now| {
             let before = facts.last_interval.from.report.replica(now.group)?;
@@ -179,7 +179,7 @@ pub const MAJORITY_DOWN: Rule = Rule {
     severity: Critical,
     grace_s: 4,
     alert_after: Some("30s"),
-    condition: "No majority of a group's intended members is reachable",
+    description: "No majority of a group's intended members is reachable",
     remedy: "Bring the nodes back. `sunstar ctl gather --force` takes back slots that the group has not \
              received yet. The last resort is `sunstar recover-quorum`.",
     check: Check::WholeCluster(lost_majorities),
@@ -191,7 +191,7 @@ pub const AWAITING_MEMBERS: Rule = Rule {
     severity: Critical,
     grace_s: 4,
     alert_after: Some("5m"),
-    condition: "An empty replica waits to meet the other members",
+    description: "An empty replica waits to meet the other members",
     remedy: "Start all initial nodes, or replace this node if it lost its disk.",
     check: Check::Readiness(|report| leaderless_replicas(report, true)),
 };
@@ -202,7 +202,7 @@ pub const NO_LEADER: Rule = Rule {
     severity: Critical,
     grace_s: 4,
     alert_after: Some("30s"),
-    condition: "A replica knows no leader",
+    description: "A replica knows no leader",
     remedy: "Make sure that most members run and reach each other.",
     check: Check::Readiness(missing_leaders),
 };
@@ -213,7 +213,7 @@ pub const CATCHING_UP: Rule = Rule {
     severity: Warning,
     grace_s: 2,
     alert_after: Some("15m"),
-    condition: "After its start, the node applies its log and what it has missed",
+    description: "After its start, the node applies its log and what it has missed",
     remedy: "Wait, and restart no other node meanwhile.",
     check: Check::Readiness(check_catching_up),
 };
@@ -224,7 +224,7 @@ pub const SLOTS_MOVING: Rule = Rule {
     severity: Notice,
     grace_s: 0,
     alert_after: Some("6h"),
-    condition: "A group has slots in transit",
+    description: "A group has slots in transit",
     remedy: "Follow the progress with `sunstar ctl shards`.",
     check: Check::PerLeaderReplica(|_, replica| migration_message(replica)),
 };
@@ -234,7 +234,7 @@ pub const SLOTS_MOVING: Rule = Rule {
 /// A starting cluster is exempt: it has lost nothing, and must not be advised to force a quorum. The readiness rules
 /// report what it is waiting for.
 fn lost_majorities(RuleInput { report, .. }: &RuleInput<'_>) -> Violations {
-    if report.needed_replicas().any(is_empty_awaiting_members) {
+    if report.replicas_for_readiness().any(is_empty_awaiting_members) {
         return Vec::new();
     }
     let is_starting =
@@ -251,7 +251,7 @@ fn lost_majorities(RuleInput { report, .. }: &RuleInput<'_>) -> Violations {
     };
     // A group that owns no slots may still store slots that are migrating away.
     let owners = report.map.owning_groups();
-    let slots_move = report.needed_replicas().any(|it| it.arriving + it.leaving > 0);
+    let slots_move = report.replicas_for_readiness().any(|it| it.arriving + it.leaving > 0);
     let is_needed = |it: &&GroupInfo| {
         it.id == META || owners.binary_search(&it.id).is_ok() || slots_move && it.id.lane() == 0
     };
@@ -263,7 +263,8 @@ fn is_empty_awaiting_members(replica: &GroupStatus) -> bool {
 }
 
 fn leaderless_replicas(report: &NodeReport, is_empty: bool) -> Violations {
-    let replicas = report.needed_replicas().filter(|it| is_empty_awaiting_members(it) == is_empty);
+    let replicas =
+        report.replicas_for_readiness().filter(|it| is_empty_awaiting_members(it) == is_empty);
     replicas.filter_map(|it| violation_for(it.group, it.unready_reason())).collect()
 }
 
@@ -308,7 +309,7 @@ fn check_catching_up(report: &NodeReport) -> Violations {
 
 /// Reports the groups of a new cluster that have not reached its cluster version yet, which makes the node unready.
 /// Later upgrades are ignored, because they would make all nodes unready at once.
-fn check_version_change(report: &NodeReport) -> Violations {
+fn check_initial_version(report: &NodeReport) -> Violations {
     let is_new = report.epoch == FIRST_EPOCH && report.replicas().all(|it| it.keys == 0);
     let version = report.version_at_hand;
     let check = |it: &GroupStatus| {
@@ -347,7 +348,7 @@ fn check_member_change(led: &LedGroup<'_>) -> Violations {
 
 fn missing_replicas(led: &LedGroup<'_>) -> Violations {
     let (group, actual, target) =
-        (led.members.group, led.target_members.len(), led.target_replicas);
+        (led.members.group, led.target_members.len(), led.target_replica_count);
     let message = || {
         format!(
             "{group} has {actual} of {target} replicas; `sunstar ctl group add {group} NODE` adds one"

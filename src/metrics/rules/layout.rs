@@ -14,7 +14,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Notice,
         grace_s: 4,
         alert_after: None,
-        condition: "A new cluster is gathering its empty slots",
+        description: "A new cluster is gathering its empty slots",
         remedy: "Wait a moment.",
         check: Check::Readiness(check_slot_consolidation),
     },
@@ -23,7 +23,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Notice,
         grace_s: 30,
         alert_after: None,
-        condition: "A quarter of the commands in a minute crossed groups, at least 1,000, and fewer groups could hold the keys",
+        description: "A quarter of the commands in a minute crossed groups, at least 1,000, and fewer groups could hold the keys",
         remedy: "Run `sunstar ctl gather`, which makes such work faster.",
         check: Check::Node(check_cross_group_load),
     },
@@ -36,7 +36,7 @@ fn check_slot_consolidation(report: &NodeReport) -> Violations {
     };
     let has_begun = report.map.layout == Layout::New && report.epoch == FIRST_EPOCH + 1;
     let is_consolidating =
-        report.awaits_gathering || has_begun && report.needed_replicas().any(moves);
+        report.awaits_gathering || has_begun && report.replicas_for_readiness().any(moves);
     // While a new cluster moves its slots into fewer groups, report a node as unready only if it has no keys.
     let waits = is_consolidating && report.replicas().all(|it| it.keys == 0);
     let message = || "the new cluster is gathering its slots".to_owned();
@@ -48,7 +48,7 @@ fn check_cross_group_load(
 ) -> Option<String> {
     let core_total = |core: &CoreReport| {
         let cross = &core.meters.txn_stats;
-        cross.committed + cross.reads + cross.cross_slot_ordered_commands
+        cross.committed + cross.lock_free_reads + cross.cross_slot_ordered_commands
     };
     let cross_group = last_minute.increase(|it| it.report.sum(core_total));
     if cross_group < 1_000

@@ -21,7 +21,7 @@ use sunstar_reactor::{GroupMembers, GroupStatus};
 
 pub use self::groups::{AWAITING_MEMBERS, CATCHING_UP, MAJORITY_DOWN, NO_LEADER, SLOTS_MOVING};
 pub(crate) use self::nodes::{
-    CORE_UNRESPONSIVE, check_redis_modes_agree, missing_report_problem, stalled_core,
+    CORE_UNRESPONSIVE, check_redis_modes_agree, missing_report_problem, unresponsive_core_finding,
 };
 pub use self::nodes::{
     DRAINED_NODE_DOWN, NODE_DOWN, NODE_REFUSED, NODE_REMOVED, drained_node_down_message,
@@ -43,7 +43,7 @@ pub struct Rule {
     /// How long a problem lasts before its alert fires, in the notation of Prometheus; none if there is no alert.
     pub alert_after: Option<&'static str>,
     /// A description of the condition that triggers the rule.
-    pub condition: &'static str,
+    pub description: &'static str,
     /// The suggested fix for operators.
     pub remedy: &'static str,
     check: Check,
@@ -81,7 +81,7 @@ pub struct LedGroup<'a> {
     /// The group's members according to the shard map, ascending.
     pub target_members: &'a [NodeId],
     /// The target replica count: the policy's, limited by the number of available nodes.
-    pub target_replicas: usize,
+    pub target_replica_count: usize,
 }
 
 /// The fields of a replica in `/status` that the rules need.
@@ -134,7 +134,7 @@ enum Check {
     PerLeaderReplica(fn(&RuleInput<'_>, &GroupStatus) -> Option<String>),
     GroupMembership(fn(&LedGroup<'_>) -> Violations),
     /// A check of a counter's increase over the last minute: `(threshold, event name, counter getter)`.
-    CounterRate(u64, &'static str, fn(&Sample) -> u64),
+    CountPerMinute(u64, &'static str, fn(&Sample) -> u64),
     /// A rule that fires when a core or node sends no status report. It has no check function.
     MissingReport,
     /// A rule that compares all nodes' summaries, so it runs only when an overview is requested.
@@ -157,7 +157,7 @@ pub fn all_rules() -> impl Iterator<Item = &'static Rule> {
 }
 
 /// Applies the rules about a group's members.
-pub fn check_group(group: &LedGroup<'_>) -> Vec<Finding> {
+pub fn check_membership(group: &LedGroup<'_>) -> Vec<Finding> {
     let apply = |rule: &Rule| match rule.check {
         Check::GroupMembership(check) => rule.to_findings(check(group)),
         _ => Vec::new(),
@@ -174,7 +174,7 @@ pub fn check_replica(node: NodeId, replica: &ReplicaHealthFields<'_>) -> Vec<Fin
     all_rules().flat_map(apply).collect()
 }
 
-/// Whether [`check_group`] applies the rule with this name.
+/// Whether [`check_membership`] applies the rule with this name.
 pub fn is_membership_rule(name: &str) -> bool {
     all_rules().any(|rule| rule.name == name && matches!(rule.check, Check::GroupMembership(_)))
 }
@@ -248,7 +248,7 @@ impl Rule {
             Check::GroupMembership(check) => {
                 self.to_findings(led_groups(report).flat_map(|it| check(&it)))
             }
-            Check::CounterRate(min, event, counter) => {
+            Check::CountPerMinute(min, event, counter) => {
                 let count = input.last_minute.increase(counter);
                 let message = || format!("{node}: {event} in the last minute: {count}");
                 self.to_findings(violation_for(node, (count >= min).then(message)))
@@ -311,10 +311,10 @@ fn led_groups(report: &NodeReport) -> impl Iterator<Item = LedGroup<'_>> {
         report.cluster_version().is_some_and(|it| ClusterVersion(it).rules().has_policy());
     let default = if has_policy { 1 } else { DEFAULT_REPLICAS };
     let wanted = report.outlook.as_ref().map_or(default, |it| it.policy.replicas.into());
-    let target_replicas = wanted.min(report.map.nodes.len() - report.map.draining.len());
+    let target_replica_count = wanted.min(report.map.nodes.len() - report.map.draining.len());
     report.led_groups().filter_map(move |(members, _)| {
         let target_members = &report.map.group(members.group)?.members;
-        Some(LedGroup { members, target_members, target_replicas })
+        Some(LedGroup { members, target_members, target_replica_count })
     })
 }
 

@@ -21,7 +21,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 0,
         alert_after: Some("5m"),
-        condition: "Another node was lost three times within a minute",
+        description: "Another node was lost three times within a minute",
         remedy: "Look for crashes in its log, and for packet loss.",
         check: Check::PerPeer(|facts, peer| {
             let losses = facts
@@ -36,7 +36,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 10,
         alert_after: Some("5m"),
-        condition: "A round trip to another node takes over 400 ms",
+        description: "A round trip to another node takes over 400 ms",
         remedy: "Check the network and the load of both nodes.",
         check: Check::PerPeer(|facts, peer| {
             let (from, to, millis) = (facts.node, peer.node, peer.round_trip?.0 / 1_000);
@@ -48,7 +48,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 0,
         alert_after: Some("5m"),
-        condition: "A node's clock is over 500 ms from the median",
+        description: "A node's clock is over 500 ms from the median",
         remedy: "Check its time synchronisation.",
         check: Check::WholeCluster(skewed_clocks),
     },
@@ -57,7 +57,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Critical,
         grace_s: 0,
         alert_after: Some("1m"),
-        condition: "Another node is up, but commands cannot be forwarded to its client address",
+        description: "Another node is up, but commands cannot be forwarded to its client address",
         remedy: "Check its `--client-addr` and `--join-as`, its limit on clients, and the network to that port.",
         check: Check::PerPeer(|RuleInput { report, .. }, &PeerReport { node, up, watched, .. }| {
             let fails =
@@ -73,7 +73,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 0,
         alert_after: Some("15m"),
-        condition: "Another node has no `--resp-addr`, so others stand in for it with cluster clients",
+        description: "Another node has no `--resp-addr`, so others stand in for it with cluster clients",
         remedy: "Restart it with `--resp-addr`.",
         check: Check::PerPeer(|facts, peer| {
             let lacks = facts.report.redirects_redis && peer.up && !peer.serves_redis;
@@ -88,7 +88,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Notice,
         grace_s: 0,
         alert_after: Some("1d"),
-        condition: "The node is marked as draining",
+        description: "The node is marked as draining",
         remedy: "Finish with `sunstar ctl decommission` or `sunstar ctl undrain`.",
         check: Check::Node(|it| {
             it.report.map.draining.contains(&it.node).then(|| format!("{} is draining", it.node))
@@ -99,18 +99,19 @@ pub(super) const RULES: &[Rule] = &[
         severity: Notice,
         grace_s: 10,
         alert_after: Some("7d"),
-        condition: "The cluster version is older than this program supports, or newer than another node does",
+        description: "The cluster version is older than this program supports, or newer than another node does",
         remedy: "Upgrade all nodes, remove `--cluster-version-max`, and start or decommission those that are down.",
-        check: Check::Node(pending_upgrade),
+        check: Check::Node(check_pending_upgrade),
     },
     NODE_NOT_REPORTING,
 ];
 
 /// Reports if the nodes do not all use the newest cluster version, and what prevents that.
-fn pending_upgrade(input: &RuleInput<'_>) -> Option<String> {
+fn check_pending_upgrade(input: &RuleInput<'_>) -> Option<String> {
     let (report, known) = (input.report, ClusterVersion::NEWEST.0);
     // The cluster version in use is known only once every replica has applied its log.
-    let is_known = report.needed_replicas().all(|it| it.leader.is_some() && it.catching_up == 0);
+    let is_known =
+        report.replicas_for_readiness().all(|it| it.leader.is_some() && it.catching_up == 0);
     let used = report.cluster_version().filter(|_| is_known)?;
     let peers = |predicate: &dyn Fn(&PeerReport) -> bool| {
         let nodes: Vec<_> =
@@ -141,7 +142,7 @@ pub const NODE_REMOVED: Rule = Rule {
     severity: Warning,
     grace_s: 0,
     alert_after: Some("10m"),
-    condition: "The node runs although it was removed from the cluster",
+    description: "The node runs although it was removed from the cluster",
     remedy: "Stop it and remove it from `--admin-addr` and the scrape targets.",
     check: Check::Readiness(|it| {
         let message = || format!("{} {REMOVED_MESSAGE}", it.node);
@@ -155,7 +156,7 @@ pub const NODE_REFUSED: Rule = Rule {
     severity: Warning,
     grace_s: 0,
     alert_after: Some("1m"),
-    condition: "A node connects with another data directory than it had",
+    description: "A node connects with another data directory than it had",
     remedy: "Mount its disk, or replace the node if the data is lost.",
     check: Check::WholeCluster(refused_nodes),
 };
@@ -166,7 +167,7 @@ pub const NODE_DOWN: Rule = Rule {
     severity: Warning,
     grace_s: 2,
     alert_after: Some("1m"),
-    condition: "Another node is unreachable",
+    description: "Another node is unreachable",
     remedy: "Start it, or check the network to its peer port.",
     check: Check::PerPeer(|facts, peer| {
         let is_lost =
@@ -184,7 +185,7 @@ pub const DRAINED_NODE_DOWN: Rule = Rule {
     severity: Warning,
     grace_s: 2,
     alert_after: Some("1h"),
-    condition: "A node that was drained is unreachable",
+    description: "A node that was drained is unreachable",
     remedy: "No data depends on it. If it is gone for good, run `sunstar ctl decommission`.",
     check: Check::PerPeer(|facts, peer| {
         (!peer.up && is_drained(&facts.report.map, peer.node))
@@ -207,7 +208,7 @@ pub(crate) const CORE_UNRESPONSIVE: Rule = Rule {
     severity: Critical,
     grace_s: 4,
     alert_after: Some("30s"),
-    condition: "A core does not answer",
+    description: "A core does not answer",
     remedy: "Read the log of the node, and restart it.",
     check: Check::MissingReport,
 };
@@ -217,7 +218,7 @@ const NODE_NOT_REPORTING: Rule = Rule {
     severity: Notice,
     grace_s: 0,
     alert_after: None,
-    condition: "Another node is up but sends no figures for the status page",
+    description: "Another node is up but sends no figures for the status page",
     remedy: "Upgrade it, or give it an `--admin-addr`.",
     check: Check::MissingReport,
 };
@@ -229,7 +230,7 @@ const REDIS_MODES_DIFFER: Rule = Rule {
     severity: Notice,
     grace_s: 0,
     alert_after: None,
-    condition: "Some nodes have a listener for plain or for cluster clients that others lack. Only the page and `ctl health` show this",
+    description: "Some nodes have a listener for plain or for cluster clients that others lack. Only the page and `ctl health` show this",
     remedy: "Unless this is intended, restart the nodes with the same kinds of listener (`--resp-plain-addr`, `--resp-addr`, `--resp-forward`).",
     check: Check::CompareAllNodes,
 };
@@ -257,7 +258,7 @@ pub(crate) fn check_redis_modes_agree<'a>(
     Some(REDIS_MODES_DIFFER.new_problem(reporter, &odd[0].to_string(), &message))
 }
 
-pub(crate) fn stalled_core(node: NodeId) -> Finding {
+pub(crate) fn unresponsive_core_finding(node: NodeId) -> Finding {
     let message = format!("a core of {node} does not answer");
     Finding { rule: CORE_UNRESPONSIVE.name, subject: node.to_string(), message }
 }

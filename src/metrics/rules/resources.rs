@@ -4,7 +4,7 @@ use super::Severity::{Critical, Warning};
 use super::{Check, Rule, RuleInput, violation_for};
 use crate::sample::DiskSpace;
 
-const DISK_FULL: &str =
+const DISK_FULL_MESSAGE: &str =
     "the disk is full: writes are refused until there is room, which is noticed within a second";
 
 /// The approximate number of descriptors that a core needs besides its connections.
@@ -16,11 +16,14 @@ pub(super) const RULES: &[Rule] = &[
         severity: Critical,
         grace_s: 0,
         alert_after: Some("30s"),
-        condition: "The log cannot grow",
+        description: "The log cannot grow",
         remedy: "Free space on the volume of the data directory.",
         check: Check::Readiness(|report| {
             let is_full = report.cores.iter().any(|core| core.status.disk_full);
-            Vec::from_iter(violation_for(report.node, is_full.then(|| DISK_FULL.to_owned())))
+            Vec::from_iter(violation_for(
+                report.node,
+                is_full.then(|| DISK_FULL_MESSAGE.to_owned()),
+            ))
         }),
     },
     Rule {
@@ -28,7 +31,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 4,
         alert_after: Some("5m"),
-        condition: "Free space is under 5%, or under the state plus two segments per core",
+        description: "Free space is under 5%, or under the state plus two segments per core",
         remedy: "Free space or enlarge the volume.",
         check: Check::Node(check_disk_space),
     },
@@ -37,7 +40,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Critical,
         grace_s: 2,
         alert_after: Some("30s"),
-        condition: "A log write has been in flight for 5 seconds",
+        description: "A log write has been in flight for 5 seconds",
         remedy: "Check the device and the kernel log.",
         check: Check::PerCore(|_, core| {
             let seconds = core.meters.oldest_write_age.0 / 1_000_000;
@@ -49,7 +52,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 10,
         alert_after: Some("5m"),
-        condition: "The median of 10 or more log writes in a minute is over 100 ms",
+        description: "The median of 10 or more log writes in a minute is over 100 ms",
         remedy: "Check the device, its I/O limits and its other users.",
         check: Check::Node(|facts| {
             let writes = facts.last_minute.log_write_times();
@@ -62,7 +65,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Critical,
         grace_s: 0,
         alert_after: Some("30s"),
-        condition: "A node has used its `--memory`",
+        description: "A node has used its `--memory`",
         remedy: "Delete keys, raise `--memory` or add nodes.",
         check: Check::Node(|facts| {
             let node = facts.node;
@@ -76,10 +79,10 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 0,
         alert_after: Some("5m"),
-        condition: "A node has used 90% of its `--memory`",
+        description: "A node has used 90% of its `--memory`",
         remedy: "Delete keys, raise `--memory` or add nodes.",
         check: Check::Node(|facts| {
-            let (used, max) = memory_usage(facts);
+            let (used, max) = state_bytes_and_limit(facts);
             let percent = (used * 100).checked_div(max).filter(|_| !is_memory_full(facts))?;
             (percent >= 90).then(|| format!("{} has used {percent}% of its memory", facts.node))
         }),
@@ -89,7 +92,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Critical,
         grace_s: 0,
         alert_after: Some("30s"),
-        condition: "A replica applies nothing, because its node has no memory for the next entry",
+        description: "A replica applies nothing, because its node has no memory for the next entry",
         remedy: "Raise `--memory`, delete keys or move groups to other nodes.",
         check: Check::PerReplica(|it| {
             it.stalled.then(|| format!("its replica of {} waits for memory", it.group))
@@ -100,7 +103,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 0,
         alert_after: Some("5m"),
-        condition: "A core stalled for over a second three times within a minute",
+        description: "A core stalled for over a second three times within a minute",
         remedy: "Look for CPU throttling, swapping or a paused machine.",
         check: Check::PerCore(|facts, core| {
             let stalls = facts.last_minute.counter_increase_on_core(core, |it| it.stalls);
@@ -112,7 +115,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 10,
         alert_after: Some("15m"),
-        condition: "A core was over 90% busy during the last minute",
+        description: "A core was over 90% busy during the last minute",
         remedy: "Spread the load over more groups, cores or nodes.",
         check: Check::PerCore(|facts, core| {
             let percent = facts.last_minute.busy_percent(core);
@@ -124,7 +127,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 0,
         alert_after: Some("5m"),
-        condition: "Connections and files take about 75% of the descriptor limit",
+        description: "Connections and files take about 75% of the descriptor limit",
         remedy: "Raise the limit on open files, or look for leaked connections.",
         check: Check::Node(check_descriptors),
     },
@@ -150,12 +153,12 @@ fn check_descriptors(input: &RuleInput<'_>) -> Option<String> {
 }
 
 /// Returns the total bytes of the node's replica states, and its `--memory` limit.
-fn memory_usage(input: &RuleInput<'_>) -> (u64, u64) {
+fn state_bytes_and_limit(input: &RuleInput<'_>) -> (u64, u64) {
     let report = input.report;
     (report.sum(|core| core.status.state_bytes), report.sum(|core| core.status.memory_max))
 }
 
 fn is_memory_full(input: &RuleInput<'_>) -> bool {
-    let (used, max) = memory_usage(input);
+    let (used, max) = state_bytes_and_limit(input);
     used > max || input.report.cores.iter().any(|core| core.status.memory_full)
 }

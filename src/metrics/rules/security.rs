@@ -11,7 +11,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 0,
         alert_after: Some("10m"),
-        condition: "The node listens beyond loopback and requires no password",
+        description: "The node listens beyond loopback and requires no password",
         remedy: "Set a password, or enable protected mode.",
         check: Check::Node(|facts| {
             let message = || format!("{} serves other hosts without a password", facts.node);
@@ -23,7 +23,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Critical,
         grace_s: 0,
         alert_after: Some("0s"),
-        condition: "The node's certificate or one of its authorities has expired",
+        description: "The node's certificate or one of its authorities has expired",
         remedy: "Replace the certificate and send SIGHUP.",
         check: Check::Node(|facts| {
             (certificate_seconds_left(facts)? == 0)
@@ -35,7 +35,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 0,
         alert_after: Some("10m"),
-        condition: "The node's certificate or one of its authorities expires within 14 days",
+        description: "The node's certificate or one of its authorities expires within 14 days",
         remedy: "Replace the certificate and send SIGHUP.",
         check: Check::Node(|facts| {
             let (node, days) =
@@ -51,27 +51,29 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 0,
         alert_after: Some("5m"),
-        condition: "10 logins failed within a minute",
+        description: "10 logins failed within a minute",
         remedy: "Look for an outdated password, or for somebody guessing.",
-        check: Check::CounterRate(10, "failed logins", |it| it.report.security.failed_logins),
+        check: Check::CountPerMinute(10, "failed logins", |it| it.report.security.failed_logins),
     },
     Rule {
         name: "commands_denied",
         severity: Warning,
         grace_s: 0,
         alert_after: Some("5m"),
-        condition: "10 commands were denied within a minute",
+        description: "10 commands were denied within a minute",
         remedy: "Compare the user's rights with what the application does.",
-        check: Check::CounterRate(10, "commands denied", |it| it.report.security.denied_commands),
+        check: Check::CountPerMinute(10, "commands denied", |it| {
+            it.report.security.denied_commands
+        }),
     },
     Rule {
         name: "handshakes_failing",
         severity: Warning,
         grace_s: 0,
         alert_after: Some("5m"),
-        condition: "10 TLS handshakes failed within a minute",
+        description: "10 TLS handshakes failed within a minute",
         remedy: "Check the certificates and authorities on both sides.",
-        check: Check::CounterRate(10, "failed TLS handshakes", |it| {
+        check: Check::CountPerMinute(10, "failed TLS handshakes", |it| {
             it.report.security.failed_handshakes
         }),
     },

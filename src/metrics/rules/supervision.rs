@@ -4,7 +4,7 @@ use sunstar_placement::PlanStatus;
 
 use super::Severity::{Notice, Warning};
 use super::{Check, Rule, RuleInput, Violations, violation_for};
-use crate::supervision::zone_loss_text;
+use crate::supervision::zone_loss_summary;
 
 pub(super) const RULES: &[Rule] = &[
     Rule {
@@ -12,19 +12,19 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 10,
         alert_after: Some("30m"),
-        condition: "There are three zones or more, and a group of several replicas has no majority without one of them",
+        description: "There are three zones or more, and a group of several replicas has no majority without one of them",
         remedy: "See `sunstar ctl plan`. Give every zone a node that is up.",
-        check: Check::WholeCluster(|facts| check_master_status(facts, indispensable_zones)),
+        check: Check::WholeCluster(|facts| with_master_status(facts, indispensable_zones)),
     },
     Rule {
         name: "backup_missing",
         severity: Warning,
         grace_s: 0,
         alert_after: Some("5m"),
-        condition: "A scheduled backup has failed, or is late by half of its period and a minute; or `backup --follow` has added no cut for 30 seconds",
+        description: "A scheduled backup has failed, or is late by half of its period and a minute; or `backup --follow` has added no cut for 30 seconds",
         remedy: "See `sunstar ctl backups`. Check the location, or start the command again.",
         check: Check::WholeCluster(|facts| {
-            check_master_status(facts, |_, it| check_backup_problems(it))
+            with_master_status(facts, |_, it| check_backup_problems(it))
         }),
     },
     Rule {
@@ -32,10 +32,10 @@ pub(super) const RULES: &[Rule] = &[
         severity: Notice,
         grace_s: 0,
         alert_after: Some("1d"),
-        condition: "The cluster's own steps are paused",
+        description: "The cluster's own steps are paused",
         remedy: "Run `sunstar ctl plan --resume`.",
         check: Check::WholeCluster(|facts| {
-            check_master_status(facts, |_, it| {
+            with_master_status(facts, |_, it| {
                 let message = || "the cluster repairs and balances nothing".to_owned();
                 Vec::from_iter(violation_for("", it.policy.is_paused.then(message)))
             })
@@ -46,10 +46,10 @@ pub(super) const RULES: &[Rule] = &[
         severity: Notice,
         grace_s: 0,
         alert_after: Some("1d"),
-        condition: "A node is marked as away, and would not be replaced",
+        description: "A node is marked as away, and would not be replaced",
         remedy: "When its maintenance is over, run `sunstar ctl back`.",
         check: Check::WholeCluster(|facts| {
-            check_master_status(facts, |_, it| {
+            with_master_status(facts, |_, it| {
                 let away = it.policy.away.iter();
                 away.map(|node| (node.to_string(), format!("{node} is marked as away"))).collect()
             })
@@ -57,7 +57,7 @@ pub(super) const RULES: &[Rule] = &[
     },
 ];
 
-fn check_master_status(
+fn with_master_status(
     input: &RuleInput<'_>,
     check: fn(&RuleInput<'_>, &PlanStatus) -> Violations,
 ) -> Violations {
@@ -70,7 +70,7 @@ fn indispensable_zones(input: &RuleInput<'_>, plan_status: &PlanStatus) -> Viola
     let mut zones = plan_status.policy.zone_loss_impacts(&input.report.map, &[]);
     let can_be_mended = zones.len() >= 3 && plan_status.policy.replicas > 1;
     zones.retain(|zone| can_be_mended && !zone.stops.is_empty());
-    zones.iter().map(|zone| (zone.zone.clone(), zone_loss_text(zone))).collect()
+    zones.iter().map(|zone| (zone.zone.clone(), zone_loss_summary(zone))).collect()
 }
 
 fn check_backup_problems(plan_status: &PlanStatus) -> Violations {

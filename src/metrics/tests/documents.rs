@@ -69,14 +69,14 @@ fn metric_row(family: &MetricFamily) -> String {
 }
 
 fn rule_row(rule: &Rule) -> String {
-    let Rule { name, condition, grace_s, remedy, .. } = rule;
+    let Rule { name, description: condition, grace_s, remedy, .. } = rule;
     let (severity, after) = (rule.severity.name(), rule.alert_after.unwrap_or("never"));
     let unready = if rules::decides_readiness(name) { ", not ready" } else { "" };
     format!("| `{name}` | {severity}{unready} | {condition} | {grace_s}s | {after} | {remedy} |\n")
 }
 
 fn prometheus_alert(rule: &Rule) -> Option<String> {
-    let Rule { name, condition, remedy, .. } = rule;
+    let Rule { name, description: condition, remedy, .. } = rule;
     let title: String = name.split('_').map(|it| it[..1].to_uppercase() + &it[1..]).collect();
     let (severity, after) = (rule.severity.name(), rule.alert_after?);
     Some(format!(

@@ -24,11 +24,11 @@ fn overview_json(own: HealthDigest, peers: Vec<(PeerReport, Vec<u8>)>) -> Value 
     let survey = ClusterHealth {
         shard_master_status: None,
         node: NodeId(1),
-        cluster: ClusterId(7),
+        cluster_id: ClusterId(7),
         wall_time: WallTime(own.at_ms * 1_000),
         map: test_map(peers.len() as u64 + 1, 1),
         own_health_digest: Arc::new(own),
-        peers: peers.into_iter().map(|(peer, bytes)| (peer, Some(bytes.into()))).collect(),
+        peer_digests: peers.into_iter().map(|(peer, bytes)| (peer, Some(bytes.into()))).collect(),
         is_complete: true,
     };
     json!(survey.overview())
@@ -103,7 +103,7 @@ fn cross_group_load_is_shown_only_for_nodes_that_have_any() {
     let mut digests = run_monitor(3, |it, n| {
         let cross = &mut it.report.cores[0].meters.txn_stats;
         (cross.committed, cross.conflicts) = (100 * n, 6 * n);
-        (cross.slots_with_prepared_txns, cross.oldest_prepare_ms) = (4, 1_500);
+        (cross.slots_with_prepared_txns, cross.oldest_prepare_age_ms) = (4, 1_500);
     });
     let overview = overview_json(busy_digest(3), vec![(peer(2), digests.pop().unwrap().encode())]);
     assert_eq!(overview["nodes"][0]["load"].get("cross_group"), None);

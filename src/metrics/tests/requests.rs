@@ -48,9 +48,10 @@ fn commands_are_counted_once_by_name_and_outcome() {
 
     let mut report = healthy_report();
     report.cores[0].meters.native_commands = requests.command_stats().clone();
-    report.cores[0].meters.redis_commands.errors.insert("A\"\\\n".to_owned(), 1);
+    report.cores[0].meters.redis_commands.errors_by_code.insert("A\"\\\n".to_owned(), 1);
     let sample = Some(Sample::new(report, HostStats::default()));
-    let text = Scrape { sample, health_digest: Arc::default(), per_group_series: false }.encode();
+    let text =
+        Scrape { sample, health_digest: Arc::default(), has_per_group_series: false }.encode();
     let lines = text.lines().filter(|it| it.starts_with("sunstar_command") || it.contains("code="));
     let lines: Vec<_> = lines.filter(|it| !it.contains("le=") || it.contains("0.000512")).collect();
     expect![[r#"

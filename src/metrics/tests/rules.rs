@@ -7,7 +7,7 @@ use sunstar_reactor::{GroupStatus, LaneStatus};
 use super::{START_UNIX_SECS, healthy_report, peer, run_monitor, test_map};
 use crate::{HealthDigest, HealthMonitor, HostStats, PeerReport, Sample};
 
-fn violations(digest: &HealthDigest) -> Vec<&str> {
+fn violated_rules(digest: &HealthDigest) -> Vec<&str> {
     digest.problem_counts.keys().map(String::as_str).collect()
 }
 
@@ -60,15 +60,16 @@ fn rules_trigger_at_their_thresholds() {
             first_replica(it).arriving = (100 - n * rate).try_into().unwrap();
         }),
         ("slot_held", 30_000, 30_500, |it, _, millis| {
-            it.report.cores[0].meters.txn_stats.oldest_prepare_ms = millis;
+            it.report.cores[0].meters.txn_stats.oldest_prepare_age_ms = millis;
         }),
         ("logins_failing", 9, 10, |it, n, count| it.report.security.failed_logins = n.min(count)),
         ("certificate_expiring", 15 * 86_400, 14 * 86_400, expires),
         ("certificate_expired", 100, 10, expires),
     ];
     for (rule, good, bad, change) in cases {
-        let applies =
-            |value| violations(&run_monitor(20, |it, n| change(it, n, value))[19]).contains(&rule);
+        let applies = |value| {
+            violated_rules(&run_monitor(20, |it, n| change(it, n, value))[19]).contains(&rule)
+        };
         assert_eq!((applies(good), applies(bad)), (false, true), "{rule}");
     }
 }
@@ -82,7 +83,7 @@ fn drained_down_node_gets_no_advice_to_start_it() {
             it.report.map = map.into();
             it.report.peers.push(PeerReport { up: false, ..peer(4) });
         });
-        violations(&digests[4]).concat()
+        violated_rules(&digests[4]).concat()
     };
     assert_eq!([false, true].map(problems), ["node_down", "drained_node_down"]);
 }
@@ -104,7 +105,7 @@ fn a_group_without_a_majority_matters_only_while_it_holds_slots() {
             let idle = GroupStatus { group: GroupId(2), slots, catching_up, ..Default::default() };
             it.report.cores[0].status.groups.push(idle);
         });
-        ["no_leader", "majority_down"].map(|rule| violations(&digests[4]).contains(&rule))
+        ["no_leader", "majority_down"].map(|rule| violated_rules(&digests[4]).contains(&rule))
     };
     assert_eq!(problems(0, 0, 0, false), [false; 2]);
     assert_eq!(problems(0, 9, 0, false), [false; 2], "the replica has missed the move");
@@ -127,7 +128,7 @@ fn spare_node_is_unready_if_it_reaches_only_another_spare() {
                 (2..=5).map(|id| PeerReport { up: id >= first_up, ..peer(id) }).collect();
             it.report.cores[0].status.groups.clear();
         });
-        violations(&digests[4]).contains(&"no_leader")
+        violated_rules(&digests[4]).contains(&"no_leader")
     };
     assert_eq!([2, 5].map(is_unready), [false, true]);
 }
@@ -142,7 +143,7 @@ fn single_long_stall_is_recorded_but_triggers_no_health_rule() {
         (it.report.peers[0].up, it.report.peers[0].losses) = (n != 5, has_stalled);
         first_replica(it).leader.take_if(|_| n == 5);
     });
-    assert_eq!(digests.iter().flat_map(violations).next(), None);
+    assert_eq!(digests.iter().flat_map(violated_rules).next(), None);
     assert!(digests[49].events.iter().any(|event| event.text.contains("stalled")));
 }
 
@@ -172,7 +173,8 @@ fn thousands_of_problems_are_counted_and_a_few_are_listed() {
 #[test]
 fn a_silent_core_is_a_problem_until_it_answers() {
     let mut monitor = HealthMonitor::new(NodeId(1));
-    let mut observe = |sample| violations(&monitor.observe(Time(0), WallTime(0), sample)).concat();
+    let mut observe =
+        |sample| violated_rules(&monitor.observe(Time(0), WallTime(0), sample)).concat();
     assert_eq!([None, None, None].map(&mut observe), ["", "", "core_unresponsive"]);
     assert_eq!(observe(Some(Sample::new(healthy_report(), HostStats::default()))), "");
 }
@@ -181,7 +183,7 @@ fn a_silent_core_is_a_problem_until_it_answers() {
 fn removed_node_does_not_report_missing_leaders() {
     let digests =
         run_monitor(5, |it, _| (it.report.removed, first_replica(it).leader) = (true, None));
-    assert_eq!(violations(&digests[4]), ["node_removed"]);
+    assert_eq!(violated_rules(&digests[4]), ["node_removed"]);
 }
 
 #[test]

@@ -11,7 +11,7 @@ pub struct NewCluster {
     /// The cluster's initial nodes.
     pub nodes: Vec<NodeInfo>,
     /// The number of groups.
-    pub groups: u32,
+    pub group_count: u32,
     /// The random half of the cluster ID. With `None`, the ID follows from the settings alone, as in older releases, so
     /// that a downgrade stays possible.
     pub random_id_bits: Option<u32>,
@@ -26,7 +26,7 @@ pub struct StartupClusterInfo {
     /// The settings for creating the cluster, with their hash computed for its actual number of Raft logs per group.
     pub founding_config: FoundingConfig,
     /// The number of initial groups; 0 if this data directory must bootstrap none of them.
-    pub groups: u32,
+    pub initial_group_count: u32,
     /// The map to start with.
     pub shard_map: ShardMap,
 }
@@ -39,27 +39,28 @@ impl Bootstrap {
     pub fn cluster_for_start_mode<E: ToString>(
         &self,
         origin: StartMode,
-        NewCluster { nodes, groups, random_id_bits }: NewCluster,
+        NewCluster { nodes, group_count: groups, random_id_bits }: NewCluster,
         decode: impl FnOnce(&[u8]) -> Result<ShardMap, E>,
     ) -> Result<StartupClusterInfo, String> {
-        let founders = self.founding_config.founders;
+        let founders = self.founding_config.config_hash;
         let cluster = match origin {
             StartMode::Founder if let Some(bits) = random_id_bits => {
                 founders.random_id(groups, bits)
             }
-            StartMode::Founder => founders.derived_id(groups),
-            StartMode::FirstStart(cluster) | StartMode::Member(cluster, _) => cluster,
+            StartMode::Founder => founders.derived_cluster_id(groups),
+            StartMode::FirstStart(cluster) | StartMode::Rejoin(cluster, _) => cluster,
         };
         let began = self.parameters_of(cluster).expect("only a cluster that fits is chosen");
-        let groups = if matches!(origin, StartMode::Member(..)) { 0 } else { began.groups };
-        let shard_map = if let StartMode::Member(_, Some(bytes)) = origin {
+        let groups = if matches!(origin, StartMode::Rejoin(..)) { 0 } else { began.group_count };
+        let shard_map = if let StartMode::Rejoin(_, Some(bytes)) = origin {
             decode(&bytes).map_err(|error| error.to_string())?
         } else {
             let shard_map =
-                ShardMap::initial(nodes, began.groups).map_err(|error| error.to_string())?;
-            shard_map.with_lanes(began.lanes).map_err(|error| error.to_string())?
+                ShardMap::initial(nodes, began.group_count).map_err(|error| error.to_string())?;
+            shard_map.with_lanes(began.lane_count).map_err(|error| error.to_string())?
         };
-        let founding_config = FoundingConfig { founders: began.founders, ..self.founding_config };
-        Ok(StartupClusterInfo { cluster, founding_config, groups, shard_map })
+        let founding_config =
+            FoundingConfig { config_hash: began.config_hash, ..self.founding_config };
+        Ok(StartupClusterInfo { cluster, founding_config, initial_group_count: groups, shard_map })
     }
 }

@@ -7,8 +7,8 @@ use super::*;
 const SECOND: Micros = Micros::from_secs(1);
 const N1: NodeId = NodeId(1);
 
-fn founders(count: u64) -> FoundingConfigHash {
-    lane_counts(count).founders(1).unwrap()
+fn config_hash(count: u64) -> FoundingConfigHash {
+    lane_counts(count).config_hash_for(1).unwrap()
 }
 
 fn lane_counts(count: u64) -> PossibleLaneCounts {
@@ -19,7 +19,7 @@ fn lane_counts(count: u64) -> PossibleLaneCounts {
 /// Creates a node with an empty data directory, as one of `count` initial nodes.
 fn new_node(node: NodeId, count: u64, state: InitialState, now: Time) -> Bootstrap {
     let listed = (1..=count).map(|id| (NodeId(id), format!("n{id}")));
-    let founding = FoundingConfig { founders: founders(count), groups: None, state };
+    let founding = FoundingConfig { config_hash: config_hash(count), group_count: None, state };
     Bootstrap::new(now, node, listed, founding, lane_counts(count), SECOND)
 }
 
@@ -58,9 +58,9 @@ fn a_pause_does_not_count_towards_the_wait_for_peers() {
 
 #[test]
 fn an_older_peer_prevents_founding_but_a_foreign_node_does_not() {
-    for (founders, origin) in [(founders(1), None), (founders(2), Some(StartMode::Founder))] {
+    for (founders, origin) in [(config_hash(1), None), (config_hash(2), Some(StartMode::Founder))] {
         let mut node = new_node(N1, 1, InitialState::Auto, Time(0));
-        let cluster = founders.derived_id(4);
+        let cluster = founders.derived_cluster_id(4);
         let hello = PeerHello { cluster, node: NodeId(2), wanted_node: N1, ..PeerHello::default() };
         node.handle_hello(Time(0), hello);
         let suggests_join = node.wait_reason().is_some_and(|text| text.contains("--join"));
@@ -71,13 +71,13 @@ fn an_older_peer_prevents_founding_but_a_foreign_node_does_not() {
 
 #[test]
 fn one_peer_that_knows_the_node_outweighs_those_that_do_not() {
-    let cluster = founders(3).random_id(6, 9);
+    let cluster = config_hash(3).random_id(6, 9);
     let origin = |state, has_met: bool| {
         let reply = |node| Some(member_reply(node, cluster, has_met && node == NodeId(3)));
         decide(&mut new_node(NodeId(2), 3, state, Time(0)), reply).unwrap()
     };
     for state in [InitialState::Auto, InitialState::New, InitialState::Existing] {
-        assert_eq!(origin(state, true), Some(StartMode::Member(cluster, Some(vec![7]))));
+        assert_eq!(origin(state, true), Some(StartMode::Rejoin(cluster, Some(vec![7]))));
     }
     assert_eq!(origin(InitialState::Auto, false), Some(StartMode::FirstStart(cluster)));
     assert_eq!(origin(InitialState::Existing, false), None);
@@ -86,19 +86,20 @@ fn one_peer_that_knows_the_node_outweighs_those_that_do_not() {
 #[test]
 fn a_blocked_node_reports_the_reason() {
     let mut node = new_node(NodeId(2), 2, InitialState::Auto, Time(0));
-    let foreign = founders(3).derived_id(6);
+    let foreign = config_hash(3).derived_cluster_id(6);
     assert_eq!(decide(&mut node, |node| Some(member_reply(node, foreign, false))), Ok(None));
     assert!(node.wait_reason().unwrap().contains("--initial-nodes must be the same"));
-    node.founding_config.groups = Some(24);
+    node.founding_config.group_count = Some(24);
     let refused =
-        decide(&mut node, |node| Some(member_reply(node, founders(2).random_id(6, 9), false)));
+        decide(&mut node, |node| Some(member_reply(node, config_hash(2).random_id(6, 9), false)));
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains("n1 runs with --groups 6") && refused.contains("set it to 6"));
 }
 
 #[test]
 fn a_removed_initial_node_never_founds_a_cluster() {
-    let cases = [(founders(4).random_id(1, 9), false), (founders(4).derived_id(1), true)];
+    let cases =
+        [(config_hash(4).random_id(1, 9), false), (config_hash(4).derived_cluster_id(1), true)];
     for (cluster, has_met) in cases {
         for state in [InitialState::Auto, InitialState::New, InitialState::Existing] {
             let mut node = new_node(N1, 4, state, Time(0));
@@ -112,16 +113,16 @@ fn a_removed_initial_node_never_founds_a_cluster() {
 
 #[test]
 fn an_older_release_that_sends_no_map_is_no_first_start_of_a_cluster_that_exists() {
-    let cluster = founders(3).derived_id(6);
+    let cluster = config_hash(3).derived_cluster_id(6);
     let reply = |node| Some(PeerHelloReply { map: None, ..member_reply(node, cluster, false) });
     let origin = |state| decide(&mut new_node(N1, 3, state, Time(0)), reply).unwrap();
     assert_eq!(origin(InitialState::Auto), Some(StartMode::FirstStart(cluster)));
-    assert_eq!(origin(InitialState::Existing), Some(StartMode::Member(cluster, None)));
+    assert_eq!(origin(InitialState::Existing), Some(StartMode::Rejoin(cluster, None)));
 }
 
 #[test]
 fn a_reply_from_a_replaced_disk_does_not_allow_a_first_start() {
-    let cluster = founders(3).random_id(6, 9);
+    let cluster = config_hash(3).random_id(6, 9);
     let reply =
         |node| Some(PeerHelloReply { came_later: true, ..member_reply(node, cluster, false) });
     assert_eq!(decide(&mut new_node(N1, 3, InitialState::Auto, Time(0)), reply), Ok(None));
@@ -130,10 +131,10 @@ fn a_reply_from_a_replaced_disk_does_not_allow_a_first_start() {
 #[test]
 fn a_stray_node_does_not_lead_a_wiped_one_into_its_old_cluster() {
     for count in [1, 3] {
-        let (old, new) = (founders(count).random_id(2, 8), founders(count).random_id(6, 9));
+        let (old, new) = (config_hash(count).random_id(2, 8), config_hash(count).random_id(6, 9));
         let cluster_of = |node| if node == NodeId(4) { old } else { new };
         let mut wiped = new_node(N1, count, InitialState::Existing, Time(0));
-        wiped.founding_config.groups = Some(6);
+        wiped.founding_config.group_count = Some(6);
         for node in [NodeId(4), NodeId(5)] {
             let (cluster, address) = (cluster_of(node), Some(node.to_string()));
             let hello =
@@ -148,6 +149,6 @@ fn a_stray_node_does_not_lead_a_wiped_one_into_its_old_cluster() {
                 (node != NodeId(4)).then(|| member_reply(node, new, true))
             });
         }
-        assert_eq!(origin, Ok(Some(StartMode::Member(new, Some(vec![7])))));
+        assert_eq!(origin, Ok(Some(StartMode::Rejoin(new, Some(vec![7])))));
     }
 }

@@ -57,7 +57,7 @@ fn each_invalid_handshake_gets_its_specific_refusal() {
             assert_eq!(local.check_peer(&hello), Err(refusal));
         }
         let detector = PeerHello { purpose: PeerPurpose::FailureDetector, ..valid_hello() };
-        assert_eq!(local.check_peer(&detector), Err(Refusal::DetectorCore(CoreId(1))));
+        assert_eq!(local.check_peer(&detector), Err(Refusal::WrongDetectorCore(CoreId(1))));
     });
 }
 

@@ -13,13 +13,13 @@ use crate::clock_offset::ClockOffset;
 use crate::detector::{Action, silence_max};
 use crate::incarnations::IncarnationRecord;
 use crate::output::{DialPurpose, Output, PeerCloseReason, PeerEvent, ReachedNode};
-use crate::registry::{IncarnationStorage, NoSpace};
+use crate::registry::{IncarnationFile, NoSpace};
 
 impl<S: Copy + Ord> Peering<S> {
     /// Handles an event about a peer, sent by another core.
     pub fn handle_event(&mut self, now: Time, event: PeerEvent) {
         match event {
-            PeerEvent::Up(reached, [resp_address, plain_address]) => {
+            PeerEvent::Up(reached, [resp_addresses, plain_resp_addresses]) => {
                 let ReachedNode { node, incarnation, core_count, .. } = reached;
                 let peer = PeerNodeStatus {
                     up: true,
@@ -27,8 +27,8 @@ impl<S: Copy + Ord> Peering<S> {
                     down_since: now,
                     incarnation,
                     core_count,
-                    resp_address,
-                    plain_address,
+                    resp_addresses,
+                    plain_resp_addresses,
                     down_count: self.nodes.get(&node).map_or(0, |before| before.down_count),
                     ..PeerNodeStatus::default()
                 };
@@ -62,7 +62,7 @@ impl<S: Copy + Ord> Peering<S> {
             // Close the replaced node's inbound connections, so that a new handshake checks its data directory ID.
             PeerEvent::IncarnationReplaced(node) => {
                 let is_from_node = |role: SocketRole| role.inbound_node() == Some(node);
-                self.close_all(now, is_from_node, || PeerCloseReason::Superseded);
+                self.close_if(now, is_from_node, || PeerCloseReason::Superseded);
             }
         }
     }
@@ -76,7 +76,7 @@ impl<S: Copy + Ord> Peering<S> {
         (now, wall): (Time, WallTime),
         node: NodeId,
         incarnation: Incarnation,
-        store: &mut dyn IncarnationStorage,
+        store: &mut dyn IncarnationFile,
     ) -> Result<(), NoSpace> {
         if self.incarnation_store.replace(wall.0 / 1_000_000, node, incarnation, store)? {
             self.handle_node_replaced(now, node);
@@ -84,7 +84,7 @@ impl<S: Copy + Ord> Peering<S> {
         Ok(())
     }
 
-    pub(super) fn watch_nodes(&mut self, now: Time) {
+    pub(super) fn poll_detectors(&mut self, now: Time) {
         let silence_max = silence_max(self.settings.election_timeout);
         let actions =
             self.detectors.iter_mut().map(|(&node, it)| (node, it.poll(now, silence_max)));
@@ -110,7 +110,7 @@ impl<S: Copy + Ord> Peering<S> {
         socket: S,
         node: NodeId,
         frame: &Frame<'_>,
-        store: &mut dyn IncarnationStorage,
+        store: &mut dyn IncarnationFile,
     ) -> Result<(), PeerCloseReason> {
         let mut reply = PeerHelloReply::parse(frame)?;
         let PeerHelloReply { incarnation, smp, .. } = reply;
@@ -132,7 +132,7 @@ impl<S: Copy + Ord> Peering<S> {
             .insert(socket, SocketRole::OutboundEstablished(DialPurpose::Detector(node)));
         self.detectors.get_mut(&node).expect("a detector outlives its socket").mark_up(now, socket);
         tracing::info!(%node, %incarnation, smp, "node up");
-        let is_first_incarnation = self.incarnations().is_first(node);
+        let is_first_incarnation = self.incarnations().is_unreplaced(node);
         let addresses = [reply.resp_address, reply.plain_address];
         let reached = ReachedNode { node, incarnation, is_first_incarnation, core_count: smp };
         self.broadcast_event(now, PeerEvent::Up(reached, addresses));
@@ -146,7 +146,7 @@ impl<S: Copy + Ord> Peering<S> {
         socket: S,
         from: NodeId,
         frame: &Frame<'_>,
-        store: &mut dyn IncarnationStorage,
+        store: &mut dyn IncarnationFile,
     ) -> Result<(), PeerCloseReason> {
         let Ping { number, replaced, wants_digest, .. } = parse_ping(FrameKind::Ping, frame)?;
         if self.clone_detector.record_ping(from, socket) {
@@ -184,7 +184,7 @@ impl<S: Copy + Ord> Peering<S> {
         detector.record_pong(now);
         self.digests.record_reply(now, node, pong.number, pong.digest);
         let Some(peer) = self.nodes.get_mut(&node) else { return Ok(()) };
-        peer.round_trip = Some(detector.round_trip_min(now, pong.number));
+        peer.round_trip = Some(detector.round_trip_lower_bound(now, pong.number));
         if let Some(round_trip) = detector.round_trip(now, pong.number) {
             let newer = ClockOffset::from_round_trip(pong.clock, wall, round_trip);
             peer.clock_offset =
@@ -193,7 +193,7 @@ impl<S: Copy + Ord> Peering<S> {
         Ok(())
     }
 
-    pub(super) fn detector_ended(&mut self, now: Time, node: NodeId) {
+    pub(super) fn detector_socket_closed(&mut self, now: Time, node: NodeId) {
         let Some(detector) = self.detectors.get_mut(&node) else { return };
         // A node also counts as up without a connection while it is unmonitored or being redialled.
         if detector.mark_down(now)
@@ -201,7 +201,7 @@ impl<S: Copy + Ord> Peering<S> {
         {
             tracing::info!(%node, "node down");
             let pings = SocketRole::InboundDetector(node);
-            self.close_all(now, |role| role == pings, || PeerCloseReason::NodeDown);
+            self.close_if(now, |role| role == pings, || PeerCloseReason::NodeDown);
             self.broadcast_event(now, PeerEvent::Down(node));
         }
     }
@@ -228,11 +228,11 @@ impl<S: Copy + Ord> Peering<S> {
                 is_first_incarnation: false,
                 core_count: peer.core_count,
             };
-            let addresses = [peer.resp_address.clone(), peer.plain_address.clone()];
+            let addresses = [peer.resp_addresses.clone(), peer.plain_resp_addresses.clone()];
             self.broadcast_event(now, PeerEvent::Up(reached, addresses));
         } else {
             let detector = SocketRole::OutboundEstablished(DialPurpose::Detector(node));
-            self.close_all(now, |role| role == detector, || PeerCloseReason::Superseded);
+            self.close_if(now, |role| role == detector, || PeerCloseReason::Superseded);
         }
     }
 

@@ -35,7 +35,7 @@ pub(super) struct OnDemandMonitoring {
 
 impl<S: Copy + Ord> Peering<S> {
     /// Sets the nodes that the failure detector watches only while this core sends to them. Initially there are none.
-    pub fn set_unmonitored_nodes(&mut self, now: Time, strangers: &BTreeSet<NodeId>) {
+    pub fn set_on_demand_nodes(&mut self, now: Time, strangers: &BTreeSet<NodeId>) {
         for node in &self.on_demand_monitoring.unmonitored_nodes - strangers {
             self.mark_used(now, node);
         }
@@ -66,7 +66,7 @@ impl<S: Copy + Ord> Peering<S> {
         for (node, _) in self.on_demand_monitoring.last_used.take_if(is_idle) {
             self.on_demand_monitoring.unmonitored_nodes.insert(node);
             self.links.retain(|peer, _| peer.node != node);
-            self.close_all(now, |role| role.is_link_to(node), || PeerCloseReason::IdleTimeout);
+            self.close_if(now, |role| role.is_link_to(node), || PeerCloseReason::IdleTimeout);
             self.send_to_core_0(now, PeerEvent::MonitoringUnneeded(node));
         }
     }
@@ -80,7 +80,7 @@ impl<S: Copy + Ord> Peering<S> {
             tracing::debug!(%node, "node dormant");
             // Also close connections still in their handshake, as after `redial`: their failure detector is now gone.
             let detector = Some(DialPurpose::Detector(node));
-            self.close_all(now, |role| role.purpose() == detector, || PeerCloseReason::IdleTimeout);
+            self.close_if(now, |role| role.purpose() == detector, || PeerCloseReason::IdleTimeout);
             self.broadcast_event(now, PeerEvent::MonitoringStopped(node));
         }
     }

@@ -11,7 +11,7 @@ use super::{Peering, Settings, SocketRole};
 use crate::handshake::LocalNode;
 use crate::output::PeerCloseReason::{InquiryAnswered, NodeRemoved, Refused};
 use crate::output::{DialPurpose, InboundLink, Output, PeerCloseReason};
-use crate::registry::IncarnationStorage;
+use crate::registry::IncarnationFile;
 
 impl<S: Copy + Ord> Peering<S> {
     /// Checks a client's handshake, and returns the core that is to answer and serve it.
@@ -100,7 +100,7 @@ impl<S: Copy + Ord> Peering<S> {
         now: Time,
         socket: S,
         frame: &Frame<'_>,
-        store: &mut dyn IncarnationStorage,
+        store: &mut dyn IncarnationFile,
     ) -> Result<Option<InboundLink>, PeerCloseReason> {
         let hello = PeerHello::parse(frame)?;
         self.check_hello_for_rival(&hello);
@@ -119,8 +119,8 @@ impl<S: Copy + Ord> Peering<S> {
             map: gets_map.then(|| (self.map.epoch, (self.settings.encode_map)(&self.map))),
             has_met: is_inquiry && self.incarnations().known(hello.node).is_some(),
             came_later: is_inquiry && self.settings.founding_config.is_none(),
-            resp_address: self.settings.resp_address.clone(),
-            plain_address: self.settings.plain_address.clone(),
+            resp_address: self.settings.resp_addresses.clone(),
+            plain_address: self.settings.plain_resp_addresses.clone(),
         };
         self.send(socket, |bytes| reply.encode(bytes));
         if let Some(refusal) = reply.refusal {
@@ -156,7 +156,7 @@ impl<S: Copy + Ord> Peering<S> {
         &mut self,
         now: Time,
         hello: &PeerHello,
-        store: &mut dyn IncarnationStorage,
+        store: &mut dyn IncarnationFile,
     ) -> Result<(), String> {
         self.local_node().check_peer(hello).map_err(|refusal| refusal.to_string())?;
         // Resume monitoring the node, because it may have restarted, possibly with another disk.

@@ -25,7 +25,7 @@ pub(super) struct Link<S> {
     /// Frames that wait for the handshake.
     queue: Vec<u8>,
     /// Whether anything was sent since the last check for unused links.
-    is_used: bool,
+    is_recently_used: bool,
 }
 
 impl<S: Copy + Ord> Peering<S> {
@@ -33,9 +33,10 @@ impl<S: Copy + Ord> Peering<S> {
     pub fn route(&mut self, now: Time, to: PeerCore, bytes: Vec<u8>) -> Option<(S, Vec<u8>)> {
         self.nodes.get(&to.node).filter(|peer| peer.up)?;
         self.mark_used(now, to.node);
-        let new_link = || Link { dialer: Dialer::default(), queue: Vec::new(), is_used: true };
+        let new_link =
+            || Link { dialer: Dialer::default(), queue: Vec::new(), is_recently_used: true };
         let link = self.links.entry(to).or_insert_with(new_link);
-        link.is_used = true;
+        link.is_recently_used = true;
         if let Some(socket) = link.dialer.ready_socket() {
             return Some((socket, bytes));
         }
@@ -54,7 +55,7 @@ impl<S: Copy + Ord> Peering<S> {
     pub fn add_inbound_link(&mut self, now: Time, socket: S, from: PeerCore) {
         tracing::debug!(core = %self.settings.core, %from, "link in");
         let inbound = SocketRole::InboundLink(from);
-        self.close_all(now, |role| role == inbound, || PeerCloseReason::Superseded);
+        self.close_if(now, |role| role == inbound, || PeerCloseReason::Superseded);
         self.socket_roles.insert(socket, inbound);
     }
 
@@ -87,7 +88,7 @@ impl<S: Copy + Ord> Peering<S> {
         Ok(())
     }
 
-    pub(super) fn link_ended(&mut self, now: Time, peer: PeerCore) {
+    pub(super) fn link_socket_closed(&mut self, now: Time, peer: PeerCore) {
         if let Some(link) = self.links.get_mut(&peer) {
             link.dialer.mark_down(now);
             link.queue = Vec::new();
@@ -103,16 +104,17 @@ impl<S: Copy + Ord> Peering<S> {
         self.close_idle_links_at = now
             + Micros(TIMEOUTS_PER_IDLE_LINK_CHECK * silence_max(self.settings.election_timeout).0);
         let own = self.settings.core;
-        let unused =
-            self.links.take_if(|peer, link| !std::mem::take(&mut link.is_used) && peer.core != own);
+        let unused = self
+            .links
+            .take_if(|peer, link| !std::mem::take(&mut link.is_recently_used) && peer.core != own);
         let unused: VecSet<PeerCore> = unused.into_iter().map(|(peer, _)| peer).collect();
         let is_unused = |role: SocketRole| matches!(role.purpose(), Some(DialPurpose::Link(peer)) if unused.contains(&peer));
-        self.close_all(now, is_unused, || PeerCloseReason::IdleTimeout);
+        self.close_if(now, is_unused, || PeerCloseReason::IdleTimeout);
     }
 
     /// Closes the connections to a node that is down, and resets their backoff to reconnect at once when it returns.
     pub(super) fn drop_links(&mut self, now: Time, node: NodeId) {
-        self.close_all(now, |role| role.is_link_to(node), || PeerCloseReason::NodeDown);
+        self.close_if(now, |role| role.is_link_to(node), || PeerCloseReason::NodeDown);
         for (_, link) in self.links.iter_mut().filter(|(peer, _)| peer.node == node) {
             link.dialer.reset_backoff();
         }

@@ -57,7 +57,7 @@ impl<S: Copy + Ord> Peering<S> {
 
     fn is_rival_cluster(&self, node: NodeId, cluster: ClusterId) -> bool {
         let config = self.settings.founding_config;
-        let Some(FoundingConfig { founders, state, .. }) = config else { return false };
+        let Some(FoundingConfig { config_hash, state, .. }) = config else { return false };
         // Unrelated clusters that began as one node with default settings all look alike. So if the operator has added
         // a node to this one, assume that it was created on purpose, and is no accidental duplicate of the other.
         let has_grown = self.map.meta.founders.len() == 1 && !self.incarnations().is_empty();
@@ -67,8 +67,8 @@ impl<S: Copy + Ord> Peering<S> {
         // older cluster.
         (!is_intended || is_planted(PlantedBug::StrangerStopsCluster))
             && self.incarnations().known(node).is_none()
-            && founders.initial_group_count(cluster).is_some()
-            && founders.has_random_id(self.settings.cluster)
+            && config_hash.initial_group_count(cluster).is_some()
+            && config_hash.is_random_cluster_id(self.settings.cluster)
     }
 
     fn stop_for_rival_cluster(&mut self, cluster: ClusterId, peer: NodeId) {

@@ -160,7 +160,7 @@ fn a_removed_node_learns_the_map_from_its_refusal() {
 /// Returns a pair in which n1 has stopped monitoring n2, while n2 still monitors n1.
 fn pair_with_n2_unmonitored() -> NodePair {
     let mut pair = NodePair::connected();
-    pair.nodes[0].set_unmonitored_nodes(pair.now, &[N2.node].into());
+    pair.nodes[0].set_on_demand_nodes(pair.now, &[N2.node].into());
     assert_eq!(pair.run(10_000), [""; 0]);
     assert!(pair.nodes[0].is_unmonitored(N2.node) && pair.nodes[0].nodes()[&N2.node].up);
     pair
@@ -169,7 +169,7 @@ fn pair_with_n2_unmonitored() -> NodePair {
 #[test]
 fn unmonitored_nodes_stay_connected_only_while_they_exchange_messages() {
     let mut pair = pair_with_n2_unmonitored();
-    pair.nodes[1].set_unmonitored_nodes(pair.now, &[NodeId(1)].into());
+    pair.nodes[1].set_on_demand_nodes(pair.now, &[NodeId(1)].into());
     pair.run(4_000);
     pair.nodes[0].route(pair.now, N2, vec![0; 5]);
     assert_eq!(pair.run(100), ["link to n2", "n1 down", "n1 up", "n2 down", "n2 up"]);
@@ -185,7 +185,7 @@ fn a_node_may_become_dormant_while_it_is_redialled() {
     let (now, dial) = (pair.now, DialPurpose::Detector(N2.node));
     let is_detector = |(_, role): &(&u32, &SocketRole)| **role == OutboundEstablished(dial);
     let (&old, _) = pair.nodes[0].socket_roles.iter().find(is_detector).unwrap();
-    pair.nodes[0].set_unmonitored_nodes(Time(0), &[N2.node].into());
+    pair.nodes[0].set_on_demand_nodes(Time(0), &[N2.node].into());
     pair.nodes[0].redial(now, old);
     // Start the connection attempt, so that n1 stops monitoring n2 before the handshake reply arrives.
     for _ in 0..2 {
@@ -218,7 +218,7 @@ fn a_dormant_node_that_does_not_answer_is_down_and_stays_watched() {
 #[test]
 fn a_node_removed_from_the_unwatched_set_stays_monitored() {
     let mut pair = pair_with_n2_unmonitored();
-    pair.nodes[0].set_unmonitored_nodes(pair.now, &[].into());
+    pair.nodes[0].set_on_demand_nodes(pair.now, &[].into());
     assert_eq!(pair.run(10_000), ["n2 down", "n2 up"]);
     assert!(!pair.nodes[0].is_unmonitored(N2.node));
 }
@@ -227,9 +227,9 @@ fn a_node_removed_from_the_unwatched_set_stays_monitored() {
 fn a_dormant_node_that_restarts_is_met_again() {
     let mut pair = pair_with_n2_unmonitored();
     pair.nodes[1] = new_node(2, 1);
-    pair.nodes[1].settings.resp_address = Some("new:1".to_owned());
+    pair.nodes[1].settings.resp_addresses = Some("new:1".to_owned());
     pair.run(10_000);
-    assert_eq!(pair.nodes[0].nodes()[&N2.node].resp_address.as_deref(), Some("new:1"));
+    assert_eq!(pair.nodes[0].nodes()[&N2.node].resp_addresses.as_deref(), Some("new:1"));
     pair.nodes[1] = new_node(2, 2);
     assert_eq!(pair.run(1_000), ["n2 down"], "it was wiped");
 }
@@ -286,14 +286,15 @@ fn a_node_that_was_not_reached_yet_is_down_since_the_start() {
 
 #[test]
 fn initial_node_stops_for_a_duplicate_cluster_unless_its_own_is_established() {
-    let founders = FoundingConfigHash::new("sunstar", &[]);
+    let config_hash = FoundingConfigHash::new("sunstar", &[]);
     let yields = |state, first_nodes: &[u64], has_met: bool| {
         let [met, _] = NodePair::connected().nodes;
         let mut founder = if has_met { met } else { new_node(1, 1) };
         founder.map = test_map(first_nodes, 1);
-        founder.settings.cluster = founders.random_id(1, 9);
-        founder.settings.founding_config = Some(FoundingConfig { founders, groups: None, state });
-        founder.check_peer_cluster_id(NodeId(4), founders.random_id(1, 8));
+        founder.settings.cluster = config_hash.random_id(1, 9);
+        founder.settings.founding_config =
+            Some(FoundingConfig { config_hash, group_count: None, state });
+        founder.check_peer_cluster_id(NodeId(4), config_hash.random_id(1, 8));
         matches!(founder.poll(), Some(Output::RivalClusterFound(_)))
     };
     assert!(yields(InitialState::Auto, &[1], false) && yields(InitialState::Auto, &[1, 2], true));

@@ -29,7 +29,7 @@ impl BackupName {
     }
 
     /// Returns when the backup started, in RFC 3339.
-    pub fn date(&self) -> String {
+    pub fn rfc3339_time(&self) -> String {
         let (day, time) = self.time.split_once('T').unwrap_or((&self.time, ""));
         format!("{day}T{}", time.replace('-', ":"))
     }
@@ -54,7 +54,7 @@ impl BackupName {
     }
 
     /// Sorts backups newest first, by sequence number. A backup without a number is placed by its start time.
-    pub fn newest_first(names: &[Self]) -> Vec<&Self> {
+    pub fn sort_newest_first(names: &[Self]) -> Vec<&Self> {
         let rank = |name: &Self| {
             let before = names.iter().filter(|it| it.time <= name.time);
             name.sequence_number().or_else(|| before.filter_map(Self::sequence_number).max())
@@ -82,7 +82,7 @@ pub fn has_query_or_fragment(location: &str) -> bool {
 }
 
 /// Whether `root` is on a node's file system, where an empty directory may be an unmounted share.
-pub(super) fn is_directory(root: &str) -> bool {
+pub(super) fn is_file_system_path(root: &str) -> bool {
     root.starts_with('/') || root.starts_with("file:")
 }
 
@@ -112,7 +112,7 @@ mod tests {
     fn only_valid_backup_names_are_parsed() {
         let name = BackupName::next_after(&[], "2026-03-02T14:30:00.118123Z", 0xab);
         assert_eq!(name.path_in("s3://b/x//"), "s3://b/x/2026-03-02T14-30-00.118Z-1-000000ab");
-        assert_eq!(name.date(), "2026-03-02T14:30:00.118Z");
+        assert_eq!(name.rfc3339_time(), "2026-03-02T14:30:00.118Z");
         assert_eq!(BackupName::parse(&name.path_in("/")), Some(name));
         assert_eq!(BackupName::parse("/b/2026-03-02T14-30-00.118Z/").unwrap().serial, None);
         let time = "/b/2026-03-02T14-30-00.118Z";
@@ -132,7 +132,7 @@ mod tests {
         }
         names.push(old(2023));
         let years: Vec<_> =
-            BackupName::newest_first(&names).iter().map(|it| &it.time[..4]).collect();
+            BackupName::sort_newest_first(&names).iter().map(|it| &it.time[..4]).collect();
         assert_eq!(years, ["2023", "2022", "2099", "2021", "2020"]);
     }
 

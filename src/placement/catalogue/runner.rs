@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use sunstar_base::NodeId;
 
 use super::list::KEPT_BACKUPS_MAX;
-use super::location::{check_backup_root, has_query_or_fragment, is_directory};
+use super::location::{check_backup_root, has_query_or_fragment, is_file_system_path};
 use super::{BackupCatalogue, BackupEntry, BackupStage, CatalogueChange, Schedule};
 use crate::NodeTasks;
 
@@ -85,15 +85,15 @@ impl<'a> BackupRunner<'a> {
     /// # Errors
     /// If the shard master or the store fails, or the store lacks the backups that are listed.
     pub fn run(&mut self, tasks: &NodeTasks) -> Result<(), BackupFailure> {
-        let mut scan = self.scan_store()?;
+        let mut scan = self.correct_catalogue()?;
         let Some(Schedule { to, .. }) = scan.catalogue.schedule.clone() else { return Ok(()) };
         check_backup_root(&to)?;
-        if is_directory(&to) {
+        if is_file_system_path(&to) {
             self.check_mounted(&scan, &to, tasks.doubts_directory)?;
         }
-        let taken = tasks.back_up.as_ref().map(|_| self.back_up(&scan, &to)).transpose();
+        let taken = tasks.back_up.as_ref().map(|_| self.list_and_back_up(&scan, &to)).transpose();
         if let Ok(Some(_)) = taken {
-            scan = self.scan_store()?;
+            scan = self.correct_catalogue()?;
         }
         // Prune even if the backup failed, because a shorter retention may free the space that it needed.
         let pruned = self.prune(&scan, taken.as_ref().ok().and_then(Option::as_deref));
@@ -103,7 +103,7 @@ impl<'a> BackupRunner<'a> {
     }
 
     /// Looks up every scheduled backup in the store, and corrects the catalogue where they disagree.
-    fn scan_store(&mut self) -> Result<BackupStoreScan, String> {
+    fn correct_catalogue(&mut self) -> Result<BackupStoreScan, String> {
         let catalogue = self.backup_io.catalogue()?;
         let mut scan = BackupStoreScan { catalogue, sizes: BTreeMap::new(), errors: Vec::new() };
         for entry in scan.catalogue.scheduled_backups() {
@@ -165,7 +165,7 @@ impl<'a> BackupRunner<'a> {
     /// Whether a backup that was not found is really deleted, rather than on another node's disk or an unmounted share.
     fn is_deleted(&mut self, scan: &BackupStoreScan, entry: &BackupEntry) -> Result<bool, String> {
         let is_sibling = |it: &&BackupEntry| {
-            !is_directory(&entry.location)
+            !is_file_system_path(&entry.location)
                 || it.node == entry.node
                 || entry.node == Some(self.node) && it.begun_ms < entry.begun_ms
         };
@@ -201,7 +201,7 @@ impl<'a> BackupRunner<'a> {
     }
 
     /// Takes a backup and returns its location. It is listed before any file is written, so a crash orphans no files.
-    fn back_up(&mut self, scan: &BackupStoreScan, root: &str) -> Result<String, String> {
+    fn list_and_back_up(&mut self, scan: &BackupStoreScan, root: &str) -> Result<String, String> {
         self.check_not_restoring()?;
         let (location, node) = (self.backup_io.name(root)?, Some(self.node));
         let entry = BackupEntry { location: location.clone(), node, ..BackupEntry::default() };
@@ -209,7 +209,7 @@ impl<'a> BackupRunner<'a> {
             return Err("the schedule has changed while a backup began".to_owned());
         }
         let earlier = scan.intact_backups().next().map(|it| it.location.as_str());
-        let cause = match self.create_backup(&location, earlier) {
+        let cause = match self.write_and_verify(&location, earlier) {
             Ok((cut_ms, bytes)) => {
                 if self.record_entry(BackupEntry {
                     cut_ms: Some(cut_ms),
@@ -229,7 +229,7 @@ impl<'a> BackupRunner<'a> {
     }
 
     /// Takes and verifies a backup. Fails if the `earlier` one is gone, because the storage must then have been replaced.
-    fn create_backup(
+    fn write_and_verify(
         &mut self,
         location: &str,
         earlier: Option<&str>,
@@ -273,7 +273,7 @@ impl<'a> BackupRunner<'a> {
 
     /// Whether this node has access to the storage that holds the backup `entry`.
     fn can_access_backup(&self, scan: &BackupStoreScan, entry: &BackupEntry) -> bool {
-        let shares_store = !is_directory(&entry.location)
+        let shares_store = !is_file_system_path(&entry.location)
             || entry.node == Some(self.node)
             || scan.intact_backups().any(|it| it.node == entry.node);
         scan.backup_size_bytes(entry) > 0 || shares_store && entry.stage() != BackupStage::Complete

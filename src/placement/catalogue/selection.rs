@@ -11,7 +11,7 @@ pub struct StoredBackup {
     /// The backup's directory or URL.
     pub location: String,
     /// The backup's ID and cluster, or `None` if they cannot be read from the store.
-    pub identity: Option<(u64, ClusterId)>,
+    pub id_and_cluster: Option<(u64, ClusterId)>,
 }
 
 /// The criteria for selecting one of a schedule's backups.
@@ -22,7 +22,7 @@ pub struct BackupFilter {
     /// The cluster into which the backup will be restored, or `None` if the backup is only read.
     pub target_cluster: Option<ClusterId>,
     /// The backup that an interrupted restore has chosen as the newest.
-    pub resumed_backup: Option<u64>,
+    pub resumed_backup_id: Option<u64>,
 }
 
 /// The backups that match a `BackupFilter`.
@@ -39,7 +39,7 @@ pub struct BackupCandidates<'a> {
 impl StoredBackup {
     /// The cluster that was backed up, if that is known.
     pub fn cluster(&self) -> Option<ClusterId> {
-        self.identity.map(|it| it.1)
+        self.id_and_cluster.map(|it| it.1)
     }
 }
 
@@ -55,8 +55,9 @@ impl BackupFilter {
         let backups_of = |cluster: ClusterId| {
             runs.iter().filter(move |run| run.cluster().is_none_or(|it| cluster.accepts(it)))
         };
-        let is_resumed =
-            |run: &&StoredBackup| run.identity.is_some_and(|it| Some(it.0) == self.resumed_backup);
+        let is_resumed = |run: &&StoredBackup| {
+            run.id_and_cluster.is_some_and(|it| Some(it.0) == self.resumed_backup_id)
+        };
         if let Some(run) = backups_of(self.source.unwrap_or_default()).find(is_resumed) {
             let warning = (runs.first() != Some(run)).then(|| {
                 format!(

@@ -14,18 +14,19 @@ impl MapDraft {
             Command::Arrange(layout) => ChangeReason::SetLayout(layout),
             _ => self.apply(plain)?,
         };
-        for AmendedGroup { group, members, leader } in &amendment.changed_groups {
+        for AmendedGroup { group, members, preferred_leader } in &amendment.changed_groups {
             self.check_members(members)?;
             if *group == self.next_group {
                 self.next_group = self.next_free_id_after_adding(1, 1)?;
-                let info = GroupInfo::new(*group, members.clone(), *leader, self.map.epoch + 1);
+                let info =
+                    GroupInfo::new(*group, members.clone(), *preferred_leader, self.map.epoch + 1);
                 let incarnations = amendment.incarnations.clone();
                 self.map.groups.push(GroupInfo { incarnations, ..info });
             }
-            let info = self.map.group_mut(*group).filter(|_| members.contains(leader));
+            let info = self.map.group_mut(*group).filter(|_| members.contains(preferred_leader));
             let info = info.ok_or(Refusal::NoChange)?;
             info.members.clone_from(members);
-            info.preferred_leader = *leader;
+            info.preferred_leader = *preferred_leader;
         }
         for &(first, last, to) in &amendment.moved_slots {
             let stays = self.map.active_groups().any(|it| it.id == to);

@@ -23,12 +23,12 @@ pub(super) struct MapDraft {
     pub(super) next_group: GroupId,
     pub(super) policy: Policy,
     /// The group that already has its new members, because an operator changed them directly.
-    reconfigured_group: Option<GroupId>,
+    manually_changed_group: Option<GroupId>,
 }
 
 impl MapDraft {
     pub(super) const fn new(map: ShardMap, next_group: GroupId, policy: Policy) -> Self {
-        Self { map, next_group, policy, reconfigured_group: None }
+        Self { map, next_group, policy, manually_changed_group: None }
     }
 
     pub(super) fn apply(&mut self, command: &Command) -> Result<ChangeReason, Refusal> {
@@ -89,7 +89,7 @@ impl MapDraft {
             match before.group(info.id) {
                 Some(known)
                     if known.members == info.members
-                        || self.reconfigured_group == Some(info.id.base()) => {}
+                        || self.manually_changed_group == Some(info.id.base()) => {}
                 Some(_) => info.members_epoch = epoch,
                 None => {
                     info.founders.clone_from(&info.members);
@@ -169,7 +169,7 @@ impl MapDraft {
             moved += u32::from(*owner != to);
             *owner = to;
         }
-        (moved > 0).then_some(ChangeReason::Move { slots: moved, to }).ok_or(Refusal::NoChange)
+        (moved > 0).then_some(ChangeReason::Move { slot_count: moved, to }).ok_or(Refusal::NoChange)
     }
 
     fn set_layout(&mut self, layout: Layout) -> Result<ChangeReason, Refusal> {
@@ -315,7 +315,7 @@ impl MapDraft {
         if is_valid {
             spread_leaders(&mut self.map.groups, &self.policy);
             place_lanes(&mut self.map.lanes, &self.map.groups, &self.policy.handled);
-            self.reconfigured_group = Some(group);
+            self.manually_changed_group = Some(group);
         } else {
             // The reported members are not allowed, so force a membership change, even if the map's member list is
             // unchanged.

@@ -32,7 +32,7 @@ impl MapDraft {
             self.policy.handled.retain(|it| it.base() != group || is_pinned && it.lane() > 0);
         }
         if let Some(replicas) = change.settings.replicas {
-            self.check_replicas(replicas)?;
+            self.check_replica_count(replicas)?;
         }
         if self.policy.replicas != before.replicas {
             self.policy.handled.clear();
@@ -58,7 +58,7 @@ impl MapDraft {
         Ok(())
     }
 
-    fn check_replicas(&self, replicas: u8) -> Result<(), Refusal> {
+    fn check_replica_count(&self, replicas: u8) -> Result<(), Refusal> {
         let (wanted, nodes) = (usize::from(replicas), self.eligible_nodes().len());
         let lanes = self.map.lanes.iter().map(|it| it.id.lane() as usize + 1).max().unwrap_or(1);
         if !REPLICA_COUNTS.contains(&replicas) || wanted > nodes {

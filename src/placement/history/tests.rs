@@ -27,7 +27,7 @@ fn history_is_limited_to_epochs_max() {
         master.apply(&command, WallTime(turn)).expect("accepted");
     }
     let latest = EPOCHS_MAX as u64 + 1;
-    assert_eq!(master.latest().epoch, latest);
+    assert_eq!(master.map().epoch, latest);
     assert_eq!(master.map_history().len(), EPOCHS_MAX - 1);
     assert_eq!(master.map_at(1), None);
     assert_eq!(master.map_at(2).map(|map| map.epoch), Some(2));
@@ -36,11 +36,11 @@ fn history_is_limited_to_epochs_max() {
 #[test]
 fn history_describes_each_change() {
     let mut master = new_master(4, 2);
-    let first = master.latest().clone();
+    let first = master.map().clone();
     master.apply(&join(1, 1), WallTime(5)).expect("accepted");
     master.apply(&Command::Leave { groups: vec![GroupId(1)] }, WallTime(7)).expect("accepted");
     master.apply(&Command::Drain(NodeId(2)), WallTime(9)).expect("accepted");
-    let describe = |it: &Change| (it.epoch, it.at.0, it.reason.to_string(), it.moved_slots());
+    let describe = |it: &Change| (it.epoch, it.at.0, it.reason.to_string(), it.moved_slot_count());
     let descriptions: Vec<_> = master.map_history().map(describe).collect();
     let expected = [
         (2, 5, "join 1".to_owned(), 5461),
@@ -61,8 +61,8 @@ fn a_history_that_does_not_lead_to_the_map_is_refused() {
         policy: crate::Policy::default(),
         catalogue: crate::BackupCatalogue::default(),
         users: master.users().clone(),
-        recovery: None,
-        map: master.latest().to_parts(),
+        lost_groups: None,
+        map: master.map().to_parts(),
         map_history: master.map_history().cloned().collect(),
         next_group: master.next_group(),
     };
@@ -76,7 +76,7 @@ fn a_history_that_does_not_lead_to_the_map_is_refused() {
         |history| history[0].moved_ranges[0] = (7, u16::MAX, GroupId(1)),
         |history| history[0].moved_ranges.clear(),
         |history| history[0].group_diff.new.push(GroupId(8)),
-        |history| history[1].drain_diff.push(NodeId(8)),
+        |history| history[1].toggled_draining.push(NodeId(8)),
     ];
     for (place, corrupt) in corruptions.into_iter().enumerate() {
         let mut parts = parts.clone();

@@ -25,12 +25,12 @@ fn apply(master: &mut Master, command: &Command) -> Result<u64, Refusal> {
 }
 
 fn slot_counts(master: &Master) -> Vec<u32> {
-    let map = master.latest();
+    let map = master.map();
     map.groups.iter().map(|group| map.owned_slots(group.id).len()).collect()
 }
 
 fn replica_count(master: &Master, node: u64) -> usize {
-    let groups = master.latest().groups.iter();
+    let groups = master.map().groups.iter();
     groups.filter(|group| group.members.contains(&NodeId(node))).count()
 }
 
@@ -41,10 +41,10 @@ fn slots_stay_balanced_as_groups_join_and_leave() {
     assert_eq!(slot_counts(&master), [3277, 3277, 3277, 3277, 3276]);
     assert_eq!(apply(&mut master, &Command::Leave { groups: vec![GroupId(1), GroupId(4)] }), Ok(3));
     assert_eq!(slot_counts(&master), [0, 5462, 5461, 0, 5461]);
-    assert_eq!(master.latest().leaving, [GroupId(1), GroupId(4)].into());
+    assert_eq!(master.map().leaving, [GroupId(1), GroupId(4)].into());
     assert_eq!(apply(&mut master, &Command::Forget(GroupId(4))), Ok(4));
     assert_eq!(apply(&mut master, &join(1, 1)), Ok(5));
-    assert_eq!(master.latest().groups.last().map(|group| group.id), Some(GroupId(6)), "a new id");
+    assert_eq!(master.map().groups.last().map(|group| group.id), Some(GroupId(6)), "a new id");
 }
 
 /// A node's core for a group is the group's number modulo its cores.
@@ -58,7 +58,7 @@ fn leaders_of_new_groups_are_spread_over_cores() {
             apply(&mut master, &join(at_once, 1)).expect("accepted");
         }
         let mut led = vec![vec![0; cores as usize]; usize::try_from(nodes).expect("few")];
-        for group in &master.latest().groups {
+        for group in &master.map().groups {
             let node = usize::try_from(group.preferred_leader.0 - 1).expect("few");
             led[node][(group.id.0 % cores) as usize] += 1;
         }
@@ -71,13 +71,13 @@ fn leaders_of_new_groups_are_spread_over_cores() {
 
 /// Returns the preferred leader of each lane of the multi-leader group 1.
 fn lane_leaders(master: &Master) -> Vec<u64> {
-    let map = master.latest();
+    let map = master.map();
     let lanes = map.lanes_of(GroupId(1));
     lanes.map(|lane| map.group(lane).expect("listed").preferred_leader.0).collect()
 }
 
 fn with_lanes(nodes: u64, groups: u32, lanes: u16) -> Result<ShardMap, Refusal> {
-    new_master(nodes, groups).latest().clone().with_lanes(lanes)
+    new_master(nodes, groups).map().clone().with_lanes(lanes)
 }
 
 fn set_lane_leader(master: &mut Master, lane: u16, leader: u64) -> Result<u64, Refusal> {
@@ -86,7 +86,7 @@ fn set_lane_leader(master: &mut Master, lane: u16, leader: u64) -> Result<u64, R
 
 #[test]
 fn the_initial_shard_map_has_multi_leader_groups_only_on_request() {
-    assert_eq!(with_lanes(3, 5_000, 1).as_ref(), Ok(new_master(3, 5_000).latest()));
+    assert_eq!(with_lanes(3, 5_000, 1).as_ref(), Ok(new_master(3, 5_000).map()));
     let map = with_lanes(5, 7, 3).expect("three replicas");
     assert_eq!(ShardMap::from_parts(map.to_parts()).as_ref(), Ok(&map));
     for group in &map.groups {
@@ -136,7 +136,7 @@ fn lanes_are_added_and_removed_with_their_group() {
     let (group, lanes) = (GroupId(3), [1, 2].map(|lane| GroupId(3).with_lane(lane)));
     assert_eq!(apply(&mut master, &join(1, 3)), Ok(2));
     assert_eq!(slot_counts(&master), [5462, 5461, 5461]);
-    let map = master.latest();
+    let map = master.map();
     assert!(map.lanes_of(group).eq([group, lanes[0], lanes[1]]));
     for lane in lanes {
         let (lane, group) = (map.group(lane).expect("listed"), map.group(group).expect("listed"));
@@ -145,13 +145,13 @@ fn lanes_are_added_and_removed_with_their_group() {
     let slots = vec![Slot::new(7).expect("small")];
     let refused = apply(&mut master, &Command::Move { slots, to: lanes[0] });
     assert_eq!(refused, Err(Refusal::UnknownGroup(lanes[0])), "a lane owns no slots");
-    let drained = master.latest().group(group).expect("listed").members[0];
+    let drained = master.map().group(group).expect("listed").members[0];
     apply(&mut master, &Command::Drain(drained)).expect("three are left");
-    let members = |group| master.latest().group(group).expect("listed").members.clone();
+    let members = |group| master.map().group(group).expect("listed").members.clone();
     assert!(lanes.into_iter().all(|lane| members(lane) == members(group)));
     apply(&mut master, &Command::Leave { groups: vec![group] }).expect("two are left");
     apply(&mut master, &Command::Forget(group)).expect("it has left");
-    assert_eq!(master.latest().lanes, []);
+    assert_eq!(master.map().lanes, []);
     assert!(master.map_at(2).expect("kept").group(lanes[1]).is_some(), "it was there");
 }
 
@@ -173,7 +173,7 @@ fn a_node_can_be_drained_once_another_is_added() {
     let refusal = apply(&mut master, &Command::Drain(NodeId(1)));
     let expected = Refusal::TooFewNodes { group: GroupId(1), replicas: 3, left: 2 };
     assert_eq!(refusal, Err(expected));
-    assert_eq!(master.latest().epoch, 1, "nothing changed");
+    assert_eq!(master.map().epoch, 1, "nothing changed");
     apply(&mut master, &Command::AddNode(node_info(4))).expect("accepted");
     assert_eq!([1, 2, 3, 4].map(|id| replica_count(&master, id)), [3, 3, 3, 3]);
     let refusal = apply(&mut master, &Command::RemoveNode(NodeId(1)));
@@ -181,7 +181,7 @@ fn a_node_can_be_drained_once_another_is_added() {
     apply(&mut master, &Command::Drain(NodeId(1))).expect("three are left");
     assert_eq!([1, 2, 3, 4].map(|id| replica_count(&master, id)), [0, 4, 4, 4]);
     apply(&mut master, &Command::RemoveNode(NodeId(1))).expect("drained");
-    assert_eq!(master.latest().nodes.len(), 3);
+    assert_eq!(master.map().nodes.len(), 3);
 }
 
 #[test]
@@ -190,7 +190,7 @@ fn a_single_node_cluster_gains_replicas_as_nodes_join() {
     for id in 2..=3 {
         apply(&mut master, &Command::AddNode(node_info(id))).expect("accepted");
     }
-    let groups = &master.latest().groups;
+    let groups = &master.map().groups;
     assert!(groups.iter().all(|group| group.members == [1, 2, 3].map(NodeId)), "{groups:?}");
 }
 
@@ -203,27 +203,27 @@ fn the_map_records_manual_member_and_leader_changes() {
         epoch,
     };
     assert_eq!(apply(&mut master, &set(&[5, 4, 2], 1)), Ok(2));
-    let group = master.latest().group(GroupId(1)).expect("listed").clone();
+    let group = master.map().group(GroupId(1)).expect("listed").clone();
     assert_eq!((&group.members[..], group.members_epoch), (&[2, 4, 5].map(NodeId)[..], 1));
     assert!(group.members.contains(&group.preferred_leader), "{group:?}");
     assert_eq!(apply(&mut master, &set(&[2, 4, 5], 1)), Err(Refusal::NoChange));
     let lead = |leader| Command::SetLeader { group: GroupId(1), leader: NodeId(leader) };
     for leader in [2, 4, 5].into_iter().filter(|&it| NodeId(it) != group.preferred_leader) {
         apply(&mut master, &lead(leader)).expect("another");
-        assert_eq!(master.latest().groups[0].preferred_leader, NodeId(leader));
+        assert_eq!(master.map().groups[0].preferred_leader, NodeId(leader));
         assert_eq!(apply(&mut master, &lead(leader)), Err(Refusal::NoChange));
     }
     assert_eq!(apply(&mut master, &lead(1)), Err(Refusal::UnknownNode(NodeId(1))));
     // A newer member assignment in the map overrides the manual change.
     apply(&mut master, &Command::Drain(NodeId(2))).expect("four are left");
-    let epoch = master.latest().epoch;
+    let epoch = master.map().epoch;
     assert_eq!(apply(&mut master, &set(&[1], 1)), Err(Refusal::NoChange));
     // An operator adds a draining node by hand. The group must change members again, even if back to the old ones.
-    let named = master.latest().groups[0].members.clone();
+    let named = master.map().groups[0].members.clone();
     let members = named[1..].iter().copied().chain([NodeId(2)]).collect();
     let set = Command::SetMembers { group: GroupId(1), members, epoch };
     assert_eq!(apply(&mut master, &set), Ok(epoch + 1));
-    let group = &master.latest().groups[0];
+    let group = &master.map().groups[0];
     assert_eq!((group.members.len(), group.members_epoch), (3, epoch + 1), "{group:?}");
     assert!(!group.members.contains(&NodeId(2)), "{group:?}");
 }
@@ -264,7 +264,7 @@ fn invalid_commands_are_rejected_with_a_reason() {
 
 fn random_command(master: &Master, random: &mut fastrand::Rng) -> Command {
     let group =
-        |random: &mut fastrand::Rng| random.choice(&master.latest().groups).expect("a group").id;
+        |random: &mut fastrand::Rng| random.choice(&master.map().groups).expect("a group").id;
     match random.u32(0..10) {
         0 => join(random.u32(1..4), random.u16(1..4)),
         1 => Command::Leave { groups: vec![group(random)] },
@@ -278,12 +278,12 @@ fn random_command(master: &Master, random: &mut fastrand::Rng) -> Command {
         5 => Command::Undrain(NodeId(random.u64(1..9))),
         6 => Command::RemoveNode(NodeId(random.u64(1..9))),
         7 => {
-            let group = random.choice(&master.latest().groups).expect("a group");
+            let group = random.choice(&master.map().groups).expect("a group");
             let members = (0..random.u32(1..4)).map(|_| NodeId(random.u64(1..9))).collect();
             Command::SetMembers { group: group.id, members, epoch: group.members_epoch }
         }
         8 => {
-            let group = random.choice(&master.latest().groups).expect("a group");
+            let group = random.choice(&master.map().groups).expect("a group");
             let leader = *random.choice(&group.members).expect("a member");
             Command::SetLeader { group: group.id, leader }
         }
@@ -293,7 +293,7 @@ fn random_command(master: &Master, random: &mut fastrand::Rng) -> Command {
 
 /// Checks the map's invariants. `by_hand` means that members were set manually since the last rebalance.
 fn check_invariants(master: &Master, by_hand: bool) {
-    let map = master.latest();
+    let map = master.map();
     let hosts: Vec<NodeId> =
         map.nodes.iter().map(|node| node.id).filter(|id| !map.draining.contains(id)).collect();
     let owned: Vec<_> = map.groups.iter().map(|group| map.owned_slots(group.id)).collect();
@@ -326,7 +326,7 @@ fn random_commands_keep_the_map_valid_and_deterministic() {
     for seed in 0..20 {
         let mut random = fastrand::Rng::with_seed(seed);
         let (mut first, mut second) = (new_master(3, 3), new_master(3, 3));
-        let (mut maps, mut by_hand) = (vec![first.latest().clone()], false);
+        let (mut maps, mut by_hand) = (vec![first.map().clone()], false);
         for _ in 0..60 {
             let command = random_command(&first, &mut random);
             let result = apply(&mut first, &command);
@@ -340,7 +340,7 @@ fn random_commands_keep_the_map_valid_and_deterministic() {
                     | Command::SetLeader { .. } => by_hand,
                     _ => false,
                 };
-                maps.push(first.latest().clone());
+                maps.push(first.map().clone());
             }
             check_invariants(&first, by_hand);
         }
@@ -349,7 +349,7 @@ fn random_commands_keep_the_map_valid_and_deterministic() {
             assert_eq!(first.map_at(map.epoch).as_ref(), Some(&map), "past epochs stay readable");
         }
         assert_eq!(first.map_at(0), None);
-        assert_eq!(first.map_at(first.latest().epoch + 1), None);
+        assert_eq!(first.map_at(first.map().epoch + 1), None);
     }
 }
 
@@ -411,7 +411,7 @@ fn input_order_does_not_affect_the_map() {
         for command in commands(round % 2 == 1) {
             apply(&mut master, &command).expect("accepted");
         }
-        assert_eq!(master.latest(), expected.latest());
+        assert_eq!(master.map(), expected.map());
     }
 }
 
@@ -419,7 +419,7 @@ fn input_order_does_not_affect_the_map() {
 fn the_meta_group_moves_only_when_it_must() {
     let mut master = new_master(2, 4);
     let meta = |master: &Master| {
-        let meta = &master.latest().meta;
+        let meta = &master.map().meta;
         (meta.members.iter().map(|member| member.0).collect::<Vec<_>>(), meta.preferred_leader.0)
     };
     assert_eq!(meta(&master), (vec![1, 2], 2));
@@ -441,19 +441,19 @@ fn the_meta_group_moves_only_when_it_must() {
 fn a_group_remembers_its_founders_and_when_its_members_changed() {
     let mut master = new_master(3, 2);
     let dates = |master: &Master, group| {
-        let info = master.latest().group(GroupId(group)).expect("listed");
+        let info = master.map().group(GroupId(group)).expect("listed");
         (info.founders.len(), info.born, info.members_epoch)
     };
     assert_eq!(dates(&master, 1), (3, 1, 1));
     apply(&mut master, &Command::AddNode(node_info(4))).expect("accepted");
     apply(&mut master, &join(1, 1)).expect("accepted");
     assert_eq!(dates(&master, 3), (3, 3, 3), "its members are not those of a change");
-    let founders = master.latest().group(GroupId(3)).expect("listed").founders.clone();
+    let founders = master.map().group(GroupId(3)).expect("listed").founders.clone();
     apply(&mut master, &Command::Drain(NodeId(4))).expect("accepted");
-    let info = master.latest().group(GroupId(3)).expect("listed");
+    let info = master.map().group(GroupId(3)).expect("listed");
     assert!(founders.contains(&NodeId(4)) && !info.members.contains(&NodeId(4)), "{info:?}");
     assert_eq!((&info.founders, info.born, info.members_epoch), (&founders, 3, 4));
-    for group in master.latest().all_groups() {
+    for group in master.map().all_groups() {
         let before = master.map_at(3).expect("kept");
         let before = before.group(group.id).expect("listed").clone();
         let same = before.members == group.members;

@@ -86,7 +86,7 @@ pub(super) fn adjust_command(
 
 /// Extends `command`, which redistributes slots over groups, so that applying it yields the shard map `after`.
 fn amend_to_match_map(master: &Master, command: Command, after: &MapDraft) -> Command {
-    match MapAmendment::from_diff(master.latest(), &after.map) {
+    match MapAmendment::from_diff(master.map(), &after.map) {
         // The wanted map equals the current one, but the unamended `command` might still move slots. Substitute a
         // no-op, which is rejected as `NoChange`.
         None => Command::Arrange(Layout::Manual),
@@ -105,7 +105,7 @@ fn avoid_quorumless_groups(
         plain.map.owning_groups().into_iter().partition(|it| stats.quorumless_groups.contains(it));
     (!quorumless.is_empty() && !others.is_empty()).then(|| {
         let mut draft = plain.clone();
-        draft.map.slot_owners_mut().copy_from_slice(master.latest().owners());
+        draft.map.slot_owners_mut().copy_from_slice(master.map().owners());
         assign_evenly(draft.map.slot_owners_mut(), &others);
         draft
     })
@@ -133,7 +133,7 @@ fn evens_out_placement_counts(command: &Command) -> bool {
 /// Puts all slots in one group, if `layout` asks for that and they fit. Unless the layout is pinned, the result must
 /// not be so full that the balancer would spread the slots again.
 fn gather_in_one_group(stats: &CapacityStats, master: &Master, layout: Layout) -> Option<MapDraft> {
-    let map = master.latest();
+    let map = master.map();
     let is_new = layout == Layout::New && map.slots_have_initial_owners();
     if !is_new && !matches!(layout, Layout::Gathered | Layout::Pinned) {
         return None;

@@ -15,7 +15,7 @@ pub(super) const MEMORY_PERCENT_MAX: u64 = 90;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct MemoryCapacity {
     /// The size at which the node may reject writes, even after evicting everything that the policy allows.
-    pub(super) bytes_max: u64,
+    pub(super) hard_limit_bytes: u64,
     /// The size at which the node starts to evict keys or reject writes. Utilization is relative to this.
     pub(super) soft_limit_bytes: u64,
 }
@@ -31,7 +31,7 @@ pub(super) struct CapacityStats {
     /// The limits of the nodes that have reported, or that declared their memory when they joined.
     pub(super) capacities: BTreeMap<NodeId, MemoryCapacity>,
     /// The sizes of each node's replicas that are not in the map: learners, and replicas awaiting deletion.
-    pub(super) leftover_sizes: BTreeMap<NodeId, BTreeMap<GroupId, u64>>,
+    pub(super) unmapped_replica_bytes: BTreeMap<NodeId, BTreeMap<GroupId, u64>>,
     pub(super) down_nodes: BTreeSet<NodeId>,
     /// The groups that own no slots and have no majority. Slots that they were given would be unavailable.
     pub(super) quorumless_groups: BTreeSet<GroupId>,
@@ -44,7 +44,7 @@ impl MemoryCapacity {
         let evictable_bytes = if state.evicts { evictable.min_evictable_bytes(usable) } else { 0 };
         let bytes_max =
             whole.saturating_add((evictable_bytes / MEMORY_PERCENT_MAX).saturating_mul(100));
-        Self { bytes_max: bytes_max.min(state.memory), soft_limit_bytes: whole.max(1) }
+        Self { hard_limit_bytes: bytes_max.min(state.memory), soft_limit_bytes: whole.max(1) }
     }
 }
 
@@ -74,7 +74,9 @@ impl CapacityStats {
     /// Returns a node's limits. A node that has never reported is assumed to be as small as the smallest known node.
     pub(super) fn capacity(&self, node: NodeId) -> MemoryCapacity {
         let known = self.capacities.get(&node).or_else(|| self.capacities.values().min());
-        known.copied().unwrap_or(MemoryCapacity { bytes_max: u64::MAX, soft_limit_bytes: u64::MAX })
+        known
+            .copied()
+            .unwrap_or(MemoryCapacity { hard_limit_bytes: u64::MAX, soft_limit_bytes: u64::MAX })
     }
 
     /// The nodes that may be given a replica now.
@@ -90,12 +92,12 @@ impl CapacityStats {
 
     /// Returns a node's memory use: `bytes` of assigned replicas, plus unassigned replicas not yet deleted.
     pub(super) fn node_memory_used(&self, node: NodeId, bytes: u64) -> u64 {
-        bytes + self.leftover_sizes.get(&node).map_or(0, |it| it.values().sum())
+        bytes + self.unmapped_replica_bytes.get(&node).map_or(0, |it| it.values().sum())
     }
 
     /// Returns the size of an undeleted old replica of `group` on `node`, up to `bytes`. [`Self::node_memory_used`] counts it.
-    pub(super) fn leftover_bytes(&self, node: NodeId, group: GroupId, bytes: u64) -> u64 {
-        let size = self.leftover_sizes.get(&node).and_then(|it| it.get(&group));
+    pub(super) fn unmapped_bytes(&self, node: NodeId, group: GroupId, bytes: u64) -> u64 {
+        let size = self.unmapped_replica_bytes.get(&node).and_then(|it| it.get(&group));
         size.map_or(0, |&it| it.min(bytes))
     }
 
@@ -106,7 +108,7 @@ impl CapacityStats {
 
     /// Returns how much more `node` may be assigned beyond `bytes`, or `None` if `bytes` already exceeds its limit.
     pub(super) fn free_bytes(&self, node: NodeId, bytes: u64) -> Option<u64> {
-        (self.capacity(node).bytes_max / 100 * MEMORY_PERCENT_MAX)
+        (self.capacity(node).hard_limit_bytes / 100 * MEMORY_PERCENT_MAX)
             .checked_sub(self.node_memory_used(node, bytes))
     }
 }

@@ -63,10 +63,10 @@ impl<'a> EvacuationPlanner<'a> {
         targets.retain(|&to| policy.swap_keeps_zones(&group.members, from, to));
         let free_on = |node: NodeId| self.free_bytes[&node];
         let to = targets.iter().copied().max_by_key(|&node| free_on(node))?;
-        let members = with_member_replaced(&group.members, from, to);
+        let target_members = with_member_replaced(&group.members, from, to);
         if bytes <= free_on(to) {
             let action =
-                Action::Place { groups: vec![(group.id, members)], lost_nodes: Vec::new() };
+                Action::Place { groups: vec![(group.id, target_members)], lost_nodes: Vec::new() };
             return Some((format!("put {} on {to}", group.id), action));
         }
         // Each destination gets a share proportional to its free memory, so none ends up much fuller than the others.
@@ -75,7 +75,7 @@ impl<'a> EvacuationPlanner<'a> {
             return None;
         }
         let wanted = u128::from(bytes) * u128::from(free_on(to)) / all;
-        let split = GroupSplit { stats, map, policy, group: group.id, members };
+        let split = GroupSplit { stats, map, policy, group: group.id, target_members };
         let selection = split.select_slots(u64::try_from(wanted).ok()?, &[]);
         (1..=free_on(to)).contains(&selection.bytes).then(|| split.next_step(selection))?
     }

@@ -20,7 +20,7 @@ fn agreed_policy_flag_changes(input: &PlanInput<'_>) -> PolicyOverrides {
 
 /// Returns why a changed `--replicas` flag is not applied yet. One reason is a node that is down, because the change
 /// would place new replicas on it too.
-pub(super) fn wait_reason(input: &PlanInput<'_>) -> Option<String> {
+pub(super) fn replicas_wait(input: &PlanInput<'_>) -> Option<String> {
     let replicas = agreed_policy_flag_changes(input).replicas?;
     let hosts = input.policy.eligible_nodes(input.map);
     let up = hosts.iter().filter(|&&node| input.downtime_s(node).is_none()).count();
@@ -43,7 +43,7 @@ pub(super) fn wait_reason(input: &PlanInput<'_>) -> Option<String> {
 /// Returns the command that applies the nodes' changed flags and zones to the policy, if any changed.
 pub(super) fn policy_change_from_flags(input: &PlanInput<'_>) -> Option<Command> {
     let mut settings = agreed_policy_flag_changes(input);
-    settings.replicas.take_if(|_| wait_reason(input).is_some());
+    settings.replicas.take_if(|_| replicas_wait(input).is_some());
     let zones = input.health.iter().filter_map(|(&node, health)| {
         let NodeHealth::Up(_, state) = health else { return None };
         let known = input.policy.zones.get(&node).map_or("", String::as_str);

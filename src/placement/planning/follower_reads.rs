@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use super::report::{NodeState, RangeUsage};
 
 /// Adds the follower reads reported by `state` and the `others` to the load of the groups that `state` leads.
-pub(super) fn add_reads<'a>(state: &mut NodeState, others: impl Iterator<Item = &'a NodeState>) {
+pub(super) fn add_follower_reads<'a>(
+    state: &mut NodeState,
+    others: impl Iterator<Item = &'a NodeState>,
+) {
     let mut led: BTreeMap<_, _> = state.groups.iter_mut().map(|it| (it.group, it)).collect();
     let mut add = |reads: &[(_, Vec<RangeUsage>)]| {
         for (group, parts) in reads {
@@ -49,7 +52,7 @@ mod tests {
         let mut leader = NodeState { groups, reads, ..NodeState::default() };
         let own_reads = vec![part((5, 15), 101), part((30, 30), 8)];
         let reads = vec![(group, own_reads), (GroupId(2), vec![part((50, 50), 9)])];
-        add_reads(&mut leader, [&NodeState { reads, ..NodeState::default() }].into_iter());
+        add_follower_reads(&mut leader, [&NodeState { reads, ..NodeState::default() }].into_iter());
         let sums = [part((0, 9), 51), part((10, 19), 52), part((30, 30), 8), part((40, 49), 8)];
         assert_eq!(leader.groups[0].parts, sums);
     }

@@ -19,7 +19,7 @@ pub(super) fn join_truncated(items: impl Iterator<Item = String>, separator: &st
 }
 
 /// Formats a size for humans, such as `0.3 MiB`.
-pub fn mebibytes(bytes: u64) -> String {
+pub fn format_mebibytes(bytes: u64) -> String {
     let tenths = bytes.saturating_mul(10).div_ceil(1 << 20);
     format!("{}.{} MiB", tenths / 10, tenths % 10)
 }

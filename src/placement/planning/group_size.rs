@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{CoreId, GroupId, NodeId};
 
-use super::formatting::{join, mebibytes};
+use super::formatting::{format_mebibytes, join};
 use super::plan_input::{DATA_MOVE_DEBOUNCE_DELAY, PlanInput, ProposedStep};
 use super::split::{GroupSplit, may_move_slots};
 use crate::{Action, GROUPS_MAX, GroupInfo, ShardMap};
@@ -16,7 +16,7 @@ use crate::{Action, GROUPS_MAX, GroupInfo, ShardMap};
 const DEFAULT_GROUP_BYTES_MAX: u64 = 8 << 30;
 
 /// Proposes the next step in splitting the largest splittable group that exceeds the size limit.
-pub(super) fn split_largest_group(input: &PlanInput<'_>) -> Option<ProposedStep> {
+pub(super) fn plan_largest_group_split(input: &PlanInput<'_>) -> Option<ProposedStep> {
     let (bytes_max, map) = (size_limit(input)?, input.map);
     // Measure a group by the slots that the map gives it. A split cannot move its working memory or departing slots.
     let mut sizes = BTreeMap::<GroupId, u64>::new();
@@ -27,8 +27,8 @@ pub(super) fn split_largest_group(input: &PlanInput<'_>) -> Option<ProposedStep>
     large.sort_by_key(|it| std::cmp::Reverse(it.1));
     large.into_iter().find_map(|(group, bytes)| {
         let info = map.group(group).filter(|_| may_move_slots(map, input.policy, group))?;
-        let (what, action) = split_group(input, info, bytes, bytes_max)?;
-        let [size, most] = [bytes, bytes_max].map(mebibytes);
+        let (what, action) = plan_split(input, info, bytes, bytes_max)?;
+        let [size, most] = [bytes, bytes_max].map(format_mebibytes);
         let reason = format!("{group} holds {size}, and a group is to hold {most}: {what}");
         Some(ProposedStep { reason, action, debounce_delay: DATA_MOVE_DEBOUNCE_DELAY })
     })
@@ -40,7 +40,7 @@ fn size_limit(input: &PlanInput<'_>) -> Option<u64> {
     named.min().or_else(|| (input.slot_counts.len() > 1).then_some(DEFAULT_GROUP_BYTES_MAX))
 }
 
-fn split_group(
+fn plan_split(
     input: &PlanInput<'_>,
     group: &GroupInfo,
     bytes: u64,
@@ -48,7 +48,7 @@ fn split_group(
 ) -> Option<(String, Action)> {
     let PlanInput { stats, map, policy, .. } = *input;
     let (from, members) = (group.id, group.members.clone());
-    let split = GroupSplit { stats, map, policy, group: from, members: members.clone() };
+    let split = GroupSplit { stats, map, policy, group: from, target_members: members.clone() };
     // Aim for three quarters of the size limit, so that each resulting group can grow by a third.
     let parts = bytes.div_ceil((bytes_max - bytes_max / 4).max(1));
     let selection = split.select_slots(bytes / parts, &[]);
@@ -67,7 +67,7 @@ fn split_group(
     let is_at_limit = map.groups.len() + map.lanes.len() >= GROUPS_MAX;
     match idle.min_by_key(|it| (load(it.id), it.members != members)) {
         Some(&GroupInfo { id: to, members: ref to_members, .. }) if *to_members == members => {
-            let what = format!("give {} to {to}", mebibytes(selection.bytes));
+            let what = format!("give {} to {to}", format_mebibytes(selection.bytes));
             Some((what, Action::MoveSlots { from, to, ranges: selection.ranges }))
         }
         Some(idle) => Some((

@@ -29,7 +29,7 @@ struct LeaderLoads<'a> {
 }
 
 /// Proposes a step that clearly reduces the busiest node's load, if there is one.
-pub(super) fn balance_load(input: &PlanInput<'_>) -> Option<ProposedStep> {
+pub(super) fn plan_load_balance(input: &PlanInput<'_>) -> Option<ProposedStep> {
     let mut rate_by_node: BTreeMap<_, _> =
         input.available_nodes().into_iter().map(|node| (node, 0)).collect();
     for group in &input.map.groups {
@@ -40,7 +40,8 @@ pub(super) fn balance_load(input: &PlanInput<'_>) -> Option<ProposedStep> {
     let led = input.map.groups.iter().filter(|it| it.preferred_leader == busiest);
     let groups: Vec<_> = led.filter(|it| !input.policy.is_balancing_exempt(it.id)).collect();
     let loads = LeaderLoads { plan_input: input, rate_by_node, busiest_node: busiest };
-    let (what, action) = loads.change_leader(&groups).or_else(|| loads.move_hot_slots(&groups))?;
+    let (what, action) =
+        loads.plan_leader_change(&groups).or_else(|| loads.plan_hot_slot_move(&groups))?;
     let reason = format!("{busiest} leads {most} commands a second: {what}");
     Some(ProposedStep { reason, action, debounce_delay: LOAD_DEBOUNCE_DELAY })
 }
@@ -57,7 +58,7 @@ impl LeaderLoads<'_> {
         (gain >= RATE_DROP_PER_S_MIN && gain * 100 >= most * LOAD_DROP_PERCENT_MIN).then_some(gain)
     }
 
-    fn change_leader(&self, groups: &[&GroupInfo]) -> Option<(String, Action)> {
+    fn plan_leader_change(&self, groups: &[&GroupInfo]) -> Option<(String, Action)> {
         let input = self.plan_input;
         let single_leader_groups = groups.iter().filter(|it| !input.map.is_multi_leader(it.id));
         let choices = single_leader_groups.flat_map(|&group| {
@@ -73,7 +74,7 @@ impl LeaderLoads<'_> {
         Some((format!("have {to} lead {group}"), Action::SetLeader(group, to)))
     }
 
-    fn move_hot_slots(&self, groups: &[&GroupInfo]) -> Option<(String, Action)> {
+    fn plan_hot_slot_move(&self, groups: &[&GroupInfo]) -> Option<(String, Action)> {
         let input @ &PlanInput { map, policy, .. } = self.plan_input;
         let NodeHealth::Up(_, state) = input.health[&self.busiest_node] else { return None };
         let from = groups.iter().max_by_key(|group| group_command_rate(input, group))?.id;
@@ -84,8 +85,10 @@ impl LeaderLoads<'_> {
         let rates =
             owners.filter_map(|it| Some((self.rate_by_node.get(&it.preferred_leader)?, it)));
         let (least, to) = rates.min_by_key(|it| it.0)?;
-        let (mut parts, given) =
-            (input.group_usage.get(&from)?.parts.clone(), input.recently_moved_from(Some(to.id)));
+        let (mut parts, given) = (
+            input.group_usage.get(&from)?.parts.clone(),
+            input.ranges_recently_moved_from(Some(to.id)),
+        );
         parts.retain(|part| given.iter().all(|it| it.1 < part.run.0 || part.run.1 < it.0));
         parts.sort_by_key(|part| Reverse(part.commands));
         let wanted = (self.rate_by_node[&self.busiest_node] - least) / 2;

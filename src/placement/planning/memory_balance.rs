@@ -12,8 +12,8 @@ use sunstar_base::{GroupId, Micros, NodeId};
 
 use super::admission::MasterView;
 use super::capacity::MemoryUtilization;
-use super::formatting::{join, mebibytes};
-use super::group_size::split_largest_group;
+use super::formatting::{format_mebibytes, join};
+use super::group_size::plan_largest_group_split;
 use super::plan_input::{DATA_MOVE_DEBOUNCE_DELAY, GroupOrNodeSize, PlanInput, ProposedStep};
 use super::safety_check::{Initiator, check_safety};
 use super::split::{GroupSplit, with_member_replaced};
@@ -37,10 +37,10 @@ struct MemoryImbalance<'a> {
 }
 
 /// Proposes a step that reduces the largest reducible memory imbalance, if a node is full enough to justify it.
-pub(super) fn balance_memory(input: &PlanInput<'_>) -> Option<ProposedStep> {
+pub(super) fn plan_memory_balance(input: &PlanInput<'_>) -> Option<ProposedStep> {
     // An operator who distributes slots manually wants all nodes used, so balance even at low memory utilization.
     let is_manual = input.map.layout == Layout::Manual;
-    offload_node(input, if is_manual { MemoryUtilization(0) } else { MemoryUtilization::HALF_FULL })
+    plan_offload(input, if is_manual { MemoryUtilization(0) } else { MemoryUtilization::HALF_FULL })
 }
 
 /// Merges the balancing step `first` and its follow-up steps into one command, if the cluster version supports that.
@@ -52,14 +52,14 @@ pub(super) fn merge_balance_steps(input: &PlanInput<'_>, first: &ProposedStep) -
     let mut draft = master.working_copy();
     draft.apply(&first.to_command(map)).ok()?;
     check_safety(stats, master, &draft, Initiator::Automatic).ok()?;
-    let (plain, is_for_memory) = (draft.map.clone(), balance_memory(input).is_some());
+    let (plain, is_for_memory) = (draft.map.clone(), plan_memory_balance(input).is_some());
     for _ in 1..BATCH_STEPS_MAX {
         let then = input.with_proposed_map(&draft);
         // Once several groups own slots, also unload nodes that are under half full, to postpone the next rebalancing.
         let is_spread = then.slot_counts.len() > 1;
         let floor = if is_spread { MemoryUtilization(0) } else { MemoryUtilization::HALF_FULL };
-        let narrowing = is_for_memory.then(|| offload_node(&then, floor)).flatten();
-        let Some(step) = narrowing.or_else(|| split_largest_group(&then)) else { break };
+        let narrowing = is_for_memory.then(|| plan_offload(&then, floor)).flatten();
+        let Some(step) = narrowing.or_else(|| plan_largest_group_split(&then)) else { break };
         let mut next = draft.clone();
         if next.apply(&step.to_command(map)).is_err()
             || check_safety(stats, master, &next, Initiator::Automatic).is_err()
@@ -81,7 +81,7 @@ pub(super) fn merge_balance_steps(input: &PlanInput<'_>, first: &ProposedStep) -
 }
 
 /// Proposes a shard map change that moves data off a node whose memory utilization exceeds `floor`.
-fn offload_node(input: &PlanInput<'_>, floor: MemoryUtilization) -> Option<ProposedStep> {
+fn plan_offload(input: &PlanInput<'_>, floor: MemoryUtilization) -> Option<ProposedStep> {
     let (held, mut nodes) = (&input.sizes_by_node(), input.available_nodes());
     let share = |node: NodeId| input.stats.utilization(node, held[&node].bytes);
     // Among equally full nodes, such as empty ones, the largest comes first.
@@ -120,7 +120,7 @@ impl<'a> MemoryImbalance<'a> {
     }
 
     /// Returns the memory utilization of `node` with `more` additional bytes.
-    fn utilization(&self, node: NodeId, more: u64) -> MemoryUtilization {
+    fn utilization_with_extra(&self, node: NodeId, more: u64) -> MemoryUtilization {
         self.plan_input.stats.utilization(node, self.sizes_by_node[&node].bytes + more)
     }
 
@@ -134,15 +134,15 @@ impl<'a> MemoryImbalance<'a> {
         let mut groups: Vec<_> =
             movable.map(|&it| (plan_input.group_size(it.id).bytes, it)).collect();
         groups.sort_by_key(|&(bytes, _)| bytes.abs_diff(self.gap_bytes / 2));
-        let whole = groups.iter().find_map(|&(bytes, group)| self.move_replica(group, bytes));
+        let whole = groups.iter().find_map(|&(bytes, group)| self.plan_replica_move(group, bytes));
         let (what, action) =
             whole.or_else(|| groups.iter().find_map(|it| self.plan_group_split(it.1)))?;
         let [most, least] = [from, to].map(|node| {
-            let size = mebibytes(self.sizes_by_node[&node].bytes);
-            format!("{size} ({}%)", self.utilization(node, 0).percent())
+            let size = format_mebibytes(self.sizes_by_node[&node].bytes);
+            format!("{size} ({}%)", self.utilization_with_extra(node, 0).percent())
         });
         let reason = format!("{from} holds {most} and {to} {least}: {what}");
-        let is_urgent = self.utilization(from, 0) > MemoryUtilization::CRITICAL;
+        let is_urgent = self.utilization_with_extra(from, 0) > MemoryUtilization::CRITICAL;
         let debounce_delay = if is_urgent { Micros(0) } else { DATA_MOVE_DEBOUNCE_DELAY };
         Some(ProposedStep { reason, action, debounce_delay })
     }
@@ -151,15 +151,16 @@ impl<'a> MemoryImbalance<'a> {
     /// three quarters of its current gap to the fuller node.
     fn is_worth_moving(&self, bytes: u64) -> bool {
         let Self { plan_input, sizes_by_node, fuller_node, target_node, .. } = *self;
-        let [most, least] = [fuller_node, target_node].map(|node| self.utilization(node, 0).0);
+        let [most, least] =
+            [fuller_node, target_node].map(|node| self.utilization_with_extra(node, 0).0);
         bytes >= (sizes_by_node[&fuller_node].bytes / 100).max(1)
-            && self.utilization(target_node, bytes).0 <= most - (most - least) / 4
+            && self.utilization_with_extra(target_node, bytes).0 <= most - (most - least) / 4
             && plan_input.stats.fits(target_node, sizes_by_node[&target_node].bytes + bytes)
     }
 
     /// Whether a recent automatic step may be reversed before its cooldown ends, because a node is filling up.
     fn may_undo_step(&self) -> bool {
-        self.utilization(self.fuller_node, 0) > MemoryUtilization::HALF_FULL
+        self.utilization_with_extra(self.fuller_node, 0) > MemoryUtilization::HALF_FULL
     }
 
     fn would_undo_recent_move(&self, group: &GroupInfo) -> bool {
@@ -170,26 +171,27 @@ impl<'a> MemoryImbalance<'a> {
     /// Whether the plan so far moves slots out of `group`. A replica added now would needlessly copy those slots.
     fn is_group_losing_slots(&self, group: GroupId) -> bool {
         let mut owners =
-            self.plan_input.view.master.latest().owners().iter().zip(self.plan_input.map.owners());
+            self.plan_input.view.master.map().owners().iter().zip(self.plan_input.map.owners());
         owners.any(|(&was, &is)| was == group && is != group)
     }
 
-    fn move_replica(&self, group: &GroupInfo, bytes: u64) -> Option<(String, Action)> {
+    fn plan_replica_move(&self, group: &GroupInfo, bytes: u64) -> Option<(String, Action)> {
         let is_useful = self.is_worth_moving(bytes) && !self.would_undo_recent_move(group);
         (is_useful && !self.is_group_losing_slots(group.id)).then(|| {
             let members = with_member_replaced(&group.members, self.fuller_node, self.target_node);
             let groups = vec![(group.id, members)];
-            let what = format!("move {} with {}", group.id, mebibytes(bytes));
+            let what = format!("move {} with {}", group.id, format_mebibytes(bytes));
             (what, Action::Place { groups, lost_nodes: Vec::new() })
         })
     }
 
     fn plan_group_split(&self, group: &GroupInfo) -> Option<(String, Action)> {
         let PlanInput { stats, map, policy, .. } = *self.plan_input;
-        let members = with_member_replaced(&group.members, self.fuller_node, self.target_node);
-        let split = GroupSplit { stats, map, policy, group: group.id, members };
+        let target_members =
+            with_member_replaced(&group.members, self.fuller_node, self.target_node);
+        let split = GroupSplit { stats, map, policy, group: group.id, target_members };
         let destination = split.existing_destination_group().filter(|_| !self.may_undo_step());
-        let excluded = self.plan_input.recently_moved_from(destination);
+        let excluded = self.plan_input.ranges_recently_moved_from(destination);
         let selection = split.select_slots(self.bytes_to_move(), &excluded);
         let gains = self.is_worth_moving(selection.bytes) && selection.bytes >= self.gap_bytes / 8;
         (gains && !self.would_undo_recent_move(group)).then(|| split.next_step(selection))?

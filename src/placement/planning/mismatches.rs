@@ -40,11 +40,11 @@ pub(super) fn describe_mismatches(
         }
     }
     let lines = found.into_iter().map(|((node, it), groups)| it.describe(node, &join(groups)));
-    lines.chain(health.keys().filter_map(|&node| disk_warning(&states, node))).collect()
+    lines.chain(health.keys().filter_map(|&node| refused_disk_warning(&states, node))).collect()
 }
 
 /// Returns a warning if only a minority of peers reject the disk of `node`, e.g. after first seeing it with a blank one.
-fn disk_warning(states: &[(NodeId, &NodeState)], node: NodeId) -> Option<String> {
+fn refused_disk_warning(states: &[(NodeId, &NodeState)], node: NodeId) -> Option<String> {
     let misses = |state: &NodeState| state.down.iter().any(|it| it.0 == node);
     let others = states.iter().filter(|it| it.0 != node);
     let refusers = others.clone().filter(|it| it.1.refused.contains(&node) && misses(it.1));
@@ -136,8 +136,8 @@ mod tests {
         let (n2, content) = (NodeId(2), NodeState::default());
         let refuses = NodeState { refused: vec![n2], down: vec![(n2, 9)], ..NodeState::default() };
         let states = |third| [(NodeId(1), &refuses), (NodeId(3), third), (NodeId(4), &content)];
-        let warning = disk_warning(&states(&content), n2);
+        let warning = refused_disk_warning(&states(&content), n2);
         assert!(warning.is_some_and(|it| it.contains("but not by n1;")));
-        assert_eq!(disk_warning(&states(&refuses), n2), None, "its disk is the new one");
+        assert_eq!(refused_disk_warning(&states(&refuses), n2), None, "its disk is the new one");
     }
 }

@@ -37,7 +37,7 @@ mod tests;
 mod zones;
 
 pub use admission::MasterView;
-pub use formatting::mebibytes;
+pub use formatting::format_mebibytes;
 pub use report::{BackupTaskState, GroupUsage, MemberMismatch, NodeState, PlanStatus, RangeUsage};
 pub use safety_check::SafetyViolation;
 pub use supervisor::{OperatorRequest, OperatorRequestVerdict, Supervisor};

@@ -56,15 +56,15 @@ impl PlacementPlan {
         let finders: &[ProposeStepFn] = if is_whole {
             &[
                 repair::propose_repair,
-                repair::continue_drain,
-                repair::mark_lost_nodes,
-                repair::reinstate_node,
-                repair::add_replicas,
-                zones::spread_across_zones,
-                zones::move_leaders,
+                repair::plan_drain_step,
+                repair::plan_marking_lost_nodes,
+                repair::plan_reinstatement,
+                repair::plan_missing_replicas,
+                zones::plan_zone_spread,
+                zones::plan_leader_moves,
             ]
         } else {
-            &[repair::propose_repair, repair::continue_drain, repair::mark_lost_nodes]
+            &[repair::propose_repair, repair::plan_drain_step, repair::plan_marking_lost_nodes]
         };
         let next_step = finders
             .iter()
@@ -143,15 +143,15 @@ fn propose_balancing(
         waits.push(format!("balancing waits for steady reports of {}", join(unsteady)));
     } else if !moving.is_empty() {
         waits.push(format!("balancing waits for the last change in {}", join(moving)));
-    } else if let Some(step) =
-        memory_balance::balance_memory(input).or_else(|| group_size::split_largest_group(input))
+    } else if let Some(step) = memory_balance::plan_memory_balance(input)
+        .or_else(|| group_size::plan_largest_group_split(input))
     {
         let all = memory_balance::merge_balance_steps(input, &step);
         let all =
             all.map(|command| SafetyCheckedStep { command, debounce_delay: step.debounce_delay });
         return all.or_else(|| validate_proposal(input, &step, waits));
     } else if balances && is_whole {
-        return validate_proposal(input, &load_balance::balance_load(input)?, waits);
+        return validate_proposal(input, &load_balance::plan_load_balance(input)?, waits);
     }
     None
 }

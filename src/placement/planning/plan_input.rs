@@ -96,7 +96,7 @@ pub(super) struct MoveBatch<'a> {
     /// Nodes that are receiving a large group.
     nodes_receiving_large_group: BTreeSet<NodeId>,
     changed_groups: BTreeSet<GroupId>,
-    pub(super) members_by_group: Vec<(GroupId, Vec<NodeId>)>,
+    pub(super) new_members_by_group: Vec<(GroupId, Vec<NodeId>)>,
 }
 
 impl<'a> PlanInput<'a> {
@@ -202,7 +202,7 @@ impl<'a> PlanInput<'a> {
     }
 
     /// Returns the slot ranges that recently left `group`, and so must not move back yet.
-    pub(super) fn recently_moved_from(&self, group: Option<GroupId>) -> Vec<(u16, u16)> {
+    pub(super) fn ranges_recently_moved_from(&self, group: Option<GroupId>) -> Vec<(u16, u16)> {
         let ranges = self.recent_automatic_steps().flat_map(|change| &change.moved_ranges);
         ranges.filter(|range| Some(range.2) == group).map(|range| (range.0, range.1)).collect()
     }
@@ -235,12 +235,12 @@ impl<'a> MoveBatch<'a> {
             sizes_by_node: input.sizes_by_node(),
             nodes_receiving_large_group: busy.collect(),
             changed_groups: BTreeSet::new(),
-            members_by_group: Vec::new(),
+            new_members_by_group: Vec::new(),
         }
     }
 
     /// Returns a sort key for how full `node` would be with `group`: just its replica count if `group` has no slots.
-    pub(super) fn fullness(
+    pub(super) fn fullness_sort_key(
         &self,
         node: NodeId,
         group: GroupOrNodeSize,
@@ -268,7 +268,7 @@ impl<'a> MoveBatch<'a> {
         };
         let free = targets.iter().copied().filter(|node| !members.contains(node)).filter(has_room);
         free.min_by_key(|&to| {
-            (input.policy.in_zone(members, to, from), self.fullness(to, footprint))
+            (input.policy.in_zone(members, to, from), self.fullness_sort_key(to, footprint))
         })
     }
 
@@ -290,9 +290,9 @@ impl<'a> MoveBatch<'a> {
         self.sizes_by_node.entry(to).or_default().add(footprint);
         *members = with_member_replaced(members, from, to);
         if !self.changed_groups.insert(group) {
-            self.members_by_group.retain(|(known, _)| *known != group);
+            self.new_members_by_group.retain(|(known, _)| *known != group);
         }
-        self.members_by_group.push((group, members.clone()));
+        self.new_members_by_group.push((group, members.clone()));
         true
     }
 
@@ -302,6 +302,6 @@ impl<'a> MoveBatch<'a> {
             let old = self.plan_input.map.group(*group).map_or(&[][..], |it| &it.members);
             format!("{group} on {}", join(members.iter().filter(|it| !old.contains(it))))
         };
-        join_truncated(self.members_by_group.iter().map(place), ", ")
+        join_truncated(self.new_members_by_group.iter().map(place), ", ")
     }
 }

@@ -137,7 +137,7 @@ pub(super) fn propose_repair(
         waits.push(format!("no repair of {}: {cause}", join(groups)));
     }
     let is_all = blocked_groups.is_empty() && oversized_group_split.is_none();
-    let has_any = !replica_moves.members_by_group.is_empty();
+    let has_any = !replica_moves.new_members_by_group.is_empty();
     if !has_any && let Some((what, action)) = oversized_group_split {
         let reason = format!("{} stayed down, and no node has room for all: {what}", join(&gone));
         return Some(ProposedStep { reason, action, debounce_delay: Micros(0) });
@@ -145,12 +145,15 @@ pub(super) fn propose_repair(
     let reason = format!("{} stayed down: rebuild {}", join(&gone), replica_moves.describe());
     let suffice = enough_nodes_remain(input, &gone);
     let lost_nodes = gone.into_iter().filter(|_| suffice && is_all).collect();
-    let action = Action::Place { groups: replica_moves.members_by_group, lost_nodes };
+    let action = Action::Place { groups: replica_moves.new_members_by_group, lost_nodes };
     has_any.then_some(ProposedStep { reason, action, debounce_delay: Micros(0) })
 }
 
 /// Marks nodes as replaced if they stay down and hold no replica, for example after their groups were removed.
-pub(super) fn mark_lost_nodes(input: &PlanInput<'_>, _: &mut Vec<String>) -> Option<ProposedStep> {
+pub(super) fn plan_marking_lost_nodes(
+    input: &PlanInput<'_>,
+    _: &mut Vec<String>,
+) -> Option<ProposedStep> {
     let (policy, after_s) = (input.policy, u64::from(input.policy.replace_after_s));
     let mut lost_nodes = policy.eligible_nodes(input.map);
     lost_nodes.retain(|&node| {
@@ -234,7 +237,7 @@ fn failed_zone<'a>(input: &PlanInput<'a>, nodes: &[NodeId]) -> Option<&'a String
 }
 
 /// Continues a drain that could not move all replicas at once.
-pub(super) fn continue_drain(
+pub(super) fn plan_drain_step(
     input: &PlanInput<'_>,
     waits: &mut Vec<String>,
 ) -> Option<ProposedStep> {
@@ -258,7 +261,10 @@ pub(super) fn continue_drain(
 }
 
 /// Adds the replicas that were left out because all candidate nodes were full or under maintenance.
-pub(super) fn add_replicas(input: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<ProposedStep> {
+pub(super) fn plan_missing_replicas(
+    input: &PlanInput<'_>,
+    waits: &mut Vec<String>,
+) -> Option<ProposedStep> {
     let (policy, targets) = (input.policy, input.available_nodes());
     let (mut batch, mut unplaced) = (MoveBatch::new(input), Vec::new());
     let is_short = |group: &&GroupInfo| {
@@ -283,12 +289,13 @@ pub(super) fn add_replicas(input: &PlanInput<'_>, waits: &mut Vec<String>) -> Op
     }
     // With automatic repair off, do not restore missing replicas: an operator may have removed them on purpose.
     let may_restore = |id| policy.replace_after_s > 0 || is_quorum_recovery_leftover(input, id);
-    batch.members_by_group.retain(|it| may_restore(it.0));
+    batch.new_members_by_group.retain(|it| may_restore(it.0));
     let reason = format!("replicas are missing: put {}", batch.describe());
-    let has_any = !batch.members_by_group.is_empty();
-    let is_free = batch.members_by_group.iter().all(|it| is_quorum_recovery_leftover(input, it.0));
+    let has_any = !batch.new_members_by_group.is_empty();
+    let is_free =
+        batch.new_members_by_group.iter().all(|it| is_quorum_recovery_leftover(input, it.0));
     let debounce_delay = if is_free { Micros(0) } else { DATA_MOVE_DEBOUNCE_DELAY };
-    let action = Action::Place { groups: batch.members_by_group, lost_nodes: Vec::new() };
+    let action = Action::Place { groups: batch.new_members_by_group, lost_nodes: Vec::new() };
     has_any.then_some(ProposedStep { reason, action, debounce_delay })
 }
 
@@ -304,7 +311,7 @@ fn is_quorum_recovery_leftover(input: &PlanInput<'_>, group: GroupId) -> bool {
 }
 
 /// Gives a replaced node replicas again once it has stayed up long enough.
-pub(super) fn reinstate_node(
+pub(super) fn plan_reinstatement(
     input: &PlanInput<'_>,
     waits: &mut Vec<String>,
 ) -> Option<ProposedStep> {

@@ -21,7 +21,7 @@ struct GroupToPlace<'a> {
     /// The nodes chosen so far to hold the group's replicas.
     members: Vec<NodeId>,
     /// The group's size before and after the command.
-    bytes: (u64, u64),
+    old_new_bytes: (u64, u64),
     /// Whether the command gives the group its first slots. If so, even its current members may lack memory for them.
     is_gaining_its_first_slots: bool,
     /// Whether the cluster keeps its slots in few groups, so that this group's data should stay on its current nodes.
@@ -56,7 +56,7 @@ pub(super) fn improve_placement(
     plain: &MapDraft,
     options: PlacementOptions,
 ) -> MapDraft {
-    let (before, hosts) = (master.latest(), plain.policy.eligible_nodes(&plain.map));
+    let (before, hosts) = (master.map(), plain.policy.eligible_nodes(&plain.map));
     let [old, new] = [before, &plain.map].map(|map| stats.sizes.by_group(map));
     let [former_owners, owners] = [before, &plain.map].map(ShardMap::slot_counts);
     let mut placer = ReplicaPlacer {
@@ -75,12 +75,12 @@ pub(super) fn improve_placement(
             proposed_entry: group,
             old_members,
             members: Vec::new(),
-            bytes: (bytes(&old), bytes(&new)),
+            old_new_bytes: (bytes(&old), bytes(&new)),
             is_gaining_its_first_slots: is_free && owns && !former_owners.contains_key(&group.id),
             keeps_slots_together: owns && plain.map.layout.keeps_slots_together(),
         };
         for &node in old_members {
-            *placer.outgoing_replica_bytes.entry(node).or_default() += pending.bytes.0;
+            *placer.outgoing_replica_bytes.entry(node).or_default() += pending.old_new_bytes.0;
             if group.members.contains(&node) && !pending.is_gaining_its_first_slots {
                 placer.assign_replica(&mut pending, node);
             }
@@ -88,7 +88,7 @@ pub(super) fn improve_placement(
         vacancies.push(pending);
     }
     // Place large groups first, because they are the hardest to fit.
-    vacancies.sort_by_key(|it| Reverse(it.bytes.1));
+    vacancies.sort_by_key(|it| Reverse(it.old_new_bytes.1));
     let (mut draft, asks_for_more) =
         (plain.clone(), plain.policy.replicas > master.policy().replicas);
     for mut pending in vacancies {
@@ -96,7 +96,7 @@ pub(super) fn improve_placement(
         let mut drained = pending.old_members.to_vec();
         drained.retain(|it| options.may_stay_on_draining_node && plain.map.draining.contains(it));
         placer.choose_members(&mut pending, &hosts, may_lack, &drained);
-        let leader = pending.leader(before, &plain.policy, owners.len());
+        let leader = pending.choose_leader(before, &plain.policy, owners.len());
         let info = draft.map.group_mut(pending.proposed_entry.id).expect("it is from this map");
         pending.members.sort_unstable();
         (info.members, info.preferred_leader) = (pending.members, leader);
@@ -139,9 +139,9 @@ impl ReplicaPlacer<'_> {
     fn assign_replica(&mut self, pending: &mut GroupToPlace<'_>, node: NodeId) {
         *self.retained_bytes_by_node.entry(node).or_default() += pending.peak_bytes_on_node(node);
         *self.already_stored_bytes_by_node.entry(node).or_default() +=
-            self.leftover_replica_bytes(pending, node);
+            self.unmapped_replica_bytes(pending, node);
         if pending.old_members.contains(&node) {
-            *self.outgoing_replica_bytes.entry(node).or_default() -= pending.bytes.0;
+            *self.outgoing_replica_bytes.entry(node).or_default() -= pending.old_new_bytes.0;
         }
         pending.members.push(node);
     }
@@ -151,15 +151,15 @@ impl ReplicaPlacer<'_> {
             + pending.peak_bytes_on_node(node)
     }
 
-    fn leftover_replica_bytes(&self, pending: &GroupToPlace<'_>, node: NodeId) -> u64 {
-        self.stats.leftover_bytes(node, pending.proposed_entry.id, pending.peak_bytes_on_node(node))
+    fn unmapped_replica_bytes(&self, pending: &GroupToPlace<'_>, node: NodeId) -> u64 {
+        self.stats.unmapped_bytes(node, pending.proposed_entry.id, pending.peak_bytes_on_node(node))
     }
 
     fn cannot_host_replica(&self, pending: &GroupToPlace<'_>, node: NodeId) -> bool {
         let is_new = !pending.old_members.contains(&node);
         let leaving = self.outgoing_replica_bytes.get(&node).copied().unwrap_or(0);
         let regained = self.already_stored_bytes_by_node.get(&node).copied().unwrap_or(0);
-        let has_already = self.leftover_replica_bytes(pending, node);
+        let has_already = self.unmapped_replica_bytes(pending, node);
         let peak = self.node_bytes_if_placed(pending, node) + leaving - regained - has_already;
         let grows = (is_new || pending.is_gaining_its_first_slots)
             && pending.peak_bytes_on_node(node) > has_already;
@@ -169,7 +169,7 @@ impl ReplicaPlacer<'_> {
     /// Ranks `node` as a member for the group; lower is better.
     fn placement_cost(&self, pending: &GroupToPlace<'_>, node: NodeId) -> impl Ord + use<> {
         let share = self.stats.utilization(node, self.node_bytes_if_placed(pending, node));
-        let is_tight = share > MemoryUtilization::HALF_FULL && pending.bytes.1 > 0;
+        let is_tight = share > MemoryUtilization::HALF_FULL && pending.old_new_bytes.1 > 0;
         let (is_former, is_chosen) =
             (pending.old_members.contains(&node), pending.proposed_entry.members.contains(&node));
         (
@@ -187,12 +187,16 @@ impl ReplicaPlacer<'_> {
 impl GroupToPlace<'_> {
     /// Returns the group's peak size on `node`. A new member first copies all of the group's current data.
     fn peak_bytes_on_node(&self, node: NodeId) -> u64 {
-        if self.old_members.contains(&node) { self.bytes.1 } else { self.bytes.0.max(self.bytes.1) }
+        if self.old_members.contains(&node) {
+            self.old_new_bytes.1
+        } else {
+            self.old_new_bytes.0.max(self.old_new_bytes.1)
+        }
     }
 
     /// Chooses the group's preferred leader. A group that owns all slots keeps its current one, because the clients
     /// connected to that node would slow down if their commands had to go to another.
-    fn leader(&self, before: &ShardMap, policy: &Policy, owners: usize) -> NodeId {
+    fn choose_leader(&self, before: &ShardMap, policy: &Policy, owners: usize) -> NodeId {
         let (chosen, may_lead) =
             (self.proposed_entry.preferred_leader, policy.electable_members(&self.members));
         let former = before.group(self.proposed_entry.id).map(|it| it.preferred_leader);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use sunstar_base::{GroupId, NodeId};
 
 use super::capacity::{CapacityStats, MEMORY_PERCENT_MAX};
-use super::formatting::mebibytes;
+use super::formatting::format_mebibytes;
 use crate::draft::MapDraft;
 use crate::{GroupInfo, Master, ShardMap};
 
@@ -15,8 +15,8 @@ pub enum SafetyViolation {
     /// The shard map change would fill a node's memory beyond `MEMORY_PERCENT_MAX`.
     #[error(
         "{node} would hold {} of its {}, and no change fills a node beyond {MEMORY_PERCENT_MAX}%",
-        mebibytes(*bytes),
-        mebibytes(*bytes_max)
+        format_mebibytes(*bytes),
+        format_mebibytes(*bytes_max)
     )]
     TooFull {
         /// The node that would be too full.
@@ -29,9 +29,9 @@ pub enum SafetyViolation {
     /// A node has enough memory for the change only after deleting replicas that the shard map does not assign to it.
     #[error(
         "{node} still holds {} of replicas that the map does not give it, and the change fits only without those",
-        mebibytes(*bytes)
+        format_mebibytes(*bytes)
     )]
-    LeftoverReplicas {
+    UnmappedReplicas {
         /// The node with the most data in leftover replicas.
         node: NodeId,
         /// The size of the replicas that the node still stores although the shard map does not assign them to it.
@@ -53,7 +53,7 @@ pub enum SafetyViolation {
     },
     /// A group would have fewer live replicas.
     #[error("{group} would have {after} replicas that are up instead of {before}: {node} is down")]
-    Down {
+    FewerLiveReplicas {
         /// The group that would lose a live replica.
         group: GroupId,
         /// A member of the resulting group that is down.
@@ -67,7 +67,7 @@ pub enum SafetyViolation {
     #[error(
         "the loss of zone {zone} would leave {group} with {after} of its replicas instead of {before}"
     )]
-    ZoneLoss {
+    WorseZoneSpread {
         /// The group that would become more vulnerable to a zone loss.
         group: GroupId,
         /// The zone that would have the most replicas of the group.
@@ -92,7 +92,7 @@ impl SafetyViolation {
     pub const fn remedy(&self) -> &'static str {
         match self {
             Self::TooFull { .. } => "let another node join, raise the node's memory or delete keys",
-            Self::LeftoverReplicas { .. } => {
+            Self::UnmappedReplicas { .. } => {
                 "try again when the last change has ended (`sunstar ctl health`), or remove the node's learners"
             }
             Self::UnknownSize(_) => "start its members",
@@ -100,8 +100,10 @@ impl SafetyViolation {
             Self::InMaintenance { .. } => {
                 "end its maintenance with `sunstar ctl back`, or let another node join"
             }
-            Self::Down { .. } => "start it, or let another node join",
-            Self::ZoneLoss { .. } => "give every zone a node that is up, is not away and has room",
+            Self::FewerLiveReplicas { .. } => "start it, or let another node join",
+            Self::WorseZoneSpread { .. } => {
+                "give every zone a node that is up, is not away and has room"
+            }
         }
     }
 }
@@ -113,7 +115,7 @@ pub(super) fn check_safety(
     after: &MapDraft,
     initiator: Initiator,
 ) -> Result<(), SafetyViolation> {
-    let before = master.latest();
+    let before = master.map();
     let is_silent = |group: &GroupInfo| {
         // Nodes without an admin port never report, and must not keep an operator from changing anything.
         let is_down = group.members.iter().all(|node| stats.down_nodes.contains(node));
@@ -193,7 +195,7 @@ fn check_memory(
         }
         for &node in group.members.iter().filter(|it| !former.contains(it)) {
             let bytes = was.max(is);
-            held.entry(node).or_default().1 += bytes - stats.leftover_bytes(node, group.id, bytes);
+            held.entry(node).or_default().1 += bytes - stats.unmapped_bytes(node, group.id, bytes);
         }
     }
     let grows = |node: &NodeId| held.get(node).is_some_and(|(now, peak)| peak > now);
@@ -205,7 +207,7 @@ fn check_memory(
         |&(node, (now, peak)): &(NodeId, (u64, u64))| peak > now && !stats.fits(node, peak);
     held.into_iter().find(is_overfull).map_or(Ok(()), |(node, (_, peak))| {
         let (bytes, bytes_max) =
-            (stats.node_memory_used(node, peak), stats.capacity(node).bytes_max);
+            (stats.node_memory_used(node, peak), stats.capacity(node).hard_limit_bytes);
         Err(SafetyViolation::TooFull { node, bytes, bytes_max })
     })
 }
@@ -224,7 +226,7 @@ fn check_fault_tolerance(
     let newest = down.min_by_key(|node| old.members.contains(node));
     if let Some(&node) = newest.filter(|_| is_up.len() < was_up.len()) {
         let (before, after) = (was_up.len(), is_up.len());
-        return Err(SafetyViolation::Down { group, node, before, after });
+        return Err(SafetyViolation::FewerLiveReplicas { group, node, before, after });
     }
     let worst_loss = |up: &[NodeId]| {
         let zone_counts = up.iter().map(|&node| (1 + draft.policy.in_zone(up, node, node), node));
@@ -234,7 +236,7 @@ fn check_fault_tolerance(
     };
     match [worst_loss(&was_up), worst_loss(&is_up)] {
         [(before, _), (after, Some(zone))] if after < before => {
-            Err(SafetyViolation::ZoneLoss { group, zone: zone.clone(), before, after })
+            Err(SafetyViolation::WorseZoneSpread { group, zone: zone.clone(), before, after })
         }
         _ => Ok(()),
     }

@@ -3,7 +3,7 @@
 use sunstar_base::{GroupId, NodeId};
 
 use super::capacity::CapacityStats;
-use super::formatting::{join, mebibytes};
+use super::formatting::{format_mebibytes, join};
 use crate::{Action, FIRST_EPOCH, GROUPS_MAX, GroupInfo, Layout, Policy, ShardMap};
 
 /// Splitting may create groups until the cluster has this many per node, not counting its initial groups.
@@ -15,7 +15,7 @@ pub(super) struct GroupSplit<'a> {
     pub(super) policy: &'a Policy,
     pub(super) group: GroupId,
     /// The members of the destination group, ascending.
-    pub(super) members: Vec<NodeId>,
+    pub(super) target_members: Vec<NodeId>,
 }
 
 /// The slot ranges chosen to move, with their total size.
@@ -27,7 +27,7 @@ pub(super) struct SlotSelection {
 impl GroupSplit<'_> {
     /// Returns an existing group on the target nodes that may receive the slots being split off.
     pub(super) fn existing_destination_group(&self) -> Option<GroupId> {
-        self.candidate_groups().find(|it| it.members == self.members).map(|it| it.id)
+        self.candidate_groups().find(|it| it.members == self.target_members).map(|it| it.id)
     }
 
     /// Picks slots that total about `wanted` bytes, except `excluded` ones. Goes downwards, so ranges stay contiguous.
@@ -60,24 +60,24 @@ impl GroupSplit<'_> {
         if !may_move_slots(map, self.policy, from) {
             return None;
         }
-        let share = format!("{} of {from}", mebibytes(bytes));
+        let share = format!("{} of {from}", format_mebibytes(bytes));
         if let Some(to) = self.existing_destination_group() {
             return Some((format!("give {share} to {to}"), Action::MoveSlots { from, to, ranges }));
         }
         let (place, owners) =
-            (format!("on {}, to take {share}", join(&self.members)), map.slot_counts());
+            (format!("on {}, to take {share}", join(&self.target_members)), map.slot_counts());
         let is_idle = |it: &&GroupInfo| {
-            !owners.contains_key(&it.id) && it.members.len() == self.members.len()
+            !owners.contains_key(&it.id) && it.members.len() == self.target_members.len()
         };
         let idle = self.candidate_groups().find(is_idle).map(|it| it.id);
         if let Some(idle) = idle {
             let action =
-                Action::Place { groups: vec![(idle, self.members)], lost_nodes: Vec::new() };
+                Action::Place { groups: vec![(idle, self.target_members)], lost_nodes: Vec::new() };
             return Some((format!("put the idle {idle} {place}"), action));
         }
         let added = map.groups.iter().filter(|it| it.born > FIRST_EPOCH).count();
         let has_room = map.groups.len() + map.lanes.len() < GROUPS_MAX;
-        let action = Action::AddGroup { members: self.members, incarnations: Vec::new() };
+        let action = Action::AddGroup { members: self.target_members, incarnations: Vec::new() };
         (has_room && added < ADDED_GROUPS_PER_NODE * map.nodes.len() && !map.is_multi_leader(from))
             .then(|| (format!("add a group {place}"), action))
     }

@@ -26,7 +26,7 @@ const REPLAN_INTERVAL: Micros = Micros::from_millis(500);
 
 /// A rebalancing or repair step normally waits before it is taken. It does not if it follows, within this time, a step
 /// that had the same waiting period.
-const SKIP_STEP_DELAY_WINDOW: Micros = Micros::from_secs(15);
+const DEBOUNCE_SKIP_WINDOW: Micros = Micros::from_secs(15);
 
 /// How long an operator's command waits for nodes to delete their replicas of groups that they have left. It is above
 /// the five seconds that this takes, and below the eight after which the shard master drops the request.
@@ -57,9 +57,9 @@ pub struct Supervisor {
     /// When each down node's downtime was last reset, because another node that failed at the same time came back.
     downtime_reset_at: BTreeMap<NodeId, Time>,
     /// The waiting period before the planned automatic shard map change is made, and when that period began.
-    pending_step: Option<(Micros, Time)>,
+    pending_step_timing: Option<(Micros, Time)>,
     /// For the last automatic shard map change: the waiting period that it required, and the time when it was made.
-    last_step: Option<(Micros, Time)>,
+    last_step_timing: Option<(Micros, Time)>,
     /// The results of the last run of the repair and balancing planner.
     status: PlanStatus,
     nodes_to_readmit: Vec<NodeId>,
@@ -72,7 +72,7 @@ pub struct OperatorRequest {
     /// The command that the operator requested.
     pub command: Command,
     /// When the request arrived. Slots are assigned only by sizes reported after this time.
-    pub time: Time,
+    pub arrived_at: Time,
     /// Whether to log the command even if it fails the safety check.
     pub is_forced: bool,
     /// The `--memory` of the node that the command adds, if declared.
@@ -109,7 +109,7 @@ impl Supervisor {
     pub fn record_report(&mut self, now: Time, map: &ShardMap, node: NodeId, mut state: NodeState) {
         self.reported_sizes.record_report(map, &state);
         let others = self.reports.iter().filter(|it| *it.0 != node && it.1.is_fresh(now));
-        super::follower_reads::add_reads(&mut state, others.map(|it| &it.1.state));
+        super::follower_reads::add_follower_reads(&mut state, others.map(|it| &it.1.state));
         let stayed_up =
             |it: &&LatestReport| it.is_fresh(now) && it.state.uptime_s <= state.uptime_s;
         let up_since = self.reports.get(&node).filter(stayed_up).map_or(now, |it| it.up_since);
@@ -136,14 +136,14 @@ impl Supervisor {
     /// Plans repair and balancing from the nodes' latest reports. Returns the shard master command to propose, if any.
     pub fn replan(&mut self, now: Time, wall: WallTime, view: MasterView<'_>) -> Option<Command> {
         (self.next_replan_at, self.has_new_node_reports) = (now + REPLAN_INTERVAL, false);
-        let map = view.master.latest();
+        let map = view.master.map();
         self.reports.retain(|node, _| map.node(*node).is_some());
         self.declared_memory
             .retain(|node, _| map.node(*node).is_some() && !self.reports.contains_key(node));
         self.update_down_nodes(now, down_nodes(&self.health(now, view)).collect());
         let cluster = self.planning_stats(now, view);
         let input = self.plan_input(now, wall, view, &cluster);
-        let (plan, status) = Self::plan_status(&input);
+        let (plan, status) = Self::plan_and_status(&input);
         // A new shard master leader assigns no backup tasks at first, because it does not know if a backup is running.
         let may_assign = self.is_node_report_wait_over(now);
         let tasks = if may_assign { backup_tasks::assign_tasks(&input) } else { BTreeMap::new() };
@@ -155,23 +155,23 @@ impl Supervisor {
             self.next_replan_at = now;
             return change;
         }
-        let wanted = self.pending_step.take();
+        let wanted = self.pending_step_timing.take();
         let next = plan.next_step.filter(|_| !is_paused)?;
         let since_of =
             |it: Option<(Micros, Time)>| it.filter(|it| it.0 == next.debounce_delay).map(|it| it.1);
         let since = since_of(wanted).unwrap_or(now);
         let is_follow_up =
-            since_of(self.last_step).is_some_and(|at| now < at + SKIP_STEP_DELAY_WINDOW);
+            since_of(self.last_step_timing).is_some_and(|at| now < at + DEBOUNCE_SKIP_WINDOW);
         // Wait for all nodes' reports, because an unreported node may lack memory for the data that the step assigns it.
         let is_known =
             |node| self.reports.contains_key(&node) || cluster.down_nodes.contains(&node);
         let knows_all =
             self.is_node_report_wait_over(now) || map.nodes.iter().all(|it| is_known(it.id));
         if now < since + next.debounce_delay && !is_follow_up || !knows_all {
-            self.pending_step = Some((next.debounce_delay, since));
+            self.pending_step_timing = Some((next.debounce_delay, since));
             return None;
         }
-        self.last_step = Some((next.debounce_delay, now));
+        self.last_step_timing = Some((next.debounce_delay, now));
         Some(next.command)
     }
 
@@ -204,7 +204,7 @@ impl Supervisor {
         if now < self.recheck_at {
             return OperatorRequestVerdict::Deferred;
         }
-        let map = view.master.latest();
+        let map = view.master.map();
         if let Command::AddNode(node) | Command::AddNodeIn(node, _) = &request.command
             && map.node(node.id).is_none()
         {
@@ -218,8 +218,8 @@ impl Supervisor {
             adjust_command(&stats, view, request.command.clone(), Initiator::Operator);
         let goes_by_sizes = needs_slot_copying(map, &resulting_map.map)
             || safety_check_result.is_err()
-            || resulting_map.map.has_drained_members();
-        if goes_by_sizes && !self.all_nodes_reported_since(now, request.time, map, down) {
+            || resulting_map.map.has_draining_members();
+        if goes_by_sizes && !self.all_nodes_reported_since(now, request.arrived_at, map, down) {
             return OperatorRequestVerdict::Deferred;
         }
         let will_load = |group| {
@@ -233,10 +233,10 @@ impl Supervisor {
                 OperatorRequestVerdict::Deferred
             }
             Err(violation) if !request.is_forced => {
-                let Some(leftovers) = leftover_replica_error(stats, view, &request.command) else {
+                let Some(leftovers) = unmapped_replica_error(stats, view, &request.command) else {
                     return OperatorRequestVerdict::Refused(violation);
                 };
-                let until = request.time + REPLICA_DELETION_TIMEOUT;
+                let until = request.arrived_at + REPLICA_DELETION_TIMEOUT;
                 self.recheck_at = until.min(now + REPLAN_INTERVAL);
                 if now < until {
                     OperatorRequestVerdict::Deferred
@@ -298,10 +298,10 @@ impl Supervisor {
 
     /// Computes the current plan status for an operator.
     pub fn status(&self, now: Time, wall: WallTime, view: MasterView<'_>) -> PlanStatus {
-        Self::plan_status(&self.plan_input(now, wall, view, &self.planning_stats(now, view))).1
+        Self::plan_and_status(&self.plan_input(now, wall, view, &self.planning_stats(now, view))).1
     }
 
-    fn plan_status(input: &PlanInput<'_>) -> (PlacementPlan, PlanStatus) {
+    fn plan_and_status(input: &PlanInput<'_>) -> (PlacementPlan, PlanStatus) {
         let plan = PlacementPlan::compute(input);
         let (master, backup_failure) = (input.view.master, backup_tasks::last_failure(input));
         let readmitted = plan.nodes_to_readmit.first();
@@ -310,7 +310,7 @@ impl Supervisor {
         let status = PlanStatus {
             policy: input.policy.clone(),
             next: next_step.or(readmits),
-            waits: plan.wait_reasons.iter().cloned().chain(flags::wait_reason(input)).collect(),
+            waits: plan.wait_reasons.iter().cloned().chain(flags::replicas_wait(input)).collect(),
             spreading: describe_slot_spreading(input),
             steps: master.recent_automatic_steps(),
             backups: master.catalogue().status(backup_failure, input.now.0 / 1_000),
@@ -335,7 +335,7 @@ impl Supervisor {
     /// keeps its replicas, but gets no new data.
     fn planning_stats(&self, now: Time, view: MasterView<'_>) -> CapacityStats {
         let missed = self.reports.get(&view.leader).into_iter().flat_map(|it| &it.state.down);
-        self.capacity_stats(now, view.master.latest(), missed.map(|it| it.0).collect())
+        self.capacity_stats(now, view.master.map(), missed.map(|it| it.0).collect())
     }
 
     fn capacity_stats(
@@ -371,7 +371,7 @@ impl Supervisor {
             quorumless_groups: quorumless.map(|it| it.id).collect(),
             sizes: self.reported_sizes.estimate(map, &fresh),
             capacities: declared.chain(reported).collect(),
-            leftover_sizes: unmapped.collect(),
+            unmapped_replica_bytes: unmapped.collect(),
             down_nodes,
         }
     }
@@ -404,7 +404,7 @@ impl Supervisor {
                 None => NodeHealth::NotReporting,
             }
         };
-        view.master.latest().nodes.iter().map(|node| (node.id, health(node.id))).collect()
+        view.master.map().nodes.iter().map(|node| (node.id, health(node.id))).collect()
     }
 
     fn plan_input<'a>(
@@ -414,7 +414,7 @@ impl Supervisor {
         view: MasterView<'a>,
         stats: &'a CapacityStats,
     ) -> PlanInput<'a> {
-        let (master, map) = (view.master, view.master.latest());
+        let (master, map) = (view.master, view.master.map());
         let refused =
             self.reports.get(&view.leader).into_iter().flat_map(|it| &it.state.refused).copied();
         PlanInput {
@@ -434,17 +434,18 @@ impl Supervisor {
 }
 
 /// Returns a specific error if the command is unsafe only because removed replicas have not freed their memory yet.
-fn leftover_replica_error(
+fn unmapped_replica_error(
     mut stats: CapacityStats,
     view: MasterView<'_>,
     command: &Command,
 ) -> Option<SafetyViolation> {
-    let sizes = stats.leftover_sizes.keys().map(|&node| (stats.node_memory_used(node, 0), node));
+    let sizes =
+        stats.unmapped_replica_bytes.keys().map(|&node| (stats.node_memory_used(node, 0), node));
     let (bytes, node) = sizes.max().filter(|it| it.0 > 0)?;
-    stats.leftover_sizes.clear();
+    stats.unmapped_replica_bytes.clear();
     let verdict =
         adjust_command(&stats, view, command.clone(), Initiator::Operator).safety_check_result;
-    verdict.is_ok().then_some(SafetyViolation::LeftoverReplicas { node, bytes })
+    verdict.is_ok().then_some(SafetyViolation::UnmappedReplicas { node, bytes })
 }
 
 /// The nodes that are down, and for how many seconds.

@@ -34,7 +34,7 @@ struct World {
     /// Groups that their leaders leave out of reports.
     unreported_groups: BTreeSet<GroupId>,
     /// The replicas that await deletion after a map change, as (node, group, bytes), and the deletion time in seconds.
-    leftover_replicas: (Vec<(NodeId, GroupId, u64)>, u64),
+    unmapped_replicas: (Vec<(NodeId, GroupId, u64)>, u64),
     cluster_version: ClusterVersion,
     step_descriptions: Vec<String>,
     tasks: Vec<(NodeId, NodeTasks)>,
@@ -67,7 +67,7 @@ impl World {
             fill_percent: 100,
             unevictable_percent: Some(0),
             unreported_groups: BTreeSet::new(),
-            leftover_replicas: (Vec::new(), 0),
+            unmapped_replicas: (Vec::new(), 0),
             cluster_version: ClusterVersion::NEWEST,
             step_descriptions: Vec::new(),
             tasks: Vec::new(),
@@ -86,14 +86,14 @@ impl World {
     }
 
     fn shard_map(&self) -> &ShardMap {
-        self.master.latest()
+        self.master.map()
     }
 
     fn now(&self) -> Time {
         Time(self.now_s * 1_000_000)
     }
 
-    fn report(&mut self, id: u64) -> &mut NodeState {
+    fn report_mut(&mut self, id: u64) -> &mut NodeState {
         self.reports.get_mut(&NodeId(id)).unwrap()
     }
 
@@ -130,7 +130,7 @@ impl World {
 
     /// Returns each group's usage report, with the leader that would send it.
     fn group_usages(&self) -> Vec<(NodeId, GroupUsage)> {
-        let (map, mut slots) = (self.master.latest(), BTreeMap::<GroupId, Vec<u16>>::new());
+        let (map, mut slots) = (self.master.map(), BTreeMap::<GroupId, Vec<u16>>::new());
         for (first, last, group) in map.ranges() {
             slots.entry(group).or_default().extend(first..=last);
         }
@@ -162,7 +162,7 @@ impl World {
                 self.down_since.iter().map(|(&node, at)| (node, self.now_s - at)).collect();
             let mut up: Vec<_> = self.reports.keys().copied().collect();
             up.retain(|it| !self.down_since.contains_key(it));
-            let (map, sizes) = (self.master.latest(), self.group_sizes());
+            let (map, sizes) = (self.master.map(), self.group_sizes());
             for &node in &up {
                 let groups =
                     usages.iter().filter(|it| it.0 == node).map(|it| it.1.clone()).collect();
@@ -170,7 +170,7 @@ impl World {
                 let held = held.map(|it| (it.id, sizes.get(&it.id).copied().unwrap_or(0)));
                 let partial = &self.reports[&node].partial;
                 let held = held.map(|it| if partial.contains(&it.0) { (it.0, 0) } else { it });
-                let (leftovers, until) = &self.leftover_replicas;
+                let (leftovers, until) = &self.unmapped_replicas;
                 let leftovers = leftovers.iter().filter(|it| it.0 == node && self.now_s < *until);
                 let replicas: Vec<_> = held.chain(leftovers.map(|it| (it.1, it.2))).collect();
                 let kept =
@@ -194,7 +194,7 @@ impl World {
     }
 
     fn apply_and_check(&mut self, command: &Command) {
-        let (before, held) = (self.master.latest().clone(), self.bytes_by_node());
+        let (before, held) = (self.master.map().clone(), self.bytes_by_node());
         self.apply(command).unwrap();
         self.assert_none_is_overfilled(&held, command);
         if let Command::Take(PlacementStep { reason, .. }) = command.without_amendment() {
@@ -221,7 +221,7 @@ impl World {
         pairs: BTreeSet<(GroupId, GroupId)>,
         why: &str,
     ) {
-        let (after, zones) = (self.master.latest(), &self.master.policy().zones);
+        let (after, zones) = (self.master.map(), &self.master.policy().zones);
         // Count all members, the live members, and the live members that survive the worst zone loss.
         let strength = |group: &GroupInfo| {
             let up = self.live_members(group);
@@ -256,7 +256,7 @@ impl World {
     /// Returns the actual data size of each group that owns slots.
     fn group_sizes(&self) -> BTreeMap<GroupId, u64> {
         let mut sizes = BTreeMap::new();
-        for (first, last, group) in self.master.latest().ranges() {
+        for (first, last, group) in self.master.map().ranges() {
             let bytes: u64 = (first..=last).map(|slot| (self.slot_usage)(slot).0).sum();
             *sizes.entry(group).or_default() += bytes * self.fill_percent / 100;
         }
@@ -267,7 +267,7 @@ impl World {
     fn bytes_by_node(&self) -> BTreeMap<NodeId, u64> {
         let mut held = BTreeMap::new();
         for (group, bytes) in self.group_sizes() {
-            for &node in &self.master.latest().group(group).unwrap().members {
+            for &node in &self.master.map().group(group).unwrap().members {
                 *held.entry(node).or_default() += bytes;
             }
         }
@@ -287,7 +287,7 @@ impl World {
             let (least, most) = (bytes.iter().min().unwrap(), bytes.iter().max().unwrap());
             assert!(least * 5 > most * 4, "zone {zone}: {bytes:?}");
         }
-        for exposure in self.master.policy().zone_loss_impacts(self.master.latest(), &[]) {
+        for exposure in self.master.policy().zone_loss_impacts(self.master.map(), &[]) {
             assert_eq!(exposure.stops, [], "{}", exposure.zone);
         }
     }
@@ -318,7 +318,7 @@ fn steady_load_and_transient_faults_cause_no_copying() {
         }
         for id in (1..=nodes).take(6) {
             world.down_since.clear();
-            world.report(id).program = "next".to_owned();
+            world.report_mut(id).program = "next".to_owned();
             world.kill([id % nodes + 1].into_iter().filter(|_| id < nodes));
             assert_eq!(world.run(if id == 2 { 400 } else { 20 }), [""; 0], "an upgrade");
         }
@@ -391,7 +391,7 @@ fn a_joining_node_gets_a_fair_share_and_nothing_else_moves() {
 
 #[test]
 fn six_nodes_in_three_zones_keep_their_keys_in_two_groups() {
-    assert_eq!(World::new_converged(6, 3).master.latest().owning_groups().len(), 2);
+    assert_eq!(World::new_converged(6, 3).master.map().owning_groups().len(), 2);
 }
 
 #[test]
@@ -448,7 +448,7 @@ fn a_dead_node_is_replaced_only_once_all_live_nodes_enable_replacement() {
     world.kill([6]);
     for id in 1..=5 {
         assert_eq!(world.run(400), [""; 0]);
-        world.report(id).flags.replace_after_s = Some(60);
+        world.report_mut(id).flags.replace_after_s = Some(60);
     }
     assert!(world.run(20)[0].starts_with("n6 stayed down"));
     world.set_replace_after(7);
@@ -535,7 +535,7 @@ fn a_failed_backup_is_retried_on_another_node() {
     world.apply(&Command::Catalogue(CatalogueChange::Schedule(Some(schedule)))).unwrap();
     world.reports.values_mut().for_each(|state| state.backup.verifies = true);
     let takers = |world: &mut World, work: BackupTaskState| {
-        world.report(1).backup = work;
+        world.report_mut(1).backup = work;
         world.run(2);
         let tasks = world.tasks.drain(..);
         tasks.map(|(node, tasks)| (node.0, tasks.back_up.is_some())).collect::<Vec<_>>()
@@ -563,11 +563,11 @@ fn a_failed_backup_is_retried_on_another_node() {
     }
     assert_eq!(takers(&mut world, failed(22)), [(3, false)], "it looks after its own");
     assert_eq!(world.placement_supervisor.respond(NodeId(3), NodeId(1)).backups.troubles, [""; 0]);
-    world.report(3).backup.tidied = Some(world.master.catalogue().last_success_ms());
+    world.report_mut(3).backup.tidied = Some(world.master.catalogue().last_success_ms());
     assert_eq!(takers(&mut world, idle.clone()), []);
     world.now_s += 3_600;
     assert_eq!(takers(&mut world, idle.clone()), [(2, true)], "it took the last one");
-    world.report(2).backup = BackupTaskState { misses_backups: true, ..failed(20) };
+    world.report_mut(2).backup = BackupTaskState { misses_backups: true, ..failed(20) };
     world.run(2);
     assert!(matches!(&world.tasks[..], [(NodeId(1), chores)] if chores.doubts_directory));
 }

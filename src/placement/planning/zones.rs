@@ -7,7 +7,7 @@ use super::plan_input::{MoveBatch, PlanInput, ProposedStep};
 use crate::{Action, GroupInfo};
 
 /// Moves replicas to zones that have fewer replicas of the same group.
-pub(super) fn spread_across_zones(
+pub(super) fn plan_zone_spread(
     input: &PlanInput<'_>,
     waits: &mut Vec<String>,
 ) -> Option<ProposedStep> {
@@ -26,7 +26,11 @@ pub(super) fn spread_across_zones(
         loop {
             let zone_peers = |node: NodeId| policy.in_zone(&members, node, node);
             let cost = |&node: &NodeId| {
-                (zone_peers(node), batch.fullness(node, footprint), node != group.preferred_leader)
+                (
+                    zone_peers(node),
+                    batch.fullness_sort_key(node, footprint),
+                    node != group.preferred_leader,
+                )
             };
             let from = members.iter().copied().max_by_key(cost).filter(|&it| zone_peers(it) > 0);
             let step = from.and_then(|from| {
@@ -41,13 +45,16 @@ pub(super) fn spread_across_zones(
         }
     }
     let reason = format!("replicas share a zone: put {}", batch.describe());
-    let has_any = !batch.members_by_group.is_empty();
-    let action = Action::Place { groups: batch.members_by_group, lost_nodes: Vec::new() };
+    let has_any = !batch.new_members_by_group.is_empty();
+    let action = Action::Place { groups: batch.new_members_by_group, lost_nodes: Vec::new() };
     has_any.then_some(ProposedStep { reason, action, debounce_delay: Micros(0) })
 }
 
 /// Changes preferred leaders after a node's `--zone` has moved it into or out of the preferred leader zone.
-pub(super) fn move_leaders(input: &PlanInput<'_>, _: &mut Vec<String>) -> Option<ProposedStep> {
+pub(super) fn plan_leader_moves(
+    input: &PlanInput<'_>,
+    _: &mut Vec<String>,
+) -> Option<ProposedStep> {
     let policy = input.policy;
     let is_misplaced = |it: &&GroupInfo| {
         !policy.is_balancing_exempt(it.id)

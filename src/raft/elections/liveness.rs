@@ -94,7 +94,7 @@ impl Raft {
     /// Whether this follower needs no election timer: its leader is up and believed to lead, and all entries are committed.
     pub(crate) fn is_election_timer_paused(&self) -> bool {
         let Role::Follower(follower) = &self.role else { return false };
-        !follower.suspects_leader
+        !follower.is_leader_unconfirmed
             && self.log.commit_index() == self.log.last_index()
             && self.leader_is_alive()
     }
@@ -102,7 +102,7 @@ impl Raft {
     /// Campaigns after an election timeout. A leader whose node is up is first asked whether it still leads.
     pub(crate) fn handle_election_timeout(&mut self, now: Time, output: &mut Output) {
         let suspects_leader =
-            matches!(&self.role, Role::Follower(follower) if follower.suspects_leader);
+            matches!(&self.role, Role::Follower(follower) if follower.is_leader_unconfirmed);
         if !suspects_leader && self.leader_is_alive() {
             self.suspect_leader(now, output);
         } else {
@@ -117,8 +117,10 @@ impl Raft {
         }
         let election_at = now + self.random_election_timeout();
         let Role::Follower(follower) = &mut self.role else { return };
-        let Some(leader) = follower.leader.filter(|_| !follower.suspects_leader) else { return };
-        follower.suspects_leader = true;
+        let Some(leader) = follower.leader.filter(|_| !follower.is_leader_unconfirmed) else {
+            return;
+        };
+        follower.is_leader_unconfirmed = true;
         follower.election_at = election_at;
         self.send_leader_query(leader, output);
     }

@@ -163,7 +163,7 @@ impl Raft {
     }
 
     /// Reacts to an ignored vote request: a leader sends a heartbeat, and a follower may check on its leader.
-    pub(crate) fn handle_ignored_vote(&mut self, now: Time, from: NodeId, output: &mut Output) {
+    pub(crate) fn on_ignored_request(&mut self, now: Time, from: NodeId, output: &mut Output) {
         self.announce_leadership(now, from, output);
         self.suspect_leader_if_silent(now, output);
     }

@@ -24,7 +24,7 @@ impl Raft {
 
     /// Returns the latest configuration known to be committed, with its log index.
     pub fn committed_configuration(&self) -> (Index, &Configuration) {
-        let (index, configuration) = self.membership.entry_at(self.log.commit_index());
+        let (index, configuration) = self.membership.indexed_config_at(self.log.commit_index());
         (*index, configuration)
     }
 

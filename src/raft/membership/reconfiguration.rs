@@ -53,11 +53,11 @@ impl Raft {
         let current = self.configuration();
         let joint = Configuration { outgoing: current.voters.clone(), ..target.clone() };
         let joint = joint.with_incarnations_of(current);
-        self.switch_configuration(now, wall, &joint, output)
+        self.append_configuration(now, wall, &joint, output)
     }
 
     /// Appends a configuration, which takes effect immediately.
-    pub(crate) fn switch_configuration(
+    pub(crate) fn append_configuration(
         &mut self,
         now: Time,
         wall: WallTime,
@@ -169,7 +169,7 @@ impl Raft {
         let joint = self.configuration();
         let target = Configuration { outgoing: Vec::new(), ..joint.clone() };
         let target = target.with_incarnations_of(joint);
-        self.switch_configuration(now, self.log.last_timestamp(), &target, output);
+        self.append_configuration(now, self.log.last_timestamp(), &target, output);
     }
 
     /// Resumes a membership change that waited for a leadership transfer, after the transfer has failed.

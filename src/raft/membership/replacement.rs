@@ -71,7 +71,7 @@ impl Raft {
         if voted {
             return Ok(self.enter_joint(now, wall, &target, output));
         }
-        Ok(self.switch_configuration(now, wall, &target, output))
+        Ok(self.append_configuration(now, wall, &target, output))
     }
 }
 

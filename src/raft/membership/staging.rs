@@ -52,14 +52,14 @@ impl Raft {
             return Err(ReconfigureError::UnderWay);
         }
         if target.voters == current.voters {
-            return Ok(self.switch_configuration(now, wall, target, output));
+            return Ok(self.append_configuration(now, wall, target, output));
         }
         if self.state_machine_index.is_none() && self.are_ready_to_vote(&target.voters) {
             return Ok(self.enter_joint(now, wall, target, output));
         }
         let staged = current.with_new_voters_as_learners(target);
         staged.check()?;
-        Ok(self.switch_configuration(now, wall, &staged, output))
+        Ok(self.append_configuration(now, wall, &staged, output))
     }
 
     /// Tells Raft the index that the state machine has really reached. It can lag behind Raft's applied index if the

@@ -26,7 +26,7 @@
 //! - As without a lease, the leader must first commit in its term (`read_index`).
 //!
 //! The drift bounds clock rates, not offsets: while the leader's clock advances by T × (1 − drift), no voter's may
-//! advance by more than T. A promise counts only if the voter's clock has just passed that check (`clock_drift`). So
+//! advance by more than T. A promise counts only if the voter's clock has just passed that check (`drift_check`). So
 //! the first lease takes two rounds, at least T/10 apart.
 //!
 //! Source: thesis, section 6.4.1.

@@ -152,8 +152,8 @@ impl Raft {
         };
         self.init_request_ids(now);
         let Role::Follower(follower) = &mut self.role else { return Err(ReadError::NoLeader) };
-        self.last_read_id += 1;
-        let request = self.last_read_id;
+        self.last_forwarded_read_id += 1;
+        let request = self.last_forwarded_read_id;
         let no_timeout = self.config.has_bug(Bug::LostForwardedReadHangs);
         let deadline = if no_timeout { NEVER } else { now + self.config.election_timeout };
         follower.forwarded_reads.push(request, context, deadline);

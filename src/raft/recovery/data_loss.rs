@@ -144,7 +144,7 @@ impl Raft {
             self.tell_certain(output);
             self.campaign_if_preferred(now, output);
         } else if (self.is_term_recovered() || self.is_new_incarnation())
-            && let Some(matched) = self.reached_recovery_index()
+            && let Some(matched) = self.reached_catch_up_index()
         {
             self.end_recovery(now, output);
             if let Some(leader) = self.leader() {
@@ -205,7 +205,7 @@ impl Raft {
     }
 
     /// Sends a recovery query (`Survey`) to a peer whose own query shows that it has become reachable.
-    fn send_recovery_query_to_peer(&mut self, peer: NodeId, output: &mut Output) {
+    fn query_peer_in_return(&mut self, peer: NodeId, output: &mut Output) {
         let is_pending = self.unheard().any(|voter| voter == peer);
         let Some(state) = &mut self.recovery else { return };
         if is_pending && !state.voters_queried_in_return.contains(&peer) {
@@ -248,7 +248,7 @@ impl Raft {
         let standing = Standing { certain, blank, last: is_leader.then_some(last) };
         let body = MessageBody::SurveyResponse { request, standing };
         output.messages_after_durable.push(self.build_message(from, body));
-        self.send_recovery_query_to_peer(from, output);
+        self.query_peer_in_return(from, output);
     }
 
     /// Records a response to this replica's recovery query. `term` is the sender's, already adopted if higher.
@@ -317,7 +317,7 @@ impl Raft {
     }
 
     /// Returns the index up to which a replica that lost data had to catch up, once its log has it; otherwise `None`.
-    fn reached_recovery_index(&self) -> Option<Index> {
+    fn reached_catch_up_index(&self) -> Option<Index> {
         let target = self.recovery.as_ref()?.catch_up_target?;
         let has_entry =
             target.index <= self.log.commit_index() || self.log.matches(target.index, target.term);

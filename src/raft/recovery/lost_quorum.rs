@@ -14,7 +14,7 @@
 
 use sunstar_base::{Bytes, NodeId, Term, WallTime};
 
-use crate::state::{Raft, persist_entry};
+use crate::state::{Raft, output_for_persisting};
 use crate::types::{Configuration, ConfigurationError, Entry, EntryKind, HardState, Output};
 
 /// Why `Raft::force_configuration` rejected a configuration for a replica whose group has lost its quorum.
@@ -75,7 +75,7 @@ impl Raft {
         // If this replica was recovering lost data from its peers, stop, because those peers may be gone for good.
         output.doubt_ended |= self.recovery.take().is_some();
         self.membership.append(&entry);
-        persist_entry(&entry, output);
+        output_for_persisting(&entry, output);
         self.log.append(entry);
         Ok(())
     }
@@ -92,7 +92,7 @@ impl Raft {
         let timestamp = self.log.next_timestamp(wall);
         let entry =
             Entry { term, index: last.next(), timestamp, kind: EntryKind::Command, payload };
-        persist_entry(&entry, output);
+        output_for_persisting(&entry, output);
         self.log.append(entry);
     }
 }

@@ -35,11 +35,12 @@ use crate::types::{Bug, MessageBody, Output};
 impl Raft {
     /// Chooses the first ID of forwarded proposals and reads, unless it is already chosen.
     pub(crate) fn init_request_ids(&mut self, now: Time) {
-        let source = self.request_id_source.as_mut().filter(|source| !source.is_initialized);
+        let source = self.request_id_source.as_mut().filter(|source| !source.has_chosen_first_id);
         let Some(source) = source else { return };
-        source.is_initialized = true;
-        self.last_read_id = hash_u64s([source.id_seed, now.0]) >> u32::BITS << RUN_ID_SHIFT;
-        self.forwarding.set_first_request_id(self.last_read_id);
+        source.has_chosen_first_id = true;
+        self.last_forwarded_read_id =
+            hash_u64s([source.id_seed, now.0]) >> u32::BITS << RUN_ID_SHIFT;
+        self.forwarding.set_first_request_id(self.last_forwarded_read_id);
     }
 
     /// Sends a request to the leader. Rule: the request waits until no restart can reuse its ID. Otherwise a late

@@ -21,7 +21,7 @@ impl Raft {
     /// If this node or a member has ID 0, or the stored entries are not consecutive after the snapshot.
     pub fn new(now: Time, config: RaftConfig, stored: Stored) -> Self {
         let (seed, doubt) = (config.seed, stored.doubt);
-        let mut raft = Self::recover(now, config, stored, seed);
+        let mut raft = Self::from_stored(now, config, stored, seed);
         raft.request_id_source = Some(RequestIdSource::new(now, seed, raft.hard_state, &raft.log));
         raft.start(now, doubt)
     }
@@ -35,10 +35,10 @@ impl Raft {
     /// As [`Raft::new`].
     pub fn with_life(now: Time, config: RaftConfig, stored: Stored, life: u64) -> Self {
         let doubt = stored.doubt;
-        Self::recover(now, config, stored, life).start(now, doubt)
+        Self::from_stored(now, config, stored, life).start(now, doubt)
     }
 
-    fn recover(now: Time, config: RaftConfig, stored: Stored, seed: u64) -> Self {
+    fn from_stored(now: Time, config: RaftConfig, stored: Stored, seed: u64) -> Self {
         let Configuration { voters, outgoing, learners, .. } = &stored.snapshot.configuration;
         let has_zero = [voters, outgoing, learners].iter().any(|list| list.contains(&NodeId(0)));
         let are_ids_valid = !has_zero && config.node.0 > 0;
@@ -66,7 +66,7 @@ impl Raft {
             non_member_contacts: NonMemberContacts::default(),
             recovery: None,
             request_id_source: None,
-            last_read_id: 0,
+            last_forwarded_read_id: 0,
             fast_quorum_timeout: None,
             waiters: Waiters::default(),
             forwarding: ProposalForwarding::new(0, hard_state.term),
@@ -75,8 +75,8 @@ impl Raft {
         };
         raft.start_election_timer(now);
         // The first request ID has its top bit clear, so that incrementing it never overflows.
-        raft.last_read_id = u64::from(raft.random.u32(..)) << RUN_ID_SHIFT;
-        raft.forwarding.set_first_request_id(raft.last_read_id);
+        raft.last_forwarded_read_id = u64::from(raft.random.u32(..)) << RUN_ID_SHIFT;
+        raft.forwarding.set_first_request_id(raft.last_forwarded_read_id);
         raft
     }
 

@@ -24,7 +24,7 @@ impl LeaderMessageBuilder<'_> {
         let Some(capacity) = peer.free_bytes_in_last_append(self.config) else { return };
         let previous = peer.next_index.previous();
         let last = last_message_to(peer.node, output);
-        let entries = last.and_then(|last| entries_up_to(last, self.term, previous));
+        let entries = last.and_then(|last| entries_if_ending_at(last, self.term, previous));
         let Some(entries) = entries else { return };
         let count = entries.len();
         let entries_max = self.config.message_entries_max;
@@ -43,7 +43,11 @@ fn last_message_to(node: NodeId, output: &mut Output) -> Option<&mut Message> {
 }
 
 /// Returns the entries of `message`, if it is a non-empty append of `term` that ends at `index`.
-fn entries_up_to(message: &mut Message, term: Term, index: Index) -> Option<&mut Vec<Entry>> {
+fn entries_if_ending_at(
+    message: &mut Message,
+    term: Term,
+    index: Index,
+) -> Option<&mut Vec<Entry>> {
     match &mut message.body {
         MessageBody::Append { previous_index, entries, .. } => {
             let ends_at_index = previous_index.plus(entries.len() as u64) == index;

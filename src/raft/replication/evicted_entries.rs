@@ -50,7 +50,7 @@ impl Raft {
         let consecutive = (from.0..).zip(&entries).all(|(index, entry)| entry.index.0 == index);
         assert!(consecutive, "entries read are not those from {from} on");
         if entries.is_empty() {
-            self.log.mark_deleted_before(from.next());
+            self.log.mark_disk_trimmed_before(from.next());
         }
         let Some((leader, sender)) = self.as_leader() else { return };
         let Some(peer) = leader.peer_mut(to) else { return };
@@ -121,7 +121,7 @@ impl LeaderMessageBuilder<'_> {
             let last = entries.last().filter(|_| entries[0].index == peer.next_index);
             let Some(last) = last else { break };
             peer.disk_fetch.last_read_entry = Some((last.index, last.term));
-            peer.append_sent(now, last.index, entries.iter().map(Entry::cost).sum());
+            peer.record_sent_append(now, last.index, entries.iter().map(Entry::cost).sum());
             let append = self.build_append(previous_index, previous_term, entries.to_vec());
             output.messages.push(self.build_message(peer.node, append));
             sent = true;

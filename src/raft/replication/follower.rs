@@ -4,7 +4,7 @@
 
 use sunstar_base::{Index, NodeId, Term, Time};
 
-use crate::state::{EntryId, Follower, Raft, Role, persist_entry};
+use crate::state::{EntryId, Follower, Raft, Role, output_for_persisting};
 use crate::types::{Bug, Configuration, Entry, EntryKind, MessageBody, Output};
 
 impl Raft {
@@ -106,7 +106,7 @@ impl Raft {
                 follower.last_contact = now;
                 follower.election_at = election_at;
                 follower.leader_run_id = follower.leader_run_id.or(run_id);
-                follower.suspects_leader = false;
+                follower.is_leader_unconfirmed = false;
             }
             Role::Follower(follower) if follower.leader.is_some() => return false,
             Role::Leader(_) => return false,
@@ -147,7 +147,7 @@ impl Raft {
             assert!(kept <= self.log.last_index(), "keeps the truncated configuration {kept}");
         }
         for entry in entries.into_iter().skip(new_from) {
-            persist_entry(&entry, output);
+            output_for_persisting(&entry, output);
             self.membership.append(&entry);
             self.log.append(entry);
         }

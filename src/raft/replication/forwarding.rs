@@ -65,7 +65,7 @@ impl Raft {
 
     /// Tries to append a forwarded proposal, and responds with its log position or the reason for rejection.
     pub fn accept(&mut self, now: Time, wall: WallTime, forwarded: Forwarded, output: &mut Output) {
-        let Forwarded { from, request, kind, payload } = forwarded;
+        let Forwarded { from, request_id: request, kind, payload } = forwarded;
         let result = self.propose_entry(now, wall, kind, payload, output);
         self.send(from, MessageBody::ProposeResponse { request, result }, output);
         if let Ok((_, index)) = result {
@@ -76,7 +76,7 @@ impl Raft {
     /// Rejects a forwarded proposal with [`Refusal::Overloaded`], at the host's discretion.
     #[expect(clippy::needless_pass_by_value, reason = "a proposal is answered once")]
     pub fn refuse(&self, forwarded: Forwarded, output: &mut Output) {
-        let (request, result) = (forwarded.request, Err(Refusal::Overloaded));
+        let (request, result) = (forwarded.request_id, Err(Refusal::Overloaded));
         self.send(forwarded.from, MessageBody::ProposeResponse { request, result }, output);
     }
 
@@ -134,7 +134,7 @@ impl Raft {
 
     /// Handles a proposal that a member forwarded to this replica as the leader of `term`.
     pub(crate) fn handle_propose(&mut self, term: Term, forwarded: Forwarded, output: &mut Output) {
-        let Forwarded { from, request, .. } = forwarded;
+        let Forwarded { from, request_id: request, .. } = forwarded;
         // Rule: a possible duplicate gets no response. Accepting it could apply a command twice, and rejecting it could
         // report a committed command as failed.
         let skips_dedup = self.config.has_bug(Bug::CopiesAreProposedAgain);

@@ -8,7 +8,7 @@
 
 use sunstar_base::{Bytes, Index, Micros, NodeId, Term, Time, WallTime};
 
-use crate::state::{ClockSample, HeartbeatAction, Raft, Role, persist_entry, quorum};
+use crate::state::{ClockSample, HeartbeatAction, Raft, Role, output_for_persisting, quorum};
 use crate::types::{Bug, Entry, EntryKind, MessageBody, Output, ProposeError, SnapshotRequest};
 
 #[derive(Clone, Copy)]
@@ -76,7 +76,7 @@ impl Raft {
         if self.config.has_bug(Bug::LeaderCountsUnwritten) {
             leader.durable_index = entry.index;
         }
-        persist_entry(&entry, output);
+        output_for_persisting(&entry, output);
         self.log.append(entry);
     }
 
@@ -84,7 +84,7 @@ impl Raft {
     ///
     /// Rule: only durable entries count, or a crash could lose a committed entry. The completion must be of the current
     /// term, whose entries are never replaced. Otherwise it could refer to an entry that has since been overwritten.
-    pub(crate) fn handle_appended(
+    pub(crate) fn handle_persisted(
         &mut self,
         now: Time,
         term: Term,
@@ -171,7 +171,7 @@ impl Raft {
         if counts && !is_config_unapplied {
             peer.config_applied_index = peer.config_applied_index.max(match_index);
         }
-        peer.acknowledge(now, match_index, sender.log.lowest_previous_index());
+        peer.handle_ack(now, match_index, sender.log.lowest_previous_index());
         sender.send_appends(peer, now, output);
         if advanced {
             self.maybe_commit(now, output);
@@ -231,12 +231,12 @@ impl Raft {
         peer.reported_commit_index = commit_index;
         let within_drift = sender.config.lease.is_some_and(|lease| {
             let sample = ClockSample { received_at: now, voter_time: ack.follower_time };
-            peer.clock_drift.check_sample(sample, begun_at, lease, sender.config.election_timeout)
+            peer.drift_check.check_sample(sample, begun_at, lease, sender.config.election_timeout)
                 || sender.config.has_bug(Bug::ClocksNotCompared)
         });
         let interval = sender.config.heartbeat_interval;
         let lost = sender.config.has_bug(Bug::LostAppendsStayLost);
-        if !lost && peer.heartbeat_answered(now, interval) == HeartbeatAction::Probe {
+        if !lost && peer.handle_heartbeat_ack(now, interval) == HeartbeatAction::Probe {
             sender.send_probe(peer, now, output);
         }
         sender.send_appends(peer, now, output);
@@ -265,7 +265,7 @@ impl Raft {
         let (round, awaited) = (leader.reads.latest_round(), leader.reads.oldest_pending_round());
         let transfer_target = leader.timeout_now_target();
         for peer in &mut leader.peers {
-            if now >= peer.heartbeat_due(sender.config.heartbeat_interval, awaited) {
+            if now >= peer.heartbeat_due_at(sender.config.heartbeat_interval, awaited) {
                 sender.send_heartbeat(peer, now, round, output);
                 // Recheck that the transfer's target is caught up: a configuration entry may have followed the first
                 // `TimeoutNow`.
@@ -289,7 +289,7 @@ impl Raft {
         self.wake(now);
         let Some((leader, sender)) = self.as_leader() else { return };
         if let Some(peer) = leader.peer_mut(node) {
-            peer.reset(sender.log.index_range());
+            peer.reset_to_probe(sender.log.index_range());
             sender.send_appends(peer, now, output);
         }
     }

@@ -31,7 +31,7 @@ impl LeaderMessageBuilder<'_> {
         let mut entries = Vec::new();
         let bytes = self.log.read_entries(peer.next_index, bytes_max, entries_max, &mut entries);
         let last_index = previous_index.plus(entries.len() as u64);
-        peer.append_sent(now, last_index, bytes);
+        peer.record_sent_append(now, last_index, bytes);
         peer.record_sent_commit(self.log.commit_index().min(last_index));
         let append = self.build_append(previous_index, previous_term, entries);
         output.messages.push(self.build_message(peer.node, append));
@@ -92,7 +92,7 @@ impl LeaderMessageBuilder<'_> {
         assert!(matched <= last, "{} matches {matched}, but the log ends at {last}", peer.node);
         let acked_round = peer.acked_read_round;
         assert!(acked_round <= round, "{} answered round {acked_round} before {round}", peer.node);
-        peer.heartbeat_sent(now);
+        peer.record_sent_heartbeat(now);
         let is_uncapped = self.config.has_bug(Bug::HeartbeatCommitsUnproven);
         let commit_limit = if is_uncapped { self.log.last_index() } else { peer.match_index };
         let commit_index = self.log.commit_index().min(commit_limit);

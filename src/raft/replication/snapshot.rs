@@ -98,7 +98,7 @@ impl Raft {
         let Some((leader, sender)) = self.as_leader() else { return };
         let lost = sender.config.has_bug(Bug::LostSnapshotStaysLost);
         if let Some(peer) = leader.peer_mut(to).filter(|_| !lost) {
-            peer.snapshot_failed(now, sender.log.index_range());
+            peer.handle_snapshot_failed(now, sender.log.index_range());
         }
     }
 }

@@ -115,7 +115,7 @@ impl Log {
         SnapshotMeta { index, term, timestamp, configuration }
     }
 
-    pub(crate) fn first_index(&self) -> Index {
+    pub(crate) fn first_index_in_memory(&self) -> Index {
         self.base_entry.index.next()
     }
 
@@ -138,8 +138,8 @@ impl Log {
 
     /// Returns the approximate size in bytes of the entries in memory.
     pub(crate) fn memory_bytes(&self) -> usize {
-        let absent = |(first, last): (Index, Index)| self.bytes_between(first.previous(), last);
-        self.bytes_between(self.base_entry.index, self.last_index())
+        let absent = |(first, last): (Index, Index)| self.cost_between(first.previous(), last);
+        self.cost_between(self.base_entry.index, self.last_index())
             - self.unloaded_payload_range.map_or(0, absent)
     }
 
@@ -180,7 +180,7 @@ impl Log {
     /// Returns the size of the entries after `index`, up to the first whose payload is not loaded from disk yet.
     pub(crate) fn bytes_loaded_after(&self, index: Index) -> usize {
         let upto = self.last_loaded_index(self.base_entry.index, self.last_index());
-        self.bytes_between(index.clamp(self.base_entry.index, upto), upto)
+        self.cost_between(index.clamp(self.base_entry.index, upto), upto)
     }
 
     /// Returns the end of the longest prefix of the index range `(after, upto]` whose payloads are all in memory.
@@ -284,7 +284,7 @@ impl Log {
         let last_loaded = self.last_loaded_index(before, upto);
         let upto = self.last_within_bytes(before, bytes_max, at_least, last_loaded);
         entries.extend(self.iter_between(before, upto).cloned());
-        self.bytes_between(before, upto)
+        self.cost_between(before, upto)
     }
 
     /// The entries after `index` that are in memory.
@@ -391,7 +391,7 @@ impl Log {
     }
 
     /// Records that the disk no longer has the entries before `index`.
-    pub(crate) fn mark_deleted_before(&mut self, index: Index) {
+    pub(crate) fn mark_disk_trimmed_before(&mut self, index: Index) {
         self.first_index_on_disk = self.first_index_on_disk.map(|from| from.max(index));
     }
 
@@ -469,16 +469,16 @@ impl Log {
         upto: Index,
     ) -> Index {
         // Fast path: usually all entries up to `upto` fit in `bytes_max`, so no binary search is needed.
-        if upto <= at_least || self.bytes_between(after, upto) <= bytes_max {
+        if upto <= at_least || self.cost_between(after, upto) <= bytes_max {
             return upto;
         }
-        let fits = |index| index <= after || self.bytes_between(after, index) <= bytes_max;
+        let fits = |index| index <= after || self.cost_between(after, index) <= bytes_max;
         let count = self.entries.partition_point(|sized| fits(sized.entry.index));
         self.base_entry.index.plus(count as u64).max(at_least).min(upto)
     }
 
     /// Returns the total `Entry::cost` of the entries after `after` up to `upto`.
-    fn bytes_between(&self, after: Index, upto: Index) -> usize {
+    fn cost_between(&self, after: Index, upto: Index) -> usize {
         let count = usize::try_from(upto.0 - after.0).expect("they are in memory");
         self.payload_bytes_between(after, upto) + count * ENTRY_OVERHEAD_BYTES
     }
@@ -517,7 +517,7 @@ impl Log {
 }
 
 /// Outputs an entry for the host to persist, removing from `output` any entries that it overwrites.
-pub(crate) fn persist_entry(entry: &Entry, output: &mut Output) {
+pub(crate) fn output_for_persisting(entry: &Entry, output: &mut Output) {
     while output.entries.pop_if(|waiting| waiting.index >= entry.index).is_some() {}
     if let Some(before) = output.entries.last() {
         // Without these assertions, a corrupt log would be detected only at the next restart.

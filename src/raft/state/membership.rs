@@ -45,10 +45,10 @@ impl Membership {
     }
 
     pub(crate) fn at_index(&self, index: Index) -> &Configuration {
-        &self.entry_at(index).1
+        &self.indexed_config_at(index).1
     }
 
-    pub(crate) fn entry_at(&self, index: Index) -> &(Index, Configuration) {
+    pub(crate) fn indexed_config_at(&self, index: Index) -> &(Index, Configuration) {
         let later = self.history.partition_point(|entry| entry.0 <= index);
         &self.history[later.saturating_sub(1)]
     }

@@ -19,7 +19,7 @@ pub(crate) use clock_drift::{ClockSample, VoterClockDriftCheck};
 pub(crate) use data_loss::{CatchUpTarget, Recovery};
 pub(crate) use forwarding::{ProposalForwarding, RUN_ID_SHIFT};
 pub(crate) use liveness::Liveness;
-pub(crate) use log::{EntryId, Log, persist_entry};
+pub(crate) use log::{EntryId, Log, output_for_persisting};
 pub(crate) use membership::Membership;
 pub(crate) use non_members::NonMemberContacts;
 pub(crate) use progress::{HeartbeatAction, LogRange, Progress};

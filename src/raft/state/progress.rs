@@ -61,7 +61,7 @@ pub(crate) struct Progress {
     /// The latest read round whose response can back a lease: the follower promised to withhold its vote for long
     /// enough, and its clock passed the drift check. At most `acked_read_round`.
     pub(crate) acked_lease_round: u64,
-    pub(crate) clock_drift: VoterClockDriftCheck,
+    pub(crate) drift_check: VoterClockDriftCheck,
 }
 
 #[derive(Debug)]
@@ -181,7 +181,7 @@ impl Progress {
         matches!(self.state, ProgressState::Snapshot { .. })
     }
 
-    pub(crate) fn append_sent(&mut self, now: Time, last_index: Index, bytes: usize) {
+    pub(crate) fn record_sent_append(&mut self, now: Time, last_index: Index, bytes: usize) {
         self.last_sent_at = now;
         match &mut self.state {
             ProgressState::Probe { probed_at } => *probed_at = Some(now),
@@ -227,7 +227,7 @@ impl Progress {
             && matches!(self.state, ProgressState::Replicate { .. })
     }
 
-    pub(crate) fn heartbeat_sent(&mut self, now: Time) {
+    pub(crate) fn record_sent_heartbeat(&mut self, now: Time) {
         self.last_sent_at = now;
         self.heartbeat_sent_at = now;
     }
@@ -242,7 +242,7 @@ impl Progress {
     ///
     /// An append normally replaces a heartbeat, but its response waits for a disk. So a follower that is silent, or
     /// has not acknowledged the awaited round, gets heartbeats regardless of appends.
-    pub(crate) fn heartbeat_due(&self, interval: Micros, awaited_round: Option<u64>) -> Time {
+    pub(crate) fn heartbeat_due_at(&self, interval: Micros, awaited_round: Option<u64>) -> Time {
         let round_missing = awaited_round.is_some_and(|round| self.acked_read_round < round);
         let quiet_since = self.last_sent_at.min(self.last_contact).max(self.heartbeat_sent_at);
         if round_missing { self.heartbeat_sent_at + interval } else { quiet_since + interval }
@@ -269,7 +269,7 @@ impl Progress {
     }
 
     /// Handles an acknowledgement of `index`. `resumable_from` is the lowest index after which the leader can send entries.
-    pub(crate) fn acknowledge(&mut self, now: Time, index: Index, resumable_from: Index) {
+    pub(crate) fn handle_ack(&mut self, now: Time, index: Index, resumable_from: Index) {
         if index < self.match_index {
             return;
         }
@@ -309,7 +309,7 @@ impl Progress {
     }
 
     /// Returns to probing after a connection reset. A snapshot transfer is left for the host to resume.
-    pub(crate) fn reset(&mut self, log: LogRange) {
+    pub(crate) fn reset_to_probe(&mut self, log: LogRange) {
         self.reported_commit_index = Index::ZERO;
         if !self.awaits_snapshot() {
             self.become_probe(self.next_probe_index(log));
@@ -323,7 +323,7 @@ impl Progress {
 
     /// Returns to probing after a failed snapshot, but pauses for a heartbeat interval. Otherwise an unreachable
     /// follower would be sent one snapshot after another.
-    pub(crate) fn snapshot_failed(&mut self, now: Time, log: LogRange) {
+    pub(crate) fn handle_snapshot_failed(&mut self, now: Time, log: LogRange) {
         if self.awaits_snapshot() {
             self.become_probe(self.next_probe_index(log));
             self.state = ProgressState::Probe { probed_at: Some(now) };
@@ -332,7 +332,7 @@ impl Progress {
 
     /// Handles a heartbeat response. The connection works, so appends unanswered for `interval` are presumed lost.
     /// A follower whose acknowledgements did not count, as after data loss, is also probed again.
-    pub(crate) fn heartbeat_answered(&mut self, now: Time, interval: Micros) -> HeartbeatAction {
+    pub(crate) fn handle_heartbeat_ack(&mut self, now: Time, interval: Micros) -> HeartbeatAction {
         match &mut self.state {
             ProgressState::Probe { probed_at } => {
                 probed_at.take_if(|sent_at| now.since(*sent_at) >= interval);

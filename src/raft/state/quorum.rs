@@ -31,11 +31,11 @@ pub(crate) fn quorum_value<T: Copy + Ord + Default>(
     configuration: &Configuration,
     value: impl Fn(NodeId) -> T,
 ) -> Option<T> {
-    let incoming = reached_by_majority(&configuration.voters, &value);
+    let incoming = value_reached_by_majority(&configuration.voters, &value);
     if configuration.outgoing.is_empty() {
         return incoming;
     }
-    incoming.min(reached_by_majority(&configuration.outgoing, &value))
+    incoming.min(value_reached_by_majority(&configuration.outgoing, &value))
 }
 
 /// Counts `votes`, one per responding node. A joint configuration needs both majorities.
@@ -55,7 +55,7 @@ const fn majority_size(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-fn reached_by_majority<T: Copy + Ord + Default>(
+fn value_reached_by_majority<T: Copy + Ord + Default>(
     voters: &[NodeId],
     value: impl Fn(NodeId) -> T,
 ) -> Option<T> {

@@ -34,7 +34,7 @@ pub struct Raft {
     pub(crate) request_id_source: Option<RequestIdSource>,
     /// The ID of the last read forwarded to a leader. It survives role changes, so that a late response never
     /// matches a new request.
-    pub(crate) last_read_id: u64,
+    pub(crate) last_forwarded_read_id: u64,
     /// How long a read waits for the fastest quorum before the leader asks all followers; `None` to ask all at once.
     pub(crate) fast_quorum_timeout: Option<Micros>,
     /// The locally submitted proposals that a leader has appended, and whose outcome is pending.
@@ -133,7 +133,7 @@ impl Raft {
 
     /// Returns the index of the first entry in memory. All earlier entries are applied.
     pub fn first_index(&self) -> Index {
-        self.log.first_index()
+        self.log.first_index_in_memory()
     }
 
     /// The entry at `index`, if it is in memory.

@@ -11,7 +11,7 @@ pub(crate) struct RequestIdSource {
     /// A seed that makes request IDs differ across restarts: a hash of the startup state and leaders' messages since.
     pub(crate) id_seed: u64,
     /// Whether the first ID of forwarded proposals and reads has been chosen.
-    pub(crate) is_initialized: bool,
+    pub(crate) has_chosen_first_id: bool,
     /// Holds back requests until a new term or vote is durable. Request IDs are seeded from the stored state, so a
     /// restart before then could reuse them.
     pub(crate) request_gate: Option<RequestGate>,
@@ -38,7 +38,7 @@ impl RequestIdSource {
             durable_signal_message_id: id_seed,
             requests_awaiting_sync: Vec::new(),
         };
-        Self { id_seed, is_initialized: false, request_gate: Some(gate) }
+        Self { id_seed, has_chosen_first_id: false, request_gate: Some(gate) }
     }
 
     /// Mixes the term and log position of a leader's message into `id_seed`.

@@ -24,7 +24,7 @@ pub(crate) struct Follower {
     /// The failure detector's ID of the leader's process when this replica began to follow it; `None` if unknown.
     pub(crate) leader_run_id: Option<u64>,
     /// Whether the leader's node is up, but has yet to confirm that it still leads (in response to `WhoLeads`).
-    pub(crate) suspects_leader: bool,
+    pub(crate) is_leader_unconfirmed: bool,
     /// When this follower last asked all voters who the leader is (`WhoLeads`).
     pub(crate) leader_queried_at: Option<Time>,
     /// When the election timer fires. It may be in the past while the timer is paused (`is_election_timer_paused`).

@@ -35,7 +35,7 @@ pub(crate) struct Waiters {
     /// The committed proposals that wait to be applied, in index order.
     awaiting_apply: VecDeque<AppendedProposal>,
     /// When a non-leader resolves its undecided proposals as `Unknown`. Extended by each append or heartbeat.
-    expires_at: Time,
+    give_up_at: Time,
 }
 
 impl Waiters {
@@ -48,11 +48,11 @@ impl Waiters {
     }
 
     pub(crate) fn extend_deadline(&mut self, give_up_at: Time) {
-        self.expires_at = self.expires_at.max(give_up_at);
+        self.give_up_at = self.give_up_at.max(give_up_at);
     }
 
     pub(crate) fn deadline(&self) -> Time {
-        if self.uncommitted.is_empty() { Time(u64::MAX) } else { self.expires_at }
+        if self.uncommitted.is_empty() { Time(u64::MAX) } else { self.give_up_at }
     }
 
     pub(crate) fn push(&mut self, proposal: AppendedProposal, give_up_at: Time) {

@@ -23,7 +23,7 @@ impl TestGroup {
         Self { now: Time(0), replicas, committed_payloads: vec![Vec::new(); 3] }
     }
 
-    fn perform_output(&mut self, from: usize, mut output: Output) {
+    fn process_output(&mut self, from: usize, mut output: Output) {
         let mut messages = std::mem::take(&mut output.messages);
         messages.append(&mut output.messages_after_durable);
         let applied = output.committed.last().map(|entry| entry.index);
@@ -45,7 +45,7 @@ impl TestGroup {
         let mut output = Output::default();
         self.replicas[at].step(self.now, input, &mut output);
         self.replicas[at].check_invariants();
-        self.perform_output(at, output);
+        self.process_output(at, output);
     }
 
     fn run_until(&mut self, done: impl Fn(&Self) -> bool) {
@@ -80,7 +80,7 @@ fn three_replicas_elect_one_and_commit_what_it_proposes() {
         .propose(group.now, WallTime(5), payload.clone(), &mut output)
         .expect("leads");
     assert_eq!(position, (Term(1), Index(2)));
-    group.perform_output(leader, output);
+    group.process_output(leader, output);
     group.run_until(|group| group.replicas.iter().all(|raft| raft.commit_index() == Index(2)));
     for committed in &group.committed_payloads {
         assert_eq!(committed, &[Bytes::new(), payload.clone()]);

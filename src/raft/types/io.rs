@@ -186,7 +186,7 @@ pub struct EntriesRequest {
 #[derive(Debug)]
 pub struct Forwarded {
     pub(crate) from: NodeId,
-    pub(crate) request: u64,
+    pub(crate) request_id: u64,
     pub(crate) kind: EntryKind,
     pub(crate) payload: Bytes,
 }

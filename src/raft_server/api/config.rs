@@ -139,7 +139,7 @@ impl GroupConfig {
 }
 
 impl Bootstrap {
-    pub(crate) fn addresses(&self) -> Vec<Address> {
+    pub(crate) fn contact_addresses(&self) -> Vec<Address> {
         match self {
             Self::Create(founding) => {
                 founding.members.all().map(|(_, address)| address.clone()).collect()

@@ -104,7 +104,7 @@ impl HostHandle {
             let rule = "one with founders, not contacts";
             return Err(ConfigError::Setting { setting, rule }.into());
         };
-        let mut parts = ExportReader { input, checksum: 0 };
+        let mut parts = ExportReader { input, running_checksum: 0 };
         let (preamble, (mut sender, chunks)) = (parts.read_preamble().await?, mpsc::channel(1));
         let import = Box::new(ImportRequest { group, initial_config, preamble, chunks });
         let imported = self.request(|done| Request::ImportGroup(import, done));
@@ -126,7 +126,7 @@ impl HostHandle {
 struct ExportReader<R> {
     input: R,
     /// The CRC32C of all parts read so far, which also reveals a part that is missing or out of order.
-    checksum: u32,
+    running_checksum: u32,
 }
 
 impl<R: AsyncRead + Unpin> ExportReader<R> {
@@ -156,8 +156,9 @@ impl<R: AsyncRead + Unpin> ExportReader<R> {
             return Err(invalid_export_error("a part is too long"));
         }
         let part = self.read_bytes(length as usize).await?;
-        self.checksum = crc32c_append(crc32c_append(self.checksum, &length.to_le_bytes()), &part);
-        let is_intact = checksum == self.checksum;
+        self.running_checksum =
+            crc32c_append(crc32c_append(self.running_checksum, &length.to_le_bytes()), &part);
+        let is_intact = checksum == self.running_checksum;
         if is_intact { Ok(part) } else { Err(invalid_export_error("a checksum is wrong")) }
     }
 

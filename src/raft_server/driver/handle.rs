@@ -154,16 +154,16 @@ impl<M: Replicated> Handle<M> {
     where
         M::Output: Send,
     {
-        self.submit_map(command.into(), |output| output)
+        self.submit_and_convert(command.into(), |output| output)
     }
 
     /// Submits a command, and maps its output with `convert`.
-    pub(crate) fn submit_map<R: Send + 'static>(
+    pub(crate) fn submit_and_convert<R: Send + 'static>(
         &self,
         command: Vec<u8>,
         convert: impl FnOnce(M::Output) -> R + Send + 'static,
     ) -> Pending<R> {
-        self.with_server(move |server, done: Callback<R>| match server {
+        self.run_with_server(move |server, done: Callback<R>| match server {
             Ok(server) => {
                 let done = output_callback(|output| done(output.map(convert)));
                 server.call_with_command(&command, |at| GroupRequest::Submit(at, done));
@@ -175,7 +175,7 @@ impl<M: Replicated> Handle<M> {
     /// Replicates a command without waiting for its output. See [`Server::enqueue`].
     pub fn enqueue(&self, command: impl Into<Vec<u8>>) -> Pending<()> {
         let command = command.into();
-        self.with_server(move |server, done| match server {
+        self.run_with_server(move |server, done| match server {
             Ok(server) => server.call_with_command(&command, |at| GroupRequest::Enqueue(at, done)),
             Err(reason) => done(Err(Error::Rejected(reason))),
         })
@@ -186,7 +186,7 @@ impl<M: Replicated> Handle<M> {
         &self,
         query: impl FnOnce(&M) -> R + Send + 'static,
     ) -> Pending<R> {
-        self.with_server(|server, done: Callback<R>| match server {
+        self.run_with_server(|server, done: Callback<R>| match server {
             Ok(server) => {
                 let reader = server.clone();
                 let read = move |passed: Result<(), Error>| {
@@ -208,7 +208,7 @@ impl<M: Replicated> Handle<M> {
         &self,
         query: impl FnOnce(&M) -> R + Send + 'static,
     ) -> Pending<R> {
-        self.with_server(|server, done| {
+        self.run_with_server(|server, done| {
             done(server.map_err(Error::Rejected).and_then(|it| it.query(query)));
         })
     }
@@ -294,13 +294,13 @@ impl<M: Replicated> Handle<M> {
         &self,
         make: impl FnOnce(Callback<T>) -> GroupRequest + Send + 'static,
     ) -> Pending<T> {
-        self.with_server(|server, done| match server {
+        self.run_with_server(|server, done| match server {
             Ok(server) => server.call(make(done)),
             Err(reason) => make(done).fail(Error::Rejected(reason)),
         })
     }
 
-    fn with_server<T: Send + 'static>(
+    fn run_with_server<T: Send + 'static>(
         &self,
         call: impl FnOnce(Result<Server<M>, Reason>, Callback<T>) + Send + 'static,
     ) -> Pending<T> {

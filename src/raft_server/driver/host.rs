@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use sunstar_base::{GroupId, NodeId};
 
-use super::mailbox::{Mailbox, start_call};
+use super::mailbox::{Mailbox, callback_to_future};
 use super::remote_calls::RemoteCallSender;
 use super::shared_machine::SharedStateMachine;
 use crate::api::error::{Error, Reason};
@@ -56,7 +56,7 @@ impl Host {
     /// If the group runs here, or the storage fails.
     pub fn delete(&self, group: GroupId) -> impl Future<Output = Result<(), Error>> + use<> {
         let request = |on_done| Request::DeleteGroup { group, keeps_tombstone: true, on_done };
-        start_call(|on_done| self.mailbox().push(request(on_done)))
+        callback_to_future(|on_done| self.mailbox().push(request(on_done)))
     }
 
     /// As [`delete`](Self::delete), and removes the group's tombstone too. Call it only for a group that exists nowhere
@@ -66,7 +66,7 @@ impl Host {
     /// As for [`delete`](Self::delete).
     pub fn forget(&self, group: GroupId) -> impl Future<Output = Result<(), Error>> + use<> {
         let request = |on_done| Request::DeleteGroup { group, keeps_tombstone: false, on_done };
-        start_call(|on_done| self.mailbox().push(request(on_done)))
+        callback_to_future(|on_done| self.mailbox().push(request(on_done)))
     }
 
     /// Rebuilds the state machine from this host's storage, for a group that has lost its majority. Its server must be
@@ -83,7 +83,7 @@ impl Host {
         group: GroupId,
         make_empty: F,
     ) -> impl Future<Output = Result<M, Error>> + use<M, F> {
-        start_call(|done| self.request_salvage(group, make_empty, done))
+        callback_to_future(|done| self.request_salvage(group, make_empty, done))
     }
 
     /// Stops all servers as [`Server::stop`](crate::Server::stop) does, and releases the storage and the address.
@@ -91,7 +91,7 @@ impl Host {
     /// # Errors
     /// If the host has stopped because its storage failed.
     pub fn stop(&self) -> impl Future<Output = Result<(), Error>> + use<> {
-        start_call(|done| self.mailbox().push(Request::Stop(done)))
+        callback_to_future(|done| self.mailbox().push(Request::Stop(done)))
     }
 
     pub(super) fn mailbox(&self) -> &Mailbox {
@@ -104,11 +104,12 @@ impl Host {
         make_empty: impl Fn() -> M + 'static,
         done: Callback<M>,
     ) {
-        let (placeholder, SharedStateMachine { state, machine }) =
+        let (placeholder, SharedStateMachine { user_machine, erased_machine }) =
             (make_empty(), SharedStateMachine::from_memory_machine(make_empty));
-        let salvaged =
-            move |result: Result<(), Error>| done(result.map(|()| state.replace(placeholder)));
-        self.mailbox().push(Request::SalvageGroup(group, machine, Box::new(salvaged)));
+        let salvaged = move |result: Result<(), Error>| {
+            done(result.map(|()| user_machine.replace(placeholder)));
+        };
+        self.mailbox().push(Request::SalvageGroup(group, erased_machine, Box::new(salvaged)));
     }
 
     /// Fails all queued and future requests with `reason`, once the host's future has ended.

@@ -34,7 +34,7 @@ impl Mailbox {
     /// Buffers the command of the next request, and returns its range in the buffer.
     #[inline]
     pub(super) fn buffer_command(&self, command: &[u8]) -> Range<usize> {
-        let commands = &mut self.requests.borrow_mut().commands;
+        let commands = &mut self.requests.borrow_mut().command_bytes;
         let start = commands.len();
         // Skip the copy if the command is too large or the host has stopped, because the request will be rejected.
         if command.len() <= COMMAND_BYTES_MAX && self.stop_reason.get().is_none() {
@@ -130,7 +130,7 @@ impl<T> Future for ReplyFuture<T> {
 }
 
 /// Invokes `call` at once with a completion callback, and returns a future for the result.
-pub(super) fn start_call<T: 'static>(call: impl FnOnce(Callback<T>)) -> ReplyFuture<T> {
+pub(super) fn callback_to_future<T: 'static>(call: impl FnOnce(Callback<T>)) -> ReplyFuture<T> {
     let slot = ReplyCell::new();
     let mut sender = ReplySender(Some(slot.clone()));
     call(Box::new(move |result| sender.send_with(|| result)));

@@ -23,11 +23,14 @@ impl<D: DiskStateMachine> SharedStateMachine<OnDisk<D>> {
     pub(crate) fn from_disk_machine(opened: Result<D, BoxError>) -> Result<Self, Reason> {
         let machine = opened.map_err(fatal_error)?;
         let applied_count = Cell::new(machine.applied().map_err(fatal_error)?);
-        let state = Rc::new(RefCell::new(OnDisk(machine)));
+        let user_machine = Rc::new(RefCell::new(OnDisk(machine)));
         let has_uncommitted_changes = Cell::new(false);
-        let adapter =
-            Rc::new(DiskAdapter { machine: state.clone(), applied_count, has_uncommitted_changes });
-        Ok(Self { state, machine: Rc::new(adapter) })
+        let adapter = Rc::new(DiskAdapter {
+            machine: user_machine.clone(),
+            applied_count,
+            has_uncommitted_changes,
+        });
+        Ok(Self { user_machine, erased_machine: Rc::new(adapter) })
     }
 }
 
@@ -43,7 +46,7 @@ struct DiskAdapter<D> {
 struct SyncOnlySnapshotSource(MachineFuture<()>);
 
 /// An on-disk state machine's snapshot that is being read or written through `T`.
-struct OpenSnapshot<D, T> {
+struct SnapshotStream<D, T> {
     machine_adapter: Rc<DiskAdapter<D>>,
     id: SnapshotId,
     /// The pending future that opens the snapshot's reader or writer, `stream`.
@@ -107,13 +110,23 @@ impl<D: DiskStateMachine> Machine for Rc<DiskAdapter<D>> {
     fn snapshot(&self, id: SnapshotId) -> Box<dyn RecordSource> {
         let opening: MachineFuture<_> = Box::pin(self.machine.borrow_mut().0.take_snapshot(id));
         let machine_adapter = self.clone();
-        Box::new(OpenSnapshot { machine_adapter, id, opening_future: Some(opening), stream: None })
+        Box::new(SnapshotStream {
+            machine_adapter,
+            id,
+            opening_future: Some(opening),
+            stream: None,
+        })
     }
 
     fn begin_restore(&self, id: SnapshotId) -> Box<dyn RecordSink> {
         let opening: MachineFuture<_> = Box::pin(self.machine.borrow_mut().0.receive_snapshot(id));
         let machine_adapter = self.clone();
-        Box::new(OpenSnapshot { machine_adapter, id, opening_future: Some(opening), stream: None })
+        Box::new(SnapshotStream {
+            machine_adapter,
+            id,
+            opening_future: Some(opening),
+            stream: None,
+        })
     }
 }
 
@@ -129,8 +142,8 @@ impl RecordSource for SyncOnlySnapshotSource {
     }
 }
 
-impl<D: DiskStateMachine, T> OpenSnapshot<D, T> {
-    async fn open(&mut self) -> Result<&mut T, Reason> {
+impl<D: DiskStateMachine, T> SnapshotStream<D, T> {
+    async fn opened_stream(&mut self) -> Result<&mut T, Reason> {
         if let Some(opening) = self.opening_future.take() {
             self.stream = Some(opening.await.map_err(transient_error("begin"))?);
         }
@@ -149,10 +162,10 @@ impl<D: DiskStateMachine, T> OpenSnapshot<D, T> {
     }
 }
 
-impl<D: DiskStateMachine> RecordSource for OpenSnapshot<D, D::Reader> {
+impl<D: DiskStateMachine> RecordSource for SnapshotStream<D, D::Reader> {
     fn read(&mut self) -> MaybeAsync<'_, Option<Vec<u8>>> {
         MaybeAsync::Pending(Box::pin(async {
-            self.open().await?.read().await.map_err(transient_error("read"))
+            self.opened_stream().await?.read().await.map_err(transient_error("read"))
         }))
     }
 
@@ -161,16 +174,16 @@ impl<D: DiskStateMachine> RecordSource for OpenSnapshot<D, D::Reader> {
     }
 }
 
-impl<D: DiskStateMachine> RecordSink for OpenSnapshot<D, D::Writer> {
+impl<D: DiskStateMachine> RecordSink for SnapshotStream<D, D::Writer> {
     fn write<'a>(&'a mut self, record: &'a [u8]) -> MaybeAsync<'a, ()> {
         MaybeAsync::Pending(Box::pin(async {
-            self.open().await?.write(record).await.map_err(transient_error("write"))
+            self.opened_stream().await?.write(record).await.map_err(transient_error("write"))
         }))
     }
 
     fn finish(&mut self, commands: u64) -> MaybeAsync<'_, ()> {
         MaybeAsync::Pending(Box::pin(async move {
-            self.open().await?;
+            self.opened_stream().await?;
             let (writer, state) =
                 (self.stream.take().expect("it is open"), &self.machine_adapter.machine);
             let loading: MachineFuture<_> =

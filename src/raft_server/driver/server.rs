@@ -9,7 +9,7 @@ use sunstar_base::{GroupId, NodeId};
 
 use super::events::Events;
 use super::host::Host;
-use super::mailbox::{output_channel, start_call};
+use super::mailbox::{callback_to_future, output_channel};
 use crate::api::error::{Error, Reason};
 use crate::api::machine::Replicated;
 use crate::api::members::{Address, Members};
@@ -84,7 +84,7 @@ impl<M: Replicated> Server<M> {
         &self,
         command: C,
     ) -> impl Future<Output = Result<(), Error>> + use<M, C> {
-        start_call(|done| {
+        callback_to_future(|done| {
             self.call_with_command(&command.into(), |at| GroupRequest::Enqueue(at, done));
         })
     }
@@ -107,7 +107,7 @@ impl<M: Replicated> Server<M> {
     /// # Errors
     /// As for [`read`](Self::read).
     pub fn read_barrier(&self) -> impl Future<Output = Result<(), Error>> + use<M> {
-        start_call(|done| self.call(GroupRequest::ReadBarrier(done)))
+        callback_to_future(|done| self.call(GroupRequest::ReadBarrier(done)))
     }
 
     /// Reads this member's state as it is, without contacting other members. It may lack commands that were answered.
@@ -124,7 +124,7 @@ impl<M: Replicated> Server<M> {
     /// # Errors
     /// If the server stops first, or is no member.
     pub fn ready(&self) -> impl Future<Output = Result<(), Error>> + use<M> {
-        start_call(|done| self.call(GroupRequest::AwaitReady(done)))
+        callback_to_future(|done| self.call(GroupRequest::AwaitReady(done)))
     }
 
     /// Replaces the members, any number at once, by joint consensus. New voters first catch up as learners. When the
@@ -153,7 +153,7 @@ impl<M: Replicated> Server<M> {
         expected: Members,
         members: Members,
     ) -> impl Future<Output = Result<(), Error>> + use<M> {
-        start_call(|done| {
+        callback_to_future(|done| {
             let change = MembershipChange::SetMembers(members).into();
             self.call(GroupRequest::Reconfigure(change, Some(Box::new(expected)), done));
         })
@@ -221,7 +221,7 @@ impl<M: Replicated> Server<M> {
     /// # Errors
     /// If the storage fails. The server then keeps its previous snapshot.
     pub fn snapshot(&self) -> impl Future<Output = Result<(), Error>> + use<M> {
-        start_call(|done| self.call(GroupRequest::TakeSnapshot(done)))
+        callback_to_future(|done| self.call(GroupRequest::TakeSnapshot(done)))
     }
 
     /// Returns this member's local view of the group.
@@ -229,7 +229,7 @@ impl<M: Replicated> Server<M> {
     /// # Errors
     /// If the server has stopped.
     pub fn status(&self) -> impl Future<Output = Result<Status, Error>> + use<M> {
-        start_call(|done| self.call(GroupRequest::Status(done)))
+        callback_to_future(|done| self.call(GroupRequest::Status(done)))
     }
 
     /// Returns this member's local metrics.
@@ -237,7 +237,7 @@ impl<M: Replicated> Server<M> {
     /// # Errors
     /// If the server has stopped.
     pub fn metrics(&self) -> impl Future<Output = Result<Metrics, Error>> + use<M> {
-        start_call(|done| self.call(GroupRequest::Metrics(done)))
+        callback_to_future(|done| self.call(GroupRequest::Metrics(done)))
     }
 
     /// Subscribes to changes of the leaders, the members and this server's phase.
@@ -253,7 +253,7 @@ impl<M: Replicated> Server<M> {
     /// # Errors
     /// If a failure has stopped it already.
     pub fn stop(&self) -> impl Future<Output = Result<(), Error>> + use<M> {
-        start_call(|done| self.call(GroupRequest::Stop(done)))
+        callback_to_future(|done| self.call(GroupRequest::Stop(done)))
     }
 
     /// Waits until the server has stopped.
@@ -261,14 +261,14 @@ impl<M: Replicated> Server<M> {
     /// # Errors
     /// If a failure stopped it, such as a write that the storage could not do.
     pub fn stopped(&self) -> impl Future<Output = Result<(), Error>> + use<M> {
-        start_call(|done| self.on_stop(done))
+        callback_to_future(|done| self.on_stop(done))
     }
 
     fn request_change(
         &self,
         change: MembershipChange,
     ) -> impl Future<Output = Result<(), Error>> + use<M> {
-        start_call(|done| self.call(GroupRequest::Reconfigure(change.into(), None, done)))
+        callback_to_future(|done| self.call(GroupRequest::Reconfigure(change.into(), None, done)))
     }
 
     pub(super) fn query<R>(&self, query: impl FnOnce(&M) -> R) -> Result<R, Error> {

@@ -11,18 +11,18 @@ use crate::protocol::output::OutputSender;
 
 pub(crate) struct SharedStateMachine<M> {
     /// The user's state machine, which queries read between event-loop turns.
-    pub state: Rc<RefCell<M>>,
+    pub user_machine: Rc<RefCell<M>>,
     /// The type-erased state machine that the protocol calls.
-    pub machine: Rc<dyn Machine>,
+    pub erased_machine: Rc<dyn Machine>,
 }
 
 impl<M: StateMachine> SharedStateMachine<M> {
     pub(crate) fn from_memory_machine(make_empty: impl Fn() -> M + 'static) -> Self {
-        let state = Rc::new(RefCell::new(make_empty()));
-        let state_machine = state.clone();
-        let machine =
+        let user_machine = Rc::new(RefCell::new(make_empty()));
+        let state_machine = user_machine.clone();
+        let erased_machine =
             Rc::new(MemoryAdapter { machine: state_machine, create_empty_machine: make_empty });
-        Self { state, machine }
+        Self { user_machine, erased_machine }
     }
 }
 

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use sunstar_base::GroupId;
 
 use super::host::{Host, RegisteredServer};
-use super::mailbox::start_call;
+use super::mailbox::callback_to_future;
 use super::server::Server;
 use super::shared_machine::SharedStateMachine;
 use crate::api::config::GroupConfig;
@@ -50,7 +50,7 @@ impl Host {
         config: GroupConfig,
         hosted: Result<SharedStateMachine<M>, Reason>,
     ) -> impl Future<Output = Result<Server<M>, Error>> + use<M> {
-        start_call(|done| self.request_start(config, hosted, done))
+        callback_to_future(|done| self.request_start(config, hosted, done))
     }
 
     pub(super) fn request_start<M: Replicated>(
@@ -59,7 +59,7 @@ impl Host {
         hosted: Result<SharedStateMachine<M>, Reason>,
         done: Callback<Server<M>>,
     ) {
-        let SharedStateMachine { state, machine } =
+        let SharedStateMachine { user_machine, erased_machine: machine } =
             match config.check().map_err(Reason::Config).and(hosted) {
                 Ok(hosted) => hosted,
                 Err(reason) => return done(Err(Error::Rejected(reason))),
@@ -69,7 +69,7 @@ impl Host {
             Box::new(StartServerRequest { config, machine, stop_reason: Rc::clone(&ended) });
         let started = move |result: Result<(), Error>| {
             done(result.map(|()| {
-                host.register_server(group, |id| Server::new(&host, group, id, state, ended))
+                host.register_server(group, |id| Server::new(&host, group, id, user_machine, ended))
             }));
         };
         self.mailbox().push(Request::Start(start, Box::new(started)));

@@ -170,7 +170,7 @@ impl<S: Storage, T: Transport, C: Clock> EventLoop<'_, S, T, C> {
             protocol.begin_turn(self.clock.now(), self.clock.wall());
         }
         has_more |= self.poll_transport(context, protocol);
-        protocol.take_requests(&mut self.requests);
+        protocol.handle_requests(&mut self.requests);
         protocol.finish_turn(self.storage.is_full());
         protocol.send_frames(|address, frame| self.transport.send(address, frame));
         if protocol.has_stopped() {

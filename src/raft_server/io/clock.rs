@@ -32,15 +32,15 @@ pub struct SystemClock;
 impl Clock for SystemClock {
     fn now(&self) -> Time {
         // Unlike `Instant`, this clock counts while the machine is suspended.
-        Time(read_micros(ClockId::Boottime))
+        Time(clock_micros(ClockId::Boottime))
     }
 
     fn coarse(&self) -> Time {
-        Time(read_micros(ClockId::MonotonicCoarse))
+        Time(clock_micros(ClockId::MonotonicCoarse))
     }
 
     fn wall(&self) -> WallTime {
-        WallTime(read_micros(ClockId::Realtime))
+        WallTime(clock_micros(ClockId::Realtime))
     }
 
     async fn sleep_until(&self, deadline: Time) {
@@ -95,7 +95,7 @@ pub(super) fn random_u64() -> std::io::Result<u64> {
 }
 
 /// Reads a system clock in microseconds. Returns 0 for a date before 1970.
-fn read_micros(clock: ClockId) -> u64 {
+fn clock_micros(clock: ClockId) -> u64 {
     Duration::try_from(clock_gettime(clock)).map_or(0, |span| Micros::from(span).0)
 }
 
@@ -112,7 +112,7 @@ mod tests {
     use crate::io::tests::run_test;
 
     /// Spawns a task that completes only after glommio has polled its I/O.
-    async fn spawn_io_task() -> impl Future<Output = ()> {
+    async fn spawn_io_poll_probe() -> impl Future<Output = ()> {
         let (mut near, mut far) = UnixStream::pair().unwrap();
         let task = glommio::spawn_local(async move { near.read_exact(&mut [0]).await.unwrap() });
         yield_now().await;
@@ -136,7 +136,7 @@ mod tests {
     #[test]
     fn a_deadline_that_is_over_lets_the_executor_poll_its_io() {
         or_stand_aside(IoBackend::IoUring.run(async {
-            let task = spawn_io_task().await;
+            let task = spawn_io_poll_probe().await;
             SystemClock.sleep_until(Time(0)).await;
             yield_now().await;
             assert!(poll_once(task).await.is_some());
@@ -149,7 +149,7 @@ mod tests {
             LocalExecutorBuilder::default().io_memory(0).preempt_timer(Duration::from_hours(1));
         let Some(executor) = or_stand_aside(builder.make()) else { return };
         executor.run(async {
-            let (mut task, mut polls) = (pin!(spawn_io_task().await), 0);
+            let (mut task, mut polls) = (pin!(spawn_io_poll_probe().await), 0);
             run_time_sliced(async {
                 while poll_once(&mut task).await.is_none() {
                     polls += 1;

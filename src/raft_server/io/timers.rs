@@ -46,7 +46,7 @@ type SleepDeadlineKey = (Instant, u64);
 #[derive(Default)]
 struct SleepQueue {
     /// The ID of the glommio executor that runs this queue's timers.
-    executor: usize,
+    executor_id: usize,
     next_serial: Cell<u64>,
     sleeps: RefCell<BTreeMap<SleepDeadlineKey, Waker>>,
     /// The deadlines of the armed glommio timers. Invariant: the first of them fires in time for every pending sleep.
@@ -91,12 +91,14 @@ impl Drop for QueuedSleep {
 impl SleepQueue {
     fn for_current_executor() -> Rc<Self> {
         // Reuse the thread's sleep queue only if it is this executor's. An earlier executor may have leaked its own.
-        let executor = glommio::executor().id();
-        QUEUE.with_borrow(Weak::upgrade).filter(|it| it.executor == executor).unwrap_or_else(|| {
-            let queue = Rc::new(Self { executor, ..Self::default() });
-            QUEUE.set(Rc::downgrade(&queue));
-            queue
-        })
+        let executor_id = glommio::executor().id();
+        QUEUE.with_borrow(Weak::upgrade).filter(|it| it.executor_id == executor_id).unwrap_or_else(
+            || {
+                let queue = Rc::new(Self { executor_id, ..Self::default() });
+                QUEUE.set(Rc::downgrade(&queue));
+                queue
+            },
+        )
     }
 
     /// Arms a glommio timer for the earliest sleep, unless an armed one fires in time.

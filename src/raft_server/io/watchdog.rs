@@ -27,18 +27,18 @@ thread_local! {
 
 /// Wakes one executor at intervals, until it is dropped.
 pub(super) struct Watchdog {
-    executor: usize,
+    executor_id: usize,
     _stop_on_drop: mpsc::Sender<()>,
 }
 
 impl Watchdog {
     /// Returns the executor's watchdog, starting one with `spawn` if needed. `spawn` must poll the task at once.
-    pub(super) fn for_executor(executor: usize, spawn: impl FnOnce(WatchdogTask)) -> Rc<Self> {
-        let known = WATCHDOG.with_borrow(Weak::upgrade).filter(|it| it.executor == executor);
+    pub(super) fn for_executor(executor_id: usize, spawn: impl FnOnce(WatchdogTask)) -> Rc<Self> {
+        let known = WATCHDOG.with_borrow(Weak::upgrade).filter(|it| it.executor_id == executor_id);
         known.unwrap_or_else(|| {
             let (running, rest) = mpsc::channel();
             spawn(Box::pin(run_waker_thread(rest)));
-            let watchdog = Rc::new(Self { executor, _stop_on_drop: running });
+            let watchdog = Rc::new(Self { executor_id, _stop_on_drop: running });
             WATCHDOG.set(Rc::downgrade(&watchdog));
             watchdog
         })

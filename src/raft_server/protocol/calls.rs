@@ -26,7 +26,7 @@ pub(crate) type Callback<T> = Box<dyn FnOnce(Result<T, Error>)>;
 pub(crate) struct RequestBatch {
     pub requests: Vec<Request>,
     /// The requests' commands, copied into one buffer so that each caller's vector is freed at once and can be reused.
-    pub commands: Vec<u8>,
+    pub command_bytes: Vec<u8>,
 }
 
 /// A caller's request to the host, or to one of the host's groups.
@@ -48,7 +48,7 @@ pub(crate) struct StartServerRequest {
 
 /// A caller's request to one group's server.
 pub(crate) enum GroupRequest {
-    /// A command in [`RequestBatch::commands`], answered with its output.
+    /// A command in [`RequestBatch::command_bytes`], answered with its output.
     Submit(Range<usize>, OutputSender),
     /// A command that is answered as soon as its position in the execution order is final, without its output.
     Enqueue(Range<usize>, Callback<()>),

@@ -38,7 +38,7 @@ pub(crate) struct Context {
     pub random: fastrand::Rng,
     pub peers: Peers,
     pub outbox: Outbox,
-    pub journal: LogWriteQueue,
+    pub write_queue: LogWriteQueue,
     /// Jobs that the driver has not taken yet.
     pub jobs_to_start: Vec<(GroupId, Job)>,
     pub transfers: ActiveTransfers,
@@ -72,7 +72,7 @@ impl Context {
             wall_time: WallTime(0),
             peers: Peers::new(&config, detector),
             outbox: Outbox::new(&config, random.u64(..)),
-            journal: LogWriteQueue::default(),
+            write_queue: LogWriteQueue::default(),
             jobs_to_start: Vec::new(),
             transfers: ActiveTransfers::default(),
             group_count: 0,
@@ -98,12 +98,12 @@ impl Context {
 
     pub(super) fn metrics(&self) -> HostMetrics {
         HostMetrics {
-            log_writes: self.journal.completed_write_count,
-            log_write_time: self.journal.write_time.into(),
+            log_writes: self.write_queue.completed_write_count,
+            log_write_time: self.write_queue.total_write_time.into(),
             sent_bytes: self.sent_bytes,
             received_bytes: self.received_bytes,
-            is_disk_full: self.journal.is_disk_full(),
-            is_disk_stalled: self.journal.is_disk_slow(),
+            is_disk_full: self.write_queue.is_disk_full(),
+            is_disk_stalled: self.write_queue.is_disk_slow(),
         }
     }
 

@@ -27,7 +27,7 @@ pub(crate) struct ImportRequest {
 }
 
 impl ExportPreamble {
-    pub(super) fn into_parts(self) -> Vec<Vec<u8>> {
+    pub(super) fn into_encoded_chunks(self) -> Vec<Vec<u8>> {
         let mut head = Vec::new();
         head.put_u64(self.applied_command_count);
         head.put_u64(self.log_time.0);

@@ -70,7 +70,7 @@ pub(crate) struct HostHealth {
 pub(crate) struct Fragment<'a> {
     /// The ID that the sender gave to the message that this fragment is part of.
     pub message_id: u64,
-    pub length: usize,
+    pub message_length: usize,
     pub offset: usize,
     pub bytes: &'a [u8],
 }
@@ -81,7 +81,7 @@ pub(crate) struct GroupInfo {
     pub founding_record: FoundingRecord,
     pub roster: Roster,
     /// Whether the group may have held an election.
-    pub may_have_voted: bool,
+    pub may_have_held_election: bool,
     /// Whether the membership is settled: each of the group's Raft logs has the requested voters and a leader that the
     /// sender follows.
     pub has_converged: bool,
@@ -179,7 +179,7 @@ impl<'a> HostMsg<'a> {
             Self::Ping(Some(info)) | Self::Pong(Some(info)) => info.encode(out),
             Self::Fragment(piece) => {
                 out.put_u64(piece.message_id);
-                out.put_u32(length_u32(piece.length));
+                out.put_u32(length_u32(piece.message_length));
                 out.put_u32(length_u32(piece.offset));
                 out.extend_from_slice(piece.bytes);
             }
@@ -188,7 +188,9 @@ impl<'a> HostMsg<'a> {
             Self::GroupInfo(description) => {
                 description.founding_record.encode(out);
                 description.roster.encode(out);
-                out.extend([description.may_have_voted, description.has_converged].map(u8::from));
+                out.extend(
+                    [description.may_have_held_election, description.has_converged].map(u8::from),
+                );
             }
             Self::Group { unique_id, body } => {
                 out.put_u64(*unique_id);
@@ -224,7 +226,7 @@ impl<'a> HostMsg<'a> {
             KIND_PONG => Self::Pong(PingInfo::decode(body)?),
             KIND_FRAGMENT => Self::Fragment(Fragment {
                 message_id: body.u64()?,
-                length: body.u32()? as usize,
+                message_length: body.u32()? as usize,
                 offset: body.u32()? as usize,
                 bytes: body.0,
             }),
@@ -234,7 +236,7 @@ impl<'a> HostMsg<'a> {
             KIND_GROUP_INFO => Self::GroupInfo(Box::new(GroupInfo {
                 founding_record: FoundingRecord::decode(&mut body)?,
                 roster: Roster::decode(&mut body)?,
-                may_have_voted: body.read_bool()?,
+                may_have_held_election: body.read_bool()?,
                 has_converged: body.read_bool()?,
             })),
             KIND_NOT_RUNNING => Self::NotRunning,

@@ -136,14 +136,14 @@ impl SnapshotChunkPipe {
     }
 
     pub(crate) fn poll_capacity(&self, context: &Context<'_>) -> Poll<Result<(), Reason>> {
-        self.poll(context, self.has_capacity().then_some(()))
+        self.ready_or_wait(context, self.has_capacity().then_some(()))
     }
 
     pub(crate) fn poll_pop(&self, context: &Context<'_>) -> Poll<Result<Vec<u8>, Reason>> {
-        self.poll(context, self.pop())
+        self.ready_or_wait(context, self.pop())
     }
 
-    fn poll<T>(&self, context: &Context<'_>, ready: Option<T>) -> Poll<Result<T, Reason>> {
+    fn ready_or_wait<T>(&self, context: &Context<'_>, ready: Option<T>) -> Poll<Result<T, Reason>> {
         if Rc::strong_count(&self.0) == 1 {
             return Poll::Ready(Err(Reason::Stopped));
         }

@@ -46,7 +46,7 @@ pub(super) struct LogWriteQueue {
     bytes_since_disk_full: Option<usize>,
     /// The number of completed writes.
     pub completed_write_count: u64,
-    pub write_time: Micros,
+    pub total_write_time: Micros,
 }
 
 impl LogWriteQueue {
@@ -96,7 +96,7 @@ impl LogWriteQueue {
     pub(super) fn write_completed(&mut self, now: Time) {
         self.is_stalled = false;
         self.completed_write_count += 1;
-        self.write_time.0 += now.since(self.write_started_at).0;
+        self.total_write_time.0 += now.since(self.write_started_at).0;
         self.ready_actions.extend(self.in_flight_actions.take().expect("a write was in flight"));
     }
 

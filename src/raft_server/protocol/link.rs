@@ -55,7 +55,7 @@ struct SentPing {
     sequence: u64,
     sent_at: Time,
     /// The link's total bytes sent at the time of this ping.
-    sent_bytes: u64,
+    total_sent: u64,
     bytes_in_flight: u64,
     attached_fragment: Option<MessageByteRange>,
 }
@@ -104,7 +104,7 @@ impl Link {
     }
 
     /// Counts a message of this size as sent and returns true, if it may bypass the queues.
-    pub(super) fn try_send_now(&mut self, bytes: usize) -> bool {
+    pub(super) fn try_bypass_queue(&mut self, bytes: usize) -> bool {
         let passes = self.queues.is_empty()
             && self.lost_fragments.is_empty()
             && bytes < LARGE_MESSAGE_BYTES
@@ -172,9 +172,9 @@ impl Link {
         }
         self.bytes_at_last_ping = self.sent_bytes;
         let bytes_in_flight = self.sent_bytes - self.acked_bytes;
-        let sent_bytes = self.sent_bytes;
+        let total_sent = self.sent_bytes;
         let ping =
-            SentPing { sequence, sent_at: now, sent_bytes, bytes_in_flight, attached_fragment };
+            SentPing { sequence, sent_at: now, total_sent, bytes_in_flight, attached_fragment };
         self.pending_pings.push_back(ping);
     }
 
@@ -185,7 +185,7 @@ impl Link {
         self.lost_fragments
             .extend(self.pending_pings.drain(..at).filter_map(|mark| mark.attached_fragment));
         let mark = self.pending_pings.pop_front().expect("found just now");
-        self.acked_bytes = mark.sent_bytes;
+        self.acked_bytes = mark.total_sent;
         self.send_window.acknowledged(now, mark.sent_at, mark.bytes_in_flight);
         let large = mark.attached_fragment.filter(|part| part.0.bytes.len() >= LARGE_MESSAGE_BYTES);
         let recent = large.and_then(|part| self.sent_message_dedup.get_mut(&part.0.dedup_key?));
@@ -210,7 +210,7 @@ impl MessageByteRange {
     pub(super) fn as_fragment(&self) -> Fragment<'_> {
         let Self(message, range) = self;
         let QueuedMessage { message_id, ref bytes, .. } = **message;
-        let (length, offset) = (bytes.len(), range.start);
-        Fragment { message_id, length, offset, bytes: &bytes[range.clone()] }
+        let (message_length, offset) = (bytes.len(), range.start);
+        Fragment { message_id, message_length, offset, bytes: &bytes[range.clone()] }
     }
 }

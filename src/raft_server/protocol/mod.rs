@@ -50,7 +50,7 @@ use crate::parts::{Arrival, FailureDetector, Record};
 const MEMBER_HINTS_MAX: usize = 1 << 16;
 
 /// The number of election timeouts without a new fragment, after which an incomplete message is discarded.
-const REASSEMBLY_TIMEOUT_FACTOR: u64 = 30;
+const REASSEMBLY_ELECTION_TIMEOUTS: u64 = 30;
 
 /// The capacity that the command buffer keeps between event-loop turns.
 const COMMAND_BUFFER_BYTES: usize = 1 << 20;
@@ -95,10 +95,13 @@ impl Protocol {
         (self.context.outbox.now, self.context.outbox.own_ping_info.wall_time) = (now, wall);
     }
 
-    pub(crate) fn take_requests(&mut self, RequestBatch { requests, commands }: &mut RequestBatch) {
-        requests.drain(..).for_each(|request| self.handle_request(request, commands));
-        commands.clear();
-        commands.shrink_to(COMMAND_BUFFER_BYTES);
+    pub(crate) fn handle_requests(
+        &mut self,
+        RequestBatch { requests, command_bytes }: &mut RequestBatch,
+    ) {
+        requests.drain(..).for_each(|request| self.handle_request(request, command_bytes));
+        command_bytes.clear();
+        command_bytes.shrink_to(COMMAND_BUFFER_BYTES);
     }
 
     fn handle_request(&mut self, request: Request, commands: &[u8]) {
@@ -161,7 +164,7 @@ impl Protocol {
 
     /// Reports that the records from the last [`Self::take_log_records`] are durable.
     pub(crate) fn write_completed(&mut self) {
-        self.context.journal.write_completed(self.context.now);
+        self.context.write_queue.write_completed(self.context.now);
     }
 
     pub(crate) fn job_completed(&mut self, id: GroupId, mut report: JobResult) {
@@ -189,7 +192,7 @@ impl Protocol {
         // Poll the groups that transfer snapshots, because their background jobs may have produced or consumed chunks.
         self.dirty_groups.extend(self.context.transfers.groups());
         loop {
-            while let Some((id, action)) = self.context.journal.pop_ready_action() {
+            while let Some((id, action)) = self.context.write_queue.pop_ready_action() {
                 if let Some(group) = self.groups.get_mut(&id) {
                     group.on_log_written(&mut self.context, action);
                     self.dirty_groups.insert(id);
@@ -203,7 +206,7 @@ impl Protocol {
 
     /// Takes the records for the next log write, unless a write is already in flight.
     pub(crate) fn take_log_records(&mut self) -> Option<Vec<(GroupId, Record)>> {
-        self.context.journal.take_records(self.context.now)
+        self.context.write_queue.take_records(self.context.now)
     }
 
     pub(crate) fn take_jobs(&mut self) -> Vec<(GroupId, Job)> {
@@ -227,11 +230,11 @@ impl Protocol {
     /// Returns when the protocol must next be polled if no input arrives.
     pub(crate) fn deadline(&self) -> Time {
         let groups = self.timers.peek().map_or(NEVER, |next| next.0.0);
-        let Context { now, journal, peers, election_timeout, heartbeat_interval, .. } =
+        let Context { now, write_queue, peers, election_timeout, heartbeat_interval, .. } =
             &self.context;
         // Poll while the disk is full, because the storage does not wake the host when space is free again.
-        let poll_at = if journal.is_disk_full() { *now + *heartbeat_interval } else { NEVER };
-        groups.min(peers.deadline()).min(journal.stalls_at(*election_timeout)).min(poll_at)
+        let poll_at = if write_queue.is_disk_full() { *now + *heartbeat_interval } else { NEVER };
+        groups.min(peers.deadline()).min(write_queue.stalls_at(*election_timeout)).min(poll_at)
     }
 
     /// Whether a stop was requested and all groups have stopped.
@@ -326,7 +329,7 @@ impl Protocol {
                     self.dispatch_peer_events();
                 }
                 HostMsg::Group { .. } => {
-                    self.context.peers.keep_alive(self.context.now, sender.node);
+                    self.context.peers.refresh_peer(self.context.now, sender.node);
                     self.deliver_to_group(&sender, id, message);
                 }
             }
@@ -359,10 +362,10 @@ impl Protocol {
     }
 
     fn update_disk_health(&mut self, is_full: bool) {
-        let Context { now, journal, outbox, election_timeout, config, .. } = &mut self.context;
-        journal.update_health(*now, *election_timeout, is_full);
+        let Context { now, write_queue, outbox, election_timeout, config, .. } = &mut self.context;
+        write_queue.update_health(*now, *election_timeout, is_full);
         let (health, is_slow, node) =
-            (&mut outbox.own_ping_info.health, journal.is_disk_slow(), config.node);
+            (&mut outbox.own_ping_info.health, write_queue.is_disk_slow(), config.node);
         if (health.is_disk_full, health.is_disk_slow) == (is_full, is_slow) {
             return;
         }
@@ -377,11 +380,12 @@ impl Protocol {
 
     fn poll_peers(&mut self) {
         let Context { now, election_timeout, peers, outbox, .. } = &mut self.context;
-        if peers.is_keep_alive_due(*now) {
-            self.reassembler.expire(*now - Micros(REASSEMBLY_TIMEOUT_FACTOR * election_timeout.0));
+        if peers.is_refresh_due(*now) {
+            self.reassembler
+                .expire(*now - Micros(REASSEMBLY_ELECTION_TIMEOUTS * election_timeout.0));
             outbox.retain_links(|node| peers.address(node).is_some());
             for group in self.groups.values() {
-                group.for_each_peer(|node| peers.keep_alive(*now, node));
+                group.for_each_peer(|node| peers.refresh_peer(*now, node));
             }
         }
         for node in peers.take_pings(*now) {

@@ -67,7 +67,7 @@ impl Outbox {
         let frame = self.frames.frame_for(Recipient::Node(to));
         let start = frame.len();
         message.encode(group, frame);
-        if !link.try_send_now(frame.len() - start) {
+        if !link.try_bypass_queue(frame.len() - start) {
             self.own_ping_info.sequence += 1;
             let bytes = frame.split_off(start);
             let message_id = self.own_ping_info.sequence;

@@ -102,12 +102,12 @@ impl<'a> Payload<'a> {
 
     /// Decodes the membership or leader change in a payload, if any, without parsing commands.
     pub(super) fn decode_change(payload: &[u8]) -> Option<MembershipChange> {
-        Self::decode_request(payload).map(|(change, _)| change)
+        Self::decode_expecting(payload).map(|(change, _)| change)
     }
 
     /// Decodes a membership or leader change and its expected current members, which only the leader checks, before
     /// appending.
-    pub(super) fn decode_request(payload: &[u8]) -> Option<(MembershipChange, Option<Members>)> {
+    pub(super) fn decode_expecting(payload: &[u8]) -> Option<(MembershipChange, Option<Members>)> {
         let body = payload.get(HEADER_BYTES..).filter(|_| payload[0] == KIND_MEMBERSHIP_CHANGE)?;
         let mut reader = Reader(body);
         Some((MembershipChange::decode(&mut reader).ok()?, reader.read_members().ok()))

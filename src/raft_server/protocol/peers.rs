@@ -14,7 +14,7 @@ use crate::api::members::Address;
 use crate::parts::FailureDetector;
 
 /// How often the peer list is refreshed from the groups' members, in election timeouts. A peer is kept twice as long.
-const KEEP_ALIVE_ELECTION_TIMEOUTS: u64 = 10;
+const REFRESH_ELECTION_TIMEOUTS: u64 = 10;
 
 /// A change in a peer's liveness, delivered to all groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub(super) struct Peers {
     /// The peers to ping immediately, because they are new or have just restarted.
     urgent_pings: Vec<NodeId>,
     next_ping_at: Time,
-    next_keep_alive_at: Time,
+    next_refresh_at: Time,
     /// The peers that have been down for an election timeout.
     long_down_nodes: Vec<NodeId>,
     /// Whether `long_down_nodes` or a peer's health has changed, so that leaders must reconsider handing over.
@@ -55,7 +55,7 @@ struct Peer {
     ping_info: Option<(PingInfo, Time)>,
     /// The end of the grace period in which a new peer is not reported as down.
     grace_until: Time,
-    retained_until: Time,
+    pinged_until: Time,
     remembered_until: Time,
 }
 
@@ -70,7 +70,7 @@ impl Peers {
             events: Vec::new(),
             urgent_pings: Vec::new(),
             next_ping_at: Time(0),
-            next_keep_alive_at: Time(0),
+            next_refresh_at: Time(0),
             long_down_nodes: Vec::new(),
             health_changed: false,
         }
@@ -135,19 +135,18 @@ impl Peers {
             if !peer.is_up() {
                 peer.address.clone_from(address);
             }
-            self.keep_alive(now, node);
+            self.refresh_peer(now, node);
         }
     }
 
     /// Extends the time for which `node` is retained and pinged, because a group uses it.
-    pub(super) fn keep_alive(&mut self, now: Time, node: NodeId) {
+    pub(super) fn refresh_peer(&mut self, now: Time, node: NodeId) {
         let Some(peer) = self.by_node.get_mut(&node) else { return };
-        if peer.retained_until <= now {
+        if peer.pinged_until <= now {
             peer.grace_until = now + self.election_timeout;
             self.urgent_pings.push(node);
         }
-        peer.retained_until =
-            now + Micros(2 * KEEP_ALIVE_ELECTION_TIMEOUTS * self.election_timeout.0);
+        peer.pinged_until = now + Micros(2 * REFRESH_ELECTION_TIMEOUTS * self.election_timeout.0);
     }
 
     /// Records a received frame. Returns whether its sender is the peer that it claims to be.
@@ -167,7 +166,7 @@ impl Peers {
         peer.remembered_until = remembered_until;
         let is_new_life = peer.boot_id.replace(sender.boot_id) != Some(sender.boot_id);
         if is_new_life {
-            if peer.retained_until > now {
+            if peer.pinged_until > now {
                 self.urgent_pings.push(sender.node);
             }
             self.update_liveness(now, sender.node);
@@ -195,12 +194,12 @@ impl Peers {
         }
     }
 
-    /// Whether the groups must call [`keep_alive`](Self::keep_alive) again, so that their members are not forgotten.
-    pub(super) fn is_keep_alive_due(&mut self, now: Time) -> bool {
-        let is_due = now >= self.next_keep_alive_at;
+    /// Whether the groups must call [`Self::refresh_peer`] again, so that their members are not forgotten.
+    pub(super) fn is_refresh_due(&mut self, now: Time) -> bool {
+        let is_due = now >= self.next_refresh_at;
         if is_due {
-            self.next_keep_alive_at =
-                now + Micros(KEEP_ALIVE_ELECTION_TIMEOUTS * self.election_timeout.0);
+            self.next_refresh_at =
+                now + Micros(REFRESH_ELECTION_TIMEOUTS * self.election_timeout.0);
         }
         is_due
     }
@@ -212,7 +211,7 @@ impl Peers {
             return urgent;
         }
         self.next_ping_at = now + self.ping_interval;
-        let is_over = |peer: &Peer| peer.retained_until.max(peer.remembered_until) <= now;
+        let is_over = |peer: &Peer| peer.pinged_until.max(peer.remembered_until) <= now;
         for (node, peer) in self.by_node.extract_if(.., |_, peer| is_over(peer)) {
             self.detector.forget(node);
             self.events.extend(peer.is_up().then_some(PeerEvent::Down(node)));
@@ -226,7 +225,7 @@ impl Peers {
         let long_missed = self.unreachable_nodes().filter(is_long).collect();
         self.health_changed |=
             std::mem::replace(&mut self.long_down_nodes, long_missed) != self.long_down_nodes;
-        all.retain(|node| self.by_node[node].retained_until > now);
+        all.retain(|node| self.by_node[node].pinged_until > now);
         all
     }
 
@@ -250,7 +249,7 @@ impl Peers {
             last_event_at: now,
             ping_info: None,
             grace_until: now + self.election_timeout,
-            retained_until: now,
+            pinged_until: now,
             remembered_until: now,
         })
     }
@@ -261,7 +260,7 @@ impl Peers {
         let event = match peer.boot_id.filter(|_| self.detector.is_alive(now, node)) {
             Some(boot_id) => PeerEvent::Up { node, boot_id },
             None if peer.last_event.is_none()
-                && (now < peer.grace_until || peer.retained_until <= now) =>
+                && (now < peer.grace_until || peer.pinged_until <= now) =>
             {
                 return;
             }

@@ -38,7 +38,7 @@ impl Reassembler {
             self.bytes += piece.bytes.len();
             piece.bytes.to_vec()
         });
-        if partial.bytes < piece.length {
+        if partial.bytes < piece.message_length {
             return None;
         }
         let partial = self.messages.remove(&(boot_id, piece.message_id))?;

@@ -39,7 +39,7 @@ pub(crate) struct Roster {
     /// The addresses of removed members that were still in some lane's Raft configuration at the last change.
     pub leaving_members: BTreeMap<NodeId, Address>,
     /// The leaders that the application prefers, by the number of the group's Raft log (lane) that each should lead.
-    pub leaders: BTreeMap<u16, NodeId>,
+    pub preferred: BTreeMap<u16, NodeId>,
 }
 
 /// A membership or leader change. Evaluated when it is applied, so concurrent callers do not undo each other's changes.
@@ -57,7 +57,7 @@ pub(crate) enum MembershipChange {
 impl FoundingRecord {
     pub(super) fn first_roster(&self) -> Roster {
         let members = self.config.members.clone();
-        Roster { version: 0, members, leaving_members: BTreeMap::new(), leaders: BTreeMap::new() }
+        Roster { version: 0, members, leaving_members: BTreeMap::new(), preferred: BTreeMap::new() }
     }
 
     pub(super) fn first_configuration(&self) -> Configuration {
@@ -127,7 +127,7 @@ impl Roster {
 
     /// Returns who should lead one of the group's logs (`lane`): the user's choice, or else the voters in rotation.
     pub(super) fn preferred_leader(&self, group: GroupId, lane: u16) -> NodeId {
-        self.leaders.get(&lane).copied().unwrap_or_else(|| {
+        self.preferred.get(&lane).copied().unwrap_or_else(|| {
             let turn = (group.0 as usize + usize::from(lane)) % self.members.voters.len();
             *self.members.voters.keys().nth(turn).expect("below their number")
         })
@@ -158,7 +158,7 @@ impl Roster {
                 return Err(ConfigError::NotAVoter(node));
             }
             MembershipChange::SetLeader(lane, node) => {
-                self.leaders.insert(lane, node);
+                self.preferred.insert(lane, node);
                 old
             }
         };
@@ -167,7 +167,7 @@ impl Roster {
             |&(node, _): &(NodeId, &Address)| members.address(node).is_none() && is_in_a_lane(node);
         self.leaving_members =
             self.addresses().filter(leaves).map(|(n, at)| (n, at.clone())).collect();
-        self.leaders.retain(|_, node| members.voters.contains_key(node));
+        self.preferred.retain(|_, node| members.voters.contains_key(node));
         let old = std::mem::replace(&mut self.members, members.clone());
         self.version += 1;
         Ok((old != members).then_some(MemberChange { old, new: members, version: self.version }))
@@ -184,7 +184,7 @@ impl Roster {
             }
             MembershipChange::AdmitJoiner(node, _) => self.has_member(*node),
             MembershipChange::Remove(node) => !self.has_member(*node),
-            MembershipChange::SetLeader(lane, node) => self.leaders.get(lane) == Some(node),
+            MembershipChange::SetLeader(lane, node) => self.preferred.get(lane) == Some(node),
         }
     }
 
@@ -192,8 +192,8 @@ impl Roster {
         out.put_u64(self.version);
         out.put_members(&self.members);
         out.put_addresses(&self.leaving_members);
-        out.put_u32(length_u32(self.leaders.len()));
-        for (&lane, node) in &self.leaders {
+        out.put_u32(length_u32(self.preferred.len()));
+        for (&lane, node) in &self.preferred {
             out.put_u16(lane);
             out.put_u64(node.0);
         }
@@ -203,7 +203,7 @@ impl Roster {
         let (version, members, leaving_members) =
             (reader.u64()?, reader.read_members()?, reader.read_addresses()?);
         let chosen = (0..reader.u32()?).map(|_| Ok((reader.u16()?, reader.read_node()?)));
-        Ok(Self { version, members, leaving_members, leaders: chosen.collect::<Result<_, _>>()? })
+        Ok(Self { version, members, leaving_members, preferred: chosen.collect::<Result<_, _>>()? })
     }
 }
 

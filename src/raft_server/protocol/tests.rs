@@ -28,8 +28,8 @@ fn sample_founding_record() -> FoundingRecord {
 }
 
 fn sample_roster() -> Roster {
-    let (leaving_members, leaders) = ([(NodeId(3), "c".into())].into(), [(1, NodeId(1))].into());
-    Roster { version: 4, members: "1=a".parse().expect("a list"), leaving_members, leaders }
+    let (leaving_members, preferred) = ([(NodeId(3), "c".into())].into(), [(1, NodeId(1))].into());
+    Roster { version: 4, members: "1=a".parse().expect("a list"), leaving_members, preferred }
 }
 
 fn sample_header() -> SnapshotHeader {
@@ -43,7 +43,8 @@ fn sample_header() -> SnapshotHeader {
 
 fn sample_messages() -> Vec<HostMsg<'static>> {
     let (founding_record, roster) = (sample_founding_record(), sample_roster());
-    let info = GroupInfo { founding_record, roster, may_have_voted: true, has_converged: false };
+    let info =
+        GroupInfo { founding_record, roster, may_have_held_election: true, has_converged: false };
     let message =
         Message { from: NodeId(1), to: NodeId(2), term: Term(3), body: MessageBody::WhoLeads };
     let words = [
@@ -161,7 +162,7 @@ fn later_encodings_are_stable() {
     ];
     let plain = [
         HostMsg::Ping(Some(PingInfo { sequence: 7, wall_time: WallTime(8), health })),
-        HostMsg::Fragment(Fragment { message_id: 7, length: 9, offset: 4, bytes: b"xy" }),
+        HostMsg::Fragment(Fragment { message_id: 7, message_length: 9, offset: 4, bytes: b"xy" }),
     ];
     let mut lines = String::new();
     let for_group = words.map(|body| HostMsg::Group { unique_id: 0xEF, body });
@@ -182,7 +183,7 @@ fn later_encodings_are_stable() {
     }
     let change = MembershipChange::Remove(NodeId(2));
     let conditional = PayloadBuf::from_change(&change, Some(&members));
-    assert_eq!(Payload::decode_request(conditional.bytes()), Some((change, Some(members))));
+    assert_eq!(Payload::decode_expecting(conditional.bytes()), Some((change, Some(members))));
     expect![[r#"
         01050000001e000000070000000000000008000000000000000100010000000300000000000000
         0c0500000012000000070000000000000009000000040000007879

@@ -50,7 +50,7 @@ impl<M: Replicated<Output = SessionReply<O>>, O: 'static> Server<M> {
 impl<M: Replicated<Output = SessionReply<O>>, O: Send + 'static> Handle<M> {
     /// Opens a client session. See [`Server::open_session`].
     pub fn open_session(&self, timeout: Duration) -> Pending<Session> {
-        self.submit_map(Command::Open(timeout.into()).encode(), SessionReply::into_session)
+        self.submit_and_convert(Command::Open(timeout.into()).encode(), SessionReply::into_session)
     }
 
     /// Submits a command that runs only once, even if retried. See [`Server::submit_once`].
@@ -59,7 +59,10 @@ impl<M: Replicated<Output = SessionReply<O>>, O: Send + 'static> Handle<M> {
         request: RequestId,
         command: impl AsRef<[u8]>,
     ) -> Pending<Result<O, SessionError>> {
-        self.submit_map(Command::Run(request, command.as_ref()).encode(), SessionReply::into_output)
+        self.submit_and_convert(
+            Command::Run(request, command.as_ref()).encode(),
+            SessionReply::into_output,
+        )
     }
 
     /// Closes a client session. See [`Server::close_session`].

@@ -56,7 +56,7 @@ impl<D: SessionStore> Sessions<D> {
         let mut table = SessionTable::default();
         machine.visit_session_rows(|key, value| {
             table
-                .restore(key, value)
+                .restore_row(key, value)
                 .map_err(|error| format!("a session's row is damaged: {error}").into())
         })?;
         table.dirty_rows = Some(BTreeSet::new());
@@ -106,7 +106,7 @@ impl<M: StateMachine<Output: SessionOutput>> StateMachine for Sessions<M> {
         };
         match row.read_bytes()? {
             [] => self.machine.restore(row.0),
-            key => Ok(self.table.restore(key, row.0)?),
+            key => Ok(self.table.restore_row(key, row.0)?),
         }
     }
 

@@ -65,17 +65,19 @@ impl SessionTable {
                 self.set_state(session, Some(state));
                 SessionReply::Opened(session)
             }
-            Ok(Command::Run(request, command)) => match self.cached_output(request, time.0) {
-                Ok(Some(output)) => SessionReply::Output(output),
-                Ok(None) => {
-                    let output = run(command)?;
-                    let key = (request.session, request.sequence);
-                    self.set_output(key, Some(output.encode().into()));
-                    self.evict_if_oversized(request.session);
-                    SessionReply::Output(output)
+            Ok(Command::Run(request, command)) => {
+                match self.renew_and_get_output(request, time.0) {
+                    Ok(Some(output)) => SessionReply::Output(output),
+                    Ok(None) => {
+                        let output = run(command)?;
+                        let key = (request.session, request.sequence);
+                        self.set_output(key, Some(output.encode().into()));
+                        self.evict_if_oversized(request.session);
+                        SessionReply::Output(output)
+                    }
+                    Err(error) => SessionReply::Refused(error),
                 }
-                Err(error) => SessionReply::Refused(error),
-            },
+            }
             Ok(Command::Close(session)) => {
                 self.close(session);
                 SessionReply::Closed
@@ -91,7 +93,7 @@ impl SessionTable {
     }
 
     /// Renews a request's session. Returns the cached output if the request was already executed.
-    fn cached_output<O: SessionOutput>(
+    fn renew_and_get_output<O: SessionOutput>(
         &mut self,
         request: RequestId,
         used_at: u64,
@@ -185,7 +187,7 @@ impl SessionTable {
     }
 
     /// Restores a stored row of the session table. Rows may be restored in any order.
-    pub(super) fn restore(&mut self, key: &[u8], value: &[u8]) -> Result<(), Malformed> {
+    pub(super) fn restore_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), Malformed> {
         let (mut key, mut value) = (Reader(key), Reader(value));
         let session = Session::decode(&mut key)?;
         if key.is_empty() {

@@ -13,7 +13,7 @@ use crate::parts::Clock;
 const START_DATE: WallTime = WallTime(1_893_456_000_000_000);
 /// The rate of a perfect clock, in thousandths.
 const NOMINAL_RATE_PER_MILLE: u64 = 1000;
-const DRIFT_MAX: u64 = 5;
+const DRIFT_PER_MILLE_MAX: u64 = 5;
 /// How many times in a row a host may sleep until a time already past, before that counts as a busy loop.
 const EXPIRED_SLEEPS_MAX: u32 = 20_000;
 
@@ -37,8 +37,8 @@ impl VirtualClock {
     pub fn new(simulation: &Simulation) -> Self {
         Self(Rc::new(ClockState {
             monotonic_origin: simulation.random(1 << 40),
-            rate_per_mille: NOMINAL_RATE_PER_MILLE - DRIFT_MAX
-                + simulation.random(2 * DRIFT_MAX + 1),
+            rate_per_mille: NOMINAL_RATE_PER_MILLE - DRIFT_PER_MILLE_MAX
+                + simulation.random(2 * DRIFT_PER_MILLE_MAX + 1),
             wall_clock_offset_us: Cell::new(-simulation.random(20_000).cast_signed()),
             expired_sleep_count: Cell::new(0),
             simulation: simulation.clone(),

@@ -124,7 +124,7 @@ impl<M: StateMachine> Cluster<M> {
 
     pub(super) fn empty_machine(&self) -> M {
         let state =
-            (self.shared.state_machine_factory)(0).expect("a machine in memory opens").state;
+            (self.shared.state_machine_factory)(0).expect("a machine in memory opens").user_machine;
         Rc::into_inner(state).expect("no server shares it").into_inner()
     }
 }
@@ -398,10 +398,11 @@ impl<M: Replicated> Cluster<M> {
     /// state of the restarted process.
     async fn run_server_and_record_exit(self, host: Host, group: GroupConfig) {
         let (node, history) = (host.node(), self.shared.history.clone());
-        let observe = |SharedStateMachine { state, machine }| SharedStateMachine {
-            state,
-            machine: Rc::new(RecordingMachine { machine, history }),
-        };
+        let observe =
+            |SharedStateMachine { user_machine, erased_machine: machine }| SharedStateMachine {
+                user_machine,
+                erased_machine: Rc::new(RecordingMachine { machine, history }),
+            };
         let set = |server, outcome| {
             let mut sim_host = self.sim_host(node);
             let process = sim_host.process.as_mut().expect("it runs");

@@ -32,7 +32,7 @@ struct DiskState {
     is_open: Cell<bool>,
     is_hung: Cell<bool>,
     /// While the disk is simulated as full, how many more bytes of entries it still accepts. `None` if it is not full.
-    reserve_bytes: Cell<Option<usize>>,
+    remaining_reserve: Cell<Option<usize>>,
     fail_log_writes: Cell<bool>,
     fail_snapshots: Cell<bool>,
 }
@@ -73,7 +73,7 @@ impl Disk {
             id: Cell::new(simulation.next_id()),
             is_open: Cell::new(false),
             is_hung: Cell::new(false),
-            reserve_bytes: Cell::new(None),
+            remaining_reserve: Cell::new(None),
             fail_log_writes: Cell::new(false),
             fail_snapshots: Cell::new(false),
         }))
@@ -129,7 +129,7 @@ impl Disk {
 
     /// Fills the disk, or frees it. On a full disk snapshots fail, and the logs take 16 MiB more before their writes wait.
     pub fn set_full(&self, is_full: bool) {
-        self.0.reserve_bytes.set(is_full.then_some(FULL_DISK_RESERVE_BYTES));
+        self.0.remaining_reserve.set(is_full.then_some(FULL_DISK_RESERVE_BYTES));
     }
 
     /// Sets whether log writes fail. A failed log write stops the host.
@@ -183,9 +183,9 @@ impl Disk {
         }
     }
 
-    async fn write_snapshot(&self) -> Result<(), StorageError> {
+    async fn simulate_snapshot_write(&self) -> Result<(), StorageError> {
         self.simulate_latency().await;
-        if self.0.fail_snapshots.get() || self.0.reserve_bytes.get().is_some() {
+        if self.0.fail_snapshots.get() || self.0.remaining_reserve.get().is_some() {
             Err(disk_full_error("write a snapshot"))
         } else {
             Ok(())
@@ -233,7 +233,8 @@ impl Storage for MemoryStorage {
         let size = |(_, record): &(_, Record)| {
             if let Record::Entry(entry) = record { entry.cost() } else { 0 }
         };
-        let (bytes, reserve) = (write.records.iter().map(size).sum(), &write.disk.reserve_bytes);
+        let (bytes, reserve) =
+            (write.records.iter().map(size).sum(), &write.disk.remaining_reserve);
         self.0.wait_while(|| reserve.get().is_some_and(|left| left < bytes)).await;
         reserve.update(|left| left.map(|left| left - bytes));
         write.is_complete = !write.disk.fail_log_writes.get();
@@ -241,11 +242,11 @@ impl Storage for MemoryStorage {
     }
 
     fn is_full(&self) -> bool {
-        self.0.0.reserve_bytes.get().is_some()
+        self.0.0.remaining_reserve.get().is_some()
     }
 
     async fn create_snapshot(&self, group: GroupId) -> Result<MemoryWriter, StorageError> {
-        self.0.write_snapshot().await?;
+        self.0.simulate_snapshot_write().await?;
         Ok(MemoryWriter { disk: self.0.clone(), group, chunks: Vec::new() })
     }
 
@@ -262,7 +263,7 @@ impl Storage for MemoryStorage {
     }
 
     async fn spill(&self, entries: Vec<Entry>) -> Result<Option<Box<dyn Spill>>, StorageError> {
-        self.0.write_snapshot().await?;
+        self.0.simulate_snapshot_write().await?;
         Ok(Some(Box::new(MemorySpill { disk: self.0.clone(), entries })))
     }
 }
@@ -296,15 +297,15 @@ impl SnapshotWriter for MemoryWriter {
     async fn write(&mut self, chunk: &[u8]) -> Result<(), StorageError> {
         assert!((1..=CHUNK_BYTES_MAX).contains(&chunk.len()), "a chunk of {} bytes", chunk.len());
         self.chunks.push(chunk.to_vec());
-        self.disk.write_snapshot().await
+        self.disk.simulate_snapshot_write().await
     }
 
     async fn commit(self) -> Result<(), StorageError> {
-        self.disk.write_snapshot().await?;
+        self.disk.simulate_snapshot_write().await?;
         let snapshot = Snapshot { chunks: self.chunks, is_damaged: Cell::new(false) };
         self.disk.0.snapshots.borrow_mut().insert(self.group, Rc::new(snapshot));
         // Delay again, so that a crash can occur after the snapshot is replaced but before the host learns of it.
-        self.disk.write_snapshot().await
+        self.disk.simulate_snapshot_write().await
     }
 }
 

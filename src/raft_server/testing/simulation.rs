@@ -48,7 +48,7 @@ struct TaskEntry {
 }
 
 struct TaskWaker {
-    task: u64,
+    task_id: u64,
     woken_task_sender: mpsc::UnboundedSender<u64>,
 }
 
@@ -59,7 +59,7 @@ impl Wake for TaskWaker {
 
     fn wake_by_ref(self: &Arc<Self>) {
         // Ignore a send error, because the simulation may have been dropped.
-        _ = self.woken_task_sender.unbounded_send(self.task);
+        _ = self.woken_task_sender.unbounded_send(self.task_id);
     }
 }
 
@@ -196,8 +196,8 @@ impl Simulation {
         self.executor.last_id.get()
     }
 
-    fn waker(&self, task: u64) -> Waker {
-        Arc::new(TaskWaker { task, woken_task_sender: self.executor.woken_task_sender.clone() })
+    fn waker(&self, task_id: u64) -> Waker {
+        Arc::new(TaskWaker { task_id, woken_task_sender: self.executor.woken_task_sender.clone() })
             .into()
     }
 

@@ -3,7 +3,7 @@
 use super::disk_store::{DiskCluster, DiskStore, SimDevice, disk_cluster};
 use super::*;
 
-fn on_disk_clusters(test: impl AsyncFn(&DiskCluster) + Copy) {
+fn run_on_disk_clusters(test: impl AsyncFn(&DiskCluster) + Copy) {
     for seed in seed_range(0..2) {
         let cluster = disk_cluster(seeded_config(seed, 3));
         cluster.simulation().set_time_limit(600 * SECOND);
@@ -37,7 +37,7 @@ async fn restart_with_machine_ahead(cluster: &DiskCluster, node: NodeId) {
 
 #[test]
 fn a_restart_executes_only_what_the_machine_lacks() {
-    on_disk_clusters(async |cluster| {
+    run_on_disk_clusters(async |cluster| {
         restart_with_machine_ahead(cluster, N2).await;
         cluster.server(N2).await.submit("fx").await.unwrap();
         assert_eq!(list_length(cluster, N2).await, 1201);
@@ -48,7 +48,7 @@ fn a_restart_executes_only_what_the_machine_lacks() {
 
 #[test]
 fn an_idle_machine_syncs_once() {
-    on_disk_clusters(async |cluster| {
+    run_on_disk_clusters(async |cluster| {
         let before = metrics(cluster, N2).await.snapshots_taken;
         cluster.server(N2).await.submit("fx").await.unwrap();
         cluster.sleep(20 * SECOND).await;
@@ -60,7 +60,7 @@ fn an_idle_machine_syncs_once() {
 /// The leader needs the lagging follower for a majority, so it must send the snapshot before applying anything.
 #[test]
 fn a_machine_that_is_ahead_of_its_log_sends_a_snapshot() {
-    on_disk_clusters(async |cluster| {
+    run_on_disk_clusters(async |cluster| {
         cluster.crash(N3);
         fill_log(cluster, N1).await;
         cluster.server(N1).await.snapshot().await.unwrap();
@@ -75,7 +75,7 @@ fn a_machine_that_is_ahead_of_its_log_sends_a_snapshot() {
 #[test]
 fn a_joiner_gets_one_snapshot_however_long_each_step_takes() {
     for step in ["take", "write", "load"] {
-        on_disk_clusters(async |cluster| {
+        run_on_disk_clusters(async |cluster| {
             let joiner = cluster.add_host();
             for node in cluster.nodes() {
                 disk_of(cluster, node).await.operation_to_hang.set(step);
@@ -115,7 +115,7 @@ fn the_log_kept_for_a_joiner_respects_its_limit() {
 
 #[test]
 fn writes_during_a_transfer_are_spilled_and_reach_the_joiner() {
-    on_disk_clusters(async |cluster| {
+    run_on_disk_clusters(async |cluster| {
         cluster.server(N1).await.submit(vec![0; 1 << 20]).await.unwrap();
         let joiner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N1)]));
         disk_of(cluster, joiner).await.operation_to_hang.set("write");
@@ -154,7 +154,7 @@ fn an_idle_leader_drops_entries_kept_on_disk_for_a_dead_joiner() {
 #[test]
 fn a_snapshot_that_fails_is_dropped_and_tried_again() {
     for step in ["take", "read", "receive", "write"] {
-        on_disk_clusters(async |cluster| {
+        run_on_disk_clusters(async |cluster| {
             cluster.wipe(N3);
             cluster.restart(N3);
             for (failing, applied) in [(step, 0), ("drop", 60)] {
@@ -174,7 +174,7 @@ fn a_snapshot_that_fails_is_dropped_and_tried_again() {
 #[test]
 fn a_state_machine_error_stops_its_server_without_data_loss() {
     for step in ["apply", "commit", "sync", "load", "loaded"] {
-        on_disk_clusters(async |cluster| {
+        run_on_disk_clusters(async |cluster| {
             if step.starts_with("load") {
                 cluster.wipe(N3);
                 cluster.restart(N3);
@@ -193,7 +193,7 @@ fn a_state_machine_error_stops_its_server_without_data_loss() {
 
 #[test]
 fn a_machine_whose_sync_hangs_keeps_a_bounded_log() {
-    on_disk_clusters(async |cluster| {
+    run_on_disk_clusters(async |cluster| {
         disk_of(cluster, N1).await.operation_to_hang.set("sync");
         for _ in 0..120 {
             cluster.server(N2).await.submit(vec![0; 1 << 20]).await.unwrap();

@@ -53,7 +53,7 @@ pub(crate) struct AdminRequests {
     /// The answers to hand out at the end of the event-loop turn.
     answers: Vec<AdminAnswer>,
     /// The IDs of the admin requests to report as unanswered at the end of the event-loop turn.
-    unanswered: Vec<u64>,
+    unanswered_tickets: Vec<u64>,
 }
 
 impl AdminRequests {
@@ -65,6 +65,6 @@ impl AdminRequests {
 
     pub(crate) fn drain_into_effects(&mut self, effects: &mut Effects) {
         effects.admin_answers.append(&mut self.answers);
-        effects.unanswered_admin_tickets.append(&mut self.unanswered);
+        effects.unanswered_admin_tickets.append(&mut self.unanswered_tickets);
     }
 }

@@ -26,7 +26,7 @@ impl AdminRequests {
         let caller = AdminCaller::Local(ticket);
         match kind {
             RequestKind::Group => {
-                self.answer_group(core, caller, group, parse_leader_response(body));
+                self.answer_group_request(core, caller, group, parse_leader_response(body));
             }
             RequestKind::ShardMaster => {
                 self.answer_placement_request(core, caller, parse_leader_response(body));
@@ -41,8 +41,8 @@ impl AdminRequests {
             let refusal = leader_unreachable(node, group);
             let caller = AdminCaller::Local(ticket);
             match kind {
-                _ if !is_read_only => self.unanswered.push(ticket),
-                RequestKind::Group => self.answer_group(core, caller, group, Err(refusal)),
+                _ if !is_read_only => self.unanswered_tickets.push(ticket),
+                RequestKind::Group => self.answer_group_request(core, caller, group, Err(refusal)),
                 RequestKind::ShardMaster => {
                     self.answer_placement_request(core, caller, Err(refusal));
                 }
@@ -80,7 +80,7 @@ impl AdminRequests {
         Ok(())
     }
 
-    pub(crate) fn answer_group(
+    pub(crate) fn answer_group_request(
         &mut self,
         core: &mut Core,
         caller: AdminCaller,

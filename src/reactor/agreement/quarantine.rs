@@ -69,7 +69,7 @@ impl Replica {
         let others: Vec<NodeId> =
             members.filter(|&node| node != own && core.peers.is_up(node)).collect();
         let (term, last) = (self.raft.term(), self.index_once_all_applied());
-        let request = self.divergence.hashes.poll(term, last, &others);
+        let request = self.divergence.hashes.next_request(term, last, &others);
         let Some((index, pending)) = request else { return false };
         for member in pending {
             self.send_hash_message(core, member, StateHashMessage::Ask { index });
@@ -154,12 +154,12 @@ impl Replica {
         self.log_divergence(&comparison);
         match comparison {
             HashComparison::Equal => {}
-            HashComparison::Diverged { majority_hash, members } => {
-                for &member in members.iter().filter(|&&member| member != own) {
+            HashComparison::Diverged { majority_hash, diverged_members } => {
+                for &member in diverged_members.iter().filter(|&&member| member != own) {
                     let verdict = StateHashMessage::Verdict { index, hash: majority_hash };
                     self.send_hash_message(core, member, verdict);
                 }
-                if members.contains(&own) {
+                if diverged_members.contains(&own) {
                     self.quarantine(core, now);
                 }
             }
@@ -180,7 +180,7 @@ impl Replica {
         let hashes = difference.to_string();
         match comparison {
             HashComparison::Equal => {}
-            HashComparison::Diverged { members, .. } => tracing::error!(
+            HashComparison::Diverged { diverged_members: members, .. } => tracing::error!(
                 %group,
                 %index,
                 hashes,

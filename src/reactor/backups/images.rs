@@ -33,12 +33,16 @@ impl BackupImages {
     }
 
     pub(super) fn pin_image(&mut self, image: BackupView, garbage: &mut GarbageQueue) {
-        self.resolve_pinned(None, garbage);
+        self.resolve_unconfirmed(None, garbage);
         self.unconfirmed_image = Some(image);
     }
 
     /// Keeps the snapshot just taken for a backup if its log index is the one the backup `confirmed`; else frees it.
-    pub(super) fn resolve_pinned(&mut self, confirmed: Option<Index>, garbage: &mut GarbageQueue) {
+    pub(super) fn resolve_unconfirmed(
+        &mut self,
+        confirmed: Option<Index>,
+        garbage: &mut GarbageQueue,
+    ) {
         let Some(image) = self.unconfirmed_image.take() else { return };
         if confirmed != Some(image.applied_index()) {
             return garbage.add_backup_view(image);
@@ -98,8 +102,8 @@ impl BackupImages {
 
     /// Gives up the current backup copy, and frees the image pages that the live state no longer shares. The other
     /// pages are kept for computing incremental changes.
-    pub(super) fn abandon(&mut self, garbage: &mut GarbageQueue) {
-        self.resolve_pinned(None, garbage);
+    pub(super) fn abandon_copy(&mut self, garbage: &mut GarbageQueue) {
+        self.resolve_unconfirmed(None, garbage);
         (self.partial_slot, self.sent_page_count) = (None, SNAPSHOT_PAGE_COUNT);
         self.free_pages_kept_for_diffs(u64::MAX, garbage);
     }
@@ -119,7 +123,7 @@ impl BackupImages {
             self.sent_page_count = self.sent_page_count.max(BackupView::page_index_of_slot(slot));
             let mut round = if fetched.slots_done == 0 && fetch.next_chunk > 0 {
                 let wanted = (slot, fetch.next_chunk);
-                self.partial_slot.take_if(|it| (it.0, it.1.sequence()) == wanted)?.1
+                self.partial_slot.take_if(|it| (it.0, it.1.next_sequence()) == wanted)?.1
             } else if image.content_hash(slot) == stored {
                 fetched.slots_done += 1;
                 continue;

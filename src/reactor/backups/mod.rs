@@ -12,7 +12,7 @@ use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, Time};
 use sunstar_kv::{Machine, SlotState};
 use sunstar_wire::backup::{
-    BackupRequest, BackupStep, PinnedSnapshotInfo, SNAPSHOT_LIFETIME, WRITE_PAUSE_MAX,
+    BackupRequest, BackupStep, PinnedSnapshotInfo, SNAPSHOT_IDLE_TIMEOUT, WRITE_PAUSE_MAX,
 };
 use sunstar_wire::client::Outcome;
 
@@ -90,11 +90,12 @@ impl Backups {
         for (&(group, backup), session) in &mut self.sessions {
             let machine = state(group);
             let (bytes, count) = session.images.measure_retained_bytes(machine, pages);
-            let bytes_max = bytes + count * machine.map_or(0, Machine::bytes);
+            let worst_case_bytes = bytes + count * machine.map_or(0, Machine::bytes);
             let is_undroppable =
                 session.had_image_dropped && now.since(session.last_read_at) < IDLE_TIMEOUT;
             let purpose = CowImagePurpose::Backup(backup);
-            let cost = CowImageMemoryCost { group, purpose, bytes, bytes_max, is_undroppable };
+            let cost =
+                CowImageMemoryCost { group, purpose, bytes, worst_case_bytes, is_undroppable };
             costs.push(cost);
         }
     }
@@ -104,14 +105,14 @@ impl Backups {
         host: &mut Host,
         now: Time,
         origin: ClientOrigin,
-        request: BackupRequest,
+        request_id: BackupRequest,
     ) {
-        let BackupRequest { request, group, backup_id, step } = request;
-        let (waiting, key) = (Waiter { origin, request }, (group, backup_id));
+        let BackupRequest { request_id, group, backup_id, step } = request_id;
+        let (waiting, key) = (Waiter { origin, request_id }, (group, backup_id));
         self.deadline = Some(now);
         let mut session = self.sessions.get_mut(&key);
         if let Some(session) = &mut session {
-            session.expires_at = now + SNAPSHOT_LIFETIME;
+            session.expires_at = now + SNAPSHOT_IDLE_TIMEOUT;
             if !matches!(step, BackupStep::KeepSnapshots { .. }) {
                 session.last_read_at = now;
             }
@@ -124,13 +125,13 @@ impl Backups {
                 }
             }
             (_, None) => Err(NO_IMAGE_REFUSAL),
-            (BackupStep::Resume { snapshot_index_to_keep }, Some(session)) => {
+            (BackupStep::ResumeProposals { snapshot_index_to_keep }, Some(session)) => {
                 session.paused_until = None;
                 let garbage = &mut host.core.states_to_free;
-                session.images.resolve_pinned(snapshot_index_to_keep, garbage);
+                session.images.resolve_unconfirmed(snapshot_index_to_keep, garbage);
                 Ok(Vec::new())
             }
-            (BackupStep::Fetch(_), _) if host.core.outbox.replies.is_full() => {
+            (BackupStep::Fetch(_), _) if host.core.outbox.replies.is_read_budget_spent() => {
                 Err(OVERLOADED_REFUSAL)
             }
             (BackupStep::Fetch(fetch), Some(session)) => session
@@ -161,7 +162,7 @@ impl Backups {
             return Err(TOO_MANY_BACKUPS_REFUSAL);
         }
         let session = sessions.entry(key).or_default();
-        session.expires_at = now + SNAPSHOT_LIFETIME;
+        session.expires_at = now + SNAPSHOT_IDLE_TIMEOUT;
         if pause > Micros(0) {
             session.paused_until = Some(now + pause.min(WRITE_PAUSE_MAX));
         }
@@ -178,7 +179,7 @@ impl Backups {
         sessions.retain(|key, session| {
             session.paused_until.take_if(|until| *until <= now);
             if session.expires_at <= now {
-                session.images.resolve_pinned(None, &mut core.states_to_free);
+                session.images.resolve_unconfirmed(None, &mut core.states_to_free);
                 session.images.keep_newest(0, &mut core.states_to_free);
                 pending_image_requests.remove(key);
             }
@@ -215,7 +216,7 @@ impl Backups {
     }
 
     /// Frees about `bytes` of the old data that a backup keeps only to compute its next diff. Returns the bytes freed.
-    pub(crate) fn release(&mut self, core: &mut Core, key: (GroupId, u64), bytes: u64) -> u64 {
+    pub(crate) fn free_diffs(&mut self, core: &mut Core, key: (GroupId, u64), bytes: u64) -> u64 {
         let Some(session) = self.sessions.get_mut(&key) else { return 0 };
         session.images.free_pages_kept_for_diffs(bytes, &mut core.states_to_free)
     }
@@ -223,7 +224,7 @@ impl Backups {
     /// Drops the image of a group that a backup is copying. The backup then retries with a new image.
     pub(crate) fn drop_cow_image(&mut self, core: &mut Core, key: (GroupId, u64)) {
         if let Some(session) = self.sessions.get_mut(&key) {
-            session.images.abandon(&mut core.states_to_free);
+            session.images.abandon_copy(&mut core.states_to_free);
         }
         // Flag all groups of this backup, so that from now on they throttle writes instead of dropping their snapshots.
         // Otherwise the backup could fail once for each group.
@@ -250,16 +251,16 @@ impl Replica {
         self.is_leader() && self.last_applied_in_log().0 < self.raft.last_index()
     }
 
-    fn backup_image_info(&self, is_paused: bool) -> PinnedSnapshotInfo {
+    fn backup_image_info(&self, are_proposals_paused: bool) -> PinnedSnapshotInfo {
         let machine = &self.machine;
-        let timed = |slot| (slot, machine.log_to_wall_ms(slot));
+        let timed = |slot| (slot, machine.wall_offset_ms(slot));
         let frozen =
             machine.migrating_slots().filter(|it| matches!(it.1, SlotState::Frozen { .. }));
         PinnedSnapshotInfo {
             index: machine.applied().0,
             epoch: self.slots.epoch(),
             content_hash: machine.content_hash(),
-            is_paused,
+            are_proposals_paused,
             served_slots: machine.served_slots().iter().map(timed).collect(),
             frozen_slots: frozen.map(|(slot, _)| timed(slot)).collect(),
         }

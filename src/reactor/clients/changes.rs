@@ -43,7 +43,7 @@ impl Invalidations {
         if replica.lanes.has_no_state_machine() {
             return;
         }
-        let is_told = replica.receives_all_entries(host.core.config.node)
+        let is_told = replica.is_healthy_voter(host.core.config.node)
             && host.merge_queues.are_all_lanes_replicating(&replica.lanes, replica.group);
         if replica.machine.track_key_changes() {
             changes.push(Change::Any);

@@ -23,7 +23,7 @@ const FULL_DISK_GRACE: Micros = Micros::from_secs(2);
 
 impl Replica {
     pub(super) fn reject_for_full_disk(&mut self, core: &mut Core) {
-        while let Some(proposal) = self.requests.queue.pop() {
+        while let Some(proposal) = self.requests.unproposed.pop() {
             let frames =
                 trusted_frames(&proposal.payload).filter(|it| it.kind != FrameKind::Allowance);
             for (&waiting, frame) in proposal.waiters.iter().zip(frames) {

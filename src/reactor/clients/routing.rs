@@ -36,7 +36,7 @@ pub(crate) fn route_client_frame(
 ) {
     let origin = ClientOrigin { core: None, connection };
     let Some(frame) = frame::scan_trusted(bytes) else {
-        return host.core.outbox.replies.close(connection, "not a frame".to_owned());
+        return host.core.outbox.replies.close_connection(connection, "not a frame".to_owned());
     };
     let routed = match frame.kind {
         FrameKind::Backup => BackupRequest::parse(&frame)
@@ -49,7 +49,7 @@ pub(crate) fn route_client_frame(
             .map(|it| route_request(host, now, origin, it.id_and_group(), &frame)),
     };
     if let Err(error) = routed {
-        host.core.outbox.replies.close(connection, error.to_string());
+        host.core.outbox.replies.close_connection(connection, error.to_string());
     }
 }
 
@@ -62,8 +62,8 @@ pub(crate) fn route_forwarded_frame(
     bytes: AlignedBuf,
 ) {
     let frame = frame::scan_trusted(&bytes).expect("it was a frame when it left");
-    let (request, group) = peek_id_and_group(&frame).expect("it was a request when it left");
-    let waiting = Waiter { origin: ClientOrigin { core: Some(core), connection }, request };
+    let (request_id, group) = peek_id_and_group(&frame).expect("it was a request when it left");
+    let waiting = Waiter { origin: ClientOrigin { core: Some(core), connection }, request_id };
     if frame.kind == FrameKind::Read {
         route_read(host, now, waiting, group, &frame);
     } else if let Some(i) =
@@ -77,10 +77,10 @@ fn route_request(
     host: &mut Host,
     now: Time,
     origin: ClientOrigin,
-    (request, group): (u64, GroupId),
+    (request_id, group): (u64, GroupId),
     frame: &Frame<'_>,
 ) {
-    let waiting = Waiter { origin, request };
+    let waiting = Waiter { origin, request_id };
     match frame.kind {
         FrameKind::MapRequest => reply_with_shard_map(host, waiting),
         FrameKind::Read => route_read(host, now, waiting, group, frame),
@@ -141,20 +141,20 @@ fn admit_write(
     let replica = &mut host.replicas[i];
     let leads = lane.is_some() || replica.is_leader() || replica.awaits_leader();
     if !leads || replica.is_quarantined() || replica.awaits_slots_after_recovery(&host.core) {
-        replica.refuse_all(&mut host.core, &[waiting], Outcome::NotLeader);
+        replica.refuse_waiters(&mut host.core, &[waiting], Outcome::NotLeader);
     } else if replica.is_memory_stalled() {
-        replica.refuse_all(&mut host.core, &[waiting], Outcome::MemoryFull);
+        replica.refuse_waiters(&mut host.core, &[waiting], Outcome::MemoryFull);
     } else if is_memory_full {
         replica.reject_with_redirects(&mut host.core, waiting, frame, Outcome::MemoryFull);
     } else if replica.must_reject_disk_full(&host.core, frame, lane, now) {
         replica.reject_with_redirects(&mut host.core, waiting, frame, Outcome::DiskFull);
     } else if is_overloaded
-        || replica.requests.queue.is_full(length)
+        || replica.requests.unproposed.is_full(length)
         || needs_newer_version(replica, frame)
     {
-        replica.refuse_all(&mut host.core, &[waiting], Outcome::Overloaded);
+        replica.refuse_waiters(&mut host.core, &[waiting], Outcome::Overloaded);
     } else {
-        host.core.batcher.add(now, host.core.config.clock(now), waiting.origin, length);
+        host.core.batch_timer.add(now, host.core.config.clock(now), waiting.origin, length);
         return Some(i);
     }
     None
@@ -195,15 +195,15 @@ fn route_read(host: &mut Host, now: Time, waiting: Waiter, group: GroupId, frame
     let is_lagging = behind && !replica.is_leader() && !replica.awaits_leader();
     let replays = replica.catching_up.is_far_behind(&replica.raft) && !replica.is_leader();
     if is_lagging || replays || wrong || replica.is_memory_stalled() {
-        return host.replicas[i].refuse_all(&mut host.core, &[waiting], Outcome::NotLeader);
+        return host.replicas[i].refuse_waiters(&mut host.core, &[waiting], Outcome::NotLeader);
     }
     let is_full = is_overloaded || replica.requests.reads.is_full(length);
     if is_full || needs_newer_version(replica, frame) {
-        return host.replicas[i].refuse_all(&mut host.core, &[waiting], Outcome::Overloaded);
+        return host.replicas[i].refuse_waiters(&mut host.core, &[waiting], Outcome::Overloaded);
     }
     replica.requests.reads.push(waiting, frame.bytes);
     if host.core.config.lease.is_none() {
-        host.core.batcher.add(now, host.core.config.clock(now), waiting.origin, length);
+        host.core.batch_timer.add(now, host.core.config.clock(now), waiting.origin, length);
     }
     host.update_memory_usage(i);
 }
@@ -232,8 +232,8 @@ fn route_elsewhere(core: &mut Core, waiting: Waiter, group: GroupId, frame: &Fra
 /// Rejects a frame as `Overloaded`, because the queue to its group's core is full.
 pub(crate) fn reject_as_overloaded(core: &mut Core, connection: ConnectionId, bytes: &[u8]) {
     let frame = frame::scan_trusted(bytes).expect("it was a frame when it left");
-    let (request, group) = peek_id_and_group(&frame).expect("it was a request when it left");
-    let waiting = Waiter { origin: ClientOrigin { core: None, connection }, request };
+    let (request_id, group) = peek_id_and_group(&frame).expect("it was a request when it left");
+    let waiting = Waiter { origin: ClientOrigin { core: None, connection }, request_id };
     let leader = core.known_leader(group);
     let context = ReplyContext { group, epoch: core.map.epoch, leader };
     core.outbox.refuse_all(&[waiting], Outcome::Overloaded, context);
@@ -310,7 +310,7 @@ pub(crate) fn handle_client_closed(
     connection: ConnectionId,
 ) {
     if core.is_none() {
-        for to in host.core.outbox.executor.blocked_clients.take_forwarded(connection) {
+        for to in host.core.outbox.executor.blocked_clients.take_forwarded_cores(connection) {
             host.core.send_to_core(to, CoreMessage::ClientClosed { connection });
         }
     }
@@ -322,13 +322,13 @@ pub(crate) fn handle_client_closed(
             kind: OperationKind::Call,
             flags: FLAG_BY_SLOT,
             key: &route.slot.number().to_le_bytes(),
-            value: &call_of([&b"BLOCK"[..], b"SUSPEND", &route.id]),
+            value: &call_of([&b"BLOCK"[..], b"SUSPEND", &route.waiter_id]),
             expected: &[],
         });
         builder.encode_write(0, group, SUSPEND_REQUEST_SESSION_ID, sequence, &mut bytes);
         let bytes = AlignedBuf::copy_of(&bytes);
         let frame = frame::scan_trusted(&bytes).expect("written just now");
-        route_write(host, now, Waiter { origin, request: 0 }, group, &frame, false);
+        route_write(host, now, Waiter { origin, request_id: 0 }, group, &frame, false);
     }
 }
 
@@ -337,9 +337,10 @@ pub(crate) fn handle_client_closed(
 pub(crate) fn send_busy_notices(host: &mut Host) {
     while let Some(group) = host.core.long_commands.groups_due_busy_notice.pop() {
         for replica in host.replicas.iter().filter(|replica| replica.group.base() == group) {
-            let notice = |origin| Waiter { origin, request: 0 };
-            let waiting: Vec<_> = replica.requests.origins().into_iter().map(notice).collect();
-            replica.refuse_all(&mut host.core, &waiting, Outcome::Overloaded);
+            let notice = |origin| Waiter { origin, request_id: 0 };
+            let waiting: Vec<_> =
+                replica.requests.waiting_clients().into_iter().map(notice).collect();
+            replica.refuse_waiters(&mut host.core, &waiting, Outcome::Overloaded);
         }
     }
 }

@@ -35,7 +35,7 @@ impl Host {
 
     /// Whether the node's state machines exceed its memory limit.
     pub(crate) const fn is_memory_full(&self) -> bool {
-        self.core.node_usage() > self.core.config.memory_max
+        self.core.node_bytes() > self.core.config.memory_max
     }
 
     /// Whether a frame of `length` bytes would exceed the core's limit of bytes in flight.
@@ -49,7 +49,10 @@ impl Host {
         // This could underflow, because `cached_entries` still counts entries that a log reset has dropped.
         let unapplied =
             held.log_entry_bytes.saturating_sub(self.core.log_retention.cached_entries.bytes());
-        held.command_bytes + held.pending_read_bytes + unapplied + self.core.inbox_bytes as u64
+        held.queued_bytes
+            + held.pending_read_bytes
+            + unapplied
+            + self.core.migration_inbox_bytes as u64
     }
 
     /// Asserts that the core's memory usage totals equal the sum over its replicas.

@@ -27,7 +27,7 @@ pub(crate) struct Host {
     /// The positions of the replicas to process at the end of the event-loop turn: `replicas[i].needs_processing`.
     pub replicas_to_process: Vec<usize>,
     /// Replicas whose commands wait for the log to accept a write, in the order they came.
-    pub proposal_queue: Vec<usize>,
+    pub replicas_to_propose: Vec<usize>,
     /// When each replica wants a tick.
     pub timers: Timers,
     /// The subset of `timers` that pending reads wait for: `replicas[i].read_timer`.
@@ -43,7 +43,7 @@ impl Host {
             replicas: Vec::with_capacity(replicas.len()),
             replica_indices: Map::default(),
             replicas_to_process: Vec::new(),
-            proposal_queue: Vec::new(),
+            replicas_to_propose: Vec::new(),
             timers: Timers::default(),
             read_timers: Timers::default(),
             merge_queues: MergeQueues::default(),
@@ -56,7 +56,7 @@ impl Host {
 
     pub(crate) fn add_replica(&mut self, replica: Replica) -> usize {
         let (i, group) = (self.replicas.len(), replica.group);
-        self.timers.insert(replica.timer, i);
+        self.timers.insert(replica.raft_deadline, i);
         self.replica_indices.insert(group, i);
         if replica.lanes.has_no_state_machine() {
             self.merge_queues.schedule_flush(i);
@@ -89,15 +89,15 @@ impl Host {
     /// completions and acknowledgements produce neither, since only the one that completes a quorum commits.
     pub(crate) fn schedule_replica_if_needed(&mut self, i: usize) {
         let replica = &self.replicas[i];
-        if !replica.raft_output.is_empty() || replica.raft.deadline() < replica.timer {
+        if !replica.raft_output.is_empty() || replica.raft.deadline() < replica.raft_deadline {
             self.schedule_replica(i);
         }
     }
 
     pub(crate) fn rearm_timer(&mut self, i: usize) {
         let replica = &mut self.replicas[i];
-        replica.timer = replica.raft.deadline();
-        self.timers.insert(replica.timer, i);
+        replica.raft_deadline = replica.raft.deadline();
+        self.timers.insert(replica.raft_deadline, i);
     }
 
     /// Sets or clears the timeout of a replica's pending reads, so that answered reads do not wake the core.

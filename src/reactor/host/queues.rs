@@ -30,7 +30,7 @@ impl Host {
             return;
         }
         if !replica.has_queued_proposals() {
-            self.proposal_queue.push(i);
+            self.replicas_to_propose.push(i);
         }
         let bytes_max = self.core.config.entry_bytes_max();
         replica.queued_control_commands.push_without_waiter(frame, bytes_max);
@@ -59,8 +59,8 @@ impl Host {
     /// (lanes). The group's main replica, which has the state machine, forwarded them.
     pub(crate) fn queue_lane_commands(&mut self, i: usize, proposal: Proposal) {
         let (length, replica) = (proposal.payload.len(), &self.replicas[i]);
-        if self.exceeds_in_flight_limit(length) || replica.requests.queue.is_full(length) {
-            return replica.refuse_all(&mut self.core, &proposal.waiters, Outcome::Overloaded);
+        if self.exceeds_in_flight_limit(length) || replica.requests.unproposed.is_full(length) {
+            return replica.refuse_waiters(&mut self.core, &proposal.waiters, Outcome::Overloaded);
         }
         self.enqueue(i, |queue, max| queue.push_owned(&proposal.waiters, proposal.payload, max));
     }
@@ -68,9 +68,9 @@ impl Host {
     /// Calls `push` with the command queue of the replica at `i` and the maximum entry size, and schedules a proposal.
     pub(crate) fn enqueue(&mut self, i: usize, push: impl FnOnce(&mut ProposalQueue, usize)) {
         if !self.replicas[i].has_queued_proposals() {
-            self.proposal_queue.push(i);
+            self.replicas_to_propose.push(i);
         }
-        push(&mut self.replicas[i].requests.queue, self.core.config.entry_bytes_max());
+        push(&mut self.replicas[i].requests.unproposed, self.core.config.entry_bytes_max());
         self.update_memory_usage(i);
     }
 }

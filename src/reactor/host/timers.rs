@@ -17,11 +17,11 @@ impl Timers {
         self.0.remove(&(at, replica));
     }
 
-    pub(crate) fn next(&self) -> Option<Time> {
+    pub(crate) fn earliest(&self) -> Option<Time> {
         self.0.first().map(|(at, _)| *at)
     }
 
     pub(crate) fn pop_expired(&mut self, now: Time) -> Option<usize> {
-        if self.next()? <= now { self.0.pop_first().map(|(_, replica)| replica) } else { None }
+        if self.earliest()? <= now { self.0.pop_first().map(|(_, replica)| replica) } else { None }
     }
 }

@@ -27,7 +27,7 @@ impl Replica {
     /// Returns a better connected voter that should lead this Raft log, if this leader cannot reach some voters.
     pub(super) fn better_connected_voter(&self, core: &Core, now: Time) -> Option<NodeId> {
         let (own, timeout) = (core.config.node, core.config.election_timeout);
-        let links = &self.leadership.broken_links;
+        let links = &self.leadership.leader_fitness;
         let lasting = links.unreachable_voters.iter().filter(|&(_, &since)| since + timeout <= now);
         let missed: Vec<_> = lasting.map(|(&node, _)| node).collect();
         let missed_by = |node| match links.report(node, timeout, now) {
@@ -51,7 +51,7 @@ impl Replica {
 }
 
 /// Makes each replica that is unfit to lead report that to the other voters. Returns whether any is unfit.
-pub(super) fn report_broken_links(host: &mut Host, now: Time) -> bool {
+pub(super) fn report_unfit_to_lead(host: &mut Host, now: Time) -> bool {
     // Wait until all nodes can report broken links. One that knows only cluster version 1 would seem to have none.
     let all_report = host.core.cluster_version().rules().reports_broken_links();
     let watches_lanes =
@@ -63,7 +63,7 @@ pub(super) fn report_broken_links(host: &mut Host, now: Time) -> bool {
         let voters = replica.raft.configuration().voters.iter().copied();
         let down = voters.filter(|&voter| is_lane && voter != node && !core.peers.is_up(voter));
         let is_slow = replica.is_catching_up() || core.disk_stall.is_active_or_recent(now);
-        let missed = &mut replica.leadership.broken_links.unreachable_voters;
+        let missed = &mut replica.leadership.leader_fitness.unreachable_voters;
         *missed = down.map(|voter| (voter, missed.get(&voter).copied().unwrap_or(now))).collect();
         let is_unfit = is_slow || !missed.is_empty();
         if is_unfit && all_report {

@@ -4,7 +4,7 @@ use sunstar_base::{Micros, NodeId, Time};
 use sunstar_raft as raft;
 
 use super::LeaderTransferScheduler;
-use super::broken_links::report_broken_links;
+use super::broken_links::report_unfit_to_lead;
 use crate::core::Core;
 use crate::host::Host;
 use crate::replica::Replica;
@@ -42,7 +42,7 @@ impl LeaderTransferScheduler {
         if now < self.next_check_at {
             return;
         }
-        let needs_recheck = report_broken_links(host, now)
+        let needs_recheck = report_unfit_to_lead(host, now)
             || self.is_stopping
             || host.replicas.iter().any(|it| it.needs_leader_check(&host.core));
         self.next_check_at = Time(u64::MAX);
@@ -146,7 +146,8 @@ impl Replica {
         let is_near = |node: &NodeId| !self.is_quarantined() || is_close(*node);
         let timeout = core.config.election_timeout;
         let is_fit = |node| {
-            is_eligible(node) && !self.leadership.broken_links.is_unfit_to_lead(node, timeout, now)
+            is_eligible(node)
+                && !self.leadership.leader_fitness.is_unfit_to_lead(node, timeout, now)
         };
         let in_zone = |node| self.is_in_zone(core, node) && is_fit(node) && is_close(node);
         let successor = self.raft.successor(in_zone).or_else(|| self.raft.successor(is_fit));
@@ -166,7 +167,7 @@ impl Replica {
             return self.better_connected_voter(core, now);
         }
         let is_fit = |node| {
-            let report = self.leadership.broken_links.report(node, timeout, now);
+            let report = self.leadership.leader_fitness.report(node, timeout, now);
             node != own && core.peers.is_up(node) && !matches!(report, Some([]))
         };
         // With its disk stalled, this replica cannot vote for a successor. If the others cannot elect one without it,
@@ -186,7 +187,7 @@ impl Replica {
         let is_ready = |node| {
             self.raft.configuration().is_incoming(node)
                 && !self.divergence.has_diverged(node)
-                && !self.leadership.broken_links.is_unfit_to_lead(node, timeout, now)
+                && !self.leadership.leader_fitness.is_unfit_to_lead(node, timeout, now)
                 && self.raft.lag(node).is_some_and(|lag| lag <= TARGET_LAG_ENTRIES_MAX)
                 && core.peers.up_since(node).is_some_and(|since| now.since(since) >= steady)
         };
@@ -205,7 +206,7 @@ impl Replica {
 
     /// Whether `node` is in the zone preferred for leaders. False for a multi-leader group's extra logs, led elsewhere.
     fn is_in_zone(&self, core: &Core, node: NodeId) -> bool {
-        self.group.lane() == 0 && core.peers.leader_zone.contains(&node)
+        self.group.lane() == 0 && core.peers.leader_zone_nodes.contains(&node)
     }
 
     fn transfer_leadership(&mut self, to: NodeId, now: Time) {

@@ -114,7 +114,7 @@ impl ShardMasterService {
         }
         let command = self.validated_command(host, i, operation)?;
         let master = replica.shard_master.master.as_deref().expect("it has passed the checks");
-        let map = master.latest();
+        let map = master.map();
         let down: BTreeSet<NodeId> = down_nodes(&host.core, map).collect();
         if waiting.needs_node_reports
             && !self.leader.supervisor.all_nodes_reported_since(now, waiting.arrived_at, map, &down)
@@ -128,9 +128,9 @@ impl ShardMasterService {
         };
         let new_node_memory =
             if let PlacementOperation::AddNode { memory, .. } = *operation { memory } else { None };
-        let (time, is_forced) = (waiting.arrived_at, waiting.is_forced);
+        let (arrived_at, is_forced) = (waiting.arrived_at, waiting.is_forced);
         let request =
-            sunstar_placement::OperatorRequest { command, time, is_forced, new_node_memory };
+            sunstar_placement::OperatorRequest { command, arrived_at, is_forced, new_node_memory };
         let settled = &self.leader.groups_matching_map(map);
         let view = build_supervisor_view(host, i, master, settled);
         match self.leader.supervisor.admit_request(now, view, &down, &request) {
@@ -156,7 +156,7 @@ impl ShardMasterService {
         let (meta_leader, group_progress) = (&host.replicas[i], &self.leader.group_progress);
         let master = meta_leader.shard_master.master.as_deref();
         let lost_empty_groups =
-            master.map(|it| self.leader.lost_empty_groups(it.latest())).unwrap_or_default();
+            master.map(|it| self.leader.lost_empty_groups(it.map())).unwrap_or_default();
         let core = &host.core;
         let checks = PlacementChecks { meta_leader, core, group_progress, lost_empty_groups };
         let command = checks.validate_and_build_command(operation)?;
@@ -185,7 +185,7 @@ impl ShardMasterService {
 /// If `operation` asks whether some nodes could host a group, returns the command that would make them members.
 fn hypothetical_member_command(master: &Master, operation: &PlacementOperation) -> Option<Command> {
     let PlacementOperation::Fits { group, nodes } = operation else { return None };
-    let (map, info) = (master.latest(), master.latest().group(*group)?);
+    let (map, info) = (master.map(), master.map().group(*group)?);
     // Skip unknown and draining nodes, because the group's leader rejects those anyway.
     let hosts =
         nodes.iter().filter(|&&node| map.node(node).is_some() && !map.draining.contains(&node));

@@ -32,7 +32,7 @@ impl ShardMasterService {
     }
 
     fn would_gather_slots(&self, core: &Core) -> bool {
-        let knows = core.peers.cluster_versions.newest;
+        let knows = core.peers.cluster_versions.newest_supported;
         // A single-group cluster has no slots to move, but marking them as concentrated keeps them together as nodes join.
         let changes = knows.rules().gathers_in_one_group() && core.map.slots_have_initial_owners()
             || Layout::New.resulting_slot_owners(&core.map).is_some();
@@ -48,7 +48,7 @@ impl ShardMasterService {
         let state = host.index_of(META).map(|i| &host.replicas[i].shard_master);
         match state.and_then(|state| Some((state, state.master.as_ref()?))) {
             Some((state, master)) => {
-                state.should_gather_slots || master.latest().layout == Layout::New
+                state.should_gather_slots || master.map().layout == Layout::New
             }
             None => {
                 core.cluster_version() == ClusterVersion::FIRST && self.would_gather_slots(core)
@@ -66,7 +66,7 @@ impl ShardMasterService {
         load: NodeLoad,
     ) -> Option<LoadForecast> {
         let master = host.replicas[i].shard_master.master.as_ref()?;
-        let is_settled = self.leader.all_groups_match_map(master.latest());
+        let is_settled = self.leader.all_groups_match_map(master.map());
         let planner = &mut self.leader.planner;
         planner.record_load(now, node, load);
         let step = planner.next_layout(now, master, is_settled);
@@ -90,8 +90,8 @@ impl ShardMasterService {
     fn maybe_change_layout(&self, host: &mut Host, now: Time, i: usize, layout: Layout) -> bool {
         let replica = &host.replicas[i];
         let master = replica.shard_master.master.as_deref();
-        let Some(master) = master.filter(|_| may_propose(host, i)) else { return false };
-        let settled = &self.leader.groups_matching_map(master.latest());
+        let Some(master) = master.filter(|_| may_auto_propose(host, i)) else { return false };
+        let settled = &self.leader.groups_matching_map(master.map());
         let view = build_supervisor_view(host, i, master, settled);
         match self.leader.supervisor.checked_layout_command(now, view, layout) {
             Ok(command) => try_propose_command(host, now, i, &command),
@@ -105,7 +105,7 @@ impl ShardMasterService {
 
 /// Whether group 0's leader may propose an automatic change. It may not while an entry is unapplied, because that entry
 /// may be the same change, or may invalidate its checks.
-pub(super) fn may_propose(host: &Host, i: usize) -> bool {
+pub(super) fn may_auto_propose(host: &Host, i: usize) -> bool {
     let replica = &host.replicas[i];
     replica.is_trusted_leader()
         && replica.machine.rules().has_layouts()
@@ -115,7 +115,7 @@ pub(super) fn may_propose(host: &Host, i: usize) -> bool {
 
 /// Proposes an automatic shard master command, if that is allowed now. Returns whether it was proposed.
 pub(super) fn try_propose_command(host: &mut Host, now: Time, i: usize, command: &Command) -> bool {
-    if !may_propose(host, i) {
+    if !may_auto_propose(host, i) {
         return false;
     }
     let command = &encode_command(command);

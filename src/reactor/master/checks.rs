@@ -33,7 +33,7 @@ impl PlacementChecks<'_> {
         self.check_preconditions(operation)?;
         let master = self.meta_leader.shard_master.master.as_ref().expect("checked above");
         let mut command =
-            to_shard_master_command(operation, &known_incarnations(master.latest(), self.core))?;
+            to_shard_master_command(operation, &known_incarnations(master.map(), self.core))?;
         if !self.meta_leader.machine.rules().has_policy() {
             command = command.map(adapt_command_to_pre_v5).transpose()?;
         }
@@ -47,7 +47,7 @@ impl PlacementChecks<'_> {
         let Some(master) = &self.meta_leader.shard_master.master else {
             return Err(new_refusal(GroupError::NotReady, "the shard master is not there yet"));
         };
-        let map = master.latest();
+        let map = master.map();
         match operation {
             O::Join { .. } => self.check_new_group_quorum(master),
             O::Policy { replicas: Some(replicas), .. } if *replicas != master.policy().replicas => {
@@ -96,7 +96,7 @@ impl PlacementChecks<'_> {
 
     /// Checks that all nodes are up. The map does not record liveness, and would place replicas on nodes that are down.
     fn check_all_nodes_up(&self, master: &Master) -> Result<(), GroupRefusal> {
-        let mut hosts = master.policy().eligible_nodes(master.latest()).into_iter();
+        let mut hosts = master.policy().eligible_nodes(master.map()).into_iter();
         let down = hosts.find(|&node| !self.core.is_reachable(node));
         let Some(node) = down else { return Ok(()) };
         let message = format!(
@@ -116,12 +116,12 @@ impl PlacementChecks<'_> {
     /// Checks that a new group will have a majority up, whichever nodes it is placed on. Each node's data directory ID
     /// (incarnation) must also be known, since the group records it.
     fn check_new_group_quorum(&self, master: &Master) -> Result<(), GroupRefusal> {
-        let hosts = master.policy().eligible_nodes(master.latest()).into_iter();
+        let hosts = master.policy().eligible_nodes(master.map()).into_iter();
         let others: Vec<NodeId> = hosts.filter(|node| *node != self.core.config.node).collect();
         let mut tolerated =
             usize::from(master.policy().replicas).min(others.len() + 1).saturating_sub(1) / 2;
         for node in others.into_iter().filter(|node| !self.core.peers.is_up(*node)) {
-            if tolerated == 0 || self.core.peers.identity(node).is_none() {
+            if tolerated == 0 || self.core.peers.last_incarnation(node).is_none() {
                 return Err(new_refusal(GroupError::NodeDown, format!("{node} cannot be reached")));
             }
             tolerated -= 1;
@@ -161,7 +161,7 @@ impl PlacementChecks<'_> {
         let is_first = !replica.machine.rules().skips_epochs();
         let master = replica.shard_master.master.as_deref();
         let Some(master) = master.filter(|_| is_first) else { return Ok(()) };
-        let oldest = |master: &Master| master.latest().epoch - master.map_history().len() as u64;
+        let oldest = |master: &Master| master.map().epoch - master.map_history().len() as u64;
         let mut after = master.clone();
         if after.apply(command, WallTime(0)).is_err() || oldest(&after) == oldest(master) {
             return Ok(());
@@ -170,7 +170,7 @@ impl PlacementChecks<'_> {
             let epoch = self.group_progress.get(&info.id).map_or(0, |at| at.epoch);
             epoch.max(info.born.saturating_sub(1)) < oldest(&after)
         };
-        let Some(info) = master.latest().groups.iter().find(needs_epoch) else { return Ok(()) };
+        let Some(info) = master.map().groups.iter().find(needs_epoch) else { return Ok(()) };
         let message = format!(
             "{} may need the oldest epoch, which this change would push out of the history",
             info.id

@@ -17,7 +17,7 @@ use crate::peers::Peers;
 use crate::state::clients::proposed::PendingProposals;
 
 /// The pauses before the map is resent to a node that has not confirmed it.
-const RESEND_BACKOFF: Backoff = Backoff::from_millis(200, 1_600);
+const MAP_RESEND_BACKOFF: Backoff = Backoff::from_millis(200, 1_600);
 
 /// How long the author of a manual group change is remembered, and the maximum number of such records.
 const CHANGE_AUTHOR_TTL: Micros = Micros::from_secs(3_600);
@@ -122,10 +122,10 @@ impl MasterLeader {
         let mut nodes = if self.is_shard_map_distributor() { peers.up_nodes() } else { Vec::new() };
         nodes.retain(|&node| self.map_epoch_acked_by(node).is_none_or(|known| known < epoch));
         if !nodes.is_empty() {
-            self.resend_map_at = Some(now + RESEND_BACKOFF.first);
+            self.resend_map_at = Some(now + MAP_RESEND_BACKOFF.first);
         }
         let due = |&(sent_epoch, at, repeats): &(u64, Time, u32)| {
-            sent_epoch < epoch || at + RESEND_BACKOFF.after(repeats) <= now
+            sent_epoch < epoch || at + MAP_RESEND_BACKOFF.after(repeats) <= now
         };
         nodes.retain(|node| self.sent_maps.get(node).is_none_or(due));
         nodes
@@ -171,7 +171,7 @@ impl MasterLeader {
     }
 
     /// Forgets which map `node` has, because it may have missed one.
-    pub(super) fn reset_map_state(&mut self, node: NodeId) {
+    pub(super) fn forget_node_epoch(&mut self, node: NodeId) {
         self.sent_maps.remove(&node);
         self.acked_map_epoch_by_node.remove(&node);
     }

@@ -1,7 +1,7 @@
 //! Distributes shard maps. A node persists a newer map before any of its cores adopts it.
 //!
 //! ```text
-//!  leader of group 0 ────Map──▶ core 0 ──map_write──▶ disk ──MapWritten──▶ core 0 ──NewShardMap──▶ the other cores
+//!  leader of group 0 ────Map──▶ core 0 ────write────▶ disk ──MapWritten──▶ core 0 ──NewShardMap──▶ the other cores
 //! ```
 //!
 //! The leader of group 0 sends the map to all nodes that it reaches, which may not be all nodes. A node with an old
@@ -114,7 +114,7 @@ impl ShardMasterService {
 
     /// Exchanges shard map epochs with a node that came up or reconnected, because it may have missed a map.
     pub(crate) fn resync_map_with(&mut self, core: &mut Core, node: NodeId) {
-        self.leader.reset_map_state(node);
+        self.leader.forget_node_epoch(node);
         resend_map_epoch(core, node);
     }
 }

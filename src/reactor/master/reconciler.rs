@@ -26,7 +26,7 @@ pub(super) struct SlotReconciler {
     pub(super) next_query_at: Time,
     pub(super) next_log_at: Time,
     /// The number of times that the groups were asked for their slots in this stage, for the retry backoff.
-    pub(super) attempts: u32,
+    pub(super) query_rounds: u32,
     /// Each group's latest report of the slots that it holds.
     pub(super) slot_inventories: VecMap<GroupId, SlotInventoryReport>,
 }
@@ -61,7 +61,7 @@ impl SlotReconciler {
             attempt_id,
             begun_at,
             next_query_at,
-            attempts: 0,
+            query_rounds: 0,
             next_log_at,
             slot_inventories,
         }
@@ -72,7 +72,7 @@ impl SlotReconciler {
     }
 
     /// Returns the groups of `map` that have not reported their slots for the current stage of the reconciliation.
-    pub(super) fn missing_groups(&self, map: &ShardMap) -> Vec<GroupId> {
+    pub(super) fn unreported_groups(&self, map: &ShardMap) -> Vec<GroupId> {
         let counts = |it: &SlotInventoryReport| {
             matches!(self.stage, ReconcileStage::ProbingGroups) || it.round == self.attempt_id
         };

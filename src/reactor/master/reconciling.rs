@@ -181,7 +181,7 @@ impl ShardMasterService {
         let map = newest_map(&host.core, master).clone();
         reconciler.slot_inventories.retain(|&group, _| map.group(group).is_some());
         let lost_groups = reconciler.abandoned_groups(master, now);
-        let mut groups = reconciler.missing_groups(&map);
+        let mut groups = reconciler.unreported_groups(&map);
         groups.retain(|group| !lost_groups.contains(group));
         let is_suspect = needs_reconciliation(host, i, master);
         let nodes = if is_suspect {
@@ -195,7 +195,7 @@ impl ShardMasterService {
             && (nodes.is_empty() || !reconciler.is_before_answer_deadline(now))
             && reconciler.slot_inventories.values().all(|it| it.map_epoch <= map.epoch);
         if is_complete && matches!(reconciler.stage, ReconcileStage::ProbingGroups) {
-            (reconciler.stage, reconciler.next_query_at, reconciler.attempts) =
+            (reconciler.stage, reconciler.next_query_at, reconciler.query_rounds) =
                 (ReconcileStage::CollectingSlots, now, 0);
             // Continue the recovery only if a shard map may have been lost or some group has halted its slot moves.
             // Otherwise it was started by a stale message, and there is nothing to repair.
@@ -207,8 +207,8 @@ impl ShardMasterService {
             propose_slot_assignment(host, now, i, master, reconciler, skipped, lost_groups);
         }
         if now >= reconciler.next_query_at {
-            reconciler.next_query_at = now + QUERY_BACKOFF.after(reconciler.attempts);
-            reconciler.attempts = reconciler.attempts.saturating_add(1);
+            reconciler.next_query_at = now + QUERY_BACKOFF.after(reconciler.query_rounds);
+            reconciler.query_rounds = reconciler.query_rounds.saturating_add(1);
             let is_collecting = matches!(reconciler.stage, ReconcileStage::CollectingSlots);
             let round = if is_collecting { reconciler.attempt_id } else { 0 };
             for &group in &groups {
@@ -225,7 +225,7 @@ impl ShardMasterService {
             for &group in &groups {
                 host.core.query_location(group);
             }
-            log_missing_groups(&groups);
+            log_unreported_groups(&groups);
         }
         true
     }
@@ -271,12 +271,12 @@ impl ShardMasterService {
 fn needs_reconciliation(host: &Host, i: usize, master: &Master) -> bool {
     master.unreconciled_lost_groups().is_some()
         || host.replicas[i].slots.lost_groups_awaiting_upgrade().is_some()
-        || master.latest().epoch < host.core.shard_map_for_migration().epoch
+        || master.map().epoch < host.core.shard_map_for_migration().epoch
 }
 
 fn newest_map<'a>(core: &'a Core, master: &'a Master) -> &'a ShardMap {
     let here = core.shard_map_for_migration();
-    if here.epoch > master.latest().epoch { here } else { master.latest() }
+    if here.epoch > master.map().epoch { here } else { master.map() }
 }
 
 fn propose_slot_assignment(
@@ -298,7 +298,7 @@ fn propose_slot_assignment(
         return;
     }
     let inventories = reconciler.slot_inventories.iter().map(|(&group, it)| (group, &it.inventory));
-    let mut reconciliation = SlotReconciliation::new(&inventories.collect(), next.latest());
+    let mut reconciliation = SlotReconciliation::new(&inventories.collect(), next.map());
     let traces =
         reconciler.slot_inventories.iter().map(|(&group, it)| (group, &it.txn_records[..]));
     let partly_applied_txns = PartlyAppliedTransaction::find(traces, &reconciliation);
@@ -319,7 +319,7 @@ fn propose_slot_assignment(
     }
 }
 
-fn log_missing_groups(groups: &[GroupId]) {
+fn log_unreported_groups(groups: &[GroupId]) {
     let names: Vec<String> = groups.iter().map(GroupId::to_string).collect();
     tracing::error!(
         "recovered groups serve nothing until all groups have said which slots they have; waiting for {}. Start or \

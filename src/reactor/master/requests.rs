@@ -165,7 +165,7 @@ impl ShardMasterService {
         let map = encode_map(&self.bootstrap_map(&host.core));
         // Leave automatic rebalancing unset if the cluster version is capped too low for it. The operator must then
         // enable it after upgrading, as in any other upgraded cluster.
-        let has_policy = host.core.peers.cluster_versions.newest.rules().has_policy();
+        let has_policy = host.core.peers.cluster_versions.newest_supported.rules().has_policy();
         let auto_rebalance = self.auto_balance_at_bootstrap.filter(|_| has_policy);
         if host.propose_control(now, i, &Order::FoundMaster { map: &map, auto_rebalance }).is_ok() {
             self.leader.bootstrap_term = Some(term);
@@ -196,10 +196,10 @@ impl ShardMasterService {
         users.on_entries_applied(host, admin, now, i, &decisions);
         let replica = &host.replicas[i];
         if let Some(master) = replica.shard_master.master.as_deref() {
-            self.leader.schedule_idle_group_check(&host.core, now, master.latest());
+            self.leader.schedule_idle_group_check(&host.core, now, master.map());
             let rules = replica.machine.rules();
             if users.is_propagating() && rules.confirms_users_without_idle_groups() {
-                users.set_groups_without_slots(self.leader.empty_groups(master.latest()));
+                users.set_groups_without_slots(self.leader.empty_groups(master.map()));
             }
         }
         self.distribute_map(host, movement, now, i);
@@ -242,12 +242,12 @@ impl ShardMasterService {
         let replica = &host.replicas[i];
         let master = replica.shard_master.master.as_ref();
         let Some(master) = master.filter(|_| !replica.is_quarantined()) else { return };
-        let epoch = master.latest().epoch;
+        let epoch = master.map().epoch;
         let nodes = self.leader.nodes_to_sync(now, epoch, &host.core.peers);
         if nodes.is_empty() && self.newest_epoch(&host.core) >= epoch {
             return;
         }
-        let bytes = encode_map(master.latest());
+        let bytes = encode_map(master.map());
         self.receive_map(host, movement, now, epoch, &bytes);
         for node in nodes {
             let body = PeerBody::Map { epoch, body: &bytes };

@@ -19,7 +19,7 @@ use sunstar_placement::{GroupInfo, META, Master, ShardMap};
 use sunstar_wire::movement::Order;
 
 use super::ShardMasterService;
-use super::arranging::may_propose;
+use super::arranging::may_auto_propose;
 use super::checks::{known_incarnations, may_be_group_member};
 use super::leader::MasterLeader;
 use super::reconciler::SlotReconciler;
@@ -51,20 +51,20 @@ impl ShardMasterService {
         let Some(i) = host.index_of(META) else { return };
         let (core, replica) = (&host.core, &host.replicas[i]);
         let Some(master) = replica.shard_master.master.as_deref() else { return };
-        leader.find_quorumless_groups(core, now, master.latest());
+        leader.find_quorumless_groups(core, now, master.map());
         leader.idle_group_check_at =
             (!leader.quorumless_since.is_empty()).then_some(now + IDLE_GROUP_CHECK_INTERVAL);
         let groups = leader.groups_to_replace(core, now, master);
         if groups.is_empty() || !replica.machine.rules().amends_placements() {
             return;
         }
-        if !may_propose(host, i) {
+        if !may_auto_propose(host, i) {
             leader.idle_group_check_at = Some(now + GROUP_REPLACE_RETRY_DELAY);
             return;
         }
-        let mut up = known_incarnations(master.latest(), core);
+        let mut up = known_incarnations(master.map(), core);
         up.retain(|it| core.is_reachable(it.0));
-        let commands = master.successors(&groups, &up);
+        let commands = master.replacement_commands(&groups, &up);
         if !commands.is_empty() {
             tracing::info!(?groups, "new groups replace idle ones that have no majority");
         }
@@ -112,7 +112,7 @@ impl MasterLeader {
 
     /// Returns the idle groups without a majority that should be replaced now.
     fn groups_to_replace(&self, core: &Core, now: Time, master: &Master) -> Vec<GroupId> {
-        let (map, policy) = (master.latest(), master.policy());
+        let (map, policy) = (master.map(), master.policy());
         let (stranded, others): (Vec<_>, Vec<_>) =
             map.groups.iter().partition(|it| self.supervisor.quorumless_groups.contains(&it.id));
         let is_settled = |it: &&GroupInfo| {

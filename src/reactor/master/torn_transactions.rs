@@ -25,7 +25,7 @@ use sunstar_txn::traces::{self, Trace};
 pub(super) struct PartlyAppliedTransaction {
     transaction: Transaction,
     /// The other participating slots, as listed in the deciding slot's commit record; `None` if none was found.
-    decided_slots: Option<BTreeSet<Slot>>,
+    participants: Option<BTreeSet<Slot>>,
     /// The slot ranges in which the transaction is prepared, each with a description of the writes not yet applied.
     prepared_writes: Vec<(RangeInclusive<Slot>, String)>,
     /// The slots that may lack the transaction's writes.
@@ -54,13 +54,13 @@ impl PartlyAppliedTransaction {
 
     /// All slots that the transaction is known to have.
     pub(super) fn slots(&self) -> BTreeSet<Slot> {
-        let decided = self.decided_slots.iter().flatten().copied();
+        let decided = self.participants.iter().flatten().copied();
         decided.chain(self.slots_with_prepared_writes()).chain([self.transaction.home]).collect()
     }
 
     const fn new(transaction: Transaction) -> Self {
         let maybe_stale_slots = BTreeSet::new();
-        Self { transaction, decided_slots: None, prepared_writes: Vec::new(), maybe_stale_slots }
+        Self { transaction, participants: None, prepared_writes: Vec::new(), maybe_stale_slots }
     }
 
     fn add_record(&mut self, trace: Trace, is_kept: impl Fn(Slot) -> bool) {
@@ -72,10 +72,10 @@ impl PartlyAppliedTransaction {
             // A whole-keyspace transaction's commit record lists only the first slot of each range, so assume it wrote
             // all slots.
             Trace::Decision(_) if is_kept(primary) && self.transaction.is_wide() => {
-                self.decided_slots = Some(Slot::all().filter(|&slot| slot != primary).collect());
+                self.participants = Some(Slot::all().filter(|&slot| slot != primary).collect());
             }
             Trace::Decision(slots) if is_kept(primary) => {
-                self.decided_slots = Some(slots.into_iter().collect());
+                self.participants = Some(slots.into_iter().collect());
             }
             _ => {}
         }
@@ -91,7 +91,7 @@ impl PartlyAppliedTransaction {
         let (held, is_home_lost) =
             (self.slots_with_prepared_writes(), lost.contains(self.transaction.home));
         let is_suspect = |slot: &Slot| lost.contains(*slot) || is_home_lost && !held.contains(slot);
-        match &self.decided_slots {
+        match &self.participants {
             Some(slots) => slots.iter().copied().filter(is_suspect).collect(),
             None if is_home_lost || held.iter().any(|&slot| lost.contains(slot)) => held,
             None => BTreeSet::new(),
@@ -105,7 +105,7 @@ impl fmt::Display for PartlyAppliedTransaction {
             |slots: &BTreeSet<Slot>| slots_text(slots.iter().map(|it| (it.number(), it.number())));
         let (all, suspect) = (text(&self.slots()), text(&self.maybe_stale_slots));
         write!(f, "a transaction across groups may be left in part: ")?;
-        if self.decided_slots.is_some() {
+        if self.participants.is_some() {
             write!(f, "it has committed in slots {all}, but slots {suspect} may lack its writes")?;
         } else {
             let primary = self.transaction.home;

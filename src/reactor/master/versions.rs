@@ -36,8 +36,9 @@ impl ShardMasterService {
     /// Schedules `propose_version_upgrades` if a replica's cluster version can be raised, or is higher than this core knew of.
     pub(crate) fn schedule_upgrade(&mut self, host: &Host, i: usize) {
         let version = host.replicas[i].machine.cluster_version();
-        let PeerVersions { newest, in_force } = host.core.peers.cluster_versions;
-        if version > in_force || version < newest && self.next_upgrade(host, i).is_some() {
+        let PeerVersions { newest_supported, in_force } = host.core.peers.cluster_versions;
+        if version > in_force || version < newest_supported && self.next_upgrade(host, i).is_some()
+        {
             self.pending_upgrades.insert(i);
         }
     }
@@ -85,7 +86,7 @@ impl ShardMasterService {
     /// Returns the command that upgrades to the highest cluster version that all nodes support, if one is due. Groups
     /// must first have created all slots from the initial shard map, which an upgraded shard master may forget.
     fn next_cluster_upgrade(&self, host: &Host, i: usize) -> Option<Order<'static>> {
-        let map = host.replicas[i].shard_master.master.as_ref()?.latest();
+        let map = host.replicas[i].shard_master.master.as_ref()?.map();
         let current = host.replicas[i].machine.cluster_version();
         let target = host.core.target_cluster_version();
         // `recover-quorum` may have lost the log entry of an upgrade that already took effect. Log it again without
@@ -104,7 +105,7 @@ impl ShardMasterService {
 
 /// Records a peer's highest supported version and the version that it reports as in force.
 pub(crate) fn handle_peer_versions(host: &mut Host, from: NodeId, reported: PeerVersions) {
-    if host.core.peers.set_version(from, Some(reported.newest))
+    if host.core.peers.set_reported_version(from, Some(reported.newest_supported))
         && let Some(i) = host.index_of(META)
     {
         // An upgrade may have been waiting only for this node's version.
@@ -116,7 +117,7 @@ pub(crate) fn handle_peer_versions(host: &mut Host, from: NodeId, reported: Peer
 /// Makes this node announce no version above `newest`, so that the cluster stays at it and can be downgraded.
 pub(crate) fn cap_version(host: &mut Host, newest: ClusterVersion) {
     let newest = newest.clamp(ClusterVersion::FIRST, ClusterVersion::NEWEST);
-    if std::mem::replace(&mut host.core.peers.cluster_versions.newest, newest) < newest {
+    if std::mem::replace(&mut host.core.peers.cluster_versions.newest_supported, newest) < newest {
         announce_versions(host);
     }
 }
@@ -135,8 +136,8 @@ pub(crate) fn expected_cluster_version(core: &Core, now: Time) -> ClusterVersion
 
 pub(super) fn common_version(core: &Core, map: &ShardMap) -> ClusterVersion {
     let others = map.nodes.iter().filter(|node| node.id != core.config.node);
-    let known = others.map(|node| core.peers.supported_version(node.id));
-    known.fold(core.peers.cluster_versions.newest, ClusterVersion::min)
+    let known = others.map(|node| core.peers.assumed_version(node.id));
+    known.fold(core.peers.cluster_versions.newest_supported, ClusterVersion::min)
 }
 
 /// Records that `version` is in force. If `is_new`, also notifies the other cores of this node.

@@ -21,7 +21,7 @@ impl MasterLeader {
         operation: &PlacementOperation,
         plan_status: impl FnOnce() -> Option<PlanStatus>,
     ) -> PlacementAnswer {
-        let newest = master.latest().epoch;
+        let newest = master.map().epoch;
         let asked = match *operation {
             PlacementOperation::Query { epoch: Some(epoch) } => epoch,
             _ => newest,
@@ -51,7 +51,7 @@ impl MasterLeader {
             peer_address: node.peer_address.clone(),
             draining: map.draining.contains(&node.id),
         });
-        let written_off = self.lost_empty_groups(master.latest());
+        let written_off = self.lost_empty_groups(master.map());
         let groups = map.groups.iter().map(|info| GroupPlacement {
             stranded: written_off.contains(&info.id) && asked == newest,
             ..self.group_placement(&map, info)
@@ -101,7 +101,7 @@ pub(super) fn slot_changes(
     if epoch == FIRST_EPOCH {
         return Some((initial_slots(&after, group), Vec::new()));
     }
-    let SlotTransition { gained_slots, lost_slots } =
+    let SlotTransition { incoming_slots, outgoing_slots } =
         SlotTransition::between_maps(&master.map_at(epoch - 1)?, &after, group);
-    Some((to_slot_ranges(gained_slots), to_slot_ranges(lost_slots)))
+    Some((to_slot_ranges(incoming_slots), to_slot_ranges(outgoing_slots)))
 }

@@ -33,7 +33,7 @@ use sunstar_wire::movement::Order;
 
 use super::MembershipChecks;
 use super::operations::{change_members, with_voters};
-use super::replacement::{member_with_new_incarnation, record_incarnations, replace_member};
+use super::replacement::{member_with_new_incarnation, record_incarnations, replace_incarnation};
 use crate::core::Core;
 use crate::host::Host;
 use crate::messages::admin::GroupError;
@@ -78,7 +78,7 @@ impl MembersView<'_> {
         } else if self.must_follow_map() {
             self.step_towards_map(info)
         } else if self.members_differ() {
-            self.record_members_in_map(info)
+            self.step_to_record_members(info)
         } else {
             None
         }
@@ -132,7 +132,8 @@ impl MembersView<'_> {
     /// Whether the map decides the group's voters, and not an administrator's manual change.
     fn are_voters_set_by_shard_map(&self) -> bool {
         let replica = self.replica;
-        replica.group == META || replica.slots.members_epoch() < replica.membership.epoch
+        replica.group == META
+            || replica.slots.members_epoch() < replica.membership.assigned_in_epoch
     }
 
     fn step_towards_map(&self, info: &GroupInfo) -> Option<MembershipStep> {
@@ -210,7 +211,7 @@ impl MembersView<'_> {
     }
 
     /// Returns the step that records a manual membership change in the map, once that change is committed.
-    fn record_members_in_map(&self, info: &GroupInfo) -> Option<MembershipStep> {
+    fn step_to_record_members(&self, info: &GroupInfo) -> Option<MembershipStep> {
         let raft = &self.replica.raft;
         let configuration = raft.configuration();
         let changes = !configuration.outgoing.is_empty() || configuration.is_staged();
@@ -271,7 +272,7 @@ impl MembershipChecks {
 
 fn admit_incarnation(host: &mut Host, now: Time, i: usize, node: NodeId, incarnation: Incarnation) {
     let group = host.replicas[i].group;
-    match replace_member(host, now, i, node, incarnation) {
+    match replace_incarnation(host, now, i, node, incarnation) {
         Ok(()) => tracing::info!(%group, %node, %incarnation, "a member is taken in with its disk"),
         Err(refused) => tracing::debug!(%group, refused.message, "a member is taken in later"),
     }

@@ -4,7 +4,7 @@ use sunstar_base::{GroupId, NodeId, Time};
 use sunstar_placement::{Command, META};
 use sunstar_raft::{Configuration, TransferError};
 
-use super::replacement::{record_incarnations, replace_member};
+use super::replacement::{record_incarnations, replace_incarnation};
 use crate::core::Core;
 use crate::host::Host;
 use crate::messages::admin::{
@@ -38,7 +38,7 @@ pub(crate) fn execute_operation(
             }
         }
         GroupOperation::Replace { node, incarnation } => {
-            replace_member(host, now, i, *node, *incarnation)?;
+            replace_incarnation(host, now, i, *node, *incarnation)?;
         }
         change => {
             let current = host.replicas[i].raft.configuration();

@@ -185,7 +185,8 @@ fn retire_replica(host: &mut Host, now: Time, i: usize) {
     vacant.update_from_shard_map(&host.core.map);
     let replaced = std::mem::replace(replica, vacant);
     // Keep the scheduling fields, because `host.replicas_to_process` and the timers still refer to this replica's index.
-    (replica.needs_processing, replica.timer) = (replaced.needs_processing, replaced.timer);
+    (replica.needs_processing, replica.raft_deadline) =
+        (replaced.needs_processing, replaced.raft_deadline);
     replica.last_usage = replaced.last_usage;
     replica.membership.presence = Presence::DeletingReplica;
     host.core.states_to_free.add_machine(replaced.machine);

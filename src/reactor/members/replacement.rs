@@ -40,12 +40,12 @@ pub(super) fn member_with_new_incarnation(
     }
     members.voters.iter().chain(&members.learners).find_map(|&node| {
         let incarnation = core.peers.unexpected_incarnation(members, node)?;
-        let was_let_in = core.peers.identity(node).is_some_and(|(_, first)| !first);
+        let was_let_in = core.peers.last_incarnation(node).is_some_and(|(_, first)| !first);
         (was_let_in || !members.is_voter(node)).then_some((node, incarnation))
     })
 }
 
-pub(super) fn replace_member(
+pub(super) fn replace_incarnation(
     host: &mut Host,
     now: Time,
     i: usize,
@@ -78,7 +78,7 @@ fn check_replaceable(
         let message = format!("{node} does not belong to {group}");
         return Err(new_refusal(GroupError::NotAMember, message));
     }
-    let known = host.core.peers.identity(node).filter(|_| host.core.peers.is_up(node));
+    let known = host.core.peers.last_incarnation(node).filter(|_| host.core.peers.is_up(node));
     match known {
         Some((old, _)) if old != incarnation => {
             Err(new_refusal(GroupError::NodeUp, format!("{node} is up as incarnation {old}")))

@@ -53,23 +53,23 @@ impl Replica {
     }
 
     #[inline]
-    fn has_memory_for(&mut self, core: &mut Core, now: Time, bytes_max: u64) -> bool {
+    fn has_memory_for(&mut self, core: &mut Core, now: Time, size_limit: u64) -> bool {
         if self.memory.apply_backpressure.is_paused {
             return false;
         }
-        if bytes_max == 0 && self.memory.apply_backpressure.memory_stall.is_none() {
+        if size_limit == 0 && self.memory.apply_backpressure.memory_stall.is_none() {
             return true;
         }
         self.update_memory_usage(core);
-        let growth = bytes_max.saturating_sub(self.machine.bytes());
+        let growth = size_limit.saturating_sub(self.machine.bytes());
         if growth <= core.overcommit_headroom() {
             self.end_memory_stall(core);
             return true;
         }
         let next_check_at = now + core.config.election_timeout;
         let stall =
-            MemoryStall { bytes_max, next_check_at, has_timed_out: false, is_reported: false };
-        self.memory.apply_backpressure.memory_stall.get_or_insert(stall).bytes_max = bytes_max;
+            MemoryStall { size_limit, next_check_at, has_timed_out: false, is_reported: false };
+        self.memory.apply_backpressure.memory_stall.get_or_insert(stall).size_limit = size_limit;
         if core.memory.apply_stalled_groups.insert(self.group) {
             core.memory.share.missing_memory.stalled_growth_bytes = growth;
             core.request_rebalance();
@@ -81,7 +81,7 @@ impl Replica {
     /// If the replica is waiting for memory to apply entries, returns how many bytes they may add to its state.
     pub(super) fn stalled_growth_bytes(&self) -> Option<u64> {
         let stall = self.memory.apply_backpressure.memory_stall?;
-        Some(stall.bytes_max.saturating_sub(self.machine.bytes()))
+        Some(stall.size_limit.saturating_sub(self.machine.bytes()))
     }
 
     /// The bytes of the committed entries in memory that are not applied.
@@ -97,7 +97,8 @@ impl Replica {
         if is_due {
             stall.next_check_at = now + core.config.election_timeout;
         }
-        let MemoryStall { bytes_max, next_check_at, has_timed_out, is_reported } = *stall;
+        let MemoryStall { size_limit: bytes_max, next_check_at, has_timed_out, is_reported } =
+            *stall;
         // At startup, a replica may stall just because its core has no share of the node's memory yet. That is no error.
         let lacks_memory = is_due && core.is_memory_split_among_cores();
         stall.has_timed_out |= is_due;
@@ -127,8 +128,8 @@ impl Replica {
             && !self.incoming_snapshot.is_active()
             && let Some(leader) = self.raft.leader()
         {
-            let others = core.node_usage() - self.last_usage.state_bytes;
-            let bytes = core.config.overcommit_bytes_max().saturating_sub(others);
+            let others = core.node_bytes() - self.last_usage.state_bytes;
+            let bytes = core.config.overcommitted_memory_max().saturating_sub(others);
             self.send_memory_message(core, now, leader, MemoryMessage::Stalled { bytes });
         }
     }

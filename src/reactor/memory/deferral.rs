@@ -91,7 +91,7 @@ impl Replica {
         let is_gathered = matches!(core.map.layout, Layout::New | Layout::Gathered);
         let may_move = || is_gathered || self.has_slot_moves(core);
         pressure.eviction_config.is_some()
-            && pressure.evicted_keys.1.is_none_or(|at| now >= at + SLOT_MOVE_WAIT_COOLDOWN)
+            && pressure.last_eviction_count.1.is_none_or(|at| now >= at + SLOT_MOVE_WAIT_COOLDOWN)
             && self.machine.rules().separates_working_memory()
             && self.can_spread_to_other_nodes(core)
             && now < slot_move_deadline(reserver, now, self.slot_move_progress(core), may_move())

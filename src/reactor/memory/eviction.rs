@@ -28,7 +28,7 @@ use crate::state::memory::reserver::MemoryReserver;
 use crate::state::memory::share::BALANCER_CORE;
 
 /// The maximum number of keys evicted by one entry. Sampling that many takes a few milliseconds.
-const VICTIMS_MAX: usize = 4_096;
+const VICTIMS_PER_ENTRY_MAX: usize = 4_096;
 
 /// The divisor N: eviction keeps 1/N of `--memory` free of data, as working memory.
 const WORKING_MEMORY_DIVISOR: u64 = 16;
@@ -53,11 +53,11 @@ fn run_eviction(host: &mut Host, now: Time, is_paused: bool) {
     let core = &mut host.core;
     core.memory.pressure.eviction_check_at = None;
     let evicted = core.outbox.executor.counters.evicted_key_count;
-    if evicted > core.memory.pressure.evicted_keys.0 {
-        core.memory.pressure.evicted_keys = (evicted, Some(now));
+    if evicted > core.memory.pressure.last_eviction_count.0 {
+        core.memory.pressure.last_eviction_count = (evicted, Some(now));
     }
     if std::mem::take(&mut core.memory.pressure.settings_changed) {
-        core.memory.pressure.node_eviction_poll.shortfall = None;
+        core.memory.pressure.node_eviction_poll.next_shortfall = None;
         for replica in &mut host.replicas {
             replica.memory.eviction = GroupEvictionState::default();
             replica.sync_eviction_policy(core, now);
@@ -96,7 +96,11 @@ fn propose_eviction(host: &mut Host, now: Time, i: usize, is_paused: bool) {
         return;
     }
     let time = replica.log_time(core, now);
-    let demand = EvictionGoal { bytes, coldness_min: quota.coldness_min, keys_max: VICTIMS_MAX };
+    let demand = EvictionGoal {
+        bytes_to_free: bytes,
+        rank_min: quota.coldness_min,
+        keys_max: VICTIMS_PER_ENTRY_MAX,
+    };
     let victims = replica.machine.choose_victims(demand, time);
     if victims.encoded_keys.is_empty() {
         return;
@@ -171,7 +175,7 @@ impl Core {
 
     /// Whether eviction can free `shortfall` bytes for a command that `needs` bytes in total, without evicting keys in use.
     fn can_evict_enough(&self, now: Time, needs: u64, shortfall: u64) -> bool {
-        let (in_use, until) = self.memory.pressure.in_use_bytes;
+        let (in_use, until) = self.memory.pressure.busy_key_bytes;
         let freeable =
             self.node_evictable_bytes().saturating_sub(if now < until { in_use } else { 0 });
         let freeable =
@@ -202,7 +206,11 @@ impl Core {
         if missing > 0 && self.eviction_threshold_bytes() == 0 {
             let shortfall =
                 MemoryShortfall { bytes: missing, node_data_bytes: self.node_data_bytes() };
-            self.send_to(now, BALANCER_CORE, MemoryMessageBody::EvictForShortfall(shortfall));
+            self.send_memory_message(
+                now,
+                BALANCER_CORE,
+                MemoryMessageBody::EvictForShortfall(shortfall),
+            );
         }
         let is_known = self.cluster_version().rules().surveys_leaders_for_eviction();
         Some(if is_known { ReservationStatus::Evicting } else { ReservationStatus::Exhausted })
@@ -232,7 +240,7 @@ impl Replica {
     }
 
     /// Handles a member's request to evict keys. Evictions that other members have requested count towards it.
-    pub(super) fn on_quota(&mut self, core: &mut Core, now: Time, quota: EvictionQuota) {
+    pub(super) fn handle_quota(&mut self, core: &mut Core, now: Time, quota: EvictionQuota) {
         if self.is_trusted_leader() && self.maybe_defer_eviction(core, now) {
             return;
         }
@@ -255,7 +263,7 @@ impl Replica {
         let bytes = self.machine.bytes().saturating_sub(state);
         let data_bytes_min = self.machine.data_size().bytes.saturating_sub(bytes);
         let quota = EvictionQuota { group: self.group, bytes, data_bytes_min, coldness_min: 0 };
-        self.on_quota(core, now, quota);
+        self.handle_quota(core, now, quota);
     }
 
     /// Encodes how large a log entry may grow the state machine, with the user data cap from `maxmemory` or eviction.
@@ -274,11 +282,11 @@ impl Replica {
                 counts_keys_with_ttl: true,
                 is_hard: false,
             });
-            return reserver.encode_frame(reserver.size_limit, reserver.rejects_excess(), bound);
+            return reserver.encode_limit(reserver.size_limit, reserver.rejects_excess(), bound);
         }
         let (pressure, size) = (&core.memory.pressure, self.machine.bytes());
         let kept = self.last_usage.data_bytes - self.last_usage.evictable_bytes;
-        let evictable = pressure.evictable_keys();
+        let evictable = pressure.evictable_key_kind();
         let own_share = |it: u64| it.saturating_add(kept).saturating_sub(core.unevictable_bytes());
         let bytes_max = pressure.maxmemory.map(own_share);
         if self.machine.rules().separates_working_memory() {
@@ -288,7 +296,7 @@ impl Replica {
                 counts_keys_with_ttl: evictable == Evictable::None,
                 is_hard: !self.defers_commands_at_maxmemory(core, reserver),
             });
-            return reserver.encode_frame(reserver.size_limit, reserver.rejects_excess(), bound);
+            return reserver.encode_limit(reserver.size_limit, reserver.rejects_excess(), bound);
         }
         // Cluster version 5 has one limit for both data and commands' temporary memory, and members do not report if
         // they evict. So cap the data here, or on a node over its limit it would grow into temporary memory as that is
@@ -297,12 +305,12 @@ impl Replica {
             .map(|it| size.saturating_add(it).saturating_sub(kept).max(self.last_usage.data_bytes));
         let is_binding = |&it: &u64| it <= reserver.size_limit && evictable != Evictable::AllKeys;
         if let Some(bytes_max) = limited.filter(is_binding) {
-            return reserver.encode_frame(bytes_max, true, None);
+            return reserver.encode_limit(bytes_max, true, None);
         }
-        let free = core.config.memory_max.saturating_sub(core.node_usage());
+        let free = core.config.memory_max.saturating_sub(core.node_bytes());
         let needs = reserver.oom_size.map(|(min_size, _)| min_size.saturating_sub(size));
         let evicts =
             needs.is_some_and(|it| core.can_evict_enough(now, it, it.saturating_sub(free)));
-        reserver.encode_frame(reserver.size_limit, reserver.rejects_excess() && !evicts, None)
+        reserver.encode_limit(reserver.size_limit, reserver.rejects_excess() && !evicts, None)
     }
 }

@@ -51,7 +51,7 @@ pub(super) fn advance_eviction_poll(host: &mut Host, now: Time) {
     if let Some(EvictionPoll { pending, mut reports, .. }) = finished {
         let silent = replicas.iter().filter(|it| pending.contains(&it.group));
         reports.extend(silent.map(Replica::report_for_silent_leader));
-        core.send_to(now, BALANCER_CORE, MemoryMessageBody::EvictionReports(reports));
+        core.send_memory_message(now, BALANCER_CORE, MemoryMessageBody::EvictionReports(reports));
     } else if let Some(EvictionPoll { deadline, .. }) = core.memory.pressure.eviction_poll {
         core.memory.pressure.schedule_eviction_check(deadline);
     }
@@ -69,23 +69,23 @@ impl Core {
         let is_idle = self.config.core == BALANCER_CORE && poll.pending_cores == 0;
         let has_excess =
             || self.node_evictable_bytes() > 0 && self.node_data_bytes() > self.data_limit();
-        (is_idle && (poll.shortfall.is_some() || has_excess())).then_some(poll.next_poll_at)
+        (is_idle && (poll.next_shortfall.is_some() || has_excess())).then_some(poll.next_poll_at)
     }
 
     fn maybe_start_eviction_poll(&mut self, now: Time) {
         if self.next_eviction_poll_at().is_some_and(|at| at <= now) {
             let poll = &mut self.memory.pressure.node_eviction_poll;
             (poll.current_shortfall, poll.pending_cores) =
-                (poll.shortfall.take(), self.config.core_count);
+                (poll.next_shortfall.take(), self.config.core_count);
             for core in 0..self.config.core_count {
-                self.send_to(now, CoreId(core), MemoryMessageBody::EvictionPoll);
+                self.send_memory_message(now, CoreId(core), MemoryMessageBody::EvictionPoll);
             }
         }
     }
 
     /// On core 0: notes that a command waits for keys to be evicted.
     pub(super) fn record_shortfall(&mut self, shortfall: MemoryShortfall) {
-        let largest = &mut self.memory.pressure.node_eviction_poll.shortfall;
+        let largest = &mut self.memory.pressure.node_eviction_poll.next_shortfall;
         *largest = largest.filter(|it| it.bytes > shortfall.bytes).or(Some(shortfall));
     }
 
@@ -109,14 +109,14 @@ impl Core {
         let all: Vec<&EvictionReport> = by_core.iter().flat_map(|(_, reports)| reports).collect();
         let samples = self.memory.pressure.eviction_config.map_or(1, |rule| rule.samples.into());
         let keep_free_bytes = self.working_memory_bytes();
-        let limits = EvictionLimits { limit: self.data_limit(), keep_free_bytes, samples };
+        let limits = EvictionLimits { data_bytes_max: self.data_limit(), keep_free_bytes, samples };
         let quotas = compute_eviction_quotas(&all, limits, shortfall);
         let in_use = all.iter().map(|it| it.in_use_bytes).fold(0, u64::saturating_add);
         for (core, reports) in &by_core {
             let own =
                 quotas.iter().filter(|quota| reports.iter().any(|it| it.group == quota.group));
             let body = MemoryMessageBody::EvictionQuotas(own.copied().collect(), in_use);
-            self.send_to(now, *core, body);
+            self.send_memory_message(now, *core, body);
         }
     }
 
@@ -191,7 +191,7 @@ impl Replica {
     fn eviction_report(&mut self, core: &Core, now: Time) -> EvictionReport {
         let (data, evicting, time) =
             (self.machine.data_size(), self.pending_eviction_bytes(), self.log_time(core, now));
-        let evictable = data.evictable_bytes(core.memory.pressure.evictable_keys());
+        let evictable = data.evictable_bytes(core.memory.pressure.evictable_key_kind());
         self.memory.eviction.cached_key_sample.take_if(|(_, until)| *until <= now);
         let (ranks, _) = self.memory.eviction.cached_key_sample.get_or_insert_with(|| {
             // Each key of the node is about as likely to be sampled, whichever group has it.

@@ -52,7 +52,7 @@ impl Replica {
                 break;
             }
         }
-        self.memory.reservations.update_bytes();
+        self.memory.reservations.update_largest();
     }
 
     /// Handles a proposer's request for memory. The proposer may be this node.
@@ -132,14 +132,17 @@ impl Replica {
         self.update_memory_usage(core);
         let (ask, state) = (self.memory.reservations.by_node[at].request, self.machine.bytes());
         // The size that this group's state could reach if no other group had reserved any of the node's memory.
-        let limit = core.config.memory_max.saturating_sub(core.node_usage() - state);
+        let limit = core.config.memory_max.saturating_sub(core.node_bytes() - state);
         let ReservationTarget { required_bytes: required, desired_bytes } =
             reservation_target_sizes(&ask, limit, core);
         // While other groups wait for memory, do not take back the memory that was released for them.
         let reservations = &self.memory.reservations;
         let is_contended = core.is_memory_contended();
-        let reserved =
-            if is_contended { reservations.largest_active_bytes() } else { reservations.bytes };
+        let reserved = if is_contended {
+            reservations.largest_active_bytes()
+        } else {
+            reservations.largest_bytes
+        };
         let held = state.max(reserved);
         let free = if is_first || !is_contended { core.reservable_bytes() } else { 0 };
         let guaranteed = required.min(held + free).max(held);
@@ -187,7 +190,7 @@ impl Replica {
             demand.wanted_bytes = demand.wanted_bytes.saturating_add(2 * optional);
         }
         let (node, memory_limit) = (reservation.node, core.config.memory_max);
-        self.memory.reservations.update_bytes();
+        self.memory.reservations.update_largest();
         self.update_memory_usage(core);
         if verdict == Some(ReservationStatus::Pending) {
             let retry_at = now + core.config.heartbeat_interval;
@@ -213,7 +216,7 @@ impl Replica {
         if let Some(at) = next {
             self.memory.schedule_check(&mut core.memory, self.group, at);
         }
-        self.memory.reservations.update_bytes();
+        self.memory.reservations.update_largest();
         self.update_memory_usage(core);
     }
 

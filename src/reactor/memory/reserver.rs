@@ -48,7 +48,7 @@ struct ReservationSize {
 /// Whether the members have answered the last memory request, and any delay after a partial grant is over.
 fn may_ask_again(reserver: &MemoryReserver, now: Time) -> bool {
     !reserver.awaits_member_replies
-        && (!reserver.got_less_than_requested || now.since(reserver.asked_at) >= REFUSAL_TTL)
+        && (!reserver.got_less_than_requested || now.since(reserver.last_asked_at) >= REFUSAL_TTL)
 }
 
 impl Replica {
@@ -64,7 +64,7 @@ impl Replica {
     /// proposed now.
     #[inline]
     pub(crate) fn reserve_for_queued_commands(&mut self, core: &mut Core, now: Time) -> bool {
-        if !self.requests.has_commands() || !self.entries_need_size_limit(core) {
+        if !self.requests.has_queued_commands() || !self.entries_need_size_limit(core) {
             return true;
         }
         if self.memory.eviction.commands_await_eviction {
@@ -107,7 +107,7 @@ impl Replica {
 
     fn reserve_for_commands(&mut self, core: &mut Core, now: Time, growth: u64) -> bool {
         let (size, has_new_members) = (self.machine.bytes(), self.refresh_memory_request(core));
-        let others = core.node_usage().saturating_sub(self.last_usage.state_bytes);
+        let others = core.node_bytes().saturating_sub(self.last_usage.state_bytes);
         let reserver = self.memory_reserver_mut();
         reserver.clear_stale_oom_size(now, size);
         // Do not expire a member's out-of-memory response until the commands that were waiting for it have seen it.
@@ -168,7 +168,7 @@ impl Replica {
                 import_bytes: reserver.import_bytes,
                 ..MemoryReserver::default()
             };
-        } else if reserver.raft_config_index == members_of && reserver.request.number > 0 {
+        } else if reserver.raft_config_index == members_of && reserver.last_request.number > 0 {
             return false;
         }
         reserver.raft_config_index = members_of;
@@ -206,12 +206,12 @@ impl Replica {
             && !reserver.is_worth_evicting(size)
             && core.cluster_version().rules().can_forbid_eviction();
         let number = core.next_id();
-        reserver.request =
+        reserver.last_request =
             ReserveRequest { number, size, least, needed, desired, fence, no_eviction };
         reserver.requested_size =
             size + extra.headroom_bytes.max(for_command.map_or(0, |(_, needed)| needed));
         reserver.release_below_state_bytes = size.saturating_sub(usual);
-        (reserver.first_asked_at, reserver.asked_at, reserver.awaits_member_replies) =
+        (reserver.first_asked_at, reserver.last_asked_at, reserver.awaits_member_replies) =
             (now, now, true);
         reserver.is_for_oom_command = for_command.is_some();
         reserver.offers.begin(now, desired.max(needed), |node| core.is_reachable(node));
@@ -219,7 +219,7 @@ impl Replica {
             reserver.memory_refusal = None;
         }
         reserver.adopt_smallest_offer();
-        let (request, nodes) = (reserver.request, reserver.offers.member_node_ids());
+        let (request, nodes) = (reserver.last_request, reserver.offers.member_node_ids());
         for node in nodes {
             self.send_memory_message(core, now, node, MemoryMessage::Ask(request));
         }
@@ -233,20 +233,20 @@ impl Replica {
         from: NodeId,
         offer: MemoryOffer,
     ) {
-        let other_states_bytes = core.node_usage().saturating_sub(self.last_usage.state_bytes);
+        let other_states_bytes = core.node_bytes().saturating_sub(self.last_usage.state_bytes);
         if let Some(reserver) = &mut self.memory.reserver {
-            reserver.offers.record(now, from, offer, reserver.request.number);
+            reserver.offers.record(now, from, offer, reserver.last_request.number);
             reserver.finish_if_members_answered(now, other_states_bytes);
         }
     }
 
     /// Lowers the group's reservation, because a member needs the memory that it does not use.
-    pub(super) fn release_reservation(&mut self, core: &mut Core, now: Time) {
+    pub(super) fn release_unused_memory(&mut self, core: &mut Core, now: Time) {
         if !self.is_leader() && !self.is_multi_lane() {
             return;
         }
         self.refresh_memory_request(core);
-        let (group, has_commands) = (self.group, self.requests.has_commands());
+        let (group, has_commands) = (self.group, self.requests.has_queued_commands());
         let resend = core.config.election_timeout.0 / RESENDS_PER_ELECTION_TIMEOUT;
         let reserver = self.memory_reserver_mut();
         reserver.commands_await_memory &= has_commands;
@@ -254,7 +254,8 @@ impl Replica {
             // Two groups can deadlock if each has reserved, on a different node, memory that the other needs. So each
             // gives up its reservation after a different delay, and defers its command. Until then the member repeats
             // its request to release memory.
-            let give_way_after = resend * (1 + (reserver.request.number + u64::from(group.0)) % 4);
+            let give_way_after =
+                resend * (1 + (reserver.last_request.number + u64::from(group.0)) % 4);
             let waited = now.since(reserver.first_asked_at);
             if !reserver.awaits_member_replies || waited.0 < give_way_after {
                 return;
@@ -272,7 +273,7 @@ impl Replica {
     pub(crate) fn forget_memory_offer(&mut self, core: &Core, now: Time, node: NodeId) {
         self.memory.reservations.reset_request_ids(node);
         let (is_up, other_states_bytes) =
-            (core.peers.is_up(node), core.node_usage() - self.last_usage.state_bytes);
+            (core.peers.is_up(node), core.node_bytes() - self.last_usage.state_bytes);
         if let Some(reserver) = &mut self.memory.reserver
             && reserver.offers.forget_offer(node, is_up)
         {
@@ -343,7 +344,7 @@ impl Replica {
     pub(super) fn resend_or_expire_request(&mut self, core: &mut Core, now: Time) {
         let (timeout, size) = (core.config.election_timeout, self.machine.bytes());
         let (other_states_bytes, term) =
-            (core.node_usage() - self.last_usage.state_bytes, self.raft.term());
+            (core.node_bytes() - self.last_usage.state_bytes, self.raft.term());
         let proposes = self.is_leader() || self.is_multi_lane();
         self.memory.reserver.take_if(|reserver| !proposes || reserver.term != term);
         let Some(reserver) = self.memory.reserver.as_deref_mut() else { return };
@@ -352,10 +353,10 @@ impl Replica {
             reserver.finish_if_members_answered(now, other_states_bytes);
         }
         let is_resend_due =
-            now.since(reserver.asked_at).0 >= timeout.0 / RESENDS_PER_ELECTION_TIMEOUT;
+            now.since(reserver.last_asked_at).0 >= timeout.0 / RESENDS_PER_ELECTION_TIMEOUT;
         if reserver.awaits_member_replies && is_resend_due {
-            reserver.asked_at = now;
-            let request = reserver.request;
+            reserver.last_asked_at = now;
+            let request = reserver.last_request;
             for node in reserver.offers.pending_members(request.number).collect::<Vec<_>>() {
                 self.send_memory_message(core, now, node, MemoryMessage::Ask(request));
             }

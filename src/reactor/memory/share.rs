@@ -29,7 +29,7 @@ impl Core {
             data_bytes: held.data_bytes,
             evictable_bytes: held.evictable_bytes,
             pending_removal_bytes: held.pending_removal_bytes,
-            total: held.state_bytes + reserved,
+            claimed: held.state_bytes + reserved,
             incoming_snapshot_bytes: held.incoming_snapshot_bytes,
             cow_image_bytes: self.memory.cow_image_bytes,
             replica_count: self.memory.replica_count,
@@ -39,7 +39,7 @@ impl Core {
     /// Returns this core's part of the node's memory limit, for status output. It is at least what the core's state
     /// machines use, unless the whole node is over its limit.
     pub(crate) fn memory_share_for_status(&self) -> u64 {
-        let has_room = self.node_usage() <= self.config.memory_max;
+        let has_room = self.node_bytes() <= self.config.memory_max;
         self.assigned_share().bytes_for_status.max(if has_room {
             self.usage.state_bytes
         } else {
@@ -51,12 +51,12 @@ impl Core {
     pub(super) fn reservable_bytes(&self) -> u64 {
         let bytes =
             if self.is_only_core() { self.config.memory_max } else { self.assigned_share().bytes };
-        bytes.saturating_sub(self.memory_usage().total)
+        bytes.saturating_sub(self.memory_usage().claimed)
     }
 
     /// Returns how many more bytes the core's data may grow by applying entries for which no memory was reserved.
     pub(super) fn overcommit_headroom(&self) -> u64 {
-        let alone = self.is_only_core().then(|| self.config.overcommit_bytes_max());
+        let alone = self.is_only_core().then(|| self.config.overcommitted_memory_max());
         alone
             .unwrap_or(self.assigned_share().state_bytes_max)
             .saturating_sub(self.usage.state_bytes)
@@ -79,7 +79,7 @@ impl Core {
     /// Whether writes that need memory are rejected: the node exceeds its limit, has less free than the last rejected
     /// request needed, or is at `maxmemory`.
     pub(crate) fn is_out_of_memory(&self) -> bool {
-        let Some(free) = self.config.memory_max.checked_sub(self.node_usage()) else { return true };
+        let Some(free) = self.config.memory_max.checked_sub(self.node_bytes()) else { return true };
         self.memory.share.last_refused_growth_bytes.is_some_and(|bytes| free < bytes)
             || self.is_at_maxmemory()
     }
@@ -163,17 +163,17 @@ impl Core {
         let (memory, limit) = (self.config.memory_max, self.data_limit());
         let threshold = threshold_for(memory);
         let kept = |it: UsageBytes| it.data_bytes - it.evictable_bytes - it.pending_removal_bytes;
-        usage.state_bytes.abs_diff(reported.state_bytes) >= near(memory, self.node_usage())
+        usage.state_bytes.abs_diff(reported.state_bytes) >= near(memory, self.node_bytes())
             || usage.data_bytes.abs_diff(reported.data_bytes) >= near(limit, self.node_data_bytes())
             || kept(usage).abs_diff(kept(reported)) >= near(limit, self.unevictable_bytes())
             || (usage.evictable_bytes == 0) != (reported.evictable_bytes == 0)
             || usage.incoming_snapshot_bytes.abs_diff(reported.incoming_snapshot_bytes) >= threshold
             || usage.cow_image_bytes.abs_diff(reported.cow_image_bytes) >= threshold
-            || usage.total < reported.total && self.assigned_share().must_release_unused_memory
+            || usage.claimed < reported.claimed && self.assigned_share().must_release_unused_memory
     }
 
     /// Sends a message about memory to a core, which may be this one.
-    pub(super) fn send_to(&mut self, now: Time, to: CoreId, body: Body) {
+    pub(super) fn send_memory_message(&mut self, now: Time, to: CoreId, body: Body) {
         if to == self.config.core {
             self.handle_memory_message(now, to, body);
         } else {
@@ -195,7 +195,7 @@ impl Core {
             }
             Body::EvictionReports(reports) => self.handle_eviction_reports(now, from, reports),
             Body::EvictionQuotas(quotas, in_use) => {
-                (pressure.quotas, pressure.in_use_bytes) =
+                (pressure.quotas, pressure.busy_key_bytes) =
                     (quotas, (in_use, now + IN_USE_REPORT_TTL));
                 pressure.schedule_eviction_check(now);
             }
@@ -205,19 +205,19 @@ impl Core {
     fn report_usage(&mut self, now: Time) {
         let usage = self.memory_usage();
         let share = &mut self.memory.share;
-        share.assigned.bytes = share.assigned.bytes.min(usage.total);
+        share.assigned.bytes = share.assigned.bytes.min(usage.claimed);
         let stats = CoreMemoryReport { usage, missing_memory: share.missing_memory };
         (share.last_usage_report, share.reports_sent) = (stats, share.reports_sent + 1);
-        self.send_to(now, BALANCER_CORE, Body::UsageReport(stats));
+        self.send_memory_message(now, BALANCER_CORE, Body::UsageReport(stats));
     }
 
     fn handle_usage_report(&mut self, now: Time, from: CoreId, stats: CoreMemoryReport) {
         let balancer = &mut self.memory.share.balancer;
         let Some(reports) = balancer.record_report(now, from, stats) else { return };
         let shares =
-            divide_memory(&reports, self.config.memory_max, self.config.overcommit_bytes_max());
+            divide_memory(&reports, self.config.memory_max, self.config.overcommitted_memory_max());
         for (share, core) in shares.into_iter().zip((0..).map(CoreId)) {
-            self.send_to(now, core, Body::AssignedShare(share));
+            self.send_memory_message(now, core, Body::AssignedShare(share));
         }
     }
 
@@ -237,7 +237,7 @@ impl Core {
     pub(crate) fn cow_memory_budget(&self) -> u64 {
         let (others, own) = (self.memory.share.other_cores_usage(), self.memory.cow_image_bytes);
         let taken =
-            self.node_usage() + self.usage.incoming_snapshot_bytes + others.incoming_snapshot_bytes;
+            self.node_bytes() + self.usage.incoming_snapshot_bytes + others.incoming_snapshot_bytes;
         let available = self.memory_footprint_max().saturating_sub(taken);
         let available = available.max(self.config.memory_max / COW_MEMORY_BUDGET_DIVISOR);
         let part = u128::from(available) * u128::from(own)

@@ -50,7 +50,7 @@ pub(crate) fn snapshot_shrunk_state(host: &mut Host, effects: &mut Effects) {
         }
         replica.memory.peak_bytes = replica.last_usage.state_bytes;
         if replica.durable.snapshot_index < replica.applied_index_of_lane(group) {
-            return host.core.start_compaction(replica, effects);
+            return host.core.start_compaction_snapshot(replica, effects);
         }
     }
 }

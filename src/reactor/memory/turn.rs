@@ -72,7 +72,7 @@ fn fire_timers(host: &mut Host, now: Time) {
     });
     for (_, group) in due.collect::<Vec<_>>() {
         let Some(i) = host.index_of(group) else { continue };
-        host.schedule_replica(i).memory.timer = None;
+        host.schedule_replica(i).memory.recheck_at = None;
         let (replica, core) = (&mut host.replicas[i], &mut host.core);
         replica.expire_reservations(core, now);
         replica.resend_or_expire_request(core, now);
@@ -163,7 +163,7 @@ impl Replica {
         match message {
             MemoryMessage::Ask(ask) => self.handle_memory_request(core, now, from, term, ask),
             MemoryMessage::Offer(offer) => self.handle_memory_offer(core, now, from, offer),
-            MemoryMessage::Reclaim => self.release_reservation(core, now),
+            MemoryMessage::Reclaim => self.release_unused_memory(core, now),
             MemoryMessage::Stalled { bytes } => {
                 self.send_snapshot_if_it_fits(core, now, from, bytes);
             }
@@ -183,7 +183,7 @@ impl Replica {
             MemoryMessage::Evict { bytes, data, coldness_min } => {
                 let quota =
                     EvictionQuota { group: self.group, bytes, data_bytes_min: data, coldness_min };
-                self.on_quota(core, now, quota);
+                self.handle_quota(core, now, quota);
             }
         }
     }

@@ -182,7 +182,7 @@ pub(super) fn request_next_lane_entries(
             send_to_lane(host, lane, MessageToLane::SnapshotDurable(Box::new(meta)));
         }
         let wanted = merger.merge.wanted(lane, reader.last_report.last_timestamp);
-        advance_time(host, lane, reader, wanted);
+        advance_lane(host, lane, reader, wanted);
     }
     has_gap
 }
@@ -207,13 +207,13 @@ pub(super) fn advance_lane_timestamps_only(
             send_to_lane(host, lane, unsubscribe);
         }
         let behind = reader.last_report.last_timestamp < highest;
-        advance_time(host, lane, reader, Some(highest).filter(|_| behind));
+        advance_lane(host, lane, reader, Some(highest).filter(|_| behind));
     }
 }
 
 /// Asks one of the group's Raft logs (`lane`), if this node leads it, to append an empty entry at time `stamp`, so that
 /// the other logs' entries up to that time can be applied. Asks only once.
-fn advance_time(host: &mut Host, lane: GroupId, reader: &mut LaneReader, stamp: Option<WallTime>) {
+fn advance_lane(host: &mut Host, lane: GroupId, reader: &mut LaneReader, stamp: Option<WallTime>) {
     let leads = reader.last_report.role == LaneRole::Leader;
     if let Some(stamp) = stamp.filter(|&stamp| leads && stamp > reader.last_requested_timestamp) {
         reader.last_requested_timestamp = stamp;

@@ -35,7 +35,7 @@ impl Replica {
         } else {
             LaneRole::Follower
         };
-        let receives_all_entries = self.receives_all_entries(own);
+        let receives_all_entries = self.is_healthy_voter(own);
         LaneReport { last_timestamp: self.raft.last_timestamp(), role, receives_all_entries }
     }
 
@@ -43,12 +43,14 @@ impl Replica {
     fn start_lane_reads(&mut self, now: Time) {
         let awaits = self.awaits_leader();
         let Some(sender) = &mut self.lanes.sender else { return };
-        for round in std::mem::take(&mut sender.pending_reads) {
+        for round in std::mem::take(&mut sender.queued_rounds) {
             match self.raft.read(now, round, &mut self.raft_output) {
                 Ok(()) => {}
-                Err(ReadError::NoLeader) if !awaits => sender.finished_reads.push((round, None)),
+                Err(ReadError::NoLeader) if !awaits => {
+                    sender.finished_read_rounds.push((round, None));
+                }
                 // Retry later: this replica runs again when a leader is elected or commits its first entry.
-                Err(ReadError::NotReady | ReadError::NoLeader) => sender.pending_reads.push(round),
+                Err(ReadError::NotReady | ReadError::NoLeader) => sender.queued_rounds.push(round),
             }
         }
     }
@@ -58,10 +60,10 @@ impl Replica {
         let Some(sender) = &self.lanes.sender else { return false };
         let behind = match sender.subscription {
             CommittedEntries { next_index, .. } => next_index <= self.raft.applied_index(),
-            NoEntriesWanted => !self.is_quiescent(),
+            NoEntriesWanted => !self.has_no_requests(),
             Unknown => false,
         };
-        let asks = !(sender.finished_reads.is_empty() && sender.pending_reads.is_empty());
+        let asks = !(sender.finished_read_rounds.is_empty() && sender.queued_rounds.is_empty());
         behind || asks || sender.last_report != Some(self.lane_report(own))
     }
 }
@@ -112,7 +114,7 @@ pub(super) fn handle_message_to_lane(
             return host.queue_lane_commands(i, proposal);
         }
         MessageToLane::Backpressure(is_saturated) => sender.is_apply_backlogged = is_saturated,
-        MessageToLane::RequestReadIndex { request_id: round } => sender.pending_reads.push(round),
+        MessageToLane::RequestReadIndex { request_id: round } => sender.queued_rounds.push(round),
     }
     host.merge_queues.schedule_flush(i);
 }
@@ -147,7 +149,7 @@ pub(super) fn flush_lane(host: &mut Host, now: Time, i: usize) -> bool {
     let (report, sender) = (replica.lane_report(own), replica.lanes.sender.as_mut());
     let sender = sender.expect("a lane has one");
     let is_new = sender.last_report.replace(report) != Some(report);
-    for (request_id, index) in std::mem::take(&mut sender.finished_reads) {
+    for (request_id, index) in std::mem::take(&mut sender.finished_read_rounds) {
         send_to_state_machine(host, now, lane, MessageFromLane::ReadIndex { request_id, index });
     }
     if is_new {

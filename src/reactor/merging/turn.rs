@@ -122,19 +122,19 @@ pub(crate) fn forward_to_lanes(host: &mut Host, now: Time) {
     if host.merge_queues.lane_readers.is_empty() {
         return;
     }
-    for i in std::mem::take(&mut host.proposal_queue) {
+    for i in std::mem::take(&mut host.replicas_to_propose) {
         if let Some(lane) = lane_for_requests(host, i)
             && host.replicas[i].reserve_for_queued_commands(&mut host.core, now)
         {
             let time = host.log_time(i, now);
-            while let Some(mut proposal) = host.replicas[i].requests.queue.pop() {
+            while let Some(mut proposal) = host.replicas[i].requests.unproposed.pop() {
                 host.replicas[i].append_size_limit(&host.core, now, &mut proposal.payload);
                 send_to_lane(host, lane, MessageToLane::ProposeCommands(proposal, time));
             }
             host.update_memory_usage(i);
         }
         if host.replicas[i].has_queued_proposals() {
-            host.proposal_queue.push(i);
+            host.replicas_to_propose.push(i);
         }
     }
     deliver_to_local_lanes(host, now);
@@ -263,7 +263,7 @@ pub(crate) fn snapshot_to_compact_lanes(host: &mut Host, effects: &mut Effects) 
         }
         host.merge_queues.snapshot_requests.remove(&group);
         if let Some(i) = state {
-            return host.core.start_compaction(&mut host.replicas[i], effects);
+            return host.core.start_compaction_snapshot(&mut host.replicas[i], effects);
         }
     }
 }

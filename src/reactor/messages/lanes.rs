@@ -194,7 +194,7 @@ mod tests {
         let [here, remote, third] = [0, 1, 2].map(CoreId);
         for (core, seen) in [(None, Some(here)), (Some(remote), None), (Some(third), Some(third))] {
             let origin = ClientOrigin { core, connection: ConnectionId(5) };
-            let mut waiting = [Waiter { origin, request: 9 }];
+            let mut waiting = [Waiter { origin, request_id: 9 }];
             rewrite_reply_addresses(&mut waiting, here, remote);
             assert_eq!(waiting[0].origin, ClientOrigin { core: seen, ..origin });
             rewrite_reply_addresses(&mut waiting, remote, here);

@@ -71,7 +71,7 @@ pub(crate) struct UsageBytes {
     /// The bytes of non-evictable data that prepared transactions are going to remove.
     pub pending_removal_bytes: u64,
     /// The bytes that the state machines use, plus the memory reserved for their growth.
-    pub total: u64,
+    pub claimed: u64,
     /// The bytes of the snapshots being received.
     pub incoming_snapshot_bytes: u64,
     /// The bytes of overwritten data that only copy-on-write images still hold.
@@ -88,7 +88,7 @@ impl UsageBytes {
             evictable_bytes: combined(|it| it.evictable_bytes),
             pending_removal_bytes: combined(|it| it.pending_removal_bytes),
             data_bytes: combined(|it| it.data_bytes),
-            total: combined(|it| it.total),
+            claimed: combined(|it| it.claimed),
             incoming_snapshot_bytes: combined(|it| it.incoming_snapshot_bytes),
             cow_image_bytes: combined(|it| it.cow_image_bytes),
             replica_count: combined(|it| it.replica_count),

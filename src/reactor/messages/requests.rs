@@ -7,7 +7,7 @@ use sunstar_base::{AlignedBuf, ConnectionId, CoreId};
 pub(crate) struct Waiter {
     pub origin: ClientOrigin,
     /// The client's own number for the frame.
-    pub request: u64,
+    pub request_id: u64,
 }
 
 /// A log entry that is not proposed yet: `waiters[i]` awaits the outcome of the i-th frame of `payload`.

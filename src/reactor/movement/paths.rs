@@ -84,7 +84,7 @@ impl RoutesToGroupLeaders {
         (now < at + ROUTE_TTL).then_some(node)
     }
 
-    pub(super) fn choose_random(&mut self, mut nodes: Vec<NodeId>, count: usize) -> Vec<NodeId> {
+    pub(super) fn choose_relays(&mut self, mut nodes: Vec<NodeId>, count: usize) -> Vec<NodeId> {
         self.relay_rng.shuffle(&mut nodes);
         nodes.truncate(count);
         nodes

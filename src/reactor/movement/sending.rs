@@ -122,8 +122,8 @@ impl SlotMover {
         let is_member = |node: &NodeId| known.is_some_and(|known| known.is_member(*node));
         let (members, others): (Vec<_>, Vec<_>) = up.partition(is_member);
         let paths = &mut self.routes_to_group_leaders;
-        let mut chosen = paths.choose_random(members, MEMBER_RELAYS_MAX);
-        chosen.extend(paths.choose_random(others, NON_MEMBER_RELAYS_MAX));
+        let mut chosen = paths.choose_relays(members, MEMBER_RELAYS_MAX);
+        chosen.extend(paths.choose_relays(others, NON_MEMBER_RELAYS_MAX));
         if length > MULTIPATH_MESSAGE_BYTES_MAX {
             chosen.truncate(1);
         }

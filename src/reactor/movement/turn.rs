@@ -34,8 +34,8 @@ impl SlotMover {
         origin: Option<MessageOrigin>,
         frame: &[u8],
     ) {
-        if core.inbox_bytes + frame.len() <= INBOX_BYTES_MAX {
-            core.inbox_bytes += frame.len();
+        if core.migration_inbox_bytes + frame.len() <= INBOX_BYTES_MAX {
+            core.migration_inbox_bytes += frame.len();
             self.inbox.push_back((group, origin, AlignedBuf::copy_of(frame)));
         }
     }
@@ -45,19 +45,19 @@ impl SlotMover {
     pub(crate) fn resend_migration_progress(&mut self, host: &mut Host) {
         for i in 0..host.replicas.len() {
             if host.replicas[i].is_slot_migration_leader() {
-                self.schedule_report(host, i);
+                self.schedule_progress_report(host, i);
             }
         }
     }
 
     /// If `node` leads the shard master, local leaders resend their slot migration progress, in case it missed that.
-    pub(crate) fn resend_progress_to(&mut self, host: &mut Host, node: NodeId) {
+    pub(crate) fn resend_progress_if_master(&mut self, host: &mut Host, node: NodeId) {
         if host.core.known_leader(META) == Some(node) {
             self.resend_migration_progress(host);
         }
     }
 
-    fn schedule_report(&mut self, host: &mut Host, i: usize) {
+    fn schedule_progress_report(&mut self, host: &mut Host, i: usize) {
         let replica = &mut host.replicas[i];
         replica.slot_migration.reported_term = replica.raft.term();
         replica.slot_migration.reporter =
@@ -75,7 +75,7 @@ impl SlotMover {
             self.inbox.push_back((group, origin, frame));
             return None;
         }
-        host.core.inbox_bytes -= frame.len();
+        host.core.migration_inbox_bytes -= frame.len();
         Some((group, origin, frame))
     }
 
@@ -109,7 +109,7 @@ impl SlotMover {
         let (replica, core) = (&host.replicas[i], &host.core);
         let term = replica.raft.term();
         if replica.is_slot_migration_leader() && replica.slot_migration.reported_term != term {
-            self.schedule_report(host, i);
+            self.schedule_progress_report(host, i);
         } else if replica
             .needs_migration_step(core.shard_map_for_migration().epoch, core.cluster_version())
         {

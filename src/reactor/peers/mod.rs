@@ -50,7 +50,7 @@ struct NodeClock {
 #[derive(Default)]
 pub(crate) struct Peers {
     /// Each node's incarnation (data directory ID) at the last contact, and whether it is the first one known.
-    identities: VecMap<NodeId, (Incarnation, bool)>,
+    last_incarnations: VecMap<NodeId, (Incarnation, bool)>,
     up: VecMap<NodeId, Peer>,
     /// The cluster versions that this core announces in each batch.
     pub cluster_versions: PeerVersions,
@@ -59,7 +59,7 @@ pub(crate) struct Peers {
     /// Whether the active cluster version is confirmed, not just read from snapshots at startup (`master/versions`).
     pub is_version_confirmed: bool,
     /// The nodes of the preferred leader zone, which may include this one; empty if any zone may lead.
-    pub leader_zone: Vec<NodeId>,
+    pub leader_zone_nodes: Vec<NodeId>,
     /// What is known of the clocks of nodes that are up.
     clocks: VecMap<NodeId, NodeClock>,
     outgoing_batches: VecMap<PeerCore, OutgoingBatch>,
@@ -107,14 +107,18 @@ impl Peers {
 
     /// Records the `newest` version that a node's program knows, or `None` to forget it. Returns
     /// whether that is new.
-    pub(crate) fn set_version(&mut self, node: NodeId, newest: Option<ClusterVersion>) -> bool {
+    pub(crate) fn set_reported_version(
+        &mut self,
+        node: NodeId,
+        newest: Option<ClusterVersion>,
+    ) -> bool {
         let Some(peer) = self.up.get_mut(&node) else { return false };
         std::mem::replace(&mut peer.newest_supported_version, newest) != newest
     }
 
     /// The newest version that a node's program is known to support; version 1 if the node is down
     /// or has not said.
-    pub(crate) fn supported_version(&self, node: NodeId) -> ClusterVersion {
+    pub(crate) fn assumed_version(&self, node: NodeId) -> ClusterVersion {
         self.reported_version(node).unwrap_or(ClusterVersion::FIRST)
     }
 
@@ -125,16 +129,16 @@ impl Peers {
     /// Returns the highest cluster version supported by this node and by all peers that have reported theirs.
     pub(crate) fn common_version_max(&self) -> ClusterVersion {
         let reported = self.up.values().filter_map(|peer| peer.newest_supported_version);
-        reported.fold(self.cluster_versions.newest, Ord::min)
+        reported.fold(self.cluster_versions.newest_supported, Ord::min)
     }
 
     pub(crate) fn record_identity(&mut self, node: NodeId, incarnation: Incarnation, first: bool) {
-        self.identities.insert(node, (incarnation, first));
+        self.last_incarnations.insert(node, (incarnation, first));
     }
 
     /// Returns a node's incarnation (data directory ID) at the last contact, and whether it is the first one known.
-    pub(crate) fn identity(&self, node: NodeId) -> Option<(Incarnation, bool)> {
-        self.identities.get(&node).copied()
+    pub(crate) fn last_incarnation(&self, node: NodeId) -> Option<(Incarnation, bool)> {
+        self.last_incarnations.get(&node).copied()
     }
 
     /// Returns the incarnation (data directory ID) of `node`, if the node is up and `members` expects another one.
@@ -143,7 +147,7 @@ impl Peers {
         members: &raft::Configuration,
         node: NodeId,
     ) -> Option<Incarnation> {
-        let (incarnation, first) = self.identity(node)?;
+        let (incarnation, first) = self.last_incarnation(node)?;
         let is_expected =
             members.incarnation_of(node).map_or(first, |expected| expected == incarnation);
         (!is_expected && self.is_up(node)).then_some(incarnation)
@@ -154,7 +158,7 @@ impl Peers {
     /// While a node counts as down, its known data directory ID (incarnation) may be stale: it can reconnect with a new
     /// directory before the failure detector notices. So a match with the ID in `members` counts only while it is up.
     pub(crate) fn trusts_incarnation(&self, members: &raft::Configuration, node: NodeId) -> bool {
-        self.identity(node).is_some_and(|(incarnation, first)| {
+        self.last_incarnation(node).is_some_and(|(incarnation, first)| {
             members.counts(node, incarnation, first)
                 && (members.incarnation_of(node).is_none() || self.is_up(node))
         })
@@ -285,7 +289,7 @@ impl Peers {
 
     fn batch_for(&mut self, to: PeerCore) -> &mut OutgoingBatch {
         let outgoing = self.outgoing_batches.entry(to).or_default();
-        if outgoing.builder.len_bytes() > BATCH_TARGET_BYTES {
+        if outgoing.builder.size_bound() > BATCH_TARGET_BYTES {
             outgoing.close_frame(self.cluster_versions, self.users_version);
         }
         outgoing

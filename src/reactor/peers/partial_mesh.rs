@@ -91,7 +91,7 @@ impl Peers {
         behind.retain(|node| becomes_hub || before.contains(node));
         for &node in behind.iter().filter(|node| before.contains(node)) {
             // Forget the node's version, because it may have restarted with an older release while unmonitored.
-            self.set_version(node, None);
+            self.set_reported_version(node, None);
         }
         behind
     }

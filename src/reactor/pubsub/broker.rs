@@ -62,17 +62,17 @@ pub(crate) struct Broker {
     last_job_or_batch_id: u64,
     fan_out_jobs: BTreeMap<u64, FanOutJob>,
     /// The outgoing Pub/Sub queues by destination; only those that have something to deliver.
-    streams: VecMap<Endpoint, SendQueue>,
+    send_queues: VecMap<Endpoint, SendQueue>,
     /// For each remote core: the ID of its newest batch and, once that is served, the responses, for deduplication.
     last_batch_by_remote_core: VecMap<PeerCore, (BatchId, Option<Vec<PubSubReply>>)>,
-    pub(super) notifications: KeyspaceEventsConfig,
+    pub(super) events_config: KeyspaceEventsConfig,
     /// The subscription filter of each core of this node. A core without a filter gets all messages.
     subscription_filters: VecMap<CoreId, ChannelFilter>,
     /// The IDs of undelivered batches with messages published by scripts, each with its deadline.
     pending_script_batches: VecDeque<(u64, Time)>,
     flush_at: Option<Time>,
     /// The packets to send at the end of the event-loop turn.
-    pub(super) packets: Vec<(Endpoint, Packet)>,
+    pub(super) outgoing_packets: Vec<(Endpoint, Packet)>,
     /// The results of the gateway's requests, by ticket; `None` for a rejected request.
     pub(super) results_for_gateway: Vec<(u64, Option<Vec<PubSubReply>>)>,
 }
@@ -89,8 +89,8 @@ impl Broker {
     }
 
     /// Takes the value of `notify-keyspace-events` that the cluster has stored, if any.
-    pub(crate) fn configure(&mut self, stored: Option<KeyspaceEventsConfig>) {
-        self.notifications = self.notifications.max(stored.unwrap_or_default());
+    pub(crate) fn configure_keyspace_events(&mut self, stored: Option<KeyspaceEventsConfig>) {
+        self.events_config = self.events_config.max(stored.unwrap_or_default());
     }
 
     /// Records that the batch just submitted has a script's message, which replies must wait for.
@@ -101,9 +101,9 @@ impl Broker {
 
     /// Returns the batch IDs of the messages published by scripts that have yet to reach every responsive gateway.
     #[inline]
-    pub(crate) fn undelivered_batches(&mut self, now: Time) -> Option<RangeInclusive<u64>> {
+    pub(crate) fn undelivered_script_batches(&mut self, now: Time) -> Option<RangeInclusive<u64>> {
         let &(last, _) = self.pending_script_batches.back()?;
-        let awaited = self.streams.values().filter_map(SendQueue::oldest_unacked).min();
+        let awaited = self.send_queues.values().filter_map(SendQueue::oldest_unacked).min();
         let is_over = |&mut (number, until): &mut (u64, Time)| {
             until <= now || awaited.is_none_or(|awaited| number < awaited)
         };
@@ -155,12 +155,12 @@ impl Broker {
     /// a restart would have lost.
     pub(crate) fn handle_node_up(&mut self, now: Time, node: NodeId) {
         let endpoint = self.endpoint_of(node);
-        if let Some(stream) = self.streams.get_mut(&endpoint) {
+        if let Some(stream) = self.send_queues.get_mut(&endpoint) {
             stream.resume(now);
             self.flush_at = Some(now);
         }
-        if self.core == CoreId(0) && self.notifications.set_at > 0 {
-            self.fan_out(now, None, [endpoint], Request::Configure(self.notifications).into());
+        if self.core == CoreId(0) && self.events_config.set_at > 0 {
+            self.fan_out(now, None, [endpoint], Request::Configure(self.events_config).into());
         }
     }
 
@@ -168,7 +168,7 @@ impl Broker {
     pub(super) fn flush(&mut self, now: Time, contact: impl Fn(NodeId) -> NodeStatus) {
         let (mut released, mut needs_timer) = (Vec::new(), false);
         self.last_job_or_batch_id += 1;
-        self.streams.retain(|&endpoint, stream| {
+        self.send_queues.retain(|&endpoint, stream| {
             let remote =
                 if let Endpoint::Peer(peer) = endpoint { Some(contact(peer.node)) } else { None };
             if remote.is_some_and(|contact| contact != NodeStatus::Up || stream.is_ack_overdue(now))
@@ -176,16 +176,18 @@ impl Broker {
                 released.append(&mut stream.mark_stalled(now));
             }
             let mut start =
-                |size| stream.start_batch(now, self.last_job_or_batch_id, size, self.notifications);
+                |size| stream.start_batch(now, self.last_job_or_batch_id, size, self.events_config);
             let sent = match remote {
                 None => start(LOCAL_WINDOW_BYTES),
-                Some(NodeStatus::Up) => start(REMOTE_WINDOW_BYTES).or_else(|| stream.resend(now)),
+                Some(NodeStatus::Up) => {
+                    start(REMOTE_WINDOW_BYTES).or_else(|| stream.resend_if_due(now))
+                }
                 Some(NodeStatus::Down) => None,
                 Some(NodeStatus::Removed) => return false,
             };
             if let Some((number, batch)) = sent {
                 let id = BatchId { run_id: self.run_id, number };
-                self.packets.push((endpoint, Packet::Batch(id, batch)));
+                self.outgoing_packets.push((endpoint, Packet::Batch(id, batch)));
             }
             needs_timer |= remote.is_some() && stream.needs_timer();
             !stream.is_fully_acked()
@@ -200,7 +202,8 @@ impl Broker {
     fn accept_batch_if_new(&mut self, from: PeerCore, id: BatchId) -> bool {
         match self.last_batch_by_remote_core.get(&from) {
             Some((last, Some(answers))) if *last == id => {
-                self.packets.push((Endpoint::Peer(from), Packet::Ack(id, answers.clone())));
+                self.outgoing_packets
+                    .push((Endpoint::Peer(from), Packet::Ack(id, answers.clone())));
                 false
             }
             Some((last, _)) if last.run_id == id.run_id && last.number >= id.number => false,
@@ -220,7 +223,7 @@ impl Broker {
     ) {
         for request in batch.requests() {
             match request {
-                Request::Configure(setting) => self.notifications = self.notifications.max(setting),
+                Request::Configure(setting) => self.events_config = self.events_config.max(setting),
                 Request::SetChannelFilter(core, interest) => {
                     _ = self.subscription_filters.insert(core, ChannelFilter(*interest));
                 }
@@ -234,7 +237,7 @@ impl Broker {
         for endpoint in endpoints {
             let queued =
                 QueuedBatch { id, batch: batch.clone(), submitted_at: now, fan_out_job_id };
-            pending_acks += usize::from(self.streams.entry(endpoint).or_default().push(queued));
+            pending_acks += usize::from(self.send_queues.entry(endpoint).or_default().push(queued));
         }
         if let Some(requester) = requester {
             assert!(pending_acks > 0, "the core's own gateway is always awaited");
@@ -246,8 +249,10 @@ impl Broker {
     }
 
     fn handle_ack(&mut self, endpoint: Endpoint, number: u64, answers: Vec<PubSubReply>) {
-        let ended =
-            self.streams.get_mut(&endpoint).and_then(|stream| stream.acknowledge(number, &answers));
+        let ended = self
+            .send_queues
+            .get_mut(&endpoint)
+            .and_then(|stream| stream.acknowledge(number, &answers));
         let Some((batches, skipped)) = ended else { return };
         let mut answers = answers.into_iter().skip(skipped);
         for queued in batches {
@@ -262,7 +267,7 @@ impl Broker {
     /// Adds one destination's responses to fan-out job `number`, and completes the job once all have responded.
     fn add_fan_out_replies(&mut self, number: u64, replies: impl Iterator<Item = PubSubReply>) {
         let job = self.fan_out_jobs.get_mut(&number).expect("a job outlives its parcels");
-        job.collected_replies.iter_mut().zip(replies).for_each(|(sum, answer)| sum.add(answer));
+        job.collected_replies.iter_mut().zip(replies).for_each(|(sum, answer)| sum.merge(answer));
         job.pending_acks -= 1;
         if job.pending_acks > 0 {
             return;
@@ -280,7 +285,7 @@ impl Broker {
                 {
                     *kept = Some(collected_replies.clone());
                 }
-                self.packets.push((endpoint, Packet::Ack(id, collected_replies)));
+                self.outgoing_packets.push((endpoint, Packet::Ack(id, collected_replies)));
             }
         }
     }
@@ -291,7 +296,7 @@ impl Broker {
         let bits = if has_filters { subscription_filter_bits(batch) } else { None };
         let endpoint_for = |core| match (self.subscription_filters.get(&core), &bits) {
             _ if core == self.core => Some(Endpoint::Gateway),
-            (Some(interest), Some(bits)) if !bits.iter().any(|&it| interest.contains(it)) => None,
+            (Some(interest), Some(bits)) if !bits.iter().any(|&it| interest.has_bit(it)) => None,
             _ => Some(Endpoint::LocalCore(core)),
         };
         (0..self.core_count).map(CoreId).filter_map(endpoint_for).collect::<Vec<_>>().into_iter()

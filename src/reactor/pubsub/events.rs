@@ -43,7 +43,7 @@ impl KeyEventPublisher {
         broker: &Broker,
         term: Option<Term>,
     ) {
-        let (Self { last_term_as_leader, applied_term }, setting) = (self, &broker.notifications);
+        let (Self { last_term_as_leader, applied_term }, setting) = (self, &broker.events_config);
         *applied_term = term.or(*applied_term);
         let classes =
             if setting.has_class(b'K') || setting.has_class(b'E') { setting.classes } else { 0 };
@@ -59,9 +59,9 @@ impl Broker {
         now: Time,
         events: &[PubSubEvent],
     ) {
-        let setting = self.notifications;
+        let setting = self.events_config;
         let audience = |event: &PubSubEvent| match event {
-            PubSubEvent::Keyspace { .. } if !setting.to_all_nodes => Recipients::Node,
+            PubSubEvent::Keyspace { .. } if !setting.to_all_nodes => Recipients::LocalNode,
             _ => Recipients::Cluster,
         };
         let mut batch = Batch::default();

@@ -59,14 +59,14 @@ impl Broker {
 
     fn send_all(&mut self, peers: &mut Peers, map: &ShardMap, now: Time, effects: &mut Effects) {
         let understands = |node| {
-            peers.supported_version(node).max(peers.cluster_versions.in_force).rules().has_pubsub()
+            peers.assumed_version(node).max(peers.cluster_versions.in_force).rules().has_pubsub()
         };
         self.flush(now, |node| match map.node(node) {
             Some(_) if peers.is_up(node) && understands(node) => NodeStatus::Up,
             Some(_) => NodeStatus::Down,
             None => NodeStatus::Removed,
         });
-        for (endpoint, packet) in self.packets.drain(..) {
+        for (endpoint, packet) in self.outgoing_packets.drain(..) {
             match (endpoint, packet) {
                 (Endpoint::Gateway, Packet::Batch(id, batch)) => {
                     effects.pubsub.push(ToGateway::RequestBatch(id, batch));
@@ -96,7 +96,7 @@ impl Broker {
         batch: Batch,
     ) {
         let (all, members): (&[_], &[NodeId]) = match audience {
-            Recipients::Node => (&[], &[]),
+            Recipients::LocalNode => (&[], &[]),
             Recipients::GroupMembers(group) if let Some(info) = nodes.shard_map.group(group) => {
                 (&[], &info.members)
             }

@@ -43,7 +43,7 @@ pub(super) struct SendQueue {
     /// The memory used by queued long messages, which are sent in chunks.
     long_message_bytes: usize,
     /// If a long message with subscribers is first in the queue: the number of its bytes that are acknowledged.
-    acked_bytes: Option<usize>,
+    long_message_acked_bytes: Option<usize>,
     in_flight: Option<InFlightBatch>,
     /// When the last dropped Pub/Sub request had been queued. Cleared once the destination acknowledges the loss.
     newest_dropped_at: Option<Time>,
@@ -119,7 +119,7 @@ impl SendQueue {
         let (mut merged_batch_count, mut partial_message_bytes_sent) = (0, None);
         if let Some(queued) = self.queue.front().filter(|it| it.has_long_message()) {
             (merged_batch_count, partial_message_bytes_sent) =
-                (1, queued.push_chunk(self.acked_bytes, size, &mut batch));
+                (1, queued.push_chunk(self.long_message_acked_bytes, size, &mut batch));
         } else {
             while let Some(queued) = self.queue.get(merged_batch_count)
                 && batch.size() < size
@@ -142,7 +142,7 @@ impl SendQueue {
     }
 
     /// Returns the batch in flight if its retry is due, and schedules the next retry.
-    pub(super) fn resend(&mut self, now: Time) -> Option<(u64, Batch)> {
+    pub(super) fn resend_if_due(&mut self, now: Time) -> Option<(u64, Batch)> {
         let in_flight = self.in_flight.as_mut().filter(|in_flight| in_flight.resend_at <= now)?;
         in_flight.resend_at =
             now + now.since(in_flight.started_at).clamp(RESEND_AFTER, ACK_TIMEOUT);
@@ -160,11 +160,12 @@ impl SendQueue {
         self.newest_dropped_at.take_if(|at| in_flight.newest_dropped_at == Some(*at));
         self.is_stalled = false;
         let has_subscribers = answers.len() == in_flight.batch.count()
-            && answers.last().is_some_and(|it| it.match_count > 0);
-        self.acked_bytes = in_flight
+            && answers.last().is_some_and(|it| it.subscribers > 0);
+        self.long_message_acked_bytes = in_flight
             .partial_message_bytes_sent
             .filter(|&sent| in_flight.merged_batch_count > 0 && (sent > 0 || has_subscribers));
-        let done = if self.acked_bytes.is_some() { 0 } else { in_flight.merged_batch_count };
+        let done =
+            if self.long_message_acked_bytes.is_some() { 0 } else { in_flight.merged_batch_count };
         let batches: Vec<_> = self.queue.drain(..done).collect();
         for queued in &batches {
             *self.queued_bytes_counter_for(queued) -= queued.memory_cost();
@@ -226,7 +227,7 @@ impl SendQueue {
         let oldest = self.queue.pop_front_if(|it| it.fan_out_job_id.is_none() && may_drop(it));
         let Some(queued) = oldest else { return false };
         *self.queued_bytes_counter_for(&queued) -= queued.memory_cost();
-        (self.newest_dropped_at, self.acked_bytes) = (Some(queued.submitted_at), None);
+        (self.newest_dropped_at, self.long_message_acked_bytes) = (Some(queued.submitted_at), None);
         if let Some(in_flight) = &mut self.in_flight {
             in_flight.merged_batch_count = in_flight.merged_batch_count.saturating_sub(1);
         }

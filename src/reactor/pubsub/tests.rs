@@ -23,10 +23,10 @@ struct Network {
     /// The channels of the messages that each gateway got, and `lost` for each loss.
     received: BTreeMap<PeerCore, Vec<String>>,
     /// The concatenated chunks of long messages that each gateway received.
-    long_message_bytes: BTreeMap<PeerCore, Vec<u8>>,
+    received_chunks: BTreeMap<PeerCore, Vec<u8>>,
     receiver_counts: Vec<u32>,
     /// If set, packets to node 3 are dropped, and the failure detector reports this status for it.
-    partition: Option<NodeStatus>,
+    partitioned_node_status: Option<NodeStatus>,
     /// Loses, repeats and delays packets between nodes.
     faults: Option<fastrand::Rng>,
 }
@@ -50,7 +50,7 @@ impl Network {
     }
 
     fn reconnect(&mut self, node: u16) {
-        self.partition = None;
+        self.partitioned_node_status = None;
         let node = NodeId(node.into());
         for (_, broker) in self.brokers.iter_mut().filter(|(own, _)| own.node != node) {
             broker.handle_node_up(self.now, node);
@@ -76,11 +76,15 @@ impl Network {
             for (&own, broker) in &mut self.brokers {
                 if broker.deadline().is_some_and(|due| due <= now) {
                     broker.flush(now, |node| {
-                        self.partition.filter(|_| node.0 == 3).unwrap_or(NodeStatus::Up)
+                        self.partitioned_node_status
+                            .filter(|_| node.0 == 3)
+                            .unwrap_or(NodeStatus::Up)
                     });
-                    sent.extend(broker.packets.drain(..).map(|(to, packet)| (own, to, packet)));
+                    sent.extend(
+                        broker.outgoing_packets.drain(..).map(|(to, packet)| (own, to, packet)),
+                    );
                     let results = broker.results_for_gateway.drain(..);
-                    self.receiver_counts.extend(results.map(|it| it.1.unwrap()[0].match_count));
+                    self.receiver_counts.extend(results.map(|it| it.1.unwrap()[0].subscribers));
                 }
             }
             for (from, to, packet) in sent {
@@ -94,7 +98,7 @@ impl Network {
             Endpoint::Gateway => {
                 let Packet::Batch(id, batch) = packet else { panic!("{packet:?}") };
                 let received = self.received.entry(from).or_default();
-                let chunks = self.long_message_bytes.entry(from).or_default();
+                let chunks = self.received_chunks.entry(from).or_default();
                 let answers = batch.requests().map(|request| {
                     match request {
                         Request::Publish(_, channel, _)
@@ -110,7 +114,7 @@ impl Network {
                         Request::BeginLongMessage(..) | Request::Chunk(..) => from.node.0 != 2,
                         _ => matches!(request, Request::Publish(..)),
                     };
-                    PubSubReply { match_count: counts.into(), ..PubSubReply::default() }
+                    PubSubReply { subscribers: counts.into(), ..PubSubReply::default() }
                 });
                 self.packets.push((self.now, from, to, Packet::Ack(id, answers.collect())));
             }
@@ -118,7 +122,7 @@ impl Network {
                 let to = PeerCore { core, ..from };
                 self.packets.push((self.now, to, Endpoint::LocalCore(from.core), packet));
             }
-            Endpoint::Peer(to) if to.node.0 == 3 && self.partition.is_some() => {}
+            Endpoint::Peer(to) if to.node.0 == 3 && self.partitioned_node_status.is_some() => {}
             Endpoint::Peer(to) => {
                 assert!(packet.encode().len() < 2 * REMOTE_WINDOW_BYTES);
                 let smp = u16::try_from(to.node.0).unwrap();
@@ -163,7 +167,8 @@ fn messages_arrive_once_and_in_order_over_bad_links() {
 #[test]
 fn a_short_outage_loses_nothing_and_a_long_one_is_reported() {
     for (outage, first) in [(ACK_TIMEOUT, "a"), (UNREACHABLE_QUEUE_TTL, "lost")] {
-        let mut network = Network { partition: Some(NodeStatus::Down), ..Network::new() };
+        let mut network =
+            Network { partitioned_node_status: Some(NodeStatus::Down), ..Network::new() };
         network.publish(peer(2, 1), "a");
         network.run_for(SHORT_WAIT);
         assert_eq!(network.receiver_counts, [3]);
@@ -180,7 +185,7 @@ fn a_short_outage_loses_nothing_and_a_long_one_is_reported() {
 
 #[test]
 fn a_silent_node_delays_publishers_only_once() {
-    let mut network = Network { partition: Some(NodeStatus::Up), ..Network::new() };
+    let mut network = Network { partitioned_node_status: Some(NodeStatus::Up), ..Network::new() };
     network.publish(peer(1, 0), "a");
     network.run_for(ACK_TIMEOUT);
     assert_eq!(network.receiver_counts, [0; 0]);
@@ -189,7 +194,7 @@ fn a_silent_node_delays_publishers_only_once() {
     network.publish(peer(1, 0), "b");
     network.run_for(SHORT_WAIT);
     assert_eq!(network.receiver_counts, [3, 3]);
-    network.partition = None;
+    network.partitioned_node_status = None;
     network.run_for(ACK_TIMEOUT);
     assert_eq!(network.received[&peer(3, 0)], ["lost", "b"]);
 }
@@ -215,7 +220,7 @@ fn a_restarted_node_relearns_the_setting_and_can_publish() {
     network.publish(peer(3, 2), "a");
     network.run_for(SHORT_WAIT);
     assert_eq!(network.receiver_counts, [6]);
-    assert!(network.brokers.values().all(|broker| broker.notifications == setting));
+    assert!(network.brokers.values().all(|broker| broker.events_config == setting));
 }
 
 fn long_message() -> Vec<u8> {
@@ -238,7 +243,7 @@ fn a_long_message_stays_in_order_and_is_sent_only_to_subscribers() {
         for (core, received) in &network.received {
             assert_eq!(received, &["before", "long", "after"], "seed {seed}");
             let expected = if core.node.0 == 2 { &[][..] } else { &message };
-            assert!(network.long_message_bytes[core] == expected, "seed {seed}: {core}");
+            assert!(network.received_chunks[core] == expected, "seed {seed}: {core}");
         }
     }
 }
@@ -249,15 +254,15 @@ fn a_long_message_goes_on_after_a_short_outage_and_is_reported_lost_after_a_long
         let (mut network, message) = (Network::new(), long_message());
         network.submit(peer(1, 0), Some(0), Request::Publish(Kind::Channel, b"long", &message));
         network.run_for(SHORT_WAIT);
-        let partial_len = network.long_message_bytes[&peer(3, 1)].len();
+        let partial_len = network.received_chunks[&peer(3, 1)].len();
         assert!((1..message.len() / 2).contains(&partial_len), "{partial_len}");
-        network.partition = Some(NodeStatus::Down);
+        network.partitioned_node_status = Some(NodeStatus::Down);
         network.run_for(outage);
         network.reconnect(3);
         network.submit(peer(1, 0), Some(0), Request::Publish(Kind::Channel, b"next", &message));
         network.run_for(UNREACHABLE_QUEUE_TTL);
         let (received, chunks) =
-            (network.received[&peer(3, 1)].join(" "), &network.long_message_bytes[&peer(3, 1)]);
+            (network.received[&peer(3, 1)].join(" "), &network.received_chunks[&peer(3, 1)]);
         assert_eq!(received, if is_lost { "long lost next" } else { "long next" });
         assert!(chunks.ends_with(&message) && is_lost != (*chunks == message.repeat(2)));
         assert_eq!(network.receiver_counts, [1, 4]);

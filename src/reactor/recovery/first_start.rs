@@ -19,11 +19,11 @@ const LOG_INTERVAL: Micros = Micros::from_secs(10);
 
 /// Periodically logs which nodes the new groups still wait for. The timer is `None` once no group waits.
 #[derive(Debug)]
-pub(crate) struct FirstStart {
+pub(crate) struct AwaitedNodesLogger {
     next_log_message_at: Option<Time>,
 }
 
-impl FirstStart {
+impl AwaitedNodesLogger {
     pub(crate) fn new(now: Time) -> Self {
         Self { next_log_message_at: Some(now + LOG_WAIT_FOR_NODES_AFTER) }
     }

@@ -39,7 +39,7 @@ impl DataLosses {
         let snapshot = snapshot && !log.is_retired && !is_log_self_contained(log);
         let snapshot = snapshot && !is_planted(PlantedBug::LostSnapshotIgnored);
         let has_unrecorded_loss = log.entries_lost || log.votes_lost || snapshot;
-        let log_loss_kind = log.loss_kind().map(loss_kind);
+        let log_loss_kind = log.loss_kind().map(decode_loss_kind);
         Self { log_loss_kind, has_unrecorded_loss, snapshot_lost: snapshot }
     }
 
@@ -82,7 +82,7 @@ pub(super) fn assumed_log_for_blank_disk() -> RecoveredGroup {
 /// the same loss for the removal.
 pub(crate) fn assumed_loss_after_removal(before: Option<Doubt>) -> Option<Doubt> {
     LossRecord::for_retired_group(before.map(data_loss_log_record))
-        .map(|record| loss_kind(record.kind))
+        .map(|record| decode_loss_kind(record.kind))
 }
 
 /// Logs recovery instructions for damaged replicas that know no other voter, and so may never be repaired.
@@ -105,7 +105,7 @@ pub(super) fn warn_of_damaged_sole_voters(node: NodeId, replicas: &[Replica]) {
 
 impl Replica {
     /// Logs a data loss that was detected from the leader's messages, so that it is remembered across a restart.
-    pub(crate) fn record_noticed_loss(&mut self, core: &mut Core) {
+    pub(crate) fn persist_noticed_loss(&mut self, core: &mut Core) {
         if let Some(loss) = self.raft.take_noticed_loss() {
             tracing::warn!(
                 group = %self.group,
@@ -139,7 +139,7 @@ fn encode_loss_kind(loss: Doubt) -> u8 {
 }
 
 /// Decodes the kind of a possible data loss. For safety, an unknown number means that votes may be lost too.
-fn loss_kind(number: u8) -> Doubt {
+fn decode_loss_kind(number: u8) -> Doubt {
     match number {
         LossRecord::LOST_ENTRIES => Doubt::Entries,
         LossRecord::LOST_ALL => Doubt::Blank,

@@ -53,7 +53,7 @@ pub(crate) fn recover(
     config: ReactorConfig,
     recovered: Recovered,
 ) -> Result<(Core, Vec<Replica>), RecoverError> {
-    let Recovered { log, snapshots, snapshots_lost, has_joined } = recovered;
+    let Recovered { log, snapshots, snapshots_lost, created_by_join } = recovered;
     let wal::RecoveredLog { groups: mut logs, log_state, has_lost_unknown_batches, .. } = log;
     let log = wal::Log::resume(config.log_config(), log_state);
     let mut newest = newest_snapshots(snapshots);
@@ -76,14 +76,14 @@ pub(crate) fn recover(
         removals.extend(newest.remove(&group).map(|_| group));
         records.retired.extend(logs.remove(&group).filter(|it| !it.is_retired).map(|_| group));
     }
-    for info in hosted_groups(&config, &newest, &logs, has_lost_unknown_batches) {
+    for info in ever_hosted_groups(&config, &newest, &logs, has_lost_unknown_batches) {
         let snapshot = newest.remove(&info.id);
         let mut log = logs.remove(&info.id).unwrap_or_else(|| {
             if has_lost_unknown_batches {
                 let here = snapshot.is_some() || info.founders.contains(&config.node);
                 records.retired.extend((!here).then_some(info.id));
                 RecoveredGroup::with_votes_lost(here)
-            } else if snapshot.is_some() || !has_run_before(&config, info, has_joined) {
+            } else if snapshot.is_some() || !ran_on_lost_disk(&config, info, created_by_join) {
                 RecoveredGroup::default()
             } else if info.members.contains(&config.node) {
                 records.assume_blank_disk(info.id)
@@ -123,7 +123,7 @@ pub(crate) fn recover(
     }
     let persistence = Persistence::new(log, config.log_writes_in_flight_max);
     let mut core = Core::new(config, persistence);
-    core.joined_existing_cluster = has_joined;
+    core.joined_existing_cluster = created_by_join;
     for replica in &replicas {
         core.persistence.log_mut().trim(replica.group, replica.durable.snapshot_index);
     }
@@ -178,7 +178,7 @@ impl StartupRecords {
 
 /// Returns the groups of which this core has or had a replica. If damage may have erased all of some group's log
 /// records (`lost_any`), returns every group assigned to this core, since it could be any of them.
-fn hosted_groups<'a>(
+fn ever_hosted_groups<'a>(
     config: &'a ReactorConfig,
     snapshots: &VecMap<GroupId, SnapshotContents>,
     logs: &BTreeMap<GroupId, RecoveredGroup>,
@@ -218,7 +218,7 @@ fn disk_holds_replica(
 ///
 /// If so, it must not bootstrap the group again. Alone, or with other initial members that also have new disks, it
 /// would form a second group with the same ID. The replica starts as removed, and a leader may add it again.
-fn has_run_before(config: &ReactorConfig, info: &GroupInfo, has_joined: bool) -> bool {
+fn ran_on_lost_disk(config: &ReactorConfig, info: &GroupInfo, has_joined: bool) -> bool {
     // Only a running group can change its members. If they never changed, the group may never have started.
     let has_changed = info.members_epoch > info.born || info.members != info.founders;
     let is_first = info.born == FIRST_EPOCH;
@@ -416,7 +416,7 @@ pub struct Recovered {
     /// Groups whose newest snapshot is damaged: see [`Self::mark_snapshot_lost`].
     pub snapshots_lost: Vec<GroupId>,
     /// Whether this data directory was created to join or rejoin a running cluster, rather than to found a new one.
-    pub has_joined: bool,
+    pub created_by_join: bool,
 }
 
 impl Recovered {

@@ -39,7 +39,7 @@ impl Replica {
 
     /// Updates the log clock from the last timestamp in the log.
     pub(crate) fn update_log_clock(&mut self, now: Time) {
-        let last = self.raft.last_timestamp().max(self.machine.clock());
+        let last = self.raft.last_timestamp().max(self.machine.expiry_clock());
         // A leader that is sending entries sends no heartbeats, so followers also set their clocks by entry timestamps.
         let is_new = std::mem::replace(&mut self.clock_state.log_clock.stamp, last) < last;
         if is_new && !self.is_leader() {

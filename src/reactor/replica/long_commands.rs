@@ -69,7 +69,7 @@ impl Replica {
         let entry_context =
             EntryContext { entry, waiters: &waiters, reply_context: self.reply_context(core) };
         let Core { outbox, map, .. } = core;
-        let (hosted, before) = (self.borrow_state_for_apply(map), Machine::work_done());
+        let (hosted, before) = (self.borrow_state_for_apply(map), Machine::thread_work());
         let continuation = outbox.executor.apply(hosted, entry_context, &mut outbox.replies);
         self.count_replay_instructions(core, before);
         let Some(continuation) = continuation else { return true };
@@ -78,7 +78,7 @@ impl Replica {
     }
 
     fn count_replay_instructions(&mut self, core: &mut Core, before: u64) {
-        let work = Machine::work_done() - before;
+        let work = Machine::thread_work() - before;
         self.durable.instructions_since_snapshot += work;
         core.log_retention.instructions_since_check += work;
     }
@@ -110,7 +110,7 @@ impl Replica {
                 let entry_context =
                     EntryContext { entry: &entry, waiters: &waiters, reply_context };
                 let Core { outbox, map, .. } = core;
-                let (hosted, before) = (self.borrow_state_for_apply(map), Machine::work_done());
+                let (hosted, before) = (self.borrow_state_for_apply(map), Machine::thread_work());
                 let rest =
                     outbox.executor.resume_entry(hosted, entry_context, rest, &mut outbox.replies);
                 self.count_replay_instructions(core, before);
@@ -140,7 +140,7 @@ impl Replica {
             Some(SuspendedWork::Entry { waiters, continuation, .. }) => {
                 let waiters = std::mem::take(waiters);
                 let unanswered = waiters.get(continuation.answered_count()..).unwrap_or_default();
-                self.refuse_all(core, unanswered, Outcome::Unknown);
+                self.refuse_waiters(core, unanswered, Outcome::Unknown);
             }
             Some(SuspendedWork::Read { .. }) => self.end_suspension(core),
             None => {}

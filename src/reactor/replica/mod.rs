@@ -54,7 +54,7 @@ pub(crate) struct Replica {
     /// Whether the previous event-loop turn deferred applying committed entries, so that this one must apply them.
     pub was_apply_deferred: bool,
     /// Raft's deadline as registered in `Host::timers`.
-    pub timer: Time,
+    pub raft_deadline: Time,
     /// The timeout of the replica's pending reads, as registered in `Host::read_timers`.
     pub read_timer: Option<Time>,
 
@@ -77,7 +77,7 @@ pub(crate) struct Replica {
 
 impl Replica {
     pub(crate) fn new(group: GroupId, raft: Raft, machine: Machine) -> Self {
-        let timer = raft.deadline();
+        let raft_deadline = raft.deadline();
         let durable = DurableProgress::new(&raft);
         let slots = GroupSlots::load(&machine).expect("an annex is read where it is taken in");
         let shard_master = MasterState::from_machine(&machine);
@@ -98,7 +98,7 @@ impl Replica {
             memory: ReplicaMemoryState::default(),
             needs_processing: false,
             was_apply_deferred: false,
-            timer,
+            raft_deadline,
             read_timer: None,
             incoming_snapshot: IncomingSnapshot::default(),
             clock_state: ReplicaClockState::default(),
@@ -138,7 +138,7 @@ impl Replica {
     }
 
     pub(crate) fn has_queued_proposals(&self) -> bool {
-        self.requests.has_commands() || !self.queued_control_commands.is_empty()
+        self.requests.has_queued_commands() || !self.queued_control_commands.is_empty()
     }
 
     /// Asserts what must hold between the replica's parts after every event-loop turn.
@@ -162,7 +162,7 @@ impl Replica {
         let (state_bytes, pressure) = (self.machine.bytes(), &core.memory.pressure);
         let is_limited = pressure.has_data_limit();
         let data = if is_limited { self.machine.data_size() } else { UserDataSize::default() };
-        let evictable_bytes = data.evictable_bytes(pressure.evictable_keys());
+        let evictable_bytes = data.evictable_bytes(pressure.evictable_key_kind());
         let pending_removal_bytes = match data.bytes - evictable_bytes {
             0 => 0,
             kept if self.machine.is_suspended() => self.last_usage.pending_removal_bytes.min(kept),
@@ -173,9 +173,9 @@ impl Replica {
             data_bytes: data.bytes,
             evictable_bytes,
             pending_removal_bytes,
-            reserved_bytes: self.memory.reservations.bytes.saturating_sub(state_bytes),
+            reserved_bytes: self.memory.reservations.largest_bytes.saturating_sub(state_bytes),
             log_entry_bytes: self.raft.entries_bytes() as u64,
-            command_bytes: (self.requests.command_bytes() + self.queued_control_commands.bytes())
+            queued_bytes: (self.requests.command_bytes() + self.queued_control_commands.bytes())
                 as u64,
             pending_read_bytes: self.requests.reads.frame_bytes() as u64,
             incoming_snapshot_bytes: self.incoming_snapshot.bytes(),

@@ -18,7 +18,7 @@ impl Replica {
     pub(crate) fn update_from_shard_map(&mut self, map: &ShardMap) {
         let info = map.group(self.group);
         self.raft.set_preferred_leader(info.map(|info| info.preferred_leader));
-        self.membership.epoch = info.map_or(0, |info| info.members_epoch);
+        self.membership.assigned_in_epoch = info.map_or(0, |info| info.members_epoch);
         self.membership.members_in_shard_map =
             info.map(|info| info.members.clone()).unwrap_or_default();
         if map.is_multi_leader(self.group) {
@@ -48,7 +48,7 @@ impl Replica {
     }
 
     /// Whether the replica receives every entry of its group: it is a healthy voter, is not leaving, and knows its leader.
-    pub(crate) fn receives_all_entries(&self, node: NodeId) -> bool {
+    pub(crate) fn is_healthy_voter(&self, node: NodeId) -> bool {
         self.membership.is_staying()
             && self.raft.leader().is_some()
             && self.raft.configuration().voters.contains(&node)

@@ -34,7 +34,7 @@ impl Replica {
             if awaited.index == index && same_term {
                 waiting = awaited.waiter;
             } else {
-                self.refuse_all(core, &awaited.waiter, Outcome::Superseded);
+                self.refuse_waiters(core, &awaited.waiter, Outcome::Superseded);
             }
         }
         waiting
@@ -59,13 +59,13 @@ impl Replica {
             Err(ReadError::NoLeader) if self.awaits_leader() => {}
             Err(ReadError::NoLeader) => {
                 let round = self.requests.reads.take_next_round();
-                self.refuse_all(core, &round.waiters, Outcome::NotLeader);
+                self.refuse_waiters(core, &round.waiters, Outcome::NotLeader);
             }
         }
     }
 
     pub(crate) fn confirm_reads(&mut self, core: &mut Core) {
-        if self.lanes.take_reads(&mut self.raft_output) {
+        if self.lanes.take_read_indexes(&mut self.raft_output) {
             return;
         }
         while let Some(read) = self.raft_output.reads.pop() {
@@ -76,7 +76,7 @@ impl Replica {
             if self.awaits_leader() {
                 self.requests.reads.retry(round);
             } else {
-                self.refuse_all(core, &round.waiters, Outcome::NotLeader);
+                self.refuse_waiters(core, &round.waiters, Outcome::NotLeader);
             }
         }
     }
@@ -102,10 +102,14 @@ impl Replica {
         if !self.may_apply_or_read(core) {
             return self.requests.reads.has_confirmed_round();
         }
-        let clock = self.machine.clock();
+        let clock = self.machine.expiry_clock();
         while let Some(round) = self.requests.reads.pop_confirmed(clock, &is_applied) {
             if self.awaits_slots_after_recovery(core) {
-                self.refuse_all(core, &round.waiters[round.answered_count..], Outcome::NotLeader);
+                self.refuse_waiters(
+                    core,
+                    &round.waiters[round.answered_count..],
+                    Outcome::NotLeader,
+                );
             } else if !self.answer_read_round(core, time, round, None) {
                 return true;
             }
@@ -124,7 +128,7 @@ impl Replica {
         if rest.is_none() {
             // Reads must work even when memory is full, so they may use the free memory plus a quarter of the node's limit.
             let memory = core.config.memory_max;
-            let available = memory.saturating_sub(core.node_usage()).saturating_add(memory / 4);
+            let available = memory.saturating_sub(core.node_bytes()).saturating_add(memory / 4);
             let available =
                 available.saturating_sub(core.read_buffers.other_groups_bytes(self.group));
             // Split the read memory among the replicas, because one command may make every group buffer a reply.
@@ -156,14 +160,17 @@ impl Replica {
     /// Whether confirmed reads remain that exceeded the reply limit of the last event-loop turn.
     pub(crate) fn has_reads_to_answer(&self) -> bool {
         !self.is_multi_lane()
-            && self.requests.reads.has_answerable_round(self.applied_index(), self.machine.clock())
+            && self
+                .requests
+                .reads
+                .has_answerable_round(self.applied_index(), self.machine.expiry_clock())
     }
 
     /// Answers `Unknown` to the requests for entries up to `index`: whether an installed state
     /// includes them cannot be told.
     pub(crate) fn fail_proposed_upto(&mut self, core: &mut Core, index: Index) {
         while let Some(awaited) = self.requests.proposed_entries.take_upto(index) {
-            self.refuse_all(core, &awaited.waiter, Outcome::Unknown);
+            self.refuse_waiters(core, &awaited.waiter, Outcome::Unknown);
         }
     }
 
@@ -172,21 +179,21 @@ impl Replica {
     pub(crate) fn refuse_all_requests(&mut self, core: &mut Core) {
         self.detach_suspended_clients(core);
         self.refuse_pending_proposals(core, Outcome::Unknown);
-        while let Some(proposal) = self.requests.queue.pop() {
-            self.refuse_all(core, &proposal.waiters, Outcome::NotLeader);
+        while let Some(proposal) = self.requests.unproposed.pop() {
+            self.refuse_waiters(core, &proposal.waiters, Outcome::NotLeader);
         }
         let reads = self.requests.reads.take_all();
-        self.refuse_all(core, &reads, Outcome::NotLeader);
+        self.refuse_waiters(core, &reads, Outcome::NotLeader);
     }
 
-    pub(crate) fn refuse_all(&self, core: &mut Core, waiting: &[Waiter], outcome: Outcome) {
+    pub(crate) fn refuse_waiters(&self, core: &mut Core, waiting: &[Waiter], outcome: Outcome) {
         let context = self.reply_context(core);
         core.outbox.refuse_all(waiting, outcome, context);
     }
 
     /// Whether no client's request waits at this replica.
-    pub(crate) fn is_quiescent(&self) -> bool {
-        self.requests.queue.is_empty()
+    pub(crate) fn has_no_requests(&self) -> bool {
+        self.requests.unproposed.is_empty()
             && self.requests.proposed_entries.is_empty()
             && self.requests.reads.is_idle()
             && !self.machine.is_suspended()
@@ -209,7 +216,7 @@ impl Replica {
     /// Replies with `outcome` to all requests that await entries proposed here.
     pub(crate) fn refuse_pending_proposals(&mut self, core: &mut Core, outcome: Outcome) {
         while let Some(awaited) = self.requests.proposed_entries.take_first() {
-            self.refuse_all(core, &awaited.waiter, outcome);
+            self.refuse_waiters(core, &awaited.waiter, outcome);
         }
     }
 }

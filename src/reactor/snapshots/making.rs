@@ -16,7 +16,7 @@ use crate::state::movement::state::GroupSlots;
 use crate::state::snapshots::stream::SnapshotStream;
 use crate::state::snapshots::{PendingInstall, WriteJob, WritePurpose};
 
-pub(crate) fn snapshot_written(host: &mut Host, now: Time, number: u64) {
+pub(crate) fn snapshot_chunk_written(host: &mut Host, now: Time, number: u64) {
     if let Some(job) = host.core.snapshots.chunk_written(number) {
         let Some(i) = host.index_of(job.group) else { return };
         host.schedule_replica(i);
@@ -46,20 +46,24 @@ impl Core {
         install: PendingInstall,
         effects: &mut Effects,
     ) {
-        let (identity, cut) = (self.config.identity(), install.lane_positions.clone());
+        let (identity, cut) = (self.config.log_owner(), install.lane_positions.clone());
         let stream = SnapshotStream::from_machine(identity, group, &install.machine, meta, cut);
         self.start_snapshot_write(group, WritePurpose::Install(Box::new(install)), stream, effects);
     }
 
     /// Begins a snapshot of a replica, so that log segments can be freed.
-    pub(crate) fn start_compaction(&mut self, replica: &mut Replica, effects: &mut Effects) {
+    pub(crate) fn start_compaction_snapshot(
+        &mut self,
+        replica: &mut Replica,
+        effects: &mut Effects,
+    ) {
         replica.durable.instructions_since_snapshot = 0;
         let (meta, cut) = if replica.lanes.has_no_state_machine() {
             (replica.compact_limit().expect("a lane is covered only up to its state").clone(), None)
         } else {
             replica.snapshot_position(&self.map)
         };
-        let (identity, group) = (self.config.identity(), replica.group);
+        let (identity, group) = (self.config.log_owner(), replica.group);
         let stream = SnapshotStream::from_machine(identity, group, &replica.machine, meta, cut);
         self.start_snapshot_write(group, WritePurpose::Compaction, stream, effects);
     }

@@ -36,7 +36,7 @@ const RECEIVE_SLACK_BYTES: u64 = 64 << 20;
 const STATE_DISCARD_BYTES_MIN: u64 = 4 << 20;
 
 /// The approximate snapshot bytes restored per event-loop turn: one or two milliseconds of work with small keys.
-const BYTES_PER_TURN: usize = CHUNK_BYTES;
+const RESTORE_BYTES_PER_TURN: usize = CHUNK_BYTES;
 
 impl Replica {
     /// Begins to send a snapshot to the follower `to`, unless one is in flight already.
@@ -66,7 +66,7 @@ impl Replica {
             self.snapshot_position(&core.map)
         };
         core.log_retention.retain_for_follower(self.group, to, meta.index);
-        let identity = core.config.identity();
+        let identity = core.config.log_owner();
         let stream = SnapshotStream::from_machine(identity, self.group, &self.machine, meta, cut);
         let (transfer, term) = (core.next_id(), self.raft.term());
         let timeout = core.config.election_timeout;
@@ -94,7 +94,8 @@ impl Replica {
         let term = self.raft.term();
         let led_term = self.is_trusted_leader().then_some(term);
         core.snapshots.outgoing.end_stale_transfers(self.group, led_term);
-        if let Some(receiver) = self.incoming_snapshot.receiver.take_if(|it| it.sender.term != term)
+        if let Some(receiver) =
+            self.incoming_snapshot.receiver.take_if(|it| it.transfer_id.term != term)
         {
             receiver.discard(&mut core.states_to_free);
         }
@@ -119,7 +120,7 @@ impl Replica {
             return self.send_snapshot_ack(core, sender, 0, true);
         }
         let is_new_transfer =
-            self.incoming_snapshot.receiver.as_ref().is_none_or(|it| it.sender != sender);
+            self.incoming_snapshot.receiver.as_ref().is_none_or(|it| it.transfer_id != sender);
         if is_new_transfer && chunk.offset > 0 {
             // The earlier chunks were lost, here or in transit.
             return self.send_snapshot_ack(core, sender, 0, false);
@@ -151,7 +152,7 @@ impl Replica {
     fn make_room_for_received(&mut self, core: &mut Core, now: Time) {
         let received = core.usage.incoming_snapshot_bytes + core.other_cores_snapshot_bytes();
         let exceeds_limit =
-            core.node_usage() + received > core.memory_footprint_max().max(STATE_DISCARD_BYTES_MIN);
+            core.node_bytes() + received > core.memory_footprint_max().max(STATE_DISCARD_BYTES_MIN);
         let may_discard = !self.is_leader() && !self.machine.is_suspended();
         if exceeds_limit && self.machine.key_count() > 0 && may_discard {
             if !self.is_quarantined() {
@@ -165,7 +166,7 @@ impl Replica {
     fn restore_chunk(&mut self, core: &mut Core) -> Option<(usize, bool)> {
         let receiver = self.incoming_snapshot.receiver.as_mut()?;
         let bytes = receiver.restore_chunk()?;
-        let (sender, restored) = (receiver.sender, receiver.restored_bytes);
+        let (sender, restored) = (receiver.transfer_id, receiver.restored_bytes);
         let more = !receiver.queued_chunks.is_empty();
         if more || !receiver.has_last_chunk {
             self.send_snapshot_ack(core, sender, restored, false);
@@ -192,28 +193,28 @@ impl Replica {
         installed: bool,
     ) {
         let ended = |TransferId { node, sequence_number: id, .. }| (node, id) == (from, transfer);
-        if let Some(ended) = self.incoming_snapshot.receiver.take_if(|it| ended(it.sender)) {
-            self.send_snapshot_ack(core, ended.sender, bytes, !installed);
+        if let Some(ended) = self.incoming_snapshot.receiver.take_if(|it| ended(it.transfer_id)) {
+            self.send_snapshot_ack(core, ended.transfer_id, bytes, !installed);
         }
     }
 
     /// Whether `sender` has begun a later transfer since this one.
     fn is_stale_transfer(&self, sender: TransferId) -> bool {
         let Some(receiver) = &self.incoming_snapshot.receiver else { return false };
-        let TransferId { node, term, sequence_number } = receiver.sender;
+        let TransferId { node, term, sequence_number } = receiver.transfer_id;
         (node, term) == (sender.node, sender.term) && sequence_number > sender.sequence_number
     }
 
     /// Verifies a snapshot whose last chunk is restored, and queues it to be written. Returns whether it was good.
     fn finish_received_snapshot(&mut self, core: &mut Core) -> bool {
         let Some(receiver) = &mut self.incoming_snapshot.receiver else { return false };
-        let TransferId { node: from, sequence_number: transfer_id, .. } = receiver.sender;
+        let TransferId { node: from, sequence_number: transfer_id, .. } = receiver.transfer_id;
         let (group, bytes) = (self.group, receiver.restored_bytes);
         match std::mem::take(&mut receiver.loader).finish() {
             Ok(SnapshotContents { group: sent, meta, machine, lane_positions })
                 if sent == group && (meta.index, meta.term) == receiver.last_entry =>
             {
-                receiver.state_bytes = machine.bytes();
+                receiver.finished_state_bytes = machine.bytes();
                 let install = PendingInstall { from, transfer_id, bytes, machine, lane_positions };
                 core.snapshots.pending_installs.push_back((group, meta, install));
                 true
@@ -251,9 +252,9 @@ pub(crate) fn abort_snapshot_send(host: &mut Host, now: Time, group: GroupId, to
     }
 }
 
-/// Restores received snapshot chunks round-robin across groups, up to `BYTES_PER_TURN`.
+/// Restores received snapshot chunks round-robin across groups, up to `RESTORE_BYTES_PER_TURN`.
 pub(crate) fn restore_received(host: &mut Host) {
-    let mut left = BYTES_PER_TURN;
+    let mut left = RESTORE_BYTES_PER_TURN;
     while left > 0 {
         let Some(group) = host.core.snapshots.restore_queue.pop_front() else { break };
         let Some(i) = host.index_of(group) else { continue };

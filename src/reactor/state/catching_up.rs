@@ -14,8 +14,8 @@ const SMALL_LAG_ENTRIES: u64 = 64;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CatchUpProgress {
     /// The last index in the replica's snapshot, and the last in its log, when the process started.
-    snapshot_index: Index,
-    log_end: Index,
+    startup_snapshot_index: Index,
+    startup_log_end: Index,
     /// The leader's commit index when it first sent entries or a snapshot. It stays fixed, so that
     /// load cannot keep the replica from ever reaching it.
     target_index: Index,
@@ -28,8 +28,8 @@ pub(crate) struct CatchUpProgress {
 #[non_exhaustive]
 pub struct ReplayProgress {
     /// The total number of log entries to replay on top of the snapshots.
-    pub entries: u64,
-    /// The part of `entries` that is not applied yet.
+    pub total_entries: u64,
+    /// The part of `total_entries` that is not applied yet.
     pub unapplied: u64,
     /// Whether a group led by this core still has entries to replay, so that its commands wait.
     pub blocks_commands: bool,
@@ -37,8 +37,13 @@ pub struct ReplayProgress {
 
 impl CatchUpProgress {
     pub(crate) fn at_start(raft: &Raft) -> Self {
-        let (snapshot_index, log_end) = (raft.applied_index(), raft.last_index());
-        Self { snapshot_index, log_end, target_index: Index::ZERO, awaits_target_index: true }
+        let (startup_snapshot_index, startup_log_end) = (raft.applied_index(), raft.last_index());
+        Self {
+            startup_snapshot_index,
+            startup_log_end,
+            target_index: Index::ZERO,
+            awaits_target_index: true,
+        }
     }
 
     /// Sets the catch-up target to a leader's commit index, if this is the first one since startup.
@@ -50,12 +55,12 @@ impl CatchUpProgress {
 
     /// Lowers the catch-up target after a leader has truncated the log, so that new entries do not count as backlog.
     pub(crate) fn clamp_to_log(&mut self, raft: &Raft) {
-        self.log_end = self.log_end.min(raft.last_index());
+        self.startup_log_end = self.startup_log_end.min(raft.last_index());
     }
 
     /// How many entries are still to be applied, from the replica's own log or from the leader.
     pub(crate) fn remaining_entries(&self, raft: &Raft) -> u64 {
-        self.log_end.max(self.target_index).0.saturating_sub(raft.applied_index().0)
+        self.startup_log_end.max(self.target_index).0.saturating_sub(raft.applied_index().0)
     }
 
     /// Whether the replica lags so far that reads should be redirected rather than wait.
@@ -65,8 +70,9 @@ impl CatchUpProgress {
 
     /// Adds this replica's total and remaining entries to `replay`, the core's progress in replaying logs at startup.
     pub(crate) fn add_to_replay(&self, replay: &mut ReplayProgress, raft: &Raft, leads: bool) {
-        let left = self.log_end.0.saturating_sub(raft.applied_index().0);
-        replay.entries += self.log_end.0.saturating_sub(self.snapshot_index.0);
+        let left = self.startup_log_end.0.saturating_sub(raft.applied_index().0);
+        replay.total_entries +=
+            self.startup_log_end.0.saturating_sub(self.startup_snapshot_index.0);
         replay.unapplied += left;
         replay.blocks_commands |= leads && left > 0;
     }

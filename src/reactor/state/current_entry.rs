@@ -125,8 +125,8 @@ pub(crate) fn apply_empty_entry(
 
 /// Returns a cross-group transaction's ID if `operation` is a request to finish it, which any node may send.
 fn transaction_ended_by(operation: Operation<'_>) -> Option<u64> {
-    let Operation::Call { call, .. } = operation else { return None };
-    let (step, transaction) = peek_step_and_transaction(call)?;
+    let Operation::Call { args, .. } = operation else { return None };
+    let (step, transaction) = peek_step_and_transaction(args)?;
     matches!(step, Step::Run | Step::Drop | Step::Resolve | Step::Forget)
         .then_some(transaction.nonce)
 }

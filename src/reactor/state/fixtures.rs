@@ -17,6 +17,6 @@ pub(crate) fn initial_map(nodes: u64, groups: u32) -> ShardMap {
     ShardMap::initial((1..=nodes).map(node_info).collect(), groups).expect("a valid map")
 }
 
-pub(crate) fn pending_request(request: u64) -> Waiter {
-    Waiter { origin: ClientOrigin { core: None, connection: ConnectionId(1) }, request }
+pub(crate) fn pending_request(request_id: u64) -> Waiter {
+    Waiter { origin: ClientOrigin { core: None, connection: ConnectionId(1) }, request_id }
 }

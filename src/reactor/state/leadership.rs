@@ -29,7 +29,7 @@ pub(crate) struct Leadership {
     /// The voters that this leader has asked to take over because its disk or memory is full.
     voters_asked_to_lead: Vec<NodeId>,
     /// The members that have said that they are unfit to lead, and whether this one is.
-    pub broken_links: BrokenLinks,
+    pub leader_fitness: LeaderFitness,
 }
 
 impl Leadership {
@@ -101,7 +101,7 @@ pub(crate) fn leader_check_interval(election_timeout: Micros) -> Micros {
 
 /// Which members cannot reach each other, or are otherwise unfit to lead.
 #[derive(Debug, Default)]
-pub(crate) struct BrokenLinks {
+pub(crate) struct LeaderFitness {
     /// For one Raft log of a multi-leader group: the voters that this replica cannot reach, and since when.
     pub unreachable_voters: VecMap<NodeId, Time>,
     /// When each other member last reported itself unfit to lead, and the voters that it could not reach. A report is
@@ -109,7 +109,7 @@ pub(crate) struct BrokenLinks {
     unreachable_voter_reports: VecMap<NodeId, (Time, Vec<NodeId>)>,
 }
 
-impl BrokenLinks {
+impl LeaderFitness {
     /// Records that `node` is unfit to lead and cannot reach the voters in `missed`.
     pub(crate) fn record_report(&mut self, node: NodeId, missed: &[[u8; 8]], now: Time) {
         let missed = missed.iter().take(NODES_MAX).map(|&id| NodeId(u64::from_le_bytes(id)));

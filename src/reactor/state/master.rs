@@ -39,7 +39,7 @@ impl MasterState {
 
     /// Returns the newest shard map's epoch; `None` until the shard master is bootstrapped.
     pub(crate) fn epoch(&self) -> Option<u64> {
-        self.master.as_ref().map(|master| master.latest().epoch)
+        self.master.as_ref().map(|master| master.map().epoch)
     }
 
     /// Returns the user table, once the shard master is bootstrapped.
@@ -113,7 +113,7 @@ impl MasterState {
     }
 
     /// Whether the shard master was recovered by force, and the groups are not reconciled yet.
-    pub(crate) fn is_recovered(&self) -> bool {
+    pub(crate) fn awaits_reconciliation(&self) -> bool {
         self.master.as_ref().is_some_and(|master| master.unreconciled_lost_groups().is_some())
     }
 
@@ -155,7 +155,7 @@ impl MasterState {
 
 /// Whether a command adds a node beyond the node limit of older cluster versions.
 fn exceeds_node_limit(master: &Master, command: &Command, version: ClusterVersion) -> bool {
-    let map = master.latest();
+    let map = master.map();
     let is_full = !version.rules().allows_many_nodes() && map.nodes.len() >= FIRST_NODES_MAX;
     is_full && matches!(command, Command::AddNode(node) if map.node(node.id).is_none())
 }

@@ -17,7 +17,7 @@ pub(crate) struct Membership {
     /// Since when the replica has been looking for a leader.
     pub leaderless_since: Option<Time>,
     /// The shard map epoch in which the group was assigned its current members.
-    pub epoch: u64,
+    pub assigned_in_epoch: u64,
     /// The members that the map names, ascending; empty if it no longer lists the group.
     pub members_in_shard_map: Vec<NodeId>,
 }

@@ -12,7 +12,7 @@ use crate::planted::{PlantedBug, is_planted};
 /// Filters a node's `replicas` down to those that affect readiness, dropping leaderless ones that no client needs.
 ///
 /// `is_up` returns whether a node is reachable or is this node.
-pub fn needed_replicas<'a>(
+pub fn readiness_replicas<'a>(
     map: &ShardMap,
     mut replicas: Vec<&'a GroupStatus>,
     is_up: &dyn Fn(NodeId) -> bool,

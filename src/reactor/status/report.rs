@@ -42,7 +42,7 @@ impl Replica {
             expiring_in_ms: self.machine.average_ttl().unwrap_or(0),
             sessions: self.machine.session_count() as u64,
             recovering: self.slots.awaits_slots_after_recovery()
-                || self.shard_master.is_recovered(),
+                || self.shard_master.awaits_reconciliation(),
             quarantined: self.is_quarantined(),
             stalled: self.is_memory_stalled(),
             heal_attempts: self.divergence.repair_backoff.attempts(),

@@ -89,13 +89,16 @@ impl KeyspaceUsageTracker {
         }
         let mut used = VecMap::<GroupId, Vec<SlotUsage>>::new();
         let mut follower_reads = Vec::new();
-        for slot in Slot::all().filter(|&slot| writes.get(slot) > 0 || reads.get(slot) > 0) {
+        for slot in Slot::all()
+            .filter(|&slot| writes.command_count(slot) > 0 || reads.command_count(slot) > 0)
+        {
             let group = host.core.map.group_of(slot);
             if state_machine_if_leader(host, slot).is_some() {
-                let command_count = writes.get(slot).saturating_add(reads.get(slot));
+                let command_count =
+                    writes.command_count(slot).saturating_add(reads.command_count(slot));
                 used.entry(group).or_default().push(SlotUsage { slot, bytes: 0, command_count });
-            } else if reads.get(slot) > 0 {
-                follower_reads.push((group, slot, reads.get(slot)));
+            } else if reads.command_count(slot) > 0 {
+                follower_reads.push((group, slot, reads.command_count(slot)));
             }
         }
         let mut largest = Vec::new();

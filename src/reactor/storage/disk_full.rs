@@ -21,7 +21,7 @@
 //! The last pieces of slots that another group has frozen may use the reserve, because space was reserved for them
 //! (`movement`).
 //!
-//! A segment is asked for again every second (`sunstar_wal::DiskReserve`), so room is noticed without a restart. If a
+//! A segment is asked for again every second (`sunstar_wal::DiskSpaceTracker`), so room is noticed without a restart. If a
 //! snapshot finds no space, all but one of the log's spare segments are removed and it is retried: when it succeeds it
 //! frees more of them than it took, and may end the shortage by itself.
 

@@ -31,7 +31,7 @@ fn first_needed_index(host: &Host, (group, node): (GroupId, NodeId), next: Index
     // All groups of a core share one log. So even if a stuck follower's own group is idle, keeping its entries keeps
     // all that the other groups have written since. Limit that amount.
     let span = core.persistence.log().log_bytes_since_entry(group, next).unwrap_or(0);
-    let is_excessive = prefers_snapshot(span, core.node_usage(), core.config.entry_cache_bytes_max);
+    let is_excessive = prefers_snapshot(span, core.node_bytes(), core.config.entry_cache_bytes_max);
     (is_wanted && !is_excessive && !is_snapshot_cheaper(host, group, next)).then_some(next)
 }
 

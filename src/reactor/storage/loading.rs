@@ -22,11 +22,11 @@ const READS_AHEAD: usize = 4;
 pub(super) fn start_payload_read(host: &mut Host) -> Option<SegmentReadRange> {
     let Host { core, replicas, .. } = host;
     let retention = &mut core.log_retention;
-    if retention.replicas_with_disk_payloads.is_empty() || retention.is_reading_entry_payloads {
+    if retention.replicas_with_unloaded_payloads.is_empty() || retention.is_reading_entry_payloads {
         return None;
     }
-    retention.replicas_with_disk_payloads.retain(|&i| replicas[i].raft.unloaded().is_some());
-    let unloaded = core.log_retention.replicas_with_disk_payloads.iter();
+    retention.replicas_with_unloaded_payloads.retain(|&i| replicas[i].raft.unloaded().is_some());
+    let unloaded = core.log_retention.replicas_with_unloaded_payloads.iter();
     let wanted = unloaded.filter_map(|&i| replicas[i].next_entry_to_load(core));
     let (wanted, bytes_max): (Vec<_>, _) = (wanted.collect(), read_ahead_bytes(core) / READS_AHEAD);
     let span = core.persistence.log_mut().begin_multi_group_read(&wanted, bytes_max)?;

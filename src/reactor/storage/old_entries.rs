@@ -43,7 +43,7 @@ pub(crate) fn read_old_entries(host: &mut Host, now: Time, effects: &mut Effects
         && let Some(wanted) = host.core.log_retention.log_read_queue.waiting.pop_front()
     {
         let span = match wanted {
-            ReadPurpose::Entries { group, first_index, .. } => {
+            ReadPurpose::FollowerEntries { group, first_index, .. } => {
                 let skips_log = is_snapshot_cheaper(host, group, first_index);
                 let log = host.core.persistence.log_mut();
                 if skips_log { None } else { log.begin_read(group, first_index, READ_BYTES_MAX) }
@@ -62,7 +62,7 @@ pub(crate) fn read_old_entries(host: &mut Host, now: Time, effects: &mut Effects
             (None, _) if is_read_of_unloaded_entries(host, wanted) => {
                 return host.core.log_retention.log_read_queue.enqueue(wanted);
             }
-            (None, ReadPurpose::Entries { group, first_index, to }) => {
+            (None, ReadPurpose::FollowerEntries { group, first_index, to }) => {
                 deliver_entries(host, now, group, to, first_index, Vec::new());
             }
             (None, _) => handle_rewrite_read(&mut host.core, None),
@@ -72,7 +72,7 @@ pub(crate) fn read_old_entries(host: &mut Host, now: Time, effects: &mut Effects
 
 /// Whether a log read is for unapplied entries that are only on disk. If it fails, no snapshot can replace them.
 fn is_read_of_unloaded_entries(host: &Host, wanted: ReadPurpose) -> bool {
-    let ReadPurpose::Entries { group, first_index, .. } = wanted else {
+    let ReadPurpose::FollowerEntries { group, first_index, .. } = wanted else {
         return matches!(wanted, ReadPurpose::UnloadedPayloads);
     };
     let unloaded = host.index_of(group).and_then(|i| host.replicas[i].raft.unloaded());
@@ -90,7 +90,7 @@ pub(crate) fn handle_log_read(host: &mut Host, now: Time, read: u64, bytes: &[u8
         }
         ReadPurpose::UnloadedPayloads => deliver_loaded_entries(host, found.unwrap_or_default()),
         ReadPurpose::SegmentRewrite(_) => handle_rewrite_read(&mut host.core, Some((&span, found))),
-        ReadPurpose::Entries { group, first_index, to } => {
+        ReadPurpose::FollowerEntries { group, first_index, to } => {
             let records = found.unwrap_or_else(|error| {
                 tracing::warn!(%group, follower = %to, %error, "entries read back are damaged");
                 Vec::new()

@@ -25,8 +25,8 @@ use sunstar_wal::{
 };
 
 use super::lagging_followers::update_lagging_followers;
-use super::replay::snapshot_for_replay;
-use super::size_limit::{is_log_too_long, segment_budget};
+use super::replay::snapshot_to_shorten_replay;
+use super::size_limit::{data_sized_segment_budget, is_log_too_long};
 use super::skipped::snapshot_after_command_skip;
 use crate::core::Core;
 use crate::effects::Effects;
@@ -45,7 +45,7 @@ const REWRITE_THRESHOLD_DIVISOR: u64 = 8;
 const SNAPSHOT_FIXED_COST_DIVISOR: u64 = 64;
 
 /// Frees log space: continues or starts a snapshot, and frees the oldest segment if the log has too many.
-pub(crate) fn free_segments(host: &mut Host, now: Time, effects: &mut Effects) {
+pub(crate) fn compact_log(host: &mut Host, now: Time, effects: &mut Effects) {
     if host.core.log_retention.has_new_laggard {
         update_lagging_followers(host);
     }
@@ -61,18 +61,18 @@ pub(crate) fn free_segments(host: &mut Host, now: Time, effects: &mut Effects) {
         snapshot_shrunk_state(host, effects);
     }
     if host.core.snapshots.can_start_write(now) {
-        snapshot_for_replay(host, effects);
+        snapshot_to_shorten_replay(host, effects);
     }
     let can_make = host.core.snapshots.can_start_write(now);
     let log = host.core.persistence.log();
     let enough = !is_log_too_long(&host.core);
     if host.core.log_retention.segment_rewrite.is_some() {
         continue_segment_rewrite(host);
-    } else if let Some(oldest) = log.oldest_segment()
+    } else if let Some(oldest) = log.oldest_needed_segment()
         && can_make
         && !(enough || log.has_staged_entry_copies())
     {
-        free_segment(host, now, oldest, effects);
+        free_oldest_segment(host, now, oldest, effects);
     }
 }
 
@@ -81,7 +81,7 @@ fn continue_snapshot_write(host: &mut Host, now: Time, effects: &mut Effects) {
     // Write the snapshot at full speed if log space or memory runs short, which would block writes. Also hurry if a
     // group that deleted much data is waiting to be snapshotted, as this snapshot may keep that data in memory.
     let is_urgent = core.snapshots.is_chunk_due
-        && (segment_budget(core) == 0
+        && (data_sized_segment_budget(core) == 0
             || core.is_cow_memory_high()
             || !core.memory.shrunk_groups_to_snapshot.is_empty());
     let (_, logged, _) = core.persistence.write_stats();
@@ -90,7 +90,7 @@ fn continue_snapshot_write(host: &mut Host, now: Time, effects: &mut Effects) {
     }
 }
 
-fn free_segment(host: &mut Host, now: Time, segment: SegmentId, effects: &mut Effects) {
+fn free_oldest_segment(host: &mut Host, now: Time, segment: SegmentId, effects: &mut Effects) {
     let mut holders = Vec::new();
     host.core.persistence.log().groups_pinning_oldest(&mut holders);
     if holders.is_empty() {
@@ -110,9 +110,11 @@ fn free_segment(host: &mut Host, now: Time, segment: SegmentId, effects: &mut Ef
     } else if let Some((_, i)) = heaviest {
         // No snapshot can start in the middle of a long-running command. It starts as soon as the command ends.
         if !host.replicas[i].machine.is_suspended() {
-            host.core.start_compaction(&mut host.replicas[i], effects);
-            let (_, logged_bytes, _) = host.core.persistence.write_stats();
-            host.core.snapshots.set_throttle(SnapshotThrottle { started_at: now, logged_bytes });
+            host.core.start_compaction_snapshot(&mut host.replicas[i], effects);
+            let (_, logged_bytes_at_start, _) = host.core.persistence.write_stats();
+            host.core
+                .snapshots
+                .set_throttle(SnapshotThrottle { started_at: now, logged_bytes_at_start });
         }
     } else if holders.iter().any(|holder| compaction_awaits_snapshot(host, now, holder.group)) {
         // Wait: the segment holds entries of a multi-leader group's extra log, which only that group's snapshot can free.
@@ -133,9 +135,13 @@ fn must_wait_for_replay(host: &Host, group: GroupId) -> bool {
 }
 
 fn begin_segment_rewrite(host: &mut Host, segment: SegmentId) {
-    let (next_log_batch_to_read, entries) = (BatchNumber::default(), Vec::new());
-    host.core.log_retention.segment_rewrite =
-        Some(SegmentRewrite { segment, next_log_batch_to_read, is_reading: false, entries });
+    let (next_log_batch_to_read, entries_to_copy) = (BatchNumber::default(), Vec::new());
+    host.core.log_retention.segment_rewrite = Some(SegmentRewrite {
+        segment,
+        next_log_batch_to_read,
+        is_reading: false,
+        entries_to_copy,
+    });
     continue_segment_rewrite(host);
 }
 
@@ -168,9 +174,9 @@ fn continue_segment_rewrite(host: &mut Host) {
     // Stop copying when the log's reserve is low, because the rest of it is kept for terms and votes.
     let low = host.core.persistence.is_disk_reserve_low();
     let log = host.core.persistence.log();
-    let (oldest, busy) = (log.oldest_segment(), log.has_staged_entry_copies());
+    let (oldest, busy) = (log.oldest_needed_segment(), log.has_staged_entry_copies());
     let Some(rewrite) = &mut host.core.log_retention.segment_rewrite else { return };
-    let found = std::mem::take(&mut rewrite.entries);
+    let found = std::mem::take(&mut rewrite.entries_to_copy);
     if low || oldest != Some(rewrite.segment) {
         host.core.log_retention.segment_rewrite = None;
     } else if !found.is_empty() {
@@ -203,7 +209,7 @@ pub(super) fn handle_rewrite_read(
     match read {
         Some((span, Ok(found))) if span.segment == rewrite.segment => {
             rewrite.next_log_batch_to_read = span.last_batch().next();
-            rewrite.entries = found;
+            rewrite.entries_to_copy = found;
         }
         Some((span, Err(error))) => {
             let segment = span.segment;

@@ -16,7 +16,7 @@ pub(crate) fn record_free_space(host: &mut Host, free_bytes: u64) {
     let core = &mut host.core;
     // Leave disk space for all cores to write a snapshot at once while their logs keep growing.
     let logs = core.config.always_allowed_log_bytes().saturating_mul(core.config.core_count.into());
-    let needed = size_with_log_growth(core.node_usage()).saturating_add(logs);
+    let needed = size_with_log_growth(core.node_bytes()).saturating_add(logs);
     core.log_retention.has_disk_space = free_bytes > needed;
     update_lagging_followers(host);
     let files_max = size_with_log_growth(segments_max(&host.core));
@@ -27,12 +27,12 @@ pub(crate) fn record_free_space(host: &mut Host, free_bytes: u64) {
 /// count, since no snapshot would free them.
 pub(super) fn is_log_too_long(core: &Core) -> bool {
     let log = core.persistence.log();
-    let segments = log.live_segments() - log.retained_segments();
+    let segments = log.live_segment_count() - log.retained_segment_count();
     segments as u64 > segments_max(core)
 }
 
 /// Returns how many segments make the log as large as this core's data; 0 if the disk lacks space for a long log.
-pub(super) const fn segment_budget(core: &Core) -> u64 {
+pub(super) const fn data_sized_segment_budget(core: &Core) -> u64 {
     if core.log_retention.has_disk_space {
         core.usage.state_bytes / core.config.segment_bytes
     } else {
@@ -41,7 +41,7 @@ pub(super) const fn segment_budget(core: &Core) -> u64 {
 }
 
 fn segments_max(core: &Core) -> u64 {
-    segment_budget(core).max(core.config.live_segments_max as u64)
+    data_sized_segment_budget(core).max(core.config.live_segments_max as u64)
 }
 
 /// Returns `size` plus the bytes that the log grows by while a throttled snapshot of that size is written.

@@ -36,7 +36,7 @@ fn withhold_skipped_entry(
     if replica.lanes.merger.as_ref().map_or(snapshot_index, |it| it.snapshot_index) < index {
         let has_passed = replica.applied_index() >= index && !replica.machine.is_suspended();
         if has_passed && host.may_snapshot(i) && host.core.snapshots.can_start_write(now) {
-            host.core.start_compaction(&mut host.replicas[i], effects);
+            host.core.start_compaction_snapshot(&mut host.replicas[i], effects);
         }
         return false;
     }

@@ -45,7 +45,7 @@ impl ClockTimers {
         if is_planted(PlantedBug::ExpiresByOwnClock) {
             replica.machine.expire_by_own_clock(host.core.config.clock(now));
         }
-        let wanted = replica.next_expiry(&host.core, now);
+        let wanted = replica.next_expiry_proposal_at(&host.core, now);
         let before = replica.clock_state.expirer.next_proposal_at;
         if before == wanted {
             return;
@@ -71,7 +71,7 @@ impl ClockTimers {
 
 impl Replica {
     /// Returns when the leader proposes its next expiry entry: at the first key's expiry, subject to the rate limit.
-    fn next_expiry(&mut self, core: &Core, now: Time) -> Option<Time> {
+    fn next_expiry_proposal_at(&mut self, core: &Core, now: Time) -> Option<Time> {
         if !self.is_trusted_leader() || !self.slots.has_adopted_map() {
             self.clock_state.expirer.last_expiry_entry_index = Index::ZERO;
             self.clock_state.expirer.has_read_awaiting_expiry = false;
@@ -85,7 +85,7 @@ impl Replica {
         let at = self.clock_state.log_clock.when(due);
         let Expirer { proposed_at, proposal_failed_at, has_read_awaiting_expiry, .. } =
             self.clock_state.expirer;
-        let is_left = due <= self.machine.clock()
+        let is_left = due <= self.machine.expiry_clock()
             && !self.defers_key_expiry(now)
             && !is_planted(PlantedBug::DueKeysPileUp);
         let paused_until = proposed_at
@@ -109,7 +109,7 @@ impl Replica {
         let is_awaited = self.clock_state.expirer.has_read_awaiting_expiry;
         let has_room = !persistence.is_full() || is_awaited && !persistence.is_disk_reserve_low();
         let may_write = has_room && persistence.can_write() && !is_paused;
-        if !may_write || self.requests.has_commands() {
+        if !may_write || self.requests.has_queued_commands() {
             return;
         }
         let wall = self.log_time(core, now);

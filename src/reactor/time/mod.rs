@@ -22,6 +22,6 @@ pub(crate) struct ClockTimers {
 
 impl ClockTimers {
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.next_wall_clock_check_at.into_iter().chain(self.key_expiry_timers.next()).min()
+        self.next_wall_clock_check_at.into_iter().chain(self.key_expiry_timers.earliest()).min()
     }
 }

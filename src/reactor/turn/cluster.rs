@@ -25,7 +25,7 @@ impl Reactor {
         self.host.core.peers.record_identity(node, incarnation, first);
         if self.host.core.peers.mark_up(now, node, incarnation, smp) {
             self.shard_master.resync_map_with(&mut self.host.core, node);
-            self.slot_mover.resend_progress_to(&mut self.host, node);
+            self.slot_mover.resend_progress_if_master(&mut self.host, node);
             self.handle_node_up_or_down(now, node);
             self.leader_transfers.campaign_if_preferred_leader(&mut self.host, now);
             announce_all_locations(&mut self.host, node);
@@ -42,7 +42,7 @@ impl Reactor {
         self.host.core.peers.mark_down(node);
         self.users.handle_node_down(&self.host.core, node);
         self.admin.handle_node_down(&mut self.host.core, node);
-        self.slot_mover.resend_progress_to(&mut self.host, node);
+        self.slot_mover.resend_progress_if_master(&mut self.host, node);
         self.handle_node_up_or_down(now, node);
     }
 
@@ -52,7 +52,7 @@ impl Reactor {
         if self.host.core.shard_master_nodes().any(|hub| hub == node) {
             self.host.core.peers.mark_monitored_set_stale();
         }
-        self.host.core.snapshots.outgoing.reset(node);
+        self.host.core.snapshots.outgoing.handle_link_reset(node);
         if !self.host.core.map.lanes.is_empty()
             || self.host.replicas.iter().any(|it| it.is_hosted() && it.is_catching_up())
         {
@@ -67,10 +67,10 @@ impl Reactor {
 
     /// Has the replicas that share a group with `node` send again, because its link was reset and
     /// messages may be lost.
-    pub(super) fn reset_peer(&mut self, now: Time, node: NodeId) {
-        self.host.core.snapshots.outgoing.reset(node);
+    pub(super) fn handle_link_reset(&mut self, now: Time, node: NodeId) {
+        self.host.core.snapshots.outgoing.handle_link_reset(node);
         self.shard_master.resync_map_with(&mut self.host.core, node);
-        self.slot_mover.resend_progress_to(&mut self.host, node);
+        self.slot_mover.resend_progress_if_master(&mut self.host, node);
         for i in 0..self.host.replicas.len() {
             let meta = self.host.replicas[i].group == META;
             if meta || self.host.replicas[i].raft.configuration().is_member(node) {

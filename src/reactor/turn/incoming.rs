@@ -190,7 +190,7 @@ impl Reactor {
             }
         };
         let caller = AdminCaller::Local(ticket);
-        self.admin.answer_group(&mut self.host.core, caller, group, answer);
+        self.admin.answer_group_request(&mut self.host.core, caller, group, answer);
     }
 
     /// Answers an administrator's request that another node has forwarded.
@@ -214,7 +214,7 @@ impl Reactor {
             Err(error) => Err(new_refusal(GroupError::Invalid, error.to_string())),
         };
         let caller = AdminCaller::OtherNode(from, request);
-        self.admin.answer_group(&mut self.host.core, caller, group, answer);
+        self.admin.answer_group_request(&mut self.host.core, caller, group, answer);
     }
 
     /// Delivers queued slot migration messages up to the per-turn limit, and then runs the local leaders' migration steps.
@@ -244,7 +244,7 @@ impl Reactor {
         let Some(frame) = frame::scan_trusted(frame) else { return 0 };
         match (parse_message(&frame), host.index_of(group)) {
             (Ok(Some(Message::LinkBroken { node, unreachable })), Some(i)) => {
-                host.replicas[i].leadership.broken_links.record_report(node, unreachable, now);
+                host.replicas[i].leadership.leader_fitness.record_report(node, unreachable, now);
             }
             (Ok(Some(message)), Some(i)) if group == META => {
                 self.shard_master.handle_group_message(host, slot_mover, now, i, origin, &message);

@@ -40,15 +40,15 @@ use crate::merging::turn::{forward_to_lanes, merge_lanes, next_entry_timestamp, 
 use crate::messages::master::MasterRequest;
 use crate::movement::SlotMover;
 use crate::planted::{PlantedBug, is_planted};
-use crate::recovery::first_start::FirstStart;
+use crate::recovery::first_start::AwaitedNodesLogger;
 use crate::recovery::{self, Recovered};
-use crate::snapshots::making::{snapshot_failed, snapshot_written};
+use crate::snapshots::making::{snapshot_chunk_written, snapshot_failed};
 use crate::snapshots::transfer::restore_received;
 use crate::status::usage::KeyspaceUsageTracker;
 use crate::storage::disk_full::{segment_creation_failed, segment_ready};
 use crate::storage::durable::{evict_old_entries, run_actions_after_log_write};
 use crate::storage::old_entries::{handle_log_read, read_old_entries};
-use crate::storage::rewriting::free_segments;
+use crate::storage::rewriting::compact_log;
 use crate::time::ClockTimers;
 use crate::time::expiring::pause_key_removal;
 use crate::users::state::AclUserReplicator;
@@ -61,7 +61,7 @@ pub struct Reactor {
     // The remaining fields hold the state of the reactor's subsystems.
     invalidations: Invalidations,
     admin: AdminRequests,
-    first_start: FirstStart,
+    awaited_nodes_logger: AwaitedNodesLogger,
     leader_transfers: LeaderTransferScheduler,
     members: MembershipChecks,
     clock_timers: ClockTimers,
@@ -96,8 +96,10 @@ impl Reactor {
             Input::SegmentCreationFailed { segment } => {
                 segment_creation_failed(host, &mut self.leader_transfers, now, segment);
             }
-            Input::SnapshotWritten { snapshot } => snapshot_written(host, now, snapshot),
-            Input::SnapshotFailed { snapshot } => snapshot_failed(host, now, snapshot),
+            Input::SnapshotChunkWritten { snapshot_id } => {
+                snapshot_chunk_written(host, now, snapshot_id);
+            }
+            Input::SnapshotFailed { snapshot_id } => snapshot_failed(host, now, snapshot_id),
             Input::SnapshotsRemoved { group } => handle_snapshots_removed(host, group),
             Input::AdminGroup { ticket, group, operation } => {
                 self.run_group_operation(now, ticket, group, &operation);
@@ -112,14 +114,14 @@ impl Reactor {
             Input::UsersLoaded { table } => self.users.load_stored(&mut host.core, table),
             Input::UsersWritten { version } => self.users.mark_version_on_disk(version),
             Input::ShardMapWritten { epoch } => self.map_written(now, epoch),
-            Input::MapReceived { epoch, bytes } => {
+            Input::RemovalNotice { epoch, bytes } => {
                 self.shard_master.receive_map(host, &mut self.slot_mover, now, epoch, bytes);
             }
             Input::NodeUp { node, incarnation, is_first_incarnation, core_count } => {
                 self.handle_node_up(now, node, incarnation, is_first_incarnation, core_count);
             }
             Input::NodeDown { node } => self.handle_node_down(now, node),
-            Input::PeerLinkReset { peer } => self.reset_peer(now, peer.node),
+            Input::PeerLinkReset { peer } => self.handle_link_reset(now, peer.node),
             Input::HandOverLeadership => self.leader_transfers.hand_over_all(host, now),
             Input::TrackKeyChanges { enabled } => self.invalidations.set_enabled(host, enabled),
             Input::ClientsPaused { until } => pause_key_removal(host, now, until),
@@ -129,8 +131,8 @@ impl Reactor {
             }
             Input::CapClusterVersion { version_max } => cap_version(host, version_max),
             Input::LeaderZone { nodes } => {
-                if *nodes != *host.core.peers.leader_zone {
-                    nodes.clone_into(&mut host.core.peers.leader_zone);
+                if *nodes != *host.core.peers.leader_zone_nodes {
+                    nodes.clone_into(&mut host.core.peers.leader_zone_nodes);
                     self.leader_transfers.schedule_leader_check(&host.core, now);
                 }
             }
@@ -141,8 +143,8 @@ impl Reactor {
             Input::SetFullMeshNodeLimit { nodes_max } => {
                 host.core.peers.set_full_mesh_limit(nodes_max);
             }
-            Input::WallClockChanged { offset } => {
-                self.clock_timers.set_wall_clock_offset(&mut host.core, now, offset);
+            Input::WallClockChanged { offset_us } => {
+                self.clock_timers.set_wall_clock_offset(&mut host.core, now, offset_us);
             }
             // Commands already accepted from a closed connection are still executed.
             Input::ClientClosed { connection } => handle_client_closed(host, now, None, connection),
@@ -178,7 +180,7 @@ impl Reactor {
             self.process_replicas(now);
         }
         self.members.retire_removed_replicas(&mut self.host, now);
-        free_segments(&mut self.host, now, effects);
+        compact_log(&mut self.host, now, effects);
         self.host.core.persistence.issue_writes(now, effects);
         // Some actions wait for the log to be durable without adding to it. With no write in flight, they can run now.
         let ready = self.host.core.persistence.take_ready_actions();
@@ -213,7 +215,7 @@ impl Reactor {
             let bytes = send.bytes.len() as u64;
             core.peers.large_batches.record_sent_batch(now, bytes, core.config.election_timeout);
         }
-        core.outbox.replies.drain(core.broker.undelivered_batches(now), effects);
+        core.outbox.replies.drain(core.broker.undelivered_script_batches(now), effects);
         effects.core_sends.append(&mut core.cross_core_sends);
         self.admin.drain_into_effects(effects);
         self.shard_master.drain_into_effects(effects);
@@ -228,8 +230,8 @@ impl Reactor {
             return Time(0);
         }
         let deadlines = [
-            self.host.timers.next(),
-            self.host.read_timers.next(),
+            self.host.timers.earliest(),
+            self.host.read_timers.earliest(),
             self.host.core.deadline(),
             self.clock_timers.deadline(),
             self.members.deadline(),
@@ -260,10 +262,11 @@ impl Reactor {
             replica.update_log_clock(now);
             replica.report_applied_index_to_raft(&core, now);
         }
-        core.log_retention.replicas_with_disk_payloads = (0..replicas.len()).collect();
+        core.log_retention.replicas_with_unloaded_payloads = (0..replicas.len()).collect();
         let versions = replicas.iter().map(|replica| replica.machine.cluster_version());
         let in_force = versions.max().unwrap_or_default();
-        core.peers.cluster_versions = PeerVersions { newest: ClusterVersion::NEWEST, in_force };
+        core.peers.cluster_versions =
+            PeerVersions { newest_supported: ClusterVersion::NEWEST, in_force };
         let seed = core.config.seed;
         let mut reactor = Self {
             host: Host::new(core, replicas),
@@ -273,7 +276,7 @@ impl Reactor {
             slot_mover: SlotMover::new(seed),
             backups: Backups::default(),
             cow_image_limiter: CowImageLimiter::default(),
-            first_start: FirstStart::new(now),
+            awaited_nodes_logger: AwaitedNodesLogger::new(now),
             shard_master: ShardMasterService::default(),
             users: AclUserReplicator::default(),
             members: MembershipChecks::new(now),
@@ -312,16 +315,16 @@ impl Reactor {
         self.leader_transfers.transfer_leaderships_if_due(&mut self.host, now);
         self.members.reconcile(&mut self.host, &mut self.slot_mover, now);
         self.shard_master.resend_map(&mut self.host, &mut self.slot_mover, now);
-        self.first_start.log_awaited_nodes(&self.host, now);
+        self.awaited_nodes_logger.log_awaited_nodes(&self.host, now);
     }
 
     /// Proposes the queued client and internal commands to Raft, if the log can be written. While the core is waiting
     /// to collect a larger batch, it starts neither proposals nor read-index rounds.
     fn propose(&mut self, now: Time) {
-        if self.host.core.batcher.update_delay(now) {
+        if self.host.core.batch_timer.poll_is_delaying(now) {
             return;
         }
-        while let Some(i) = self.host.core.batcher.pop_replica_with_delayed_reads() {
+        while let Some(i) = self.host.core.batch_timer.pop_replica_with_delayed_reads() {
             if !is_planted(PlantedBug::BeatForgetsReads) {
                 self.host.schedule_replica(i);
             }
@@ -333,7 +336,7 @@ impl Reactor {
         let accepts =
             self.host.core.persistence.can_write() || self.host.core.persistence.is_full();
         if accepts || self.host.core.disk_stall.is_active() {
-            let mut queued = std::mem::take(&mut self.host.proposal_queue);
+            let mut queued = std::mem::take(&mut self.host.replicas_to_propose);
             queued.retain(|&i| {
                 // Only leaders wait for the disk. Any other replica just redirects its clients to the leader.
                 if !accepts && self.host.replicas[i].is_leader() {
@@ -344,8 +347,8 @@ impl Reactor {
                 self.host.replicas[i].propose(&mut self.host.core, now, wall);
                 self.host.replicas[i].has_queued_proposals()
             });
-            assert!(self.host.proposal_queue.is_empty(), "proposing queues no other replica");
-            self.host.proposal_queue = queued;
+            assert!(self.host.replicas_to_propose.is_empty(), "proposing queues no other replica");
+            self.host.replicas_to_propose = queued;
         }
     }
 
@@ -355,7 +358,7 @@ impl Reactor {
         let mut touched = std::mem::take(&mut self.host.replicas_to_process);
         let mut needs_check = false;
         // With a lease, reads need no read-index round, so they are not delayed for batching.
-        let reads_wait = self.host.core.batcher.hold_requests_until().is_some()
+        let reads_wait = self.host.core.batch_timer.hold_requests_until().is_some()
             && self.host.core.config.lease.is_none();
         for &i in &touched {
             let replica = &mut self.host.replicas[i];
@@ -365,11 +368,11 @@ impl Reactor {
             }
             replica.process_output(&mut self.host.core, now);
             if reads_wait && replica.requests.reads.due_round_id().is_some() {
-                self.host.core.batcher.delay_replica_reads(i);
+                self.host.core.batch_timer.delay_replica_reads(i);
             }
             needs_check |= replica.needs_leader_check(&self.host.core);
-            if replica.raft.deadline() < replica.timer {
-                self.host.timers.remove(replica.timer, i);
+            if replica.raft.deadline() < replica.raft_deadline {
+                self.host.timers.remove(replica.raft_deadline, i);
                 self.host.rearm_timer(i);
             }
             self.host.rearm_read_timer(i);

@@ -20,7 +20,7 @@ use crate::state::catching_up::ReplayProgress;
 use crate::state::clients::locality::SlotLocalityStats;
 use crate::state::movement::state::to_slot_ranges;
 use crate::state::skipping::{CommandSkipList, LoggedCommandId};
-use crate::status::readiness::needed_replicas;
+use crate::status::readiness::readiness_replicas;
 use crate::status::usage::CoreUsage;
 use crate::status::{CoreMemoryStats, CoreStatus, GroupStatus, ReplicaView};
 use crate::storage::size_limit;
@@ -50,7 +50,7 @@ impl Reactor {
     /// Tells the reactor how long its thread waits for a CPU per event-loop turn. If CPUs are contended, it may delay
     /// small requests a few milliseconds to batch them. Optional; if used, call it a few times a second.
     pub fn record_cpu_wait(&mut self, wait: Micros) {
-        self.host.core.batcher.set_cpu_wait(wait);
+        self.host.core.batch_timer.set_cpu_wait(wait);
     }
 
     /// Returns how many replicas cache data for a later read: a large reply, or a script's copies of keys.
@@ -113,7 +113,7 @@ impl Reactor {
             log_segment_wait_ms: waits.total_wait_time.0 / 1_000,
             log_segment_wait_max_ms: waits.longest_finished_wait.0 / 1_000,
             log_reads: self.host.core.log_retention.log_read_queue.started_read_count,
-            log_segments: self.host.core.persistence.log().live_segments() as u64,
+            log_segments: self.host.core.persistence.log().live_segment_count() as u64,
             log_size_bytes: self.host.core.persistence.log().live_bytes(),
             entries_in_memory_bytes: self.host.core.usage.log_entry_bytes,
             under_way_bytes: self.host.in_flight_bytes(),
@@ -130,12 +130,12 @@ impl Reactor {
 
     /// Why groups keep the node with these `cores` from being ready, as `/readyz` says it. For tests
     /// and simulators. Core 0 comes first.
-    pub fn unready_groups(cores: &[&Self]) -> Vec<String> {
+    pub fn unready_reasons(cores: &[&Self]) -> Vec<String> {
         let Some(core) = cores.first().map(|it| &it.host.core) else { return Vec::new() };
         let replicas: Vec<_> =
             cores.iter().flat_map(|it| it.local_replica_statuses(false)).collect();
         let is_up = |node| core.is_reachable(node);
-        let needed = needed_replicas(&core.map, replicas.iter().collect(), &is_up);
+        let needed = readiness_replicas(&core.map, replicas.iter().collect(), &is_up);
         needed.into_iter().filter_map(GroupStatus::unready_reason).collect()
     }
 
@@ -178,7 +178,7 @@ impl Reactor {
             reserved_bytes: core.usage.reserved_bytes,
             cow_image_bytes: core.memory.cow_image_bytes,
             incoming_snapshot_bytes: core.usage.incoming_snapshot_bytes,
-            overcommit_bytes_max: core.config.overcommit_bytes_max(),
+            overcommit_bytes_max: core.config.overcommitted_memory_max(),
         }
     }
 
@@ -197,7 +197,7 @@ impl Reactor {
 
     fn local_replica_statuses(&self, with_hash: bool) -> Vec<GroupStatus> {
         let here = self.host.replicas.iter().filter(|replica| replica.is_hosted());
-        let evictable = self.host.core.memory.pressure.evictable_keys();
+        let evictable = self.host.core.memory.pressure.evictable_key_kind();
         let mut statuses: Vec<_> =
             here.map(|replica| replica.status(with_hash, evictable)).collect();
         for lane in statuses.iter_mut().flat_map(|status| &mut status.lanes) {
@@ -236,17 +236,17 @@ impl Reactor {
 
     /// Returns when a delayed log write is due. Unlike the rest of [`Self::deadline`], this needs a precise timer.
     pub fn log_write_deadline(&self) -> Option<Time> {
-        self.host.core.persistence.write_due()
+        self.host.core.persistence.delayed_write_deadline()
     }
 
     /// Returns when more followers must be asked to confirm a pending read. This needs a precise timer.
-    pub fn read_deadline(&self) -> Option<Time> {
-        self.host.read_timers.next()
+    pub fn read_fan_out_deadline(&self) -> Option<Time> {
+        self.host.read_timers.earliest()
     }
 
     /// Returns when the requests delayed for batching are released. This needs a precise timer.
     pub const fn batch_deadline(&self) -> Option<Time> {
-        self.host.core.batcher.hold_requests_until()
+        self.host.core.batch_timer.hold_requests_until()
     }
 
     /// Returns the epoch of this core's current shard map.
@@ -275,7 +275,7 @@ impl Reactor {
     pub fn has_no_pending_requests(&self) -> bool {
         self.host.core.outbox.replies.is_empty()
             && self.host.merge_queues.is_quiescent()
-            && self.host.replicas.iter().all(Replica::is_quiescent)
+            && self.host.replicas.iter().all(Replica::has_no_requests)
     }
 
     /// Asserts the invariants that must hold after every event-loop turn. For tests and simulators.

@@ -13,7 +13,7 @@ impl Replica {
     /// Processes Raft's output. Log records are only staged, since `Persistence` writes those of all groups together.
     pub(crate) fn process_output(&mut self, core: &mut Core, now: Time) {
         self.update_log_clock(now);
-        self.accept_forwarded(core, now);
+        self.propose_forwarded(core, now);
         if is_planted(PlantedBug::StepDownSettles) && !self.is_leader() {
             self.refuse_pending_proposals(core, Outcome::NotLeader);
         }
@@ -22,7 +22,7 @@ impl Replica {
         self.was_apply_deferred = !self.was_apply_deferred && self.defers_applying();
         let stager = self.staging_role(core, now);
         core.persistence.stage(self.group, &mut self.raft_output, stager);
-        self.record_noticed_loss(core);
+        self.persist_noticed_loss(core);
         let mut messages = std::mem::take(&mut self.raft_output.messages);
         for message in messages.drain(..) {
             self.send(core, now, &message);
@@ -72,7 +72,7 @@ impl Replica {
     }
 
     /// Proposes the entries that other nodes' replicas have forwarded to this one.
-    fn accept_forwarded(&mut self, core: &Core, now: Time) {
+    fn propose_forwarded(&mut self, core: &Core, now: Time) {
         for forwarded in std::mem::take(&mut self.raft_output.forwarded) {
             let time = self.log_time(core, now);
             self.raft.accept(now, time, forwarded, &mut self.raft_output);

@@ -60,7 +60,7 @@ impl AclUserReplicator {
         decisions: &[MasterDecision],
     ) {
         let (replica, held) = (&host.replicas[i], self.user_table.version);
-        self.table_needs_sync |= !self.has_quorum;
+        self.table_needs_sync |= !self.has_report_quorum;
         let applied = replica.applied_index();
         if let Some(table) = replica.shard_master.users().filter(|it| it.version > held).cloned() {
             self.install_user_table_if_newer(&mut host.core, &table);
@@ -84,7 +84,7 @@ impl AclUserReplicator {
         }
     }
 
-    pub(super) fn answer_propagated(
+    pub(super) fn answer_synced_changes(
         &mut self,
         core: &mut Core,
         admin: &mut AdminRequests,
@@ -102,9 +102,9 @@ impl AclUserReplicator {
     fn is_synced(&self, core: &Core, change: &PendingChange, now: Time) -> bool {
         let PendingChange { table_version, applied_at, .. } = *change;
         let versions = |node| self.table_versions_of(core, node);
-        let enforces = |node| versions(node).is_some_and(|it| it.applied >= table_version);
+        let enforces = |node| versions(node).is_some_and(|it| it.enforced >= table_version);
         let has_stored =
-            |node| versions(node).is_some_and(|it| it.applied.min(it.on_disk) >= table_version);
+            |node| versions(node).is_some_and(|it| it.enforced.min(it.on_disk) >= table_version);
         let mut reached = core.peers.up_nodes().into_iter().chain([core.config.node]);
         (now >= applied_at + ALL_NODES_ACK_TIMEOUT || reached.all(enforces))
             && self.required_quorums(core).all(|it| is_majority(it, has_stored))

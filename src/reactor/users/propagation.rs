@@ -59,7 +59,7 @@ impl AclUserReplicator {
     pub(crate) fn receive(&mut self, core: &mut Core, from: NodeId, message: &UsersMessage<'_>) {
         let &UsersMessage { held, applied, stored, asks, table } = message;
         let node = self.versions_by_node.entry(from).or_default();
-        (node.applied, node.on_disk) = (node.applied.max(applied), node.on_disk.max(stored));
+        (node.enforced, node.on_disk) = (node.enforced.max(applied), node.on_disk.max(stored));
         self.schedule_sync();
         if !table.is_empty() {
             let table = UserTable { version: held, bytes: table.to_vec() };
@@ -75,7 +75,7 @@ impl AclUserReplicator {
         match update {
             UsersUpdate::NewestUserTable(table) => self.install_user_table_if_newer(core, &table),
             UsersUpdate::QuorumStatus(has_quorum, seen_version) => {
-                (self.has_quorum, self.highest_seen_version) =
+                (self.has_report_quorum, self.highest_seen_version) =
                     (has_quorum, self.highest_seen_version.max(seen_version));
             }
             UsersUpdate::VersionAppliedByCore(version) => {
@@ -96,7 +96,10 @@ impl AclUserReplicator {
         core.peers.users_version = table.version;
         let settings = ClusterSettings::in_table(&table.bytes);
         core.apply_memory_settings(&settings);
-        core.broker.configure(KeyspaceEventsConfig::from_settings(table.version, &settings));
+        core.broker.configure_keyspace_events(KeyspaceEventsConfig::from_settings(
+            table.version,
+            &settings,
+        ));
         if core.config.core == CoreId(0) {
             broadcast_to_cores(core, &UsersUpdate::NewestUserTable(table.clone()));
         } else {
@@ -129,7 +132,7 @@ impl AclUserReplicator {
         if host.core.config.core == CoreId(0) {
             self.update_has_quorum(host);
             self.store_and_announce(&mut host.core, effects);
-            self.answer_propagated(&mut host.core, admin, now);
+            self.answer_synced_changes(&mut host.core, admin, now);
             self.query_node_versions(&mut host.core, now, is_due);
         }
         let state = (self.user_table.version, self.table_freshness());
@@ -143,7 +146,7 @@ impl AclUserReplicator {
         let has_quorum = user_table_quorums(&host.core).any(|it| is_majority(it, has_reported))
             && !self.awaits_replay(host)
             || is_planted(PlantedBug::UsersTrustedAlone);
-        let has_changed = std::mem::replace(&mut self.has_quorum, has_quorum) != has_quorum;
+        let has_changed = std::mem::replace(&mut self.has_report_quorum, has_quorum) != has_quorum;
         if has_changed || self.highest_seen_version > self.user_table.version {
             let update = UsersUpdate::QuorumStatus(has_quorum, self.highest_seen_version);
             broadcast_to_cores(&mut host.core, &update);
@@ -181,8 +184,8 @@ impl AclUserReplicator {
         let mut nodes = core.peers.broadcast_targets();
         nodes.retain(|node| match self.versions_by_node.get(node) {
             _ if self.highest_seen_version > self.user_table.version => true,
-            Some(progress) => progress.applied.min(progress.on_disk) < awaited,
-            None => !self.has_quorum || awaited > 0,
+            Some(progress) => progress.enforced.min(progress.on_disk) < awaited,
+            None => !self.has_report_quorum || awaited > 0,
         });
         let waits = !nodes.is_empty() || awaited > 0;
         self.next_query_at = waits
@@ -201,7 +204,7 @@ impl AclUserReplicator {
     }
 
     fn send_table_versions(&self, core: &mut Core, to: NodeId, asks: bool, with_table: bool) {
-        let TableVersions { received: held, applied, on_disk: stored } =
+        let TableVersions { received: held, enforced: applied, on_disk: stored } =
             self.local_table_versions(core.config.core_count);
         let table = if with_table { &self.user_table.bytes[..] } else { &[] };
         let body = PeerBody::Users(UsersMessage { held, applied, stored, asks, table });

@@ -15,7 +15,7 @@ pub(crate) struct AclUserReplicator {
     pub(super) highest_seen_version: u64,
     /// Whether enough nodes are up and have reported their version of the ACL user table: a majority of the meta group
     /// (0), or of any group that owns slots. Core 0 decides this.
-    pub(super) has_quorum: bool,
+    pub(super) has_report_quorum: bool,
     /// The user table's version, and how current it is known to be, as last reported in `Effects::user_table`.
     pub(super) published_version: Option<(u64, Freshness)>,
     /// Whether the user table may need to be stored, announced or fetched.
@@ -51,7 +51,7 @@ pub(super) struct TableVersions {
     /// The user table version that the node's core 0 has received.
     pub(super) received: u64,
     /// The user table version that all cores of the node enforce.
-    pub(super) applied: u64,
+    pub(super) enforced: u64,
     pub(super) on_disk: u64,
 }
 
@@ -87,7 +87,7 @@ impl AclUserReplicator {
     }
 
     pub(super) const fn table_freshness(&self) -> Freshness {
-        match self.has_quorum {
+        match self.has_report_quorum {
             _ if self.highest_seen_version > self.user_table.version => Freshness::Outdated,
             true => Freshness::Current,
             false => Freshness::Unconfirmed,
@@ -98,7 +98,7 @@ impl AclUserReplicator {
         let received = self.user_table.version;
         let others =
             (1..smp).map(|core| self.version_by_core.get(&CoreId(core)).copied().unwrap_or(0));
-        let applied = others.fold(received, u64::min);
-        TableVersions { received, applied, on_disk: self.version_on_disk }
+        let enforced = others.fold(received, u64::min);
+        TableVersions { received, enforced, on_disk: self.version_on_disk }
     }
 }

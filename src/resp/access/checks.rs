@@ -188,7 +188,7 @@ pub(crate) fn audit_command(state: &Connection, command: &'static Command, args:
         _ => command.has(Flags::ADMIN) && !command.has(Flags::UNAUDITED),
     };
     if is_logged {
-        let outcome = if state.replies.error_code.is_some() { "refused" } else { "accepted" };
+        let outcome = if state.replies.last_error_code.is_some() { "refused" } else { "accepted" };
         let line = RedactedCommandArgs::new(command.id, args).arguments().join(&b' ');
         sunstar_acl::audit(&state.audit_identity(), &line.escape_ascii().to_string(), outcome);
     }

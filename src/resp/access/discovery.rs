@@ -8,12 +8,12 @@ use sunstar_commands::{Command, Id};
 
 use crate::connection::Connection;
 use crate::context::Context;
-use crate::node::{NO_PASSWORD_SETTING, SentinelEvent};
+use crate::node::{SentinelEvent, WITHOUT_PASSWORD_SETTING};
 use crate::protocol::Args;
 
 /// The limits for an unauthenticated connection: its number of subscriptions, and the length of each name.
-const SUBSCRIPTIONS_MAX: usize = 32;
-const CHANNEL_NAME_MAX: usize = 64;
+const ANONYMOUS_SUBSCRIPTIONS_MAX: usize = 32;
+const ANONYMOUS_CHANNEL_NAME_MAX: usize = 64;
 
 /// Whether a command needs no permission, because it only serves to find the master.
 pub(super) fn is_discovery_command(
@@ -35,13 +35,14 @@ pub(super) fn is_discovery_command(
         }),
         _ => false,
     };
-    is_open && cx.is_setting_enabled(NO_PASSWORD_SETTING)
+    is_open && cx.is_setting_enabled(WITHOUT_PASSWORD_SETTING)
 }
 
 /// Whether a client may subscribe without logging in. One channel must be a Sentinel's, so that an ordinary subscriber
 /// that lacks its password gets an error.
 fn may_subscribe(state: &Connection, args: Args<'_>, is_event: impl Fn(&[u8]) -> bool) -> bool {
-    state.subscription_counts().iter().sum::<usize>() + args.len() - 1 <= SUBSCRIPTIONS_MAX
-        && args.iter_from(1).all(|name| name.len() <= CHANNEL_NAME_MAX)
+    state.subscription_counts().iter().sum::<usize>() + args.len() - 1
+        <= ANONYMOUS_SUBSCRIPTIONS_MAX
+        && args.iter_from(1).all(|name| name.len() <= ANONYMOUS_CHANNEL_NAME_MAX)
         && args.iter_from(1).any(is_event)
 }

@@ -10,5 +10,5 @@ mod permissions;
 
 pub(crate) use checks::{AccessControl, audit_command};
 pub use native::{FrameDecision, NativeClient};
-pub use permissions::acl_lookup;
+pub use permissions::has_subcommands;
 pub(crate) use permissions::{authorize, recheck_calls};

@@ -30,7 +30,7 @@ pub struct NativeClient {
     login: Login,
     address: SocketAddr,
     /// The cipher that hides the real session IDs from a restricted user.
-    cipher: Option<SessionCipher>,
+    session_id_cipher: Option<SessionCipher>,
     /// Whether this core's ACL users were current when the client's login was last revalidated.
     users_freshness: Freshness,
 }
@@ -49,8 +49,9 @@ pub enum FrameDecision {
 impl NativeClient {
     /// Creates the state of a client that `acl` has authenticated.
     pub fn new(acl: &Acl, login: Login, address: SocketAddr) -> Self {
-        let cipher = (!login.is_unrestricted()).then(|| acl.session_cipher(login.user()));
-        Self { login, address, cipher, users_freshness: acl.users_freshness() }
+        let session_id_cipher =
+            (!login.is_unrestricted()).then(|| acl.session_cipher(login.user()));
+        Self { login, address, session_id_cipher, users_freshness: acl.users_freshness() }
     }
 
     /// Returns this client with updated permissions after an ACL change, or `None` if it must be disconnected.
@@ -61,7 +62,7 @@ impl NativeClient {
     /// Whether [`authorize`](Self::authorize) would pass every frame.
     #[inline]
     pub fn needs_no_check(&self) -> bool {
-        self.cipher.is_none() && self.users_freshness == Freshness::Current
+        self.session_id_cipher.is_none() && self.users_freshness == Freshness::Current
     }
 
     /// Checks a frame against the client's permissions.
@@ -95,7 +96,7 @@ impl NativeClient {
 
     /// Encrypts the session IDs in the reactor's replies if the user is restricted.
     pub fn encrypt_session_ids(&self, mut replies: Vec<u8>) -> Vec<u8> {
-        let Some(cipher) = &self.cipher else { return replies };
+        let Some(cipher) = &self.session_id_cipher else { return replies };
         let frames = AlignedBuf::copy_of(&replies);
         replies.clear();
         for frame in trusted_frames(&frames) {
@@ -119,7 +120,7 @@ impl NativeClient {
             self.log_denial(acl, AclViolation::denied_command(b"backup"), now);
             Outcome::Denied
         };
-        reject_frame(backup.request, backup.group, outcome, ReplyBuilder::new())
+        reject_frame(backup.request_id, backup.group, outcome, ReplyBuilder::new())
     }
 
     fn log_denial(&self, acl: &mut Acl, denial: AclViolation, now: Time) {
@@ -135,7 +136,7 @@ impl NativeClient {
         now: Time,
     ) -> Option<ReplyBuilder> {
         let user = Some(self.login.user()).filter(|_| !self.login.is_unrestricted())?;
-        let owner = upload_owner_id(self.cipher.as_ref()?);
+        let owner = upload_owner_id(self.session_id_cipher.as_ref()?);
         let check = |operation: &Operation<'_>| check_operation(user, owner, operation);
         let denial = operations.clone().find_map(|operation| check(&operation).err())?;
         self.log_denial(acl, denial, now);
@@ -150,7 +151,7 @@ impl NativeClient {
     /// Rewrites the request of a user with ACL restrictions: decrypts the session ID, and tags commands that are
     /// uploaded in chunks with the user's owner ID.
     fn rewrite_request(&self, request: Request<'_>) -> Result<FrameDecision, WireError> {
-        let Some(cipher) = &self.cipher else { return Ok(FrameDecision::Allowed) };
+        let Some(cipher) = &self.session_id_cipher else { return Ok(FrameDecision::Allowed) };
         let (mut frame, user, owner) = (Vec::new(), self.login.user(), upload_owner_id(cipher));
         match request {
             Request::Write(batch) => {

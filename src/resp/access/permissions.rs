@@ -31,11 +31,11 @@ pub(crate) struct AclViolation {
     /// No rule denies the command: the check took too long, and was given up.
     is_check_too_slow: bool,
     /// The error to reply with, if a pattern of `SORT` was denied.
-    pattern_error: Option<String>,
+    sort_error: Option<String>,
 }
 
 /// Looks up a command name in an ACL rule. Returns whether it has subcommands, or `None` if it is unknown.
-pub fn acl_lookup(name: &[u8]) -> Option<bool> {
+pub fn has_subcommands(name: &[u8]) -> Option<bool> {
     if let Some(command) = Command::by_full_name(name) {
         return Some(command.is_container());
     }
@@ -66,7 +66,7 @@ pub(crate) fn authorize(
         .map_err(|denial| match denial {
             Denial::Command => AclViolation::denied_command(command.name.as_bytes()),
             Denial::Unmet(_, need @ Need::AllKeys(pattern)) => AclViolation {
-                pattern_error: Some(sort_pattern_error(args, pattern)),
+                sort_error: Some(sort_pattern_error(args, pattern)),
                 ..AclViolation::from_missing_permission(need)
             },
             Denial::Unmet(_, need) => AclViolation::from_missing_permission(need),
@@ -112,12 +112,12 @@ pub(crate) fn recheck_calls<'a>(
     let present = LazyCell::new(|| encode_permissions(user));
     calls.into_iter().try_for_each(|args| {
         let args = unscoped(&args);
-        match Command::by_name(args[0]).map(|it| it.id) {
+        match Command::by_call_name(args[0]).map(|it| it.id) {
             Some(Id::CALL_RUN | Id::CALL_RUN_RO) if args[2] == *present => Ok(()),
             Some(Id::CALL_RUN | Id::CALL_RUN_RO) => Err(AclViolation::denied_command(b"eval")),
             Some(Id::CALL_KEYSPACE) => {
-                let command =
-                    Command::named(args[1]).ok_or_else(|| AclViolation::denied_command(args[1]))?;
+                let command = Command::for_client(args[1])
+                    .ok_or_else(|| AclViolation::denied_command(args[1]))?;
                 authorize(user, command, &args[1..])
             }
             _ => check_call(user, args),
@@ -189,7 +189,7 @@ impl AclViolation {
     }
 
     fn new(reason: DenialReason, object: &[u8]) -> Self {
-        Self { reason, denied_name: object.to_vec(), is_check_too_slow: false, pattern_error: None }
+        Self { reason, denied_name: object.to_vec(), is_check_too_slow: false, sort_error: None }
     }
 
     /// The reason for the refusal, as `ACL DRYRUN` gives it.
@@ -206,7 +206,7 @@ impl AclViolation {
     /// The error that the client gets.
     pub(super) fn error(&self, user: &User) -> String {
         match self.reason {
-            _ if let Some(error) = &self.pattern_error => error.clone(),
+            _ if let Some(error) = &self.sort_error => error.clone(),
             DenialReason::Key | DenialReason::Channel if !self.is_check_too_slow => {
                 format!("NOPERM No permissions to access a {}", self.reason.name())
             }

@@ -73,7 +73,7 @@ impl PoppedElementDelivery {
     fn send_push_back_request(&mut self, cx: &mut Context, it: PopPushBack) {
         let wait = &it.reply.wait;
         let block_call = |name| (wait.slot, Rope::from(wait.encode_block_subcommand(name)));
-        let (slot, call) = match (it.step, it.calls.last()) {
+        let (slot, call) = match (it.step, it.push_calls.last()) {
             (PushBackStep::UndoPop, Some((slot, push))) => {
                 let mut call = Rope::from(call_of(["BLOCK", "PUSH", &wait.id]));
                 call.append(push);
@@ -86,7 +86,7 @@ impl PoppedElementDelivery {
         // Submitting fails only if the keys nearly fill a request. The group then rejected the blocking command too, so
         // there is nothing to push back.
         let Ok(ticket) = cx.submit_call(slot, call, false) else { return };
-        cx.put_in_flight(ticket, it.pending);
+        cx.put_in_flight(ticket, it.blocking_command);
         self.push_backs_in_flight.insert(ticket, it);
     }
 }

@@ -33,10 +33,10 @@ impl PoppedElementDelivery {
 pub(crate) struct PopPushBack {
     pub(super) reply: PopReply,
     /// The blocking command that the elements were popped for.
-    pub(super) pending: Pending,
+    pub(super) blocking_command: Pending,
     pub(super) step: PushBackStep,
     /// The commands that push the popped elements back into their keys, in reverse order.
-    pub(super) calls: Vec<(Slot, Rope)>,
+    pub(super) push_calls: Vec<(Slot, Rope)>,
     pub(super) started_at: Time,
 }
 
@@ -58,8 +58,14 @@ pub(crate) enum PushBackAction {
 }
 
 impl PopPushBack {
-    pub(super) const fn new(reply: PopReply, pending: Pending, started_at: Time) -> Self {
-        Self { reply, pending, step: PushBackStep::PopInFlight, calls: Vec::new(), started_at }
+    pub(super) const fn new(reply: PopReply, blocking_command: Pending, started_at: Time) -> Self {
+        Self {
+            reply,
+            blocking_command,
+            step: PushBackStep::PopInFlight,
+            push_calls: Vec::new(),
+            started_at,
+        }
     }
 
     /// Chooses the first request for pushing the popped elements back, and returns whether any is needed.
@@ -69,9 +75,9 @@ impl PopPushBack {
         } else if self.reply.is_stored_in_group {
             self.step = PushBackStep::ReturnElements;
         } else {
-            (self.step, self.calls) = (PushBackStep::UndoPop, self.reply.push_back_calls());
+            (self.step, self.push_calls) = (PushBackStep::UndoPop, self.reply.push_back_calls());
         }
-        self.reply.is_stored_in_group || !self.calls.is_empty()
+        self.reply.is_stored_in_group || !self.push_calls.is_empty()
     }
 
     pub(super) fn handle_outcome(&mut self, progress: WaitOutcome) -> PushBackAction {
@@ -97,8 +103,8 @@ impl PopPushBack {
             (_, WaitOutcome::Rejected(_)) => return Retry,
             (step, _) if is_full && step != PopInFlight => return Retry,
             (UndoPop | PushWithoutWaitId, WaitOutcome::Replied { .. }) if !is_error => {
-                self.calls.pop();
-                return if self.calls.is_empty() { Done } else { SendNextRequest };
+                self.push_calls.pop();
+                return if self.push_calls.is_empty() { Done } else { SendNextRequest };
             }
             (UndoPop | PushWithoutWaitId, _) | (_, WaitOutcome::UnknownOutcome) => return Failed,
             (_, WaitOutcome::Replied { reply, is_stored_in_group }) => {

@@ -67,17 +67,17 @@ fn begin_wait(
     command: &'static Command,
     wait: SingleGroupWait,
     allows_cross_group_wait: bool,
-    key_queue_join_request: Option<Vec<u8>>,
+    shared_pop_request: Option<Vec<u8>>,
 ) -> Verdict {
     let cancel_reason = cx.is_stopping.then_some(CancelReason::Stopping);
     let mut blocked = BlockedCommand {
         wait,
         request_ticket: 0,
-        has_waited: false,
+        has_blocked: false,
         oom_rejections: 0,
         cancel_reason,
         allows_cross_group_wait,
-        key_queue_join_request,
+        shared_pop_request,
     };
     if let Err(error) = submit_blocking_request(cx, &mut blocked, state.input.has_ended) {
         return cx.reject(state, command, &format!("ERR {error}"));
@@ -137,7 +137,7 @@ impl PoppedElementDelivery {
             cx.connections.take_out(pending.connection).expect("it has a command in flight");
         let mut blocked = state.blocking.single_group.take().expect("the step is its own");
         cx.calls.client.hurry(blocked.request_ticket as u64, false);
-        if blocked.record_outcome(&progress) && !(state.input.has_ended && blocked.has_waited) {
+        if blocked.record_outcome(&progress) && !(state.input.has_ended && blocked.has_blocked) {
             submit_blocking_request(cx, &mut blocked, state.input.has_ended)
                 .expect("a call of this size was accepted before");
             cx.put_in_flight(blocked.request_ticket, pending);
@@ -153,7 +153,7 @@ impl PoppedElementDelivery {
         if let Replied { ref reply, is_stored_in_group } = progress
             && let Some(request) = blocked.command_for_cross_group_wait(reply)
         {
-            restart_wait(&mut state, &pending, &request, blocked.has_waited);
+            rerun_blocked(&mut state, &pending, &request, blocked.has_blocked);
             let popped = PopReply { wait: blocked.wait, reply: reply.clone(), is_stored_in_group };
             release_stored_pop_reply(cx, &popped);
             return resume_connection(cx, tracker, state);
@@ -162,7 +162,7 @@ impl PoppedElementDelivery {
         let is_immediate =
             matches!(progress, Replied { is_stored_in_group: false, .. } | Rejected(_));
         let elapsed =
-            cx.now.since(if is_immediate && !blocked.has_waited { pending.start } else { cx.now });
+            cx.now.since(if is_immediate && !blocked.has_blocked { pending.start } else { cx.now });
         state.client.last_active = cx.now;
         self.answer_blocked(cx, &mut state, pending, *blocked, progress);
         if state.prefetched_data.is_none() {
@@ -201,7 +201,7 @@ impl PoppedElementDelivery {
         cx: &mut Context,
         state: &mut Connection,
         pending: Pending,
-        BlockedCommand { wait, has_waited, cancel_reason, .. }: BlockedCommand,
+        BlockedCommand { wait, has_blocked, cancel_reason, .. }: BlockedCommand,
         progress: WaitOutcome,
     ) {
         use WaitOutcome::{Rejected, Replied, UnknownOutcome, WaiterUnknownToGroup, Waiting};
@@ -211,17 +211,17 @@ impl PoppedElementDelivery {
                 (popped.reply, popped.is_stored_in_group) = (reply, is_stored_in_group);
                 return self.reply_to_blocked(cx, state, pending, popped);
             }
-            Rejected(rejection) if !has_waited && !rejection.is_outage() => {
+            Rejected(rejection) if !has_blocked && !rejection.is_outage() => {
                 Some(Failure::Rejected(rejection).to_string())
             }
-            Rejected(_) if has_waited => {
+            Rejected(_) if has_blocked => {
                 return self.disconnect_blocked_client(cx, state, pending, popped);
             }
             Waiting | UnknownOutcome | WaiterUnknownToGroup => {
                 return self.disconnect_blocked_client(cx, state, pending, popped);
             }
             _ if matches!(cancel_reason, Some(CancelReason::Stopping) | None) => cx
-                .redirect(state, popped.wait.slot, AccessMode::Write)
+                .moved_error(state, popped.wait.slot, AccessMode::Write)
                 .or_else(|| Some(SHUTDOWN_ERROR.to_owned())),
             _ => cancel_reason.and_then(CancelReason::error).map(str::to_owned),
         };
@@ -274,7 +274,7 @@ impl PoppedElementDelivery {
     }
 
     /// Ends a client's wait because its input has ended. A command that has only just begun may still find an element.
-    pub(crate) fn end_wait(&mut self, cx: &mut Context, connection: ConnectionId) {
+    pub(crate) fn end_wait_on_eof(&mut self, cx: &mut Context, connection: ConnectionId) {
         let Some(state) = cx.connections.get(connection) else { return };
         let Some(blocked) = &state.blocking.single_group else { return };
         let (ticket, awaits_element) = (blocked.request_ticket, state.awaits_element());
@@ -297,18 +297,18 @@ impl PoppedElementDelivery {
     fn detach_wait(&mut self, cx: &mut Context, connection: ConnectionId, is_withdrawn: bool) {
         let end = cx.wall_time();
         let state = cx.connections.get_mut(connection).expect("found by the caller");
-        let BlockedCommand { wait, request_ticket, has_waited, .. } =
+        let BlockedCommand { wait, request_ticket, has_blocked, .. } =
             *state.blocking.single_group.take().expect("it waits");
-        let pending = cx.calls.pending[request_ticket].expect("it has a step");
+        let pending = cx.calls.pending_by_ticket[request_ticket].expect("it has a step");
         state.complete(pending.reply_position, true, |_| {});
         state.is_closing = true;
         let timing = Timing { end, elapsed: Micros(0) };
         cx.stats.record_completed(state, pending.reply_position, pending.command, timing);
         cx.outbox.connections_to_flush.push(connection);
-        let is_stored_in_group = has_waited || is_withdrawn;
+        let is_stored_in_group = has_blocked || is_withdrawn;
         let popped = PopReply { wait, reply: Vec::new().into(), is_stored_in_group };
         if is_withdrawn {
-            cx.calls.pending[request_ticket] = None;
+            cx.calls.pending_by_ticket[request_ticket] = None;
             cx.calls.free_tickets.push(request_ticket);
             self.push_back_popped(cx, popped, pending);
         } else {
@@ -323,7 +323,7 @@ impl PoppedElementDelivery {
     pub(crate) fn abandon_overdue_waits(&mut self, cx: &mut Context) {
         let is_overdue = |state: &&Connection| {
             let Some(blocked) = &state.blocking.single_group else { return false };
-            let pending = cx.calls.pending[blocked.request_ticket];
+            let pending = cx.calls.pending_by_ticket[blocked.request_ticket];
             let waited = cx.now.since(pending.map_or(cx.now, |it| it.start));
             let overtime = Micros(waited.0.saturating_sub(OUTAGE_WAIT_MAX.0));
             state.input.has_ended && waited > cx.settings.command_timeout
@@ -346,12 +346,12 @@ impl PoppedElementDelivery {
 }
 
 /// Re-executes a blocking command whose keys have moved to different groups. It keeps its timeout.
-fn restart_wait(state: &mut Connection, pending: &Pending, request: &[u8], has_waited: bool) {
+fn rerun_blocked(state: &mut Connection, pending: &Pending, request: &[u8], has_blocked: bool) {
     state.complete(pending.reply_position, true, |_| {});
     state.input.put_back(request);
     state.prefetched_data = Some(Box::default());
     let wait =
-        CrossGroupWait { started_at: pending.start, has_waited, ..CrossGroupWait::default() };
+        CrossGroupWait { started_at: pending.start, has_blocked, ..CrossGroupWait::default() };
     state.blocking.cross_group = Some(Box::new(wait));
     if pending.no_reply && state.replies.client_reply_mode == ReplyMode::On {
         state.replies.client_reply_mode = ReplyMode::Skip;

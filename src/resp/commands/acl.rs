@@ -13,9 +13,9 @@ use crate::gateway::Gateway;
 use crate::protocol::{Args, Handled, Verdict, WriteFields, wrong_arity};
 
 /// The default number of bits of `ACL GENPASS`.
-const PASSWORD_BITS: i64 = 256;
+const GENPASS_DEFAULT_BITS: i64 = 256;
 
-const PASSWORD_BITS_MAX: usize = 4_096;
+const GENPASS_BITS_MAX: usize = 4_096;
 
 const INVALID_BITS_ERROR: &str = "ERR ACL GENPASS argument must be the number of bits for the output password, a positive \
     number up to 4096";
@@ -74,7 +74,7 @@ fn describe_selector(selector: &Selector, writer: &mut Writer<'_>) {
 }
 
 pub(super) fn categories(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    args.check_max_count(3)?;
+    args.check_max_args(3)?;
     let Some(name) = args.get(2) else {
         return Ok(state.reply(|writer| writer.texts(Categories::all().names())));
     };
@@ -99,9 +99,9 @@ pub(super) fn dry_run(gateway: &mut Gateway, state: &mut Connection, args: Args<
 }
 
 pub(super) fn genpass(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    args.check_max_count(3)?;
-    let bits = if args.len() == 3 { args.integer(2)? } else { PASSWORD_BITS };
-    let bits = usize::try_from(bits).ok().filter(|bits| (1..=PASSWORD_BITS_MAX).contains(bits));
+    args.check_max_args(3)?;
+    let bits = if args.len() == 3 { args.integer(2)? } else { GENPASS_DEFAULT_BITS };
+    let bits = usize::try_from(bits).ok().filter(|bits| (1..=GENPASS_BITS_MAX).contains(bits));
     let digits = bits.ok_or(INVALID_BITS_ERROR)?.div_ceil(4);
     let mut secret = vec![0; digits.div_ceil(2)];
     (gateway.cx.settings.secure_random)(&mut secret);

@@ -16,9 +16,9 @@ use crate::protocol::{Args, Handled, WriteFields};
 const DEFAULT_COUNT: i64 = 10;
 
 pub(super) fn log(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    args.check_max_count(3)?;
+    args.check_max_args(3)?;
     if args.is_word(2, "reset") {
-        return Ok(gateway.broadcast(state, CoreQuery::ResetAclLog));
+        return Ok(gateway.run_on_cores(state, CoreQuery::ResetAclLog));
     }
     let count = if args.len() == 3 { args.integer(2)? } else { DEFAULT_COUNT };
     Ok(gateway.query_all_cores(state, CoreQuery::AclLog, move |cx, parts, writer| {
@@ -47,7 +47,7 @@ fn describe_denial(cx: &Context, entry: &LogEntry, writer: &mut Writer<'_>) {
     writer.text_field("username", &event.user);
     let age = cx.now.since(entry.updated_at).0 / 1_000;
     writer.field("age-seconds").double(&format!("{}.{:03}", age / 1_000, age % 1_000));
-    writer.text_field("client-info", &entry.client);
+    writer.text_field("client-info", &entry.client_info);
     let date = |time: Time| ((cx.settings.wall_clock_offset_us + time.0) / 1_000).cast_signed();
     writer.field("entry-id").integer(entry.id.cast_signed());
     writer.field("timestamp-created").integer(date(entry.created_at));

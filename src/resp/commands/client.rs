@@ -74,13 +74,13 @@ pub(super) fn reply(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> 
 }
 
 pub(super) fn pause(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    args.check_max_count(4)?;
+    args.check_max_args(4)?;
     let writes_only = args.is_word(3, "write");
     if args.len() == 4 && !writes_only && !args.is_word(3, "all") {
         return Err("ERR CLIENT PAUSE mode must be WRITE or ALL".into());
     }
     let until = gateway.cx.now + parse_timeout(args.at(2))?;
-    Ok(gateway.broadcast(state, CoreQuery::PauseClients(Some(Pause { until, writes_only }))))
+    Ok(gateway.run_on_cores(state, CoreQuery::PauseClients(Some(Pause { until, writes_only }))))
 }
 
 /// Parses a timeout that is given in milliseconds.

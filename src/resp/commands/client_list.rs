@@ -44,7 +44,7 @@ pub(super) fn run_client_query(
         let mut sum = PubSubReply::default();
         for part in parts {
             if let CoreReply::MatchedClients(answer) = part {
-                sum.add(answer);
+                sum.merge(answer);
             }
         }
         format.write(&[sum], writer);
@@ -61,7 +61,7 @@ fn parse_query(args: Args<'_>, me: u64, users: &Users) -> Result<CoreQuery, Stri
     if args.is_word(1, "kill") {
         return ClientFilter::parse(args, me, users).map(CoreQuery::Kill);
     }
-    args.check_max_count(4)?;
+    args.check_max_args(4)?;
     if args.len() == 4 && !args.is_word(3, "timeout") && !args.is_word(3, "error") {
         return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".to_owned());
     }
@@ -96,5 +96,5 @@ pub(crate) fn handle_client_request(gateway: &mut Gateway, query: &CoreQuery) ->
         CoreQuery::Unblock(id, cancel) => count = unblock_clients(cx, Some(*id), *cancel),
         _ => {}
     }
-    PubSubReply { match_count: count.try_into().unwrap_or(u32::MAX), ..answer }
+    PubSubReply { subscribers: count.try_into().unwrap_or(u32::MAX), ..answer }
 }

@@ -20,7 +20,7 @@ use crate::node::TopologyView;
 use crate::protocol::{Args, CLUSTER_DISABLED, Verdict, WriteFields};
 
 /// The error of a node that has just started. Clients would trust a partial slot map, but try another node after an error.
-const INCOMPLETE_MAP: &str =
+const INCOMPLETE_MAP_ERROR: &str =
     "CLUSTERDOWN It is not known yet where clients reach the masters of all slots";
 
 /// Calls `write` to answer a cluster client. A non-cluster client gets the error that cluster support is disabled.
@@ -51,7 +51,7 @@ pub(super) fn read_write(gateway: &mut Gateway, state: &mut Connection, _: Args<
 }
 
 pub(super) fn my_id(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    cluster_reply(gateway, state, |view, writer| writer.text(&view.node_name(view.node)))
+    cluster_reply(gateway, state, |view, writer| writer.text(&view.redis_node_id(view.node)))
 }
 
 /// `CLUSTER KEYSLOT` also works on a plain listener, because operators move and repair data by slot.
@@ -89,7 +89,7 @@ type SlotRanges = Vec<(u16, u16)>;
 struct Shards {
     slot_ranges: BTreeMap<GroupId, SlotRanges>,
     /// The number of slot-owning groups of which each node is the master; nodes with none are absent.
-    masters: BTreeMap<NodeId, usize>,
+    group_count_by_master: BTreeMap<NodeId, usize>,
 }
 
 impl TopologyView {
@@ -119,7 +119,7 @@ impl TopologyView {
             shards.slot_ranges.entry(group).or_default().push((first, last));
         }
         for node in shards.slot_ranges.keys().filter_map(|&group| self.master_of(group)) {
-            *shards.masters.entry(node).or_default() += 1;
+            *shards.group_count_by_master.entry(node).or_default() += 1;
         }
         shards
     }
@@ -129,10 +129,10 @@ impl TopologyView {
         let primary = self.master_of(group);
         let info = self.map.group(group);
         let members = self.members(group);
-        let is_master = |node| shards.masters.contains_key(&node);
+        let is_master = |node| shards.group_count_by_master.contains_key(&node);
         // If the master also leads another group, hide the preferred leader from the replicas. When it takes over,
         // redis-py would take a `MOVED` to a replica for a failover, and stop using the old master for both groups.
-        let keeps_another = primary.is_some_and(|node| shards.masters[&node] > 1);
+        let keeps_another = primary.is_some_and(|node| shards.group_count_by_master[&node] > 1);
         let successor = info.filter(|_| keeps_another).map(|group| group.preferred_leader);
         let others =
             members.iter().copied().filter(|&node| !is_master(node) && Some(node) != successor);
@@ -143,7 +143,7 @@ impl TopologyView {
 
 pub(super) fn slots(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     if !state.mode().proxies() && !gateway.cx.topology.knows_all_masters() {
-        return state.fail(INCOMPLETE_MAP);
+        return state.fail(INCOMPLETE_MAP_ERROR);
     }
     let listener = state.client.listener.index;
     cluster_reply(gateway, state, |view, writer| {
@@ -158,7 +158,7 @@ pub(super) fn slots(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
                 writer.array(4);
                 writer.text(host);
                 writer.integer(i64::from(port));
-                writer.text(&view.node_name(node));
+                writer.text(&view.redis_node_id(node));
                 writer.array(0);
             }
         });
@@ -167,7 +167,7 @@ pub(super) fn slots(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
 
 pub(super) fn shards(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     if !state.mode().proxies() && !gateway.cx.topology.knows_all_masters() {
-        return state.fail(INCOMPLETE_MAP);
+        return state.fail(INCOMPLETE_MAP_ERROR);
     }
     let listener = state.client.listener.index;
     cluster_reply(gateway, state, |view, writer| {
@@ -193,7 +193,7 @@ fn write_cluster_shards_node(
     let (host, port) = view.address(node, listener).expect("filtered");
     let leads = view.master_of(group) == Some(node);
     writer.map(7);
-    writer.text_field("id", view.node_name(node));
+    writer.text_field("id", view.redis_node_id(node));
     writer.field("port").integer(i64::from(port));
     writer.text_field("ip", host);
     writer.text_field("endpoint", host);
@@ -217,7 +217,7 @@ fn node_line(view: &TopologyView, node: NodeId, runs: SlotRanges, listener: usiz
     let (flags, link) =
         if view.is_up(node) { ("master", "connected") } else { ("master,fail?", "disconnected") };
     let (host, port) = view.address(node, listener).unwrap_or(("", 0));
-    let (name, epoch) = (view.node_name(node), view.map.epoch);
+    let (name, epoch) = (view.redis_node_id(node), view.map.epoch);
     let run = |(first, last)| {
         if first == last { format!(" {first}") } else { format!(" {first}-{last}") }
     };
@@ -227,13 +227,14 @@ fn node_line(view: &TopologyView, node: NodeId, runs: SlotRanges, listener: usiz
 
 /// `CLUSTER REPLICAS` lists none, because every node is presented as a master. `CLUSTER COUNT-FAILURE-REPORTS` is always
 /// 0, because each node finds out for itself who is up.
-pub(super) fn node_report(
+pub(super) fn replicas_or_failure_reports(
     gateway: &mut Gateway,
     state: &mut Connection,
     args: Args<'_>,
 ) -> Verdict {
     let (view, name) = (&gateway.cx.topology, args.text(2));
-    if !state.mode().proxies() && view.map.nodes.iter().all(|node| view.node_name(node.id) != name)
+    if !state.mode().proxies()
+        && view.map.nodes.iter().all(|node| view.redis_node_id(node.id) != name)
     {
         return state.fail(&format!("ERR Unknown node {name}"));
     }
@@ -252,7 +253,7 @@ pub(super) fn links(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
             let since = (wall_offset + known.up_changed_at.0) / 1_000;
             writer.map(6);
             writer.text_field("direction", "to");
-            writer.text_field("node", view.node_name(node));
+            writer.text_field("node", view.redis_node_id(node));
             writer.field("create-time").integer(since.cast_signed());
             writer.text_field("events", "rw");
             writer.field("send-buffer-allocated").integer(0);

@@ -56,7 +56,7 @@ fn execute_forwarded(
 }
 
 /// Sends names of masters to all gateways, because a client asks one Sentinel for its master, and may listen to any other.
-pub(super) fn broadcast_sentinel_masters(gateway: &mut Gateway, names: &[String]) {
+pub(super) fn broadcast_master_names(gateway: &mut Gateway, names: &[String]) {
     if names.is_empty() || !gateway.cx.rules.lists_all_clients() {
         return;
     }
@@ -70,7 +70,7 @@ pub(super) fn broadcast_sentinel_masters(gateway: &mut Gateway, names: &[String]
 /// Makes the `INFO` request that was just queued count other nodes' keys too, unless this node leads all slots.
 ///
 /// A node that is loading or partitioned counts only its own keys, so that `INFO` reports that state at once.
-pub(super) fn count_all_keys(gateway: &mut Gateway, caller: u64) {
+pub(super) fn request_cluster_key_counts(gateway: &mut Gateway, caller: u64) {
     let (cx, view) = (&gateway.cx, &gateway.cx.topology);
     // In a group with several leaders, only the first leader counts the keys.
     let is_here = |group| {
@@ -79,7 +79,7 @@ pub(super) fn count_all_keys(gateway: &mut Gateway, caller: u64) {
     if view.map.nodes.len() > 1
         && cx.rules.lists_all_clients()
         && cx.has_majority()
-        && cx.health.loading.is_none()
+        && cx.availability.loading.is_none()
         && !view.map.ranges().into_iter().all(|(_, _, group)| is_here(group))
     {
         let batch = Request::Command(caller, &encode_request(["INFO", "KEYSPACE"])).into();
@@ -95,7 +95,7 @@ fn encode_key_counts(cx: &Context, stats: &NodeStats) -> Vec<u8> {
     origin.into_iter().chain(totals).chain(databases).flat_map(u64::to_le_bytes).collect()
 }
 
-/// Sums the key counts in the response to `count_all_keys`.
+/// Sums the key counts in the response to `request_cluster_key_counts`.
 pub(super) fn sum_key_counts(answer: &PubSubReply) -> NodeStats {
     let mut sum = NodeStats::default();
     for name in &answer.names {

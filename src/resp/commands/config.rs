@@ -11,12 +11,12 @@ use tracing::level_filters::LevelFilter;
 
 use super::acl::edit_users;
 use super::config_table::{
-    ConfigChanges, Setting, all_settings, by_name, invalid_settings, value_of,
+    ConfigChanges, Setting, all_settings, invalid_settings, settings_with_aliases, value_of,
 };
 use crate::connection::Connection;
 use crate::context::CoreQuery;
 use crate::gateway::Gateway;
-use crate::node::{ChangeTime, LOG_LEVELS, Listener, Parameter, ParameterChange};
+use crate::node::{AcceptingListener, ChangeTime, LOG_LEVELS, Parameter, ParameterChange};
 use crate::protocol::{Args, Handled, SYNTAX_ERROR, WriteFields, patterns};
 use crate::pubsub::parse_event_classes;
 
@@ -24,7 +24,10 @@ const VERSION_TOO_OLD: &str =
     "ERR storing a setting needs cluster version 5: finish the upgrade of all nodes";
 
 pub(super) fn get(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    let found = patterns::filter_by_patterns(args.iter_from(2), by_name(), |(name, _)| *name)?;
+    let found =
+        patterns::filter_by_patterns(args.iter_from(2), settings_with_aliases(), |(name, _)| {
+            *name
+        })?;
     let listener = state.client.listener;
     Ok(state.reply(|writer| {
         writer.map(found.len());
@@ -50,9 +53,9 @@ pub(super) fn set(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     if !cluster_stores_settings(gateway) {
         config_set_before_version_5(gateway, state, &cluster_settings, query)
     } else if password.is_some() {
-        store_and_broadcast(gateway, state, Edit::NoPassword(cluster_settings), query)
+        store_and_broadcast(gateway, state, Edit::ClearRequirepass(cluster_settings), query)
     } else if cluster_settings.is_empty() {
-        Ok(gateway.broadcast(state, query))
+        Ok(gateway.run_on_cores(state, query))
     } else {
         store_and_broadcast(gateway, state, Edit::ConfigSet(cluster_settings), query)
     }
@@ -71,7 +74,7 @@ fn store_and_broadcast(
     query: CoreQuery,
 ) -> Handled {
     let status = edit_users(gateway, state, edit)?;
-    gateway.broadcasts.unsent.back_mut().expect("it was just asked").next = Some(query);
+    gateway.broadcasts.unsent.back_mut().expect("it was just asked").follow_up = Some(query);
     Ok(status)
 }
 
@@ -90,10 +93,10 @@ fn config_set_before_version_5(
     if all_settings().any(differs) {
         return Err(VERSION_TOO_OLD.into());
     }
-    let status = gateway.broadcast(state, query);
+    let status = gateway.run_on_cores(state, query);
     if let Some(text) = named.get(KEYSPACE_EVENTS) {
         let letters = parse_event_classes(text).expect("it was read");
-        gateway.pubsub.set_notifications(&mut gateway.cx, &mut gateway.broadcasts, letters);
+        gateway.pubsub.broadcast_events_config(&mut gateway.cx, &mut gateway.broadcasts, letters);
     }
     Ok(status)
 }
@@ -126,12 +129,12 @@ fn set_password(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -
 
 fn parse_changes(
     gateway: &Gateway,
-    listener: Listener,
+    listener: AcceptingListener,
     args: Args<'_>,
 ) -> Result<ConfigChanges, String> {
     let mut found = Vec::new();
     for at in (2..args.len()).step_by(2) {
-        let known = by_name().find(|(name, _)| args.is_word(at, name));
+        let known = settings_with_aliases().find(|(name, _)| args.is_word(at, name));
         let (name, setting) = known.ok_or_else(|| {
             let option = args.text(at);
             format!("ERR Unknown option or number of arguments for CONFIG SET - '{option}'")
@@ -158,13 +161,14 @@ pub(super) fn config_rewrite(
     _: Args<'_>,
 ) -> Handled {
     let ConfigChanges { mut node_parameters, mut cluster_settings } = ConfigChanges::default();
-    let overridden = all_settings().filter(|(_, kind)| kind.is_node_local(gateway));
+    let overridden = all_settings().filter(|(_, kind)| kind.has_local_override(gateway));
     for setting @ (name, kind) in overridden {
         let value = value_of(gateway, state.client.listener, setting);
         node_parameters.extend(kind.parse_parameters(&value).unwrap_or_default());
         cluster_settings.set(name, &value);
     }
-    let has_settings = !cluster_settings.is_empty() || gateway.pubsub.notifications.classes != 0;
+    let has_settings =
+        !cluster_settings.is_empty() || gateway.pubsub.keyspace_events_config.classes != 0;
     if has_settings && !cluster_stores_settings(gateway) {
         return Err(VERSION_TOO_OLD.into());
     }
@@ -193,7 +197,7 @@ pub(crate) fn apply_settings(gateway: &mut Gateway, version: u64, stored: &Clust
             gateway.cx.change_parameter(change);
         }
     }
-    let events = &mut gateway.pubsub.notifications;
+    let events = &mut gateway.pubsub.keyspace_events_config;
     *events = KeyspaceEventsConfig::from_settings(version, stored).unwrap_or_default().max(*events);
 }
 
@@ -232,8 +236,8 @@ impl Gateway {
 
     /// Returns the `notify-keyspace-events` setting if it should be stored now, because it was set while the cluster
     /// version was too old to store settings.
-    pub fn unstored_settings(&self) -> Option<ClusterSettings> {
-        let KeyspaceEventsConfig { classes, to_all_nodes, .. } = self.pubsub.notifications;
+    pub fn keyspace_events_to_store(&self) -> Option<ClusterSettings> {
+        let KeyspaceEventsConfig { classes, to_all_nodes, .. } = self.pubsub.keyspace_events_config;
         let is_stored = || self.cx.cluster_settings.get(KEYSPACE_EVENTS).is_some();
         if classes == 0 || !cluster_stores_settings(self) || is_stored() {
             return None;

@@ -8,12 +8,12 @@ use self::SettingKind::{
     ClusterWide, KeyspaceEvents, MaxMemory, MinReplicas, Node, OutputLimits, ReadOnly,
 };
 use self::ValueType::{Bytes, Choice, EvictionPolicy, Number, NumberPairs, WordList, YesNo};
-use super::script_kill::{BUSY_THRESHOLD, BUSY_THRESHOLD_MS};
+use super::script_kill::{BUSY_THRESHOLD_SETTING, DEFAULT_BUSY_THRESHOLD_MS};
 use super::sentinel::DEFAULT_MASTER_NAME;
 use crate::gateway::Gateway;
 use crate::node::{
-    BULK_LEN_MAX, ClientClass, LOG_LEVELS, Listener, MASTER_NAMES_SETTING, NO_PASSWORD_SETTING,
-    Parameter, QUERY_BUFFER_MAX, REPLICA_ROLE_SETTING, REQUEST_SIZE_LIMIT_MIN,
+    AcceptingListener, BULK_LEN_MAX, ClientClass, LOG_LEVELS, MASTER_NAMES_SETTING, Parameter,
+    QUERY_BUFFER_MAX, REPLICA_ROLE_SETTING, REQUEST_SIZE_LIMIT_MIN, WITHOUT_PASSWORD_SETTING,
 };
 use crate::pubsub::{event_letters, format_event_classes, parse_event_classes};
 
@@ -28,7 +28,7 @@ const INVALID_MEMORY_VALUE: &str = "argument must be a memory value";
 /// Whether a setting is fixed, node-local or cluster-wide.
 pub(super) enum SettingKind {
     /// The setting cannot change, so it can only be set to its current value, which may depend on the client's listener.
-    ReadOnly(fn(&Gateway, Listener) -> String),
+    ReadOnly(fn(&Gateway, AcceptingListener) -> String),
     /// Each node has its own value, until `CONFIG REWRITE` makes one the cluster's.
     Node(Parameter, ValueType),
     /// `client-output-buffer-limit`, which is node-local.
@@ -78,7 +78,7 @@ const SUPPORTED_SETTINGS: &[(&str, SettingKind)] = &[
     ("appendfsync", ReadOnly(|_, _| "always".to_owned())),
     ("appendonly", ReadOnly(|_, _| "yes".to_owned())),
     ("bind", ReadOnly(|_, listener| listener.ip.to_string())),
-    (BUSY_THRESHOLD, ClusterWide(NON_NEGATIVE_NUMBER, BUSY_THRESHOLD_MS)),
+    (BUSY_THRESHOLD_SETTING, ClusterWide(NON_NEGATIVE_NUMBER, DEFAULT_BUSY_THRESHOLD_MS)),
     ("client-output-buffer-limit", OutputLimits),
     (
         "client-query-buffer-limit",
@@ -111,10 +111,10 @@ const SUPPORTED_SETTINGS: &[(&str, SettingKind)] = &[
     ("requirepass", ReadOnly(|_, _| String::new())),
     (MASTER_NAMES_SETTING, ClusterWide(WordList, DEFAULT_MASTER_NAME)),
     (REPLICA_ROLE_SETTING, ClusterWide(YesNo, "no")),
-    (NO_PASSWORD_SETTING, ClusterWide(YesNo, "no")),
+    (WITHOUT_PASSWORD_SETTING, ClusterWide(YesNo, "no")),
     ("slaveof", ReadOnly(|_, _| String::new())),
     ("slowlog-log-slower-than", Node(Parameter::SlowLogMicros, Number(-1, i64::MAX))),
-    ("slowlog-max-len", Node(Parameter::SlowCommandsMax, NON_NEGATIVE_NUMBER)),
+    ("slowlog-max-len", Node(Parameter::SlowLogLenMax, NON_NEGATIVE_NUMBER)),
     ("tcp-keepalive", Node(Parameter::KeepaliveSeconds, Number(0, INT_MAX))),
     ("timeout", Node(Parameter::ClientIdleSeconds, Number(0, INT_MAX))),
 ];
@@ -177,7 +177,7 @@ pub(super) fn all_settings() -> impl Iterator<Item = Setting> {
 }
 
 /// Every name that a client may use, with its setting.
-pub(super) fn by_name() -> impl Iterator<Item = (&'static str, Setting)> {
+pub(super) fn settings_with_aliases() -> impl Iterator<Item = (&'static str, Setting)> {
     let find = |name: &str| all_settings().find(|it| it.0 == name);
     let aliases = ALIASES.iter().filter_map(move |&(old, new)| Some((old, find(new)?)));
     all_settings().map(|setting| (setting.0, setting)).chain(aliases)
@@ -189,7 +189,7 @@ pub(super) fn by_name() -> impl Iterator<Item = (&'static str, Setting)> {
 /// If `CONFIG SET` would not store it.
 pub fn validate_setting(name: &str, text: &str) -> Result<(&'static str, String), String> {
     const SPREAD_EVENTS_SETTING: Setting = &(SPREAD_EVENTS, ClusterWide(YesNo, "no"));
-    let mut all = by_name().chain([(SPREAD_EVENTS, SPREAD_EVENTS_SETTING)]);
+    let mut all = settings_with_aliases().chain([(SPREAD_EVENTS, SPREAD_EVENTS_SETTING)]);
     let found = all.find(|(known, _)| known.eq_ignore_ascii_case(name));
     let (_, (name, kind)) = found.ok_or("there is no such setting")?;
     Ok((name, kind.normalize(text)?))
@@ -214,7 +214,11 @@ fn yes_no(value: bool) -> String {
 }
 
 /// Returns a setting's value as `CONFIG GET` shows it.
-pub(super) fn value_of(gateway: &Gateway, listener: Listener, (name, kind): Setting) -> String {
+pub(super) fn value_of(
+    gateway: &Gateway,
+    listener: AcceptingListener,
+    (name, kind): Setting,
+) -> String {
     let (parameters, stored) =
         (&gateway.cx.stats.node_parameters, gateway.cx.cluster_settings.get(name));
     match kind {
@@ -238,13 +242,13 @@ pub(super) fn value_of(gateway: &Gateway, listener: Listener, (name, kind): Sett
             let wanted = stored.and_then(|it| it.parse().ok()).unwrap_or(0);
             gateway.cx.topology.write_quorum_followers().min(wanted).to_string()
         }
-        KeyspaceEvents => format_event_classes(gateway.pubsub.notifications),
+        KeyspaceEvents => format_event_classes(gateway.pubsub.keyspace_events_config),
     }
 }
 
 impl SettingKind {
     /// Whether a client has given this node a value that the cluster has not stored.
-    pub(super) fn is_node_local(&self, gateway: &Gateway) -> bool {
+    pub(super) fn has_local_override(&self, gateway: &Gateway) -> bool {
         let is_own = |parameter| gateway.cx.stats.node_parameters.is_node_local(parameter);
         match self {
             Node(parameter, _) => is_own(*parameter),
@@ -261,7 +265,7 @@ impl SettingKind {
                 Err(format!("argument must have at most {SETTING_BYTES_MAX} bytes"))
             }
             Node(_, form) | ClusterWide(form, _) => form.normalize(text),
-            OutputLimits => Ok(parse_limits(text).map(|_| text.to_owned())?),
+            OutputLimits => Ok(parse_output_limits(text).map(|_| text.to_owned())?),
             MaxMemory => Bytes(0, i64::MAX).normalize(text),
             MinReplicas => Number(0, INT_MAX).normalize(text),
             KeyspaceEvents => Ok(event_letters(parse_event_classes(text)?)),
@@ -280,7 +284,7 @@ impl SettingKind {
                 let value = self.normalize(text)?;
                 Ok(vec![(*parameter, value.parse().unwrap_or((value == "yes").into()))])
             }
-            OutputLimits => parse_limits(text).map_err(str::to_owned),
+            OutputLimits => parse_output_limits(text).map_err(str::to_owned),
             _ => Ok(Vec::new()),
         }
     }
@@ -291,7 +295,7 @@ impl ConfigChanges {
     pub(super) fn add(
         &mut self,
         gateway: &Gateway,
-        listener: Listener,
+        listener: AcceptingListener,
         setting @ (name, kind): Setting,
         text: &str,
     ) -> Result<(), String> {
@@ -364,7 +368,7 @@ impl ValueType {
 }
 
 /// Parses one or more groups of `class hard soft seconds`.
-fn parse_limits(text: &str) -> Result<Vec<(Parameter, i64)>, &'static str> {
+fn parse_output_limits(text: &str) -> Result<Vec<(Parameter, i64)>, &'static str> {
     let words: Vec<&str> = text.split_whitespace().collect();
     if words.is_empty() || !words.len().is_multiple_of(4) {
         return Err("Wrong number of arguments in buffer limit configuration.");
@@ -414,7 +418,7 @@ mod tests {
         for table in [SUPPORTED_SETTINGS, IGNORED_SETTINGS] {
             assert!(table.is_sorted_by(|one, other| one.0 < other.0));
         }
-        assert_eq!(by_name().count(), all_settings().count() + ALIASES.len());
+        assert_eq!(settings_with_aliases().count(), all_settings().count() + ALIASES.len());
         for (name, kind) in all_settings() {
             if let ClusterWide(form, default) = kind {
                 assert_eq!(form.normalize(default).as_deref(), Ok(*default), "{name}");
@@ -463,9 +467,12 @@ mod tests {
     fn limits_are_read_with_their_units() {
         let bytes = ["7", "2k", "2kb", "1GB", "1x", "", "-1"].map(parse_bytes);
         assert_eq!(bytes, [Some(7), Some(2_000), Some(2_048), Some(1 << 30), None, None, None]);
-        let changes = parse_limits("normal 1mb 512kb 9").expect("three limits");
+        let changes = parse_output_limits("normal 1mb 512kb 9").expect("three limits");
         let expected = ClientClass::Normal.limits().into_iter().zip([1 << 20, 512 << 10, 9]);
         assert_eq!(changes, expected.collect::<Vec<_>>());
-        assert!(parse_limits("normal 1mb 1mb").is_err() && parse_limits("nobody 1 1 1").is_err());
+        assert!(
+            parse_output_limits("normal 1mb 1mb").is_err()
+                && parse_output_limits("nobody 1 1 1").is_err()
+        );
     }
 }

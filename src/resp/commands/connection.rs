@@ -7,8 +7,8 @@ use sunstar_wire::resp::Protocol;
 use super::client::validate_name;
 use crate::connection::{Connection, LongReply};
 use crate::gateway::Gateway;
-use crate::node::{NO_PASSWORD_SETTING, REDIS_VERSION};
-use crate::node_wide::reported_master;
+use crate::node::{REDIS_VERSION, WITHOUT_PASSWORD_SETTING};
+use crate::node_wide::master_address_if_replica;
 use crate::protocol::{Args, Handled, SYNTAX_ERROR, Verdict, WriteFields};
 
 const NO_PASSWORD_ERROR: &str = "ERR AUTH <password> called without any password configured for the default user. Are you \
@@ -47,7 +47,7 @@ pub(super) fn reset(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
     gateway.monitors.end_monitor(&mut gateway.cx, state.id);
     gateway.tracker.end_tracking(&mut gateway.cx, state.id);
     gateway.cx.unwatch(&std::mem::take(&mut state.multi.watched));
-    gateway.pubsub.remove_all(state);
+    gateway.pubsub.unsubscribe_all(state);
     state.reset();
     if std::mem::replace(&mut state.auth.login, gateway.acl.acl().anonymous_login()).is_some() {
         state.auth.login_wait_start = gateway.cx.now;
@@ -90,7 +90,7 @@ pub(super) fn hello(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     if let Some((user, password)) = credentials {
         gateway.acl.log_in(&mut gateway.cx, state, user, password)?;
     }
-    if state.auth.login.is_none() && !gateway.cx.is_setting_enabled(NO_PASSWORD_SETTING) {
+    if state.auth.login.is_none() && !gateway.cx.is_setting_enabled(WITHOUT_PASSWORD_SETTING) {
         return Err(HELLO_NOAUTH.into());
     }
     if let Some(name) = name {
@@ -99,7 +99,7 @@ pub(super) fn hello(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     state.replies.protocol = protocol;
     let client = i64::try_from(state.client.id).unwrap_or(i64::MAX);
     let mode = state.mode().name();
-    let is_replica = reported_master(&gateway.cx, state.client.listener).is_some();
+    let is_replica = master_address_if_replica(&gateway.cx, state.client.listener).is_some();
     Ok(state.reply(|writer| {
         writer.map(7);
         writer.text_field("server", "redis");

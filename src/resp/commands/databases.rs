@@ -27,7 +27,7 @@ pub(super) fn swap_db(gateway: &mut Gateway, state: &mut Connection, args: Args<
     let call = call_of(is_strict.then_some(&b"ACROSS"[..]).into_iter().chain(words));
     let job = SwapDbJob { encoded_command: call.clone() };
     Ok(gateway.router.begin_keyspace_command(&mut gateway.cx, state, args, job, |steps| {
-        steps.send(StepId { slot: Slot::default(), tag: 0 }, call, false);
+        steps.queue_call(StepId { slot: Slot::default(), tag: 0 }, call, false);
     }))
 }
 
@@ -45,7 +45,7 @@ impl MultiStepJob for SwapDbJob {
             if step.slot == Slot::default() { outcome? } else { outcome.map_err(partial)? };
         let Some(Reply::Integer(next)) = Reply::read(&reply) else { return Err(BAD_REPLY) };
         if let Some(slot) = u16::try_from(next).ok().and_then(Slot::new) {
-            steps.send(StepId { slot, ..step }, self.encoded_command.clone(), false);
+            steps.queue_call(StepId { slot, ..step }, self.encoded_command.clone(), false);
         }
         Ok(())
     }

@@ -46,8 +46,8 @@ pub(super) fn run_script(gateway: &mut Gateway, state: &mut Connection, args: Ar
     keys::list_slots(declared_script_keys(command, args), slots)
         .map_err(|error| cx.reject(state, command, &error.text()))?;
     let traits = Traits::ANY_KEYS
-        | Traits::READS.or_empty_unless(mode == AccessMode::Read)
-        | Traits::KEYLESS.or_empty_unless(slots.is_empty());
+        | Traits::READS.only_if(mode == AccessMode::Read)
+        | Traits::KEYLESS.only_if(slots.is_empty());
     if slots.is_empty() {
         slots.push(cx.keyless_call_slot(state.mode()));
     }
@@ -80,7 +80,7 @@ pub(super) fn write_script_call(
         &words,
         gateway.acl.script_permissions_for(state),
         function_name.as_deref().unwrap_or_default().as_bytes(),
-        if is_named { &source.name } else { &source.text },
+        if is_named { &source.hash } else { &source.text },
     ];
     gateway.cx.calls.head_buffer.clear();
     Scope::of(database).write(&mut gateway.cx.calls.head_buffer);

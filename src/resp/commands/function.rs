@@ -15,7 +15,7 @@ use crate::connection::Connection;
 use crate::context::Context;
 use crate::gateway::Gateway;
 use crate::protocol::{Args, EarlyExit, Failure, Handled, Refusal, Verdict, WriteFields, patterns};
-use crate::routing::{SCRIPT_REGISTRY_READ, SCRIPT_REGISTRY_WRITE};
+use crate::routing::{REGISTRY_READ_COMMAND, REGISTRY_WRITE_COMMAND};
 use crate::scripts::{Libraries, LibrarySnapshot, LoadedLibrary, ScriptOrFunction};
 
 pub(super) fn function_by_name(
@@ -40,12 +40,12 @@ fn current_libraries(
     let outcome = if state.prefetched_data.is_none() && known.are_current {
         Ok(None)
     } else {
-        let words = [SCRIPT_REGISTRY_READ, b"LIBRARIES", &known.libraries.version_tag];
+        let words = [REGISTRY_READ_COMMAND, b"LIBRARIES", &known.libraries.version_tag];
         gateway.router.query_script_registry(&mut gateway.cx, state, &words)
     };
     match outcome {
         Ok(None) | Err(EarlyExit::Failed(Failure::Refused(Refusal::NoScriptRegistry))) => {}
-        Ok(Some(record)) => known.libraries = update_libraries(gateway, state, &record)?,
+        Ok(Some(record)) => known.libraries = refresh_library_cache(gateway, state, &record)?,
         Err(it @ (EarlyExit::Failed(_) | EarlyExit::Answered(_))) => return Err(it),
         Err(EarlyExit::Wait) => {
             state.libraries = Some(LibrarySnapshot { are_current: was_idle, ..known });
@@ -55,7 +55,7 @@ fn current_libraries(
     Ok(state.libraries.insert(known).libraries.clone())
 }
 
-fn update_libraries(
+fn refresh_library_cache(
     gateway: &mut Gateway,
     state: &mut Connection,
     record: &[u8],
@@ -63,7 +63,7 @@ fn update_libraries(
     let parts = arguments_of(record).unwrap_or_else(|| vec![b""]);
     if parts[0] != gateway.scripts.libraries.version_tag {
         let sources = parts[1..].iter().filter_map(|it| arguments_of(it)?.get(1).copied());
-        let all = describe_libraries(gateway, state, &sources.collect::<Vec<_>>())?;
+        let all = load_libraries(gateway, state, &sources.collect::<Vec<_>>())?;
         gateway.scripts.libraries = Rc::new(Libraries::new(parts[0], all));
     }
     Ok(gateway.scripts.libraries.clone())
@@ -87,11 +87,10 @@ fn store_libraries(
         call_of([library.name.as_bytes(), source].into_iter().chain(names))
     };
     let sources: Vec<_> = sources.iter().map(Vec::as_slice).collect();
-    let libraries: Vec<_> =
-        describe_libraries(gateway, state, &sources)?.iter().map(encode).collect();
+    let libraries: Vec<_> = load_libraries(gateway, state, &sources)?.iter().map(encode).collect();
     let is_repeated = policy == "APPEND" && client_sends_to_all(&gateway.cx, state);
     let policy = if is_repeated { "ENSURE" } else { policy };
-    let mut words = vec![SCRIPT_REGISTRY_WRITE, verb, policy.as_bytes()];
+    let mut words = vec![REGISTRY_WRITE_COMMAND, verb, policy.as_bytes()];
     words.extend(libraries.iter().map(Vec::as_slice));
     state.libraries = None;
     Ok(gateway.router.forward_to_script_registry(&mut gateway.cx, state, &words))
@@ -107,7 +106,7 @@ pub(super) fn load(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
 }
 
 pub(super) fn restore(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    args.check_max_count(4)?;
+    args.check_max_args(4)?;
     let error = "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.";
     let mut policies = ["APPEND", "FLUSH", "REPLACE"].into_iter();
     let policy = policies.find(|it| args.len() == 3 || args.is_word(3, it)).ok_or(error)?;
@@ -119,12 +118,12 @@ pub(super) fn restore(gateway: &mut Gateway, state: &mut Connection, args: Args<
 pub(super) fn delete(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     state.libraries = None;
     let verb: &[u8] = if client_sends_to_all(&gateway.cx, state) { b"DISCARD" } else { b"DELETE" };
-    let words = [SCRIPT_REGISTRY_WRITE, verb, args.at(2)];
+    let words = [REGISTRY_WRITE_COMMAND, verb, args.at(2)];
     gateway.router.forward_to_script_registry(&mut gateway.cx, state, &words)
 }
 
 pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    args.check_max_count(3)?;
+    args.check_max_args(3)?;
     if args.len() == 3 && !args.is_word(2, "sync") && !args.is_word(2, "async") {
         return Err("ERR FUNCTION FLUSH only supports SYNC|ASYNC option".into());
     }
@@ -138,7 +137,7 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
 pub(super) fn dump(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Handled {
     let libraries = current_libraries(gateway, state)?;
     let sources = libraries.loaded.iter().map(|(_, source)| &source[..]);
-    Ok(state.reply(|writer| writer.bulk(&payload::encode_functions(sources))))
+    Ok(state.reply(|writer| writer.bulk(&payload::dump_functions(sources))))
 }
 
 pub(super) fn stats(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Handled {
@@ -201,7 +200,7 @@ fn describe_library(library: &Library, source: Option<&[u8]>, writer: &mut Write
 }
 
 /// Loads the libraries of these sources, or returns the first error. Libraries cached on this core are not run again.
-fn describe_libraries(
+fn load_libraries(
     gateway: &mut Gateway,
     state: &mut Connection,
     sources: &[&[u8]],

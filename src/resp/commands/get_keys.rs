@@ -51,7 +51,7 @@ fn find_keys(command: &Command, args: Args<'_>, all: &[&[u8]]) -> Vec<KeyPositio
     let mut found = Vec::new();
     for row in command.keys {
         let first = row.first.unsigned_abs() as usize;
-        let routed = row.find(args.len(), |at| args.at(at));
+        let routed = row.positions(args.len(), |at| args.at(at));
         let positions: Vec<_> = match row.search {
             NumKeysArgument if routed.len() == 0 && row.step == 1 => {
                 return keys_for_malformed_numkeys(args, first, &found);

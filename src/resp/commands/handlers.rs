@@ -27,7 +27,7 @@ impl<F: Fn(&mut Gateway, &mut Connection, Args<'_>) -> R, R: Into<Handled>> Hand
 /// Handles a command that only broadcasts this request to every core.
 impl Handler for CoreQuery {
     fn run(&self, gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-        gateway.broadcast(state, self.clone())
+        gateway.run_on_cores(state, self.clone())
     }
 }
 
@@ -92,15 +92,15 @@ pub(crate) const fn execution_mode(id: Id) -> ExecutionMode {
         Id::CLIENT_TRACKING => Exclusive(&tracking::tracking),
         Id::CLIENT_TRACKINGINFO => Exclusive(&tracking::tracking_info),
         Id::CLIENT_UNPAUSE => Exclusive(&CoreQuery::PauseClients(None)),
-        Id::CLUSTER_COUNTKEYSINSLOT => Exclusive(&keyspace::count_keys),
-        Id::CLUSTER_GETKEYSINSLOT => Exclusive(&keyspace::get_keys),
+        Id::CLUSTER_COUNTKEYSINSLOT => Exclusive(&keyspace::count_keys_in_slot),
+        Id::CLUSTER_GETKEYSINSLOT => Exclusive(&keyspace::get_keys_in_slot),
         Id::CLUSTER_INFO => Exclusive(&cluster::info),
         Id::CLUSTER_KEYSLOT => Exclusive(&cluster::key_slot),
         Id::CLUSTER_LINKS => Exclusive(&cluster::links),
         Id::CLUSTER_MYID | Id::CLUSTER_MYSHARDID => Exclusive(&cluster::my_id),
         Id::CLUSTER_NODES => Exclusive(&cluster::nodes),
         Id::CLUSTER_COUNT_FAILURE_REPORTS | Id::CLUSTER_REPLICAS | Id::CLUSTER_SLAVES => {
-            Exclusive(&cluster::node_report)
+            Exclusive(&cluster::replicas_or_failure_reports)
         }
         Id::CLUSTER_SHARDS => Exclusive(&cluster::shards),
         Id::CLUSTER_SLOTS => Exclusive(&cluster::slots),

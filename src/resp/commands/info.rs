@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 use std::fmt::{Display, Write as _};
 
-use super::cluster_queries::{count_all_keys, sum_key_counts};
+use super::cluster_queries::{request_cluster_key_counts, sum_key_counts};
 use crate::connection::Connection;
 use crate::context::{Context, CoreQuery, CoreReply, sum_reports};
 use crate::gateway::Gateway;
-use crate::node::{Listener, NodeStats, Parameter, REDIS_VERSION};
-use crate::node_wide::reported_master;
+use crate::node::{AcceptingListener, NodeStats, Parameter, REDIS_VERSION};
+use crate::node_wide::master_address_if_replica;
 use crate::protocol::{Args, Verdict};
 use crate::stats::{CommandCounters, StatsReport};
 
@@ -21,7 +21,7 @@ struct InfoInputs<'a> {
     /// The key counts of the groups that this node leads, or of all groups for a non-cluster client.
     key_counts: &'a NodeStats,
     /// The listener that the requesting client connected to.
-    listener: Listener,
+    listener: AcceptingListener,
     /// Whether the client uses this node as a Sentinel.
     is_sentinel: bool,
 }
@@ -74,7 +74,7 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
         writer.verbatim(&sections.collect::<Vec<_>>().join("\r\n"));
     });
     if wants_all_keys {
-        count_all_keys(gateway, state.client.id);
+        request_cluster_key_counts(gateway, state.client.id);
     }
     status
 }
@@ -138,7 +138,7 @@ fn clients_section(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut Inf
 fn memory_section(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut InfoSectionText) {
     let (used, resident) =
         (report.node_stats.state_machine_bytes, cx.topology.stats.resident_bytes);
-    let peak = report.peak_bytes.max(used);
+    let peak = report.peak_state_bytes.max(used);
     for (name, bytes) in [
         ("used_memory", used),
         ("used_memory_rss", resident),
@@ -196,8 +196,8 @@ fn human_bytes(bytes: u64) -> String {
 
 /// The section `Persistence`. It shows the AOF as on, since every acknowledged write is durable on most replicas.
 fn persistence_section(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut InfoSectionText) {
-    text.put("loading", u8::from(cx.health.loading.is_some()));
-    if let Some(loading) = cx.health.loading {
+    text.put("loading", u8::from(cx.availability.loading.is_some()));
+    if let Some(loading) = cx.availability.loading {
         text.put("loading_loaded_perc", loading.percent);
     }
     text.put("async_loading", 0);
@@ -230,7 +230,7 @@ fn stats_section(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut InfoSecti
     let [channels, patterns, shard_channels] =
         report.pubsub.channel_name_hashes.each_ref().map(BTreeSet::len);
     text.put("total_connections_received", statistics.accepted_connections);
-    text.put("total_commands_processed", statistics.commands);
+    text.put("total_commands_processed", statistics.command_count);
     text.put("instantaneous_ops_per_sec", commands);
     text.put("total_net_input_bytes", statistics.bytes_in);
     text.put("total_net_output_bytes", statistics.bytes_out);
@@ -244,7 +244,7 @@ fn stats_section(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut InfoSecti
     text.put("pubsub_patterns", patterns);
     text.put("pubsubshard_channels", shard_channels);
     text.put("tracking_total_keys", copies.keys);
-    text.put("tracking_total_items", copies.readers);
+    text.put("tracking_total_items", copies.key_reader_pairs);
     text.put("tracking_total_prefixes", copies.prefixes);
     text.put("total_error_replies", statistics.errors.values().sum::<u64>());
     text.put("total_reads_processed", statistics.socket_reads);
@@ -270,10 +270,10 @@ fn stats_section(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut InfoSecti
 /// The section `Replication`. Groups replicate, not nodes, so the details are in the section `Raft`.
 fn replication_section(inputs: InfoInputs<'_>, text: &mut InfoSectionText) {
     let InfoInputs { cx, listener, .. } = inputs;
-    if cx.outage_error(listener.redis_mode).is_some() || cx.health.loading.is_some() {
+    if cx.outage_error(listener.redis_mode).is_some() || cx.availability.loading.is_some() {
         // The role is not `slave`, because libraries that see that role reject writes until their next refresh.
         text.put("role", "unavailable");
-    } else if let Some((host, port)) = reported_master(cx, listener) {
+    } else if let Some((host, port)) = master_address_if_replica(cx, listener) {
         text.put("role", "slave");
         text.put("master_host", host);
         text.put("master_port", port);

@@ -43,7 +43,7 @@ struct ScanPage {
     /// In a `SCANSLOTS` reply, where to resume within `next_slot`. In a `COUNTSLOTS` reply, the number of keys.
     cursor_or_count: i64,
     /// The number of keys or slots that are encoded in `items`.
-    count: usize,
+    item_count: usize,
     items: SharedBytes,
 }
 
@@ -51,20 +51,20 @@ impl ScanPage {
     fn read(reply: &SharedBytes) -> Result<Self, Failure> {
         use Token::{Array, Integer};
         let mut reader = Reader::new(reply);
-        let [Ok(Array(3)), Ok(Integer(next)), Ok(Integer(cursor_or_count)), Ok(Array(count))] =
+        let [Ok(Array(3)), Ok(Integer(next)), Ok(Integer(cursor_or_count)), Ok(Array(item_count))] =
             [(); 4].map(|()| reader.token())
         else {
             return Err(BAD_REPLY);
         };
         let items = reply.slice(reader.position()..reply.len());
         let next_slot = u16::try_from(next).unwrap_or(SLOT_COUNT);
-        Ok(Self { next_slot, cursor_or_count, count, items })
+        Ok(Self { next_slot, cursor_or_count, item_count, items })
     }
 
     /// Returns the non-empty slots that a group has listed in its reply to a key count (`COUNTSLOTS`).
     fn slots(&self) -> Result<Vec<Slot>, Failure> {
         let mut reader = Reader::new(&self.items);
-        let slots = (0..self.count).map(|_| match reader.token() {
+        let slots = (0..self.item_count).map(|_| match reader.token() {
             Ok(Token::Integer(number)) => slot_from_number(number),
             _ => None,
         });
@@ -136,7 +136,7 @@ impl MultiStepJob for Scan {
             return Err(Refusal::OverMemoryBudget.into());
         }
         self.call_count += 1;
-        self.key_count += page.count;
+        self.key_count += page.item_count;
         self.keys.push(page.items);
         let next = steps.first_served_slot(page.next_slot);
         let cursor =
@@ -306,12 +306,20 @@ impl MultiStepJob for Flush {
     }
 }
 
-pub(super) fn count_keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+pub(super) fn count_keys_in_slot(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+    args: Args<'_>,
+) -> Handled {
     let slot = slot_from_number(args.integer(2)?).ok_or("ERR Invalid slot")?;
     Ok(send_read_to_slot(gateway, state, slot, &call_of(["COUNTSLOT"])))
 }
 
-pub(super) fn get_keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+pub(super) fn get_keys_in_slot(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+    args: Args<'_>,
+) -> Handled {
     let count = args.integer(3)?;
     let slot = args.integer(2).ok().and_then(slot_from_number).filter(|_| count >= 0);
     let slot = slot.ok_or("ERR Invalid slot or number of keys")?;

@@ -39,7 +39,7 @@ pub(super) fn statistics(gateway: &mut Gateway, state: &mut Connection, _: Args<
         let report = sum_reports(parts);
         let (node, resident) = (&report.node_stats, cx.topology.stats.resident_bytes);
         let (used, peak) =
-            (node.state_machine_bytes, report.peak_bytes.max(node.state_machine_bytes));
+            (node.state_machine_bytes, report.peak_state_bytes.max(node.state_machine_bytes));
         let data = used.saturating_sub(node.working_memory_bytes);
         let amounts = [
             ("peak.allocated", peak),

@@ -40,4 +40,4 @@ pub(crate) use config::apply_settings;
 pub use config_table::{invalid_settings, validate_setting};
 pub(crate) use eval::write_script_call_in_multi;
 pub(crate) use handlers::{ExecutionMode, Handler, execution_mode};
-pub(crate) use sentinel::announce_changes;
+pub(crate) use sentinel::announce_node_changes;

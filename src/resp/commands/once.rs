@@ -17,7 +17,7 @@ use crate::protocol::{
     Args, EarlyExit, Handled, KeyError, NOT_AN_INTEGER, ONCE_COMMAND_ARG_INDEX, Verdict, keys,
     unknown_command, wrong_arity,
 };
-use crate::routing::{BlockingCommand, keyspace_prefix};
+use crate::routing::{BlockingCommand, keyspace_call_header};
 
 pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let command = state.command().container();
@@ -41,7 +41,7 @@ fn validate_inner_command(
     args: Args<'_>,
 ) -> Result<(&'static Command, Vec<Slot>), String> {
     let own = args.skip(ONCE_COMMAND_ARG_INDEX);
-    let container = Command::named(own.at(0)).ok_or_else(|| unknown_command(own))?;
+    let container = Command::for_client(own.at(0)).ok_or_else(|| unknown_command(own))?;
     let inner = container.resolve_subcommand(own.get(1));
     if !inner.arity_ok(own.len()) {
         return Err(wrong_arity(inner.name));
@@ -74,7 +74,7 @@ fn build_once_command(
     let (rest, source) = if inner.runs_script() {
         (own.skip(2), write_script_call(gateway, state, 0, inner, own)?.source)
     } else if inner.has(Flags::KEYSPACE) {
-        gateway.cx.calls.head_buffer = keyspace_prefix(0);
+        gateway.cx.calls.head_buffer = keyspace_call_header(0);
         (own, None)
     } else {
         write_scope_and_name(Scope::default(), inner, &mut gateway.cx.calls.head_buffer);
@@ -82,7 +82,7 @@ fn build_once_command(
     };
     call.extend_from_slice(&gateway.cx.calls.head_buffer);
     let traits = Traits::ONCE
-        | Traits::ANY_KEYS.or_empty_unless(inner.runs_script())
+        | Traits::ANY_KEYS.only_if(inner.runs_script())
         | Traits::from_command(inner, own) & (Traits::ANY_KEYS | Traits::BLOCKS | Traits::KEYSPACE)
         | Traits::from_key_slots(inner, own, &slots[1..]);
     let primary_slot = Some(slots[0]);

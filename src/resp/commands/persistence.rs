@@ -11,7 +11,7 @@ use crate::context::{CoreQuery, CoreReply};
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Handled, SYNTAX_ERROR, Verdict};
 
-const NO_REPLICAS: &str = "ERR Sunstar has no Redis replicas. SYNC only sends a file, after REPLCONF rdb-only 1: \
+const NO_REPLICATION_ERROR: &str = "ERR Sunstar has no Redis replicas. SYNC only sends a file, after REPLCONF rdb-only 1: \
                            use redis-cli --rdb, from Redis 6.2 on";
 
 /// `SAVE` and `ACL SAVE` do nothing. Deployment scripts call the latter after `SETUSER`, which is durable already.
@@ -74,7 +74,7 @@ pub(super) fn replconf(_: &mut Gateway, state: &mut Connection, args: Args<'_>) 
 
 pub(super) fn sync(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Handled {
     if !state.client_modes.rdb_only {
-        return Err(NO_REPLICAS.into());
+        return Err(NO_REPLICATION_ERROR.into());
     }
     let (command, user) = (state.command(), state.auth.login.as_ref().map(Login::user));
     let request = CommandRequest::by_name(command);

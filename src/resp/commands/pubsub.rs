@@ -11,7 +11,7 @@ use crate::pubsub::{ReplyFormat, UNSUBSCRIBE_NAMES, route_shard_channels};
 pub(super) fn publish(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     // Hold the message behind commands in flight, because subscribers must see the publisher's earlier writes.
     let is_held = !state.all_answered() && !state.runs_exclusive_command();
-    if is_held && !gateway.pubsub.may_defer_publish(state, args.size()) {
+    if is_held && !gateway.pubsub.may_defer_publish(state, args.encoded_size()) {
         return Ok(Verdict::Wait);
     }
     let (kind, recipients) = if state.command().id == Id::PUBLISH {
@@ -45,7 +45,7 @@ pub(super) fn pubsub_query(
             ReplyFormat::SubscriberCounts(args.iter_from(2).map(Vec::from).collect()),
         ),
         _ => {
-            args.check_max_count(3)?;
+            args.check_max_args(3)?;
             (ListChannels(kind, args.get(2).unwrap_or(b"*")).into(), ReplyFormat::Names)
         }
     };
@@ -70,7 +70,7 @@ pub(super) fn unsubscribe(
 ) -> Verdict {
     let kind = subscription_kind(state);
     let requested: Vec<_> = args.iter_from(1).map(Vec::from).collect();
-    let names = if requested.is_empty() { state.channels(kind) } else { requested };
+    let names = if requested.is_empty() { state.subscribed_names(kind) } else { requested };
     if names.is_empty() {
         state.write_ack(UNSUBSCRIBE_NAMES, kind, None);
     }

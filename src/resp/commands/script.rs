@@ -8,7 +8,7 @@ use crate::connection::Connection;
 use crate::context::CoreQuery;
 use crate::gateway::Gateway;
 use crate::protocol::{Args, EarlyExit, Failure, Handled, Refusal, Verdict};
-use crate::routing::{SCRIPT_REGISTRY_READ, SCRIPT_REGISTRY_WRITE};
+use crate::routing::{REGISTRY_READ_COMMAND, REGISTRY_WRITE_COMMAND};
 use crate::scripts::ScriptOrFunction;
 
 const NO_SCRIPT: Failure = Failure::Refused(Refusal::NoScript);
@@ -23,7 +23,7 @@ pub(super) fn script_by_sha(
     if let Some(program) = gateway.scripts.cache.by_sha.get(&sha) {
         return Ok(program.clone());
     }
-    let words = [SCRIPT_REGISTRY_READ, b"SOURCE", &sha];
+    let words = [REGISTRY_READ_COMMAND, b"SOURCE", &sha];
     let source = gateway.router.query_script_registry(&mut gateway.cx, state, &words)?;
     Ok(gateway.scripts.cache.insert(&source.ok_or(NO_SCRIPT)?)?)
 }
@@ -39,7 +39,7 @@ pub(super) fn script_by_source(
     }
     sunstar_lua::check_syntax(source)?;
     // The script can run unregistered, so do not wait for the script registry's group if that seems down.
-    let words = [SCRIPT_REGISTRY_WRITE, b"CACHE", source];
+    let words = [REGISTRY_WRITE_COMMAND, b"CACHE", source];
     if state.prefetched_data.is_none() && gateway.cx.slot_seems_down(Slot::default()) {
         gateway.cx.fire_and_forget(Slot::default(), &call_of(words));
         return Ok(gateway.scripts.cache.insert(source)?);
@@ -53,13 +53,13 @@ pub(super) fn script_by_source(
 
 pub(super) fn load(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     gateway.scripts.cache.add(args.at(2))?;
-    let words = [SCRIPT_REGISTRY_WRITE, b"KEEP", args.at(2)];
+    let words = [REGISTRY_WRITE_COMMAND, b"KEEP", args.at(2)];
     Ok(gateway.router.forward_to_script_registry(&mut gateway.cx, state, &words))
 }
 
 pub(super) fn exists(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let words: Vec<&[u8]> =
-        [SCRIPT_REGISTRY_READ, b"EXISTS"].into_iter().chain(args.iter_from(2)).collect();
+        [REGISTRY_READ_COMMAND, b"EXISTS"].into_iter().chain(args.iter_from(2)).collect();
     gateway.router.forward_to_script_registry(&mut gateway.cx, state, &words)
 }
 
@@ -80,9 +80,9 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     gateway.router.query_script_registry(
         &mut gateway.cx,
         state,
-        &[SCRIPT_REGISTRY_WRITE, b"FORGET"],
+        &[REGISTRY_WRITE_COMMAND, b"FORGET"],
     )?;
-    Ok(gateway.broadcast(state, CoreQuery::FlushScripts))
+    Ok(gateway.run_on_cores(state, CoreQuery::FlushScripts))
 }
 
 pub(super) fn debug(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {

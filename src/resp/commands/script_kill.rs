@@ -24,11 +24,11 @@ use crate::protocol::{Args, CallResult, StepResult, Verdict, encode_request};
 use crate::routing::MultiStepJob;
 
 /// The setting for how long a cross-group script runs before `SCRIPT KILL` may stop it, and its default in ms.
-pub(super) const BUSY_THRESHOLD: &str = "busy-reply-threshold";
-pub(super) const BUSY_THRESHOLD_MS: &str = "5000";
+pub(super) const BUSY_THRESHOLD_SETTING: &str = "busy-reply-threshold";
+pub(super) const DEFAULT_BUSY_THRESHOLD_MS: &str = "5000";
 
 /// The marker in the response of a gateway that has stopped a script since the `KILL` began.
-const KILLED: &[u8] = b"stopped";
+const STOPPED_MARKER: &[u8] = b"stopped";
 
 pub(super) fn kill(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let cx = &mut gateway.cx;
@@ -41,8 +41,8 @@ pub(super) fn kill(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     let prefetch = state.prefetched_data.get_or_insert_default();
     let start = *prefetch.started_at.get_or_insert(cx.now);
     match prefetch.pubsub_query_response.take() {
-        Some(it) if it.names.contains(KILLED) => state.reply_ok(),
-        Some(it) if it.match_count == 0 => ask_groups_if_script_stopped(gateway, state, start),
+        Some(it) if it.names.contains(STOPPED_MARKER) => state.reply_ok(),
+        Some(it) if it.subscribers == 0 => ask_groups_if_script_stopped(gateway, state, start),
         Some(_) => cx.postpone_command_briefly(state),
         None => {
             let command = encode_request(["SCRIPT", "STOP", "SINCE", &start.0.to_string()]);
@@ -60,15 +60,19 @@ pub(super) fn serve_script_kill(gateway: &Gateway, caller: u64, args: Args<'_>) 
         return PubSubReply::default();
     };
     let start = killer.kill_received_at((caller, time), cx.now);
-    let threshold_ms =
-        cx.cluster_settings.get(BUSY_THRESHOLD).unwrap_or(BUSY_THRESHOLD_MS).parse::<u64>();
+    let threshold_ms = cx
+        .cluster_settings
+        .get(BUSY_THRESHOLD_SETTING)
+        .unwrap_or(DEFAULT_BUSY_THRESHOLD_MS)
+        .parse::<u64>();
     // As in Redis, a threshold of 0 means that no script is killed.
     if let Ok(threshold_ms @ 1..) = threshold_ms {
         killer.request_kill(cx.now, Micros(threshold_ms.saturating_mul(1_000)));
     }
-    let match_count = gateway.router.has_script_started_by(cx, start).into();
-    let names = killer.stopped_a_script_since(start).then(|| KILLED.to_vec()).into_iter().collect();
-    PubSubReply { match_count, names, is_partial: false }
+    let subscribers = gateway.router.has_script_started_by(cx, start).into();
+    let names =
+        killer.stopped_a_script_since(start).then(|| STOPPED_MARKER.to_vec()).into_iter().collect();
+    PubSubReply { subscribers, names, is_partial: false }
 }
 
 fn ask_groups_if_script_stopped(
@@ -77,13 +81,13 @@ fn ask_groups_if_script_stopped(
     started_at: Time,
 ) -> Verdict {
     state.prefetched_data = None;
-    let job = KillJob { started_at, is_stopped: false };
+    let job = KillJob { started_at, has_killed: false };
     gateway.begin_multi_step_command(state, AccessMode::Read, job, |steps| {
         let firsts =
             steps.topology.map.ranges().into_iter().map(|(first, _, group)| (group, first));
         for slot in firsts.collect::<BTreeMap<_, _>>().into_values().filter_map(Slot::new) {
             if steps.first_served_slot(slot.number()) == Some(slot) {
-                steps.send(StepId { slot, tag: 0 }, call_of(["STOPPED"]), true);
+                steps.queue_call(StepId { slot, tag: 0 }, call_of(["STOPPED"]), true);
             }
         }
     })
@@ -93,19 +97,19 @@ fn ask_groups_if_script_stopped(
 struct KillJob {
     started_at: Time,
     /// Whether a group has stopped a script since the `KILL` began.
-    is_stopped: bool,
+    has_killed: bool,
 }
 
 impl MultiStepJob for KillJob {
     fn take(&mut self, _: StepId, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let waited_ms = (steps.now.since(self.started_at).0 / 1_000).cast_signed();
         let reply = outcome.ok().and_then(|it| Reply::read(&it));
-        self.is_stopped |= matches!(reply, Some(Reply::Integer(ago_ms)) if ago_ms < waited_ms);
+        self.has_killed |= matches!(reply, Some(Reply::Integer(ago_ms)) if ago_ms < waited_ms);
         Ok(())
     }
 
     fn finish(&mut self, _: &mut Connection) -> Option<ExecReply> {
         let not_busy = "-NOTBUSY No scripts in execution right now.\r\n";
-        Some(if self.is_stopped { ExecReply::ok() } else { ExecReply::from_resp3(not_busy) })
+        Some(if self.has_killed { ExecReply::ok() } else { ExecReply::from_resp3(not_busy) })
     }
 }

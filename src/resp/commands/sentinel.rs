@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use sunstar_base::NodeId;
 use sunstar_wire::resp::Writer;
 
-use super::cluster_queries::broadcast_sentinel_masters;
+use super::cluster_queries::broadcast_master_names;
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::gateway::Gateway;
-use crate::node::{Listener, MASTER_NAMES_SETTING, SentinelEvent, host_and_port};
+use crate::node::{AcceptingListener, MASTER_NAMES_SETTING, SentinelEvent, host_and_port};
 use crate::node_wide::choose_master;
 use crate::protocol::{Args, Verdict, WriteFields};
 use crate::pubsub::announce_to_subscribers;
@@ -21,7 +21,7 @@ const NO_PLAIN_LISTENER: &str =
 pub(super) const DEFAULT_MASTER_NAME: &str = "mymaster";
 
 /// The node to name as the master, with its address for this listener's clients.
-fn master_and_address(cx: &Context, listener: Listener) -> Option<(NodeId, (&str, u16))> {
+fn master_and_address(cx: &Context, listener: AcceptingListener) -> Option<(NodeId, (&str, u16))> {
     let node = choose_master(cx)?;
     let position = cx.listeners.plain_listener_index(listener);
     Some((node, cx.topology.plain_address(node, position)?))
@@ -32,7 +32,7 @@ fn sentinel_reply(
     gateway: &mut Gateway,
     state: &mut Connection,
     names: &[&str],
-    write: impl FnOnce(&Context, Listener, &mut Writer<'_>),
+    write: impl FnOnce(&Context, AcceptingListener, &mut Writer<'_>),
 ) -> Verdict {
     let (cx, listener) = (&mut gateway.cx, state.client.listener);
     if !cx.listeners.has_plain_listener()
@@ -42,15 +42,16 @@ fn sentinel_reply(
     }
     cx.update_availability(gateway.acl.users_freshness());
     // Unauthenticated clients must not fill the limited set of remembered master names.
-    let may_add = |name| state.auth.login.is_some() || listed_names(cx).any(|it| it == name);
+    let may_add =
+        |name| state.auth.login.is_some() || configured_master_names(cx).any(|it| it == name);
     let new =
         names.iter().filter(|&&name| may_add(name) && gateway.sentinel.remember_master_name(name));
     let new: Vec<String> = new.map(|&name| name.to_owned()).collect();
-    broadcast_sentinel_masters(gateway, &new);
+    broadcast_master_names(gateway, &new);
     state.reply(|writer| write(&gateway.cx, listener, writer))
 }
 
-fn listed_names(cx: &Context) -> impl Iterator<Item = &str> {
+fn configured_master_names(cx: &Context) -> impl Iterator<Item = &str> {
     cx.cluster_settings.get(MASTER_NAMES_SETTING).unwrap_or(DEFAULT_MASTER_NAME).split(' ')
 }
 
@@ -85,7 +86,7 @@ pub(super) fn sentinel_master(
 }
 
 pub(super) fn masters(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    let all: Vec<String> = listed_names(&gateway.cx).map(str::to_owned).collect();
+    let all: Vec<String> = configured_master_names(&gateway.cx).map(str::to_owned).collect();
     let all: Vec<&str> = all.iter().map(String::as_str).collect();
     sentinel_reply(gateway, state, &all, |cx, listener, writer| {
         writer.list(&all, |name, writer| write_master(cx, listener, name, writer));
@@ -100,7 +101,7 @@ pub(super) fn replicas(gateway: &mut Gateway, state: &mut Connection, args: Args
         };
         writer.list(other_nodes(cx, listener, master), |(node, address @ (host, port)), writer| {
             let is_unavailable =
-                node == cx.topology.node && (cx.health.loading.is_some() || cx.is_stopping);
+                node == cx.topology.node && (cx.availability.loading.is_some() || cx.is_stopping);
             let is_up = cx.topology.nodes[&node].is_up && !is_unavailable;
             let flags = if is_up { "slave" } else { "s_down,slave,disconnected" };
             let more = [
@@ -123,7 +124,7 @@ pub(super) fn sentinels(gateway: &mut Gateway, state: &mut Connection, _: Args<'
         writer.list(other_nodes(cx, listener, cx.topology.node), |(node, address), writer| {
             let is_up = cx.topology.nodes[&node].is_up;
             let flags = if is_up { "sentinel" } else { "s_down,sentinel,disconnected" };
-            write_instance(cx, &cx.topology.node_name(node), node, address, flags, &[], writer);
+            write_instance(cx, &cx.topology.redis_node_id(node), node, address, flags, &[], writer);
         });
     })
 }
@@ -143,15 +144,17 @@ pub(super) fn check_quorum(gateway: &mut Gateway, state: &mut Connection, _: Arg
 
 pub(super) fn my_id(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let view = &gateway.cx.topology;
-    state.reply(|writer| writer.text(&view.node_name(view.node)))
+    state.reply(|writer| writer.text(&view.redis_node_id(view.node)))
 }
 
 /// Notifies subscribers of nodes that went up or down, under every master name that they may be using.
-pub(crate) fn announce_changes(gateway: &mut Gateway) {
+pub(crate) fn announce_node_changes(gateway: &mut Gateway) {
     let Some(update) = gateway.sentinel.take_announcement(&gateway.cx) else { return };
     let master_names: Vec<String> = gateway.sentinel.master_names.iter().cloned().collect();
-    let names: BTreeSet<String> =
-        listed_names(&gateway.cx).map(str::to_owned).chain(master_names.iter().cloned()).collect();
+    let names: BTreeSet<String> = configured_master_names(&gateway.cx)
+        .map(str::to_owned)
+        .chain(master_names.iter().cloned())
+        .collect();
     let has_names = !master_names.is_empty();
     for (event, addresses) in &update.sentinel_events {
         announce_to_subscribers(&mut gateway.cx, event.channel(), has_names, |cx, listener| {
@@ -168,14 +171,14 @@ pub(crate) fn announce_changes(gateway: &mut Gateway) {
         });
     }
     if update.has_node_come_up && gateway.cx.settings.core == 0 {
-        broadcast_sentinel_masters(gateway, &master_names);
+        broadcast_master_names(gateway, &master_names);
     }
 }
 
 /// Returns the nodes, other than `except`, that serve non-cluster clients, with the addresses that match `listener`.
 fn other_nodes(
     cx: &Context,
-    listener: Listener,
+    listener: AcceptingListener,
     except: NodeId,
 ) -> impl Iterator<Item = (NodeId, (&str, u16))> {
     let (view, position) = (&cx.topology, cx.listeners.plain_listener_index(listener));
@@ -184,7 +187,7 @@ fn other_nodes(
 }
 
 /// Describes the master. If no master is known, this node describes itself, as down.
-fn write_master(cx: &Context, listener: Listener, name: &str, writer: &mut Writer<'_>) {
+fn write_master(cx: &Context, listener: AcceptingListener, name: &str, writer: &mut Writer<'_>) {
     let (own, named) = (cx.topology.node, master_and_address(cx, listener));
     let (node, address) =
         named.unwrap_or_else(|| (own, cx.topology.plain_address(own, 0).unwrap_or_default()));
@@ -210,7 +213,7 @@ fn write_instance(
     more: &[(&str, &str)],
     writer: &mut Writer<'_>,
 ) {
-    let (port, id) = (port.to_string(), cx.topology.node_name(node));
+    let (port, id) = (port.to_string(), cx.topology.redis_node_id(node));
     let common = [("name", name), ("ip", host), ("port", &port), ("runid", &id), ("flags", flags)];
     writer.map(common.len() + more.len());
     common.iter().chain(more).for_each(|(name, value)| writer.text_field(name, value));

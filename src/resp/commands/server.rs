@@ -3,7 +3,7 @@
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::node::REDIS_VERSION;
-use crate::node_wide::reported_master;
+use crate::node_wide::master_address_if_replica;
 use crate::protocol::{Args, Verdict, WriteFields};
 
 pub(super) fn time(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
@@ -13,7 +13,7 @@ pub(super) fn time(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
 
 /// `ROLE`. Groups replicate, not nodes, so each node is a master without replicas, unless `sentinel-replica-role` is on.
 pub(super) fn role(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    let master = reported_master(&gateway.cx, state.client.listener);
+    let master = master_address_if_replica(&gateway.cx, state.client.listener);
     state.reply(|writer| {
         if let Some((host, port)) = master {
             writer.array(5);

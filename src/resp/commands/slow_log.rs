@@ -25,12 +25,12 @@ fn merge_slow_logs(cx: &Context, parts: Vec<CoreReply>) -> Vec<SlowCommand> {
     });
     let mut commands: Vec<_> = commands.flatten().collect();
     commands.cold_sort_by_key(|command| std::cmp::Reverse((command.time, command.id)));
-    commands.truncate(cx.stats.node_parameters.get_usize(Parameter::SlowCommandsMax));
+    commands.truncate(cx.stats.node_parameters.get_usize(Parameter::SlowLogLenMax));
     commands
 }
 
 pub(super) fn get(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    args.check_max_count(3)?;
+    args.check_max_args(3)?;
     let count = match args.get(2).map(integer) {
         None => DEFAULT_COUNT,
         Some(Some(-1)) => usize::MAX,

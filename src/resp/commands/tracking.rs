@@ -7,13 +7,13 @@ use sunstar_base::collections::ColdSort;
 use sunstar_base::decimal::read as integer;
 
 use super::client::parse_on_off;
-use crate::connection::{Connection, Tracking, TrackingMode, TrackingOptions, prefix_of};
+use crate::connection::{Connection, Tracking, TrackingMode, TrackingOptions, matching_prefix};
 use crate::context::CoreQuery;
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Handled, NOT_AN_INTEGER, SYNTAX_ERROR, Verdict, WriteFields};
 use crate::tracking::is_target_found;
 
-const NO_REDIRECT: &str = "ERR The client ID you want redirect to does not exist";
+const UNKNOWN_REDIRECT_ERROR: &str = "ERR The client ID you want redirect to does not exist";
 const CACHING_NEEDS_TRACKING_ERROR: &str = "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or \
     OPTOUT mode enabled";
 
@@ -97,7 +97,7 @@ impl<'a> TrackingArgs<'a> {
         for (at, &own) in self.prefixes.iter().enumerate() {
             let longer = prefixes.range::<[u8], _>((Included(own), Unbounded)).next();
             let longer = longer.filter(|it| it.starts_with(own));
-            if let Some(other) = prefix_of(&prefixes, own).or(longer) {
+            if let Some(other) = matching_prefix(&prefixes, own).or(longer) {
                 return Err(error(own, "an existing", other));
             }
             let mut later = self.prefixes[at + 1..].iter();
@@ -139,8 +139,8 @@ pub(super) fn tracking(gateway: &mut Gateway, state: &mut Connection, args: Args
     }
     let mode = options.mode(state.tracking.as_ref().map(|tracking| &tracking.mode))?;
     let requested =
-        TrackingOptions { mode, no_loop: options.no_loop, redirect: options.redirect_to };
-    let redirects = requested.redirect.is_some();
+        TrackingOptions { mode, no_loop: options.no_loop, redirect_to: options.redirect_to };
+    let redirects = requested.redirect_to.is_some();
     let query =
         CoreQuery::EnableTracking(gateway.cx.settings.core, redirects.then(|| requested.clone()));
     if !redirects {
@@ -148,7 +148,11 @@ pub(super) fn tracking(gateway: &mut Gateway, state: &mut Connection, args: Args
     }
     gateway.tracker.add_client(state);
     Ok(gateway.query_all_cores(state, query, move |_, parts, writer| {
-        if redirects && !is_target_found(&parts) { writer.error(NO_REDIRECT) } else { writer.ok() }
+        if redirects && !is_target_found(&parts) {
+            writer.error(UNKNOWN_REDIRECT_ERROR);
+        } else {
+            writer.ok();
+        }
     }))
 }
 

@@ -45,10 +45,12 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     let command = state.command().container();
     // On a cluster listener, all watched keys must share a slot.
     let watched = state.multi.watched.first().into_iter().map(|watched| &watched.key[..]);
-    let error = match keys::slot_of(watched.chain(args.iter_from(1))) {
-        Ok(found) => {
-            gateway.cx.redirect(state, found.expect("there is one at least").1, AccessMode::Write)
-        }
+    let error = match keys::first_key_and_slot(watched.chain(args.iter_from(1))) {
+        Ok(found) => gateway.cx.moved_error(
+            state,
+            found.expect("there is one at least").1,
+            AccessMode::Write,
+        ),
         Err(KeyError::CrossSlot) if state.mode().proxies() => None,
         Err(key_error) => Some(key_error.text().into_owned()),
     };

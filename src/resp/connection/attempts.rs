@@ -37,7 +37,7 @@ impl Connection {
         let must_retry = |it: &[u8]| *it == *ABORTED_REPLY || *it == *TIMEOUT_REPLY && may_go_on;
         let had_no_effect = |error: &Failure| {
             error.is_outage()
-                || is_serving && error.code() != ErrorClass::Uncertain
+                || is_serving && error.error_class() != ErrorClass::Uncertain
                 || *error == UNANSWERED_WRITE_FAILURE && (is_read || command.is_read())
         };
         prefetch.outcome = match outcome {

@@ -34,14 +34,14 @@ pub(crate) struct BlockedCommand {
     pub(crate) wait: SingleGroupWait,
     pub(crate) request_ticket: usize,
     /// Whether the group has reported that the command is blocked, waiting for an element.
-    pub(crate) has_waited: bool,
+    pub(crate) has_blocked: bool,
     /// How many of the blocking command's requests in a row the group has rejected for lack of memory.
     pub(crate) oom_rejections: u32,
     pub(crate) cancel_reason: Option<CancelReason>,
     /// Whether the command may go on blocking at the gateway if its keys turn out to be in several groups.
     pub(crate) allows_cross_group_wait: bool,
     /// If the client is blocked on keys of several groups: its encoded request to share another client's pop transaction.
-    pub(crate) key_queue_join_request: Option<Vec<u8>>,
+    pub(crate) shared_pop_request: Option<Vec<u8>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,7 +107,7 @@ impl SingleGroupWait {
     pub(crate) fn timeout(&self) -> Option<Micros> {
         let call = arguments_of(&self.command)?;
         let args = strip_at_most_once_envelope(unscoped(&call));
-        let (text, unit) = match Command::by_name(args.first()?)?.id {
+        let (text, unit) = match Command::by_call_name(args.first()?)?.id {
             Id::BLMPOP | Id::BZMPOP => (args.get(1)?, 1e6),
             Id::XREAD | Id::XREADGROUP => {
                 (&args.windows(2).find(|it| it[0].eq_ignore_ascii_case(b"BLOCK"))?[1], 1e3)
@@ -123,7 +123,7 @@ impl SingleGroupWait {
 impl BlockedCommand {
     pub(crate) fn next_call(&self) -> Vec<u8> {
         let SingleGroupWait { id, command, .. } = &self.wait;
-        match (self.has_waited, &self.key_queue_join_request, self.cancel_reason) {
+        match (self.has_blocked, &self.shared_pop_request, self.cancel_reason) {
             (false, Some(request), _) => {
                 let head = call_of([b"BLOCK", JOIN_TXN_SUBCOMMAND, id.as_bytes(), request]);
                 [&head[..], command].concat()
@@ -137,12 +137,12 @@ impl BlockedCommand {
     /// Whether a client blocked on several groups failed to join, or has left, one key's wait queue. It then goes on
     /// waiting at the gateway.
     pub(crate) fn is_out_of_key_queue(&self, progress: &WaitOutcome) -> bool {
-        self.key_queue_join_request.is_some()
+        self.shared_pop_request.is_some()
             && match progress {
                 WaitOutcome::Cancelled => true,
-                WaitOutcome::Rejected(_) => !self.has_waited,
+                WaitOutcome::Rejected(_) => !self.has_blocked,
                 WaitOutcome::Replied { reply, is_stored_in_group } => {
-                    !self.has_waited && !is_stored_in_group && reply.starts_with(b"-")
+                    !self.has_blocked && !is_stored_in_group && reply.starts_with(b"-")
                 }
                 _ => false,
             }
@@ -169,12 +169,12 @@ impl BlockedCommand {
     /// Records the result of a blocking command's request, and returns whether to send another.
     pub(crate) const fn record_outcome(&mut self, progress: &WaitOutcome) -> bool {
         match progress {
-            WaitOutcome::Waiting => (self.has_waited, self.oom_rejections) = (true, 0),
+            WaitOutcome::Waiting => (self.has_blocked, self.oom_rejections) = (true, 0),
             WaitOutcome::Rejected(Rejection::MemoryFull) => self.oom_rejections += 1,
             WaitOutcome::Rejected(rejection) if rejection.is_outage() => {
                 return match self.cancel_reason {
                     None => true,
-                    Some(cancel) => self.has_waited && !matches!(cancel, CancelReason::Stopping),
+                    Some(cancel) => self.has_blocked && !matches!(cancel, CancelReason::Stopping),
                 };
             }
             _ => return false,

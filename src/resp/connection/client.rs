@@ -6,7 +6,7 @@ use sunstar_acl::Login;
 use sunstar_base::Time;
 use sunstar_commands::Id;
 
-use crate::node::Listener;
+use crate::node::AcceptingListener;
 
 /// The client of a connection, as `CLIENT LIST` shows it.
 #[derive(Debug)]
@@ -15,7 +15,7 @@ pub(crate) struct Client {
     pub(crate) id: u64,
     pub(crate) address: SocketAddr,
     pub(super) local_address: SocketAddr,
-    pub(crate) listener: Listener,
+    pub(crate) listener: AcceptingListener,
     pub(super) connected_at: Time,
     /// When the client last sent anything.
     pub(crate) last_active: Time,
@@ -64,7 +64,7 @@ impl Client {
         id: u64,
         address: SocketAddr,
         local_address: SocketAddr,
-        listener: Listener,
+        listener: AcceptingListener,
         now: Time,
     ) -> Self {
         Self {

@@ -13,7 +13,7 @@ pub(crate) struct CrossGroupWait {
     pub(crate) deadline: Time,
     pub(crate) phase: WaitPhase,
     /// The command has found all its keys empty.
-    pub(crate) has_waited: bool,
+    pub(crate) has_blocked: bool,
     pub(crate) cancel_reason: Option<CancelReason>,
     /// The stream ID that each `$` stands for, once that is known.
     pub(crate) last_stream_ids: Option<Vec<Vec<u8>>>,

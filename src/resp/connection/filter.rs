@@ -93,7 +93,7 @@ impl ClientFilter {
     }
 
     pub(crate) fn matches(&self, connection: &Connection, now: Time) -> bool {
-        !connection.is_closed
+        !connection.is_disconnected
             && self.skipme_client_id != Some(connection.client.id)
             && self.criteria.iter().all(|(it, must_hold)| it.matches(connection, now) == *must_hold)
     }
@@ -157,8 +157,8 @@ impl FilterCriterion {
             Self::Capabilities(letters) => {
                 letters != CAPA_REDIRECT_LETTER || client.supports_redirect
             }
-            Self::AgeSecondsMin(seconds) => connection.age(now) >= *seconds,
-            Self::IdleSecondsMin(seconds) => connection.idle_time(now) >= *seconds,
+            Self::AgeSecondsMin(seconds) => connection.age_seconds(now) >= *seconds,
+            Self::IdleSecondsMin(seconds) => connection.idle_seconds(now) >= *seconds,
         }
     }
 }

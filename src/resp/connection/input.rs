@@ -31,7 +31,7 @@ pub(crate) struct Input {
     /// The `MOVED` error sent for each slot. The rest of the buffered pipeline gets the same error for that slot.
     pub(crate) moved_error_by_slot: BTreeMap<Slot, String>,
     /// The bytes of commands that were executed since the client last read a reply.
-    pub(crate) executed_bytes: usize,
+    pub(crate) executed_since_reply_read: usize,
     pub(crate) is_paused: bool,
     /// The client's input has ended, or the node is disconnecting it. Buffered commands run, then the connection closes.
     pub(crate) has_ended: bool,
@@ -47,16 +47,16 @@ pub(crate) struct InputBacklog {
 
 impl Input {
     /// How many received bytes are not executed yet.
-    pub(crate) const fn backlog(&self) -> usize {
+    pub(crate) const fn unexecuted_bytes(&self) -> usize {
         self.buffer.len() - self.offset + self.backlog.buffered_bytes
     }
 
     pub(crate) const fn is_empty(&self) -> bool {
-        self.backlog() == 0 && self.long_command.is_none()
+        self.unexecuted_bytes() == 0 && self.long_command.is_none()
     }
 
     pub(crate) fn push(&mut self, bytes: &[u8], budget: &MemoryBudget) {
-        if self.backlog.is_empty() && self.backlog() <= SHORT_COMMAND_MAX {
+        if self.backlog.is_empty() && self.unexecuted_bytes() <= SHORT_COMMAND_MAX {
             self.extend(bytes);
         } else if !bytes.is_empty() {
             self.backlog.push(bytes, budget);

@@ -6,12 +6,12 @@ use super::state::Connection;
 
 impl Connection {
     /// Seconds since the client connected.
-    pub(super) fn age(&self, now: Time) -> u64 {
+    pub(super) fn age_seconds(&self, now: Time) -> u64 {
         now.since(self.client.connected_at).0 / 1_000_000
     }
 
     /// Seconds since the client last sent anything.
-    pub(super) fn idle_time(&self, now: Time) -> u64 {
+    pub(super) fn idle_seconds(&self, now: Time) -> u64 {
         now.since(self.client.last_active).0 / 1_000_000
     }
 
@@ -27,13 +27,13 @@ impl Connection {
             self.client.address,
             self.client.local_address,
             text(&self.client.name),
-            self.age(now),
-            self.idle_time(now),
+            self.age_seconds(now),
+            self.idle_seconds(now),
             flags_of(self),
             self.client_modes.database,
             self.multi.queued.as_ref().map_or(-1, |queued| queued.len().cast_signed()),
             self.multi.watched.len(),
-            self.input.backlog()
+            self.input.unexecuted_bytes()
                 + self.input.long_command.as_ref().map_or(0, |long| long.memory_usage()),
             self.input.buffer.capacity() - self.input.buffer.len(),
             self.replies.out.len(),

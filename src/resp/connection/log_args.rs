@@ -130,10 +130,10 @@ mod tests {
 
     fn with_parsed_args<R>(line: &str, visit: impl FnOnce(Id, Args<'_>) -> R) -> R {
         let mut parser = RequestParser::default();
-        let limits = Limits { argument_max: 1 << 20, arguments_max: 100 };
+        let limits = Limits { argument_bytes_max: 1 << 20, argument_count_max: 100 };
         parser.step(line.as_bytes(), &limits).expect("a command");
         let args = Args::new(&parser, line.as_bytes());
-        visit(sunstar_commands::Command::named(args.at(0)).expect("a command").id, args)
+        visit(sunstar_commands::Command::for_client(args.at(0)).expect("a command").id, args)
     }
 
     fn arg_texts(args: &RedactedCommandArgs) -> Vec<String> {

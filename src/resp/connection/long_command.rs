@@ -54,7 +54,7 @@ impl LongCommand {
     ) -> (Self, Option<&'static str>) {
         let whole = found.iter_from(0).flat_map(|it| [Chunk::Length(it.len()), Chunk::Bytes(it)]);
         let mut collected = PartialArgs::default();
-        let mut parts = whole.chain(stream.bytes_left().map(Chunk::Length));
+        let mut parts = whole.chain(stream.argument_bytes_left().map(Chunk::Length));
         match parts.try_for_each(|part| collected.add_chunk(part, false, limits)) {
             Ok(()) => (Self::Receiving(stream, collected), None),
             Err(error) => (Self::Refused(stream), Some(error)),
@@ -69,7 +69,7 @@ impl LongCommand {
     ) -> Result<Option<&'static str>, ProtocolError> {
         match self {
             Self::Receiving(stream, collected) => {
-                while let Some(part) = stream.feed(bytes)? {
+                while let Some(part) = stream.next_chunk(bytes)? {
                     let is_last = stream.arguments_left() == 0;
                     if let Err(error) = collected.add_chunk(part, is_last, limits) {
                         *self = Self::Refused(stream.clone());
@@ -109,7 +109,7 @@ impl PartialArgs {
         let bytes = match part {
             Chunk::Bytes(bytes) => bytes,
             Chunk::Length(length) => {
-                if length > limits.argument_max && !self.awaits_payload() {
+                if length > limits.argument_max && !self.awaits_restore_payload() {
                     return Err(VALUE_TOO_LARGE);
                 }
                 prefix = u32::try_from(length).map_err(|_| VALUE_TOO_LARGE)?.to_le_bytes();
@@ -141,7 +141,7 @@ impl PartialArgs {
     }
 
     /// Whether the next argument is the payload of `RESTORE`, which may be longer than the longest value.
-    fn awaits_payload(&self) -> bool {
+    fn awaits_restore_payload(&self) -> bool {
         self.ranges.len() == 3
             && Id::RESTORE.command().is_named(&self.buffer[self.ranges[0].clone()])
     }

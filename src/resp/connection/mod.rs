@@ -54,6 +54,6 @@ pub use replies::UNREAD_MAX;
 pub(crate) use state::Connection;
 pub(crate) use subscriber::Subscriber;
 pub(crate) use tracking::{
-    CommandTrackingInfo, StaleKeys, Tracking, TrackingMode, TrackingOptions, prefix_of,
+    CommandTrackingInfo, StaleKeys, Tracking, TrackingMode, TrackingOptions, matching_prefix,
     write_invalidation,
 };

@@ -38,7 +38,7 @@ pub(crate) struct PipelineBatch {
     pub(crate) in_flight: usize,
     pub(crate) used_slots: AccessSet,
     pub(crate) reads_via_log: ReadsViaLogPolicy,
-    pub(crate) pacing: ClosedLoopDetector,
+    pub(crate) closed_loop: ClosedLoopDetector,
     /// The arguments of the batch's commands, for the slow log.
     pub(crate) slow_log_args: InFlightArgs,
     /// How the commands are kept in order. It is set before the first command is added.
@@ -69,7 +69,7 @@ impl Default for PipelineBatch {
             in_flight: 0,
             used_slots: AccessSet::default(),
             reads_via_log: ReadsViaLogPolicy::default(),
-            pacing: ClosedLoopDetector::default(),
+            closed_loop: ClosedLoopDetector::default(),
             slow_log_args: InFlightArgs::default(),
             order_scope: PipelineOrderScope::None,
             shard_map: None,
@@ -139,7 +139,7 @@ impl PipelineBatch {
         reads_anywhere: bool,
     ) -> Option<Plan> {
         let is_plain = plan.route == Route::OneGroup(OneGroupCallKind::Plain);
-        let joins = if plan.route == Route::LockedBatch || plan.is_pipelined() {
+        let joins = if plan.route == Route::LockedBatch || plan.shares_pipeline_commit() {
             // The planner has checked that the commands in flight use the same route as this one.
             self.in_flight == 0
                 || self.has_capacity(plan.access.mode) && !self.used_slots.has_exclusive_command()
@@ -182,7 +182,7 @@ impl PipelineBatch {
     }
 
     pub(crate) const fn mark_multi_group(&mut self) {
-        self.routing_between_batches = BatchRouting::MultiGroup;
+        self.routing_between_batches = BatchRouting::IdleAfterMultiGroup;
     }
 
     /// Records that the command just started shares one cross-group commit with the rest of its pipeline.
@@ -198,7 +198,7 @@ impl PipelineBatch {
 
     /// Whether the group must run the next command only if it has run the previous one, to keep the pipeline in order.
     #[inline]
-    pub(crate) fn chains_next_command(&self) -> bool {
+    pub(crate) fn must_chain_next(&self) -> bool {
         self.order_scope == PipelineOrderScope::WithinGroup && self.in_flight > 0
     }
 
@@ -295,7 +295,7 @@ impl PipelineBatch {
     }
 
     /// Returns the number of commands in flight if they span several slots and must keep their order; otherwise 0.
-    pub(crate) fn cross_slot_ordered_commands(&self) -> usize {
+    pub(crate) fn cross_slot_ordered_count(&self) -> usize {
         let is_ordered =
             self.commands_outside_first_slot > 0 && self.order_scope != PipelineOrderScope::None;
         if is_ordered { self.in_flight } else { 0 }

@@ -55,15 +55,15 @@ impl PopReply {
             let keys = usize::try_from(decimal::read(args[2])?).ok()?;
             Some(args.get(3 + keys)?.eq_ignore_ascii_case(b"RIGHT"))
         };
-        let (name, option): (&[u8], Option<&[u8]>) = match Command::by_name(args[0]).map(|it| it.id)
-        {
-            Some(Id::BRPOP) => (b"RPUSH", None),
-            Some(Id::BLMPOP) if is_right() == Some(true) => (b"RPUSH", None),
-            Some(Id::BLPOP | Id::BLMPOP) => (b"LPUSH", None),
-            // A member that was added again meanwhile keeps its newer score.
-            Some(Id::BZPOPMIN | Id::BZPOPMAX | Id::BZMPOP) => (b"ZADD", Some(b"NX")),
-            _ => return Vec::new(),
-        };
+        let (name, option): (&[u8], Option<&[u8]>) =
+            match Command::by_call_name(args[0]).map(|it| it.id) {
+                Some(Id::BRPOP) => (b"RPUSH", None),
+                Some(Id::BLMPOP) if is_right() == Some(true) => (b"RPUSH", None),
+                Some(Id::BLPOP | Id::BLMPOP) => (b"LPUSH", None),
+                // A member that was added again meanwhile keeps its newer score.
+                Some(Id::BZPOPMIN | Id::BZPOPMAX | Id::BZMPOP) => (b"ZADD", Some(b"NX")),
+                _ => return Vec::new(),
+            };
         let texts = extract_reply_strings(&self.reply);
         let Some((&key, texts)) = texts.split_first() else { return Vec::new() };
         let mut bytes = 0;

@@ -65,17 +65,17 @@ pub(crate) struct QueuedCommand {
     pub(crate) pending: Pending,
     pub(crate) slot: Slot,
     pub(crate) queue_reason: QueueReason,
-    /// Where the command is in the queue's `calls`; `key_lock_indexes` is the same for `needed_key_locks`. Both ranges are empty unless
+    /// Where the command is in the queue's `calls`; `key_lock_range` is the same for `needed_key_locks`. Both ranges are empty unless
     /// the command's pipeline locks its keys.
-    call: Range<usize>,
-    key_lock_indexes: Range<usize>,
+    call_range: Range<usize>,
+    key_lock_range: Range<usize>,
 }
 
 #[derive(Debug)]
 pub(crate) enum QueueReason {
     /// The command waits for key locks, which keep its pipeline in order across groups. With `may_read_via_log`, a read may
     /// go through the Raft log together with the writes.
-    Locked { may_read_via_log: bool },
+    AwaitsLocks { may_read_via_log: bool },
     /// The command has not run, because its group stopped at an earlier command in the same frame.
     BehindStoppedCommand(Parked),
     /// The group refused to log the command's frame. The client gets this error unless the command can be retried.
@@ -115,13 +115,13 @@ impl CommandQueue {
         } else if add_locks_for_declared_keys(&self.calls[start..], locks)
             && (1..=KEY_LOCKS_MAX).contains(&(locks.len() - first))
         {
-            locks[first..].iter_mut().for_each(|key| *key = key.exclusive());
+            locks[first..].iter_mut().for_each(|key| *key = key.to_exclusive());
         } else {
             locks.splice(first.., [KeyLock::of_whole_slot(slot, LockMode::Exclusive)]);
         }
-        let (call, key_lock_indexes) = (start..self.calls.len(), first..locks.len());
-        let queue_reason = QueueReason::Locked { may_read_via_log };
-        let command = QueuedCommand { pending, slot, queue_reason, call, key_lock_indexes };
+        let (call_range, key_lock_range) = (start..self.calls.len(), first..locks.len());
+        let queue_reason = QueueReason::AwaitsLocks { may_read_via_log };
+        let command = QueuedCommand { pending, slot, queue_reason, call_range, key_lock_range };
         self.commands.push_back(command);
     }
 
@@ -130,7 +130,7 @@ impl CommandQueue {
         let at =
             self.commands.partition_point(|it| it.pending.reply_position < pending.reply_position);
         let command =
-            QueuedCommand { pending, slot, queue_reason, call: 0..0, key_lock_indexes: 0..0 };
+            QueuedCommand { pending, slot, queue_reason, call_range: 0..0, key_lock_range: 0..0 };
         self.commands.insert(at, command);
         self.unexecuted_count += 1;
     }
@@ -163,18 +163,18 @@ impl CommandQueue {
     }
 
     pub(crate) fn encoded_command(&self, command: &QueuedCommand) -> &[u8] {
-        &self.calls[command.call.clone()]
+        &self.calls[command.call_range.clone()]
     }
 
-    pub(crate) fn keys_of(&self, command: &QueuedCommand) -> &[KeyLock] {
-        &self.needed_key_locks[command.key_lock_indexes.clone()]
+    pub(crate) fn locks_of(&self, command: &QueuedCommand) -> &[KeyLock] {
+        &self.needed_key_locks[command.key_lock_range.clone()]
     }
 
     /// Returns the leading queued commands that may be sent together, within the limits on count and bytes.
-    pub(crate) fn send_window(&mut self) -> &[QueuedCommand] {
+    pub(crate) fn sendable_commands(&mut self) -> &[QueuedCommand] {
         let commands = self.commands.make_contiguous();
-        let end = commands.first().map_or(0, |first| first.call.start) + SEND_WINDOW_BYTES;
-        &commands[..commands.partition_point(|it| it.call.start < end).min(self.send_window)]
+        let end = commands.first().map_or(0, |first| first.call_range.start) + SEND_WINDOW_BYTES;
+        &commands[..commands.partition_point(|it| it.call_range.start < end).min(self.send_window)]
     }
 
     pub(crate) const fn begin_send_round(&mut self, now: Time) {
@@ -231,9 +231,9 @@ impl CommandQueue {
         let is_ordered = positions.is_sorted_by(|a, b| a < b);
         assert!(is_ordered, "queued commands are out of order: {positions:?}");
         for command in self.iter() {
-            let is_batched = matches!(command.queue_reason, QueueReason::Locked { .. });
+            let is_batched = matches!(command.queue_reason, QueueReason::AwaitsLocks { .. });
             assert_eq!(is_batched, is_locked, "{command:?} is in the wrong kind of burst");
-            assert_eq!(is_batched, !self.keys_of(command).is_empty(), "the locks of {command:?}");
+            assert_eq!(is_batched, !self.locks_of(command).is_empty(), "the locks of {command:?}");
         }
     }
 }

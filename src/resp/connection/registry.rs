@@ -20,7 +20,7 @@ pub(crate) struct Connections {
     /// How many connections the core has accepted so far.
     pub(crate) total_accepted: u64,
     /// How many connections have lost their client, and are kept until their commands in flight end.
-    pub(crate) disconnected_count: usize,
+    pub(crate) clientless_count: usize,
 }
 
 impl Connections {
@@ -41,7 +41,7 @@ impl Connections {
 
     /// How many connections still have a client.
     pub(crate) fn client_count(&self) -> usize {
-        self.len() - self.disconnected_count
+        self.len() - self.clientless_count
     }
 
     pub(crate) fn get(&self, id: ConnectionId) -> Option<&Connection> {

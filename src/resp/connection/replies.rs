@@ -50,7 +50,7 @@ pub(crate) struct Replies {
     /// Whether the next command must wait until the client has read some replies.
     pub(crate) is_full: bool,
     /// The error code of the reply that was just written, if it was an error.
-    pub(crate) error_code: Option<String>,
+    pub(crate) last_error_code: Option<String>,
 }
 
 impl Replies {
@@ -59,7 +59,7 @@ impl Replies {
     }
 
     /// The bytes of replies and push messages that are buffered behind a pending reply.
-    pub(super) const fn buffered_bytes(&self) -> usize {
+    pub(super) const fn held_back_bytes(&self) -> usize {
         self.queued_bytes + self.push_messages.len()
     }
 
@@ -97,7 +97,7 @@ impl Replies {
 
     /// Answers the next command with an error.
     pub(crate) fn error(&mut self, text: &str) {
-        self.error_code = Some(error_code_of(text.as_bytes()));
+        self.last_error_code = Some(error_code_of(text.as_bytes()));
         self.write(|writer| writer.error(text));
     }
 
@@ -123,7 +123,7 @@ impl Replies {
         if !silent {
             let (out, start) = if at == 0 { (&mut self.out, before) } else { (&mut bytes, 0) };
             write(&mut Writer::new(out, self.protocol));
-            self.error_code = out[start..].strip_prefix(b"-").map(error_code_of);
+            self.last_error_code = out[start..].strip_prefix(b"-").map(error_code_of);
         }
         if at > 0 {
             self.queued_bytes += bytes.len();

@@ -57,7 +57,7 @@ pub(crate) struct Connection {
     /// No further commands are executed, and the connection closes once all replies are sent.
     pub(crate) is_closing: bool,
     /// The client has disconnected while commands were in flight.
-    pub(crate) is_closed: bool,
+    pub(crate) is_disconnected: bool,
     /// How many bytes of buffered input and of large replies were copied for this connection in this event-loop turn.
     pub(crate) bytes_copied_this_turn: usize,
     /// The connection's memory in bytes, as it was last reported to the driver.
@@ -83,7 +83,7 @@ impl Connection {
             last_command: None,
             is_next_command_postponed: false,
             is_closing: false,
-            is_closed: false,
+            is_disconnected: false,
             bytes_copied_this_turn: 0,
             reported_memory: 0,
         }
@@ -123,7 +123,7 @@ impl Connection {
         let long = self.input.long_command.as_ref().map_or(0, |long| long.memory_usage());
         let replies = &self.replies;
         let output = replies.out.capacity() + replies.unsent_bytes + replies.chunked_output.len();
-        let input = (queued + self.input.backlog()).saturating_sub(SHORT_COMMAND_MAX);
+        let input = (queued + self.input.unexecuted_bytes()).saturating_sub(SHORT_COMMAND_MAX);
         output + self.bytes_outside_memory_budget() + input + long
     }
 
@@ -133,7 +133,7 @@ impl Connection {
         let subscriptions = self.subscriber.as_ref().map_or(0, |own| own.memory_bytes);
         let commands =
             self.input.buffer.capacity() + queued + self.batch.reads_via_log.memory_usage();
-        commands + self.replies.buffered_bytes() + subscriptions
+        commands + self.replies.held_back_bytes() + subscriptions
     }
 
     /// Returns the buffered bytes that the memory budget does not count, once they change by `MEMORY_REPORT_STEP`.
@@ -148,7 +148,7 @@ impl Connection {
 
     /// Marks the client as disconnected. Its commands in flight continue, and their replies are dropped.
     pub(crate) fn mark_disconnected(&mut self) {
-        (self.is_closed, self.is_closing, self.tracking) = (true, true, None);
+        (self.is_disconnected, self.is_closing, self.tracking) = (true, true, None);
         self.multi.running_exec = None;
         self.input.clear();
         self.replies.discard();
@@ -161,7 +161,7 @@ impl Connection {
     }
 
     /// Handles input with no complete command left. If no more input can arrive, marks the connection as closing.
-    pub(crate) const fn close_if_drained(&mut self) {
+    pub(crate) const fn close_if_input_ended(&mut self) {
         self.is_closing |=
             self.input.has_ended && self.input.backlog.is_empty() && self.batch.in_flight == 0;
     }
@@ -179,7 +179,7 @@ impl Connection {
     pub(crate) const fn is_blocked(&self) -> bool {
         self.is_next_command_postponed
             || self.blocking.single_group.is_some()
-            || matches!(&self.blocking.cross_group, Some(it) if it.has_waited)
+            || matches!(&self.blocking.cross_group, Some(it) if it.has_blocked)
     }
 
     /// Whether a command that must run alone is in flight.
@@ -334,7 +334,7 @@ impl Connection {
         silent: bool,
         reply: LongReply,
     ) {
-        if silent || self.is_closed {
+        if silent || self.is_disconnected {
             return self.complete(position, true, |_| {});
         }
         self.batch.answer_command(&mut self.replies, |it| it.store_long_reply(position, reply));
@@ -370,8 +370,8 @@ impl Connection {
 
     /// Whether the connection's blocking command has found no element, and waits for one.
     pub(crate) fn awaits_element(&self) -> bool {
-        self.blocking.single_group.as_ref().is_some_and(|it| it.has_waited)
-            || self.blocking.cross_group.as_ref().is_some_and(|it| it.has_waited)
+        self.blocking.single_group.as_ref().is_some_and(|it| it.has_blocked)
+            || self.blocking.cross_group.as_ref().is_some_and(|it| it.has_blocked)
     }
 
     /// Converts the outcome of a command's or transaction's single call into a reply of this `shape`.

@@ -33,7 +33,7 @@ pub(crate) struct TrackingOptions {
     pub(crate) mode: TrackingMode,
     pub(crate) no_loop: bool,
     /// The ID of the client that gets the invalidations instead (`REDIRECT`).
-    pub(crate) redirect: Option<u64>,
+    pub(crate) redirect_to: Option<u64>,
 }
 
 /// A connection's options of `CLIENT TRACKING`, and the keys that its commands in flight read.
@@ -46,7 +46,7 @@ pub(crate) struct Tracking {
     /// The client has sent `CLIENT CACHING`, which concerns the next command, or the next transaction.
     pub(crate) has_caching_override: bool,
     /// The keys read by the current command or, in a transaction, by all commands since `MULTI`.
-    command_keys: Vec<Vec<u8>>,
+    command_read_keys: Vec<Vec<u8>>,
     /// The keys read by commands still in flight. If one changes, its invalidation is sent after the replies, because
     /// otherwise the client could cache an old value from a reply.
     pub(crate) in_flight_read_keys: BTreeSet<Vec<u8>>,
@@ -80,7 +80,7 @@ impl ChangedKeys {
 
 impl Tracking {
     pub(crate) fn new(options: TrackingOptions) -> Self {
-        let TrackingOptions { mode, no_loop, redirect: target } = options;
+        let TrackingOptions { mode, no_loop, redirect_to: target } = options;
         let redirect = target.map(|target| Redirect { target, ..Redirect::default() });
         Self { mode, redirect, no_loop, ..Self::default() }
     }
@@ -95,7 +95,7 @@ impl Tracking {
     }
 
     /// The number of the client's `BCAST` prefixes. A client that has named none has the empty one.
-    pub(crate) fn prefixes(&self) -> usize {
+    pub(crate) fn prefix_count(&self) -> usize {
         if let TrackingMode::Broadcast(prefixes) = &self.mode { prefixes.len() } else { 0 }
     }
 
@@ -105,7 +105,7 @@ impl Tracking {
             TrackingMode::ReadKeys => true,
             TrackingMode::OptIn => self.has_caching_override,
             TrackingMode::OptOut => !self.has_caching_override,
-            TrackingMode::Broadcast(prefixes) => prefix_of(prefixes, key).is_some(),
+            TrackingMode::Broadcast(prefixes) => matching_prefix(prefixes, key).is_some(),
         }
     }
 
@@ -129,14 +129,14 @@ impl Tracking {
 
     pub(crate) fn record_read(&mut self, key: &[u8]) {
         if self.would_track(key) {
-            self.command_keys.push(key.to_vec());
+            self.command_read_keys.push(key.to_vec());
         }
     }
 
     /// Takes the keys that the current command or transaction reads. Resets `CLIENT CACHING`, unless `keeps_caching`.
     pub(crate) fn take_command_keys(&mut self, keeps_caching: bool) -> Vec<Vec<u8>> {
         self.has_caching_override &= keeps_caching;
-        std::mem::take(&mut self.command_keys)
+        std::mem::take(&mut self.command_read_keys)
     }
 
     /// Records that a group has executed one of the client's commands.
@@ -176,7 +176,10 @@ impl Tracking {
 }
 
 /// Returns the prefix that matches `key`: either the empty one, or the greatest that does not sort after the key.
-pub(crate) fn prefix_of<'a>(prefixes: &'a BTreeSet<Vec<u8>>, key: &[u8]) -> Option<&'a Vec<u8>> {
+pub(crate) fn matching_prefix<'a>(
+    prefixes: &'a BTreeSet<Vec<u8>>,
+    key: &[u8],
+) -> Option<&'a Vec<u8>> {
     let nearest = prefixes.range::<[u8], _>((Unbounded, Included(key))).next_back();
     prefixes.first().into_iter().chain(nearest).find(|prefix| key.starts_with(prefix))
 }

@@ -39,7 +39,7 @@ pub(crate) struct NodeAvailability {
     pub(super) partitioned_since: Option<Time>,
     /// Whether the node has been available since an outage last made it disconnect its non-cluster clients. If so, new
     /// Sentinel clients may have connected.
-    pub(super) was_available: bool,
+    pub(super) was_available_since_cut_off: bool,
     /// Whether data commands are rejected, because the node has been partitioned from all slots for a while.
     pub(super) refuses_data_commands: bool,
 }

@@ -14,7 +14,7 @@ use crate::protocol::{MemoryBudget, MemoryCharge};
 pub(crate) struct EmbeddedClient {
     pub(crate) client: Core,
     /// The command that waits for each ticket; `None` if the ticket is free.
-    pub(crate) pending: Vec<Option<Pending>>,
+    pub(crate) pending_by_ticket: Vec<Option<Pending>>,
     pub(crate) free_tickets: Vec<usize>,
     pub(crate) long_calls: LongCalls,
     /// The memory budget's charge for the long replies that the client core is fetching.
@@ -33,22 +33,22 @@ impl EmbeddedClient {
             seed: settings.seed,
             ..Options::default()
         };
-        let mut client = Core::new(std::slice::from_ref(&settings.client_address), options);
+        let mut client = Core::new(std::slice::from_ref(&settings.native_address), options);
         client.outwait_long_calls();
         client.share_stream(false);
         client.limit_long_replies(budget.limit);
-        let (pending, free_tickets, long_calls, long_reply_memory, head_buffer) =
+        let (pending_by_ticket, free_tickets, long_calls, long_reply_memory, head_buffer) =
             Default::default();
-        Self { client, pending, free_tickets, long_calls, long_reply_memory, head_buffer }
+        Self { client, pending_by_ticket, free_tickets, long_calls, long_reply_memory, head_buffer }
     }
 
     pub(super) fn pending_for_parked_command(&mut self, command: &Parked) -> &mut Pending {
         let ticket = usize::try_from(command.ticket()).expect("tickets are positions");
-        self.pending[ticket].as_mut().expect("it has no outcome")
+        self.pending_by_ticket[ticket].as_mut().expect("it has no outcome")
     }
 
     /// Whether a call is in flight.
     pub(crate) const fn is_busy(&self) -> bool {
-        self.pending.len() > self.free_tickets.len()
+        self.pending_by_ticket.len() > self.free_tickets.len()
     }
 }

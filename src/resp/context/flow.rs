@@ -54,7 +54,7 @@ impl Context {
         let is_unread = replies.unsent_bytes > 0
             && !(replies.chunked_output.is_empty() && input.backlog.is_empty());
         let is_long = |transaction: &Transaction| transaction.size() > SHORT_COMMAND_MAX;
-        let is_unfinished = input.backlog() == 0
+        let is_unfinished = input.unexecuted_bytes() == 0
             && (matches!(input.long_command.as_deref(), Some(LongCommand::Receiving(..)))
                 || multi.queued.as_deref().is_some_and(is_long));
         (self.has_memory_shortage() || self.flow_control.other_core_lacks_memory)
@@ -83,8 +83,11 @@ impl Context {
         // A client that writes its whole pipeline before reading would deadlock at the limit on unread replies. So
         // raise that limit by the size of its executed commands plus 1/8 of its buffered input.
         let is_ahead = self.is_client_stuck(state) && state.auth.login.is_some();
-        let credit =
-            if is_ahead { state.input.executed_bytes + state.input.backlog() / 8 } else { 0 };
+        let credit = if is_ahead {
+            state.input.executed_since_reply_read + state.input.unexecuted_bytes() / 8
+        } else {
+            0
+        };
         state.replies.unread_bytes() >= replies_max.saturating_add(credit)
     }
 
@@ -92,7 +95,8 @@ impl Context {
     #[inline]
     pub(crate) fn throttle_input(&mut self, state: &mut Connection) {
         use Output::{PauseReading, ResumeReading};
-        let pauses = state.input.backlog() >= READ_AHEAD_MAX && self.should_pause_input(state);
+        let pauses =
+            state.input.unexecuted_bytes() >= READ_AHEAD_MAX && self.should_pause_input(state);
         if pauses != std::mem::replace(&mut state.input.is_paused, pauses) {
             let connection = state.id;
             let output =
@@ -103,7 +107,7 @@ impl Context {
 
     fn should_pause_input(&mut self, state: &Connection) -> bool {
         use DropReason::{OverMemoryBudget, PipelineTooLong};
-        let ahead = state.input.backlog();
+        let ahead = state.input.unexecuted_bytes();
         // To notice that a blocked client has left, the gateway must read all that it has sent.
         if state.awaits_element() {
             return ahead >= INPUT_WHILE_BLOCKED_MAX;

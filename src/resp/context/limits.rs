@@ -10,7 +10,7 @@ use super::drop_reason::DropReason;
 use super::output::Output;
 use super::state::Context;
 use crate::connection::{CHUNK_BYTES, Connection, UNREAD_MAX};
-use crate::node::{ClientClass, NO_PASSWORD_SETTING, Parameter};
+use crate::node::{ClientClass, Parameter, WITHOUT_PASSWORD_SETTING};
 
 /// How often clients are checked against their timeouts and limits.
 const CLIENT_CHECK_INTERVAL: Micros = Micros::from_secs(1);
@@ -22,7 +22,7 @@ const LOGIN_TIMEOUT: Micros = Micros::from_secs(30);
 const UNAUTHENTICATED_OUTPUT_MAX: usize = 16 << 10;
 
 const LOGIN_TIMED_OUT: DropReason = DropReason::Other("it did not authenticate in time");
-const IDLE_TIMEOUT: DropReason = DropReason::Other("it said nothing for too long (timeout)");
+const IDLE_TIMED_OUT: DropReason = DropReason::Other("it said nothing for too long (timeout)");
 
 impl Context {
     /// Whether `maxclients` allows another client, given the number of clients `elsewhere`, on the node's other cores.
@@ -43,7 +43,8 @@ impl Context {
         if state.auth.login.is_none() {
             return UNAUTHENTICATED_OUTPUT_MAX;
         }
-        let [hard, soft, _] = limits_of(state).map(|it| self.stats.node_parameters.get_u64(it));
+        let [hard, soft, _] =
+            output_limit_parameters(state).map(|it| self.stats.node_parameters.get_u64(it));
         let limit = usize::try_from(hard.max(soft)).unwrap_or(usize::MAX);
         if limit == 0 { UNREAD_MAX } else { UNREAD_MAX.max(limit.saturating_add(1)) }
     }
@@ -58,7 +59,8 @@ impl Context {
         let replies_max = self.unread_bytes_max(state);
         let Some(state) = self.connections.get_mut(connection) else { return };
         if bytes < state.replies.unsent_bytes || state.replies.unsent_bytes == 0 {
-            (state.replies.client_last_read_output_at, state.input.executed_bytes) = (self.now, 0);
+            (state.replies.client_last_read_output_at, state.input.executed_since_reply_read) =
+                (self.now, 0);
         }
         state.replies.unsent_bytes = bytes;
         if withheld > 0 && bytes < CHUNK_BYTES {
@@ -73,7 +75,8 @@ impl Context {
     /// Applies `client-output-buffer-limit` to a client, and returns whether it stays connected.
     pub(crate) fn check_output_limit(&mut self, connection: ConnectionId) -> bool {
         let Some(state) = self.connections.get_mut(connection) else { return false };
-        let [hard, soft, _] = limits_of(state).map(|it| self.stats.node_parameters.get_u64(it));
+        let [hard, soft, _] =
+            output_limit_parameters(state).map(|it| self.stats.node_parameters.get_u64(it));
         let bytes = (state.replies.unsent_bytes + state.replies.chunked_output.len()) as u64;
         let is_above_soft = soft > 0 && bytes > soft;
         state.replies.over_soft_limit_since =
@@ -101,7 +104,8 @@ impl Context {
         let parameters = &self.stats.node_parameters;
         let idle = Micros::from_secs(parameters.get_u64(Parameter::ClientIdleSeconds));
         for state in self.connections.iter() {
-            let [_, _, seconds] = limits_of(state).map(|limit| parameters.get_u64(limit));
+            let [_, _, seconds] =
+                output_limit_parameters(state).map(|limit| parameters.get_u64(limit));
             let is_long_ago = |since| self.now.since(since) >= Micros::from_secs(seconds);
             let is_slow = state.replies.over_soft_limit_since.is_some_and(is_long_ago);
             let active_at = state.client.last_active.max(state.replies.client_last_read_output_at);
@@ -111,12 +115,12 @@ impl Context {
             let uses_sentinel =
                 state.client.sentinel_usage.sent_sentinel_command || state.subscriber.is_some();
             let is_late = state.auth.login.is_none()
-                && !(uses_sentinel && self.is_setting_enabled(NO_PASSWORD_SETTING))
+                && !(uses_sentinel && self.is_setting_enabled(WITHOUT_PASSWORD_SETTING))
                 && state.batch.in_flight == 0
                 && self.now.since(state.auth.login_wait_start) > LOGIN_TIMEOUT;
             let reasons = [
                 (is_slow, DropReason::OutputLimit),
-                (is_idle, IDLE_TIMEOUT),
+                (is_idle, IDLE_TIMED_OUT),
                 (is_late, LOGIN_TIMED_OUT),
                 (self.is_hoarding_memory(state), DropReason::IdleHoldingMemory),
             ];
@@ -128,7 +132,7 @@ impl Context {
     }
 }
 
-fn limits_of(state: &Connection) -> [Parameter; 3] {
+fn output_limit_parameters(state: &Connection) -> [Parameter; 3] {
     let class = if state.receives_pushes() { ClientClass::PubSub } else { ClientClass::Normal };
     class.limits()
 }

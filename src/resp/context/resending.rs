@@ -22,7 +22,7 @@ impl Context {
             };
             self.calls.client.reject_parked(&parked, rejection);
         }
-        let (before, window) = (queue.len(), queue.send_window());
+        let (before, window) = (queue.len(), queue.sendable_commands());
         let is_parked =
             |it: &QueuedCommand| matches!(it.queue_reason, QueueReason::BehindStoppedCommand(_));
         let same_kind =
@@ -104,7 +104,7 @@ impl Context {
         parser.step(bytes, &IN_PLACE_PARSER_LIMITS).expect("it was parsed before");
         let args = Args::new(&parser, bytes);
         let key = keys::command_keys(command, args).next().unwrap_or(args.at(0));
-        let scope = state.mode().scope_of(command, pending.database);
+        let scope = state.mode().key_access_scope(command, pending.database);
         let submitted =
             self.submit_single_slot(command, pending.access, scope, key, Slot::of_key(key), args);
         let (ticket, reply_shape) = submitted.expect("it was accepted before");

@@ -58,10 +58,10 @@ impl Context {
             return self.resume_connection(connection);
         }
         let is_idle = state.batch.in_flight == 0;
-        if state.is_closed {
+        if state.is_disconnected {
             if is_idle {
                 self.remove_connection(connection);
-                self.connections.disconnected_count -= 1;
+                self.connections.clientless_count -= 1;
             }
             return;
         }
@@ -75,7 +75,9 @@ impl Context {
         self.outbox.connections_to_flush.push(connection);
         let has_more =
             state.input.is_paused || !state.input.is_empty() || state.multi.running_exec.is_some();
-        if has_more && state.batch.pacing.phase_while_awaited == Some(ClientPhase::AwaitingInput) {
+        if has_more
+            && state.batch.closed_loop.phase_while_awaited == Some(ClientPhase::AwaitingInput)
+        {
             // Wait, to batch the buffered commands with the client's next input. A timeout starts them if it is late.
             return;
         }

@@ -25,7 +25,7 @@ const NODE_REMOVED_ERROR: &str =
 
 impl Context {
     pub(crate) fn update_availability(&mut self, freshness: Freshness) {
-        let loading = self.health.loading;
+        let loading = self.availability.loading;
         let is_out = freshness == Freshness::Unconfirmed || loading.is_some();
         // Non-cluster clients need every slot, so a majority in only some groups is not enough.
         let has_plain = self.listeners.has_plain_listener();
@@ -36,29 +36,33 @@ impl Context {
         let is_cut_off = lacks_all || lacks_slots && self.topology.is_majority_unreachable();
         let since = |known: Option<Time>, holds: bool| known.or(Some(self.now)).filter(|_| holds);
         let blocks_commands = loading.is_some_and(|it| it.blocks_commands);
-        let health = &mut self.health;
+        let health = &mut self.availability;
         health.unavailable_since = since(health.unavailable_since, is_out);
         health.plain_listener_down_since =
             since(health.plain_listener_down_since, is_out || lacks_slots);
         health.waiting_for_replay_since = since(health.waiting_for_replay_since, blocks_commands);
         health.partitioned_since = since(health.partitioned_since, is_cut_off);
-        health.was_available |= freshness == Freshness::Current && !is_out && !is_cut_off;
-        self.health.refuses_data_commands = lacks_all && self.has_been_cut_off();
+        health.was_available_since_cut_off |=
+            freshness == Freshness::Current && !is_out && !is_cut_off;
+        self.availability.refuses_data_commands = lacks_all && self.is_lastingly_cut_off();
     }
 
     /// Returns when a partitioned node closes its non-cluster client connections, unless the partition heals first.
     pub(crate) fn disconnect_deadline(&self) -> Option<Time> {
-        let since = self.health.partitioned_since.filter(|_| self.health.was_available)?;
+        let since = self
+            .availability
+            .partitioned_since
+            .filter(|_| self.availability.was_available_since_cut_off)?;
         Some(since + PARTITION_CLOSE_DELAY)
     }
 
     /// Returns the non-cluster clients to disconnect, once per network partition, so that they try another node.
     pub(crate) fn take_connections_to_close(&mut self) -> Vec<ConnectionId> {
-        if !(self.health.was_available && self.has_been_cut_off()) {
+        if !(self.availability.was_available_since_cut_off && self.is_lastingly_cut_off()) {
             return Vec::new();
         }
-        self.health.was_available = false;
-        let plain = self.connections.iter().filter(|it| it.mode().proxies() && !it.is_closed);
+        self.availability.was_available_since_cut_off = false;
+        let plain = self.connections.iter().filter(|it| it.mode().proxies() && !it.is_disconnected);
         let plain: Vec<_> = plain.map(|it| it.id).collect();
         if !plain.is_empty() {
             tracing::warn!(
@@ -72,7 +76,7 @@ impl Context {
 
     /// Whether data commands on a listener in this `mode` are rejected, as of the last `update_availability`.
     pub(crate) const fn rejects_data_commands(&self, mode: RedisMode) -> bool {
-        self.health.refuses_data_commands && mode.proxies()
+        self.availability.refuses_data_commands && mode.proxies()
     }
 
     /// Rejects a command for lack of a quorum, and closes the connection once all received commands are answered. On a
@@ -102,17 +106,20 @@ impl Context {
 
     /// Whether the node reaches a majority, and so knows the cluster's state, as of the last `update_availability`.
     pub(crate) fn has_majority(&self) -> bool {
-        let is_cut_off = self.health.unavailable_since.is_some() && self.health.loading.is_none();
-        !is_cut_off && self.health.partitioned_since.is_none() && !self.topology.is_in_minority()
+        let is_cut_off =
+            self.availability.unavailable_since.is_some() && self.availability.loading.is_none();
+        !is_cut_off
+            && self.availability.partitioned_since.is_none()
+            && !self.topology.is_in_minority()
     }
 
     /// Returns the error for a health check, if the outage has exceeded the grace period or is permanent.
     pub(crate) fn outage_error(&self, mode: RedisMode) -> Option<String> {
         let since = match mode {
-            RedisMode::Plain => self.health.plain_listener_down_since,
-            RedisMode::Cluster => self.health.unavailable_since,
+            RedisMode::Plain => self.availability.plain_listener_down_since,
+            RedisMode::Cluster => self.availability.unavailable_since,
         };
-        let loading = self.health.loading;
+        let loading = self.availability.loading;
         let is_for_good = since.is_some() && loading.is_none() && self.is_node_removed();
         (is_for_good || self.is_past_outage_grace_period(since)).then(|| {
             loading.map_or_else(|| self.no_majority_error().to_owned(), LoadingProgress::error)
@@ -135,10 +142,10 @@ impl Context {
             && !state.is_resp2_subscriber();
         let would_wait = (command.id == Id::EXEC || !command.has(Flags::LOADING))
             && !command.is_container()
-            && self.health.blocks_commands();
-        let is_held =
-            would_wait && self.is_past_outage_grace_period(self.health.waiting_for_replay_since);
-        let is_early_check = is_check && self.health.loading.is_some();
+            && self.availability.blocks_commands();
+        let is_held = would_wait
+            && self.is_past_outage_grace_period(self.availability.waiting_for_replay_since);
+        let is_early_check = is_check && self.availability.loading.is_some();
         match self.outage_error(state.mode()) {
             Some(error) if is_check || is_held => Err(self.reject_or_abort(state, command, &error)),
             // A start script that waits for the first `PONG` must not get it while the node loads.
@@ -153,10 +160,10 @@ impl Context {
         since.is_some_and(|since| self.now.since(since) >= OUTAGE_GRACE)
     }
 
-    fn has_been_cut_off(&self) -> bool {
+    fn is_lastingly_cut_off(&self) -> bool {
         let has_lasted =
             |since| self.is_node_removed() || self.now.since(since) >= PARTITION_CLOSE_DELAY;
-        self.health.partitioned_since.is_some_and(has_lasted)
+        self.availability.partitioned_since.is_some_and(has_lasted)
     }
 
     /// Whether the node was removed from the cluster, so that waiting cannot help.

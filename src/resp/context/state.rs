@@ -43,7 +43,7 @@ pub(crate) struct Context {
     pub(crate) postponed_clients: PostponedClients,
     pub(crate) flow_control: FlowControl,
     pub(crate) budget: MemoryBudget,
-    pub(crate) health: NodeAvailability,
+    pub(crate) availability: NodeAvailability,
     /// When clients were last checked for being silent or slow.
     pub(super) clients_checked_at: Time,
     /// The node is shutting down, so no client may wait for an element.
@@ -107,7 +107,7 @@ impl Context {
             postponed_clients: PostponedClients::default(),
             flow_control: FlowControl::default(),
             budget,
-            health: NodeAvailability::default(),
+            availability: NodeAvailability::default(),
             clients_checked_at: Time(0),
             is_stopping: false,
             settings,
@@ -233,7 +233,7 @@ impl Context {
         (0..self.settings.core_count).filter(move |&core| core != own)
     }
 
-    pub(crate) fn send_to(&mut self, core: u16, content: MessageBody) {
+    pub(crate) fn send_to_core(&mut self, core: u16, content: MessageBody) {
         self.outbox.emit(Output::ToCore { core, message: Message(content) });
     }
 }

@@ -81,7 +81,7 @@ impl Context {
         };
         // The arguments go from where they were received straight into the frame.
         let write = |out: &mut Vec<u8>| args.iter_from(0).for_each(|it| push_argument(out, it));
-        self.submit(call, Some(&Tail::new(args.size(), &write)), slot)
+        self.submit(call, Some(&Tail::new(args.encoded_size(), &write)), slot)
     }
 
     /// Submits a call of any length to the client core.
@@ -97,7 +97,7 @@ impl Context {
         if !self.calls.client.is_long(call.len()) {
             return call.with_bytes(|call| self.submit_short_call(slot, call, reads));
         }
-        let ticket = self.calls.free_tickets.pop().unwrap_or(self.calls.pending.len());
+        let ticket = self.calls.free_tickets.pop().unwrap_or(self.calls.pending_by_ticket.len());
         self.calls.long_calls.push(ticket, slot, call, reads);
         Ok(ticket)
     }
@@ -106,7 +106,7 @@ impl Context {
     ///
     /// All commands on the slot that arrived together get the same error, even if this node becomes the leader meanwhile.
     /// Otherwise the last one could run here, before the earlier ones that the client sends again.
-    pub(crate) fn redirect(
+    pub(crate) fn moved_error(
         &self,
         state: &mut Connection,
         slot: Slot,
@@ -139,7 +139,7 @@ impl Context {
 
     /// Attaches a script's source to the request `ticket`, which has only its SHA-1, in case the group asks for it.
     pub(crate) fn attach_script_source(&mut self, ticket: usize, source: &ScriptSource) {
-        self.calls.client.lend_source(ticket as u64, &source.name, &source.text);
+        self.calls.client.lend_source(ticket as u64, &source.hash, &source.text);
     }
 
     /// Marks a submitted single-group call as in flight, or rejects its command if the submission failed.
@@ -183,10 +183,10 @@ impl Context {
         tail: Option<&Tail<'_>>,
         slot: Slot,
     ) -> Result<usize, CommandError> {
-        let ticket = self.calls.free_tickets.pop().unwrap_or(self.calls.pending.len());
+        let ticket = self.calls.free_tickets.pop().unwrap_or(self.calls.pending_by_ticket.len());
         let taken =
             self.calls.client.submit_with_tail(self.now, ticket as u64, (native, tail), Some(slot));
-        if taken.is_err() && ticket < self.calls.pending.len() {
+        if taken.is_err() && ticket < self.calls.pending_by_ticket.len() {
             self.calls.free_tickets.push(ticket);
         }
         taken.map(|()| ticket)
@@ -196,10 +196,10 @@ impl Context {
     #[expect(clippy::inline_always, reason = "`pending` is then built in its place")]
     #[inline(always)]
     pub(crate) fn put_in_flight(&mut self, ticket: usize, pending: Pending) {
-        if ticket == self.calls.pending.len() {
-            self.calls.pending.push(None);
+        if ticket == self.calls.pending_by_ticket.len() {
+            self.calls.pending_by_ticket.push(None);
         }
-        self.calls.pending[ticket] = Some(pending);
+        self.calls.pending_by_ticket[ticket] = Some(pending);
     }
 
     /// Removes the placeholders that `WATCH` stored in groups for nonexistent keys, because no `EXEC` will follow. The

@@ -31,7 +31,7 @@ impl Gateway {
     pub(super) fn process_core_request(&mut self, stats: &dyn Fn() -> NodeStats) {
         if let Some((from, request_id, query)) = self.broadcasts.incoming_requests.pop_front() {
             let response = self.run_core_query(&query, stats);
-            self.cx.send_to(from, MessageBody::Response { request_id, response });
+            self.cx.send_to_core(from, MessageBody::Response { request_id, response });
         } else if let Some((request_id, query)) = self.broadcasts.send_next(&mut self.cx) {
             let own = self.run_core_query(&query, stats);
             self.handle_response(request_id, own);
@@ -54,7 +54,7 @@ impl Gateway {
             }
             MessageBody::ChangedKeys(changes) => self.tracker.receive_changes(changes),
             InvalidationBarrier(id) => {
-                self.cx.send_to(from, MessageBody::InvalidationBarrierAck(id));
+                self.cx.send_to_core(from, MessageBody::InvalidationBarrierAck(id));
             }
             MessageBody::InvalidationBarrierAck(id) => {
                 self.invalidation_barriers.mark_caught_up(id);
@@ -74,9 +74,9 @@ impl Gateway {
         else {
             return;
         };
-        let Broadcast { reply, request, next, mut replies, merged, reply_fn } = broadcast;
-        if let (Some(next), [CoreReply::UsersEdited(Ok(_))]) = (next, &replies[..]) {
-            return self.broadcasts.enqueue(reply, next, reply_fn);
+        let Broadcast { reply, request, follow_up, mut replies, merged, reply_fn } = broadcast;
+        if let (Some(follow_up), [CoreReply::UsersEdited(Ok(_))]) = (follow_up, &replies[..]) {
+            return self.broadcasts.enqueue(reply, follow_up, reply_fn);
         }
         if let CoreQuery::EnableTracking(_, Some(options)) = request {
             self.tracker.finish_redirect_setup(&mut self.cx, reply.connection, options, &replies);
@@ -99,7 +99,7 @@ impl Gateway {
             CoreQuery::AclLog => return CoreReply::AclLog(self.acl.acl_log_entries(cx)),
             CoreQuery::EnableTracking(core, options) => {
                 self.tracker.set_core_tracking(cx, *core, true);
-                let target = options.as_ref().and_then(|options| options.redirect);
+                let target = options.as_ref().and_then(|options| options.redirect_to);
                 let is_found =
                     target.is_some_and(|id| self.tracker.register_redirect_target(cx, id));
                 return CoreReply::HasRedirectTarget(is_found);
@@ -129,7 +129,7 @@ impl Gateway {
         statistics.expired_keys = stats.expired_keys.saturating_sub(statistics.expired_keys);
         statistics.evicted_keys = stats.evicted_keys.saturating_sub(statistics.evicted_keys);
         let mut blocking_counts = BlockingCounts::default();
-        for client in clients().filter(|client| !client.is_closed) {
+        for client in clients().filter(|client| !client.is_disconnected) {
             let watchers = client.blocking.cross_group.iter().flat_map(|it| &it.key_watchers);
             let calls = watchers.filter(|it| !it.key_positions.is_empty()).map(|it| &it.command);
             for call in calls.chain(client.blocking.single_group.iter().map(|it| &it.wait.command))
@@ -141,12 +141,12 @@ impl Gateway {
             blocking_counts,
             statistics,
             node_stats: *stats,
-            peak_bytes: self.cx.stats.peak_bytes,
-            clients: clients().filter(|client| !client.is_closed).count(),
+            peak_state_bytes: self.cx.stats.peak_state_bytes,
+            clients: clients().filter(|client| !client.is_disconnected).count(),
             blocked_clients: clients().filter(|client| client.is_blocked()).count(),
             client_bytes: clients().map(Connection::memory_usage).sum(),
             largest_client_buffers: (
-                clients().map(|client| client.input.backlog()).max().unwrap_or(0),
+                clients().map(|client| client.input.unexecuted_bytes()).max().unwrap_or(0),
                 clients().map(|client| client.replies.unread_bytes()).max().unwrap_or(0),
             ),
             watch_counts: (watched().count(), watched().sum()),

@@ -46,11 +46,12 @@ impl Gateway {
         let mut current: Option<&mut Connection> = None;
         while let Some(mut completion) = self.cx.calls.client.poll_completion() {
             let ticket = usize::try_from(completion.ticket).expect("tickets are positions");
-            let mut pending = self.cx.calls.pending[ticket].take().expect("an outcome comes once");
+            let mut pending =
+                self.cx.calls.pending_by_ticket[ticket].take().expect("an outcome comes once");
             self.cx.calls.free_tickets.push(ticket);
             self.cx.calls.long_calls.release_memory(ticket);
             let slot = pending.access.destination_slot;
-            self.cx.group_outages.record(&self.cx.topology, slot, &completion.outcome);
+            self.cx.group_outages.record_outcome(&self.cx.topology, slot, &completion.outcome);
             if pending.reply_shape == ReplyShape::ToKeyWatcher {
                 let outcome = reply_or_failure(&completion.outcome).map(<[u8]>::to_vec);
                 current = None;
@@ -70,7 +71,7 @@ impl Gateway {
                     None => continue,
                 }
             }
-            if self.tracker.is_own_write(&pending) {
+            if self.tracker.is_tracking_client_write(&pending) {
                 current = None;
                 if let Some(state) = self.cx.connections.get_mut(pending.connection) {
                     record_write(state, &pending, &completion.outcome);
@@ -134,9 +135,8 @@ impl Gateway {
                 let reply = state.store_exec_replies(replies);
                 state.complete_with(reply_position, no_reply, Some(reply));
             } else {
-                state.complete(reply_position, no_reply, |it| {
-                    pending.write_reply(&completion.outcome, it);
-                });
+                let outcome = &completion.outcome;
+                state.complete(reply_position, no_reply, |it| pending.write_reply(outcome, it));
             }
             let timing = Timing { end, elapsed: self.cx.now.since(pending.start) };
             self.cx.stats.record_completed(state, reply_position, pending.command, timing);
@@ -250,10 +250,10 @@ impl Gateway {
             }
             state = self.cx.connections.get_mut(connection)?;
         }
-        if state.is_closing && state.all_answered() && !state.is_closed {
+        if state.is_closing && state.all_answered() && !state.is_disconnected {
             self.cx.outbox.emit(Output::Close { connection });
         }
-        let is_kept = state.batch.pacing.phase_while_awaited == Some(ClientPhase::Running)
+        let is_kept = state.batch.closed_loop.phase_while_awaited == Some(ClientPhase::Running)
             && state.replies.out.len() < FLUSH_THRESHOLD;
         if state.replies.out.is_empty() || is_kept {
             return None;

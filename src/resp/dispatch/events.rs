@@ -11,7 +11,7 @@ use sunstar_wire::client::ReplyHead;
 use sunstar_wire::pubsub::{ToBroker, ToGateway};
 
 use crate::blocking::{release_stored_pop_reply, unblock_clients};
-use crate::commands::{announce_changes, answer_pubsub_broker_batch};
+use crate::commands::{announce_node_changes, answer_pubsub_broker_batch};
 use crate::connection::{CancelReason, Client, Connection};
 use crate::context::{DropReason, LoadingProgress, Output};
 use crate::gateway::Gateway;
@@ -24,7 +24,8 @@ use crate::stats::{CrossGroupTotals, GatewayTotals};
 impl Gateway {
     /// Replaces the gateway's view of the cluster.
     pub fn update_topology(&mut self, view: TopologyView) {
-        self.cx.stats.peak_bytes = self.cx.stats.peak_bytes.max(view.stats.state_machine_bytes);
+        self.cx.stats.peak_state_bytes =
+            self.cx.stats.peak_state_bytes.max(view.stats.state_machine_bytes);
         self.sentinel.update_topology(&self.cx, &view);
         let before = std::mem::replace(&mut self.cx.topology, view).map;
         if before.epoch != self.cx.topology.map.epoch {
@@ -106,7 +107,7 @@ impl Gateway {
     /// Sets how far the node is in applying its log after a start; `None` once it serves.
     pub fn set_loading(&mut self, loading: Option<LoadingProgress>, now: Time) {
         self.cx.advance_time(now);
-        self.cx.health.loading = loading;
+        self.cx.availability.loading = loading;
         self.cx.update_availability(self.acl.users_freshness());
     }
 
@@ -162,7 +163,7 @@ impl Gateway {
             let reason = DropReason::Other("it has left");
             return self.cx.outbox.emit(Output::Disconnect { connection, reason });
         }
-        self.pop_delivery.end_wait(&mut self.cx, connection);
+        self.pop_delivery.end_wait_on_eof(&mut self.cx, connection);
         self.cx.outbox.runnable.push_back(connection);
     }
 
@@ -173,7 +174,7 @@ impl Gateway {
         self.monitors.end_monitor(&mut self.cx, connection);
         self.tracker.end_tracking(&mut self.cx, connection);
         if let Some(state) = self.cx.connections.get_mut(connection) {
-            self.pubsub.remove_all(state);
+            self.pubsub.unsubscribe_all(state);
             self.tracker.remove_redirect_target(state.client.id);
             let wait = state.blocking.cross_group.take();
             end_cross_group_wait(&mut self.cx, wait);
@@ -181,7 +182,7 @@ impl Gateway {
         match self.cx.connections.get_mut(connection) {
             Some(state) if state.batch.in_flight > 0 => {
                 state.mark_disconnected();
-                self.cx.connections.disconnected_count += 1;
+                self.cx.connections.clientless_count += 1;
             }
             _ => self.cx.remove_connection(connection),
         }
@@ -203,7 +204,7 @@ impl Gateway {
             self.router.handle_outages(&mut self.cx);
         }
         self.invalidation_barriers.tick(self.cx.now);
-        announce_changes(self);
+        announce_node_changes(self);
         self.cx.resume_postponed_if_due();
         self.cx.continue_payload_copies();
         self.cx.check_paused_clients();
@@ -235,14 +236,14 @@ impl Gateway {
             self.invalidation_barriers.deadline(),
             self.sentinel.deadline(),
             self.scripts.loader.is_busy().then_some(self.cx.now),
-            self.cx.stats.statistics.next_sample(),
+            self.cx.stats.statistics.next_sample_at(),
         ];
         deadlines.into_iter().flatten().min()
     }
 
     /// The address at which native clients reach this node, from [`Settings`](crate::Settings).
-    pub fn client_address(&self) -> &str {
-        &self.cx.settings.client_address
+    pub fn native_client_address(&self) -> &str {
+        &self.cx.settings.native_address
     }
 
     /// How many clients this core has.
@@ -258,7 +259,7 @@ impl Gateway {
     /// Whether any subsystem has work in flight or scheduled.
     fn has_work(&self) -> bool {
         self.cx.calls.is_busy()
-            || self.broadcasts.is_busy()
+            || self.broadcasts.has_in_flight()
             || self.invalidation_barriers.is_busy()
             || self.pubsub.is_busy()
             || self.pop_delivery.deadline().is_some()
@@ -298,11 +299,11 @@ impl Gateway {
     }
 
     /// Returns the bytes that the client core has to send on a connection.
-    pub fn native_unsent_bytes(&self, connection: ConnectionId) -> &[u8] {
+    pub fn native_bytes_to_send(&self, connection: ConnectionId) -> &[u8] {
         self.cx.calls.client.unsent(connection)
     }
 
-    /// Reports that the first `count` bytes of [`native_unsent_bytes`](Self::native_unsent_bytes) were sent.
+    /// Reports that the first `count` bytes of [`native_bytes_to_send`](Self::native_bytes_to_send) were sent.
     pub fn on_native_bytes_sent(&mut self, connection: ConnectionId, count: usize) {
         self.cx.calls.client.handle_sent(connection, count);
     }
@@ -375,7 +376,7 @@ impl Gateway {
                 self.router.handle_outages(&mut self.cx);
                 continue;
             }
-            if self.router.commit_batcher.needs_batching() {
+            if self.router.commit_batcher.has_work() {
                 self.router.advance_commit_batches(&mut self.cx);
                 continue;
             }
@@ -424,7 +425,7 @@ impl Gateway {
     }
 
     /// Reverts to non-atomic, per-slot execution of cross-group commands, because the cluster version is too old.
-    pub const fn split_cross_group_commands(&mut self) {
+    pub const fn disable_cross_group_txns(&mut self) {
         if matches!(self.router.policy.cross_group, CrossGroupPolicy::Atomic) {
             self.router.policy.cross_group = CrossGroupPolicy::SplitBySlot;
         }
@@ -475,7 +476,7 @@ impl Gateway {
 
     /// Handles the key changes that this core's reactor reports. Call it after passing on that turn's replies.
     pub fn on_keys_changed(&mut self, changes: Vec<Change>) {
-        self.tracker.publish_changes(&mut self.cx, changes);
+        self.tracker.distribute_changes(&mut self.cx, changes);
     }
 
     /// Signals that this event-loop turn's replies are all passed on, so that cache invalidations may now follow them.

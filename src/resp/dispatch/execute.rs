@@ -32,8 +32,10 @@ impl Gateway {
         // Most commands have the same name as the one before, which saves the lookup.
         let name = args.at(0);
         let same = state.last_command.map(Command::container).filter(|last| last.is_named(name));
-        let other =
-            || Command::named(name).inspect(|it| state.client.sentinel_usage.record_command(it.id));
+        let other = || {
+            Command::for_client(name)
+                .inspect(|it| state.client.sentinel_usage.record_command(it.id))
+        };
         let Some(command) = same.or_else(other) else {
             if HTTP_KEYWORDS.iter().any(|part| name.eq_ignore_ascii_case(part)) {
                 state.warn_and_close("it sends HTTP, perhaps for a web page (POST or Host:)");
@@ -76,7 +78,7 @@ impl Gateway {
             return self.record_executed_command(state, Some(resolved), args, status);
         }
         let is_health_check = matches!(resolved.id, Id::PING | Id::ROLE | Id::INFO);
-        if is_health_check || self.cx.health.needs_command_check() {
+        if is_health_check || self.cx.availability.needs_command_check() {
             self.cx.update_availability(self.acl.users_freshness());
             if let Err(status) = self.cx.check_availability(state, resolved) {
                 return self.record_executed_command(state, Some(resolved), args, status);
@@ -195,7 +197,9 @@ fn may_write(state: &Connection, command: &'static Command) -> bool {
 /// script's messages could overtake theirs.
 fn may_run_script(state: &Connection, command: &'static Command) -> bool {
     match &state.multi.queued {
-        Some(queued) => command.id == Id::EXEC && queued.key_commands.has_flag(Traits::ANY_KEYS),
+        Some(queued) => {
+            command.id == Id::EXEC && queued.key_commands.has_any_trait(Traits::ANY_KEYS)
+        }
         None => command.runs_script() || command.id == Id::ONCE,
     }
 }

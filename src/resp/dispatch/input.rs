@@ -13,7 +13,8 @@ use crate::node::Parameter;
 use crate::plan::BatchRouting;
 use crate::protocol::{Args, IN_PLACE_PARSER_LIMITS, Verdict};
 
-const UNAUTHENTICATED_LIMITS: Limits = Limits { argument_max: 16 << 10, arguments_max: 10 };
+const UNAUTHENTICATED_LIMITS: Limits =
+    Limits { argument_bytes_max: 16 << 10, argument_count_max: 10 };
 
 impl Gateway {
     /// Executes the connection's buffered input and then `bytes`, and buffers what has to wait.
@@ -22,14 +23,14 @@ impl Gateway {
         let bytes = if state.input.has_ended { &[] } else { bytes };
         if !bytes.is_empty() {
             state.client.last_active = self.cx.now;
-            if state.batch.pacing.record_input(self.cx.now) {
+            if state.batch.closed_loop.record_input(self.cx.now) {
                 self.router.sequencer.on_client_input(state.id);
             }
             if let Some(libraries) = &mut state.libraries {
                 libraries.are_current = false;
             }
         }
-        if state.input.backlog() == 0 {
+        if state.input.unexecuted_bytes() == 0 {
             // Parse directly from the receive buffer, and copy only the unparsed rest, which is usually empty.
             let taken = self.execute_batch(state, bytes);
             state.input.push(&bytes[taken..], &self.cx.budget);
@@ -39,7 +40,7 @@ impl Gateway {
         }
         if state.is_closing {
             state.input.clear();
-        } else if state.input.backlog() == 0 {
+        } else if state.input.unexecuted_bytes() == 0 {
             // An idle connection holds no buffer.
             (state.input.buffer, state.input.offset) = (Vec::new(), 0);
             if state.input.long_command.is_none() {
@@ -172,12 +173,12 @@ impl Gateway {
         state.batch.start_accepting(self.router.pipeline_order_scope(&self.cx, state.mode()), map);
         self.cx.calls.client.share_stream(true);
         while !state.is_closing {
-            self.cx.calls.client.chain(state.batch.chains_next_command());
+            self.cx.calls.client.chain(state.batch.must_chain_next());
             if state.input.long_command.is_some() {
                 let (count, is_over) = self.feed_long_command(state, &bytes[taken..]);
                 taken += count;
                 if !is_over {
-                    state.close_if_drained();
+                    state.close_if_input_ended();
                     break;
                 }
             }
@@ -219,13 +220,15 @@ impl Gateway {
                     taken += self.begin_long_command(state, &begun, rest);
                 }
                 Ok(ParseStep::Incomplete) => {
-                    state.close_if_drained();
+                    state.close_if_input_ended();
                     break;
                 }
                 Ok(ParseStep::Command(length)) => {
                     state.input.command_offset = taken;
                     let args = Args::new(&parser, rest);
-                    if length > SHORT_COMMAND_MAX && args.size() > self.size_limits().command_max {
+                    if length > SHORT_COMMAND_MAX
+                        && args.encoded_size() > self.size_limits().command_max
+                    {
                         self.reject_oversized(state, COMMAND_TOO_LARGE);
                     } else if !parser.is_empty() && self.execute(state, args) == Verdict::Wait {
                         // The command will be parsed again from its beginning.
@@ -239,9 +242,8 @@ impl Gateway {
         }
         self.cx.calls.client.chain(false);
         self.cx.calls.client.share_stream(false);
-        state.input.executed_bytes += taken;
-        self.cx.stats.cross_slot_ordered_commands +=
-            state.batch.cross_slot_ordered_commands() as u64;
+        state.input.executed_since_reply_read += taken;
+        self.cx.stats.cross_slot_ordered_commands += state.batch.cross_slot_ordered_count() as u64;
         if taken == bytes.len() {
             parser.shrink_buffers();
         }

@@ -16,20 +16,20 @@ impl Gateway {
     pub(super) fn process_script_events(&mut self) {
         let mut events = std::mem::take(&mut self.cx.script_events);
         events.append(self.cx.calls.client.script_notes());
-        for script_event in ScriptEvent::read_all(&events) {
+        for script_event in ScriptEvent::decode_all(&events) {
             match script_event {
                 ScriptEvent::CommandStats { name, calls, failed_calls } => {
                     if let Some(command) = Command::by_full_name(name) {
                         self.cx.stats.statistics.record_nested_calls(command, calls, failed_calls);
                     }
                 }
-                ScriptEvent::DeniedByAcl { client, user, reason, denied_name } => {
+                ScriptEvent::DeniedByAcl { client_id, user, reason, denied_name } => {
                     let mut reasons = [DenialReason::Key, DenialReason::Channel].into_iter();
                     let reason = reasons.find(|it| it.name().as_bytes() == reason);
                     let (reason, context) = (reason.unwrap_or(DenialReason::Command), "lua");
                     let object = denied_name.into();
                     let event = DenialEvent { reason, context, object, user: user.into() };
-                    let id = integer(client).unwrap_or(0).cast_unsigned();
+                    let id = integer(client_id).unwrap_or(0).cast_unsigned();
                     let state = self.cx.connections.iter().find(|state| state.client.id == id);
                     let line = state
                         .map_or_else(|| format!("id={id}"), |it| it.client_list_line(self.cx.now));

@@ -53,16 +53,18 @@ fn check_all_sizes(
         }
     }
     // Reject a command above `maxmemory` here: each group sees only its part, and would evict the whole cache for it.
-    let exceeds = |limit| args.size() as u64 > limit;
+    let exceeds = |limit| args.encoded_size() as u64 > limit;
     if command.has(Flags::DENYOOM) && maxmemory(&cx.cluster_settings).is_some_and(exceeds) {
         return Err(COMMAND_OVER_MAXMEMORY_ERROR.into());
     }
-    let is_short =
-        || args.size() <= NON_DATA_COMMAND_MAX && args.iter_from(0).all(|it| it.len() <= VALUE_MAX);
+    let is_short = || {
+        args.encoded_size() <= NON_DATA_COMMAND_MAX
+            && args.iter_from(0).all(|it| it.len() <= VALUE_MAX)
+    };
     match command.id {
         Id::ONCE => {
             let inner_args = args.skip(ONCE_COMMAND_ARG_INDEX);
-            let container = Command::named(inner_args.at(0));
+            let container = Command::for_client(inner_args.at(0));
             match container.map(|it| it.resolve_subcommand(inner_args.get(1))) {
                 Some(inner) if inner.id != Id::ONCE && inner.arity_ok(inner_args.len()) => {
                     check_all_sizes(cx, state, inner, inner_args)

@@ -15,7 +15,7 @@ use crate::protocol::{
     Args, ErrorClass, Failure, IN_PLACE_PARSER_LIMITS, OOM_ERROR, Verdict, declared_script_keys,
     keys,
 };
-use crate::routing::keyspace_prefix;
+use crate::routing::keyspace_call_header;
 
 const NOT_ALLOWED_IN_MULTI: &str = "ERR Command not allowed inside a transaction";
 const TXN_TOO_LARGE: &str = "ERR the transaction is too large (client-query-buffer-limit)";
@@ -60,12 +60,16 @@ impl Gateway {
             id if !matches!(id, Id::Transaction(_))
                 && keys::command_keys(resolved, args).next().is_some() =>
             {
-                write_scope_and_name(mode.scope_of(command, transaction.database), command, head);
+                write_scope_and_name(
+                    mode.key_access_scope(command, transaction.database),
+                    command,
+                    head,
+                );
                 let slots = keys::command_keys(resolved, args).map(Slot::of_key);
                 transaction.add_call(resolved, args, head, rest, slots);
             }
             _ if resolved.has(Flags::KEYSPACE) && self.router.policy.is_atomic(mode) => {
-                let head = keyspace_prefix(transaction.database);
+                let head = keyspace_call_header(transaction.database);
                 transaction.add_call(resolved, args, &head, args, std::iter::empty());
                 if resolved.is_read() {
                     let request = args.to_request();
@@ -124,7 +128,7 @@ impl Gateway {
         }
         let next = exec.keyless_commands.pop_front_if(|(at, _)| *at == exec.answered_count);
         if let Some((_, request)) = next {
-            let limits = Limits { argument_max: request.len(), ..IN_PLACE_PARSER_LIMITS };
+            let limits = Limits { argument_bytes_max: request.len(), ..IN_PLACE_PARSER_LIMITS };
             let mut parser = RequestParser::default();
             parser.step(&request, &limits).expect("of our own making");
             let status = self.execute(state, Args::new(&parser, &request));

@@ -30,7 +30,7 @@ impl RedisMode {
     /// Returns a command's database, and whether it may read keys of any slot. Only a non-cluster client's `SORT` may,
     /// through its `BY` and `GET` patterns.
     #[inline]
-    pub(crate) const fn scope_of(self, command: &Command, database: u8) -> Scope {
+    pub(crate) const fn key_access_scope(self, command: &Command, database: u8) -> Scope {
         let is_across = self.proxies() && matches!(command.id, Id::SORT | Id::SORT_RO);
         Scope { database, is_across }
     }
@@ -46,7 +46,7 @@ impl RedisMode {
 
 /// A connection's record of the listener that accepted it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Listener {
+pub(crate) struct AcceptingListener {
     pub(crate) redis_mode: RedisMode,
     /// The listener's position among the node's. Cluster clients are sent to other nodes' listeners at the same position.
     pub(crate) index: usize,
@@ -76,19 +76,19 @@ impl Listeners {
     }
 
     /// Returns a listener's index among the non-cluster listeners, or 0 for a cluster listener.
-    pub(crate) fn plain_listener_index(&self, listener: Listener) -> usize {
+    pub(crate) fn plain_listener_index(&self, listener: AcceptingListener) -> usize {
         let before = self.0[..listener.index].iter().filter(|it| it.1 == RedisMode::Plain);
         if listener.redis_mode == RedisMode::Plain { before.count() } else { 0 }
     }
 
     /// The listener of a client that reached the node at `to`; the first one if none matches.
-    pub(crate) fn find_by_address(&self, to: SocketAddr) -> Listener {
+    pub(crate) fn find_by_address(&self, to: SocketAddr) -> AcceptingListener {
         let accepts = |(address, _): &(SocketAddr, RedisMode)| {
             let is_wildcard = address.ip().is_unspecified() && address.is_ipv4() == to.is_ipv4();
             address.port() == to.port() && (is_wildcard || address.ip() == to.ip())
         };
         let index = self.0.iter().position(accepts).unwrap_or(0);
         let (address, redis_mode) = self.0[index];
-        Listener { redis_mode, index, ip: address.ip(), port: address.port() }
+        AcceptingListener { redis_mode, index, ip: address.ip(), port: address.port() }
     }
 }

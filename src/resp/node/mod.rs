@@ -7,14 +7,14 @@ mod sentinel;
 mod settings;
 mod view;
 
-pub(crate) use listeners::{Listener, Listeners, RedisMode};
+pub(crate) use listeners::{AcceptingListener, Listeners, RedisMode};
 pub(crate) use outages::Outages;
 pub(crate) use parameters::{
     BULK_LEN_MAX, ChangeTime, ClientClass, LOG_LEVELS, NodeParameters, Parameter, ParameterChange,
     QUERY_BUFFER_MAX, REQUEST_SIZE_LIMIT_MIN,
 };
 pub(crate) use sentinel::{
-    MASTER_NAMES_SETTING, NO_PASSWORD_SETTING, REPLICA_ROLE_SETTING, SentinelEvent,
+    MASTER_NAMES_SETTING, REPLICA_ROLE_SETTING, SentinelEvent, WITHOUT_PASSWORD_SETTING,
 };
 pub(crate) use settings::REDIS_VERSION;
 pub use settings::Settings;

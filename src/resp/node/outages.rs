@@ -49,7 +49,7 @@ impl Outages {
 
     /// Marks a group as responsive or not, from a request's outcome. `slot` is the request's destination, if known.
     #[inline]
-    pub(crate) fn record(
+    pub(crate) fn record_outcome(
         &mut self,
         view: &TopologyView,
         slot: Option<Slot>,

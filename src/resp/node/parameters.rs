@@ -9,7 +9,7 @@ pub(crate) enum Parameter {
     /// The slow log's threshold in microseconds (`slowlog-log-slower-than`); negative disables the log.
     SlowLogMicros,
     /// The maximum length of the slow log (`slowlog-max-len`).
-    SlowCommandsMax,
+    SlowLogLenMax,
     /// The latency monitor's threshold in milliseconds (`latency-monitor-threshold`); 0 disables it.
     LatencyThresholdMs,
     /// Whether each command has a histogram of its latencies (`latency-tracking`).
@@ -53,7 +53,7 @@ pub(crate) const LOG_LEVELS: [&str; 5] = ["debug", "verbose", "notice", "warning
 /// The defaults that are not 0, as in Redis.
 const DEFAULTS: &[(Parameter, i64)] = &[
     (Parameter::SlowLogMicros, 10_000),
-    (Parameter::SlowCommandsMax, 128),
+    (Parameter::SlowLogLenMax, 128),
     (Parameter::LatencyTracking, 1),
     (Parameter::ClientsMax, 10_000),
     (Parameter::ArgumentBytesMax, BULK_LEN_MAX),

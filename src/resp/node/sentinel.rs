@@ -7,7 +7,7 @@ pub(crate) const MASTER_NAMES_SETTING: &str = "sentinel-master-names";
 pub(crate) const REPLICA_ROLE_SETTING: &str = "sentinel-replica-role";
 
 /// The setting that lets clients use the Sentinels before they log in.
-pub(crate) const NO_PASSWORD_SETTING: &str = "sentinel-without-password";
+pub(crate) const WITHOUT_PASSWORD_SETTING: &str = "sentinel-without-password";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SentinelEvent {

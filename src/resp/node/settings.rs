@@ -16,7 +16,7 @@ pub struct Settings {
     /// How many cores the node has.
     pub core_count: u16,
     /// This node's native-protocol address in the shard map, to which other nodes connect as clients.
-    pub client_address: String,
+    pub native_address: String,
     /// The addresses on which the node listens for Redis clients.
     pub listeners: Vec<SocketAddr>,
     /// Whether the `listeners` forward commands on slots that are led elsewhere, instead of answering `MOVED`.

@@ -217,7 +217,7 @@ impl TopologyView {
 
     /// Returns a node's permanent Redis Cluster ID: forty hexadecimal digits derived from the cluster and node IDs.
     /// People and tools use the first eight, so those are unique among a cluster's nodes with 32-bit IDs.
-    pub(crate) fn node_name(&self, node: NodeId) -> String {
+    pub(crate) fn redis_node_id(&self, node: NodeId) -> String {
         // An odd multiplier is a bijection, and the golden ratio spreads consecutive IDs far apart.
         const GOLDEN_RATIO: u64 = 0x9e37_79b1;
         let spread = (node.0 ^ node.0 >> 32).wrapping_mul(GOLDEN_RATIO);

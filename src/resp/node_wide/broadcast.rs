@@ -37,7 +37,7 @@ pub(crate) struct Broadcast {
     pub(crate) reply: DeferredReply,
     pub(crate) request: CoreQuery,
     /// For an edit of the ACL users: a follow-up request, which is sent to all cores if the edit succeeds.
-    pub(crate) next: Option<CoreQuery>,
+    pub(crate) follow_up: Option<CoreQuery>,
     pub(crate) replies: Vec<CoreReply>,
     /// The combined responses from the whole cluster, if the command asked all nodes before asking this node's cores.
     pub(crate) merged: Option<PubSubReply>,
@@ -52,8 +52,8 @@ impl fmt::Debug for Broadcast {
 
 impl Broadcasts {
     pub(crate) fn enqueue(&mut self, reply: DeferredReply, request: CoreQuery, reply_fn: ReplyFn) {
-        let (next, replies, merged) = (None, Vec::new(), None);
-        self.unsent.push_back(Broadcast { reply, request, next, replies, merged, reply_fn });
+        let (follow_up, replies, merged) = (None, Vec::new(), None);
+        self.unsent.push_back(Broadcast { reply, request, follow_up, replies, merged, reply_fn });
     }
 
     /// Whether a request waits to be sent or answered.
@@ -63,7 +63,7 @@ impl Broadcasts {
     }
 
     /// Whether any broadcast waits for responses.
-    pub(crate) fn is_busy(&self) -> bool {
+    pub(crate) fn has_in_flight(&self) -> bool {
         !self.in_flight.is_empty()
     }
 
@@ -79,7 +79,10 @@ impl Broadcasts {
             ExportRdb(connection) => cx.outbox.emit(Output::ExportRdb { request_id, connection }),
             _ => {
                 for core in cx.other_cores() {
-                    cx.send_to(core, MessageBody::Request { request_id, request: query.clone() });
+                    cx.send_to_core(
+                        core,
+                        MessageBody::Request { request_id, request: query.clone() },
+                    );
                 }
                 return Some((request_id, query));
             }

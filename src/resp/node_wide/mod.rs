@@ -6,4 +6,4 @@ mod sentinel;
 
 pub(crate) use broadcast::{Broadcast, Broadcasts};
 pub(crate) use monitor::Monitors;
-pub(crate) use sentinel::{Sentinel, choose_master, reported_master};
+pub(crate) use sentinel::{Sentinel, choose_master, master_address_if_replica};

@@ -120,7 +120,7 @@ impl Monitors {
         }
         let lines = std::mem::take(&mut self.lines).into_bytes();
         for core in self.remote_cores.clone() {
-            cx.send_to(core, MessageBody::MonitorLines(lines.clone()));
+            cx.send_to_core(core, MessageBody::MonitorLines(lines.clone()));
         }
         self.deliver_lines(cx, &lines);
         true
@@ -138,7 +138,7 @@ impl Monitors {
 
 fn announce_monitors(cx: &mut Context, listens: bool) {
     for core in cx.other_cores() {
-        cx.send_to(core, MessageBody::HasMonitorClients(listens));
+        cx.send_to_core(core, MessageBody::HasMonitorClients(listens));
     }
 }
 

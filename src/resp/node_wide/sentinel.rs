@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use sunstar_base::{Micros, NodeId, Time};
 
 use crate::context::Context;
-use crate::node::{Listener, REPLICA_ROLE_SETTING, SentinelEvent, TopologyView};
+use crate::node::{AcceptingListener, REPLICA_ROLE_SETTING, SentinelEvent, TopologyView};
 
 /// The limit on both the number of remembered master names and their length.
 const MASTER_NAMES_MAX: usize = 256;
@@ -21,7 +21,7 @@ const MASTER_NAMES_MAX: usize = 256;
 const TOPOLOGY_ANNOUNCE_DELAY: Micros = Micros::from_millis(500);
 
 /// The maximum number of `TOPOLOGY_ANNOUNCE_DELAY` periods to wait for the largest group to elect a leader, which it may never do.
-const ANNOUNCE_DELAYS_MAX: u32 = 6;
+const POSTPONEMENTS_MAX: u32 = 6;
 
 #[derive(Debug, Default)]
 pub(crate) struct Sentinel {
@@ -34,7 +34,7 @@ pub(crate) struct Sentinel {
     /// When the next announcement is due; set if the view has changed since the last one.
     announce_at: Option<Time>,
     /// How often Sentinel's announcement was delayed for lack of a leader or majority, since a node went up or down.
-    announce_delays: u32,
+    postponements: u32,
 }
 
 #[derive(Debug)]
@@ -66,7 +66,7 @@ pub(crate) fn choose_master(cx: &Context) -> Option<NodeId> {
     let view = &cx.topology;
     let can_serve = |&node: &NodeId| {
         live_plain_listener_nodes(view).any(|it| it.0 == node)
-            && (node != view.node || cx.health.loading.is_none() && !cx.is_stopping)
+            && (node != view.node || cx.availability.loading.is_none() && !cx.is_stopping)
     };
     // If no leader is known, name this node as master, because any other may be the one that has just failed.
     let first = view.largest_group_leader().unwrap_or(view.node);
@@ -75,7 +75,10 @@ pub(crate) fn choose_master(cx: &Context) -> Option<NodeId> {
 }
 
 /// Returns the master's address if this node reports itself as a replica on this listener.
-pub(crate) fn reported_master(cx: &Context, listener: Listener) -> Option<(&str, u16)> {
+pub(crate) fn master_address_if_replica(
+    cx: &Context,
+    listener: AcceptingListener,
+) -> Option<(&str, u16)> {
     if !listener.redis_mode.proxies() || !cx.is_setting_enabled(REPLICA_ROLE_SETTING) {
         return None;
     }
@@ -110,7 +113,7 @@ impl Sentinel {
         }
         self.announced_master = self.announced_master.or_else(|| old.largest_group_leader());
         if have_nodes_changed || self.announce_at.is_none() {
-            (self.announce_at, self.announce_delays) = (Some(cx.now + TOPOLOGY_ANNOUNCE_DELAY), 0);
+            (self.announce_at, self.postponements) = (Some(cx.now + TOPOLOGY_ANNOUNCE_DELAY), 0);
         }
     }
 
@@ -125,9 +128,9 @@ impl Sentinel {
         let is_up = |node| live_plain_listener_nodes(view).any(|it| it.0 == node);
         // All nodes must announce the same master, the largest group's leader. So wait a while if it is not elected yet.
         let leader = view.largest_group_leader();
-        if !cx.has_majority() || leader.is_none() && self.announce_delays < ANNOUNCE_DELAYS_MAX {
-            (self.announce_at, self.announce_delays) =
-                (Some(cx.now + TOPOLOGY_ANNOUNCE_DELAY), self.announce_delays.saturating_add(1));
+        if !cx.has_majority() || leader.is_none() && self.postponements < POSTPONEMENTS_MAX {
+            (self.announce_at, self.postponements) =
+                (Some(cx.now + TOPOLOGY_ANNOUNCE_DELAY), self.postponements.saturating_add(1));
             return None;
         }
         let live_leader = leader.filter(|&it| is_up(it));

@@ -54,14 +54,14 @@ struct AccessedSlots {
     /// The number of commands.
     command_count: usize,
     known_slots: Vec<Slot>,
-    uses_any_slot: bool,
+    may_use_all_slots: bool,
 }
 
 impl AccessSet {
     pub(crate) fn clear(&mut self) {
         for slots in [&mut self.read_slots, &mut self.slots_read_via_log, &mut self.written_slots] {
             slots.known_slots.clear();
-            (slots.command_count, slots.uses_any_slot) = (0, false);
+            (slots.command_count, slots.may_use_all_slots) = (0, false);
         }
         self.has_exclusive_command = false;
     }
@@ -105,7 +105,7 @@ impl AccessSet {
                 // This read is ordered after writes by its place in the log. That fails for a write whose slots are
                 // unknown, which may span several log entries.
                 AccessMode::ReadViaLog => {
-                    !self.read_slots.overlaps(slot) && !self.written_slots.uses_any_slot
+                    !self.read_slots.overlaps(slot) && !self.written_slots.may_use_all_slots
                 }
                 AccessMode::Write if slot.is_none() => self.read_count() == 0,
                 AccessMode::Write => !self.read_slots.overlaps(slot),
@@ -123,14 +123,14 @@ impl AccessSet {
         slots.command_count += 1;
         match slot {
             Some(slot) => slots.known_slots.push(slot),
-            None => slots.uses_any_slot = true,
+            None => slots.may_use_all_slots = true,
         }
     }
 }
 
 impl AccessedSlots {
     fn overlaps(&self, slot: Option<Slot>) -> bool {
-        self.uses_any_slot
+        self.may_use_all_slots
             || slot.map_or(!self.known_slots.is_empty(), |slot| self.known_slots.contains(&slot))
     }
 }

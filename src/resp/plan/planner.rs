@@ -43,7 +43,7 @@ pub(crate) struct PlanContext<'a> {
     pub(crate) listener_mode: RedisMode,
     /// The longest call that fits a frame. A longer one is sent in chunks, and is not ordered with other calls.
     pub(crate) call_bytes_max: usize,
-    pub(crate) routing: BatchRouting,
+    pub(crate) batch_routing: BatchRouting,
     /// Whether the client uses `CLIENT TRACKING`. Its transactions then never share a two-phase commit with others,
     /// because its cache invalidations must be ordered relative to its own requests.
     pub(crate) has_client_tracking: bool,
@@ -74,8 +74,8 @@ fn plan_one_slot(work: CommandSummary<'_>, at: PlanContext<'_>) -> Plan {
     let is_exclusive = work.size + CALL_PREFIX_BYTES > at.call_bytes_max;
     let plain =
         Plan { is_exclusive, ..Plan::new(Route::OneGroup(OneGroupCallKind::Plain), access) };
-    match at.routing {
-        BatchRouting::MultiGroup | BatchRouting::LockKeysFirst
+    match at.batch_routing {
+        BatchRouting::IdleAfterMultiGroup | BatchRouting::LockKeysFirst
             if may_join_locked_batch(work, at) =>
         {
             Plan::new(Route::LockedBatch, access)
@@ -104,10 +104,10 @@ fn plan_slow_path(work: CommandSummary<'_>, at: PlanContext<'_>) -> Plan {
     if work.slots.is_empty() {
         Plan::new(Route::Local, AccessMode::Write.into())
     } else if work.has_any(Traits::WALKS) {
-        plan_scan(work, at)
+        plan_keyspace_read(work, at)
     } else if work.has_any(Traits::BLOCKS) {
         Plan::exclusive(blocking_route(work, at), AccessMode::Write)
-    } else if at.has_cross_group_txns() {
+    } else if at.allows_cross_group_txns() {
         plan_atomic(work, at)
     } else {
         plan_without_2pc(work, at)
@@ -115,9 +115,9 @@ fn plan_slow_path(work: CommandSummary<'_>, at: PlanContext<'_>) -> Plan {
 }
 
 /// Plans `KEYS`, `DBSIZE`, `SCAN` and `RANDOMKEY`.
-fn plan_scan(work: CommandSummary<'_>, at: PlanContext<'_>) -> Plan {
+fn plan_keyspace_read(work: CommandSummary<'_>, at: PlanContext<'_>) -> Plan {
     use ReadConsistencyCheck::{KeySetUnchanged, WaitForLocks};
-    if work.has_any(Traits::KEYSPACE) && at.has_cross_group_txns() {
+    if work.has_any(Traits::KEYSPACE) && at.allows_cross_group_txns() {
         Plan::exclusive(Route::CheckedMultiGroupRead(KeySetUnchanged), AccessMode::Read)
     } else if at.pipeline_order_scope() != PipelineOrderScope::None && at.has_many_groups() {
         Plan::new(Route::CheckedMultiGroupRead(WaitForLocks), AccessMode::Read.into())
@@ -135,9 +135,9 @@ fn blocking_route(work: CommandSummary<'_>, at: PlanContext<'_>) -> Route {
     } else if !at.listener_mode.proxies() {
         Route::CrossSlot
     } else if !work.has_any(needs_gateway) && at.topology.are_in_one_group(work.slots) {
-        let allows_cross_group_wait = at.has_cross_group_txns() && at.rules.hands_back_waits();
+        let allows_cross_group_wait = at.allows_cross_group_txns() && at.rules.hands_back_waits();
         Route::Blocking(BlockingWaitLocation::OneGroup { allows_cross_group_wait })
-    } else if at.has_cross_group_txns() || may_split {
+    } else if at.allows_cross_group_txns() || may_split {
         Route::Blocking(BlockingWaitLocation::Gateway)
     } else {
         Route::CrossSlot
@@ -200,23 +200,23 @@ fn plan_shared_commit(
     at: PlanContext<'_>,
     is_local: bool,
 ) -> Option<Plan> {
-    use BatchRouting::{MultiGroup, NothingInFlight, SharedCommit};
+    use BatchRouting::{IdleAfterMultiGroup, NothingInFlight, SharedCommit};
     use CommitSharing::{Piggybacked, SingleGroupScript, WithOwnPipeline};
     // A pipeline that spans groups normally keeps its order by locking its keys first. A script may use undeclared
     // keys, so it runs as a cross-group transaction instead.
-    let is_multi_group = matches!(at.routing, MultiGroup | SharedCommit { .. });
+    let is_multi_group = matches!(at.batch_routing, IdleAfterMultiGroup | SharedCommit { .. });
     let needs_commit = !is_local || work.has_any(Traits::ANY_KEYS) && is_multi_group;
     let not_delegable = Traits::KEYLESS | Traits::DEPENDENT;
     let may_delegate = is_local && at.rules.prepares_groups() && !work.has_any(not_delegable);
     let own = if may_delegate { SingleGroupScript } else { WithOwnPipeline };
     let writes = !work.has_any(Traits::READS);
-    let commit_sharing = match at.routing {
-        NothingInFlight | MultiGroup if needs_commit && writes => own,
+    let commit_sharing = match at.batch_routing {
+        NothingInFlight | IdleAfterMultiGroup if needs_commit && writes => own,
         SharedCommit { .. } if needs_commit => own,
         SharedCommit { trailing_one_group_commands: ..PIGGYBACK_COMMANDS_MAX } => Piggybacked,
         _ => return None,
     };
-    let may_join = at.has_cross_group_txns()
+    let may_join = at.allows_cross_group_txns()
         && !at.is_single_group
         && may_share_commit(work, at)
         && !work.has_any(Traits::TRY | Traits::ONCE | Traits::WATCHES | Traits::DIRECT)
@@ -259,7 +259,7 @@ fn plan_without_2pc(work: CommandSummary<'_>, at: PlanContext<'_>) -> Plan {
 
 impl PlanContext<'_> {
     #[inline]
-    const fn has_cross_group_txns(self) -> bool {
+    const fn allows_cross_group_txns(self) -> bool {
         self.routing_policy.is_atomic(self.listener_mode)
     }
 
@@ -283,14 +283,15 @@ impl PlanContext<'_> {
     /// Whether groups report which keys the client's scripts have read. Otherwise the declared keys are assumed to be read.
     #[inline]
     pub(crate) const fn reports_keys_read_by_scripts(self) -> bool {
-        self.tracks_script_reads && self.has_cross_group_txns() && self.rules.reports_read_keys()
+        self.tracks_script_reads && self.allows_cross_group_txns() && self.rules.reports_read_keys()
     }
 
     /// Whether a script or `SORT` needs special routing even if its declared keys share a slot: it may use undeclared
     /// keys, which may be in other groups or must be reported for client-side caching.
     #[inline]
     fn scripts_need_routing(self) -> bool {
-        self.has_cross_group_txns() && self.has_many_groups() || self.reports_keys_read_by_scripts()
+        self.allows_cross_group_txns() && self.has_many_groups()
+            || self.reports_keys_read_by_scripts()
     }
 }
 

@@ -88,7 +88,7 @@ pub(crate) enum BatchRouting {
     /// No command is in flight.
     NothingInFlight,
     /// No command is in flight, but the last batch spanned several groups, so the next one probably does too.
-    MultiGroup,
+    IdleAfterMultiGroup,
     /// Each command is sent at once.
     SendImmediately,
     /// The pipelined commands lock their keys before they run, so that they stay in order across groups.
@@ -106,7 +106,7 @@ impl Plan {
     }
 
     #[inline]
-    pub(crate) const fn is_pipelined(self) -> bool {
+    pub(crate) const fn shares_pipeline_commit(self) -> bool {
         use CommitSharing::{Piggybacked, SingleGroupScript, WithOwnPipeline};
         matches!(self.commit_sharing, WithOwnPipeline | SingleGroupScript | Piggybacked)
     }

@@ -12,10 +12,10 @@ const SOURCE_OVERHEAD_BYTES: usize = 64;
 
 #[derive(Debug)]
 pub(crate) struct ScriptSource {
-    pub(crate) name: Name,
+    pub(crate) hash: Name,
     /// The Lua text. An `Arc`, because the client core shares it, and other drivers move that between threads.
     pub(crate) text: Arc<[u8]>,
-    hash_prefix: Vec<u8>,
+    reference_header: Vec<u8>,
 }
 
 /// The script sources that a command or a transaction refers to.
@@ -25,32 +25,32 @@ pub(crate) struct ScriptSources {
     by_command: BTreeMap<usize, Rc<ScriptSource>>,
     hashes: BTreeSet<Name>,
     /// The total bytes of the distinct script sources; `bytes_including_duplicates` counts each as often as it is used.
-    bytes: usize,
+    unique_bytes: usize,
     bytes_including_duplicates: usize,
 }
 
 impl ScriptSource {
     pub(crate) fn new(text: &[u8]) -> Rc<Self> {
-        let (name, mut hash_prefix) = (sunstar_lua::script_sha1(text), Vec::new());
-        sources::write([(&name, &[][..])], &mut hash_prefix);
-        Rc::new(Self { name, text: text.into(), hash_prefix })
+        let (hash, mut reference_header) = (sunstar_lua::sha1_hex_array(text), Vec::new());
+        sources::write([(&hash, &[][..])], &mut reference_header);
+        Rc::new(Self { hash, text: text.into(), reference_header })
     }
 
     /// Returns the bytes to put before a request to refer to this script by hash. They do not include its source.
-    pub(crate) fn hash_prefix(&self) -> &[u8] {
-        &self.hash_prefix
+    pub(crate) fn reference_header(&self) -> &[u8] {
+        &self.reference_header
     }
 
     /// Returns an upper bound on the bytes that this script's source adds to a request.
-    pub(crate) fn bytes(&self) -> usize {
+    pub(crate) fn encoded_size(&self) -> usize {
         self.text.len() + SOURCE_OVERHEAD_BYTES
     }
 }
 
 impl ScriptSources {
     pub(crate) fn add(&mut self, command: usize, source: Rc<ScriptSource>) {
-        let size = source.bytes();
-        self.bytes += if self.hashes.insert(source.name) { size } else { 0 };
+        let size = source.encoded_size();
+        self.unique_bytes += if self.hashes.insert(source.hash) { size } else { 0 };
         self.bytes_including_duplicates += size;
         self.by_command.insert(command, source);
     }
@@ -64,8 +64,8 @@ impl ScriptSources {
     }
 
     /// An upper bound on the size in bytes of [`Self::encode_as_call_prefix`].
-    pub(crate) const fn bytes(&self) -> usize {
-        self.bytes
+    pub(crate) const fn encoded_size(&self) -> usize {
+        self.unique_bytes
     }
 
     /// Returns the total bytes of script source code if each command is sent separately, with its own copy.
@@ -80,7 +80,7 @@ impl ScriptSources {
 
     /// Returns the script sources without duplicates, in the order of [`Self::encode_as_call_prefix`].
     pub(crate) fn unique_sources(&self) -> Vec<Rc<ScriptSource>> {
-        let by_name: BTreeMap<_, _> = self.by_command.values().map(|it| (&it.name, it)).collect();
+        let by_name: BTreeMap<_, _> = self.by_command.values().map(|it| (&it.hash, it)).collect();
         by_name.into_values().cloned().collect()
     }
 
@@ -97,12 +97,12 @@ impl ScriptSources {
 /// Returns a request prefix that lists only the hashes of `scripts`. Their source texts are passed on separately.
 pub(crate) fn encode_script_hashes(scripts: &[Rc<ScriptSource>]) -> Vec<u8> {
     let mut head = Vec::new();
-    sources::write(scripts.iter().map(|it| (&it.name, &[][..])), &mut head);
+    sources::write(scripts.iter().map(|it| (&it.hash, &[][..])), &mut head);
     head
 }
 
 fn encode_script_sources<'a>(named: impl IntoIterator<Item = &'a ScriptSource>) -> Vec<u8> {
-    let distinct: BTreeMap<_, _> = named.into_iter().map(|it| (&it.name, &it.text[..])).collect();
+    let distinct: BTreeMap<_, _> = named.into_iter().map(|it| (&it.hash, &it.text[..])).collect();
     let mut head = Vec::new();
     if !distinct.is_empty() {
         sources::write(distinct, &mut head);

@@ -16,7 +16,7 @@ use sunstar_wire::resp::elements_of;
 use super::sources::ScriptSources;
 use super::steps::{StepId, Steps};
 use super::summary::{IN_FLIGHT_BYTES_MAX, SLOT_CALL_OVERHEAD_BYTES, Traits, is_one_slot};
-use super::watch::exec_call;
+use super::watch::encode_exec_header;
 use super::work::OwnedCommand;
 use crate::protocol::{
     BAD_REPLY, CallResult, ErrorClass, Failure, PartialExecution, Refusal, Rope, SharedBytes,
@@ -63,7 +63,7 @@ struct SlotCall {
 enum MergedSlotReplies {
     /// Any one of the slots' replies, or the first error.
     AnySlotReply(Option<SharedBytes>),
-    Number(i64),
+    Sum(i64),
     /// The values of `MGET`, each at the position of its key.
     Values(Vec<Option<SharedBytes>>),
 }
@@ -72,13 +72,15 @@ impl SplitCommand {
     /// Splits a command or transaction by slot; `None` only if it is [indivisible](Traits::INDIVISIBLE).
     pub(crate) fn new(work: &OwnedCommand) -> Option<Self> {
         let (is_transaction, is_read, calls) =
-            (work.has_flag(Traits::TRANSACTION), work.is_read(), &work.calls);
+            (work.has_any_trait(Traits::TRANSACTION), work.is_read(), &work.calls);
         let (mut slots, watched) = work.slots.split_at(work.slots.len() - work.watched_keys.len());
         let script_sources = work.script_sources.clone();
         let mut split = Self { script_sources, is_transaction, is_read, ..Self::default() };
         if !watched.is_empty() {
-            let part =
-                SlotCall { call: exec_call(&work.watched_keys).into(), ..SlotCall::default() };
+            let part = SlotCall {
+                call: encode_exec_header(&work.watched_keys).into(),
+                ..SlotCall::default()
+            };
             split.call_by_slot.insert(*split.watched_keys_slot.insert(common_slot(watched)?), part);
         }
         let mut queued = calls.arguments(0..calls.len());
@@ -110,19 +112,19 @@ impl SplitCommand {
             spans.iter().take(PREFIX_ARGUMENTS_MAX + 1).map(|it| calls.get(it.clone())).collect();
         let name = first.len() - unscoped(&first).len();
         let (head, rest) = (call.start..spans[name].end, &spans[name + 1..]);
-        let (width, sum) = match Command::by_name(first[name])?.id {
+        let (width, sum) = match Command::by_call_name(first[name])?.id {
             // The last key has no value. Send `MSET` without arguments instead, so that a group returns the arity error.
             Id::MSET if rest.len() % 2 == 1 => return self.add_command(calls, head, &[], anywhere),
             Id::MSETEX => return self.add_msetex(calls, head, rest, slots),
             Id::MSET => (2, MergedSlotReplies::AnySlotReply(None)),
-            Id::DEL | Id::EXISTS | Id::TOUCH | Id::UNLINK => (1, MergedSlotReplies::Number(0)),
+            Id::DEL | Id::EXISTS | Id::TOUCH | Id::UNLINK => (1, MergedSlotReplies::Sum(0)),
             Id::MGET => (1, MergedSlotReplies::Values(vec![None; slots.len()])),
             _ => return None,
         };
         let words_of = |at: &usize| {
             rest[at * width].start - size_of::<u32>()..rest[at * width + width - 1].end
         };
-        for own in ordered_by_slot(slots).chunk_by(|&one, &other| slots[one] == slots[other]) {
+        for own in positions_by_slot(slots).chunk_by(|&one, &other| slots[one] == slots[other]) {
             let ranges = [head.clone()].into_iter().chain(own.iter().map(words_of));
             self.add_slot_call(slots[own[0]], calls, ranges, own.to_vec());
         }
@@ -139,7 +141,7 @@ impl SplitCommand {
     ) -> Option<MergedSlotReplies> {
         let pairs = arguments[1..].get(..2 * slots.len())?;
         let tail = pairs.last()?.end..arguments.last()?.end;
-        for own in ordered_by_slot(slots).chunk_by(|&one, &other| slots[one] == slots[other]) {
+        for own in positions_by_slot(slots).chunk_by(|&one, &other| slots[one] == slots[other]) {
             let mut call = Rope::default();
             call.append_range(calls, head.clone());
             push_argument(call.tail_buffer(), own.len().to_string().as_bytes());
@@ -165,7 +167,7 @@ impl SplitCommand {
         part.commands.push((self.replies.len(), positions));
         if self.is_transaction {
             if part.call.is_empty() {
-                part.call = exec_call(&[]).into();
+                part.call = encode_exec_header(&[]).into();
             }
             part.call.push_argument_length(ranges.clone().map(|range| range.len()).sum());
         }
@@ -193,7 +195,7 @@ impl SplitCommand {
             }
             part.in_flight_bytes = part.call.len() + SLOT_CALL_OVERHEAD_BYTES;
             self.in_flight_bytes += part.in_flight_bytes;
-            steps.send(StepId { slot, tag: 0 }, mem::take(&mut part.call), self.is_read);
+            steps.queue_call(StepId { slot, tag: 0 }, mem::take(&mut part.call), self.is_read);
         }
     }
 
@@ -213,7 +215,7 @@ impl SplitCommand {
         self.in_flight_bytes -= part.in_flight_bytes;
         match outcome.and_then(|reply| self.add_replies(&part, &reply, steps)) {
             // An unknown outcome replaces a rejection, because the client must learn that something may have run.
-            Err(error) if self.error.is_none() || error.code() == ErrorClass::Uncertain => {
+            Err(error) if self.error.is_none() || error.error_class() == ErrorClass::Uncertain => {
                 self.error = Some(error);
                 // Send no more parts: the reply is an error in any case, and each further batch could wait for a full
                 // timeout.
@@ -258,7 +260,7 @@ impl MergedSlotReplies {
     fn add(&mut self, positions: &[usize], reply: SharedBytes) {
         match (&mut *self, reply.trim_ascii_end()) {
             (Self::AnySlotReply(Some(error)), _) if error.starts_with(b"-") => {}
-            (Self::Number(sum), [b':', digits @ ..]) => *sum += decimal::read(digits).unwrap_or(0),
+            (Self::Sum(sum), [b':', digits @ ..]) => *sum += decimal::read(digits).unwrap_or(0),
             (Self::Values(all), _) if let Some(values) = elements_of(&reply) => {
                 for (&at, value) in positions.iter().zip(values) {
                     all[at] = Some(reply.slice_ref(value));
@@ -271,7 +273,7 @@ impl MergedSlotReplies {
     fn into_reply(self) -> Rope {
         match self {
             Self::AnySlotReply(reply) => reply.map(Rope::from).unwrap_or_default(),
-            Self::Number(number) => format!(":{number}\r\n").into_bytes().into(),
+            Self::Sum(number) => format!(":{number}\r\n").into_bytes().into(),
             Self::Values(values) => {
                 let mut array = Rope::from(format!("*{}\r\n", values.len()).into_bytes());
                 values.into_iter().flatten().for_each(|value| array.push(value));
@@ -282,7 +284,7 @@ impl MergedSlotReplies {
 }
 
 /// The positions in `slots`, sorted by slot. Positions of the same slot keep their order.
-fn ordered_by_slot(slots: &[Slot]) -> Vec<usize> {
+fn positions_by_slot(slots: &[Slot]) -> Vec<usize> {
     let mut positions: Vec<usize> = (0..slots.len()).collect();
     positions.sort_by_key(|&at| slots[at]);
     positions

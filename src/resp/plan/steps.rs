@@ -74,12 +74,12 @@ pub(crate) struct CommitBatchingInfo {
     /// transactions that the gateway executes on copies of their keys.
     pub(crate) has_watch_or_once: bool,
     pub(crate) primary_slot: Option<Slot>,
-    pub(crate) is_pipelined: bool,
+    pub(crate) shares_pipeline_commit: bool,
 }
 
 impl Steps<'_> {
     /// Adds a reply's size to `total`. Fails if that is large and the memory budget is exhausted.
-    pub(crate) fn count_reply_bytes(&self, reply: SharedBytes, total: &mut usize) -> CallResult {
+    pub(crate) fn charge_reply_bytes(&self, reply: SharedBytes, total: &mut usize) -> CallResult {
         *total += reply.len();
         let is_over_budget = self.free_memory_bytes == 0 && *total > LOW_MEMORY_REPLY_BYTES_MAX;
         if is_over_budget { Err(Refusal::OverMemoryBudget.into()) } else { Ok(reply) }
@@ -97,7 +97,7 @@ impl Steps<'_> {
         step: StepId,
         words: impl IntoIterator<Item = A>,
     ) {
-        self.send(step, Scope::of(self.database).around(&call_of(words)), true);
+        self.queue_call(step, Scope::of(self.database).around(&call_of(words)), true);
     }
 
     /// Queues a write in the current database.
@@ -106,15 +106,15 @@ impl Steps<'_> {
         step: StepId,
         words: impl IntoIterator<Item = A>,
     ) {
-        self.send(step, Scope::of(self.database).around(&call_of(words)), false);
+        self.queue_call(step, Scope::of(self.database).around(&call_of(words)), false);
     }
 
     /// Queues an encoded request as it is, without adding a database prefix.
-    pub(crate) fn send(&mut self, step: StepId, call: impl Into<Rope>, reads: bool) {
-        self.send_after_delay(Micros(0), step, call.into(), reads);
+    pub(crate) fn queue_call(&mut self, step: StepId, call: impl Into<Rope>, reads: bool) {
+        self.queue_after_delay(Micros(0), step, call.into(), reads);
     }
 
-    pub(crate) fn send_after_delay(
+    pub(crate) fn queue_after_delay(
         &mut self,
         delay: Micros,
         step_id: StepId,
@@ -129,7 +129,7 @@ impl Steps<'_> {
 
     /// Queues a cross-group transaction, which may be batched into one two-phase commit with others on the same keys.
     pub(crate) fn queue_batchable_txn(&mut self, call: Rope, batching_info: CommitBatchingInfo) {
-        self.send(StepId { slot: batching_info.slots[0], tag: 0 }, call, false);
+        self.queue_call(StepId { slot: batching_info.slots[0], tag: 0 }, call, false);
         let request = self.last_queued_request().expect("sent just now");
         request.batching_info = Some(Box::new(batching_info));
     }
@@ -139,7 +139,7 @@ impl Steps<'_> {
     }
 
     /// Skips the consecutive slots in `slot`'s group, and returns the next slot that this node serves to the client.
-    pub(crate) fn next_slot_range(&self, slot: Slot) -> Option<Slot> {
+    pub(crate) fn next_range_start(&self, slot: Slot) -> Option<Slot> {
         let group = self.topology.group_of(slot);
         let mut later = (slot.number()..).map_while(Slot::new);
         let next = later.find(|&it| self.topology.group_of(it) != group)?;

@@ -94,7 +94,7 @@ impl Traits {
             .union(Flags::KEYSPACE)
             .union(Flags::SAMPLES)
             .union(Flags::UNLOGGED);
-        let reads = Self::READS.or_empty_unless(command.is_read());
+        let reads = Self::READS.only_if(command.is_read());
         if command.has(UNCOMMON_COMMAND_FLAGS) {
             reads | Self::from_uncommon_command_flags(command, args)
         } else {
@@ -112,13 +112,13 @@ impl Traits {
         let blocks = has(Flags::BLOCKING) && (!is_stream || block_timeout(args).is_some());
         let is_indivisible = is_keyspace && !has(Flags::READONLY | Flags::PER_KEY);
         let walks = has(Flags::KEYSPACE | Flags::SAMPLES) && command.is_read();
-        Self::UNLOGGED.or_empty_unless(has(Flags::UNLOGGED))
-            | (Self::ANY_KEYS | Self::DEPENDENT).or_empty_unless(has_pattern)
-            | Self::BLOCKS.or_empty_unless(blocks)
-            | Self::PLAIN_POP.or_empty_unless(has(Flags::PLAIN_POP))
-            | Self::KEYSPACE.or_empty_unless(is_keyspace)
-            | Self::INDIVISIBLE.or_empty_unless(is_indivisible)
-            | Self::WALKS.or_empty_unless(walks)
+        Self::UNLOGGED.only_if(has(Flags::UNLOGGED))
+            | (Self::ANY_KEYS | Self::DEPENDENT).only_if(has_pattern)
+            | Self::BLOCKS.only_if(blocks)
+            | Self::PLAIN_POP.only_if(has(Flags::PLAIN_POP))
+            | Self::KEYSPACE.only_if(is_keyspace)
+            | Self::INDIVISIBLE.only_if(is_indivisible)
+            | Self::WALKS.only_if(walks)
     }
 
     /// Returns the routing flags that follow from where a command's keys are. `slots` has one entry per key.
@@ -127,17 +127,17 @@ impl Traits {
             return Self::empty();
         }
         Self::DEPENDENT
-            | Self::INDIVISIBLE.or_empty_unless(!is_msetex_splittable(command, args, slots.len()))
+            | Self::INDIVISIBLE.only_if(!is_msetex_splittable(command, args, slots.len()))
     }
 
     /// Returns [`Self::BULKY`] if a command of this size, sent as one request per slot, has too many bytes to send at once.
     #[inline]
     pub(crate) const fn bulky_if_over_limit(keys: usize, bytes: usize) -> Self {
-        Self::BULKY.or_empty_unless(bytes + keys * SLOT_CALL_OVERHEAD_BYTES > IN_FLIGHT_BYTES_MAX)
+        Self::BULKY.only_if(bytes + keys * SLOT_CALL_OVERHEAD_BYTES > IN_FLIGHT_BYTES_MAX)
     }
 
     #[inline]
-    pub(crate) const fn or_empty_unless(self, holds: bool) -> Self {
+    pub(crate) const fn only_if(self, holds: bool) -> Self {
         if holds { self } else { Self::empty() }
     }
 }
@@ -152,7 +152,7 @@ fn is_msetex_splittable(command: &Command, args: Args<'_>, keys: usize) -> bool 
     let first = 2 + 2 * keys;
     command.id == Id::MSETEX
         && first <= args.len()
-        && args.skip(first).size() <= MSETEX_OPTION_BYTES_MAX
+        && args.skip(first).encoded_size() <= MSETEX_OPTION_BYTES_MAX
         && !(first..args.len()).any(|at| args.is_word(at, "NX") || args.is_word(at, "XX"))
 }
 

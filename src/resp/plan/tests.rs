@@ -51,9 +51,9 @@ type ContextCase = (&'static str, u32, fn(&mut PlanContext<'_>));
 const PLANNER_SCENARIOS: [ContextCase; 9] = [
     ("One group", 1, |_| {}),
     ("Three groups", 3, |_| {}),
-    ("… in a scattered pipeline", 3, |at| at.routing = BatchRouting::MultiGroup),
+    ("… in a scattered pipeline", 3, |at| at.batch_routing = BatchRouting::IdleAfterMultiGroup),
     ("… behind a commit", 3, |at| {
-        at.routing = BatchRouting::SharedCommit { trailing_one_group_commands: 0 }
+        at.batch_routing = BatchRouting::SharedCommit { trailing_one_group_commands: 0 }
     }),
     ("… for a caching client", 3, |at| {
         (at.has_client_tracking, at.tracks_script_reads) = (true, true);
@@ -108,7 +108,7 @@ fn parse_command_line(line: &str, traits: Traits) -> OwnedCommand {
     let (mut parser, line) = (RequestParser::default(), format!("{line}\r\n"));
     parser.step(line.as_bytes(), &IN_PLACE_PARSER_LIMITS).expect("a command");
     let args = Args::new(&parser, line.as_bytes());
-    let command = Command::named(args.at(0)).expect("a known one");
+    let command = Command::for_client(args.at(0)).expect("a known one");
     let mut slots: Vec<_> = keys::command_keys(command, args).map(Slot::of_key).collect();
     let traits = traits
         | Traits::from_command(command, args)
@@ -132,7 +132,7 @@ fn plan_in_context((_, groups, change): ContextCase, work: CommandSummary<'_>) -
         routing_policy: RoutingPolicy { cross_group, keeps_pipeline_order: true },
         listener_mode: RedisMode::Plain,
         call_bytes_max: 1 << 20,
-        routing: BatchRouting::NothingInFlight,
+        batch_routing: BatchRouting::NothingInFlight,
         has_client_tracking: false,
         tracks_script_reads: false,
         supports_multi_slot: true,

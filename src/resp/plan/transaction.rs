@@ -84,7 +84,7 @@ impl Transaction {
 
     pub(crate) fn size(&self) -> usize {
         self.key_commands.calls.len()
-            + self.key_commands.script_sources.bytes()
+            + self.key_commands.script_sources.encoded_size()
             + self.keyless_command_bytes
     }
 
@@ -118,13 +118,13 @@ impl Transaction {
         work.slots.extend(slots);
         work.key_count_per_call.push(work.slots.len() - before);
         work.traits |= Traits::from_key_slots(command, all, &work.slots[before..])
-            | Traits::ANY_KEYS.or_empty_unless(command.runs_script())
+            | Traits::ANY_KEYS.only_if(command.runs_script())
             | Traits::from_command(command, all) & Traits::ANY_KEYS
-            | Traits::KEYSPACE.or_empty_unless(command.has(Flags::KEYSPACE));
-        work.calls.push_argument_length(head.len() + args.size());
+            | Traits::KEYSPACE.only_if(command.has(Flags::KEYSPACE));
+        work.calls.push_argument_length(head.len() + args.encoded_size());
         work.calls.tail_buffer().extend_from_slice(head);
         args.append_to(&mut work.calls);
-        self.long_command_bytes += if args.is_long_command() { args.size() } else { 0 };
+        self.long_command_bytes += if args.is_long_command() { args.encoded_size() } else { 0 };
     }
 
     /// Finalizes the queued commands for `EXEC`; idempotent. A transaction without keys is sent to `any_slot`.
@@ -135,7 +135,7 @@ impl Transaction {
         work.slots.extend(watched.iter().map(|it| Slot::of_key(&it.key)));
         work.watched_keys = watched.to_vec();
         work.traits |=
-            Traits::TRANSACTION | Traits::DIRECT.or_empty_unless(!self.keyless_commands.is_empty());
+            Traits::TRANSACTION | Traits::DIRECT.only_if(!self.keyless_commands.is_empty());
         if work.slots.is_empty() && !work.calls.is_empty() {
             work.traits |= Traits::KEYLESS;
             work.slots.push(any_slot());

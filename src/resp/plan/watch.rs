@@ -14,7 +14,7 @@ pub(crate) const WATCHED_BYTES_MAX: usize = 64 << 20;
 const KEY_OVERHEAD: usize = 48;
 
 /// Encodes the header of a transaction's call, with the watched keys. Each command follows as one argument.
-pub(super) fn exec_call(watched: &[WatchedKey]) -> Vec<u8> {
+pub(super) fn encode_exec_header(watched: &[WatchedKey]) -> Vec<u8> {
     exec_head(watched.iter().map(|it| [&it.key[..], &it.version]))
 }
 

@@ -8,7 +8,7 @@ use sunstar_txn::coordinator::Method;
 
 use super::sources::{ScriptSource, ScriptSources};
 use super::summary::{CommandSummary, Traits, is_one_slot};
-use super::watch::{WatchedKey, exec_call};
+use super::watch::{WatchedKey, encode_exec_header};
 use crate::protocol::{MemoryCharge, Rope};
 
 #[derive(Debug, Default)]
@@ -44,12 +44,12 @@ impl OwnedCommand {
         self
     }
 
-    pub(crate) const fn has_flag(&self, traits: Traits) -> bool {
+    pub(crate) const fn has_any_trait(&self, traits: Traits) -> bool {
         self.traits.intersects(traits)
     }
 
     pub(crate) const fn is_read(&self) -> bool {
-        self.has_flag(Traits::READS)
+        self.has_any_trait(Traits::READS)
     }
 
     pub(crate) fn summary(&self) -> CommandSummary<'_> {
@@ -57,9 +57,9 @@ impl OwnedCommand {
         let watched = &self.slots[self.slots.len() - self.watched_keys.len()..];
         let bytes = self.calls.len() + self.script_sources.bytes_including_duplicates();
         let traits = self.traits
-            | Traits::WOKEN.or_empty_unless(self.waiting_since.is_some())
-            | Traits::WATCHES.or_empty_unless(!watched.is_empty())
-            | Traits::INDIVISIBLE.or_empty_unless(!is_one_slot(watched))
+            | Traits::WOKEN.only_if(self.waiting_since.is_some())
+            | Traits::WATCHES.only_if(!watched.is_empty())
+            | Traits::INDIVISIBLE.only_if(!is_one_slot(watched))
             | Traits::bulky_if_over_limit(self.slots.len(), bytes);
         CommandSummary { slots: &self.slots, traits, size: self.size() }
     }
@@ -67,7 +67,9 @@ impl OwnedCommand {
     /// Returns how a cross-group transaction finds out which keys it reads and writes. A blocking command is never run
     /// at the gateway for that, because it may use keys that are reserved for its client.
     pub(crate) const fn commit_method(&self, rules: Rules) -> Method {
-        if self.has_flag(Traits::TRY) || !self.has_flag(Traits::ANY_KEYS.union(Traits::DEPENDENT)) {
+        if self.has_any_trait(Traits::TRY)
+            || !self.has_any_trait(Traits::ANY_KEYS.union(Traits::DEPENDENT))
+        {
             Method::Drafted
         } else if rules.has_rehearsals() {
             Method::Rehearsed
@@ -79,13 +81,13 @@ impl OwnedCommand {
     /// Returns an upper bound on the bytes of the command or transaction, encoded as one request.
     pub(crate) fn size(&self) -> usize {
         let watched = self.watched_keys.iter().map(|it| it.key.len() + it.version.len() + 8);
-        self.calls.len() + self.script_sources.bytes() + watched.sum::<usize>() + 32
+        self.calls.len() + self.script_sources.encoded_size() + watched.sum::<usize>() + 32
     }
 
     /// Returns `head` followed by the encoded command or transaction. Adds no script sources and no `Scope` prefix.
     pub(crate) fn encode_after_prefix(&self, mut head: Vec<u8>) -> Rope {
-        if self.has_flag(Traits::TRANSACTION) {
-            head.extend(exec_call(&self.watched_keys));
+        if self.has_any_trait(Traits::TRANSACTION) {
+            head.extend(encode_exec_header(&self.watched_keys));
         }
         let mut call = Rope::from(head);
         call.append(&self.calls);

@@ -11,7 +11,7 @@ use super::rope::{Rope, SharedBytes};
 
 /// The limits of a command that is parsed in place. One with a longer argument gets a buffer of its own.
 pub(crate) const IN_PLACE_PARSER_LIMITS: Limits =
-    Limits { argument_max: VALUE_MAX, arguments_max: i32::MAX as usize };
+    Limits { argument_bytes_max: VALUE_MAX, argument_count_max: i32::MAX as usize };
 
 /// A long request's largest buffer is sent without copying only if the rest of the request is at most this size.
 pub(crate) const BYTES_AROUND_PAYLOAD_MAX: usize = 512 << 10;
@@ -53,7 +53,7 @@ impl<'a> Args<'a> {
     }
 
     /// The size in bytes of the arguments in a call.
-    pub(crate) fn size(self) -> usize {
+    pub(crate) fn encoded_size(self) -> usize {
         self.ranges.iter().map(|range| size_of::<u32>() + range.len()).sum()
     }
 

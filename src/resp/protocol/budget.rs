@@ -22,7 +22,7 @@ pub(crate) struct MemoryBudget {
 /// Bytes that count against the budget until this value is dropped.
 #[derive(Debug, Default)]
 pub(crate) struct MemoryCharge {
-    used: Option<Rc<Cell<usize>>>,
+    budget_used: Option<Rc<Cell<usize>>>,
     bytes: usize,
 }
 
@@ -50,21 +50,21 @@ impl MemoryBudget {
     /// Counts bytes against the budget, even if that exceeds it.
     pub(crate) fn charge(&self, bytes: usize) -> MemoryCharge {
         self.used.set(self.used() + bytes);
-        MemoryCharge { used: Some(self.used.clone()), bytes }
+        MemoryCharge { budget_used: Some(self.used.clone()), bytes }
     }
 }
 
 impl MemoryCharge {
     /// Reserves another `bytes` from the same memory budget as `self`. Dropping the returned guard releases them.
     pub(crate) fn new_charge(&self, bytes: usize) -> Self {
-        self.used.iter().for_each(|used| used.set(used.get() + bytes));
-        Self { used: self.used.clone(), bytes }
+        self.budget_used.iter().for_each(|used| used.set(used.get() + bytes));
+        Self { budget_used: self.budget_used.clone(), bytes }
     }
 }
 
 impl Drop for MemoryCharge {
     fn drop(&mut self) {
-        if let Some(used) = &self.used {
+        if let Some(used) = &self.budget_used {
             used.set(used.get() - self.bytes);
         }
     }

@@ -29,7 +29,7 @@ pub(crate) const CLUSTER_DISABLED: &str = "ERR This instance has cluster support
 
 impl Args<'_> {
     /// Fails if a subcommand has more than `count` arguments, including its two names.
-    pub(crate) fn check_max_count(self, count: usize) -> Result<(), String> {
+    pub(crate) fn check_max_args(self, count: usize) -> Result<(), String> {
         if self.len() > count { Err(too_many_arguments(self)) } else { Ok(()) }
     }
 

@@ -119,7 +119,7 @@ impl Failure {
         Self::Unknown(UnknownOutcome::Partial(extent, Box::new(cause)))
     }
 
-    pub(crate) const fn code(&self) -> ErrorClass {
+    pub(crate) const fn error_class(&self) -> ErrorClass {
         match self {
             Self::Redis(code, _) => *code,
             Self::Unknown(_) => ErrorClass::Uncertain,
@@ -140,7 +140,7 @@ impl Failure {
 
     /// Whether nothing has run because a group or a key is unavailable for now.
     pub(crate) const fn is_outage(&self) -> bool {
-        matches!(self.code(), ErrorClass::Outage)
+        matches!(self.error_class(), ErrorClass::Outage)
     }
 
     /// Whether the group rejected the command as unknown. The oldest releases report `WRONGTYPE` in the same way, so
@@ -276,8 +276,8 @@ mod tests {
         let others = [UNANSWERED_WRITE_FAILURE, BAD_REPLY, partial, Failure::SlotInOtherGroup];
         let failures = rejections.map(Failure::Rejected).chain(refusals.map(Failure::Refused));
         for failure in failures.chain(others) {
-            let parsed_code = Failure::from_error(failure.to_string()).code();
-            assert_eq!(parsed_code, failure.code(), "{failure}");
+            let parsed_code = Failure::from_error(failure.to_string()).error_class();
+            assert_eq!(parsed_code, failure.error_class(), "{failure}");
         }
     }
 }

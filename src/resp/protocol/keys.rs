@@ -16,7 +16,7 @@ pub(crate) fn command_keys<'a>(
     args: Args<'a>,
 ) -> impl Iterator<Item = &'a [u8]> + Clone {
     let positions =
-        command.keys.iter().flat_map(move |keys| keys.find(args.len(), |at| args.at(at)));
+        command.keys.iter().flat_map(move |keys| keys.positions(args.len(), |at| args.at(at)));
     positions.map(move |at| args.at(at))
 }
 
@@ -38,18 +38,18 @@ impl KeyError {
     }
 }
 
-/// Like [`slot_of`], for the keys of a command whose arity is checked.
+/// Like [`first_key_and_slot`], for the keys of a command whose arity is checked.
 ///
 /// # Errors
-/// As for [`slot_of`].
+/// As for [`first_key_and_slot`].
 #[inline]
-pub(crate) fn slot_of_command<'a>(
+pub(crate) fn command_key_and_slot<'a>(
     command: &Command,
     args: Args<'a>,
 ) -> Result<Option<(&'a [u8], Slot)>, KeyError> {
     match command.single_key_position().and_then(|at| args.get(at)) {
         Some(key) => Ok(Some((key, checked_slot(key)?))),
-        None => slot_of(command_keys(command, args)),
+        None => first_key_and_slot(command_keys(command, args)),
     }
 }
 
@@ -58,7 +58,7 @@ pub(crate) fn slot_of_command<'a>(
 /// # Errors
 /// If the keys are in different slots, or one is too long.
 #[inline(never)]
-pub(crate) fn slot_of<'a>(
+pub(crate) fn first_key_and_slot<'a>(
     keys: impl Iterator<Item = &'a [u8]>,
 ) -> Result<Option<(&'a [u8], Slot)>, KeyError> {
     let (mut found, mut crosses): (Option<(&[u8], Slot)>, _) = (None, false);

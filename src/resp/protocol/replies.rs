@@ -36,7 +36,7 @@ pub(crate) fn write_failure(failure: &Failure, writer: &mut Writer<'_>) {
 fn upgrade_pending_error(reply: &[u8]) -> Option<String> {
     let Signal::UnknownCommand { name } = Signal::in_reply(reply)? else { return None };
     // For commands of cluster version 3 or older, keep the error text of earlier releases.
-    let version = Command::by_name(name)?.version;
+    let version = Command::by_call_name(name)?.version;
     if ClusterVersion::THIRD.rules().knows_commands_of(version) {
         return None;
     }

@@ -16,7 +16,7 @@ use crate::protocol::Verdict;
 
 /// How many messages without a local subscriber a core receives before it rebuilds its channel filter. The threshold
 /// rises by one per subscribed name, because a rebuild must hash every name.
-const UNMATCHED_MESSAGES_MIN: usize = 16;
+const FILTER_REBUILD_THRESHOLD: usize = 16;
 
 impl PubSub {
     /// Subscribes a connection that has no command in flight.
@@ -34,17 +34,17 @@ impl PubSub {
             if state.auth.login.is_some() {
                 let bit = ChannelFilter::subscription_bit_index(kind, name);
                 self.subscription_filter.sent_to_brokers.insert(bit);
-                is_known &= self.subscription_filter.acked_by_brokers.contains(bit);
+                is_known &= self.subscription_filter.acked_by_brokers.has_bit(bit);
             }
         }
         if is_known {
             return Verdict::Done;
         }
-        let (replies, filter_awaiting_ack) =
+        let (confirmations, filter_awaiting_ack) =
             (state.replies.out.split_off(start), self.subscription_filter.sent_to_brokers.clone());
         let reply = DeferredReply { no_reply: true, ..state.begin_exclusive_command(cx.now) };
         self.subscription_filter.waiting_commands += 1;
-        let ack = SubscribeAck { reply, replies, filter_awaiting_ack };
+        let ack = SubscribeAck { reply, confirmations, filter_awaiting_ack };
         self.announce_filter(cx, ResponseWaiter::SubscribeAck(Box::new(ack)));
         Verdict::InFlight
     }
@@ -54,8 +54,8 @@ impl PubSub {
         self.subscription_filter.waiting_commands -= 1;
         self.subscription_filter.acked_by_brokers.clone_from(&confirmation.filter_awaiting_ack);
         let state = cx.connections.get_mut(confirmation.reply.connection);
-        if let Some(state) = state.filter(|it| !it.is_closed) {
-            state.replies.out.extend_from_slice(&confirmation.replies);
+        if let Some(state) = state.filter(|it| !it.is_disconnected) {
+            state.replies.out.extend_from_slice(&confirmation.confirmations);
         }
         cx.complete_deferred(&confirmation.reply, |_, _| {});
     }
@@ -65,7 +65,7 @@ impl PubSub {
         let listening = &mut self.subscription_filter;
         listening.unmatched_count += 1;
         let subscribers = self.subscribers.iter();
-        let due = subscribers.fold(UNMATCHED_MESSAGES_MIN, |sum, names| sum + names.len());
+        let due = subscribers.fold(FILTER_REBUILD_THRESHOLD, |sum, names| sum + names.len());
         let is_due = listening.unmatched_count >= due;
         if !is_due || listening.waiting_commands > 0 || cx.settings.core_count == 1 {
             return;
@@ -86,6 +86,6 @@ impl PubSub {
     fn announce_filter(&mut self, cx: &mut Context, waiter: ResponseWaiter) {
         let filter = &self.subscription_filter.sent_to_brokers.0;
         let batch = Request::SetChannelFilter(CoreId(cx.settings.core), filter).into();
-        self.submit_to_broker(cx, Recipients::Node, batch, waiter);
+        self.submit_to_broker(cx, Recipients::LocalNode, batch, waiter);
     }
 }

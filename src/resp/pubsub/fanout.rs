@@ -49,22 +49,22 @@ impl PubSub {
         let mut answer = PubSubReply::default();
         match request {
             Request::Publish(kind, channel, message) => {
-                answer.match_count = self.publish(cx, kind, channel, Ok(message), left);
-                if answer.match_count == 0 {
+                answer.subscribers = self.deliver(cx, kind, channel, Ok(message), left);
+                if answer.subscribers == 0 {
                     self.count_unmatched_message(cx);
                 }
             }
             Request::BeginLongMessage(id, kind, channel, length) => {
                 let (length, budget) = (length as usize, &mut left.remaining_glob_steps);
                 let is_wanted = self.begin_long_message(cx, id, kind, channel, length, budget);
-                answer.match_count = is_wanted.into();
+                answer.subscribers = is_wanted.into();
             }
             Request::Chunk(id, offset, bytes) => {
-                answer.match_count = self.add_chunk(cx, id, offset as usize, bytes, left);
+                answer.subscribers = self.add_chunk(cx, id, offset as usize, bytes, left);
             }
             Request::CountSubscribers(kind, channel) => {
                 let count = self.subscribers[kind as usize].get(channel).map_or(0, BTreeSet::len);
-                answer.match_count = count.try_into().unwrap_or(u32::MAX);
+                answer.subscribers = count.try_into().unwrap_or(u32::MAX);
             }
             Request::ListChannels(kind, pattern) => {
                 for name in self.subscribers[kind as usize].keys() {
@@ -77,7 +77,9 @@ impl PubSub {
                     }
                 }
             }
-            Request::Configure(setting) => self.notifications = self.notifications.max(setting),
+            Request::Configure(setting) => {
+                self.keyspace_events_config = self.keyspace_events_config.max(setting);
+            }
             Request::MessagesLost(age) => self.close_subscribers_older_than(cx, age),
             Request::SetChannelFilter(..) => {}
             Request::Command(..) => unreachable!("it concerns no subscriber"),
@@ -86,7 +88,7 @@ impl PubSub {
     }
 
     /// Sends a message to this core's subscribers, and counts them. If `message` is an `Err`, disconnects them instead.
-    pub(super) fn publish(
+    pub(super) fn deliver(
         &mut self,
         cx: &mut Context,
         kind: Kind,
@@ -96,7 +98,7 @@ impl PubSub {
     ) -> u32 {
         let limit = cx.stats.node_parameters.get_u64(Parameter::PubSubHardLimit);
         let (subscribers, mut count) = (&self.subscribers, 0);
-        let may_be_event = self.notifications.to_all_nodes && kind == Kind::Channel;
+        let may_be_event = self.keyspace_events_config.to_all_nodes && kind == Kind::Channel;
         let is_foreign = || {
             may_be_event && message.is_ok_and(|it| is_other_node_event(&cx.topology, channel, it))
         };

@@ -51,13 +51,13 @@ pub(super) fn is_other_node_event(view: &TopologyView, channel: &[u8], message: 
 impl PubSub {
     /// Sends a new `notify-keyspace-events` value to all nodes, and delays the reply to `CONFIG SET` until that is
     /// done. Used only before cluster version 5.
-    pub(crate) fn set_notifications(
+    pub(crate) fn broadcast_events_config(
         &mut self,
         cx: &mut Context,
         broadcasts: &mut Broadcasts,
         classes: u128,
     ) {
-        let set_at = cx.wall_time().0.max(self.notifications.set_at.saturating_add(1));
+        let set_at = cx.wall_time().0.max(self.keyspace_events_config.set_at.saturating_add(1));
         let to_all_nodes = cx.listeners.has_plain_listener();
         let request = Request::Configure(KeyspaceEventsConfig { set_at, classes, to_all_nodes });
         self.query_cluster_before_cores(cx, broadcasts, request.into());

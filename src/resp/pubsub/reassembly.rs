@@ -44,7 +44,8 @@ impl PubSub {
             _ => Ok(Vec::with_capacity(length)),
         };
         let (channel, last_chunk_at) = (channel.to_vec(), cx.now);
-        let message = PartialMessage { kind, channel, length, received: 0, bytes, last_chunk_at };
+        let message =
+            PartialMessage { kind, channel, length, received_bytes: 0, bytes, last_chunk_at };
         self.partial_messages.insert(id, message);
         true
     }
@@ -59,19 +60,19 @@ impl PubSub {
         left: &mut FanoutBudget,
     ) -> u32 {
         let Some(arrival) = self.partial_messages.get_mut(&id) else { return 0 };
-        let is_next = offset == arrival.received && offset + piece.len() <= arrival.length;
+        let is_next = offset == arrival.received_bytes && offset + piece.len() <= arrival.length;
         match &mut arrival.bytes {
             bytes if !is_next => *bytes = Err(MISSED_MESSAGES_REASON),
             Ok(bytes) => bytes.extend_from_slice(piece),
             Err(_) => {}
         }
-        (arrival.received, arrival.last_chunk_at) = (offset + piece.len(), cx.now);
-        if arrival.received < arrival.length {
+        (arrival.received_bytes, arrival.last_chunk_at) = (offset + piece.len(), cx.now);
+        if arrival.received_bytes < arrival.length {
             return 0;
         }
         let PartialMessage { kind, channel, bytes, .. } =
             self.partial_messages.remove(&id).expect("found above");
-        self.publish(cx, kind, &channel, bytes.as_deref().map_err(|it| *it), left)
+        self.deliver(cx, kind, &channel, bytes.as_deref().map_err(|it| *it), left)
     }
 
     /// Drops the partly received messages whose senders have stopped.
@@ -80,7 +81,7 @@ impl PubSub {
             |_: &BatchId, it: &mut PartialMessage| cx.now.since(it.last_chunk_at) >= CHUNK_TIMEOUT;
         for (_, arrival) in self.partial_messages.extract_if(.., is_over).collect::<Vec<_>>() {
             let budget = &mut FanoutBudget::new(cx);
-            self.publish(cx, arrival.kind, &arrival.channel, Err(MISSED_MESSAGES_REASON), budget);
+            self.deliver(cx, arrival.kind, &arrival.channel, Err(MISSED_MESSAGES_REASON), budget);
         }
     }
 }

@@ -49,7 +49,8 @@ impl PubSub {
     pub(crate) fn may_defer_publish(&self, state: &Connection, bytes: usize) -> bool {
         let has_capacity = state.batch.deferred_publishes.len() < IN_FLIGHT_COMMANDS_MAX
             && !self.is_broker_backlog_full();
-        let has_events = self.notifications.has_class(b'K') || self.notifications.has_class(b'E');
+        let has_events = self.keyspace_events_config.has_class(b'K')
+            || self.keyspace_events_config.has_class(b'E');
         state.batch.in_flight > 0
             && has_capacity
             && bytes <= SHORT_COMMAND_MAX
@@ -89,7 +90,7 @@ impl PubSub {
         format: ReplyFormat,
     ) -> Verdict {
         let recipients =
-            if state.mode().proxies() { Recipients::Cluster } else { Recipients::Node };
+            if state.mode().proxies() { Recipients::Cluster } else { Recipients::LocalNode };
         self.submit_command(cx, state, recipients, batch, format)
     }
 
@@ -101,7 +102,7 @@ impl PubSub {
         batch: Batch,
     ) -> Verdict {
         let recipients =
-            if state.mode().proxies() { Recipients::Cluster } else { Recipients::Node };
+            if state.mode().proxies() { Recipients::Cluster } else { Recipients::LocalNode };
         let waiter = ResponseWaiter::RerunCommand(state.begin_exclusive_command(cx.now));
         self.submit_to_broker(cx, recipients, batch, waiter);
         Verdict::Wait

@@ -5,7 +5,7 @@ use sunstar_wire::pubsub::Kind;
 
 use super::fanout::GLOB_STEPS_MIN;
 use crate::context::Context;
-use crate::node::{Listener, NO_PASSWORD_SETTING};
+use crate::node::{AcceptingListener, WITHOUT_PASSWORD_SETTING};
 
 /// Sends Sentinel events to this core's subscribers of `channel`. `messages` builds them for each one's listener.
 ///
@@ -15,13 +15,13 @@ pub(crate) fn announce_to_subscribers(
     cx: &mut Context,
     channel: &[u8],
     is_expected: bool,
-    messages: impl Fn(&Context, Listener) -> Vec<String>,
+    messages: impl Fn(&Context, AcceptingListener) -> Vec<String>,
 ) {
     let (mut budget, mut receivers) = (Budget::default(), Vec::new());
     for state in cx.connections.iter().filter(|it| !it.is_closing) {
         let lacks_login = state.auth.login.is_none();
         let Some(own) = &state.subscriber else { continue };
-        if lacks_login && !cx.is_setting_enabled(NO_PASSWORD_SETTING) {
+        if lacks_login && !cx.is_setting_enabled(WITHOUT_PASSWORD_SETTING) {
             continue;
         }
         let mut receive = |pattern| receivers.push((state.id, state.client.listener, pattern));

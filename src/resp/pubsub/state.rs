@@ -19,7 +19,7 @@ pub(crate) struct PubSub {
     pub(super) in_flight_bytes: usize,
     pub(super) partial_messages: BTreeMap<BatchId, PartialMessage>,
     pub(super) last_request_id: u64,
-    pub(crate) notifications: KeyspaceEventsConfig,
+    pub(crate) keyspace_events_config: KeyspaceEventsConfig,
     pub(super) subscription_filter: Box<SubscriptionFilter>,
 }
 
@@ -49,7 +49,7 @@ pub(super) struct PartialMessage {
     pub(super) kind: Kind,
     pub(super) channel: Vec<u8>,
     pub(super) length: usize,
-    pub(super) received: usize,
+    pub(super) received_bytes: usize,
     /// The message's bytes so far, or why its subscribers will be disconnected instead.
     pub(super) bytes: Result<Vec<u8>, DropReason>,
     pub(super) last_chunk_at: Time,

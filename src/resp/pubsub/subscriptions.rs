@@ -50,9 +50,9 @@ impl PubSub {
     }
 
     /// Removes all of a connection's subscriptions, without sending confirmations.
-    pub(crate) fn remove_all(&mut self, state: &mut Connection) {
+    pub(crate) fn unsubscribe_all(&mut self, state: &mut Connection) {
         for kind in Kind::ALL {
-            for name in state.channels(kind) {
+            for name in state.subscribed_names(kind) {
                 self.remove_subscription(state, kind, &name);
             }
         }
@@ -120,7 +120,7 @@ impl Connection {
         })
     }
 
-    pub(crate) fn channels(&self, kind: Kind) -> Vec<Vec<u8>> {
+    pub(crate) fn subscribed_names(&self, kind: Kind) -> Vec<Vec<u8>> {
         self.subscriber.iter().flat_map(|own| &own.subscriptions[kind as usize]).cloned().collect()
     }
 

@@ -10,7 +10,7 @@ use crate::protocol::WriteFields;
 const TOO_MANY_NAMES: &str = "ERR a node has more than 8 MiB of matching names, or matching takes too long: use a \
                         narrower or simpler pattern, or INFO";
 
-const TOO_MANY_CLIENTS: &str =
+const CLIENT_LIST_TOO_LONG: &str =
     "ERR the lines of a node's clients exceed 8 MiB: add a filter, such as TYPE, USER or NAME";
 
 /// The party that waits for the broker's response.
@@ -28,7 +28,7 @@ pub(crate) enum ResponseWaiter {
 #[derive(Debug)]
 pub(crate) struct SubscribeAck {
     pub(super) reply: DeferredReply,
-    pub(super) replies: Vec<u8>,
+    pub(super) confirmations: Vec<u8>,
     pub(super) filter_awaiting_ack: ChannelFilter,
 }
 
@@ -47,19 +47,19 @@ pub(crate) enum ReplyFormat {
 
 impl ReplyFormat {
     pub(crate) fn write(&self, answers: &[PubSubReply], writer: &mut Writer<'_>) {
-        let count = || answers[0].match_count;
+        let count = || answers[0].subscribers;
         match self {
             Self::SubscriberCounts(channels) => {
                 writer.array(2 * channels.len());
                 for (channel, answer) in channels.iter().zip(answers) {
                     writer.bulk(channel);
-                    writer.integer(answer.match_count.into());
+                    writer.integer(answer.subscribers.into());
                 }
             }
             Self::Count | Self::LongMessageReceiverCount => writer.integer(count().into()),
             Self::ClientKillByAddress if count() == 0 => writer.error("ERR No such client"),
             Self::ClientKillByAddress => writer.ok(),
-            Self::ClientList if answers[0].is_partial => writer.error(TOO_MANY_CLIENTS),
+            Self::ClientList if answers[0].is_partial => writer.error(CLIENT_LIST_TOO_LONG),
             Self::ClientList => {
                 let lines = answers[0].names.iter().filter_map(|it| it.get(size_of::<u64>()..));
                 writer.verbatim_as(*b"txt", &lines.collect::<Vec<_>>().concat());

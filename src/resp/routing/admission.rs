@@ -32,7 +32,7 @@ impl Router {
             && !work.has_any(Traits::KEYLESS)
             && work.has_one_slot()
             && let Some(moved) =
-                work.slots.first().and_then(|&it| cx.redirect(state, it, work.access_mode()))
+                work.slots.first().and_then(|&it| cx.moved_error(state, it, work.access_mode()))
         {
             return Err(cx.reject(state, command, &moved));
         }
@@ -72,7 +72,7 @@ impl Router {
             routing_policy: self.policy,
             listener_mode: state.mode(),
             call_bytes_max: cx.calls.client.call_max(),
-            routing: state.batch.routing(),
+            batch_routing: state.batch.routing(),
             has_client_tracking: state.tracking.is_some(),
             tracks_script_reads: state.tracking.as_ref().is_some_and(|it| it.tracks_all_reads()),
             supports_multi_slot: self.txn_context.supports_multi_slot.get(),
@@ -139,7 +139,7 @@ impl Router {
             Route::OneGroup(OneGroupCallKind::MultiSlot { .. }) | Route::SplitBySlot => {
                 let mut steps = cx.new_steps(state.mode(), 0);
                 let job = MultiSlotJob::begin(shared.clone(), plan, shape, work, &mut steps);
-                self.send_requests(cx, state, command, plan.effective_access(), job, steps.requests)
+                self.begin_job(cx, state, command, plan.effective_access(), job, steps.requests)
             }
             Route::OneGroup(OneGroupCallKind::Optimistic { .. })
             | Route::CheckedMultiGroupRead(ReadConsistencyCheck::KeysUnchanged)
@@ -147,8 +147,8 @@ impl Router {
                 let mut steps = cx.new_steps(state.mode(), 0);
                 let job = AtomicCommandJob::begin(shared.clone(), plan, shape, work, &mut steps);
                 let access = plan.effective_access();
-                let status = self.send_requests(cx, state, command, access, job, steps.requests);
-                if plan.is_pipelined() {
+                let status = self.begin_job(cx, state, command, access, job, steps.requests);
+                if plan.shares_pipeline_commit() {
                     state.batch.mark_shared_commit(plan.commit_sharing);
                 }
                 status

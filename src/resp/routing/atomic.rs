@@ -38,7 +38,7 @@ pub(super) struct AtomicCommandJob {
     /// The result of the command or transaction, from when it is known until it becomes the client's reply.
     outcome: Option<CallResult>,
     /// The merged reply of a lock-free cross-group read, used instead of `outcome`.
-    reply: Option<ExecReply>,
+    read_reply: Option<ExecReply>,
     /// Whether the command was sent to one group but needed another, and so delayed the commands pipelined after it.
     was_misrouted: bool,
 }
@@ -86,7 +86,7 @@ impl AtomicCommandJob {
             command,
             phase: AtomicCommandPhase::TryingSingleGroup,
             outcome: None,
-            reply: None,
+            read_reply: None,
             was_misrouted: false,
         }
     }
@@ -113,10 +113,10 @@ impl AtomicCommandJob {
             encode_script_hashes(&by_hash)
         };
         let mut head = [sources, Kind::Local.head(), self.track_reads_prefix()].concat();
-        let is_across = work.has_flag(Traits::KEYSPACE) || !is_one_slot(&work.slots);
+        let is_across = work.has_any_trait(Traits::KEYSPACE) || !is_one_slot(&work.slots);
         Scope { is_across, ..Scope::default() }.write(&mut head);
         let step = StepId { slot: work.slots[0], tag: 0 };
-        steps.send(step, work.encode_after_prefix(head), work.is_read());
+        steps.queue_call(step, work.encode_after_prefix(head), work.is_read());
         steps.last_queued_request().expect("sent just now").script_sources = by_hash;
     }
 
@@ -135,7 +135,7 @@ impl AtomicCommandJob {
                 commit_method,
                 has_watch_or_once: primary_slot.is_some() || !work.watched_keys.is_empty(),
                 primary_slot,
-                is_pipelined: self.plan.is_pipelined(),
+                shares_pipeline_commit: self.plan.shares_pipeline_commit(),
             };
             steps.queue_batchable_txn(encoded_txn, merge);
             self.phase = AtomicCommandPhase::SharedCommit;
@@ -144,7 +144,7 @@ impl AtomicCommandJob {
         work.calls = Rope::default();
         // A command such as `FLUSHALL` locks ranges of slots, which only the slot that decides the commit can arrange.
         // So choose that primary slot now.
-        let is_keyspace = work.has_flag(Traits::KEYSPACE);
+        let is_keyspace = work.has_any_trait(Traits::KEYSPACE);
         let primary_slot =
             primary_slot.or(is_keyspace.then(|| self.txn_context.most_contested_slot(&work.slots)));
         let encoded_txn = (work.script_sources.encode_as_call_prefix(), encoded_txn);
@@ -188,12 +188,12 @@ impl AtomicCommandJob {
             RetryAsTransaction => self.begin_cross_group_commit(self.plan.commit_sharing, steps),
             Replied(Err(failure)) => return Some(Err(failure)),
             Replied(Ok(reply)) => {
-                self.txn_context.update_cross_group_totals(|it| it.reads += 1);
+                self.txn_context.update_cross_group_totals(|it| it.lock_free_reads += 1);
                 // Copy only the short reply of a blocking command, which must inspect it. Other replies may be huge.
-                if self.command.has_flag(Traits::TRY) {
+                if self.command.has_any_trait(Traits::TRY) {
                     return Some(Ok(reply.with_bytes(<[u8]>::to_vec).into()));
                 }
-                self.reply = Some(ExecReply::Reply(reply));
+                self.read_reply = Some(ExecReply::Reply(reply));
             }
         }
         None
@@ -254,20 +254,20 @@ impl MultiStepJob for AtomicCommandJob {
     }
 
     fn has_reply(&self) -> bool {
-        self.outcome.is_some() || self.reply.is_some()
+        self.outcome.is_some() || self.read_reply.is_some()
     }
 
     fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
-        if self.command.has_flag(Traits::TRY) && !state.record_attempt(self.outcome.as_ref()) {
+        if self.command.has_any_trait(Traits::TRY) && !state.record_attempt(self.outcome.as_ref()) {
             return None;
         }
         if self.plan.reports_keys_read_by_scripts {
             self.extract_read_keys(state);
         }
-        if self.was_misrouted && self.command.has_flag(Traits::ANY_KEYS) {
+        if self.was_misrouted && self.command.has_any_trait(Traits::ANY_KEYS) {
             state.batch.mark_multi_group();
         }
-        let reply = self.reply.take();
+        let reply = self.read_reply.take();
         reply.or_else(|| Some(state.outcome_to_reply(self.reply_shape, self.outcome.take()?)))
     }
 }

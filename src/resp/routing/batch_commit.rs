@@ -15,7 +15,7 @@ use crate::plan::{StepId, Steps};
 use crate::protocol::{CallResult, Refusal, StepResult};
 
 /// How often a core deletes its commit decision records, in one batch. Individually, each would cost a disk write.
-const COMMIT_RECORD_CLEANUP_PERIOD: Micros = Micros::from_millis(20);
+const DECISION_CLEANUP_PERIOD: Micros = Micros::from_millis(20);
 
 /// One two-phase commit for a batch of transactions. It lives on after the outcome is known, to release its locks.
 #[derive(Debug)]
@@ -124,7 +124,7 @@ impl BatchCommit {
             !self.driver.is_unblocked_first_attempt()
                 && std::mem::take(&mut pool.counts_as_in_flight)
         });
-        self.commit_events.has_open_batch.update(|it| it || is_open || is_delayed);
+        self.commit_events.has_reopened_batch.update(|it| it || is_open || is_delayed);
     }
 }
 
@@ -134,8 +134,7 @@ impl MultiStepJob for BatchCommit {
         if let Some(outcome) = self.driver.handle_outcome(step.slot, outcome, steps) {
             self.report_commit_outcome(outcome);
         }
-        let pause =
-            Micros(COMMIT_RECORD_CLEANUP_PERIOD.0 - steps.now.0 % COMMIT_RECORD_CLEANUP_PERIOD.0);
+        let pause = Micros(DECISION_CLEANUP_PERIOD.0 - steps.now.0 % DECISION_CLEANUP_PERIOD.0);
         if let Some(last) = steps.last_queued_request().filter(|_| self.driver.is_cleaning_up()) {
             last.delay = pause;
         }

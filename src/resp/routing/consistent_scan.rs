@@ -63,7 +63,7 @@ impl<J: MultiStepJob> ConsistentScan<J> {
         steps: &mut Steps<'_>,
     ) -> Self {
         let phase = if is_one_step {
-            scan.send(steps);
+            scan.send_reads(steps);
             ScanPhase::Scanning
         } else {
             ScanPhase::VersionsBeforeScan(SlotVersionSum::start_reading_versions(steps))
@@ -79,7 +79,7 @@ impl<J: MultiStepJob> ConsistentScan<J> {
         let has_changed = sum != self.slot_version_sum;
         if matches!(self.phase, ScanPhase::VersionsBeforeScan(_)) {
             (self.slot_version_sum, self.phase) = (sum, ScanPhase::Scanning);
-            self.scan.send(steps);
+            self.scan.send_reads(steps);
         } else if let Some((plan, work)) = self.txn_fallback_plan.take().filter(|_| has_changed) {
             let shared = self.txn_context.clone();
             let atomic = AtomicCommandJob::begin(shared, plan, ReplyShape::Raw, work, steps);
@@ -182,7 +182,7 @@ impl MultiStepJob for SlotVersionSum {
 /// Asks the owner of `slot` for one version number of its consecutive slots from there on, to detect changes.
 fn request_slot_versions(slot: Slot, steps: &mut Steps<'_>) {
     let count = Scope::of(steps.database).around(&call_of(["COUNTSLOTS", "0"]));
-    steps.send(StepId { slot, tag: 0 }, [Kind::Peek.head(), count].concat(), true);
+    steps.queue_call(StepId { slot, tag: 0 }, [Kind::Peek.head(), count].concat(), true);
 }
 
 /// Decodes the response to [`request_slot_versions`]: the version stamp, and the next slot to read.

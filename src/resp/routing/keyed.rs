@@ -35,7 +35,7 @@ impl Router {
         args: Args<'_>,
     ) -> Verdict {
         let mut traits = Traits::from_command(called, args);
-        let (key, slot) = match keys::slot_of_command(called, args) {
+        let (key, slot) = match keys::command_key_and_slot(called, args) {
             Ok(Some(found)) => found,
             // The command's count of keys is invalid. Any group can answer with the right error.
             Ok(None) => {
@@ -48,20 +48,19 @@ impl Router {
             }
             Err(error) => return cx.reject(state, called, &error.text()),
         };
-        let (mut size, mut is_untouched) = (args.size(), false);
+        let (mut size, mut is_untouched) = (args.encoded_size(), false);
         if called.is_read() {
             is_untouched = state.client_modes.no_touch && cx.rules.has_untouched_reads();
             size += usize::from(is_untouched) * NO_TOUCH_PREFIX_BYTES;
-            traits |= Traits::DIRECT.or_empty_unless(is_untouched)
-                | Traits::UNLOGGED
-                    .or_empty_unless(is_untouched || !may_read_via_log(cx, state, args));
+            traits |= Traits::DIRECT.only_if(is_untouched)
+                | Traits::UNLOGGED.only_if(is_untouched || !may_read_via_log(cx, state, args));
         }
         let plan =
             match self.admit(cx, state, called, CommandSummary { slots: &[slot], traits, size }) {
                 Ok(plan) => plan,
                 Err(status) => return status,
             };
-        let scope = state.mode().scope_of(called, state.client_modes.database);
+        let scope = state.mode().key_access_scope(called, state.client_modes.database);
         match plan.route {
             Route::OneGroup(OneGroupCallKind::Plain) if is_untouched => {
                 send_no_touch_read(cx, state, called, args, plan, slot, scope)
@@ -85,13 +84,13 @@ impl Router {
         args: Args<'_>,
     ) -> Verdict {
         let (subcommand, command) = (state.command(), state.command().container());
-        let (key, slot) = match keys::slot_of(std::iter::once(args.at(2))) {
+        let (key, slot) = match keys::first_key_and_slot(std::iter::once(args.at(2))) {
             Ok(found) => found.expect("there is one"),
             Err(error) => return cx.reject(state, command, &error.text()),
         };
         let traits = Traits::from_command(subcommand, args) | Traits::DIRECT | Traits::UNLOGGED;
         let scope = Scope::of(state.client_modes.database);
-        let summary = CommandSummary { slots: &[slot], traits, size: args.size() };
+        let summary = CommandSummary { slots: &[slot], traits, size: args.encoded_size() };
         let routing_key = RoutingKey { key, slot };
         match self.admit(cx, state, command, summary) {
             Ok(plan) => send_key_command(cx, state, command, args, plan, scope, routing_key),
@@ -112,7 +111,7 @@ impl Router {
         let slots: Vec<_> = keys::command_keys(command, args).map(Slot::of_key).collect();
         let traits = Traits::from_command(command, args)
             | Traits::from_key_slots(command, args, &slots)
-            | Traits::RESUMED.or_empty_unless(state.prefetched_data.is_some());
+            | Traits::RESUMED.only_if(state.prefetched_data.is_some());
         let mut head = Vec::new();
         write_scope_and_name(Scope::of(state.client_modes.database), command, &mut head);
         let work = OwnedCommand::from_call(build_call(head, args.skip(1)), slots, traits);

@@ -29,7 +29,7 @@ impl Router {
         let traits = Traits::from_command(command, args) | Traits::KEYLESS;
         // Always record the commit decision in slot 0. With different slots, two commands that lock the whole keyspace
         // could each lock the slot that the other needs in order to commit.
-        let call = build_call(keyspace_prefix(database), args);
+        let call = build_call(keyspace_call_header(database), args);
         let mut work = OwnedCommand::from_call(call, vec![Slot::default()], traits);
         let plan = match self.admit(cx, state, command, work.summary()) {
             Ok(plan) => plan,
@@ -40,12 +40,12 @@ impl Router {
         match plan.route {
             Route::SplitBySlot => {
                 start(&mut steps);
-                self.send_requests(cx, state, command, access, job, steps.requests)
+                self.begin_job(cx, state, command, access, job, steps.requests)
             }
             Route::CheckedMultiGroupRead(ReadConsistencyCheck::WaitForLocks) => {
                 start(&mut steps);
                 let scan = LockAwareScan::wrap_started_scan(job, &mut steps);
-                self.send_requests(cx, state, command, access, scan, steps.requests)
+                self.begin_job(cx, state, command, access, scan, steps.requests)
             }
             Route::CheckedMultiGroupRead(_) => {
                 work.traits.remove(Traits::WALKS);
@@ -54,7 +54,7 @@ impl Router {
                 let is_one_step = command.id == Id::DBSIZE && cx.is_single_group;
                 let validated =
                     ConsistentScan::begin(shared, scan, repeat, is_one_step, &mut steps);
-                self.send_requests(cx, state, command, access, validated, steps.requests)
+                self.begin_job(cx, state, command, access, validated, steps.requests)
             }
             _ if command.has(Flags::PER_KEY) && !cx.rules.commits_without_limits() => {
                 let mut later = cx.new_steps(state.mode(), database);
@@ -62,7 +62,7 @@ impl Router {
                 let atomic =
                     AtomicCommandJob::begin(shared, plan, ReplyShape::Raw, work, &mut steps);
                 let flush = LegacyFlush::new(atomic, job, later.requests);
-                self.send_requests(cx, state, command, access, flush, steps.requests)
+                self.begin_job(cx, state, command, access, flush, steps.requests)
             }
             _ => self.begin_planned_command(cx, state, command, ReplyShape::Raw, plan, work),
         }
@@ -70,6 +70,6 @@ impl Router {
 }
 
 /// Returns the request prefix that makes a command apply to the whole keyspace of `database`.
-pub(crate) fn keyspace_prefix(database: u8) -> Vec<u8> {
+pub(crate) fn keyspace_call_header(database: u8) -> Vec<u8> {
     Scope::of(database).around(&call_of(["KEYSPACE"]))
 }

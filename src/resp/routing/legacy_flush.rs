@@ -37,7 +37,7 @@ impl<J: MultiStepJob> MultiStepJob for LegacyFlush<J> {
         if is_refused && steps.in_flight_count == 0 && steps.last_queued_request().is_none() {
             self.atomic_flush_job = None;
             for request in self.first_fallback_steps.drain(..) {
-                steps.send(request.step_id, request.call, request.is_read);
+                steps.queue_call(request.step_id, request.call, request.is_read);
             }
         }
         Ok(())

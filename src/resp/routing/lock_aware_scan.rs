@@ -29,16 +29,16 @@ impl<J> LockAwareScan<J> {
         scan
     }
 
-    /// Wraps the scan `job`. Its first request, which `start` builds, is not sent until [`Self::send`].
+    /// Wraps the scan `job`. Its first request, which `start` builds, is not sent until [`Self::send_reads`].
     pub(super) fn new(job: J, mut steps: Steps<'_>, start: impl FnOnce(&mut Steps<'_>)) -> Self {
         start(&mut steps);
         let in_flight = steps.requests.into_iter().map(|it| (it.step_id, it.call)).collect();
         Self { job, in_flight }
     }
 
-    pub(super) fn send(&self, steps: &mut Steps<'_>) {
+    pub(super) fn send_reads(&self, steps: &mut Steps<'_>) {
         for (&step, call) in &self.in_flight {
-            steps.send(step, wrap_to_wait_for_locks(call, &[]), true);
+            steps.queue_call(step, wrap_to_wait_for_locks(call, &[]), true);
         }
     }
 
@@ -55,12 +55,12 @@ impl<J: MultiStepJob> MultiStepJob for LockAwareScan<J> {
         if let Some(Answer::Claims(nonces)) = outcome.as_deref().ok().and_then(Answer::read)
             && let Some(call) = self.in_flight.get(&step)
         {
-            steps.send(step, wrap_to_wait_for_locks(call, nonces), true);
+            steps.queue_call(step, wrap_to_wait_for_locks(call, nonces), true);
         } else if let Some(call) = self.in_flight.remove(&step)
             && outcome.as_ref().is_err_and(Failure::is_unknown_call)
         {
             // The group's version is too old to know pipeline locks, so resend the request without waiting for them.
-            steps.send(step, call, true);
+            steps.queue_call(step, call, true);
         } else {
             self.job.take(step, outcome, steps)?;
             self.make_requests_wait_for_locks(steps);

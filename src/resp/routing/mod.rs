@@ -33,9 +33,9 @@ mod stamped_read;
 mod state;
 mod waiting;
 
-pub(crate) use keyspace::keyspace_prefix;
+pub(crate) use keyspace::keyspace_call_header;
 pub(crate) use read_ahead::{NO_READ_AHEAD_TAG, ReadAheadWindow, SlotRangeReadAhead};
-pub(crate) use registry::{SCRIPT_REGISTRY_READ, SCRIPT_REGISTRY_WRITE};
+pub(crate) use registry::{REGISTRY_READ_COMMAND, REGISTRY_WRITE_COMMAND};
 pub(crate) use scripts::ScriptCall;
 pub(crate) use state::{MultiStepJob, Router};
 pub(crate) use waiting::{BlockingCommand, end_cross_group_wait, handle_watcher_outcome};

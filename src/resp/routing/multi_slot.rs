@@ -18,7 +18,7 @@ pub(super) struct MultiSlotJob {
     /// Whether the per-slot requests may be sent a few at a time. Safe only if no later command can overtake them.
     may_throttle_slot_requests: bool,
     reply_shape: ReplyShape,
-    command: Option<SplitCommand>,
+    split_command: Option<SplitCommand>,
     /// The result when one request decides it: the command was sent whole, or the `WATCH` check ended the transaction.
     outcome: Option<CallResult>,
 }
@@ -36,11 +36,15 @@ impl MultiSlotJob {
             fallback_command: None,
             may_throttle_slot_requests: plan.is_exclusive,
             reply_shape,
-            command: None,
+            split_command: None,
             outcome: None,
         };
         if let Route::OneGroup(OneGroupCallKind::MultiSlot { may_split }) = plan.route {
-            steps.send(StepId { slot: work.slots[0], tag: 0 }, work.to_call(), work.is_read());
+            steps.queue_call(
+                StepId { slot: work.slots[0], tag: 0 },
+                work.to_call(),
+                work.is_read(),
+            );
             job.fallback_command = may_split.then_some(work);
         } else {
             job.split_by_slot(&work, steps);
@@ -49,8 +53,8 @@ impl MultiSlotJob {
     }
 
     fn split_by_slot(&mut self, work: &OwnedCommand, steps: &mut Steps<'_>) {
-        self.command = SplitCommand::new(work);
-        match &mut self.command {
+        self.split_command = SplitCommand::new(work);
+        match &mut self.split_command {
             Some(split) => split.send_next(self.may_throttle_slot_requests, steps),
             None => {
                 self.outcome = Some(Err(Failure::Redis(ErrorClass::Other, CROSS_SLOT.to_owned())));
@@ -61,7 +65,7 @@ impl MultiSlotJob {
 
 impl MultiStepJob for MultiSlotJob {
     fn take(&mut self, step: StepId, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
-        if let Some(split) = &mut self.command {
+        if let Some(split) = &mut self.split_command {
             self.outcome = split.handle_outcome(step, outcome, steps);
             if self.outcome.is_none() {
                 split.send_next(self.may_throttle_slot_requests, steps);
@@ -84,7 +88,7 @@ impl MultiStepJob for MultiSlotJob {
             return Some(state.outcome_to_reply(self.reply_shape, outcome));
         }
         let shape = self.reply_shape;
-        Some(match self.command.take().expect("it was sent whole, or split").into_replies() {
+        Some(match self.split_command.take().expect("it was sent whole, or split").into_replies() {
             joined if shape == PartOfExecReplies => state.store_exec_replies(joined.map(Some)),
             Ok(replies) if shape == Transaction => ExecReply::Reply(encode_array(&replies)),
             Ok(mut replies) => ExecReply::Reply(replies.pop().expect("it is one command")),

@@ -28,11 +28,11 @@ impl Router {
     ) -> Verdict {
         let mut steps = cx.new_steps(state.mode(), state.client_modes.database);
         start(&mut steps);
-        self.send_requests(cx, state, state.command().container(), mode, job, steps.requests)
+        self.begin_job(cx, state, state.command().container(), mode, job, steps.requests)
     }
 
     /// Begins a multi-step command whose first steps are `requests`.
-    pub(super) fn send_requests(
+    pub(super) fn begin_job(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,

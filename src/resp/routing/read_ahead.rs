@@ -65,10 +65,10 @@ impl<J> SlotRangeReadAhead<J> {
             ReadAheadWindow::Growing => self.consumed_reply_count - 1,
         };
         while let Some(last) = self.last_slot.filter(|_| self.prefetched.len() < window) {
-            self.last_slot = steps.next_slot_range(last);
+            self.last_slot = steps.next_range_start(last);
             if let Some(slot) = self.last_slot.filter(|it| !self.prefetched.contains_key(it)) {
                 self.prefetched.insert(slot, None);
-                steps.send(StepId { slot, ..request.step_id }, request.call.clone(), true);
+                steps.queue_call(StepId { slot, ..request.step_id }, request.call.clone(), true);
             }
         }
     }

@@ -10,8 +10,8 @@ use crate::context::Context;
 use crate::plan::{AccessMode, ExecReply, StepId, Steps};
 use crate::protocol::{CallResult, EarlyExit, Failure, Refusal, StepResult, Verdict};
 
-pub(crate) const SCRIPT_REGISTRY_READ: &[u8] = b"REGISTRY_RO";
-pub(crate) const SCRIPT_REGISTRY_WRITE: &[u8] = b"REGISTRY";
+pub(crate) const REGISTRY_READ_COMMAND: &[u8] = b"REGISTRY_RO";
+pub(crate) const REGISTRY_WRITE_COMMAND: &[u8] = b"REGISTRY";
 
 #[derive(Debug)]
 pub(crate) struct ScriptRegistryRequest {
@@ -60,7 +60,7 @@ impl Router {
         let job = ScriptRegistryRequest { relays_reply_to_client, outcome: None };
         self.begin_multi_step_command(cx, state, AccessMode::Exclusive, job, |steps| {
             let step = StepId { slot: Slot::default(), tag: 0 };
-            steps.send(step, call_of(words), words[0] == SCRIPT_REGISTRY_READ);
+            steps.queue_call(step, call_of(words), words[0] == REGISTRY_READ_COMMAND);
         })
     }
 }

@@ -55,7 +55,7 @@ impl Router {
         let held: SlotSet =
             seen.iter().filter_map(|(left, leads)| left.held.filter(|_| *leads)).collect();
         self.txn_context.update_cross_group_totals(|it| {
-            (it.slots_with_prepared_txns, it.oldest_prepare_ms) =
+            (it.slots_with_prepared_txns, it.oldest_prepare_age_ms) =
                 (held.len().into(), oldest.0 / 1_000);
         });
     }

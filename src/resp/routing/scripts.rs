@@ -45,8 +45,9 @@ impl Router {
         slots: &[Slot],
         traits: Traits,
     ) -> Verdict {
-        let size =
-            cx.calls.head_buffer.len() + args.size() + source.as_ref().map_or(0, |it| it.bytes());
+        let size = cx.calls.head_buffer.len()
+            + args.encoded_size()
+            + source.as_ref().map_or(0, |it| it.encoded_size());
         let traits = traits | Traits::INDIVISIBLE | Traits::bulky_if_over_limit(slots.len(), size);
         let plan = match self.admit(cx, state, command, CommandSummary { slots, traits, size }) {
             Ok(plan) => plan,
@@ -56,7 +57,7 @@ impl Router {
         match plan.route {
             Route::OneGroup(OneGroupCallKind::Plain) if is_short => {
                 if let Some(source) = &source {
-                    cx.calls.head_buffer.splice(..0, source.hash_prefix().iter().copied());
+                    cx.calls.head_buffer.splice(..0, source.reference_header().iter().copied());
                 }
                 let ticket = cx.submit_buffered_call(slots[0], args, plan.access.mode);
                 if let (Ok(ticket), Some(source)) = (&ticket, &source) {
@@ -100,7 +101,7 @@ impl Router {
         entry.declared_key_slots.extend_from_slice(slots);
         let call = &mut entry.encoded_request;
         call.clear();
-        call.extend_from_slice(source.as_ref().map_or(&[], |it| it.hash_prefix()));
+        call.extend_from_slice(source.as_ref().map_or(&[], |it| it.reference_header()));
         call.extend_from_slice(&self.single_group_scripts.single_group_only_prefix);
         let is_across = !is_one_slot(&entry.declared_key_slots);
         Scope { is_across, ..Scope::default() }.write(call);
@@ -149,7 +150,7 @@ impl Router {
     pub(crate) fn has_script_started_by(&self, cx: &Context, time: Time) -> bool {
         let unanswered = self.multi_step_jobs.values().filter(|it| !it.is_answered);
         // A script that was sent straight to one group is not in `multi_step_jobs`, so search the requests in flight too.
-        let steps = cx.calls.pending.iter().flatten();
+        let steps = cx.calls.pending_by_ticket.iter().flatten();
         let steps = steps.filter(|it| matches!(it.reply_shape, ReplyShape::JobStep { .. }));
         let commands = unanswered.map(|it| &it.client_command).chain(steps);
         let mut started = commands.filter(|it| it.start <= time).map(|it| it.command);
@@ -169,8 +170,7 @@ impl Router {
         let sent = sent_script?;
         let SentScript { source, plan, .. } = sent;
         encoded_request.drain(..sent.prefix_length);
-        let traits =
-            Traits::ANY_KEYS | Traits::READS.or_empty_unless(plan.access.mode == AccessMode::Read);
+        let traits = Traits::ANY_KEYS | Traits::READS.only_if(plan.access.mode == AccessMode::Read);
         let work = OwnedCommand::from_call(encoded_request.into(), declared_key_slots, traits)
             .with_script_source(source);
         let shared = self.txn_context.clone();

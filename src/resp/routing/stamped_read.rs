@@ -77,7 +77,7 @@ impl VersionCheckedRead {
         steps: &mut Steps<'_>,
     ) -> Option<ReadOutcome> {
         let outcome =
-            outcome.and_then(|reply| steps.count_reply_bytes(reply, &mut self.reply_bytes));
+            outcome.and_then(|reply| steps.charge_reply_bytes(reply, &mut self.reply_bytes));
         if let Some(reply) = self.record_outcome(step.slot, outcome) {
             self.per_group_reads.handle_outcome(step, Ok(reply), steps);
         }
@@ -110,7 +110,7 @@ impl VersionCheckedRead {
     /// which found a key missing, had already expired. A skew above `SKEW_MAX_MS` is ignored, not waited out.
     const fn has_expiry_clock_skew(&self) -> bool {
         self.expiry_free_window.has_key_expired_before_lock()
-            && self.expiry_free_window.locked_at - self.expiry_free_window.expiry <= SKEW_MAX_MS
+            && self.expiry_free_window.locked_at - self.expiry_free_window.key_expiry <= SKEW_MAX_MS
     }
 
     fn begin_read_round(&mut self, steps: &mut Steps<'_>) {
@@ -127,7 +127,7 @@ impl VersionCheckedRead {
             self.in_flight_bytes += part.len();
             let mut call = Rope::from(kind.head());
             call.append(part);
-            steps.send(StepId { slot, tag: 0 }, call, true);
+            steps.queue_call(StepId { slot, tag: 0 }, call, true);
         }
     }
 

@@ -39,7 +39,7 @@ impl ScriptCache {
         let program =
             ScriptOrFunction { source: ScriptSource::new(source), function_name: None, flags };
         self.bytes += source.len() + SCRIPT_OVERHEAD;
-        self.by_sha.insert(program.source.name, program.clone());
+        self.by_sha.insert(program.source.hash, program.clone());
         self.by_source.insert(program.source.text.clone(), program.clone());
         Ok(program)
     }

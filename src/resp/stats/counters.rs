@@ -40,7 +40,7 @@ pub(crate) struct Statistics {
     pub(crate) bytes_out: u64,
     /// The number of error replies, by code.
     pub(crate) errors: BTreeMap<String, u64>,
-    pub(crate) commands: u64,
+    pub(crate) command_count: u64,
     /// The totals when the current second began, and when that was.
     totals_at_start_of_second: (RateCounters, Time),
     /// The rates during the last full second.
@@ -66,9 +66,9 @@ type RateCounters = [u64; 3];
 #[derive(Debug, Default)]
 pub struct GatewayTotals {
     /// The commands that were sent at least once.
-    pub commands: Vec<CommandTotals>,
+    pub per_command: Vec<CommandTotals>,
     /// Error replies by code.
-    pub errors: BTreeMap<String, u64>,
+    pub errors_by_code: BTreeMap<String, u64>,
     /// Key lookups that found a key.
     pub hits: u64,
     /// Key lookups that found no key.
@@ -84,7 +84,7 @@ pub struct CrossGroupTotals {
     /// The number of pipelined commands whose order was enforced across slots, whether of one group or of several.
     pub cross_slot_ordered_commands: u64,
     /// Reads across groups that needed no lock.
-    pub reads: u64,
+    pub lock_free_reads: u64,
     /// How often a transaction or pipeline found a key locked, or a transaction was aborted because it seemed abandoned.
     pub conflicts: u64,
     /// The number of transactions, abandoned by their coordinators, that this gateway has committed or aborted.
@@ -92,7 +92,7 @@ pub struct CrossGroupTotals {
     /// The number of slots that store a prepared (two-phase commit) transaction, in the groups that this core leads.
     pub slots_with_prepared_txns: u64,
     /// For how many milliseconds the oldest of `slots_with_prepared_txns` is known to have been prepared.
-    pub oldest_prepare_ms: u64,
+    pub oldest_prepare_age_ms: u64,
 }
 
 /// The counters of one command.
@@ -125,7 +125,7 @@ impl Statistics {
         failed: bool,
         tracks_latency: bool,
     ) {
-        self.commands += 1;
+        self.command_count += 1;
         let counters = self.counters_mut(command);
         counters.calls += 1;
         counters.total_time.0 = counters.total_time.0.saturating_add(took.0);
@@ -137,7 +137,7 @@ impl Statistics {
 
     /// Counts the `calls` of a command within transactions or scripts. Their time counts for `EXEC` or the script.
     pub(crate) fn record_nested_calls(&mut self, command: &Command, calls: u32, failed: u32) {
-        self.commands += u64::from(calls);
+        self.command_count += u64::from(calls);
         let counters = self.counters_mut(command);
         counters.calls += u64::from(calls);
         counters.failed += u64::from(failed);
@@ -154,7 +154,7 @@ impl Statistics {
     }
 
     /// When `tick` is due; `None` while the rates are zero and stay so.
-    pub(crate) fn next_sample(&self) -> Option<Time> {
+    pub(crate) fn next_sample_at(&self) -> Option<Time> {
         let (before, at) = self.totals_at_start_of_second;
         let is_quiet = before == self.rate_counters();
         (!is_quiet || self.rates_per_second != RateCounters::default())
@@ -172,7 +172,7 @@ impl Statistics {
     }
 
     const fn rate_counters(&self) -> RateCounters {
-        [self.commands, self.bytes_in, self.bytes_out]
+        [self.command_count, self.bytes_in, self.bytes_out]
     }
 
     /// Resets the counters. `stats` becomes the baseline for the counts of expired and evicted keys.
@@ -215,7 +215,12 @@ impl Statistics {
             CommandTotals { name: name.to_owned(), calls, failed, rejected, total_time, durations }
         });
         let Statistics { hits, misses, ref errors, .. } = *self;
-        GatewayTotals { commands: commands.collect(), errors: errors.clone(), hits, misses }
+        GatewayTotals {
+            per_command: commands.collect(),
+            errors_by_code: errors.clone(),
+            hits,
+            misses,
+        }
     }
 
     pub(crate) fn add(&mut self, other: &Self) {
@@ -229,7 +234,7 @@ impl Statistics {
             from_fn(|it| self.rates_per_second[it] + other.rates_per_second[it]);
         self.bytes_in += other.bytes_in;
         self.bytes_out += other.bytes_out;
-        self.commands += other.commands;
+        self.command_count += other.command_count;
         self.hits += other.hits;
         self.misses += other.misses;
         self.expired_keys += other.expired_keys;

@@ -43,7 +43,7 @@ impl LatencyEvent {
 
 impl Latencies {
     /// Adds a sample for a command that took at least `threshold` milliseconds, unless that is 0.
-    pub(super) fn sample(
+    pub(super) fn record_if_slow(
         &mut self,
         command: &'static Command,
         Timing { end, elapsed }: Timing,
@@ -88,7 +88,7 @@ mod tests {
         let sample = |latencies: &mut Latencies, second: u64, millis| {
             let timing =
                 Timing { end: WallTime(second * 1_000_000), elapsed: Micros::from_millis(millis) };
-            latencies.sample(set, timing, 10);
+            latencies.record_if_slow(set, timing, 10);
         };
         let (mut one, mut other) = (Latencies::default(), Latencies::default());
         sample(&mut one, 5, 9);

@@ -18,7 +18,7 @@ pub(crate) struct Stats {
     pub(crate) slow_log: SlowLog,
     pub(crate) latencies: Latencies,
     /// The most bytes of state that the node was seen to hold.
-    pub(crate) peak_bytes: u64,
+    pub(crate) peak_state_bytes: u64,
     /// The counter behind `CrossGroupTotals::cross_slot_ordered_commands`. `CONFIG RESETSTAT` leaves it alone.
     pub(crate) cross_slot_ordered_commands: u64,
 }
@@ -30,7 +30,7 @@ impl Stats {
             statistics: Statistics::new(),
             slow_log: SlowLog::new(core, smp),
             latencies: Latencies::default(),
-            peak_bytes: 0,
+            peak_state_bytes: 0,
             cross_slot_ordered_commands: 0,
         }
     }
@@ -51,7 +51,7 @@ impl Stats {
         self.record_command(state, command, timing);
         let config = &self.node_parameters;
         if self.is_slow(timing.elapsed)
-            && self.slow_log.should_log(timing.end, config.get_u64(Parameter::SlowCommandsMax))
+            && self.slow_log.should_log(timing.end, config.get_u64(Parameter::SlowLogLenMax))
             && let Some(args) = state.batch.slow_log_args.get(position)
         {
             self.log_slow(timing, state, args);
@@ -76,7 +76,7 @@ impl Stats {
     /// Counts the last reply's error, and returns whether there was one.
     #[inline]
     pub(crate) fn record_error(&mut self, state: &mut Connection) -> bool {
-        let Some(code) = state.replies.error_code.take() else { return false };
+        let Some(code) = state.replies.last_error_code.take() else { return false };
         self.statistics.record_error(code);
         true
     }
@@ -86,7 +86,7 @@ impl Stats {
         let tracks_latency = self.node_parameters.get(Parameter::LatencyTracking) != 0;
         self.statistics.record_call(command, when.elapsed, failed, tracks_latency);
         let threshold = self.node_parameters.get_u64(Parameter::LatencyThresholdMs);
-        self.latencies.sample(command, when, threshold);
+        self.latencies.record_if_slow(command, when, threshold);
     }
 
     fn is_slow(&self, took: Micros) -> bool {
@@ -95,7 +95,7 @@ impl Stats {
     }
 
     fn log_slow(&mut self, timing: Timing, state: &Connection, args: RedactedCommandArgs) {
-        let max = self.node_parameters.get_u64(Parameter::SlowCommandsMax);
+        let max = self.node_parameters.get_u64(Parameter::SlowLogLenMax);
         self.slow_log.push(timing, &state.client, args, max);
     }
 }

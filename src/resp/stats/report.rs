@@ -17,7 +17,7 @@ pub(crate) struct TrackingCounts {
     pub(crate) clients: usize,
     pub(crate) keys: usize,
     /// The number of readers, summed over all tracked keys.
-    pub(crate) readers: usize,
+    pub(crate) key_reader_pairs: usize,
     pub(crate) prefixes: usize,
 }
 
@@ -28,7 +28,7 @@ pub(crate) struct StatsReport {
     /// The keys, memory and log of the core's replicas.
     pub(crate) node_stats: NodeStats,
     /// The peak size in bytes of all state machines on the node, as observed by this core.
-    pub(crate) peak_bytes: u64,
+    pub(crate) peak_state_bytes: u64,
     pub(crate) clients: usize,
     /// Clients whose commands are held back or wait for an element.
     pub(crate) blocked_clients: usize,
@@ -51,7 +51,7 @@ impl StatsReport {
     pub(crate) fn merged_with(mut self, other: Self) -> Self {
         self.statistics.add(&other.statistics);
         self.node_stats.add(&other.node_stats);
-        self.peak_bytes = self.peak_bytes.max(other.peak_bytes);
+        self.peak_state_bytes = self.peak_state_bytes.max(other.peak_state_bytes);
         self.clients += other.clients;
         self.blocked_clients += other.blocked_clients;
         self.client_bytes += other.client_bytes;
@@ -61,7 +61,7 @@ impl StatsReport {
         self.watch_counts.1 += other.watch_counts.1;
         self.tracking.clients += other.tracking.clients;
         self.tracking.keys += other.tracking.keys;
-        self.tracking.readers += other.tracking.readers;
+        self.tracking.key_reader_pairs += other.tracking.key_reader_pairs;
         self.tracking.prefixes += other.tracking.prefixes;
         let blocking = &mut self.blocking_counts;
         blocking.awaited_key_hashes.extend(other.blocking_counts.awaited_key_hashes);
@@ -96,11 +96,12 @@ impl BlockingCounts {
     pub(crate) fn add_blocking_command_keys(&mut self, database: u8, call: &[u8]) {
         let args = arguments_of(call).unwrap_or_default();
         let args = strip_at_most_once_envelope(unscoped(&args));
-        let command = args.first().and_then(|name| Command::by_name(name));
+        let command = args.first().and_then(|name| Command::by_call_name(name));
         let Some(command) = command.filter(|it| it.arity_ok(args.len())) else { return };
         // `BLMOVE` and `BRPOPLPUSH` block only on their source key, so skip the destination.
         let count = if matches!(command.id, Id::BLMOVE | Id::BRPOPLPUSH) { 1 } else { usize::MAX };
-        for at in command.keys.iter().flat_map(|it| it.find(args.len(), |at| args[at])).take(count)
+        for at in
+            command.keys.iter().flat_map(|it| it.positions(args.len(), |at| args[at])).take(count)
         {
             let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((database, args[at]));
             self.awaited_key_hashes.insert(hash);

@@ -12,13 +12,14 @@ use sunstar_wire::client::{
 use sunstar_wire::frame::scan_trusted;
 
 use super::*;
-use crate::{FrameDecision, NativeClient, acl_lookup};
+use crate::{FrameDecision, NativeClient, has_subcommands};
 
 impl Harness {
     /// Applies an ACL edit directly, in place of the node's user editor and the shard master.
     pub(super) fn edit_users(&mut self, edit: &Edit) -> Result<usize, String> {
         let version = self.gateway.acl.acl().users().version() + 1;
-        let (bytes, deleted) = self.gateway.acl.acl().users().apply(edit, acl_lookup, [1; 32])?;
+        let (bytes, deleted) =
+            self.gateway.acl.acl().users().apply(edit, has_subcommands, [1; 32])?;
         self.install_users(&UserTable { version, bytes }, Freshness::Current);
         Ok(deleted)
     }
@@ -76,7 +77,7 @@ fn a_keyspace_command_in_once_needs_its_own_permission() {
     assert!(denied.starts_with("-NOPERM") && denied.contains("'flushall'"), "{denied}");
     assert!(!env.send(user, "ONCE k 1-1-1 1 SWAPDB 0 1\r\n").starts_with("-NOPERM"));
     let (mut env, _, user) = harness_with_user("~k +@all -swapdb");
-    env.assert_prefix(user, "ONCE k 1-1-1 1 SWAPDB 0 1\r\n", "-NOPERM");
+    env.assert_reply_prefix(user, "ONCE k 1-1-1 1 SWAPDB 0 1\r\n", "-NOPERM");
 }
 
 #[test]
@@ -103,9 +104,13 @@ fn changes_reach_open_connections_and_queued_commands() {
     let (mut env, admin, user) = harness_with_user("~a* +@all");
     assert_eq!(env.send(user, "MULTI\r\nSET a 1\r\n"), "+OK\r\n+QUEUED\r\n");
     env.send(admin, "ACL SETUSER u -set\r\n");
-    env.assert_prefix(user, "EXEC\r\n", "-EXECABORT Transaction discarded because of: NOPERM");
+    env.assert_reply_prefix(
+        user,
+        "EXEC\r\n",
+        "-EXECABORT Transaction discarded because of: NOPERM",
+    );
     for inside in ["SET a 1", "GET {a}b"] {
-        env.assert_prefix(user, &format!("ONCE a token 1 {inside}\r\n"), "-NOPERM");
+        env.assert_reply_prefix(user, &format!("ONCE a token 1 {inside}\r\n"), "-NOPERM");
     }
     assert_eq!(env.send(admin, "GET a\r\nACL DELUSER u nobody\r\n"), "$-1\r\n:1\r\n");
     assert_eq!(env.closed, [user]);
@@ -115,12 +120,12 @@ fn changes_reach_open_connections_and_queued_commands() {
 fn a_command_held_by_a_partition_is_checked_against_new_users() {
     let (mut env, _, user) = harness_with_user("~* +@all");
     env.install_users(&UserTable::default(), Freshness::Unconfirmed);
-    env.assert_prefix(user, "PING\r\nACL SETUSER x\r\n", "+PONG\r\n-CLUSTERDOWN");
+    env.assert_reply_prefix(user, "PING\r\nACL SETUSER x\r\n", "+PONG\r\n-CLUSTERDOWN");
     env.install_users(&UserTable::default(), Freshness::Outdated);
     env.gateway.on_input(user, b"SET k 1\r\n", env.now);
     env.drain_outputs();
     env.edit_users(&Edit::Set("u".into(), vec!["-set".into()])).unwrap();
-    env.assert_prefix(user, "", "-NOPERM");
+    env.assert_reply_prefix(user, "", "-NOPERM");
 }
 
 #[test]

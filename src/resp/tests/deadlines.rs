@@ -21,12 +21,15 @@ fn pauses_commands_and_idle_clients_time_out_and_then_nothing_is_due() {
     let (mut env, client) = Harness::with_client();
     env.send(client, "SET k 1\r\nCONFIG SET timeout 10\r\nCLIENT PAUSE 250\r\n");
     env.gateway.on_input(client, b"PING\r\n", env.now);
-    assert_eq!(sleep_until(&mut env, |env| !env.sent.is_empty()), Micros::from_millis(250));
+    assert_eq!(
+        sleep_until(&mut env, |env| !env.untaken_replies.is_empty()),
+        Micros::from_millis(250)
+    );
     assert_eq!(env.take_replies(client), "+PONG\r\n");
 
     env.is_partitioned = true;
     env.send(client, "INCR k\r\n");
-    assert_eq!(sleep_until(&mut env, |env| !env.sent.is_empty()), Micros::from_secs(5));
+    assert_eq!(sleep_until(&mut env, |env| !env.untaken_replies.is_empty()), Micros::from_secs(5));
     env.heal_partition();
     assert!(sleep_until(&mut env, |env| !env.closed.is_empty()) <= Micros::from_secs(6));
     sleep_until(&mut env, |env| env.gateway.deadline().is_none());

@@ -19,7 +19,7 @@ impl Harness {
 
     /// Writes `text` with socket backpressure, and gives up after `seconds` without progress. Returns whether all was
     /// written.
-    fn write(&mut self, client: ConnectionId, text: &str, seconds: u64) -> bool {
+    fn try_write(&mut self, client: ConnectionId, text: &str, seconds: u64) -> bool {
         text.as_bytes().chunks(60_000).all(|piece| {
             for _ in 0..seconds * 20 {
                 if self.paused_connections.contains(&client) {
@@ -51,7 +51,7 @@ fn padded_get(bytes: usize) -> String {
 #[test]
 fn reads_wait_until_the_client_consumes_replies() {
     let (mut env, client, reply) = harness_with_stuck_client();
-    assert!(env.write(client, &padded_get(1_000).repeat(4_000), 1));
+    assert!(env.try_write(client, &padded_get(1_000).repeat(4_000), 1));
     assert!(env.unread_bytes[&client] < 2 * MIB && env.gateway.cx.budget.used() < 5 * MIB);
     env.gateway.input_ended(client, env.now);
     assert!(env.read_all(client) == reply.repeat(4_000));
@@ -63,7 +63,7 @@ fn writes_still_execute_for_a_client_that_reads_no_replies() {
     let (mut env, client, reply) = harness_with_stuck_client();
     env.send(client, "CONFIG SET client-query-buffer-limit 4mb\r\n");
     let sets = encode(&["SET", "other", &"x".repeat(50_000)]).repeat(400);
-    assert!(env.write(client, &("GET k\r\n".repeat(300) + &sets), 1));
+    assert!(env.try_write(client, &("GET k\r\n".repeat(300) + &sets), 1));
     assert!(env.gateway.cx.budget.used() < MIB, "they are executed, not kept");
     assert!(env.read_all(client) == reply.repeat(300) + &"+OK\r\n".repeat(400));
 }
@@ -73,11 +73,11 @@ fn at_either_limit_a_client_that_reads_nothing_is_closed() {
     for is_budget in [false, true] {
         let (mut env, client, _) = harness_with_stuck_client();
         if is_budget {
-            env.limit_budget(2 * MIB);
+            env.set_free_budget(2 * MIB);
         } else {
             env.send(client, "CONFIG SET client-query-buffer-limit 2mb\r\n");
         }
-        assert!(!env.write(client, &padded_get(1_000).repeat(6_000), 5));
+        assert!(!env.try_write(client, &padded_get(1_000).repeat(6_000), 5));
         assert!(env.closed.is_empty() && env.gateway.cx.budget.used() < 3 * MIB);
         env.advance_millis(6_000);
         assert_eq!((env.closed.len(), env.gateway.cx.budget.used()), (1, 0));
@@ -92,14 +92,15 @@ fn a_client_that_reads_is_slowed_down_and_never_closed() {
     // The client first reads a little every 50 ms, and later every 5 s.
     for (millis, ahead_max) in [(50, MIB / 4), (5_000, 3 * MIB)] {
         for _ in 0..100 {
-            env.write(client, &gets, 0);
+            env.try_write(client, &gets, 0);
             env.advance_millis(millis);
             let unread = env.unread_bytes[&client] - 1;
             env.unread_bytes.insert(client, unread);
             env.gateway.set_unsent_bytes(client, unread, env.now);
             env.run_until_idle();
         }
-        let ahead = env.gateway.cx.connections.get(client).expect("it is open").input.backlog();
+        let ahead =
+            env.gateway.cx.connections.get(client).expect("it is open").input.unexecuted_bytes();
         assert!(env.paused_connections == [client] && ahead < ahead_max, "{ahead} bytes");
     }
 }

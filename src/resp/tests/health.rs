@@ -42,7 +42,7 @@ impl Harness {
     }
 
     /// Returns whether `PING` succeeds, and whether `INFO` reports the role of a master.
-    fn check_health(&mut self, client: ConnectionId) -> (bool, bool) {
+    fn ping_and_role(&mut self, client: ConnectionId) -> (bool, bool) {
         let reply = self.send(client, HEALTH_CHECK);
         (reply.starts_with("+PONG"), reply.contains("role:master"))
     }
@@ -52,12 +52,12 @@ impl Harness {
 fn checks_fail_once_the_majority_has_been_lost_for_a_second() {
     let (mut env, client) = Harness::with_client();
     env.install_users(&UserTable::default(), Freshness::Unconfirmed);
-    assert_eq!(env.check_health(client), (true, true));
+    assert_eq!(env.ping_and_role(client), (true, true));
     env.wait_a_second();
-    assert_eq!(env.check_health(client), (false, false));
-    env.assert_prefix(client, "ROLE\r\n", "-LOADING this node reaches no majority");
+    assert_eq!(env.ping_and_role(client), (false, false));
+    env.assert_reply_prefix(client, "ROLE\r\n", "-LOADING this node reaches no majority");
     env.install_users(&UserTable::default(), Freshness::Current);
-    assert_eq!(env.check_health(client), (true, true));
+    assert_eq!(env.ping_and_role(client), (true, true));
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn a_plain_listener_fails_health_checks_in_a_minority() {
         let clients = [env.connect(1), env.connect_plain(2)];
         env.wait_a_second();
         let client = clients[usize::from(forward)];
-        env.check_health(client) == (true, true)
+        env.ping_and_role(client) == (true, true)
     };
     assert!(!passes(true, &[2, 3], 3));
     assert!(passes(true, &[3], 3), "the others could do no better");
@@ -128,11 +128,11 @@ fn a_removed_node_disconnects_its_clients_at_once() {
     env.pass_millis(0);
     assert_eq!(env.closed, [client]);
     let late = env.connect_plain(2);
-    env.assert_prefix(late, "GET key\r\n", "-LOADING this node was removed");
+    env.assert_reply_prefix(late, "GET key\r\n", "-LOADING this node was removed");
     let monitor = env.connect_plain(3);
     for (millis, check) in [(0, "PING"), (0, "ROLE"), (2_000, "PING"), (0, "SENTINEL MASTER a")] {
         env.pass_millis(millis);
-        env.assert_prefix(monitor, &format!("{check}\r\n"), "-LOADING this node was removed");
+        env.assert_reply_prefix(monitor, &format!("{check}\r\n"), "-LOADING this node was removed");
     }
 }
 

@@ -65,7 +65,7 @@ fn the_number_of_reads_in_flight_is_bounded() {
     assert_eq!(env.send(client, &"GET k\r\n".repeat(5_000)), "$-1\r\n".repeat(5_000));
     env.is_partitioned = true;
     env.send(client, &"GET k\r\n".repeat(5_000));
-    assert_eq!(env.gateway.cx.calls.pending.iter().flatten().count(), 128);
+    assert_eq!(env.gateway.cx.calls.pending_by_ticket.iter().flatten().count(), 128);
 }
 
 #[test]

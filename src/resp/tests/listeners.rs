@@ -39,7 +39,7 @@ fn each_client_is_answered_in_the_mode_of_its_listener() {
 fn stopping_node_rejects_only_clients_it_cannot_redirect() {
     let (mut env, plain, cluster) = harness_with_clients();
     env.gateway.begin_shutdown();
-    env.assert_prefix(plain, "GET foo\r\n", "-LOADING");
+    env.assert_reply_prefix(plain, "GET foo\r\n", "-LOADING");
     env.check(cluster, "GET foo", "-MOVED 12182 h3:6373");
 }
 

@@ -3,14 +3,14 @@
 use super::*;
 
 /// A pattern and a text that take billions of steps.
-fn slow_match() -> [String; 2] {
+fn slow_pattern_and_text() -> [String; 2] {
     [format!("*{}b*", "a?".repeat(200_000)), "a".repeat(900_000)]
 }
 
 #[test]
 fn a_subscriber_with_a_slow_pattern_is_closed_alone() {
     let (mut env, [greedy, modest, publisher]) = Harness::with_clients();
-    let [pattern, channel] = slow_match();
+    let [pattern, channel] = slow_pattern_and_text();
     env.send(greedy, &encode(&["PSUBSCRIBE", &pattern]));
     env.send(modest, "PSUBSCRIBE a*\r\n");
     assert_eq!(env.send(publisher, &encode(&["PUBLISH", &channel, "m"])), ":1\r\n");
@@ -21,7 +21,7 @@ fn a_subscriber_with_a_slow_pattern_is_closed_alone() {
 #[test]
 fn a_listing_with_a_slow_pattern_is_rejected() {
     let (mut env, [client, subscriber, _]) = Harness::with_clients();
-    let [pattern, channel] = slow_match();
+    let [pattern, channel] = slow_pattern_and_text();
     env.send(subscriber, &encode(&["SUBSCRIBE", &channel]));
     let stars = "*".repeat(1 << 20);
     for words in [
@@ -37,7 +37,7 @@ fn a_listing_with_a_slow_pattern_is_rejected() {
 #[test]
 fn a_command_is_rejected_if_its_acl_patterns_are_too_slow() {
     let (mut env, [client, _, _]) = Harness::with_clients();
-    let [pattern, channel] = slow_match();
+    let [pattern, channel] = slow_pattern_and_text();
     let rule = format!("&{pattern}");
     env.send(client, &encode(&["ACL", "SETUSER", "u", "on", ">pw", "+@all", &rule]));
     assert_eq!(env.send(client, "AUTH u pw\r\n"), "+OK\r\n");

@@ -64,7 +64,7 @@ fn channels_patterns_and_shard_channels_are_independent() {
     for part in ["flags=P db=0 sub=1 psub=1 ssub=1", "pubsub_clients:1", "pubsubshard_channels:1"] {
         assert!(reply.contains(part) && !reply.contains("flags=N"), "{part}: {reply}");
     }
-    env.assert_prefix(client, "GET k\r\n", "-ERR Can't execute 'get': only");
+    env.assert_reply_prefix(client, "GET k\r\n", "-ERR Can't execute 'get': only");
     env.check(client, "UNSUBSCRIBE;UNSUBSCRIBE", "*3 unsubscribe a :1 *3 unsubscribe $-1 :1");
     env.check(client, "RESET;PUBLISH a 4;SUBSCRIBE b", "+RESET :0 *3 subscribe b :1");
     env.check(other, "CLIENT KILL TYPE pubsub", ":1");
@@ -148,7 +148,7 @@ fn a_long_message_that_cannot_be_delivered_closes_its_subscribers() {
 #[test]
 fn shard_channels_follow_their_slot() {
     let (mut env, [client, _]) = Harness::with_clients();
-    env.assert_prefix(client, "SSUBSCRIBE foo hello\r\n", "-CROSSSLOT");
+    env.assert_reply_prefix(client, "SSUBSCRIBE foo hello\r\n", "-CROSSSLOT");
     env.send(client, "SSUBSCRIBE foo\r\nSSUBSCRIBE hello\r\n");
     env.remove_self_from_group_3(view_with_a_leader_per_node());
     env.check(client, "SSUBSCRIBE foo", "*3 sunsubscribe foo :1 -MOVED 12182 h3:6373");

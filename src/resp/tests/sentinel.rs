@@ -137,7 +137,7 @@ fn sentinel_without_password_allows_only_discovery() {
     env.check(admin, "CONFIG SET sentinel-without-password yes", "+OK");
     env.check(anonymous, query, "*2 h2 6372");
     env.check(user, &format!("AUTH app any;{query}"), "+OK *2 h2 6372");
-    env.assert_prefix(user, "SUBSCRIBE +switch-master\r\n", "-NOPERM");
+    env.assert_reply_prefix(user, "SUBSCRIBE +switch-master\r\n", "-NOPERM");
 
     let mut open: Vec<_> = commands_needing_login()
         .filter(|(_, line)| !env.send(anonymous, line).starts_with(NOAUTH))
@@ -146,7 +146,7 @@ fn sentinel_without_password_allows_only_discovery() {
     open.retain(|name| !name.starts_with("sentinel|"));
     open.sort_unstable();
     assert_eq!(open, ["client|setinfo", "client|setname", "ping", "punsubscribe", "unsubscribe"]);
-    env.assert_prefix(anonymous, "HELLO 3\r\n", "%7");
+    env.assert_reply_prefix(anonymous, "HELLO 3\r\n", "%7");
     env.send(anonymous, "SENTINEL MASTER invented\r\n");
     assert!(env.gateway.sentinel.master_names.iter().eq(["mymaster"]));
 }

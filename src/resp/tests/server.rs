@@ -117,7 +117,7 @@ fn commands_and_subcommands_are_described_alike() {
         ("GETKEYS nosuch a", "-ERR Invalid command specified\r\n"),
         ("GETKEYSANDFLAGS GET a", "*1\r\n*2\r\n$1\r\na\r\n*2\r\n+RO\r\n+access\r\n"),
     ] {
-        env.assert_prefix(client, &format!("COMMAND {input}\r\n"), expected);
+        env.assert_reply_prefix(client, &format!("COMMAND {input}\r\n"), expected);
     }
 }
 

@@ -16,7 +16,7 @@ impl Harness {
     }
 
     /// Leaves this core only `bytes` of the memory budget.
-    pub(super) fn limit_budget(&mut self, bytes: usize) {
+    pub(super) fn set_free_budget(&mut self, bytes: usize) {
         self.gateway.sync_memory_usage(self.gateway.cx.budget.limit - bytes);
     }
 }
@@ -46,7 +46,7 @@ fn a_length_is_refused_before_its_bytes_come() {
     let other = env.connect(2);
     assert_eq!(env.send(other, "*2\r\n$4\r\nECHO\r\n$500000000\r\nabc"), "");
     assert!(env.gateway.cx.budget.used() < 100, "only what has arrived counts");
-    env.limit_budget(100 * MIB);
+    env.set_free_budget(100 * MIB);
     let third = env.connect(3);
     assert_eq!(env.send(third, "*2\r\n$4\r\nECHO\r\n$200000000\r\n"), format!("-{OOM_ERROR}\r\n"));
     assert!(env.closed.is_empty());
@@ -72,7 +72,7 @@ fn a_command_or_transaction_above_the_limit_is_refused() {
 #[test]
 fn of_two_commands_that_outgrow_the_budget_one_is_refused() {
     let (mut env, [one, other]) = Harness::with_clients();
-    env.limit_budget(5 * MIB);
+    env.set_free_budget(5 * MIB);
     let text = "x".repeat(3 * MIB);
     let (echo, mut replies) = (encode(&["ECHO", &text]), [String::new(), String::new()]);
     for piece in echo.as_bytes().chunks(100_000) {
@@ -89,7 +89,7 @@ fn of_two_commands_that_outgrow_the_budget_one_is_refused() {
 fn a_stalled_long_command_is_closed_when_memory_is_needed() {
     for is_wanted_elsewhere in [false, true] {
         let (mut env, [stalled, other]) = Harness::with_clients();
-        env.limit_budget(5 * MIB);
+        env.set_free_budget(5 * MIB);
         let echo = encode(&["ECHO", &"x".repeat(4 * MIB)]);
         env.send_in_chunks(stalled, &echo[..3 * MIB]);
         env.advance_millis(60_000);
@@ -122,7 +122,7 @@ fn before_the_upgrade_the_earlier_limits_hold() {
     let (mut env, client) = Harness::with_client();
     env.gateway.set_cluster_version(ClusterVersion::THIRD);
     assert_eq!(env.send(client, &encode(&["SET", "k", &"x".repeat(MIB + 1)])), VALUE_REFUSED);
-    env.assert_prefix(client, "SET '' v\r\n", "-ERR empty keys are not supported before");
+    env.assert_reply_prefix(client, "SET '' v\r\n", "-ERR empty keys are not supported before");
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn commands_that_carry_no_data_take_no_long_arguments() {
         (["EVAL", &long, "0"], "-ERR the script is too long"),
         (["SET", &long, "v"], "-ERR the key has 1048577 bytes: 61440 at most"),
     ] {
-        env.assert_prefix(client, &encode(&words), error);
+        env.assert_reply_prefix(client, &encode(&words), error);
     }
 }
 

@@ -128,7 +128,7 @@ impl InvalidationBarriers {
         } else if core == cx.settings.core {
             self.mark_caught_up(head.request);
         } else {
-            cx.send_to(core, MessageBody::InvalidationBarrier(head.request));
+            cx.send_to_core(core, MessageBody::InvalidationBarrier(head.request));
         }
     }
 

@@ -14,7 +14,7 @@ pub(crate) fn is_target_found(parts: &[CoreReply]) -> bool {
 impl KeyTracker {
     /// Whether the client with the ID `target` is on this core. If so, records it as a `REDIRECT` target.
     pub(crate) fn register_redirect_target(&mut self, cx: &mut Context, target: u64) -> bool {
-        let found = cx.connections.iter().find(|it| it.client.id == target && !it.is_closed);
+        let found = cx.connections.iter().find(|it| it.client.id == target && !it.is_disconnected);
         self.redirect_targets.extend(found.map(|state| (target, state.id)));
         found.is_some()
     }
@@ -32,7 +32,7 @@ impl KeyTracker {
         parts: &[CoreReply],
     ) {
         let Some(state) = cx.connections.get_mut(connection) else { return };
-        if is_target_found(parts) && !state.is_closed {
+        if is_target_found(parts) && !state.is_disconnected {
             state.tracking = Some(Box::new(Tracking::new(requested)));
             self.add_client(state);
         } else if state.tracking.is_none() {
@@ -52,7 +52,7 @@ impl KeyTracker {
         if core == cx.settings.core {
             self.deliver_redirected(cx, core, source, target, &stale_keys);
         } else {
-            cx.send_to(core, MessageBody::Invalidations { source, target, stale_keys });
+            cx.send_to_core(core, MessageBody::Invalidations { source, target, stale_keys });
         }
     }
 
@@ -77,7 +77,7 @@ impl KeyTracker {
             None if core == cx.settings.core => {
                 mark_redirect_broken(cx, source, target);
             }
-            None => cx.send_to(core, MessageBody::TrackingRedirectBroken { source, target }),
+            None => cx.send_to_core(core, MessageBody::TrackingRedirectBroken { source, target }),
         }
     }
 }

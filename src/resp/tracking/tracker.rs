@@ -78,7 +78,7 @@ impl KeyTracker {
 
     /// Whether a call belongs to a tracking client, and may change keys.
     #[inline]
-    pub(crate) fn is_own_write(&self, pending: &Pending) -> bool {
+    pub(crate) fn is_tracking_client_write(&self, pending: &Pending) -> bool {
         !self.clients.is_empty()
             && (pending.access.mode == AccessMode::Write
                 || pending.is_blocking() && !pending.command.is_read())
@@ -104,7 +104,7 @@ impl KeyTracker {
     }
 
     /// Handles the changes that this core's reactor reports, and passes them to the other cores that have tracking clients.
-    pub(crate) fn publish_changes(&mut self, cx: &mut Context, changes: Vec<Change>) {
+    pub(crate) fn distribute_changes(&mut self, cx: &mut Context, changes: Vec<Change>) {
         if changes.is_empty() {
             return;
         }
@@ -114,7 +114,7 @@ impl KeyTracker {
             if is_planted(PlantedBug::ChangesStayOnCore) {
                 changes.retain(|change| !matches!(change, Change::Key { .. }));
             }
-            cx.send_to(core, MessageBody::ChangedKeys(changes));
+            cx.send_to_core(core, MessageBody::ChangedKeys(changes));
         }
         self.receive_changes(changes);
     }
@@ -147,7 +147,7 @@ impl KeyTracker {
         let Self { tracking_cores, redirect_targets, .. } = std::mem::take(self);
         *self = Self { tracking_cores, redirect_targets, ..Self::default() };
         for core in cx.other_cores() {
-            cx.send_to(core, MessageBody::HasTrackingClients(false));
+            cx.send_to_core(core, MessageBody::HasTrackingClients(false));
         }
         self.set_core_tracking(cx, cx.settings.core, false);
     }
@@ -250,7 +250,7 @@ impl KeyTracker {
         for change in std::mem::take(&mut self.key_changes_to_invalidate) {
             let reporting = &mut self.groups_reporting_key_changes;
             match change {
-                Change::Key { key, by } => self.key_changed(cx, &key, by),
+                Change::Key { key, by } => self.invalidate_key(cx, &key, by),
                 Change::Any => is_any = true,
                 Change::Group { group, is_told: true } => _ = reporting.insert(group),
                 Change::Group { group, is_told: false } => is_any |= reporting.remove(&group),
@@ -269,7 +269,7 @@ impl KeyTracker {
     }
 
     /// Queues the invalidation of a changed key for each client that tracks it.
-    fn key_changed(&mut self, cx: &mut Context, key: &[u8], by: Option<(GroupId, Index, u32)>) {
+    fn invalidate_key(&mut self, cx: &mut Context, key: &[u8], by: Option<(GroupId, Index, u32)>) {
         for &client in &self.script_clients {
             let tracking = cx.connections.get_mut(client).and_then(|it| it.tracking.as_mut());
             if let Some(tracking) = tracking.filter(|it| !it.is_own_write(by)) {
@@ -300,8 +300,8 @@ impl KeyTracker {
         TrackingCounts {
             clients: self.clients.len(),
             keys: readers.len(),
-            readers: readers.values().map(Vec::len).sum(),
-            prefixes: by_prefix.filter_map(state).map(Tracking::prefixes).sum(),
+            key_reader_pairs: readers.values().map(Vec::len).sum(),
+            prefixes: by_prefix.filter_map(state).map(Tracking::prefix_count).sum(),
         }
     }
 }

@@ -10,12 +10,12 @@ use crate::{
     check, check_with_search_budget, generate,
 };
 
-const SEEDS: u64 = 30_000;
+const SEED_COUNT: u64 = 30_000;
 
 #[test]
 fn the_verdict_is_that_of_trying_every_order() {
     let (mut passed, mut found) = (0, BTreeSet::new());
-    for seed in 0..SEEDS {
+    for seed in 0..SEED_COUNT {
         let (workload, transactions) = random_history(seed);
         let listing = || transactions.iter().map(|it| it.to_json() + "\n").collect::<String>();
         let history = build_history(transactions.clone());
@@ -29,7 +29,7 @@ fn the_verdict_is_that_of_trying_every_order() {
         passed += u64::from(expected);
         found.extend(anomaly_kinds(&verdict));
     }
-    assert!((SEEDS / 4..SEEDS * 3 / 4).contains(&passed), "{passed} were serializable");
+    assert!((SEED_COUNT / 4..SEED_COUNT * 3 / 4).contains(&passed), "{passed} were serializable");
     assert_eq!(found.len(), Kind::NoSerialOrder as usize + 1, "only {found:?} came up");
 }
 

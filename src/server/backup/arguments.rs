@@ -31,7 +31,7 @@ The whole backup is checked, by way of TMPDIR, before the cluster is changed. Ke
 the command ends. If it is interrupted, run it again to continue.";
 
 /// Adds the arguments of `sunstar ctl backup` to `command`.
-pub fn backup_arguments(command: Command) -> Command {
+pub fn add_backup_args(command: Command) -> Command {
     let follow = bool_flag("follow", "Keep running and add a cut every second, until interrupted");
     let arguments = [location_argument(), follow.conflicts_with("timeout")];
     command.args(arguments).args(rate_and_timeout_args()).after_help(BACKUP_HELP)
@@ -54,7 +54,7 @@ fn timeout_argument() -> Arg {
 }
 
 /// Adds the arguments of `sunstar ctl restore` to `command`.
-pub fn restore_arguments(command: Command) -> Command {
+pub fn add_restore_args(command: Command) -> Command {
     let help = "Delete all keys that the cluster holds; without it, it must be empty";
     let replace = bool_flag("replace", help);
     let keys_only = bool_flag("keys-only", "Leave out the backup's users and settings");

@@ -55,7 +55,7 @@ pub(super) fn take_backup(matches: &ArgMatches) -> Result<Summary, Failure> {
     let (notes, is_continuous) =
         (BackupReporter::new(master, location), matches.get_flag("follow"));
     let timeout = if is_continuous { Duration::MAX } else { arguments::timeout_from_args(matches) };
-    check_location(location, timeout)?;
+    reject_scheduled_location(location, timeout)?;
     let reporter = is_continuous.then(|| notes.clone().spawn());
     let options =
         BackupOptions { rate_limit: arguments::rate_limit(matches), timeout, metadata, reporter };
@@ -69,7 +69,7 @@ pub(super) fn take_backup(matches: &ArgMatches) -> Result<Summary, Failure> {
 }
 
 /// Rejects locations used by scheduled backups, where a manual backup would be deleted or would hide them.
-fn check_location(location: &str, timeout: Duration) -> Result<(), Failure> {
+fn reject_scheduled_location(location: &str, timeout: Duration) -> Result<(), Failure> {
     if has_query_or_fragment(location) {
         log(&format!("warning: the store ignores what follows ? or # in {location}"));
     }
@@ -103,7 +103,7 @@ fn back_up_to(
         point
     } else {
         let point = run.add_restore_point(&mut backup, options.timeout)?;
-        backup.finish(&mut run);
+        backup.release_snapshots(&mut run);
         point
     };
     Ok((point, run.written_bytes))
@@ -115,13 +115,13 @@ pub(super) fn back_up_to_sink(
     sink: impl BackupFileSink,
     options: BackupOptions,
 ) -> Result<(RestorePoint, u64), Failure> {
-    let cluster = links.fetch_map().map_err(Failure::unreachable)?.cluster;
+    let cluster = links.fetch_map().map_err(Failure::no_response)?.cluster;
     let mut run = BackupRun::new(sink, links, &options);
     let identity = BackupIds { backup_id: fastrand::u64(..), cluster };
     let mut backup = Backup::create(&mut run, identity).map_err(Failure::general)?;
     run.set_users_and_settings(&mut backup, options.metadata);
     let point = run.add_restore_point(&mut backup, options.timeout);
-    backup.finish(&mut run);
+    backup.release_snapshots(&mut run);
     Ok((point?, run.written_bytes))
 }
 
@@ -143,7 +143,7 @@ struct BackupRun<S> {
 
 impl BackupRun<Uploads> {
     fn open(&mut self) -> Result<Backup, Failure> {
-        let cluster = self.link_pool.fetch_map().map_err(Failure::unreachable)?.cluster;
+        let cluster = self.link_pool.fetch_map().map_err(Failure::no_response)?.cluster;
         let Some(chain) = reading::verify_for_resume(&self.sink.store)? else {
             let identity = BackupIds { backup_id: fastrand::u64(..), cluster };
             return Backup::create(self, identity).map_err(Failure::general);

@@ -26,7 +26,7 @@ const MEMORY_RESERVE_DIVISOR: u64 = 128;
 
 /// A backup may exceed the memory limit of an evicting cluster by 1/N of that limit, where N is this divisor. Otherwise
 /// a full cache, whose data is at or just above the limit, could not be restored.
-const OVER_MEMORY_LIMIT_DIVISOR: u64 = 8;
+const MEMORY_OVERSHOOT_DIVISOR: u64 = 8;
 
 /// Two sets of cluster settings: those in force during the restore, and those once the backup's are applied.
 pub(super) struct MemorySettings {
@@ -68,7 +68,7 @@ impl MemorySettings {
 
     /// Checks that a node with `memory` can hold `needed` bytes, or nearly that many if it evicts keys. `unevictable`
     /// bytes cannot be evicted. Passes warnings to `warn`. Returns whether keys may be evicted during the restore.
-    fn check_node(
+    fn check_fits_node(
         &self,
         node: NodeId,
         needed: u64,
@@ -83,7 +83,7 @@ impl MemorySettings {
         let refuse = |excess: String, remedy: &str| {
             Err(Failure::general(format!("{excess}, so the cluster's data is unchanged; {remedy}")))
         };
-        let is_large = |capacity: u64| needed > capacity + capacity / OVER_MEMORY_LIMIT_DIVISOR;
+        let is_large = |capacity: u64| needed > capacity + capacity / MEMORY_OVERSHOOT_DIVISOR;
         if let Some(memory) = memory.filter(|&it| it < needed) {
             return refuse(excess("which has", memory), "raise --memory, or add nodes");
         }
@@ -139,10 +139,10 @@ pub(super) struct CapacityCheck<'a> {
     /// The memory that each of the 16,384 slots will use.
     pub(super) slot_bytes: &'a [u64],
     /// For each slot, the bytes that the eviction policy cannot evict. The slice may be empty.
-    unevictable_bytes: &'a [u64],
-    limits: &'a MemorySettings,
+    unevictable_slot_bytes: &'a [u64],
+    settings: &'a MemorySettings,
     /// Each node with its `--memory`, if that is known.
-    node_memory: Vec<(NodeId, Option<u64>)>,
+    node_memory_limits: Vec<(NodeId, Option<u64>)>,
     /// The name of the `Layout` by which the cluster distributed its slots over groups before the restore.
     pub(super) initial_layout: String,
 }
@@ -151,8 +151,8 @@ impl<'a> CapacityCheck<'a> {
     pub(super) fn from_cluster(
         master: &MasterClient,
         slot_bytes: &'a [u64],
-        unevictable_bytes: &'a [u64],
-        limits: &'a MemorySettings,
+        unevictable_slot_bytes: &'a [u64],
+        settings: &'a MemorySettings,
     ) -> Result<Self, Failure> {
         let (nodes, total) = (master.placement()?.nodes, slot_bytes.iter().sum::<u64>());
         let mut timer = PollTimer::with_timeout(MEMORY_REPORT_TIMEOUT);
@@ -160,10 +160,15 @@ impl<'a> CapacityCheck<'a> {
             let [status, overview] =
                 ["/status", "/overview"].map(|path| master.get(path).unwrap_or(Value::Null));
             let memory_of = |node| memory_limit(node, &status, &overview);
-            let node_memory = nodes.iter().map(|it| (it.node, memory_of(it.node))).collect();
+            let node_memory_limits = nodes.iter().map(|it| (it.node, memory_of(it.node))).collect();
             let initial_layout = status["keys"]["layout"].as_str().unwrap_or_default().to_owned();
-            let capacity =
-                Self { slot_bytes, unevictable_bytes, limits, node_memory, initial_layout };
+            let capacity = Self {
+                slot_bytes,
+                unevictable_slot_bytes,
+                settings,
+                node_memory_limits,
+                initial_layout,
+            };
             let capacities = capacity.node_capacities();
             let is_small = capacities.values().min().is_some_and(|&bytes| total < bytes / 2);
             if capacities.len() == nodes.len() || is_small || !timer.wait() {
@@ -175,11 +180,11 @@ impl<'a> CapacityCheck<'a> {
     /// Returns how many bytes each node can hold both during and after the restore. Omits nodes of unknown memory.
     pub(super) fn node_capacities(&self) -> NodeCapacities {
         let least = |&(node, memory): &(NodeId, Option<u64>)| {
-            let limits = [&self.limits.current_settings, &self.limits.settings_after_restore]
+            let limits = [&self.settings.current_settings, &self.settings.settings_after_restore]
                 .map(|it| effective_memory_limit(it, memory));
             Some((node, limits.into_iter().flatten().fold(memory?, u64::min)))
         };
-        self.node_memory.iter().filter_map(least).collect()
+        self.node_memory_limits.iter().filter_map(least).collect()
     }
 
     pub(super) fn fits(&self, owners: &[SlotOwner]) -> bool {
@@ -193,11 +198,16 @@ impl<'a> CapacityCheck<'a> {
 
     fn check_slots_fit_nodes(&self, owners: &[SlotOwner], note: fn(&str)) -> Result<bool, Failure> {
         let mut may_evict = false;
-        for &(node, memory) in &self.node_memory {
+        for &(node, memory) in &self.node_memory_limits {
             let sum = |bytes| slot_assignment::bytes_on_node(owners, node, bytes);
             let needed = sum(self.slot_bytes);
-            may_evict |=
-                self.limits.check_node(node, needed, sum(self.unevictable_bytes), memory, note)?;
+            may_evict |= self.settings.check_fits_node(
+                node,
+                needed,
+                sum(self.unevictable_slot_bytes),
+                memory,
+                note,
+            )?;
             if memory.is_none() && needed > 0 {
                 let size = format_size(needed);
                 note(&format!("warning: {node} needs {size}, and its memory is unknown"));

@@ -10,7 +10,7 @@ use std::path::Path;
 use tempfile::{Builder, PathPersistError, TempPath};
 
 /// Creates a file atomically, leaving an existing file unchanged. Either way the name is durable afterwards.
-pub(super) fn create_file(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+pub(super) fn create_file_if_absent(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     create_file_with(directory, name, bytes, |staged, path| staged.persist_noclobber(path))
 }
 
@@ -51,7 +51,7 @@ pub(super) fn file_size(directory: &Path, name: &str) -> io::Result<Option<u64>>
     match fs::metadata(directory.join(name)) {
         Ok(found) => Ok(Some(found.len())),
         Err(error)
-            if is_absent(&error)
+            if is_missing_dir_error(&error)
                 && !default_if_absent(list_names(directory))?.iter().any(|it| it == name) =>
         {
             Ok(None)
@@ -62,7 +62,7 @@ pub(super) fn file_size(directory: &Path, name: &str) -> io::Result<Option<u64>>
 
 /// Turns the error of a file or directory that does not exist into an empty result.
 pub(super) fn default_if_absent<T: Default>(result: io::Result<T>) -> io::Result<T> {
-    result.or_else(|error| if is_absent(&error) { Ok(T::default()) } else { Err(error) })
+    result.or_else(|error| if is_missing_dir_error(&error) { Ok(T::default()) } else { Err(error) })
 }
 
 pub(super) fn remove_if_empty(directory: &Path) -> io::Result<()> {
@@ -72,7 +72,7 @@ pub(super) fn remove_if_empty(directory: &Path) -> io::Result<()> {
 }
 
 /// Whether the error says that there is no such directory.
-pub(super) fn is_absent(error: &io::Error) -> bool {
+pub(super) fn is_missing_dir_error(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
 }
 
@@ -93,7 +93,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path();
         for bytes in [b"first", b"later"] {
-            create_file(directory, "with", bytes).unwrap();
+            create_file_if_absent(directory, "with", bytes).unwrap();
             let refuse = |path, _: &Path| {
                 Err(PathPersistError { error: ErrorKind::Unsupported.into(), path })
             };

@@ -13,7 +13,7 @@ pub(super) const READ_AHEAD_FILES: usize = 8;
 
 /// A downloaded backup file: its stored size and its decompressed content.
 pub(super) struct Download {
-    pub(super) file_bytes: u64,
+    pub(super) stored_bytes: u64,
     pub(super) content: Result<Vec<u8>, FileError>,
 }
 
@@ -26,7 +26,7 @@ pub(super) fn download_files(
         let store = store.clone();
         let read = move || {
             store.read(number).map(|file| Download {
-                file_bytes: file.len() as u64,
+                stored_bytes: file.len() as u64,
                 content: decompress_file(file),
             })
         };

@@ -5,7 +5,7 @@
 use sunstar_base::call::call_of;
 use sunstar_base::{ClusterVersion, GroupId, Index, Sequence, Slot, SlotSet, Term, WallTime};
 use sunstar_cli::failure::Failure;
-use sunstar_kv::{Command, Machine, Operation, Position, SlotContent, SlotExport};
+use sunstar_kv::{Command, LogPosition, Machine, Operation, SlotContent, SlotExport};
 
 const LOAD_CHUNK_BYTES: usize = 512 << 10;
 
@@ -41,10 +41,10 @@ impl DryRun {
         let slot = content.slot();
         // Reject an empty key name if the cluster version predates support for it: it would load, but be inaccessible.
         if !self.state_machine.rules().has_long_values() && has_empty_key(content) {
-            return Err(self.rejection_error(slot, "a key is empty"));
+            return Err(self.load_failure(slot, "a key is empty"));
         }
         for (call, _) in loadslot_commands(export, date_ahead) {
-            self.execute(slot, &call).map_err(|cause| self.rejection_error(slot, &cause))?;
+            self.execute(slot, &call).map_err(|cause| self.load_failure(slot, &cause))?;
         }
         // Applying a log entry removes only some expired keys, so apply empty entries until memory stops shrinking.
         let mut bytes = u64::MAX;
@@ -58,13 +58,13 @@ impl DryRun {
         Ok(SlotUsage { bytes: bytes - self.state_machine.bytes(), key_count })
     }
 
-    fn execute(&mut self, slot: Slot, call: &[u8]) -> Result<(), String> {
+    fn execute(&mut self, slot: Slot, args: &[u8]) -> Result<(), String> {
         let (index, sequence) = (self.begin_log_entry(), Sequence(1));
         let session = self.state_machine.open_session(0).expect("it is the only one");
-        let command = Command { sequence, operation: Operation::Call { slot, call } };
+        let command = Command { sequence, operation: Operation::Call { slot, args } };
         let mut batch =
             self.state_machine.begin_batch(session, sequence).expect("it was just opened");
-        let answer = batch.apply(Position { index, within_entry: 0 }, Some(command));
+        let answer = batch.apply(LogPosition { index, within_entry: 0 }, Some(command));
         self.state_machine.close_session(session);
         match answer.reply.as_deref() {
             Some([b'*', ..]) => Ok(()),
@@ -79,7 +79,7 @@ impl DryRun {
         index
     }
 
-    fn rejection_error(&self, slot: Slot, cause: &str) -> Failure {
+    fn load_failure(&self, slot: Slot, cause: &str) -> Failure {
         let remedy = if self.state_machine.rules().loads_piece_format_6() {
             "try an earlier cut"
         } else if self.state_machine.rules().loads_piece_format_5() {

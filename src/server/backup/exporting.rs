@@ -36,7 +36,7 @@ const SYNC_EXPORT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Compatibility options that determine which servers can load the RDB file.
 #[derive(Clone, Copy)]
 struct RdbDialect {
-    has_functions: bool,
+    includes_functions: bool,
     is_for_redis_8_8: bool,
     is_for_valkey: bool,
 }
@@ -83,13 +83,13 @@ fn export_to_file(matches: &ArgMatches) -> Result<Summary, Failure> {
     let directory = path.with_file_name(".");
     let file = tempfile::tempfile_in(&directory).map_err(unwritable)?;
     let dialect = RdbDialect {
-        has_functions: !matches.get_flag("without-functions"),
+        includes_functions: !matches.get_flag("without-functions"),
         is_for_redis_8_8: matches.get_flag("for-redis-8.8"),
         is_for_valkey: matches.get_flag("for-valkey"),
     };
     let (spool, point, origin) = spool_snapshot(matches)?;
     let totals = write_rdb(spool, &point, &file, dialect, unwritable)?;
-    persist_file(&file, path, &directory).map_err(unwritable)?;
+    link_anonymous_file(&file, path, &directory).map_err(unwritable)?;
     let text = format!("{name} holds the cluster as of {}: {totals}", format_time(point.time));
     let summary = Summary { text, json: totals.to_json(&point) };
     Ok(if let Some(origin) = origin { origin.add_to_summary(summary) } else { summary })
@@ -105,7 +105,7 @@ pub fn export_rdb_for_sync_command(source: &BackupSource) -> Result<File, String
         let (spool, point) = spool_from_cluster(links, RateLimit::Unlimited, SYNC_EXPORT_TIMEOUT)?;
         let file = tempfile::tempfile().map_err(tmpdir_error)?;
         let dialect =
-            RdbDialect { has_functions: true, is_for_redis_8_8: false, is_for_valkey: false };
+            RdbDialect { includes_functions: true, is_for_redis_8_8: false, is_for_valkey: false };
         write_rdb(spool, &point, &file, dialect, tmpdir_error).map(|_| file)
     };
     make().map_err(|failure| failure.text)
@@ -115,7 +115,7 @@ fn write_rdb(
     mut spool: SpoolFile,
     point: &RestorePoint,
     file: &File,
-    RdbDialect { has_functions, is_for_redis_8_8, is_for_valkey }: RdbDialect,
+    RdbDialect { includes_functions, is_for_redis_8_8, is_for_valkey }: RdbDialect,
     unwritable: impl Fn(io::Error) -> Failure,
 ) -> Result<KeyTotals, Failure> {
     let (mut writer, mut needs_warning) = (None, !is_for_redis_8_8);
@@ -131,14 +131,17 @@ fn write_rdb(
     spool.stream_slots(|slot, round| {
         // Create the writer only at the first slot, whose function libraries determine the RDB header's version.
         let writer = writer.get_or_insert_with(|| {
-            let libraries = round.records().libraries().into_iter().filter(|_| has_functions);
+            let libraries =
+                round.internal_records().libraries().into_iter().filter(|_| includes_functions);
             Writer::with_libraries(file, libraries)
                 .for_redis_8_8(is_for_redis_8_8)
                 .for_valkey(is_for_valkey)
         });
-        round.write(writer, point.wall_clock_offsets.get(slot), &mut warn).map_err(&unwritable)?;
+        round
+            .write_rdb(writer, point.wall_clock_offsets.get(slot), &mut warn)
+            .map_err(&unwritable)?;
         totals.key_count += round.key_count();
-        totals.digest = totals.digest.wrapping_add(round.digest());
+        totals.digest = totals.digest.wrapping_add(round.restorable_digest());
         let (slots, keys) = (slot.number(), totals.key_count);
         ticker.print_if_due(|| format!("exporting: {slots} of {SLOT_COUNT} slots, {keys} keys"));
         Ok(())
@@ -171,7 +174,7 @@ fn tmpdir_error(error: io::Error) -> Failure {
 }
 
 /// Links an anonymous file at `path`. Until now it has no name, so that a killed export leaves nothing behind.
-fn persist_file(mut file: &File, path: &Path, directory: &Path) -> io::Result<()> {
+fn link_anonymous_file(mut file: &File, path: &Path, directory: &Path) -> io::Result<()> {
     file.sync_all()?;
     let link = |name: &Path| -> io::Result<()> {
         file.set_permissions(Permissions::from_mode(0o600))?;

@@ -43,7 +43,7 @@ use serde_json::json;
 use sunstar_cli::failure::Failure;
 use sunstar_placement::BackupFilter;
 
-pub use self::arguments::{backup_arguments, inspect_command, list_command, restore_arguments};
+pub use self::arguments::{add_backup_args, add_restore_args, inspect_command, list_command};
 pub use self::exporting::{export, export_command, export_rdb_for_sync_command};
 pub use self::progress::wall_time;
 use self::progress::{format_size, format_time};

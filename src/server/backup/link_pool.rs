@@ -56,7 +56,7 @@ pub(super) struct LinkPool {
     /// The ID of the last request. IDs are never reused, and 0 is reserved for a group's "still busy" messages.
     last_request_id: u64,
     /// The credentials, the TLS settings, and the ID of the cluster that every connection must reach.
-    auth_and_tls: Access,
+    cluster_access: Access,
     /// The thread that periodically resends requests. It exits when the sender is dropped.
     resend_thread: Option<(Sender<()>, JoinHandle<()>)>,
 }
@@ -69,27 +69,31 @@ impl LinkPool {
         _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
         let addresses =
             master.placement()?.nodes.into_iter().map(|it| (it.node, it.client_address)).collect();
-        let auth_and_tls = connection::auth_and_tls().clone().with_cluster(master.cluster_id()?);
-        Ok(Self { addresses, auth_and_tls, ..Self::default() })
+        let cluster_access = connection::auth_and_tls().clone().with_cluster(master.cluster_id()?);
+        Ok(Self { addresses, cluster_access, ..Self::default() })
     }
 
     /// Creates the pool with which a node backs up its own cluster. `source` has the current, reloadable credentials
     /// and TLS.
     pub(super) fn for_own_cluster(source: &BackupSource) -> Self {
-        let mut auth_and_tls = Access::default().with_cluster(source.cluster);
-        (auth_and_tls.credentials, auth_and_tls.tls) =
+        let mut cluster_access = Access::default().with_cluster(source.cluster);
+        (cluster_access.credentials, cluster_access.tls) =
             (Some(source.credentials.clone()), source.tls.clone());
-        Self { addresses: source.nodes.iter().cloned().collect(), auth_and_tls, ..Self::default() }
+        Self {
+            addresses: source.client_addresses.iter().cloned().collect(),
+            cluster_access,
+            ..Self::default()
+        }
     }
 
     pub(super) fn connect_client(&self) -> Result<Client, Failure> {
         let addresses: Vec<_> = self.addresses.values().collect();
-        let client = Client::connect_with(&addresses, Options::default(), &self.auth_and_tls);
+        let client = Client::connect_with(&addresses, Options::default(), &self.cluster_access);
         client.map_err(|error| match error {
             ConnectError::Refused(_) => {
-                Failure::unreachable(format!("{error}; {WRONG_ADDRESS_HINT}"))
+                Failure::no_response(format!("{error}; {WRONG_ADDRESS_HINT}"))
             }
-            _ => Failure::unreachable(error),
+            _ => Failure::no_response(error),
         })
     }
 
@@ -134,7 +138,7 @@ impl LinkPool {
             match self.get_or_connect(*replica) {
                 Ok(link) => {
                     body.encode(request, replica.group, &mut link.send_buffer);
-                    link.in_flight.insert(request);
+                    link.in_flight_ids.insert(request);
                 }
                 Err(error) => drop(failure.insert(error)),
             }
@@ -165,10 +169,10 @@ impl LinkPool {
         if requests.is_empty() {
             return;
         }
-        let (addresses, auth_and_tls) = (self.addresses.clone(), self.auth_and_tls.clone());
+        let (addresses, cluster_access) = (self.addresses.clone(), self.cluster_access.clone());
         let (requests, (stop, stopped)) = (requests.to_vec(), mpsc::channel());
         let work = move || {
-            let mut links = Self { addresses, auth_and_tls, ..Self::default() };
+            let mut links = Self { addresses, cluster_access, ..Self::default() };
             links.resend_until_stopped(&requests, Duration::from_micros(limit.0), &stopped);
         };
         // Ignore a failure to spawn the resend thread: at worst, this attempt at a consistent snapshot fails.
@@ -225,11 +229,11 @@ impl LinkPool {
         }
         let address = self.addresses.get(&node).ok_or(ErrorKind::AddrNotAvailable)?;
         self.wrong_cluster_nodes.remove(&node);
-        let (link, hello) = Link::open(address, &self.auth_and_tls, group)?;
+        let (link, hello) = Link::open(address, &self.cluster_access, group)?;
         // A starting node may not know its cluster ID yet (0), and rejects all clients.
-        if hello.cluster != ClusterId(0) && !self.auth_and_tls.cluster.accepts(hello.cluster) {
+        if hello.cluster != ClusterId(0) && !self.cluster_access.cluster.accepts(hello.cluster) {
             self.wrong_cluster_nodes.insert(node);
-            let (found, expected) = (hello.cluster.0, self.auth_and_tls.cluster.0);
+            let (found, expected) = (hello.cluster.0, self.cluster_access.cluster.0);
             return Err(io::Error::other(format!(
                 "another cluster answers: {found:016x}, not {expected:016x}; {WRONG_ADDRESS_HINT}"
             )));
@@ -258,7 +262,7 @@ impl LinkPool {
 struct Link {
     stream: Box<dyn Stream>,
     send_buffer: Vec<u8>,
-    in_flight: BTreeSet<u64>,
+    in_flight_ids: BTreeSet<u64>,
 }
 
 impl Link {
@@ -270,7 +274,7 @@ impl Link {
     ) -> io::Result<(Self, ClientHelloReply)> {
         let stream = ports::connect(address, access, IO_TIMEOUT)?;
         let credentials = access.credentials.as_ref().map(Credentials::parts);
-        let mut link = Self { stream, send_buffer: Vec::new(), in_flight: BTreeSet::new() };
+        let mut link = Self { stream, send_buffer: Vec::new(), in_flight_ids: BTreeSet::new() };
         ClientHello { protocol: PROTOCOL_VERSION, cluster: access.cluster, group }
             .encode_with_credentials(credentials, &mut link.send_buffer);
         link.flush()?;
@@ -300,11 +304,11 @@ impl Link {
         &mut self,
         responses: &mut BTreeMap<u64, Result<Response, String>>,
     ) -> io::Result<()> {
-        while !self.in_flight.is_empty() {
+        while !self.in_flight_ids.is_empty() {
             let (request, response) = self.receive(|frame| {
                 parse_reply(frame).map(|reply| (reply.head.request, Response::from_reply(&reply)))
             })?;
-            if !self.in_flight.remove(&request) {
+            if !self.in_flight_ids.remove(&request) {
                 return Err(io::Error::other("it sent a reply that was not asked for"));
             }
             responses.insert(request, response);
@@ -327,9 +331,9 @@ impl Link {
                     buffer = AlignedBuf::new();
                 }
                 FrameScan::Frame(frame) => return parse(&frame).map_err(io::Error::other),
-                FrameScan::Incomplete { needed } => {
+                FrameScan::Incomplete { total_needed } => {
                     let filled = buffer.len();
-                    buffer.resize(needed);
+                    buffer.resize(total_needed);
                     self.stream.read_exact(&mut buffer.as_mut_slice()[filled..])?;
                 }
             }
@@ -370,15 +374,18 @@ mod tests {
             builder.encode(&head, &mut bytes);
         }
         node.write_all(&bytes).unwrap();
-        let link =
-            Link { stream: Box::new(stream), send_buffer: Vec::new(), in_flight: BTreeSet::new() };
+        let link = Link {
+            stream: Box::new(stream),
+            send_buffer: Vec::new(),
+            in_flight_ids: BTreeSet::new(),
+        };
         let (core_count_by_node, connections) =
             ([(TEST_REPLICA.node, 1)].into(), [((TEST_REPLICA.node, CoreId(0)), link)].into());
         (LinkPool { core_count_by_node, connections, ..LinkPool::default() }, node)
     }
 
     fn send_reads(links: &mut LinkPool, count: usize) -> Vec<Option<u64>> {
-        let responses = links.request_all(&vec![(TEST_REPLICA, Request::Read); count]);
+        let responses = links.request_all(&vec![(TEST_REPLICA, Request::ReadIndex); count]);
         responses.into_iter().map(|it| Some(it.ok()?.index.0)).collect()
     }
 

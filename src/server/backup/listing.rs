@@ -23,12 +23,12 @@ pub(super) fn list(matches: &ArgMatches) -> Result<Summary, Failure> {
     }
     let mut rows = vec![["BEGUN", "SIZE", "LOCATION"].map(str::to_owned).to_vec()];
     let mut backups = Vec::<Value>::new();
-    let runs = BackupName::newest_first(&listing.backups);
+    let runs = BackupName::sort_newest_first(&listing.backups);
     let stored = reading::read_backup_ids(&store, &runs)?;
     let clusters: Vec<_> =
         stored.iter().map(|run| run.cluster().map(|it| format!("{:016x}", it.0))).collect();
     for (run, cluster) in runs.iter().zip(&clusters) {
-        let (begun, location) = (run.date(), run.path_in(store.root()));
+        let (begun, location) = (run.rfc3339_time(), run.path_in(store.base_location()));
         let bytes = arguments::backup_size_bytes(matches, &location)?;
         backups.push(
             json!({ "location": location, "begun": begun, "bytes": bytes, "cluster": cluster }),

@@ -70,8 +70,8 @@ fn identify_backup(run: &Store) -> Result<StoredBackup, Failure> {
         }
     };
     let BackupIds { backup_id, cluster } = chain.backup_ids();
-    let identity = is_known.then_some((backup_id, cluster));
-    Ok(StoredBackup { location: run.to_string(), identity })
+    let id_and_cluster = is_known.then_some((backup_id, cluster));
+    Ok(StoredBackup { location: run.to_string(), id_and_cluster })
 }
 
 pub(super) enum BackupValidity {
@@ -96,7 +96,7 @@ pub(super) fn verify_backup(store: &Store) -> Result<BackupValidity, Failure> {
             Err(error) => return Ok(BackupValidity::Invalid(error.cause)),
             Ok(download) => download.content,
         };
-        match part.and_then(|it| chain.read(&it).map(|it| (it.restore_point, it.is_restoring))) {
+        match part.and_then(|it| chain.read(&it).map(|it| (it.restore_point, it.mid_restore))) {
             Ok((point, is_restoring)) => last = point.map(|it| (it.time, is_restoring)).or(last),
             Err(damage @ FileError::UnknownFormat(_)) => {
                 let cause = damage_message(store, number, &damage);
@@ -119,7 +119,7 @@ fn store_outage_error(error: &StoreError) -> Failure {
 }
 
 fn damage_message(store: &Store, number: u64, damage: &FileError) -> String {
-    format!("{} is damaged: {damage}", store.full_path(number))
+    format!("{} is damaged: {damage}", store.file_path(number))
 }
 
 /// Calls `visit` on each backup file in order until it returns false. Returns the verifier and the bytes read.
@@ -132,11 +132,11 @@ fn read_backup_files(
     let mut remedy = "no cut before it is complete, so use another backup".to_owned();
     for (download, number) in download_files(store, 0..count) {
         let refuse = |cause| Failure::general(format!("{cause}; {remedy}"));
-        let Download { file_bytes, content } = download.map_err(|error| {
+        let Download { stored_bytes, content } = download.map_err(|error| {
             if error.is_transient() { store_outage_error(&error) } else { refuse(error.cause) }
         })?;
         let damaged = |damage| refuse(damage_message(store, number, &damage));
-        total += file_bytes;
+        total += stored_bytes;
         let bytes = content.map_err(damaged)?;
         let content = chain.read(&bytes).map_err(damaged)?;
         if let Some(point) = &content.restore_point {
@@ -192,7 +192,7 @@ impl VerifiedBackup {
                 return Ok(false);
             }
             scratch.mark_restore_point();
-            if !part.is_restoring {
+            if !part.mid_restore {
                 whole = Some(point.number);
             }
             metadata = newer.take().or(metadata.take());
@@ -251,7 +251,7 @@ impl VerifiedBackup {
         self.scratch.for_each_slot(&mut |content| {
             visit(content)?;
             totals.key_count += content.key_count();
-            totals.digest = totals.digest.wrapping_add(content.digest());
+            totals.digest = totals.digest.wrapping_add(content.restorable_digest());
             slots += 1;
             let keys = totals.key_count;
             ticker

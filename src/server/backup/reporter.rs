@@ -25,7 +25,7 @@ pub(super) struct BackupReporter {
 pub(super) struct BackgroundReporter {
     report_sender: SyncSender<(RestorePoint, u64)>,
     /// Receives the cluster's users and settings, which the thread fetches after it reports each restore point.
-    users_and_settings: Receiver<UsersAndSettings>,
+    settings_receiver: Receiver<UsersAndSettings>,
     thread: JoinHandle<()>,
     last_report_at: Option<Instant>,
 }
@@ -55,7 +55,7 @@ impl BackupReporter {
 
     #[expect(clippy::disallowed_methods, reason = "this is a command, and has no cores")]
     pub(super) fn spawn(self) -> BackgroundReporter {
-        let ((report_sender, given), (found, users_and_settings)) =
+        let ((report_sender, given), (found, settings_receiver)) =
             (mpsc::sync_channel::<(RestorePoint, u64)>(1), mpsc::channel());
         let thread = thread::spawn(move || {
             for (point, bytes) in given {
@@ -63,7 +63,7 @@ impl BackupReporter {
                 _ = self.master.users_and_settings().map(|metadata| found.send(metadata));
             }
         });
-        BackgroundReporter { report_sender, users_and_settings, thread, last_report_at: None }
+        BackgroundReporter { report_sender, settings_receiver, thread, last_report_at: None }
     }
 }
 
@@ -79,7 +79,7 @@ impl BackgroundReporter {
         {
             self.last_report_at = Some(now());
         }
-        self.users_and_settings.try_iter().last()
+        self.settings_receiver.try_iter().last()
     }
 
     /// Waits for the reporting thread to exit, so that no restore point is reported to the cluster afterwards.

@@ -38,13 +38,13 @@ const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The minimum delay before retrying to read every slot's content hash (`SLOTHASH`) from the target cluster.
-const SCAN_RETRY_DELAY: Duration = Duration::from_millis(100);
+const SLOTHASH_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// How long an emptied cluster may still report that its memory is full.
 const MEMORY_RECLAIM_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A key with a TTL longer than this (a century) is treated as having no TTL.
-const TTL_MAX: Micros = Micros::from_secs(100 * 365 * 24 * 3_600);
+const FINITE_TTL_MAX: Micros = Micros::from_secs(100 * 365 * 24 * 3_600);
 
 pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     let store = arguments::open_store(matches, arguments::backup_location(matches))?;
@@ -55,7 +55,7 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
         if !replaces {
             target.check_empty_or_resuming(None)?;
         }
-        (version::probe_backup_formats(&mut target.client)?, target.backup_selection_filter()?)
+        (version::probe_version_by_backups(&mut target.client)?, target.backup_selection_filter()?)
     };
     let mut dry_run = DryRun::new(version, wall_time());
     let (mut backup, origin) =
@@ -93,7 +93,7 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     let totals = backup.for_each_slot("restoring", |content| {
         // A missing restore marker key reveals a client's `FLUSHALL`. Check now, before loading this slot rewrites it.
         if is_marked && content.slot() == Slot::of_key(MARKER) {
-            is_intact = target.has_restore_marker(&id)?;
+            is_intact = target.is_marker_intact(&id)?;
         }
         target.load_slot(content, &point, Some(&id))
     });
@@ -134,7 +134,7 @@ fn no_ttl_bytes_by_slot(
     backup: &mut VerifiedBackup,
     version: ClusterVersion,
 ) -> Result<Vec<u64>, Failure> {
-    let mut dry_run = DryRun::new(version, WallTime(wall_time().0 + TTL_MAX.0));
+    let mut dry_run = DryRun::new(version, WallTime(wall_time().0 + FINITE_TTL_MAX.0));
     let (point, mut bytes) = (backup.restore_point.clone(), vec![0; SLOT_COUNT.into()]);
     backup.for_each_slot("measuring", |content| {
         let (slot, export) = (content.slot(), build_slot_export(content, &point, None));
@@ -197,7 +197,7 @@ impl TargetCluster {
                     });
                 }
                 Err(_) if started.elapsed() < UPGRADE_TIMEOUT => {
-                    sleep_until(now() + backoff(started.elapsed(), SCAN_RETRY_DELAY));
+                    sleep_until(now() + backoff(started.elapsed(), SLOTHASH_RETRY_DELAY));
                 }
                 Err(cause) => {
                     return Err(Failure::general(format!(
@@ -212,9 +212,9 @@ impl TargetCluster {
     fn backup_selection_filter(&mut self) -> Result<BackupFilter, Failure> {
         let marker = self.client.get(MARKER).map_err(Failure::general)?.value.unwrap_or_default();
         let id = str::from_utf8(&marker).ok().and_then(|it| it.strip_suffix(NEWEST_BACKUP_SUFFIX));
-        let resumed_backup = id.and_then(|it| u64::from_str_radix(it, 16).ok());
+        let resumed_backup_id = id.and_then(|it| u64::from_str_radix(it, 16).ok());
         let target_cluster = Some(self.client.cluster());
-        Ok(BackupFilter { source: None, target_cluster, resumed_backup })
+        Ok(BackupFilter { source: None, target_cluster, resumed_backup_id })
     }
 
     /// Fails unless the cluster is empty or holds an unfinished restore of backup `id` (of any backup, if `None`).
@@ -249,7 +249,7 @@ impl TargetCluster {
         };
         let now = WallTime(date_ms.saturating_add(1).saturating_mul(1_000));
         let (mut dry_run, mut lost) =
-            (DryRun::new(version::probe_backup_formats(&mut self.client)?, now), 0);
+            (DryRun::new(version::probe_version_by_backups(&mut self.client)?, now), 0);
         backup.for_each_slot("comparing", |content| {
             let slot = content.slot();
             if has_changed(slot) {
@@ -299,7 +299,7 @@ impl TargetCluster {
 
     /// Returns whether the restore-in-progress marker key is unchanged. A command that removed or changed it, such as
     /// `FLUSHALL`, has affected the loaded keys too.
-    fn has_restore_marker(&mut self, id: &str) -> Result<bool, Failure> {
+    fn is_marker_intact(&mut self, id: &str) -> Result<bool, Failure> {
         let marker = self.client.get(MARKER).map_err(partial_restore_error)?.value;
         Ok(marker.map_or(self.eviction_warned, |it| it == id.as_bytes()))
     }
@@ -314,7 +314,7 @@ impl TargetCluster {
 
     /// Deletes the restore-in-progress marker key. Fails if a client changed it, now or earlier (`was_intact` is false).
     fn mark_restore_done(&mut self, id: &str, was_intact: bool) -> Result<(), Failure> {
-        if was_intact && self.has_restore_marker(id)? {
+        if was_intact && self.is_marker_intact(id)? {
             return self.client.delete(MARKER).map(drop).map_err(partial_restore_error);
         }
         self.ensure_restore_marker(id)?;

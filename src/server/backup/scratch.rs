@@ -40,7 +40,7 @@ impl ScratchSpace {
         let spool = SpoolFile::new()?;
         Ok(Self {
             store: store.clone(),
-            bytes_max: bytes_max.or_else(|| Some(spool.free_bytes()? / 2)).unwrap_or(u64::MAX),
+            bytes_max: bytes_max.or_else(|| Some(spool.free_disk_bytes()? / 2)).unwrap_or(u64::MAX),
             is_limit_explicit: bytes_max.is_some(),
             spool,
             needed_bytes: 0,
@@ -55,8 +55,8 @@ impl ScratchSpace {
     pub(super) fn push(&mut self, part: &BackupFile<'_>) -> Result<(), Failure> {
         let file_number = self.file_checksums.len() as u64;
         for &(slot, piece) in &part.chunks {
-            self.backup_files_by_slot.add(slot, file_number, SpoolFile::stored_size(piece));
-            self.needed_bytes += SpoolFile::stored_size(piece);
+            self.backup_files_by_slot.add(slot, file_number, SpoolFile::stored_chunk_size(piece));
+            self.needed_bytes += SpoolFile::stored_chunk_size(piece);
             if self.is_within_limit() {
                 self.spool.push(slot, piece)?;
             } else {
@@ -136,7 +136,7 @@ impl ScratchSpace {
             let remedy = "the backup must stay readable until the command ends";
             let failed = |cause| Failure::general(format!("{cause}; {remedy}"));
             let changed = |_| {
-                failed(format!("{} has changed since it was checked", self.store.full_path(number)))
+                failed(format!("{} has changed since it was checked", self.store.file_path(number)))
             };
             let bytes = download.map_err(|error| failed(error.cause))?.content.map_err(changed)?;
             let checksum = self.file_checksums[usize::try_from(number).expect("below a length")];

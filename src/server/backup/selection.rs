@@ -28,8 +28,8 @@ pub(super) fn select_backup(
     scratch_max: Option<u64>,
 ) -> Result<(VerifiedBackup, SelectedBackup), Failure> {
     let (choice, listing) = (arguments::restore_point_choice(matches), store.list()?);
-    let runs = BackupName::newest_first(&listing.backups);
-    let (root, source) = (store.root(), arguments::source_cluster(matches));
+    let runs = BackupName::sort_newest_first(&listing.backups);
+    let (root, source) = (store.base_location(), arguments::source_cluster(matches));
     if listing.expected_file_count > 0 || runs.is_empty() {
         if let Some(newest) = runs.first() {
             log(&format!(
@@ -39,8 +39,10 @@ pub(super) fn select_backup(
         }
         let origin =
             SelectedBackup { location: store.to_string(), skipped_backups: None, warning: None };
-        return origin
-            .verify(VerifiedBackup::read(store, choice, scratch_max)?, source.unwrap_or_default());
+        return origin.check_source_cluster(
+            VerifiedBackup::read(store, choice, scratch_max)?,
+            source.unwrap_or_default(),
+        );
     }
     let latest = match choice {
         RestorePointSelector::Newest => None,
@@ -56,8 +58,8 @@ pub(super) fn select_backup(
     };
     let runs =
         reading::read_backup_ids(store, &runs.into_iter().filter(has_begun).collect::<Vec<_>>())?;
-    let resumed_backup = query.resumed_backup.filter(|_| latest.is_none());
-    let query = BackupFilter { source, resumed_backup, ..query };
+    let resumed_backup_id = query.resumed_backup_id.filter(|_| latest.is_none());
+    let query = BackupFilter { source, resumed_backup_id, ..query };
     let BackupCandidates { backups: runs, cluster, warning } =
         query.restorable_backups(&runs).map_err(Failure::general)?;
     if let Some(warning) = &warning {
@@ -69,7 +71,7 @@ pub(super) fn select_backup(
         let failure = match VerifiedBackup::read(&run, choice, scratch_max) {
             Ok(backup) => {
                 return SelectedBackup { location, skipped_backups: Some(skipped), warning }
-                    .verify(backup, cluster);
+                    .check_source_cluster(backup, cluster);
             }
             Err(failure) => failure,
         };
@@ -107,7 +109,7 @@ impl SelectedBackup {
         }
     }
 
-    fn verify(
+    fn check_source_cluster(
         self,
         backup: VerifiedBackup,
         expected: ClusterId,

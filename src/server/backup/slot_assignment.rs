@@ -20,18 +20,19 @@ pub(super) struct SlotOwner {
     pub(super) group: GroupId,
     pub(super) members: Vec<NodeId>,
     /// Inclusive ranges of slots.
-    pub(super) slots: Vec<(u16, u16)>,
+    pub(super) ranges: Vec<(u16, u16)>,
 }
 
 /// Returns the groups that are not leaving, each with its slots in the current shard map.
 pub(super) fn current_slot_owners(view: &PlacementView) -> Vec<SlotOwner> {
-    let owner = |GroupPlacement { group, members, slots, .. }| SlotOwner { group, members, slots };
+    let owner =
+        |GroupPlacement { group, members, slots, .. }| SlotOwner { group, members, ranges: slots };
     view.groups.iter().filter(|it| !it.leaving).cloned().map(owner).collect()
 }
 
 /// The sum of `slot_bytes` over the slots that `node` holds.
 pub(super) fn bytes_on_node(owners: &[SlotOwner], node: NodeId, slot_bytes: &[u64]) -> u64 {
-    let runs = owners.iter().filter(|it| it.members.contains(&node)).flat_map(|it| &it.slots);
+    let runs = owners.iter().filter(|it| it.members.contains(&node)).flat_map(|it| &it.ranges);
     let slots = runs.flat_map(|&(first, last)| first..=last);
     slots.filter_map(|slot| slot_bytes.get(usize::from(slot))).sum()
 }
@@ -57,7 +58,7 @@ pub(super) fn balance_slots(
     let is_usable = |it: &&SlotOwner| {
         it.members.len() == replicas && it.members.iter().all(|node| capacities.contains_key(node))
     };
-    let without_slots = |it: &SlotOwner| SlotOwner { slots: Vec::new(), ..it.clone() };
+    let without_slots = |it: &SlotOwner| SlotOwner { ranges: Vec::new(), ..it.clone() };
     let mut owners: Vec<_> = owners.iter().filter(is_usable).map(without_slots).collect();
     let mut runs = split_into_ranges(slot_bytes, RANGES_PER_GROUP * owners.len().max(1) as u64);
     // Skip empty ranges, because even an empty slot takes time to migrate.
@@ -70,7 +71,7 @@ pub(super) fn balance_slots(
                 owner.members.iter().map(|node| utilization(used[node] + bytes, capacities[node]));
             (shares.clone().max(), shares.fold(0, u64::saturating_add))
         })?;
-        owner.slots.push(run);
+        owner.ranges.push(run);
         for &node in &owner.members {
             *used.entry(node).or_default() += bytes;
         }
@@ -114,7 +115,7 @@ mod tests {
             (0..500).for_each(|_| slot_bytes[random.usize(..2_000)] += 1_000);
             let node = |number: u32| NodeId((number % nodes).into());
             let members = |first: u32| (first..first + 3).map(node).collect();
-            let owner = |at| SlotOwner { group: GroupId(at), members: members(at), slots: vec![] };
+            let owner = |at| SlotOwner { group: GroupId(at), members: members(at), ranges: vec![] };
             let weight = |at| if seed % 2 == 0 && at < 3 { 3 } else { 1 };
             // Size the nodes so that three replicas of the data fill 90 % of their total capacity.
             let unit = 3 * 500_000 * 10 / 9 / (0..nodes).map(weight).sum::<u64>();
@@ -124,7 +125,7 @@ mod tests {
             let peak = peak_node_utilization(&owners, &slot_bytes, &capacities);
             assert!(peak <= FULL_UTILIZATION, "seed {seed}");
             let mut slots: Vec<_> =
-                owners.iter().flat_map(|it| &it.slots).flat_map(|it| it.0..=it.1).collect();
+                owners.iter().flat_map(|it| &it.ranges).flat_map(|it| it.0..=it.1).collect();
             slots.sort_unstable();
             let has_keys = |slot: &u16| slot_bytes[usize::from(*slot)] > 0;
             let occupied = slots.into_iter().filter(has_keys);

@@ -35,7 +35,7 @@ impl FailedAttempt {
             BackupError::Transient(cause) => cause,
         };
         if self.last_data_at.elapsed() >= timeout {
-            return Err(Failure::unreachable(format!(
+            return Err(Failure::no_response(format!(
                 "no progress for {} s: {cause}; see `sunstar ctl health`, then run the command again",
                 timeout.as_secs()
             )));

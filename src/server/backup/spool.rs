@@ -68,12 +68,12 @@ impl SpoolFile {
     }
 
     /// Returns the number of bytes that `piece` occupies in the file.
-    pub(super) const fn stored_size(piece: &[u8]) -> u64 {
+    pub(super) const fn stored_chunk_size(piece: &[u8]) -> u64 {
         (CHUNK_HEADER_BYTES + piece.len()) as u64
     }
 
     /// Returns the free space in the file system, or `None` if it does not report a size.
-    pub(super) fn free_bytes(&self) -> Option<u64> {
+    pub(super) fn free_disk_bytes(&self) -> Option<u64> {
         let found = rustix::fs::fstatvfs(&self.file).ok().filter(|it| it.f_blocks > 0)?;
         Some(found.f_bavail.saturating_mul(found.f_frsize))
     }
@@ -107,7 +107,7 @@ impl SpoolFile {
     fn buffer_chunk(&mut self, slot: Slot, piece: &[u8]) -> Result<(), Failure> {
         let (bucket, size) = (slot.position() / SLOTS_PER_BUCKET, CHUNK_HEADER_BYTES + piece.len());
         if self.slot_buckets[bucket].buffer.len() + size > BUFFER_BYTES {
-            self.flush(bucket)?;
+            self.flush_bucket(bucket)?;
         }
         let SlotBucket { buffer, chunk_count, .. } = &mut self.slot_buckets[bucket];
         *chunk_count += 1;
@@ -116,7 +116,7 @@ impl SpoolFile {
         let position = slot.position() % SLOTS_PER_BUCKET;
         buffer.push(u8::try_from(position).expect("a bucket has few slots"));
         buffer.extend_from_slice(piece);
-        if size > BUFFER_BYTES { self.flush(bucket) } else { Ok(()) }
+        if size > BUFFER_BYTES { self.flush_bucket(bucket) } else { Ok(()) }
     }
 
     /// Marks the chunks pushed so far as a complete restore point.
@@ -147,8 +147,8 @@ impl SpoolFile {
             for (slot, history) in self.locate_slot_chunks(bucket)? {
                 if !history.has_incremental_changes {
                     let piece = |number| self.read_chunk(&history.chunk_spans, number);
-                    let round = with_tmpdir_hint(StreamingSlotExport::read(slot, &piece))?;
-                    if !self.restore_point_txn_outcomes.affects_slot(round.records()) {
+                    let round = with_tmpdir_hint(StreamingSlotExport::from_chunks(slot, &piece))?;
+                    if !self.restore_point_txn_outcomes.affects_slot(round.internal_records()) {
                         visit(slot, &round)?;
                         continue;
                     }
@@ -156,7 +156,7 @@ impl SpoolFile {
                 let length = self.length;
                 let pieces = self.compact_slot(slot, &history)?;
                 let piece = |number| self.read_chunk(&pieces, number);
-                visit(slot, &with_tmpdir_hint(StreamingSlotExport::read(slot, &piece))?)?;
+                visit(slot, &with_tmpdir_hint(StreamingSlotExport::from_chunks(slot, &piece))?)?;
                 self.length = length;
             }
         }
@@ -189,7 +189,7 @@ impl SpoolFile {
         &mut self,
         bucket: usize,
     ) -> Result<impl Iterator<Item = (Slot, SlotChunks)> + use<>, Failure> {
-        self.flush(bucket)?;
+        self.flush_bucket(bucket)?;
         let SlotBucket { extents, restore_point_chunk_count, .. } = &self.slot_buckets[bucket];
         let (mut histories, mut left) =
             (vec![SlotChunks::default(); SLOTS_PER_BUCKET], *restore_point_chunk_count);
@@ -214,7 +214,7 @@ impl SpoolFile {
         Ok(Slot::all().skip(bucket * SLOTS_PER_BUCKET).zip(histories))
     }
 
-    fn flush(&mut self, bucket: usize) -> Result<(), Failure> {
+    fn flush_bucket(&mut self, bucket: usize) -> Result<(), Failure> {
         let buffer = std::mem::take(&mut self.slot_buckets[bucket].buffer);
         if !buffer.is_empty() {
             let extent = self.append(&buffer)?;

@@ -31,7 +31,7 @@ pub(super) fn spool_from_cluster(
     rate_limit: RateLimit,
     timeout: Duration,
 ) -> Result<(SpoolFile, RestorePoint), Failure> {
-    let cluster = link_pool.fetch_map().map_err(Failure::unreachable)?.cluster;
+    let cluster = link_pool.fetch_map().map_err(Failure::no_response)?.cluster;
     let (verifier, spool) = (Verifier::default(), SpoolFile::new()?);
     let (last_progress_at, progress) = (now(), ProgressPrinter::new());
     let mut host =
@@ -40,7 +40,7 @@ pub(super) fn spool_from_cluster(
     let mut backup = Backup::create(&mut host, identity).map_err(Failure::general)?;
     let point = host.take_snapshot(&mut backup, timeout);
     // Release this backup's snapshots even on failure: a group holds at most four, and would keep each for two minutes.
-    backup.finish(&mut host);
+    backup.release_snapshots(&mut host);
     host.spool.mark_restore_point();
     Ok((host.spool, point?))
 }

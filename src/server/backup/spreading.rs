@@ -44,25 +44,25 @@ pub(super) fn spread_slots_to_fit(
     if !may_move {
         return Ok(());
     }
-    if is_automatic && rebalance(&view, capacity, SPREAD_SLOTS_THRESHOLD).is_some() {
+    if is_automatic && better_assignment(&view, capacity, SPREAD_SLOTS_THRESHOLD).is_some() {
         log("spreading the slots over all groups, to make room for the backup");
         view = change_map_and_wait(master, [PlacementOperation::Spread {}], timeout)?;
-    } else if let Some(groups) = groups_to_add(&view, capacity) {
+    } else if let Some(groups) = extra_group_count(&view, capacity) {
         log(&format!("adding {groups} groups, to use the memory of all nodes"));
         view =
             change_map_and_wait(master, [PlacementOperation::Join { groups, lanes: 1 }], timeout)?;
     }
-    if let Some(owners) = rebalance(&view, capacity, ASSIGN_BY_SIZE_UTILIZATION) {
+    if let Some(owners) = better_assignment(&view, capacity, ASSIGN_BY_SIZE_UTILIZATION) {
         log("placing the slots by their sizes in the backup");
-        let owners = owners.into_iter().filter(|it| !it.slots.is_empty());
-        let moves = owners.map(|it| PlacementOperation::Move { slots: it.slots, to: it.group });
+        let owners = owners.into_iter().filter(|it| !it.ranges.is_empty());
+        let moves = owners.map(|it| PlacementOperation::Move { slots: it.ranges, to: it.group });
         change_map_and_wait(master, moves, timeout)?;
     }
     Ok(())
 }
 
 /// Returns a better slot assignment that fits the backup, if the current one fills a node beyond `share_max`.
-fn rebalance(
+fn better_assignment(
     view: &PlacementView,
     capacity: &CapacityCheck<'_>,
     share_max: u64,
@@ -79,9 +79,9 @@ fn rebalance(
 
 /// Returns how many groups to add to give all nodes equally many replicas, if the backup does not fit otherwise. This
 /// puts to use nodes that have no replica, because they joined while a few groups held all slots.
-fn groups_to_add(view: &PlacementView, capacity: &CapacityCheck<'_>) -> Option<u32> {
+fn extra_group_count(view: &PlacementView, capacity: &CapacityCheck<'_>) -> Option<u32> {
     let (present, capacities) = (current_slot_owners(view), capacity.node_capacities());
-    if capacity.fits(&present) || rebalance(view, capacity, FULL_UTILIZATION).is_some() {
+    if capacity.fits(&present) || better_assignment(view, capacity, FULL_UTILIZATION).is_some() {
         return None;
     }
     let replicas = present.iter().map(|it| it.members.len()).max()?;
@@ -126,7 +126,7 @@ fn change_map_and_wait(
             (timer, last) = (PollTimer::with_timeout(timeout), pending);
         }
         if !timer.wait() {
-            return Err(Failure::unreachable(
+            return Err(Failure::no_response(
                 "slots are still moving, and the keys are unchanged; run the command again when `sunstar ctl health` passes",
             ));
         }

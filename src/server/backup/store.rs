@@ -77,7 +77,7 @@ impl Store {
     ) -> Result<LocationListing, Failure> {
         let open =
             |location: &str, retries| match local_directory_of(location).map(std::fs::metadata) {
-                Some(Err(error)) if directory::is_absent(&error) => Ok(None),
+                Some(Err(error)) if directory::is_missing_dir_error(&error) => Ok(None),
                 Some(Ok(found)) if !found.is_dir() => Ok(None),
                 _ => Self::open_existing(location, retries).map(Some),
             };
@@ -102,7 +102,7 @@ impl Store {
 
     fn delete_objects(&self) -> Result<(), Failure> {
         for number in (0..self.list()?.expected_file_count).rev() {
-            let action = format!("delete {}", self.full_path(number));
+            let action = format!("delete {}", self.file_path(number));
             let deleted = self.request(&action.clone(), move |store| {
                 match store.runtime.block_on(store.backend.delete(&store.path(number))) {
                     Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
@@ -156,7 +156,7 @@ impl Store {
     /// Returns the store of the scheduled backup `run` below this location, sharing the connections.
     pub(super) fn for_backup(&self, run: &BackupName) -> Self {
         Self {
-            location: run.path_in(self.root()),
+            location: run.path_in(self.base_location()),
             prefix: self.prefix.clone().join(run.to_string()),
             directory: self.directory.as_ref().map(|it| it.join(run.to_string())),
             ..self.clone()
@@ -164,7 +164,7 @@ impl Store {
     }
 
     /// Returns the location without a URL query or fragment, which the store ignores.
-    pub(super) fn root(&self) -> &str {
+    pub(super) fn base_location(&self) -> &str {
         let end = self.location.find(['?', '#']).filter(|_| has_query_or_fragment(&self.location));
         &self.location[..end.unwrap_or(self.location.len())]
     }
@@ -201,13 +201,13 @@ impl Store {
 
     /// Reads the backup file with the given number.
     pub(super) fn read(&self, number: u64) -> Result<Vec<u8>, StoreError> {
-        self.request(&format!("read {}", self.full_path(number)), move |it| it.get(number, false))
+        self.request(&format!("read {}", self.file_path(number)), move |it| it.get(number, false))
     }
 
     /// Writes a new backup file, and reads it back to verify it.
     pub(super) fn put(&self, number: u64, bytes: Vec<u8>) -> Result<(), StoreError> {
         let payload = PutPayload::from(bytes);
-        let is_ours = self.request(&format!("write {}", self.full_path(number)), move |store| {
+        let is_ours = self.request(&format!("write {}", self.file_path(number)), move |store| {
             store.put_if_absent(number, &payload)?;
             Ok(payload.iter().eq([&store.get(number, true)?]))
         });
@@ -220,7 +220,7 @@ impl Store {
         }
         Err(StoreError::permanent(format!(
             "{} does not hold what was written; is another backup writing there?",
-            self.full_path(number)
+            self.file_path(number)
         )))
     }
 
@@ -236,13 +236,15 @@ impl Store {
     /// Writes a backup file. An existing one is no error, as it may be from an earlier attempt; the caller reads it back.
     fn put_if_absent(&self, number: u64, payload: &PutPayload) -> Result<(), StoreError> {
         let cause =
-            |error: &dyn Display| format!("cannot write {}: {error}", self.full_path(number));
+            |error: &dyn Display| format!("cannot write {}: {error}", self.file_path(number));
         if let Some(directory) = &self.directory {
             let bytes = payload.iter().next().expect("it is made of one piece");
             // Check before and after the write that earlier backup files exist, as a network share may be unmounted
             // meanwhile.
             let added = check_earlier_files_exist(directory, number - self.pending_uploads)
-                .and_then(|()| directory::create_file(directory, &file_name(number), bytes))
+                .and_then(|()| {
+                    directory::create_file_if_absent(directory, &file_name(number), bytes)
+                })
                 .and_then(|()| check_earlier_files_exist(directory, number - self.pending_uploads));
             let is_transient = self.has_restore_point;
             return added.map_err(|error| StoreError::new(cause(&error), is_transient));
@@ -266,13 +268,13 @@ impl Store {
     }
 
     /// Returns the full path of backup file `number`, for use in messages.
-    pub(super) fn full_path(&self, number: u64) -> String {
+    pub(super) fn file_path(&self, number: u64) -> String {
         format!("{self}/{}", file_name(number))
     }
 
     /// Reads a backup file. If it was just written (`is_added`), "not found" is transient: an upload may be in flight.
     fn get(&self, number: u64, is_added: bool) -> Result<Vec<u8>, StoreError> {
-        let name = self.full_path(number);
+        let name = self.file_path(number);
         let failed = |error| {
             let is_transient = self.is_transient(&error);
             if !matches!(error, object_store::Error::NotFound { .. }) {

@@ -79,7 +79,7 @@ impl BackupFileSink for Uploads {
         let upload = move || {
             let file = if packs { compress_file(&part) } else { part };
             if previous.is_some_and(|it| it.recv().is_err()) {
-                return Err(format!("the part before {} was not stored", store.full_path(number)));
+                return Err(format!("the part before {} was not stored", store.file_path(number)));
             }
             let bytes = file.len() as u64;
             store.put(number, file).map_err(|error| error.cause)?;

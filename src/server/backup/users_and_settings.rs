@@ -57,7 +57,7 @@ pub(super) fn restore_users_and_settings(
     let settings = (!settings.is_empty()).then_some(UserOperation::Configure { settings });
     let users = users.into_iter().map(|(name, rules)| UserOperation::Set { name, rules });
     for operation in settings.into_iter().chain(users) {
-        master.users(Some(&operation)).map_err(failed)?;
+        master.edit_or_list_users(Some(&operation)).map_err(failed)?;
     }
     Ok(counts)
 }

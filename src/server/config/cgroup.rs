@@ -38,13 +38,13 @@ impl CgroupLimits {
                 } else {
                     Self { memory_bytes: memory_limit_v1(&text), millicpus: cpu_quota_v1(&text) }
                 };
-                limits.take_lower_limits(level);
+                limits.keep_lower_limits(level);
             }
         }
         limits
     }
 
-    fn take_lower_limits(&mut self, other: Self) {
+    fn keep_lower_limits(&mut self, other: Self) {
         let least = |one: Option<u64>, other: Option<u64>| one.into_iter().chain(other).min();
         self.memory_bytes = least(self.memory_bytes, other.memory_bytes);
         self.millicpus = least(self.millicpus, other.millicpus);

@@ -46,7 +46,7 @@ fn parse_node(text: &str) -> Result<NodeInfo, String> {
 ///
 /// # Errors
 /// A message that names the invalid part and the expected format.
-pub(crate) fn parse_addresses(text: &str) -> Result<(String, String), String> {
+pub(crate) fn parse_peer_and_client(text: &str) -> Result<(String, String), String> {
     parse_address_pair(text.trim()).map_err(|cause| {
         format!("`{text}`: {cause}; write host:7401/host:7400 (peer/client address)")
     })

@@ -55,7 +55,7 @@ pub(crate) fn validate(file: Option<PathBuf>, matches: &ArgMatches) -> Result<Ex
         Membership::Initial(first) => {
             let InitialCluster { nodes, identity_hash, group_count, .. } = *first;
             // All initial nodes of one cluster print the same settings hash, so operators can compare them.
-            let (nodes, settings) = (nodes.len(), identity_hash.derived_id(group_count).0);
+            let (nodes, settings) = (nodes.len(), identity_hash.derived_cluster_id(group_count).0);
             println!("{path}: valid; node {node} of {nodes}, cluster settings {settings:016x}");
         }
         Membership::Joining(joining) => {

@@ -25,7 +25,7 @@ pub(crate) struct InitialCluster {
     pub(crate) lane_counts: PossibleLaneCounts,
     pub(crate) group_count: u32,
     /// Whether the group count was derived from this machine's CPU count instead of being configured.
-    pub(crate) groups_from_cpu_count: bool,
+    pub(crate) is_group_count_derived: bool,
     pub(crate) shard_map: ShardMap,
 }
 
@@ -55,7 +55,7 @@ impl Membership {
             let with_zones = settings.node.auto_placement && !settings.node.zone.is_empty();
             // An explicit `--groups` turns automatic placement off by default, so that all requested groups are used.
             settings.node.auto_placement &=
-                first.groups_from_cpu_count || layers.is_explicitly_set("cluster.auto_placement");
+                first.is_group_count_derived || layers.is_explicitly_set("cluster.auto_placement");
             settings.node.auto_balance = settings.node.auto_placement || with_zones;
             settings.group_count = Some(first.group_count);
             return Ok(Self::Initial(Box::new(first)));
@@ -131,7 +131,7 @@ fn initial_cluster(
         identity_hash,
         lane_counts,
         group_count,
-        groups_from_cpu_count: settings.group_count.is_none(),
+        is_group_count_derived: settings.group_count.is_none(),
         shard_map,
     })
 }
@@ -143,7 +143,7 @@ fn resolve_lanes(
     nodes: usize,
     settings: &Settings,
 ) -> Result<(u16, FoundingConfigHash), String> {
-    let NodeConfig { data_dir, placement_policy, cluster_version_max, .. } = &settings.node;
+    let NodeConfig { data_dir, policy_overrides, cluster_version_max, .. } = &settings.node;
     let found = read_identity(data_dir).and_then(|found| lanes.lanes_of(found.cluster));
     let count = lanes.requested_lanes.or(found).unwrap_or(1);
     if let Some(found) = found.filter(|&found| found != count) {
@@ -153,7 +153,7 @@ fn resolve_lanes(
             data_dir.display()
         ));
     }
-    let Some(identity) = lanes.founders(count) else {
+    let Some(identity) = lanes.config_hash_for(count) else {
         return Err(if nodes < usize::from(count) {
             format!(
                 "each lane is led by another node, and the cluster begins with {nodes}: lower it, or list more in \
@@ -166,7 +166,7 @@ fn resolve_lanes(
             )
         });
     };
-    if found.is_none() && placement_policy.replicas.is_some_and(|it| u16::from(it) < count) {
+    if found.is_none() && policy_overrides.replicas.is_some_and(|it| u16::from(it) < count) {
         return Err("each lane is led by another replica: lower it, or raise --replicas".to_owned());
     }
     if found.is_none() && count > 1 && !cluster_version_max.rules().founds_with_lanes() {
@@ -181,7 +181,7 @@ fn check_replicas(settings: &Settings, nodes: usize, layers: &Layers) -> Result<
         settings.initial_state != InitialState::Existing
             && read_identity(&settings.node.data_dir).is_none()
     };
-    match settings.node.placement_policy.replicas {
+    match settings.node.policy_overrides.replicas {
         Some(replicas) if usize::from(replicas) > nodes && is_new() => {
             let cause = format!(
                 "each replica needs a node of its own, and the cluster begins with {nodes}: list more in --initial-nodes, \

@@ -125,7 +125,7 @@ impl Config {
                 let (cluster, group_count) = match read_identity(data_dir).filter(fits) {
                     Some(found) if found.initial_group_count == 0 => (found.cluster, 0),
                     Some(found) => (found.cluster, group_count),
-                    None => (identity_hash.derived_id(group_count), group_count),
+                    None => (identity_hash.derived_cluster_id(group_count), group_count),
                 };
                 ClusterInfo { cluster, group_count, shard_map }
             }
@@ -171,15 +171,15 @@ impl Config {
             Membership::Joining(_) => None,
         };
         let bootstrap_settings = first.map(|first| FoundingConfig {
-            founders: first.identity_hash,
-            groups: (!first.groups_from_cpu_count).then_some(first.group_count),
+            config_hash: first.identity_hash,
+            group_count: (!first.is_group_count_derived).then_some(first.group_count),
             state: self.settings.initial_state,
         });
         let lane_counts = first.map(|first| first.lane_counts.clone());
         Ok(NodeConfig {
             cluster,
             bootstrap_settings,
-            initial_lanes: lane_counts.unwrap_or_default(),
+            possible_lane_counts: lane_counts.unwrap_or_default(),
             data_dir,
             shard_map,
             initial_groups: group_count,

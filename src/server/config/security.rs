@@ -41,8 +41,8 @@ pub(super) fn load_security(
         tls_mode: settings.tls_mode.unwrap_or(TlsMode::Require),
         ..settings.security.clone()
     };
-    let password = settings.password()?;
-    security.auth_policy.initial_password = password.as_deref().map(Digest::new);
+    let password = settings.read_password()?;
+    security.auth_policy.initial_password_hash = password.as_deref().map(Digest::new);
     let mut access =
         access_from_credentials(std::env::var(USER_VARIABLE).ok().as_deref(), password);
     access.tls = security.outbound_tls().cloned();
@@ -59,7 +59,7 @@ pub(super) fn load_tls(
     let own = membership.advertised_addresses(settings.node.node);
     let for_clients = own.iter().take(1).chain(&settings.resp_advertised).cloned();
     let requirements = CertRequirements {
-        client_addresses: for_clients.filter(is_named).collect(),
+        client_facing_addresses: for_clients.filter(is_named).collect(),
         node_addresses: own.into_iter().filter(is_named).collect(),
         is_single_node: membership.is_single_node(),
         allows_nonstandard_peers: settings.tls_lenient_peers,
@@ -68,7 +68,7 @@ pub(super) fn load_tls(
 }
 
 impl Settings {
-    pub(crate) fn password(&self) -> Result<Option<Vec<u8>>, String> {
+    pub(crate) fn read_password(&self) -> Result<Option<Vec<u8>>, String> {
         read_password(self.password_file.as_deref())
     }
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use super::types::{
     ADDRESS_LIST, ADMIN_ADDRESS, ARGUMENT_SIZE, BOOLEAN, BYTE_SIZE, CLUSTER_VERSION,
-    COMMAND_ID_LIST, COMMAND_SIZE, CPUS, CROSS_GROUP_MODE, EnumSettingType, GROUP_BYTE_SIZE,
+    COMMAND_ID_LIST, COMMAND_SIZE, CPU_LIST, CROSS_GROUP_MODE, EnumSettingType, GROUP_BYTE_SIZE,
     INITIAL_STATE, IO_BACKEND, IntRange, LISTEN_ADDRESS, LISTEN_ADDRESS_OR_NONE, LISTEN_ADDRESSES,
     LOG_FILTER, MEMORY_SIZE, Millis, NODE_ID, NODE_LIST, Optional, OrDefault, PATH,
     PEER_AND_CLIENT_ADDRESSES, PLAIN_TEXT, PORT_KIND_LIST, REACTOR_BACKEND, REPLICA_COUNT, SECONDS,
@@ -299,13 +299,13 @@ pub static SETTINGS: &[Setting] = &[
              possible, and spread them when that pays. With --groups the default is false",
         ),
     setting("cluster.replicas", "replicas", "COUNT")
-        .field(&SettingField(Optional(REPLICA_COUNT), |it| &mut it.node.placement_policy.replicas))
+        .field(&SettingField(Optional(REPLICA_COUNT), |it| &mut it.node.policy_overrides.replicas))
         .help(
             "Replicas of each group: 1, 3, 5 or 7. It takes effect once all nodes have it. \
              Default: what `sunstar ctl policy` has set, at first 3",
         ),
     setting("cluster.replace_after", "replace-after", "DURATION")
-        .field(&SettingField(Optional(SECONDS), |it| &mut it.node.placement_policy.replace_after_s))
+        .field(&SettingField(Optional(SECONDS), |it| &mut it.node.policy_overrides.replace_after_s))
         .help(
             "Rebuild the replicas of a node that is down for so long, or never. It takes effect \
              once all nodes have it. Default: what `sunstar ctl policy` has set, at first 5m in a \
@@ -319,7 +319,7 @@ pub static SETTINGS: &[Setting] = &[
              several groups",
         ),
     setting("cluster.leader_zone", "leader-zone", "NAME")
-        .field(&SettingField(Optional(ZONE_OR_ANY), |it| &mut it.node.placement_policy.leader_zone))
+        .field(&SettingField(Optional(ZONE_OR_ANY), |it| &mut it.node.policy_overrides.leader_zone))
         .help(
             "The zone that is to have the leaders, or any. It takes effect once all nodes have it",
         ),
@@ -345,7 +345,7 @@ pub static SETTINGS: &[Setting] = &[
              the cgroup's CPU quota",
         ),
     setting("reactor.cpuset", "cpuset", "CPUS")
-        .field(&SettingField(OrDefault(CPUS), |it| &mut it.node.cpuset))
+        .field(&SettingField(OrDefault(CPU_LIST), |it| &mut it.node.cpuset))
         .help(
             "CPUs to use, such as 0-3,8: one for each core, or with --overprovisioned all of them \
              for all threads. Default: all that this process may run on",

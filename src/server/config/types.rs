@@ -16,7 +16,7 @@ use crate::base::{ClusterVersion, Micros, NodeId};
 use crate::io::CrossGroupMode::{self, Atomic, Refuse, Split};
 use crate::io::InitialState::{self, Auto, Existing, New};
 use crate::io::TlsMode::{self, Allow, Prefer, Require};
-use crate::io::{IoBackend, LoggedCommandId, Port, ReactorBackend};
+use crate::io::{IoBackend, LoggedCommandId, PortKind, ReactorBackend};
 use crate::placement::{NodeInfo, REPLICA_COUNTS, check_zone};
 use crate::wal::SEGMENT_BYTES_MIN;
 
@@ -143,7 +143,7 @@ pub(super) struct CustomSettingType<T> {
 
 impl<T> CustomSettingType<T> {
     /// Defines a setting type that is written as a TOML string.
-    const fn toml_string(parse: fn(&str) -> Result<T, String>, print: fn(&T) -> String) -> Self {
+    const fn new_text_type(parse: fn(&str) -> Result<T, String>, print: fn(&T) -> String) -> Self {
         Self { toml_type: TomlType::Text, parse, print }
     }
 }
@@ -181,13 +181,13 @@ pub(super) const BOOLEAN: CustomSettingType<bool> = CustomSettingType {
 };
 
 pub(super) const PLAIN_TEXT: CustomSettingType<String> =
-    CustomSettingType::toml_string(|text| Ok(text.to_owned()), String::clone);
+    CustomSettingType::new_text_type(|text| Ok(text.to_owned()), String::clone);
 
 pub(super) const ZONE_NAME: CustomSettingType<String> =
     CustomSettingType { parse: |text| check_zone(text).map(|()| text.to_owned()), ..PLAIN_TEXT };
 
 /// A zone name, or `any`, which is stored as the empty string.
-pub(super) const ZONE_OR_ANY: CustomSettingType<String> = CustomSettingType::toml_string(
+pub(super) const ZONE_OR_ANY: CustomSettingType<String> = CustomSettingType::new_text_type(
     |text| if text == "any" { Ok(String::new()) } else { ZONE_NAME.parse(text) },
     |zone| if zone.is_empty() { "any" } else { zone }.to_owned(),
 );
@@ -203,13 +203,13 @@ pub(super) const REPLICA_COUNT: CustomSettingType<u8> = CustomSettingType {
 };
 
 pub(super) const SECONDS: CustomSettingType<u32> =
-    CustomSettingType::toml_string(seconds::parse_setting, |&it| seconds::format(it));
+    CustomSettingType::new_text_type(seconds::parse_setting, |&it| seconds::format(it));
 
 pub(super) const PATH: CustomSettingType<PathBuf> =
-    CustomSettingType::toml_string(|text| Ok(text.into()), |path| path.display().to_string());
+    CustomSettingType::new_text_type(|text| Ok(text.into()), |path| path.display().to_string());
 
 pub(super) const NODE_ID: CustomSettingType<NodeId> =
-    CustomSettingType::toml_string(parse_id, NodeId::to_string);
+    CustomSettingType::new_text_type(parse_id, NodeId::to_string);
 
 pub(super) const LISTEN_ADDRESS: CustomSettingType<SocketAddr> = CustomSettingType {
     toml_type: TomlType::Text,
@@ -222,7 +222,7 @@ pub(super) const LISTEN_ADDRESS: CustomSettingType<SocketAddr> = CustomSettingTy
 };
 
 pub(super) const LISTEN_ADDRESS_OR_NONE: CustomSettingType<Option<SocketAddr>> =
-    CustomSettingType::toml_string(
+    CustomSettingType::new_text_type(
         |text| (text != "none").then(|| LISTEN_ADDRESS.parse(text)).transpose(),
         |address| address.map_or("none".to_owned(), |address| address.to_string()),
     );
@@ -247,7 +247,7 @@ pub(super) const LISTEN_ADDRESSES: CustomSettingType<Vec<SocketAddr>> = CustomSe
 };
 
 /// A comma-separated list of advertised `host:port` addresses.
-pub(super) const ADDRESS_LIST: CustomSettingType<Vec<String>> = CustomSettingType::toml_string(
+pub(super) const ADDRESS_LIST: CustomSettingType<Vec<String>> = CustomSettingType::new_text_type(
     |text| text.split(',').map(|part| parse_address(part.trim())).collect(),
     |addresses| addresses.join(","),
 );
@@ -261,7 +261,7 @@ pub(super) const ADMIN_ADDRESS: CustomSettingType<String> = CustomSettingType {
 };
 
 pub(super) const PEER_AND_CLIENT_ADDRESSES: CustomSettingType<(String, String)> =
-    CustomSettingType::toml_string(cluster::parse_addresses, |(peer, client)| {
+    CustomSettingType::new_text_type(cluster::parse_peer_and_client, |(peer, client)| {
         format!("{peer}/{client}")
     });
 
@@ -287,11 +287,11 @@ pub(super) const COMMAND_ID_LIST: CustomSettingType<Vec<LoggedCommandId>> = Cust
     print: |ids| join_with_commas(ids),
 };
 
-pub(super) const CPUS: CustomSettingType<Vec<usize>> =
-    CustomSettingType::toml_string(cpu_list::parse, |cpus| cpu_list::format(cpus));
+pub(super) const CPU_LIST: CustomSettingType<Vec<usize>> =
+    CustomSettingType::new_text_type(cpu_list::parse, |cpus| cpu_list::format(cpus));
 
 pub(super) const BYTE_SIZE: CustomSettingType<u64> =
-    CustomSettingType::toml_string(byte_size::parse, |&bytes| byte_size::format(bytes));
+    CustomSettingType::new_text_type(byte_size::parse, |&bytes| byte_size::format(bytes));
 
 pub(super) const MEMORY_SIZE: CustomSettingType<u64> = CustomSettingType {
     parse: |text| match BYTE_SIZE.parse(text)? {
@@ -365,10 +365,13 @@ pub(super) const INITIAL_STATE: EnumSettingType<InitialState> =
 pub(super) const TLS_MODE: EnumSettingType<TlsMode> =
     EnumSettingType(&[("allow", Allow), ("prefer", Prefer), ("require", Require)]);
 
-const PORT_KIND: EnumSettingType<Port> =
-    EnumSettingType(&[("client", Port::Client), ("resp", Port::Resp), ("admin", Port::Admin)]);
+const PORT_KIND: EnumSettingType<PortKind> = EnumSettingType(&[
+    ("client", PortKind::Client),
+    ("resp", PortKind::Resp),
+    ("admin", PortKind::Admin),
+]);
 
-pub(super) const PORT_KIND_LIST: CustomSettingType<Vec<Port>> = CustomSettingType {
+pub(super) const PORT_KIND_LIST: CustomSettingType<Vec<PortKind>> = CustomSettingType {
     toml_type: TomlType::List,
     parse: |text| {
         let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());

@@ -54,9 +54,9 @@ pub fn command() -> Command {
                 .arg(group_node_arg()),
             group_commands(),
             member_command(),
-            backup::backup_arguments(admin_command("backup", "Back up one moment of the whole cluster while it serves")),
+            backup::add_backup_args(admin_command("backup", "Back up one moment of the whole cluster while it serves")),
             backups::command(),
-            backup::restore_arguments(admin_command("restore", "Load a backup into a cluster of any shape")),
+            backup::add_restore_args(admin_command("restore", "Load a backup into a cluster of any shape")),
         ])
 }
 
@@ -185,7 +185,7 @@ fn group_commands() -> Command {
     command_with_subcommands("group", "Show or change the members of a group, through any node")
         .after_help(GROUP_HELP)
         .subcommands([
-            group_command("members", about_members),
+            group_subcommand("members", about_members),
             group_change_command("add", "Add a node; it becomes a voter once it has caught up")
                 .args([group_node_arg(), learner, force_flag()]),
             group_change_command("remove", "Remove a node from the group").arg(group_node_arg()),
@@ -209,7 +209,7 @@ rebalances replicas and leaders, including these.
 
 Exit code 0: done, or nothing to do.";
 
-fn group_command(name: &'static str, about: &'static str) -> Command {
+fn group_subcommand(name: &'static str, about: &'static str) -> Command {
     Command::new(name)
         .about(about)
         .arg(required_arg("group", "GROUP", "A group, such as g1"))
@@ -218,7 +218,7 @@ fn group_command(name: &'static str, about: &'static str) -> Command {
 }
 
 fn group_change_command(name: &'static str, about: &'static str) -> Command {
-    group_command(name, about).args(wait_flags())
+    group_subcommand(name, about).args(wait_flags())
 }
 
 /// Returns the `--no-wait` and `--timeout` flags.

@@ -8,9 +8,9 @@ use sunstar_admin::{PlacementOperation, PlacementView};
 use sunstar_backup_driver::wall_time;
 use sunstar_cli::failure::Failure;
 use sunstar_cli::table::render;
-use sunstar_cli::{is_json, required_arg, seconds, value_flag};
+use sunstar_cli::{required_arg, seconds, value_flag, wants_json};
 use sunstar_metrics::SupervisionReport;
-use sunstar_placement::{BackupEntry, BackupStage, CatalogueChange, Schedule, mebibytes};
+use sunstar_placement::{BackupEntry, BackupStage, CatalogueChange, Schedule, format_mebibytes};
 use sunstar_remote::admin_request::AdminError;
 use sunstar_remote::master::{MasterClient, admin_command};
 
@@ -93,7 +93,7 @@ fn schedule_from_flags(
 pub(super) fn run(matches: &ArgMatches) -> ExitCode {
     let (name, matches) = matches.subcommand().unwrap_or(("", matches));
     let location = || matches.get_one::<String>("location").expect("required").clone();
-    let (master, as_json) = (MasterClient::from_args(matches), is_json(matches));
+    let (master, as_json) = (MasterClient::from_args(matches), wants_json(matches));
     let change = match name {
         "schedule" => {
             let present = match master.placement() {
@@ -156,7 +156,7 @@ fn backup_row(backup: &BackupEntry) -> Vec<String> {
     let without_cut =
         if backup.stage() == BackupStage::Discarded { "discarded" } else { "unfinished" };
     let newest_cut = backup.cut_ms.map_or(without_cut.to_owned(), format_utc);
-    vec![newest_cut, mebibytes(backup.bytes), taken_by, backup.location.clone()]
+    vec![newest_cut, format_mebibytes(backup.bytes), taken_by, backup.location.clone()]
 }
 
 #[cfg(test)]

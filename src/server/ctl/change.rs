@@ -10,7 +10,7 @@ use clap::ArgMatches;
 use sunstar_admin::{GroupError, GroupMembers, PlacementOperation, PlacementView};
 use sunstar_base::{GroupId, NodeId, slot_runs};
 use sunstar_cli::failure::Failure;
-use sunstar_cli::is_json;
+use sunstar_cli::wants_json;
 use sunstar_remote::admin_request::{AdminError, PollTimer};
 use sunstar_remote::master::MasterClient;
 
@@ -28,7 +28,7 @@ pub(crate) struct ChangeCommand {
     master: MasterClient,
     change: MapChange,
     /// How long to wait for the change to finish. `None` means not to wait.
-    timeout: Option<Duration>,
+    wait_timeout: Option<Duration>,
     is_forced: bool,
     as_json: bool,
 }
@@ -88,9 +88,9 @@ impl ChangeCommand {
         Ok(Self {
             master: MasterClient::from_args(matches),
             change,
-            timeout: waits.then(|| Duration::from_secs(seconds)),
+            wait_timeout: waits.then(|| Duration::from_secs(seconds)),
             is_forced: is_forced(matches),
-            as_json: is_json(matches),
+            as_json: wants_json(matches),
         })
     }
 
@@ -113,7 +113,7 @@ impl ChangeCommand {
 
     fn submit_and_wait(&self, operation: &PlacementOperation) -> ChangeResult {
         let view = self.submit(operation)?;
-        let Some(time) = self.timeout else { return Ok(view) };
+        let Some(time) = self.wait_timeout else { return Ok(view) };
         let mut timer = PollTimer::with_timeout(time);
         if let PlacementOperation::Drain { node } = operation {
             self.await_drain(*node, &mut timer)
@@ -143,7 +143,7 @@ impl ChangeCommand {
             Err(error) if error.has_reason(GroupError::NoChange) => {}
             answer => drop(answer?),
         }
-        let mut timer = PollTimer::with_timeout(self.timeout.unwrap_or_default());
+        let mut timer = PollTimer::with_timeout(self.wait_timeout.unwrap_or_default());
         self.await_drain(node, &mut timer)?;
         loop {
             match self.submit(&PlacementOperation::RemoveNode { node }) {
@@ -164,7 +164,7 @@ impl ChangeCommand {
             }
             // The shard master's own group sends no progress reports, so query its members directly.
             let meta = &view.meta;
-            let members = self.master.members(meta.group);
+            let members = self.master.group_members(meta.group);
             let settled = members.is_ok_and(|it| has_exact_voters(&it, &meta.members));
             (!settled)
                 .then(|| format!("{} is moving to {}", meta.group, format_nodes(&meta.members)))
@@ -176,7 +176,7 @@ impl ChangeCommand {
         self.poll_until_done(timer, |view| {
             let (mut hosted, mut leader_count, mut unknown) = (Vec::new(), 0, 0);
             for group in all_groups(view).filter(|it| !it.stranded).flat_map(lane_ids) {
-                match self.master.members(group) {
+                match self.master.group_members(group) {
                     Ok(members) => {
                         leader_count += usize::from(members.leader == node);
                         let lists = [&members.voters, &members.outgoing, &members.learners];
@@ -223,7 +223,7 @@ impl ChangeCommand {
                 } else {
                     "`sunstar ctl health` passes once it has finished"
                 };
-                return Err(ChangeError::new(Failure::unreachable, "late", &message, remedy));
+                return Err(ChangeError::new(Failure::no_response, "late", &message, remedy));
             }
         }
     }

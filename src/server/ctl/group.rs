@@ -10,7 +10,7 @@ use clap::ArgMatches;
 use sunstar_admin::{GroupError, GroupMembers, GroupOperation, PlacementOperation};
 use sunstar_base::{GroupId, NodeId};
 use sunstar_cli::failure::Failure;
-use sunstar_cli::is_json;
+use sunstar_cli::wants_json;
 use sunstar_remote::admin_request::{AdminError, PollTimer};
 use sunstar_remote::master::MasterClient;
 
@@ -29,7 +29,7 @@ pub(crate) struct GroupCommand {
     group: GroupId,
     operation: GroupOperation,
     /// How long to wait for the change to finish. `None` means not to wait.
-    timeout: Option<Duration>,
+    wait_timeout: Option<Duration>,
     is_forced: bool,
     as_json: bool,
 }
@@ -63,9 +63,9 @@ impl GroupCommand {
             client: MasterClient::from_args(matches),
             group,
             operation,
-            timeout: seconds.filter(|_| waits).map(Duration::from_secs),
+            wait_timeout: seconds.filter(|_| waits).map(Duration::from_secs),
             is_forced: is_forced(matches),
-            as_json: is_json(matches),
+            as_json: wants_json(matches),
         })
     }
 
@@ -75,10 +75,10 @@ impl GroupCommand {
     }
 
     fn execute(&self) -> Result<GroupMembers, ChangeError> {
-        let mut timer = PollTimer::with_timeout(self.timeout.unwrap_or_default());
+        let mut timer = PollTimer::with_timeout(self.wait_timeout.unwrap_or_default());
         self.check_capacity()?;
         let mut members = self.submit(&mut timer)?;
-        while self.timeout.is_some() && !is_operation_done(&self.operation, &members) {
+        while self.wait_timeout.is_some() && !is_operation_done(&self.operation, &members) {
             if !timer.wait() {
                 return Err(timeout_error(&members));
             }
@@ -133,14 +133,14 @@ impl GroupCommand {
     }
 
     fn send_operation(&self, operation: &GroupOperation) -> Result<GroupMembers, AdminError> {
-        self.client.request_group(self.group, operation)
+        self.client.send_to_group(self.group, operation)
     }
 }
 
 /// Builds the error for a change that has started but not finished in time.
 fn timeout_error(members: &GroupMembers) -> ChangeError {
     let message = "the change has begun but is not finished";
-    let error = ChangeError::new(Failure::unreachable, "late", message, PROGRESS_HINT);
+    let error = ChangeError::new(Failure::no_response, "late", message, PROGRESS_HINT);
     add_members_to_error(error, members)
 }
 
@@ -234,7 +234,7 @@ mod tests {
         ids.iter().copied().map(NodeId).collect()
     }
 
-    fn group_members(voters: &[u64], learners: &[u64], voters_next: &[u64]) -> GroupMembers {
+    fn sample_members(voters: &[u64], learners: &[u64], voters_next: &[u64]) -> GroupMembers {
         let progress = |&node: &NodeId| {
             let match_index = Index(90 + node.0);
             MemberProgress { node, up: true, match_index, lag: 10 - node.0 }
@@ -265,18 +265,18 @@ mod tests {
             n4    learner, to vote  yes  94          6
             n5    learner           yes  95          5
         "#]]
-        .assert_eq(&members_table(&group_members(&[1, 2], &[4, 5], &[1, 4])));
+        .assert_eq(&members_table(&sample_members(&[1, 2], &[4, 5], &[1, 4])));
     }
 
     #[test]
     fn change_is_done_once_members_match_and_are_stable() {
         let add = GroupOperation::Add { node: NodeId(4), learner: false };
         let set = GroupOperation::Set { voters: node_ids(&[4, 1]) };
-        let staged = group_members(&[1, 2], &[4], &[1, 4]);
+        let staged = sample_members(&[1, 2], &[4], &[1, 4]);
         for operation in [&add, &set] {
             assert!(!is_operation_done(operation, &staged) && !is_reverted(operation, &staged));
-            assert!(is_operation_done(operation, &group_members(&[1, 4], &[], &[])));
-            assert!(is_reverted(operation, &group_members(&[1, 2], &[], &[])));
+            assert!(is_operation_done(operation, &sample_members(&[1, 4], &[], &[])));
+            assert!(is_reverted(operation, &sample_members(&[1, 2], &[], &[])));
         }
         let transfer = GroupOperation::Transfer { node: NodeId(2) };
         assert!(!is_operation_done(&transfer, &staged) && !is_reverted(&transfer, &staged));

@@ -13,10 +13,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use sunstar_admin::{GroupMembers, GroupPlacement, GroupRefusal, NodePlacement, PlacementView};
 use sunstar_base::{GroupId, NodeId};
-use sunstar_cli::is_json;
+use sunstar_cli::wants_json;
 use sunstar_metrics::causes::{self, SYMPTOM_RULE};
 use sunstar_metrics::rules::{self, Finding, LedGroup, ReplicaHealthFields, Severity};
-use sunstar_metrics::{Problem, REMOVED_MESSAGE, zone_loss_text};
+use sunstar_metrics::{Problem, REMOVED_MESSAGE, zone_loss_summary};
 use sunstar_placement::{DEFAULT_REPLICAS, ZoneLossImpact};
 use sunstar_remote::admin_request::{AdminError, PollTimer};
 use sunstar_remote::http;
@@ -54,7 +54,7 @@ struct HealthReport {
     node_count: usize,
     /// For each zone, the impact of losing it.
     zone_risks: Vec<ZoneLossImpact>,
-    detected: Vec<Finding>,
+    findings: Vec<Finding>,
     /// The health problems that the nodes report themselves, beyond those that this command detected.
     reported_problems: Vec<Problem>,
     /// The status of each node in `--admin-addr` that responded.
@@ -76,18 +76,18 @@ struct Membership {
     epoch: u64,
     nodes: Vec<NodeId>,
     /// Each group's actual and intended members.
-    members: BTreeMap<GroupId, Vec<NodeId>>,
+    members_by_group: BTreeMap<GroupId, Vec<NodeId>>,
 }
 
 impl Membership {
     fn from_view(view: &PlacementView) -> Self {
         let nodes = view.nodes.iter().map(|it| it.node).collect();
-        Self { epoch: view.epoch, nodes, members: BTreeMap::new() }
+        Self { epoch: view.epoch, nodes, members_by_group: BTreeMap::new() }
     }
 
     fn add_group(&mut self, placed: &GroupPlacement, actual: &GroupMembers) {
         let lists = [&placed.members, &actual.voters, &actual.outgoing, &actual.learners];
-        self.members.insert(placed.group, lists.into_iter().flatten().copied().collect());
+        self.members_by_group.insert(placed.group, lists.into_iter().flatten().copied().collect());
     }
 
     fn is_removed(&self, node: NodeId, status: &NodeStatus) -> bool {
@@ -97,13 +97,13 @@ impl Membership {
     }
 
     fn has_left_group(&self, node: NodeId, group: GroupId) -> bool {
-        self.members.get(&group.base()).is_some_and(|members| !members.contains(&node))
+        self.members_by_group.get(&group.base()).is_some_and(|members| !members.contains(&node))
     }
 }
 
 impl HealthCommand {
     pub(crate) fn from_args(matches: &ArgMatches) -> Self {
-        let (master, as_json) = (MasterClient::from_args(matches), is_json(matches));
+        let (master, as_json) = (MasterClient::from_args(matches), wants_json(matches));
         Self { master, as_json, watch_interval: watch_interval(matches) }
     }
 
@@ -129,7 +129,7 @@ impl HealthCommand {
             group_count: view.groups.len(),
             node_count: view.nodes.len(),
             zone_risks: zone_risks(&view, &liveness),
-            detected: check_liveness(&view, &liveness),
+            findings: check_liveness(&view, &liveness),
             master_responded: true,
             membership: Membership::from_view(&view),
             drained_nodes: drained.cloned().collect(),
@@ -137,15 +137,15 @@ impl HealthCommand {
             ..HealthReport::default()
         };
         for group in all_groups(&view) {
-            let members = self.master.members(group.group);
-            findings.detected.extend(check_group(&view, group, &members));
+            let members = self.master.group_members(group.group);
+            findings.findings.extend(check_group(&view, group, &members));
             if let Ok(members) = &members {
                 findings.membership.add_group(group, members);
             }
         }
         let moves = PendingMoves::from_view(&view);
         if !moves.is_done() {
-            findings.detected.push(rules::SLOTS_MOVING.new_finding("", moves.describe()));
+            findings.findings.push(rules::SLOTS_MOVING.new_finding("", moves.describe()));
         }
         Ok(self.with_node_statuses(findings))
     }
@@ -177,19 +177,19 @@ impl HealthCommand {
     fn check_without_master(&self, refusal: &GroupRefusal) -> HealthReport {
         let GroupRefusal { message, remedy, .. } = refusal;
         let message = format!("the shard master does not answer: {message}; {remedy}");
-        let mut detected = vec![symptom_finding("g0", message)];
+        let mut findings = vec![symptom_finding("g0", message)];
         let liveness = self.master.fetch_node_liveness().unwrap_or_default();
         let down = liveness.iter().filter(|(_, up)| !up);
-        detected.extend(down.map(|(node, _)| node_down_finding(*node)));
-        self.with_node_statuses(HealthReport { detected, ..HealthReport::default() })
+        findings.extend(down.map(|(node, _)| node_down_finding(*node)));
+        self.with_node_statuses(HealthReport { findings, ..HealthReport::default() })
     }
 
     /// Builds a partial report while the queried nodes are still loading their data from disk.
     fn report_while_nodes_load(&self, cause: String) -> HealthReport {
         let mut findings = self.with_node_statuses(HealthReport::default());
         // The node may have loaded its data by now, but no group was checked, so do not report the cluster as healthy.
-        if findings.detected.is_empty() {
-            findings.detected.push(rules::CATCHING_UP.new_finding("", cause));
+        if findings.findings.is_empty() {
+            findings.findings.push(rules::CATCHING_UP.new_finding("", cause));
         }
         findings
     }
@@ -221,11 +221,11 @@ impl HealthCommand {
                 ignored.swap_remove(at);
                 continue;
             }
-            findings.detected.extend(check_node_status(address, &answer, &findings.membership));
+            findings.findings.extend(check_node_status(address, &answer, &findings.membership));
             findings.node_statuses.extend(answer);
         }
         let mismatch = status::cluster_mismatch(&findings.node_statuses);
-        findings.detected.extend(mismatch.map(|message| symptom_finding("", message)));
+        findings.findings.extend(mismatch.map(|message| symptom_finding("", message)));
         findings
     }
 }
@@ -233,7 +233,7 @@ impl HealthCommand {
 impl HealthReport {
     /// Adds the `problems` that nodes report, except those that this command already found or saw resolved.
     fn with_node_problems(mut self, mut problems: Vec<Problem>) -> Self {
-        problems.retain(|problem| self.detected.iter().all(|found| found.rule != problem.rule));
+        problems.retain(|problem| self.findings.iter().all(|found| found.rule != problem.rule));
         problems.retain(|problem| !self.is_problem_resolved(problem));
         let drained = self.drained_nodes.iter().map(|it| it.node);
         let drained = drained.map(|it| {
@@ -270,7 +270,7 @@ impl HealthReport {
             return true;
         }
         if rule == rules::MAJORITY_DOWN.name {
-            return self.master_responded && self.detected.is_empty();
+            return self.master_responded && self.findings.is_empty();
         }
         if rule == rules::NO_LEADER.name
             && let Ok(group) = problem.subject.parse()
@@ -295,15 +295,15 @@ impl HealthReport {
     }
 
     fn is_healthy(&self) -> bool {
-        self.detected.is_empty() && !self.reported_problems.iter().any(fails_health_check)
+        self.findings.is_empty() && !self.reported_problems.iter().any(fails_health_check)
     }
 
     /// Returns one line per root cause, split into failures (which determine the exit code) and warnings.
     fn root_cause_lines(&self) -> (Vec<String>, Vec<String>) {
-        let found = self.detected.iter().map(Finding::to_problem);
+        let found = self.findings.iter().map(Finding::to_problem);
         let mut all: Vec<Problem> = found.chain(self.reported_problems.iter().cloned()).collect();
         let summaries = causes::group_by_cause(&mut all);
-        let (found, reported) = all.split_at(self.detected.len());
+        let (found, reported) = all.split_at(self.findings.len());
         let (mut failures, mut warnings) = (Vec::new(), Vec::new());
         for summary in summaries {
             let mut failing =
@@ -330,7 +330,7 @@ impl HealthReport {
                 problems.filter(move |it| fails_health_check(it) == fail).map(format_problem)
             };
             let reasons: Vec<_> =
-                finding_messages(&self.detected).into_iter().chain(reported(true)).collect();
+                finding_messages(&self.findings).into_iter().chain(reported(true)).collect();
             let all = json!({
                 "healthy": is_healthy, "epoch": epoch, "groups": groups, "nodes": nodes, "zones": zones,
                 "causes": causes, "reasons": reasons, "warnings": reported(false).collect::<Vec<_>>(),
@@ -348,7 +348,7 @@ impl HealthReport {
             text = format!("{text}warnings:\n  {}\n", warnings.join("\n  "));
         }
         if !as_json && !zones.is_empty() {
-            let lines: Vec<_> = zones.iter().map(zone_loss_text).collect();
+            let lines: Vec<_> = zones.iter().map(zone_loss_summary).collect();
             text = format!("{text}zones:\n  {}\n", lines.join("\n  "));
         }
         CommandOutput { text, error: None, exit_code: u8::from(!is_healthy) }
@@ -428,10 +428,12 @@ fn check_group(
     members: &Result<GroupMembers, AdminError>,
 ) -> Vec<Finding> {
     let wanted = view.outlook.as_ref().map_or(DEFAULT_REPLICAS, |it| it.policy.replicas.into());
-    let target_replicas = wanted.min(view.nodes.iter().filter(|node| !node.draining).count());
+    let target_replica_count = wanted.min(view.nodes.iter().filter(|node| !node.draining).count());
     let target_members = &placed.members;
     match members {
-        Ok(members) => rules::check_group(&LedGroup { members, target_members, target_replicas }),
+        Ok(members) => {
+            rules::check_membership(&LedGroup { members, target_members, target_replica_count })
+        }
         Err(error) => {
             let message = format!("{} has no leader that answers: {}", placed.group, error.text());
             vec![rules::NO_LEADER.new_finding(placed.group, message)]
@@ -459,7 +461,7 @@ fn check_node_status(
         return vec![rules::NODE_REMOVED.new_finding(node, format!("{node} {REMOVED_MESSAGE}"))];
     }
     let replicas =
-        status.groups().filter_map(|it| Some((it, ReplicaHealthFields::deserialize(it).ok()?)));
+        status.replicas().filter_map(|it| Some((it, ReplicaHealthFields::deserialize(it).ok()?)));
     let (left, hosted): (Vec<_>, Vec<_>) = replicas.partition(|(group, replica)| {
         group["leader"].is_null() && membership.has_left_group(node, replica.group)
     });
@@ -512,7 +514,7 @@ mod tests {
 
     const TOLERATED_LAG: u64 = 1_000;
 
-    fn group_members(voters: &[u64], lag: u64) -> GroupMembers {
+    fn sample_members(voters: &[u64], lag: u64) -> GroupMembers {
         let voters: Vec<NodeId> = voters.iter().copied().map(NodeId).collect();
         let replica = |&node| MemberProgress { node, up: true, lag, ..MemberProgress::default() };
         let replicas = voters.iter().map(replica).collect();
@@ -523,13 +525,13 @@ mod tests {
     fn group_is_healthy_with_intended_members_and_little_lag() {
         let view = sample_placement_view();
         let problems = |answer| finding_messages(&check_group(&view, &view.groups[0], &answer));
-        assert_eq!(problems(Ok(group_members(&[2, 1], TOLERATED_LAG))), [""; 0]);
-        assert!(problems(Ok(group_members(&[1, 3], 0)))[0].contains("from n1,n3 to n1,n2"));
-        let lagging = group_members(&[1, 2], TOLERATED_LAG + 1);
+        assert_eq!(problems(Ok(sample_members(&[2, 1], TOLERATED_LAG))), [""; 0]);
+        assert!(problems(Ok(sample_members(&[1, 3], 0)))[0].contains("from n1,n3 to n1,n2"));
+        let lagging = sample_members(&[1, 2], TOLERATED_LAG + 1);
         assert!(problems(Ok(lagging))[1].contains("n2 lacks 1001"));
         let no_response = Err(AdminError::NoResponse("a:1: nobody".to_owned()));
         assert!(problems(no_response)[0].contains("no leader"));
-        let mut one_down = group_members(&[1, 2], 0);
+        let mut one_down = sample_members(&[1, 2], 0);
         one_down.replicas[1].up = false;
         assert_eq!(problems(Ok(one_down)), ["g1: the replica on n2 is down"]);
     }
@@ -537,7 +539,7 @@ mod tests {
     #[test]
     fn under_replicated_group_is_reported() {
         let mut view = sample_placement_view();
-        let alone = group_members(&[view.groups[1].members[0].0], 0);
+        let alone = sample_members(&[view.groups[1].members[0].0], 0);
         let answer = Ok(GroupMembers { group: GroupId(2), ..alone });
         let lacks = |view: &PlacementView| {
             finding_messages(&check_group(view, &view.groups[1], &answer)).pop()
@@ -560,9 +562,9 @@ mod tests {
         let line = |removed: bool, membership: Membership| {
             let mut status = sample_status(false);
             (status.json["removed"], status.json["epoch"]) = (json!(removed), json!(2));
-            let detected = check_node_status("a:1", &Ok(status), &membership);
+            let findings = check_node_status("a:1", &Ok(status), &membership);
             let (causes, _) =
-                HealthReport { detected, ..HealthReport::default() }.root_cause_lines();
+                HealthReport { findings, ..HealthReport::default() }.root_cause_lines();
             assert_eq!(causes.len(), 1, "{causes:?}");
             causes.concat()
         };
@@ -571,7 +573,7 @@ mod tests {
         assert!(line(false, without_it(3)).starts_with("n1 was removed"));
         assert!(line(false, without_it(1)).contains("knows no leader"), "it has just joined");
         let held_by = |node| Membership {
-            members: [(GroupId(2), vec![NodeId(node)])].into(),
+            members_by_group: [(GroupId(2), vec![NodeId(node)])].into(),
             ..Membership::default()
         };
         assert!(line(false, held_by(2)).contains("groups that it has left"));
@@ -641,9 +643,9 @@ mod tests {
     #[test]
     fn detected_problems_determine_the_exit_code() {
         let view = sample_placement_view();
-        let detected = check_liveness(&view, &[(1, true), (2, false)]);
-        assert_eq!(detected.len(), 1);
-        let shown = HealthReport { detected, ..HealthReport::default() }.render(false);
+        let findings = check_liveness(&view, &[(1, true), (2, false)]);
+        assert_eq!(findings.len(), 1);
+        let shown = HealthReport { findings, ..HealthReport::default() }.render(false);
         assert!(shown.exit_code == 1 && shown.text.contains("n2 is down"), "{shown:?}");
         assert_eq!(HealthReport::default().render(true).exit_code, 0);
         let healthy = HealthReport::default().render(false).text;

@@ -8,10 +8,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::ArgMatches;
-use sunstar_admin::{GroupError, Replacement, ReplacementStep};
+use sunstar_admin::{GroupError, ReplacementProgress, ReplacementStep};
 use sunstar_base::{Incarnation, NodeId};
 use sunstar_cli::failure::Failure;
-use sunstar_cli::is_json;
+use sunstar_cli::wants_json;
 use sunstar_remote::admin_request::{AdminError, PollTimer};
 use sunstar_remote::master::MasterClient;
 
@@ -47,7 +47,7 @@ impl ReplaceCommand {
             node: text("node").unwrap_or_default().parse().map_err(Failure::usage)?,
             incarnation: incarnation.map_err(Failure::usage)?,
             wait_timeout: Duration::from_secs(if waits { seconds } else { 0 }),
-            as_json: is_json(matches),
+            as_json: wants_json(matches),
         })
     }
 
@@ -56,7 +56,7 @@ impl ReplaceCommand {
         print_outcome(self.execute(), self.as_json, replacement_table)
     }
 
-    fn execute(&self) -> Result<Replacement, ChangeError> {
+    fn execute(&self) -> Result<ReplacementProgress, ChangeError> {
         let mut timer = PollTimer::with_timeout(self.wait_timeout);
         let mut last = None;
         loop {
@@ -82,7 +82,7 @@ impl ReplaceCommand {
         }
     }
 
-    fn request(&self, timer: &PollTimer) -> Result<Replacement, AdminError> {
+    fn request(&self, timer: &PollTimer) -> Result<ReplacementProgress, AdminError> {
         let timeout = if self.wait_timeout.is_zero() {
             REQUEST_TIMEOUT
         } else {
@@ -93,16 +93,16 @@ impl ReplaceCommand {
 }
 
 /// Builds the error for a replacement that has not finished in time.
-fn timeout_error(replacement: &Replacement) -> ChangeError {
+fn timeout_error(replacement: &ReplacementProgress) -> ChangeError {
     let table = replacement_table(replacement);
     let text =
         format!("the replacement is not finished; repeat the command to continue it:\n{table}");
     let json = serde_json::json!({ "reason": "late", "replacement": replacement });
-    ChangeError { failure: Failure::unreachable(text), json }
+    ChangeError { failure: Failure::no_response(text), json }
 }
 
-fn replacement_table(replacement: &Replacement) -> String {
-    let Replacement { node, incarnation, accepted, up, groups } = replacement;
+fn replacement_table(replacement: &ReplacementProgress) -> String {
+    let ReplacementProgress { node, incarnation, accepted, up, groups } = replacement;
     let state = match (accepted, up) {
         (true, true) => "let in",
         (true, false) => "let in, not up yet; if it lost its disk once more, start it",
@@ -146,7 +146,8 @@ mod tests {
             group(12, ReplacementStep::OldOut, None),
         ];
         let (node, incarnation) = (NodeId(2), Incarnation(0x00c0_ffee));
-        let replacement = Replacement { node, incarnation, accepted: false, up: false, groups };
+        let replacement =
+            ReplacementProgress { node, incarnation, accepted: false, up: false, groups };
         assert!(!replacement.is_done());
         expect![[r#"
             n2 as incarnation 0000000000c0ffee: not let in yet

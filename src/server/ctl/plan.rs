@@ -7,7 +7,7 @@ use serde_json::json;
 use sunstar_admin::{PlacementOperation, PlacementView};
 use sunstar_base::{GroupId, NodeId, WallTime};
 use sunstar_cli::failure::Failure;
-use sunstar_cli::{bool_flag, is_json, required_arg, seconds, value_flag};
+use sunstar_cli::{bool_flag, required_arg, seconds, value_flag, wants_json};
 use sunstar_metrics::SupervisionReport;
 use sunstar_placement::{PlanStatus, ZoneLossImpact};
 use sunstar_remote::admin_request::AdminError;
@@ -60,7 +60,7 @@ pub(super) fn commands() -> [Command; 6] {
 }
 
 pub(super) fn run(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    let (master, as_json) = (MasterClient::from_args(matches), is_json(matches));
+    let (master, as_json) = (MasterClient::from_args(matches), wants_json(matches));
     let mut change = parse_change(name, matches)?;
     if let Some(PlacementOperation::Policy { leader_zone: Some(zone), .. }) = &change {
         check_zone_exists(zone, &master)?;

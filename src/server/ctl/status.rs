@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use clap::ArgMatches;
 use serde_json::{Value, json};
 use sunstar_base::GroupId;
-use sunstar_cli::is_json;
 use sunstar_cli::table::render;
+use sunstar_cli::wants_json;
 use sunstar_remote::master::MasterClient;
 use sunstar_remote::status::{NodeStatus, cluster_mismatch, fetch_node_status};
 
@@ -16,7 +16,7 @@ use super::watch::{CommandOutput, print_or_watch, watch_interval};
 /// respond.
 pub(crate) fn print_status(matches: &ArgMatches) -> ExitCode {
     let addresses = MasterClient::from_args(matches).addresses;
-    let as_json = is_json(matches);
+    let as_json = wants_json(matches);
     let with_hash = matches.get_flag("hash");
     print_or_watch(watch_interval(matches), || query_and_render(&addresses, with_hash, as_json))
 }
@@ -72,7 +72,7 @@ fn render_tables(answers: &[(&String, Result<NodeStatus, String>)]) -> String {
                     let hosted = core["groups"].as_array().into_iter().flatten();
                     groups.extend(hosted.map(|group| group_row(status, core, group)));
                 }
-                let merged = status.groups().filter_map(|group| group["lanes"].as_array());
+                let merged = status.replicas().filter_map(|group| group["lanes"].as_array());
                 lanes.extend(merged.flatten().map(|lane| lane_row(status, lane)));
                 refused.extend(status.rejected_peers().map(|it| rejected_peer_note(status, it)));
                 refused.extend(status.peers().filter_map(|peer| clock_skew_note(status, peer)));
@@ -110,7 +110,7 @@ fn node_row(status: &NodeStatus) -> Row {
         format!("n{}", status.json["node"]),
         if status.is_ready { "yes" } else { "no" }.to_owned(),
         status.cores().len().to_string(),
-        status.groups().count().to_string(),
+        status.replicas().count().to_string(),
         status.leader_count().to_string(),
         status.sum_counter("commands").to_string(),
         status.sum_counter("reads").to_string(),

@@ -6,9 +6,9 @@ use std::process::ExitCode;
 use clap::{ArgMatches, Command};
 use sunstar_base::slot_runs::{self, Run};
 use sunstar_cli::table::render;
-use sunstar_cli::{is_json, value_flag};
+use sunstar_cli::{value_flag, wants_json};
 use sunstar_metrics::{KeyspaceUsage, TopKey};
-use sunstar_placement::mebibytes;
+use sunstar_placement::format_mebibytes;
 use sunstar_remote::master::{MasterClient, admin_command};
 
 use super::views::header_row;
@@ -29,7 +29,7 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn run(matches: &ArgMatches) -> ExitCode {
-    let (master, as_json) = (MasterClient::from_args(matches), is_json(matches));
+    let (master, as_json) = (MasterClient::from_args(matches), wants_json(matches));
     let runs = matches.get_one::<Vec<Run>>("slots");
     print_or_watch(watch_interval(matches), || {
         let mut usage: KeyspaceUsage = match master.get("/usage") {
@@ -52,10 +52,11 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
 fn render_summary(usage: &KeyspaceUsage) -> String {
     let groups = usage.groups.iter().filter(|it| !it.slots.is_empty()).map(|group| {
         let (bytes, commands) = group.totals();
-        vec![group.group.to_string(), mebibytes(bytes), commands.to_string()]
+        vec![group.group.to_string(), format_mebibytes(bytes), commands.to_string()]
     });
-    let hot =
-        |it: &TopKey| vec![per_second(it.amount), it.slot.to_string(), format!("\"{}\"", it.key)];
+    let hot = |it: &TopKey| {
+        vec![format_per_second(it.amount), it.slot.to_string(), format!("\"{}\"", it.key)]
+    };
     let large = |it: &TopKey| {
         let database = it.database.unwrap_or(0).to_string();
         vec![it.amount.to_string(), it.slot.to_string(), database, format!("\"{}\"", it.key)]
@@ -87,7 +88,7 @@ fn top_slots_table(
         all.filter_map(|(group, slot)| Some((Reverse(rank(slot)?), *slot, group))).collect();
     ranked.sort_unstable();
     let rows = ranked.into_iter().take(count).map(|(_, (slot, bytes, commands), group)| {
-        vec![slot.to_string(), group.to_string(), bytes.to_string(), per_second(commands)]
+        vec![slot.to_string(), group.to_string(), bytes.to_string(), format_per_second(commands)]
     });
     render_table(&[title, "GROUP", "BYTES", "COMMANDS/S"], rows)
 }
@@ -98,6 +99,6 @@ fn render_table(headings: &[&str], rows: impl Iterator<Item = Vec<String>>) -> S
     if rows.len() > 1 { render(&rows) } else { String::new() }
 }
 
-fn per_second(per_minute: u64) -> String {
+fn format_per_second(per_minute: u64) -> String {
     format!("{}.{}", per_minute / 60, per_minute % 60 / 6)
 }

@@ -10,7 +10,7 @@ use sunstar_acl::Digest;
 use sunstar_admin::UserOperation;
 use sunstar_cli::access::read_password;
 use sunstar_cli::failure::Failure;
-use sunstar_cli::is_json;
+use sunstar_cli::wants_json;
 use sunstar_remote::admin_request::post_json;
 use sunstar_remote::master::MasterClient;
 
@@ -25,9 +25,11 @@ pub(super) fn run_user_command(command: &str, matches: &ArgMatches) -> Result<Ex
         "delete" => Some(UserOperation::Delete { name: name() }),
         _ => None,
     };
-    match (MasterClient::from_args(matches).users(operation.as_ref()), operation) {
-        (Err(unanswered), _) => return Ok(ChangeError::from(unanswered).report(is_json(matches))),
-        (Ok(answer), _) if is_json(matches) => println!("{answer}"),
+    match (MasterClient::from_args(matches).edit_or_list_users(operation.as_ref()), operation) {
+        (Err(unanswered), _) => {
+            return Ok(ChangeError::from(unanswered).report(wants_json(matches)));
+        }
+        (Ok(answer), _) if wants_json(matches) => println!("{answer}"),
         (Ok(_), Some(UserOperation::Set { name, .. })) => println!("user {name} is set"),
         (Ok(answer), Some(_)) if answer["deleted"] == 0 => println!("there is no user {}", name()),
         (Ok(_), Some(_)) => println!("user {} is deleted", name()),
@@ -65,17 +67,17 @@ pub(super) fn reload(matches: &ArgMatches) -> ExitCode {
                 eprintln!("sunstar: {address} is not reloaded: {}", unanswered.text());
                 code = code.max(unanswered.exit_code());
             }
-            None if is_json(matches) => {}
+            None if wants_json(matches) => {}
             None => println!("{address}: reloaded"),
         }
-        for kept in unchanged.iter().filter(|_| !is_json(matches)) {
+        for kept in unchanged.iter().filter(|_| !wants_json(matches)) {
             let [setting, reason] = ["setting", "reason"].map(|it| kept[it].as_str().unwrap_or(""));
             println!("{address}: {setting} is not changed: {reason}");
         }
         let error = failure.map(|it| it.json());
         nodes.push(json!({ "address": address, "error": error, "unchanged": unchanged }));
     }
-    if is_json(matches) {
+    if wants_json(matches) {
         println!("{}", json!({ "nodes": nodes }));
     }
     ExitCode::from(code)

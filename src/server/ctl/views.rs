@@ -9,8 +9,8 @@ use sunstar_admin::{
     PlacementView,
 };
 use sunstar_base::{GroupId, NodeId, slot_runs};
-use sunstar_cli::is_json;
 use sunstar_cli::table::render;
+use sunstar_cli::wants_json;
 use sunstar_placement::{FIRST_EPOCH, Policy};
 use sunstar_remote::admin_request::AdminError;
 use sunstar_remote::master::MasterClient;
@@ -51,7 +51,7 @@ impl ViewCommand {
             ViewKind::Epochs => PlacementOperation::History { last },
             _ => PlacementOperation::Query { epoch: number("epoch") },
         };
-        let as_json = is_json(matches);
+        let as_json = wants_json(matches);
         let master = MasterClient::from_args(matches);
         Self { kind, master, query, epoch_count: last, as_json, interval: watch_interval(matches) }
     }

@@ -22,7 +22,7 @@ pub(crate) fn run_benchmark(
     options: &Options,
     interrupt: &mut SignalListener,
 ) -> Result<ExitCode, Failure> {
-    let load = load_options(targets, options);
+    let load = benchmark_options(targets, options);
     eprintln!("\nA load for {} s, {} requests in flight:", options.duration_s, options.in_flight);
     let report = load::run_while(&load, &mut |progress| {
         eprintln!("{progress}");
@@ -66,7 +66,7 @@ const DELETES_IN_FLIGHT_MAX: usize = 4_096;
 /// A minimal timeout, used to check for a signal without blocking.
 pub(super) const SIGNAL_POLL_TIMEOUT: Duration = Duration::from_micros(1);
 
-fn load_options(targets: Vec<String>, options: &Options) -> LoadOptions {
+fn benchmark_options(targets: Vec<String>, options: &Options) -> LoadOptions {
     LoadOptions {
         targets,
         workload: parse_workload(&options.workload),

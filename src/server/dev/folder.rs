@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use sunstar_io::memory_file_system;
+use sunstar_io::memory_fs_name;
 use tempfile::TempDir;
 
 /// The folder that holds the nodes' configuration files, data and logs.
@@ -35,7 +35,7 @@ impl ClusterDir {
         let candidates = [std::env::temp_dir(), ".".into(), "/var/tmp".into()];
         let create_in =
             |parent| tempfile::Builder::new().prefix("sunstar-dev-").tempdir_in(parent).ok();
-        let on_disk = |parent: &&PathBuf| matches!(memory_file_system(parent), Ok(None));
+        let on_disk = |parent: &&PathBuf| matches!(memory_fs_name(parent), Ok(None));
         let Some(created) = candidates.iter().filter(on_disk).find_map(create_in) else {
             return Err(io::Error::other(format!(
                 "{}, the current directory and /var/tmp are in memory or not writable: name a directory \

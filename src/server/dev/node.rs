@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::signals::SignalListener;
 use crate::base::NodeId;
 use crate::server::config::settings::SETTINGS;
-use crate::server::node::start::EXIT_WITH_PARENT;
+use crate::server::node::start::EXIT_WITH_PARENT_FLAG;
 
 pub(crate) struct Node {
     pub(crate) setup: NodeSetup,
@@ -47,7 +47,7 @@ impl Node {
         command
             .args(["start", "--initial-cluster-state=new", "--config"])
             .arg(&setup.config_path)
-            .arg(format!("--{EXIT_WITH_PARENT}={}", std::process::id()))
+            .arg(format!("--{EXIT_WITH_PARENT_FLAG}={}", std::process::id()))
             .args(io_backend.map(|name| format!("--io-backend={name}")))
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)

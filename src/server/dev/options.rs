@@ -1,7 +1,7 @@
 //! The command line of `sunstar dev`.
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, value_parser};
-use sunstar_cli::{is_json, output_flag, parse_whole_seconds};
+use sunstar_cli::{output_flag, parse_whole_seconds, wants_json};
 
 use crate::load::command_line::{parse_value_size, warn_of_ignored_flags};
 
@@ -77,6 +77,6 @@ impl Options {
             let unused = ["in_flight", "connections", "workload", "value_size"];
             warn_of_ignored_flags("sunstar", matches, &unused, "--duration 0 skips the benchmark");
         }
-        Self { json: is_json(matches), ..options }
+        Self { json: wants_json(matches), ..options }
     }
 }

@@ -102,7 +102,7 @@ fn write_config_files(folder: &Path, ids: &[NodeId], options: &Options) -> Resul
             )));
         }
         Some(port) => port,
-        None => base_port(options)?,
+        None => choose_base_port(options)?,
     };
     let addresses = |position: u16| first + position * PORTS_PER_NODE;
     let node_info = |(position, &id): (u16, &NodeId)| NodeInfo {
@@ -111,7 +111,7 @@ fn write_config_files(folder: &Path, ids: &[NodeId], options: &Options) -> Resul
         peer_address: format!("127.0.0.1:{}", addresses(position) + 1),
     };
     let nodes: Vec<_> = (0..).zip(ids).map(node_info).collect();
-    let resp = resp_ports(options, first + NODE_COUNT * PORTS_PER_NODE);
+    let resp = resp_base_port(options, first + NODE_COUNT * PORTS_PER_NODE);
     let second = second_listener_base_port(first, resp)?;
     let (plain, cluster) = if options.resp_forward { (resp, second) } else { (second, resp) };
     let memory = MachineResources::detect().memory_bytes / 2 / u64::from(NODE_COUNT);
@@ -131,7 +131,7 @@ fn write_config_files(folder: &Path, ids: &[NodeId], options: &Options) -> Resul
 
 /// Chooses a base port if `--base-port` is absent. Avoids the default ports with `--resp-port`, because the user may be
 /// starting several clusters, which would race for them.
-fn base_port(options: &Options) -> Result<u16, Failure> {
+fn choose_base_port(options: &Options) -> Result<u16, Failure> {
     let count = NODE_COUNT * (PORTS_PER_NODE + 1);
     let use_defaults = options.resp_port.is_none();
     if use_defaults && (DEFAULT_CLIENT_PORT..DEFAULT_CLIENT_PORT + count).all(ports::is_free) {
@@ -148,7 +148,7 @@ fn base_port(options: &Options) -> Result<u16, Failure> {
 }
 
 /// Returns the first of the nodes' consecutive Redis ports. Falls back to `others` if the standard ports are taken.
-fn resp_ports(options: &Options, others: u16) -> u16 {
+fn resp_base_port(options: &Options, others: u16) -> u16 {
     match options.resp_port {
         Some(port) if port > 0 => port.min(u16::MAX - NODE_COUNT),
         Some(_) => others,

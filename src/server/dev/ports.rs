@@ -14,7 +14,7 @@ use std::ops::Range;
 /// If no range of that size is free.
 pub(crate) fn find_free_range(count: u16, reserved: &[Range<u16>]) -> io::Result<u16> {
     let span = PORT_MAX - PORT_MIN;
-    let start = std::process::id() * PORTS_PER_PROCESS % u32::from(span);
+    let start = std::process::id() * SEARCH_STRIDE % u32::from(span);
     let start = u16::try_from(start).expect("below PORT_MAX");
     let candidates =
         (0..span / count).map(|step| PORT_MIN + (start + step * count) % (span - count));
@@ -36,7 +36,7 @@ pub(crate) fn is_free(port: u16) -> bool {
 }
 
 /// The stride between the ports at which processes start searching. It exceeds the ports that one cluster needs.
-const PORTS_PER_PROCESS: u32 = 16;
+const SEARCH_STRIDE: u32 = 16;
 
 const PORT_MIN: u16 = 10_000;
 

@@ -10,8 +10,8 @@ use signal_hook::low_level::pipe;
 /// A listener for SIGINT and SIGTERM.
 pub(crate) struct SignalListener {
     /// A socket that becomes readable when a signal arrives.
-    signals: UnixStream,
-    received_signal: bool,
+    signal_socket: UnixStream,
+    has_received_signal: bool,
 }
 
 impl SignalListener {
@@ -20,10 +20,10 @@ impl SignalListener {
     /// # Errors
     /// If the system has no descriptors left.
     pub(crate) fn listen() -> io::Result<Self> {
-        let (signals, sender) = UnixStream::pair()?;
+        let (signal_socket, sender) = UnixStream::pair()?;
         pipe::register(SIGINT, sender.try_clone()?)?;
         pipe::register(SIGTERM, sender)?;
-        Ok(Self { signals, received_signal: false })
+        Ok(Self { signal_socket, has_received_signal: false })
     }
 
     /// Sleeps for `time` or until a signal arrives. Returns whether any signal has arrived so far.
@@ -31,7 +31,7 @@ impl SignalListener {
     /// # Panics
     /// If `time` is zero.
     pub(crate) fn wait(&mut self, time: Duration) -> bool {
-        self.received_signal || self.wait_for_new_signal(time)
+        self.has_received_signal || self.wait_for_new_signal(time)
     }
 
     /// Sleeps for `time` or until a new signal arrives. Returns whether a new signal arrived.
@@ -39,15 +39,15 @@ impl SignalListener {
     /// # Panics
     /// If `time` is zero.
     pub(crate) fn wait_for_new_signal(&mut self, time: Duration) -> bool {
-        self.signals.set_read_timeout(Some(time)).expect("not zero");
-        let received = match self.signals.read(&mut [0; 1]) {
+        self.signal_socket.set_read_timeout(Some(time)).expect("not zero");
+        let received = match self.signal_socket.read(&mut [0; 1]) {
             Ok(_) => true,
             Err(error) => !matches!(
                 error.kind(),
                 ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted
             ),
         };
-        self.received_signal |= received;
+        self.has_received_signal |= received;
         received
     }
 }

@@ -9,7 +9,7 @@ use sunstar_base::collections::ColdSort;
 use sunstar_cli::failure::Failure;
 
 use crate::base::{CoreId, GroupId, Index};
-use crate::io::{core_root, parse_segment_name, parse_snapshot_name};
+use crate::io::{layout_root, parse_segment_name, parse_snapshot_name};
 use crate::wal::{BLOCK, SegmentId, Superblock};
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -78,9 +78,9 @@ impl PathToInspect {
     ///
     /// # Errors
     /// If a directory cannot be listed, or none matches.
-    pub(super) fn cores(&self, wanted: &Filter) -> Result<Vec<CoreDirectory>, Failure> {
+    pub(super) fn core_directories(&self, wanted: &Filter) -> Result<Vec<CoreDirectory>, Failure> {
         let layout = self.read_superblock().map_or(0, |superblock| superblock.generation);
-        let root = core_root(&self.path, layout);
+        let root = layout_root(&self.path, layout);
         let mut cores = Vec::new();
         for (name, path) in list_directory(&root)? {
             let core = name.strip_prefix("core-").and_then(|number| number.parse().ok());

@@ -33,7 +33,7 @@ pub(super) fn build_report(location: &PathToInspect, wanted: &Filter) -> Result<
     }
     let superblock = location.read_superblock();
     let mut sections = Vec::new();
-    for core in location.cores(wanted)? {
+    for core in location.core_directories(wanted)? {
         let log = CoreLog::read(&core, superblock.as_ref())?;
         sections.push(recovery_summary(&core.name, &log, wanted));
         sections.extend(segment_sections(&log.parsed_log, &format!("{}/", core.name), wanted));
@@ -63,7 +63,7 @@ impl CoreLog {
         }
         let first = parsed_log.segments.iter().find_map(segment_header).map(|header| header.owner);
         let owner = first.unwrap_or_default();
-        let inferred = LogConfig { owner, segment_bytes: bytes_max, seed: 0 };
+        let inferred = LogConfig { owner, segment_bytes: bytes_max, salt_seed: 0 };
         let config = superblock.map_or(inferred, |it| it.log_config(core.core));
         let recovery = match &end_mark {
             Some(end_mark) => Recovery::with_end_mark(config, end_mark),
@@ -119,7 +119,7 @@ fn segment_header(segment: &SegmentView) -> Option<SegmentHeaderView> {
 fn recovery_summary(name: &str, log: &CoreLog, wanted: &Filter) -> ReportSection {
     let mut part = ReportSection::new(format!("{name}: the log"));
     part.add_field("segments", log.parsed_log.segments.len());
-    part.add_field("start", log.parsed_log.log_start().0);
+    part.add_field("start", log.parsed_log.log_start_batch().0);
     part.add_field("durable_upto", log.parsed_log.durable_upto().0);
     let end_mark = log.end_mark.as_ref().map(EndMark::durable_batch);
     if let Some(batch) = end_mark.filter(|batch| batch.0 > 0) {
@@ -214,7 +214,7 @@ const BATCH_COLUMNS: &[&str] =
     &["batch", "offset", "bytes", "run", "durable_upto", "start", "records", "chain", "payload"];
 
 fn batch_row(view: &LogView, batch: &BatchView) -> Vec<Value> {
-    let starts = batch.number <= view.log_start();
+    let starts = batch.number <= view.log_start_batch();
     let chain = match view.has_previous_batch(batch) {
         true => "ok",
         // The log's first batch has no preceding batch because older ones were discarded, so this is not damage.
@@ -227,7 +227,7 @@ fn batch_row(view: &LogView, batch: &BatchView) -> Vec<Value> {
         batch.disk_bytes.into(),
         batch.restart_count.into(),
         batch.durable_upto.0.into(),
-        batch.log_start.0.into(),
+        batch.log_start_batch.0.into(),
         batch.records.len().into(),
         chain.into(),
         if batch.payload_is_intact { "ok" } else { "bad" }.into(),
@@ -244,10 +244,14 @@ fn record_rows(batch: &BatchView, wanted: &Filter) -> Vec<Vec<Value>> {
             batch.number.0.into(),
             record.group.to_string().into(),
             record.kind.into(),
-            record.entry_kind.map(entry_kind).or(record.data_loss_kind.map(data_loss_kind)).into(),
+            record
+                .entry_kind
+                .map(entry_kind_name)
+                .or(record.data_loss_kind.map(data_loss_kind))
+                .into(),
             record.term.0.into(),
             record_log_index(record).into(),
-            record.bytes.into(),
+            record.payload_bytes.into(),
             record.timestamp.map(|stamp| stamp.0).into(),
         ]
     };
@@ -255,7 +259,7 @@ fn record_rows(batch: &BatchView, wanted: &Filter) -> Vec<Vec<Value>> {
 }
 
 /// Returns the display name of an `EntryKind` value from `schema/peer.fbs`.
-fn entry_kind(number: u8) -> String {
+fn entry_kind_name(number: u8) -> String {
     match number {
         0 => "command".to_owned(),
         1 => "no-op".to_owned(),

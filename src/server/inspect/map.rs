@@ -21,7 +21,7 @@ pub(super) fn build_report(location: &PathToInspect) -> Result<Report, Failure> 
     let bytes = read_file(&path)?;
     let mut part = ReportSection::new(file_name(&path));
     part.add_field("bytes", bytes.len());
-    let checksum = ShardMapFile::checksum(&bytes);
+    let checksum = ShardMapFile::stored_checksum(&bytes);
     part.add_field("checksum", checksum.map(|checksum| format!("{checksum:08x}")));
     match StoredMap::decode(&bytes) {
         Ok(kept) => describe_shard_map(&kept, &mut part),

@@ -31,7 +31,7 @@ use self::location::{Filter, PathToInspect};
 use self::report::Report;
 use crate::base::GroupId;
 use sunstar_cli::failure::Failure;
-use sunstar_cli::is_json;
+use sunstar_cli::wants_json;
 
 pub(crate) fn inspect(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let path = matches.get_one::<String>(PATH_ARG).expect("required");
@@ -48,7 +48,7 @@ pub(crate) fn inspect(name: &str, matches: &ArgMatches) -> Result<ExitCode, Fail
         );
     }
     let report = build_report(name, &location, &wanted)?;
-    let as_json = is_json(matches);
+    let as_json = wants_json(matches);
     print!("{}", if as_json { report.to_json(path) } else { report.to_text() });
     Ok(if report.is_intact() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

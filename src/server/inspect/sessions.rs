@@ -27,7 +27,7 @@ pub(super) fn build_report(location: &PathToInspect, wanted: &Filter) -> Result<
     }
     let superblock = location.read_superblock();
     let mut sections = Vec::new();
-    for core in location.cores(wanted)? {
+    for core in location.core_directories(wanted)? {
         sections.extend(core_sections(&core, superblock.as_ref(), wanted)?);
     }
     Ok(Report { sections })

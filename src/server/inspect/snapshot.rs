@@ -17,7 +17,7 @@ pub(super) fn build_report(location: &PathToInspect, wanted: &Filter) -> Result<
         return Ok(Report { sections: vec![describe_snapshot(&file_name(path), path)?] });
     }
     let mut sections = Vec::new();
-    for core in location.cores(wanted)? {
+    for core in location.core_directories(wanted)? {
         let snapshots = core.snapshots.iter();
         for (_, path) in snapshots.filter(|((group, _), _)| wanted.includes_group(*group)) {
             sections.push(describe_snapshot(&format!("{}/{}", core.name, file_name(path)), path)?);
@@ -28,7 +28,7 @@ pub(super) fn build_report(location: &PathToInspect, wanted: &Filter) -> Result<
 
 pub(super) struct DecodedSnapshot {
     pub(super) header: SnapshotHeader,
-    chunks: usize,
+    chunk_count: usize,
     pub(super) state_machine: Result<Machine, RestoreError>,
 }
 
@@ -37,7 +37,7 @@ pub(super) fn decode_snapshot(bytes: &[u8], part: &mut ReportSection) -> Option<
     let (header, chunks) = read_snapshot(bytes).inspect_err(|error| part.add_damage(error)).ok()?;
     let state_machine =
         restore_state_machine(header.group, &chunks).inspect_err(|error| part.add_damage(error));
-    Some(DecodedSnapshot { header, chunks: chunks.len(), state_machine })
+    Some(DecodedSnapshot { header, chunk_count: chunks.len(), state_machine })
 }
 
 fn describe_snapshot(name: &str, path: &Path) -> Result<ReportSection, Failure> {
@@ -45,7 +45,7 @@ fn describe_snapshot(name: &str, path: &Path) -> Result<ReportSection, Failure> 
     let mut part = ReportSection::new(name);
     part.add_field("bytes", bytes.len());
     let Some(decoded) = decode_snapshot(&bytes, &mut part) else { return Ok(part) };
-    let DecodedSnapshot { header, chunks, state_machine } = decoded;
+    let DecodedSnapshot { header, chunk_count, state_machine } = decoded;
     part.add_field("made_by", header.creator.node.to_string());
     part.add_field("cluster", format!("{:016x}", header.creator.cluster.0));
     part.add_field("incarnation", format!("{:016x}", header.creator.incarnation.0));
@@ -56,7 +56,7 @@ fn describe_snapshot(name: &str, path: &Path) -> Result<ReportSection, Failure> 
     part.add_field("outgoing_voters", nodes_json(&header.old_voters));
     part.add_field("learners", nodes_json(&header.learners));
     part.add_field("voters_to_be", nodes_json(&header.voters_next));
-    part.add_field("chunks", chunks);
+    part.add_field("chunks", chunk_count);
     if let Ok(machine) = state_machine {
         let slots = machine.slot_counts();
         part.add_field("slots", slots.served);

@@ -9,7 +9,7 @@ use crate::base::{
     Bytes, ClusterId, CoreId, Incarnation, Index, NodeId, Sequence, SlotSet, Term, WallTime,
 };
 use crate::io::StoredMap;
-use crate::kv::{Command, Machine, Operation, Position as At};
+use crate::kv::{Command, LogPosition as At, Machine, Operation};
 use crate::placement::{NodeInfo, ShardMap};
 use crate::wal::{
     BLOCK, EntryRecord, HardStateRecord, Log, LogConfig, LogOwner, LossRecord, SegmentId,
@@ -28,7 +28,7 @@ impl TestDataDir {
     fn new() -> Self {
         let data_dir = Self { directory: tempfile::tempdir().expect("a directory") };
         fs::create_dir(data_dir.path("core-0")).expect("a new directory");
-        fs::write(data_dir.path("superblock"), superblock()).expect("writes");
+        fs::write(data_dir.path("superblock"), sample_superblock()).expect("writes");
         fs::write(data_dir.path("core-0/segment-0.log"), sample_segment()).expect("writes");
         fs::write(data_dir.path("core-0/segment-1.log"), vec![0; SEGMENT_BYTES]).expect("writes");
         fs::write(data_dir.path("core-0/1-1.snap"), sample_snapshot()).expect("writes");
@@ -64,7 +64,7 @@ const LOG_OWNER: LogOwner = LogOwner {
     core: CoreId(0),
 };
 
-fn superblock() -> Vec<u8> {
+fn sample_superblock() -> Vec<u8> {
     let LogOwner { cluster, node, incarnation, .. } = LOG_OWNER;
     let old = Superblock {
         sequence: 1,
@@ -76,7 +76,7 @@ fn superblock() -> Vec<u8> {
         segment_bytes: SEGMENT_BYTES as u64,
         generation: 0,
         segment_salt_seed: LOG_RANDOM_SEED,
-        core_mapping: Superblock::CORE_MAPPING_VERSION,
+        core_mapping_version: Superblock::CORE_MAPPING_VERSION,
     };
     [old.encode(0), Superblock { sequence: 2, ..old }.encode(1)].concat()
 }
@@ -104,7 +104,8 @@ fn sample_entry(index: u64) -> EntryRecord {
 /// Builds a log's first segment with one write batch per closure in `turns`, which adds that batch's records.
 fn build_segment(turns: &[&dyn Fn(&mut Log)]) -> Vec<u8> {
     let segment_bytes = SEGMENT_BYTES as u64;
-    let mut log = Log::new(LogConfig { owner: LOG_OWNER, segment_bytes, seed: LOG_RANDOM_SEED });
+    let mut log =
+        Log::new(LogConfig { owner: LOG_OWNER, segment_bytes, salt_seed: LOG_RANDOM_SEED });
     let (mut bytes, mut wanted, mut writes) = (vec![0; SEGMENT_BYTES], Vec::new(), Vec::new());
     log.segments_to_create(&mut wanted);
     for segment in wanted {
@@ -385,7 +386,7 @@ fn filters_restrict_the_report() {
     let location = PathToInspect::open(data_dir.directory.path()).expect("it exists");
     let other_core = build_report("log", &location, &Filter { core: Some(7), ..Filter::default() });
     let refused = other_core.expect_err("no such core");
-    assert!(refused.code == 2 && refused.text.contains("core 7"), "{refused:?}");
+    assert!(refused.exit_code == 2 && refused.text.contains("core 7"), "{refused:?}");
     assert!(PathToInspect::open(&data_dir.path("nowhere")).is_err());
 }
 

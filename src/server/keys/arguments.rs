@@ -138,7 +138,7 @@ impl Request {
 }
 
 fn from_hex(text: &[u8]) -> Result<Vec<u8>, String> {
-    sunstar_cli::hex_bytes(text).ok_or_else(|| {
+    sunstar_cli::decode_hex(text).ok_or_else(|| {
         "--hex-key takes two hexadecimal digits for each byte, such as 6b00ff".to_owned()
     })
 }

@@ -18,7 +18,7 @@ use self::arguments::{KeyCommand, Request};
 use self::outcome::KeyCommandOutcome;
 use crate::client::blocking::{Client, ConnectError};
 use crate::client::{ClientError, Options};
-use sunstar_cli::{is_json, ports};
+use sunstar_cli::{ports, wants_json};
 use sunstar_remote::admin_request::now;
 use sunstar_remote::client_port;
 use sunstar_remote::connection::auth_and_tls;
@@ -29,7 +29,7 @@ pub(super) fn run(name: &str, matches: &ArgMatches) -> ExitCode {
         let mut client = connect(&request.targets, request.timeout)?;
         execute_request(&mut client, &request).map_err(KeyCommandOutcome::from)
     });
-    outcome.unwrap_or_else(|failure| failure).report(is_json(matches))
+    outcome.unwrap_or_else(|failure| failure).report(wants_json(matches))
 }
 
 /// Connects, waiting for a node that is still starting. Fails early if the ports are closed or speak another protocol.

@@ -99,7 +99,7 @@ impl KeyCommandOutcome {
             Self::NotFound => Some(Failure::not_found("no such key")),
             Self::Rejected(message) => Some(Failure::general(message)),
             Self::Unknown(message) | Self::Unreachable(message) => {
-                Some(Failure::unreachable(message))
+                Some(Failure::no_response(message))
             }
             Self::Invalid(message) => Some(Failure::usage(message)),
         }
@@ -119,7 +119,7 @@ mod tests {
         ] {
             let outcome = KeyCommandOutcome::from(error);
             assert_eq!(outcome.json()["outcome"], name);
-            assert_eq!(outcome.to_failure().map(|failure| failure.code), Some(code));
+            assert_eq!(outcome.to_failure().map(|failure| failure.exit_code), Some(code));
         }
     }
 }

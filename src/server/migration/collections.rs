@@ -20,7 +20,7 @@ pub(super) fn to_commands<'a>(
 ) -> EncodedCommandIter<'a> {
     // Raise the expiry time to at least 1 ms, because `RESTORE` treats 0 as no expiry.
     let expiry = expiry_ms.map_or(0, |expiry| expiry.max(1)).to_string();
-    if (1..=COMMAND_SPLIT_BYTES).contains(&value.size()) {
+    if (1..=COMMAND_SPLIT_BYTES).contains(&value.memory_bytes()) {
         let payload = payload::dump_collection(value);
         let restore =
             call_of([&b"RESTORE"[..], key, expiry.as_bytes(), &payload, b"REPLACE", b"ABSTTL"]);

@@ -17,14 +17,14 @@ use super::{files, live};
 /// If the command fails. The error includes the exit code.
 pub fn import(matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let mut options = Options::from_arg_matches(matches).map_err(Failure::usage)?;
-    let url = options.url().cloned();
+    let url = options.source_url().cloned();
     if url.is_some() && options.sources.len() > 1 {
         return Err(Failure::usage(
             "give either files or one URL; for a Redis Cluster, any one node",
         ));
     }
     let mut report = Report::new(&options)?;
-    let checked = if options.dry_run { Ok(()) } else { find_target(&mut options) };
+    let checked = if options.dry_run { Ok(()) } else { identify_target(&mut options) };
     let outcome = checked.and_then(|()| match url {
         Some(url) => live::import(&url.to_string_lossy(), &options, &mut report),
         None => files::import(&options, &mut report),
@@ -35,7 +35,7 @@ pub fn import(matches: &ArgMatches) -> Result<ExitCode, Failure> {
     outcome.map(|()| ExitCode::SUCCESS)
 }
 
-fn find_target(options: &mut Options) -> Result<(), Failure> {
+fn identify_target(options: &mut Options) -> Result<(), Failure> {
     client_port::check_targets(&options.target)?;
     options.cluster = client_port::fetch_cluster_id(&options.target)?;
     Ok(())

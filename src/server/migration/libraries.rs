@@ -68,7 +68,7 @@ pub(super) struct LibrarySync {
     by_source: BTreeMap<usize, Libraries>,
     /// Maps a library's code to its encoding for the target, or to `None` once it is reported as skipped.
     encoding_cache: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
-    stored_libraries: Libraries,
+    target_libraries: Libraries,
     /// Whether the target cluster has been updated since any source's function libraries last changed.
     is_synced: bool,
 }
@@ -79,7 +79,7 @@ impl LibrarySync {
             on_conflict: if options.flush || options.merge { "REPLACE" } else { "ENSURE" },
             by_source: BTreeMap::new(),
             encoding_cache: BTreeMap::new(),
-            stored_libraries: Libraries::default(),
+            target_libraries: Libraries::default(),
             is_synced: true,
         }
     }
@@ -127,18 +127,18 @@ impl LibrarySync {
         }
         let wanted = self.merged_libraries();
         for (name, _) in
-            self.stored_libraries.0.extract_if(.., |name, code| wanted.0.get(name) != Some(code))
+            self.target_libraries.0.extract_if(.., |name, code| wanted.0.get(name) != Some(code))
         {
             target.change_libraries(&[b"DISCARD", &name])?.map_err(Failure::general)?;
         }
         for (name, code) in wanted.0 {
             let encoded = self.encoding_cache.get_mut(&code).expect("`set_libraries` has seen it");
             let Some(library) = encoded.as_deref() else { continue };
-            if self.stored_libraries.0.contains_key(&name) {
+            if self.target_libraries.0.contains_key(&name) {
                 continue;
             }
             match target.change_libraries(&[b"RESTORE", self.on_conflict.as_bytes(), library])? {
-                Ok(()) => _ = self.stored_libraries.0.insert(name, code),
+                Ok(()) => _ = self.target_libraries.0.insert(name, code),
                 Err(refusal) => {
                     *encoded = None;
                     skip_library(&name, &format!("the target says {refusal}"), skipped)?;
@@ -148,8 +148,8 @@ impl LibrarySync {
         Ok(())
     }
 
-    pub(super) fn stored_library_count(&self) -> usize {
-        self.stored_libraries.0.len()
+    pub(super) fn target_library_count(&self) -> usize {
+        self.target_libraries.0.len()
     }
 
     /// Returns the union of all sources' libraries. On a name conflict, the first source wins.
@@ -183,7 +183,7 @@ mod tests {
             libraries.apply_command(&command).ok()?;
             Some(libraries.0.keys().flatten().copied().map(char::from).collect::<String>())
         };
-        let dump = payload::encode_functions([&b"#!lua name=c\n"[..]].into_iter());
+        let dump = payload::dump_functions([&b"#!lua name=c\n"[..]].into_iter());
         assert_eq!(after(&[b"load", b"#!lua name=a\r\n1"]).unwrap(), "a");
         assert_eq!(after(&[b"LOAD", b"REPLACE", b"#!lua NAME=\"a\"\n2"]).unwrap(), "a");
         assert_eq!(after(&[b"LOAD", b"#!lua name=b\n"]).unwrap(), "ab");

@@ -13,13 +13,13 @@ use sunstar_cli as cli;
 pub(super) struct DatabaseFilter(pub(super) Option<u8>);
 
 impl DatabaseFilter {
-    pub(super) fn selected(self) -> impl Iterator<Item = u8> {
+    pub(super) fn databases(self) -> impl Iterator<Item = u8> {
         self.0.map_or(0..DATABASES, |only| only..only + 1)
     }
 
     /// Returns the source database `number` if it is selected for import.
     pub(super) fn find(self, number: u64) -> Option<u8> {
-        self.selected().find(|&it| u64::from(it) == number)
+        self.databases().find(|&it| u64::from(it) == number)
     }
 }
 
@@ -87,7 +87,7 @@ pub(super) struct Options {
 impl Options {
     /// Returns the first source that looks like a URL, even a mistyped one, because a missing-file error would print
     /// its password.
-    pub(super) fn url(&self) -> Option<&PathBuf> {
+    pub(super) fn source_url(&self) -> Option<&PathBuf> {
         self.sources.iter().find(|it| it.to_string_lossy().contains([':', '@']) && !it.exists())
     }
 }

@@ -23,7 +23,7 @@ pub(super) struct ImportFilter {
 }
 
 impl ImportFilter {
-    pub(super) fn select_item(self, item: Item) -> Result<ImportAction, Failure> {
+    pub(super) fn action_for_item(self, item: Item) -> Result<ImportAction, Failure> {
         let (reason, name) = match item {
             Item::Key(Record { key: None, .. }) => (
                 SkipReason::KeyTooLong(self.target_limits.key_bytes_max),
@@ -31,7 +31,7 @@ impl ImportFilter {
             ),
             Item::Key(Record { key: Some(key), database, value, expiry_ms }) => {
                 if let Some(database) = self.database_filter.find(database) {
-                    let write = self.select_key(database, key, value, expiry_ms);
+                    let write = self.action_for_key(database, key, value, expiry_ms);
                     return Ok(write.map_or_else(ImportAction::Skip, ImportAction::Write));
                 }
                 (SkipReason::OtherDatabase(database), key)
@@ -50,7 +50,7 @@ impl ImportFilter {
     }
 
     /// Decides whether to import or skip a key of a selected database.
-    pub(super) fn select_key(
+    pub(super) fn action_for_key(
         self,
         database: u8,
         key: Vec<u8>,
@@ -85,7 +85,9 @@ impl ImportFilter {
             (None, Value::String(value)) if value.len() <= value_bytes_max => {
                 return write(key, KeyContent::String(value));
             }
-            (None, Value::Collection(value)) if value.size() <= value_bytes_max || fits(&value) => {
+            (None, Value::Collection(value))
+                if value.memory_bytes() <= value_bytes_max || fits(&value) =>
+            {
                 return write(key, KeyContent::Collection(value));
             }
             (None, Value::Unsupported(kind)) => SkipReason::UnsupportedType(kind),

@@ -67,7 +67,7 @@ const PRINTED_KEY_BYTES_MAX: usize = 60;
 impl SkipLog {
     pub(super) fn new(list: Option<&Path>, allows_skipping: bool) -> Result<Self, Failure> {
         let list =
-            list.map(File::create_new).transpose().map_err(|error| skipped_file_error(&error))?;
+            list.map(File::create_new).transpose().map_err(|error| skip_log_error(&error))?;
         Ok(Self { by_reason: BTreeMap::new(), file: list.map(BufWriter::new), allows_skipping })
     }
 
@@ -75,7 +75,7 @@ impl SkipLog {
         let SkippedItem { reason, name } = skip;
         if let Some(list) = &mut self.file {
             writeln!(list, "{reason}\t{}", quote_key(&name))
-                .map_err(|error| skipped_file_error(&error))?;
+                .map_err(|error| skip_log_error(&error))?;
         }
         let row = self.by_reason.entry(reason).or_default();
         match origin {
@@ -122,14 +122,14 @@ impl SkipLog {
     }
 
     pub(super) fn flush(&mut self) -> Result<(), Failure> {
-        self.file.as_mut().map_or(Ok(()), Write::flush).map_err(|error| skipped_file_error(&error))
+        self.file.as_mut().map_or(Ok(()), Write::flush).map_err(|error| skip_log_error(&error))
     }
 
     pub(super) fn to_json(&self) -> Value {
         let rows = self.by_reason.iter().map(|(reason, row)| {
             json!({
                 "reason": reason.to_string(),
-                "count": row.count(),
+                "count": row.item_count(),
                 "changes": row.writes_after_snapshot,
                 "examples": row.examples,
             })
@@ -139,7 +139,7 @@ impl SkipLog {
 }
 
 impl SkipCounts {
-    fn count(&self) -> u64 {
+    fn item_count(&self) -> u64 {
         self.count_by_snapshot.values().sum::<u64>() + self.libraries
     }
 }
@@ -147,7 +147,7 @@ impl SkipCounts {
 impl fmt::Display for SkipLog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (reason, row) in &self.by_reason {
-            write!(f, "skipped, {reason}: {}", row.count())?;
+            write!(f, "skipped, {reason}: {}", row.item_count())?;
             if row.writes_after_snapshot > 0 {
                 write!(f, ", and {} later changes", row.writes_after_snapshot)?;
             }
@@ -196,7 +196,7 @@ pub(super) fn describe_rdb_error(
     (cause, version.map(remedy))
 }
 
-fn skipped_file_error(error: &io::Error) -> Failure {
+fn skip_log_error(error: &io::Error) -> Failure {
     let exists = error.kind() == io::ErrorKind::AlreadyExists;
     let remedy = if exists { "; remove it, or name a new file" } else { "" };
     Failure::general(format!("cannot write --skipped-file: {error}{remedy}"))

@@ -82,14 +82,14 @@ impl TargetCluster {
     pub(super) fn connect(options: &Options) -> Result<Self, Failure> {
         let access = connection::auth_and_tls().clone().with_cluster(options.cluster);
         let connect = || Client::connect_with(&options.target, client::Options::default(), &access);
-        let client = (!options.dry_run).then(connect).transpose().map_err(Failure::unreachable)?;
+        let client = (!options.dry_run).then(connect).transpose().map_err(Failure::no_response)?;
         Ok(Self { client, ..Self::default() })
     }
 
     /// Queries the target's limits. If the user lacks permission for that, an oversized write fails later instead.
     pub(super) fn limits(&mut self) -> Result<TargetLimits, Failure> {
         let Some(client) = &mut self.client else { return Ok(TargetLimits::FOR_NEWEST_VERSION) };
-        let cluster_version = version::probe_data_types(client)?;
+        let cluster_version = version::probe_version_by_types(client)?;
         if cluster_version.rules().has_long_values() {
             return Ok(TargetLimits { cluster_version, ..TargetLimits::FOR_NEWEST_VERSION });
         }
@@ -142,10 +142,11 @@ impl TargetCluster {
         options: &Options,
         databases: DatabaseFilter,
     ) -> Result<(), Failure> {
-        for database in databases.selected().filter(|_| !options.merge) {
+        for database in databases.databases().filter(|_| !options.merge) {
             // Count keys even with `--flush`, so that missing access to one database is found before another is emptied.
             if !self.occupied_slots(database)?.is_empty() && !options.flush {
-                let merge = if options.url().is_some() { "" } else { ", or --merge to keep them" };
+                let merge =
+                    if options.source_url().is_some() { "" } else { ", or --merge to keep them" };
                 return Err(Failure::general(format!(
                     "the target already has keys in database {database}: add --flush to delete them first{merge}"
                 )));
@@ -176,7 +177,7 @@ impl TargetCluster {
         self.batch_bytes += match &write.content {
             KeyContent::Deleted => 0,
             KeyContent::String(value) => value.len(),
-            KeyContent::Collection(value) => value.size(),
+            KeyContent::Collection(value) => value.memory_bytes(),
         };
         self.batch.push(write);
         let is_full = self.batch.len() >= BATCH_KEYS_MAX || self.batch_bytes >= BATCH_BYTES_MAX;
@@ -218,7 +219,7 @@ impl TargetCluster {
 
     /// Returns the number of keys in `databases`, or `None` if they cannot be counted.
     pub(super) fn count_keys(&mut self, databases: DatabaseFilter) -> Option<u64> {
-        databases.selected().map(|it| self.count_keys_and_slots(it).ok().map(|it| it.0)).sum()
+        databases.databases().map(|it| self.count_keys_and_slots(it).ok().map(|it| it.0)).sum()
     }
 
     /// Counts how many of the (database, key) pairs are definitely absent from the target.
@@ -335,15 +336,15 @@ impl KeyWrite {
     }
 
     fn await_result(&self, client: &mut Client, ticket: Ticket) -> Result<(), Failure> {
-        let reply = client.wait(ticket).map_err(|error| self.error(error))?.value;
+        let reply = client.wait(ticket).map_err(|error| self.write_failure(error))?.value;
         if reply.starts_with(b"-") {
-            Err(self.error(reply.trim_ascii().escape_ascii()))
+            Err(self.write_failure(reply.trim_ascii().escape_ascii()))
         } else {
             Ok(())
         }
     }
 
-    fn error(&self, cause: impl Display) -> Failure {
+    fn write_failure(&self, cause: impl Display) -> Failure {
         let key = quote_key(&self.key);
         Failure::general(format!("the import is incomplete; cannot write {key}: {cause}"))
     }
@@ -352,7 +353,9 @@ impl KeyWrite {
     fn submit(&self, client: &mut Client) -> Result<Ticket, Failure> {
         let Self { database, ref key, expiry_ms, .. } = *self;
         if let (KeyContent::String(value), 0, None) = (&self.content, database, expiry_ms) {
-            return client.submit(Command::Put { key, value }).map_err(|error| self.error(error));
+            return client
+                .submit(Command::Put { key, value })
+                .map_err(|error| self.write_failure(error));
         }
         let mut last = None;
         for mut call in self.commands() {
@@ -361,7 +364,7 @@ impl KeyWrite {
                 call = Scope::of(database).around(&call);
             }
             let ticket = client.submit(Command::Call { key, call: &call, reads: false });
-            last = Some(ticket.map_err(|error| self.error(error))?);
+            last = Some(ticket.map_err(|error| self.write_failure(error))?);
         }
         Ok(last.expect("there is at least one call"))
     }

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::{ArgMatches, Command};
 use serde_json::json;
 use sunstar_cli::failure::Failure;
-use sunstar_cli::{bool_flag, is_json, output_flag, table, value_flag};
+use sunstar_cli::{bool_flag, output_flag, table, value_flag, wants_json};
 
 use super::joining;
 use crate::base::Micros;
@@ -52,7 +52,7 @@ pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode,
 
     let limit = if matches.get_flag("strict") { CheckStatus::Warn } else { CheckStatus::Fail };
     let passed = findings.iter().all(|finding| finding.grade < limit);
-    if is_json(matches) {
+    if wants_json(matches) {
         println!("{}", json!({ "passed": passed, "checks": findings, "disk": disk }));
     } else {
         let rows: Vec<_> = findings.iter().map(finding_row).collect();

@@ -33,7 +33,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 /// How long a node that has already joined waits for a newer shard map at startup.
 const MAP_REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for a test connection to one of this node's own addresses.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+const SELF_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const POLLS_PER_LOG_LINE: u128 = 50;
 
 /// Joins the cluster unless the node is already a member, and returns the configuration to start with.
@@ -84,7 +84,7 @@ fn check_client_address(config: &NodeConfig, me: &NodeInfo) -> Result<(), Failur
     let listeners = [config.client_addr, config.peer_addr].map(TcpListener::bind);
     let resolve = |name: &String| name.to_socket_addrs().into_iter().flatten().collect::<Vec<_>>();
     let (clients, peers) = (resolve(client), resolve(peer));
-    let call = |address: &SocketAddr| TcpStream::connect_timeout(address, PROBE_TIMEOUT);
+    let call = |address: &SocketAddr| TcpStream::connect_timeout(address, SELF_CONNECT_TIMEOUT);
     let is_client_host = |it: &SocketAddr| clients.iter().any(|other| other.ip() == it.ip());
     let is_refused = |it| call(it).is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused);
     let is_wrong = listeners.iter().all(Result::is_ok)
@@ -176,7 +176,7 @@ impl JoinAttempt<'_> {
                 tracing::info!(through = self.config.seed_address, "joining: {wait_reason}");
             }
             if !timer.wait() {
-                return Err(Failure::unreachable(format!(
+                return Err(Failure::no_response(format!(
                     "{wait_reason}: the cluster has not taken the node in for {} s. Check --join; a \
                      majority of the nodes that hold the shard master (g0) must be up",
                     JOIN_TIMEOUT.as_secs()
@@ -226,7 +226,7 @@ impl JoinAttempt<'_> {
         let zone = self.config.zone.clone();
         let status = status::fetch_node_status(&self.config.seed_address, false)?;
         let accepts_memory =
-            status.version().is_none_or(|it| it.rules().takes_memory_of_new_nodes());
+            status.cluster_version().is_none_or(|it| it.rules().takes_memory_of_new_nodes());
         let memory = accepts_memory.then_some(self.memory_max);
         let operation =
             PlacementOperation::AddNode { node: id, client_address, peer_address, zone, memory };
@@ -271,7 +271,7 @@ impl JoinAttempt<'_> {
 /// Returns whether `node` is up, according to the node at the address `seed`.
 fn is_node_up(node: NodeId, seed: &str) -> Result<bool, Failure> {
     let status = status::fetch_node_status(seed, false)
-        .map_err(|error| Failure::unreachable(error.cause()))?;
+        .map_err(|error| Failure::no_response(error.cause()))?;
     let is_node = |json: &serde_json::Value| json["node"].as_u64() == Some(node.0);
     let is_up = |peer: &serde_json::Value| is_node(peer) && peer["up"].as_bool() == Some(true);
     Ok(is_node(&status.json) || status.peers().any(is_up))

@@ -7,13 +7,13 @@ use tracing_subscriber::EnvFilter;
 use crate::server::config::log_filter::parse_filter;
 use crate::server::config::settings::Settings;
 
-pub(super) type SetLogFilter = Box<dyn Fn(&str) + Send + Sync>;
+pub(super) type LogFilterSetter = Box<dyn Fn(&str) + Send + Sync>;
 
 /// Sends events that pass the filter of `settings` to standard error from now on.
 ///
 /// # Panics
 /// If the filter is invalid, which the configuration check rules out, or a subscriber is already installed.
-pub(super) fn init(settings: &Settings) -> SetLogFilter {
+pub(super) fn init(settings: &Settings) -> LogFilterSetter {
     let filter = parse_filter(&settings.log_level).expect("checked with the configuration");
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)

@@ -20,7 +20,7 @@ pub(crate) fn command() -> Command {
 pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let layers = sources::collect_layers(file, matches)?;
     let config = &Config::from_layers(&layers, &MachineResources::detect())?;
-    let password = config.settings.password().map_err(Failure::usage)?;
+    let password = config.settings.read_password().map_err(Failure::usage)?;
     let password =
         password.ok_or_else(|| Failure::usage("name the new password with --password-file"))?;
     reset_default_user(&config.node_config()?, Digest::new(&password)).map_err(Failure::general)?;

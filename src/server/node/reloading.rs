@@ -6,9 +6,9 @@ use std::path::PathBuf;
 
 use clap::ArgMatches;
 
-use super::logging::SetLogFilter;
+use super::logging::LogFilterSetter;
 use crate::client::Access;
-use crate::io::{Reload, Security, UnappliedSetting};
+use crate::io::{Security, SettingsSource, UnappliedSetting};
 use crate::server::config::layers::Layers;
 use crate::server::config::machine::MachineResources;
 use crate::server::config::{Config, sources};
@@ -22,11 +22,11 @@ pub(super) struct ConfigSources {
 }
 
 /// The largest file that is watched for changes. Larger files are rejected when loaded anyway.
-const FILE_BYTES_MAX: u64 = 8 << 20;
+const WATCHED_FILE_BYTES_MAX: u64 = 8 << 20;
 
 pub(super) struct SettingsReloader {
     sources: ConfigSources,
-    log_filter_setter: SetLogFilter,
+    log_filter_setter: LogFilterSetter,
     /// Whether `CONFIG SET loglevel` has overridden the configured log level.
     has_log_level_override: bool,
     /// The settings at startup, which stay in effect unless they are reloadable.
@@ -45,7 +45,7 @@ impl SettingsReloader {
         sources: ConfigSources,
         startup_layers: Layers,
         config: Config,
-        log_filter_setter: SetLogFilter,
+        log_filter_setter: LogFilterSetter,
     ) -> Result<(Self, Security, Access), String> {
         let tls_watch = FileWatch::new(config.settings.tls_files().as_ref());
         let password_watch = FileWatch::from_paths(&config.settings.password_file);
@@ -66,9 +66,9 @@ impl SettingsReloader {
 
     /// Rejects a switch to or from a nonstandard certificate (server-only, or without `subjectAltName`). Only a node that
     /// has one accepts one from its peers, so a rolling switch would partition the cluster at the next reconnect.
-    fn check_cert_compatible(&self, config: &Config, newer: &Security) -> Result<(), String> {
+    fn check_cert_kind_unchanged(&self, config: &Config, newer: &Security) -> Result<(), String> {
         let forms = self.security.tls.as_ref().zip(newer.tls.as_ref());
-        let changes = forms.is_some_and(|(old, new)| old.nonstandard_cert != new.nonstandard_cert);
+        let changes = forms.is_some_and(|(old, new)| old.is_nonstandard != new.is_nonstandard);
         if changes && !config.membership.is_single_node() && !config.settings.tls_lenient_peers {
             return Err("one of the old and the new certificate is for servers only or has no subjectAltName, \
                         so nodes would refuse each other: set tls.lenient_peers on all nodes first"
@@ -77,7 +77,7 @@ impl SettingsReloader {
         // Check the certificate's host names even if this node began as a single-node cluster: others may have joined.
         if let Some((old, new)) = forms
             && old.cert_names_own_addresses
-            && !(new.cert_names_own_addresses || new.nonstandard_cert)
+            && !(new.cert_names_own_addresses || new.is_nonstandard)
             && let Some(warning) = &new.warning
         {
             return Err(format!(
@@ -99,14 +99,14 @@ impl SettingsReloader {
             UnappliedSetting { setting, reason }
         });
         // Only a removed password is detected here. Core 0, which holds the user table, detects a changed one.
-        let is_password_gone = self.security.auth_policy.initial_password.is_some()
-            && security.auth_policy.initial_password.is_none();
+        let is_password_gone = self.security.auth_policy.initial_password_hash.is_some()
+            && security.auth_policy.initial_password_hash.is_none();
         let password = is_password_gone.then(UnappliedSetting::password_ignored_notice);
         fixed.chain(overridden).chain(password).collect()
     }
 }
 
-impl Reload for SettingsReloader {
+impl SettingsSource for SettingsReloader {
     fn reload(&mut self) -> Result<(Security, Vec<UnappliedSetting>), String> {
         let ConfigSources { file, flags, machine_resources } = &self.sources;
         let newer = sources::collect_layers(file.as_deref(), flags).map_err(|it| it.to_string())?;
@@ -114,7 +114,7 @@ impl Reload for SettingsReloader {
         let watch = FileWatch::new(config.settings.tls_files().as_ref());
         let password_watch = FileWatch::from_paths(&config.settings.password_file);
         let (security, _) = config.load_security()?;
-        self.check_cert_compatible(&config, &security)?;
+        self.check_cert_kind_unchanged(&config, &security)?;
         if !self.has_log_level_override {
             (self.log_filter_setter)(&config.settings.log_level);
         }
@@ -145,7 +145,7 @@ impl Reload for SettingsReloader {
         }
         let renewed = self.config.load_tls().and_then(|tls| {
             let security = Security { tls, ..self.security.clone() };
-            self.check_cert_compatible(&self.config, &security).map(|()| security)
+            self.check_cert_kind_unchanged(&self.config, &security).map(|()| security)
         });
         match renewed {
             Ok(security) => {
@@ -221,7 +221,8 @@ fn hash_files(paths: &[PathBuf]) -> u64 {
     let mut hasher = DefaultHasher::new();
     for path in paths {
         // Skip special files, because reading a pipe would consume its content or block forever.
-        let is_plain = path.metadata().is_ok_and(|it| it.is_file() && it.len() <= FILE_BYTES_MAX);
+        let is_plain =
+            path.metadata().is_ok_and(|it| it.is_file() && it.len() <= WATCHED_FILE_BYTES_MAX);
         is_plain.then(|| fs::read(path).ok()).hash(&mut hasher);
     }
     hasher.finish()

@@ -29,25 +29,29 @@ pub(crate) fn command() -> Command {
              Changed certificate files are read again without a signal.",
         )
         .args(sources::setting_flags())
-        .arg(value_flag(EXIT_WITH_PARENT, "PID", help).value_parser(value_parser!(i32)).hide(true))
+        .arg(
+            value_flag(EXIT_WITH_PARENT_FLAG, "PID", help)
+                .value_parser(value_parser!(i32))
+                .hide(true),
+        )
 }
 
 /// The hidden flag with which `sunstar dev` makes its nodes exit when it does.
-pub(crate) const EXIT_WITH_PARENT: &str = "exit-with-parent";
+pub(crate) const EXIT_WITH_PARENT_FLAG: &str = "exit-with-parent";
 
 /// Runs the node until it is told to stop.
 pub(crate) fn run(
     file: Option<PathBuf>,
     matches: &ArgMatches,
     rdb_exporter: Exporter,
-    archiver: OpenStoresFn,
+    open_backup_stores: OpenStoresFn,
 ) -> Result<ExitCode, Failure> {
     let machine_resources = MachineResources::detect();
     let layers = sources::collect_layers(file.as_deref(), matches)?;
     let config = Config::from_layers(&layers, &machine_resources)?;
     // No other thread exists yet, so all threads inherit this CPU affinity.
     machine_resources.set_affinity(&config.settings.node.cpuset).map_err(Failure::general)?;
-    if let Some(&parent) = matches.get_one::<i32>(EXIT_WITH_PARENT) {
+    if let Some(&parent) = matches.get_one::<i32>(EXIT_WITH_PARENT_FLAG) {
         exit_with_parent(parent).map_err(Failure::general)?;
     }
     let refilter = logging::init(&config.settings);
@@ -58,7 +62,7 @@ pub(crate) fn run(
     connection::set_auth_and_tls(access);
     let reloader = Reloader::spawn(running).map_err(Failure::general)?;
     let on_signal = reloader.clone();
-    io::on_hangup(move || match on_signal.reload() {
+    io::on_sighup(move || match on_signal.reload() {
         Ok(_) => {
             tracing::info!(
                 "SIGHUP: reloaded the log level, [security] and [tls], and nothing else"
@@ -71,8 +75,8 @@ pub(crate) fn run(
         Membership::Initial(_) => config.node_config()?,
         Membership::Joining(joining) => joining::join(&config, joining)?,
     };
-    let (rdb_exporter, archiver) = (Some(rdb_exporter), Some(archiver));
-    let node = NodeConfig { security, reloader, rdb_exporter, archiver, ..node };
+    let (rdb_exporter, open_backup_stores) = (Some(rdb_exporter), Some(open_backup_stores));
+    let node = NodeConfig { security, reloader, rdb_exporter, open_backup_stores, ..node };
     match io::run_skipping_commands(node, &config.settings.skip_commands) {
         Ok(()) => Ok(ExitCode::SUCCESS),
         Err(error @ RunError::ClusterExists) => {

@@ -20,7 +20,7 @@ pub fn check_targets(addresses: &[String]) -> Result<(), Failure> {
         Options { operation_timeout: ports::WRONG_PROTOCOL_PROBE_DELAY, ..Options::default() };
     match Client::connect_with(addresses, options, auth_and_tls()) {
         Err(ConnectError::Unreachable { .. }) => {}
-        outcome => return outcome.map(drop).map_err(Failure::unreachable),
+        outcome => return outcome.map(drop).map_err(Failure::no_response),
     }
     check_protocol(addresses)?;
     eprintln!("waiting for {} to answer; {WRONG_PORT_HINT}", addresses.join(", "));
@@ -40,7 +40,7 @@ pub fn fetch_cluster_id(addresses: &[String]) -> Result<ClusterId, Failure> {
     match cluster_id::common_cluster_id(addresses, identify) {
         Ok(ClusterId(0)) => Client::connect_with(addresses, Options::default(), auth_and_tls())
             .map(|client| client.cluster())
-            .map_err(Failure::unreachable),
+            .map_err(Failure::no_response),
         found => found.map_err(|cause| Failure::general(format!("{cause}; check --target"))),
     }
 }
@@ -52,6 +52,6 @@ pub fn fetch_cluster_id(addresses: &[String]) -> Result<ClusterId, Failure> {
 pub fn check_protocol(addresses: &[String]) -> Result<(), Failure> {
     let wrong = ports::describe_wrong_ports(addresses, false, auth_and_tls());
     wrong.map_or(Ok(()), |wrong| {
-        Err(Failure::unreachable(format!("wrong port: {wrong}; {WRONG_PORT_HINT}")))
+        Err(Failure::no_response(format!("wrong port: {wrong}; {WRONG_PORT_HINT}")))
     })
 }

@@ -49,7 +49,7 @@ pub(crate) fn common_cluster_id(
 
 /// Queries the cluster ID at an admin port. Before release 0.1.5, only `/status` includes it.
 pub(crate) fn query_cluster_id(address: &str) -> Option<ClusterId> {
-    let (_, named) = http::get_with_cluster_id(address, "/livez", PROBE_TIMEOUT).ok()?;
+    let (_, named) = http::get_response_and_cluster_id(address, "/livez", PROBE_TIMEOUT).ok()?;
     let status = || parse_json_response(address, http::get(address, "/status", PROBE_TIMEOUT));
     named.or_else(|| id_in_status(&status().ok()?))
 }

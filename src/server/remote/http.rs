@@ -82,7 +82,7 @@ pub(crate) fn send(
 }
 
 /// Sends a GET, and also returns the node's cluster ID.
-pub(crate) fn get_with_cluster_id(
+pub(crate) fn get_response_and_cluster_id(
     address: &str,
     path: &str,
     timeout: Duration,

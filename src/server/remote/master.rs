@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use sunstar_admin::{
     GroupError, GroupMembers, GroupOperation, GroupRefusal, PlacementOperation, PlacementView,
-    Replacement, UserOperation, UsersAndSettings,
+    ReplacementProgress, UserOperation, UsersAndSettings,
 };
 use sunstar_base::collections::ColdSort;
 use sunstar_base::{ClusterId, GroupId, Incarnation, NodeId};
@@ -157,15 +157,15 @@ impl MasterClient {
     ///
     /// # Errors
     /// If no node responds, or the group's leader is unavailable.
-    pub fn members(&self, group: GroupId) -> Result<GroupMembers, AdminError> {
-        self.request_group(group, &GroupOperation::Members {})
+    pub fn group_members(&self, group: GroupId) -> Result<GroupMembers, AdminError> {
+        self.send_to_group(group, &GroupOperation::Members {})
     }
 
     /// Sends an operation to one group, without waiting for an election.
     ///
     /// # Errors
     /// If no node responds, or the request is rejected.
-    pub fn request_group(
+    pub fn send_to_group(
         &self,
         group: GroupId,
         operation: &GroupOperation,
@@ -188,7 +188,7 @@ impl MasterClient {
         node: NodeId,
         incarnation: Option<Incarnation>,
         timeout: Duration,
-    ) -> Result<Replacement, AdminError> {
+    ) -> Result<ReplacementProgress, AdminError> {
         let body = match incarnation {
             Some(incarnation) => serde_json::json!({ "incarnation": incarnation }).to_string(),
             None => "{}".to_owned(),
@@ -205,7 +205,10 @@ impl MasterClient {
     ///
     /// # Errors
     /// If no node responds, or the request is rejected.
-    pub fn users(&self, operation: Option<&UserOperation>) -> Result<Value, AdminError> {
+    pub fn edit_or_list_users(
+        &self,
+        operation: Option<&UserOperation>,
+    ) -> Result<Value, AdminError> {
         let Some(operation) = operation else { return self.get("/users") };
         self.check_single_cluster()?;
         let body = serde_json::json!(operation).to_string();
@@ -273,10 +276,13 @@ impl MasterClient {
 
     /// Returns whether a node reports being ready. Fails if it does not respond or belongs to another cluster.
     fn probe_ready(&self, address: &str) -> io::Result<bool> {
-        let (is_ready, named) = match http::get_with_cluster_id(address, "/readyz", PROBE_TIMEOUT) {
-            Ok((response, named)) => (response.code == 200, named),
-            Err(_) => (false, http::get_with_cluster_id(address, "/livez", PROBE_TIMEOUT)?.1),
-        };
+        let (is_ready, named) =
+            match http::get_response_and_cluster_id(address, "/readyz", PROBE_TIMEOUT) {
+                Ok((response, named)) => (response.code == 200, named),
+                Err(_) => {
+                    (false, http::get_response_and_cluster_id(address, "/livez", PROBE_TIMEOUT)?.1)
+                }
+            };
         self.check_same_cluster_id(named.unwrap_or_default()).map_err(io::Error::other)?;
         Ok(is_ready)
     }

@@ -22,8 +22,8 @@ pub struct NodeStatus {
 
 impl NodeStatus {
     /// Returns the highest cluster version among the node's replicas, if it has any.
-    pub fn version(&self) -> Option<ClusterVersion> {
-        let versions = self.groups().filter_map(|it| u8::try_from(it["version"].as_u64()?).ok());
+    pub fn cluster_version(&self) -> Option<ClusterVersion> {
+        let versions = self.replicas().filter_map(|it| u8::try_from(it["version"].as_u64()?).ok());
         versions.max().map(ClusterVersion)
     }
 }
@@ -81,7 +81,7 @@ impl NodeStatus {
     }
 
     /// Iterates over the node's replicas on all cores.
-    pub fn groups(&self) -> impl Iterator<Item = &Value> {
+    pub fn replicas(&self) -> impl Iterator<Item = &Value> {
         self.cores().iter().flat_map(|core| core["groups"].as_array().into_iter().flatten())
     }
 
@@ -102,21 +102,21 @@ impl NodeStatus {
 
     /// Returns the number of groups that the node leads.
     pub fn leader_count(&self) -> usize {
-        self.groups().filter(|group| group["role"] == "leader").count()
+        self.replicas().filter(|group| group["role"] == "leader").count()
     }
 
     /// Returns whether the node is not ready mainly because it is still applying its log.
     pub fn is_catching_up(&self) -> bool {
         let is_blocked = !self.knows_all_leaders()
             || self.cores().iter().any(|core| core["disk_full"] == true)
-            || self.groups().any(|group| group["stalled"] == true);
-        let is_behind = self.groups().any(|group| group["catching_up"].as_u64() > Some(0));
+            || self.replicas().any(|group| group["stalled"] == true);
+        let is_behind = self.replicas().any(|group| group["catching_up"].as_u64() > Some(0));
         !self.is_ready && is_behind && !is_blocked
     }
 
     /// Returns whether the node has replicas and each of them knows its leader.
     pub fn knows_all_leaders(&self) -> bool {
-        self.groups().next().is_some() && self.groups().all(|group| group["leader"].is_u64())
+        self.replicas().next().is_some() && self.replicas().all(|group| group["leader"].is_u64())
     }
 }
 
@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn status_totals_are_summed() {
         let status = sample_status(true);
-        assert_eq!((status.leader_count(), status.groups().count()), (1, 2));
+        assert_eq!((status.leader_count(), status.replicas().count()), (1, 2));
         assert_eq!(status.sum_counter("commands"), 7);
         assert!(status.knows_all_leaders());
         assert!(!sample_status(false).knows_all_leaders());

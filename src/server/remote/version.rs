@@ -12,7 +12,7 @@ use sunstar_client::{Answer, ClientError, Command, Rejection, Reply};
 use crate::admin_request::PollTimer;
 
 /// How long to wait for a new cluster to upgrade from its initial cluster version, 1.
-const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
+const FIRST_UPGRADE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns the newest cluster version that accepts the same types and sizes as the cluster. Sends only reads.
 ///
@@ -20,7 +20,7 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
 ///
 /// # Errors
 /// If a read gets no answer.
-pub fn probe_data_types(client: &mut Client) -> Result<ClusterVersion, Failure> {
+pub fn probe_version_by_types(client: &mut Client) -> Result<ClusterVersion, Failure> {
     let mut was_denied = false;
     let version = detect_version(|args| {
         let (slot, call) = (Slot::of_key(args[1]), &call_of(args));
@@ -40,7 +40,7 @@ pub fn probe_data_types(client: &mut Client) -> Result<ClusterVersion, Failure> 
 fn detect_version(
     mut is_refused: impl FnMut(&[&[u8]]) -> Result<bool, Failure>,
 ) -> Result<ClusterVersion, Failure> {
-    let mut timer = PollTimer::with_timeout(STARTUP_TIMEOUT);
+    let mut timer = PollTimer::with_timeout(FIRST_UPGRADE_TIMEOUT);
     while is_refused(&[b"LLEN", b"k"])? {
         if !timer.wait() {
             return Ok(ClusterVersion::SECOND);
@@ -61,8 +61,8 @@ fn detect_version(
 ///
 /// # Errors
 /// If a probe gets no answer.
-pub fn probe_backup_formats(client: &mut Client) -> Result<ClusterVersion, Failure> {
-    let version = probe_data_types(client)?;
+pub fn probe_version_by_backups(client: &mut Client) -> Result<ClusterVersion, Failure> {
+    let version = probe_version_by_types(client)?;
     if !version.rules().loads_piece_format_5() {
         return Ok(version);
     }

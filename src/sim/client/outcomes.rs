@@ -11,13 +11,13 @@ use crate::world::World;
 
 impl Client {
     /// Records all completed commands, and returns whether there were any.
-    pub(super) fn take_outcomes(
+    pub(super) fn record_outcomes(
         &mut self,
         world: &World,
         records: &mut CommandHistory,
     ) -> Result<bool, Failure> {
         let (now, mut any) = (world.now(), false);
-        while let Some(completion) = self.protocol.poll_completion() {
+        while let Some(completion) = self.native_core.poll_completion() {
             any = true;
             let ticket = completion.ticket;
             if let Some(purpose) = self.unrecorded_requests.remove(&ticket) {

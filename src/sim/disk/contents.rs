@@ -27,7 +27,7 @@ pub(super) struct FileContents {
     /// The current contents, by block number. Missing blocks are zeros.
     blocks: BTreeMap<u64, Box<[u8; BLOCK]>>,
     /// The durable contents of each sector with unsynced writes, by sector number. `None` means zeros.
-    unsynced_sectors: BTreeMap<u64, Option<Box<[u8; SECTOR_BYTES]>>>,
+    sector_undo_data: BTreeMap<u64, Option<Box<[u8; SECTOR_BYTES]>>>,
     /// Blocks that the medium cannot read, until they are written again.
     unreadable_blocks: BTreeSet<u64>,
 }
@@ -51,9 +51,9 @@ impl FileContents {
     pub(super) fn write(&mut self, offset: u64, bytes: &[u8]) {
         for (at, piece) in aligned_chunks(offset, bytes, SECTOR_BYTES) {
             let sector = at / SECTOR_BYTES as u64;
-            if !self.unsynced_sectors.contains_key(&sector) {
+            if !self.sector_undo_data.contains_key(&sector) {
                 let before = self.sector(sector).copied().map(Box::new);
-                self.unsynced_sectors.insert(sector, before);
+                self.sector_undo_data.insert(sector, before);
             }
             self.write_in_sector(at, piece);
         }
@@ -61,14 +61,14 @@ impl FileContents {
 
     pub(super) fn write_durably(&mut self, offset: u64, bytes: &[u8]) {
         for (at, piece) in aligned_chunks(offset, bytes, SECTOR_BYTES) {
-            self.unsynced_sectors.remove(&(at / SECTOR_BYTES as u64));
+            self.sector_undo_data.remove(&(at / SECTOR_BYTES as u64));
             self.write_in_sector(at, piece);
         }
         self.durable_length = self.durable_length.max(offset + bytes.len() as u64);
     }
 
     pub(super) fn sync(&mut self) {
-        self.unsynced_sectors.clear();
+        self.sector_undo_data.clear();
         self.durable_length = self.length;
     }
 
@@ -106,7 +106,7 @@ impl FileContents {
 
     /// Reverts the unsynced sectors in `bytes`, a copy of the whole file, as a power loss might.
     pub(super) fn revert_unsynced(&self, bytes: &mut [u8]) {
-        for (&sector, before) in &self.unsynced_sectors {
+        for (&sector, before) in &self.sector_undo_data {
             let at = usize_of(sector) * SECTOR_BYTES;
             let before = before.as_ref().map_or(&[0; SECTOR_BYTES], |before| &**before);
             if let Some(place) = bytes.get_mut(at..at + SECTOR_BYTES) {
@@ -132,7 +132,7 @@ impl FileContents {
             self.length = self.durable_length;
         }
         let odds = random.u32(0..=100);
-        for (sector, before) in std::mem::take(&mut self.unsynced_sectors) {
+        for (sector, before) in std::mem::take(&mut self.sector_undo_data) {
             if random.u32(0..100) < odds {
                 let before = before.map_or([0; SECTOR_BYTES], |before| *before);
                 self.write_in_sector(sector * SECTOR_BYTES as u64, &before);
@@ -161,7 +161,7 @@ impl FileContents {
     fn truncate(&mut self, length: u64) {
         self.length = length;
         self.blocks.split_off(&length.div_ceil(BLOCK as u64));
-        self.unsynced_sectors.split_off(&length.div_ceil(SECTOR_BYTES as u64));
+        self.sector_undo_data.split_off(&length.div_ceil(SECTOR_BYTES as u64));
     }
 
     /// Returns a sector's current contents, or `None` if its block is all zeros.

@@ -6,7 +6,7 @@ use sunstar_wal::{BLOCK, SegmentId};
 
 use super::contents::SECTOR_BYTES;
 use super::volume::{FileId, FileName, Volume};
-use super::{Disk, DiskOutput};
+use super::{Disk, DiskCompletion};
 
 /// A fault injected into a log write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,8 +45,8 @@ const SUPERBLOCK_DAMAGE_ONE_IN: u32 = 32;
 impl Disk {
     /// Makes one of the core's upcoming log writes fail, after any faults already queued. Does nothing and returns
     /// `false` if the core has never written, since the fault might never trigger.
-    pub fn fail_write(&mut self, core: CoreId, fault: WriteFault) -> bool {
-        let files = self.core_mut(core);
+    pub fn queue_write_fault(&mut self, core: CoreId, fault: WriteFault) -> bool {
+        let files = self.core_files_mut(core);
         let writes = !files.segments.list().is_empty();
         if writes {
             files.write_faults.push_back(fault);
@@ -61,7 +61,7 @@ impl Disk {
             let file = FileName::Superblock;
             return self.root_dir.open(file).map(|_| FilePosition { core: None, file, offset });
         }
-        let cores = self.dir_layouts.get(&self.current_dir_layout)?;
+        let cores = self.files_by_layout.get(&self.current_dir_layout)?;
         let which = self.random.usize(0..cores.len());
         let core = CoreId(u16::try_from(which).expect("cores are numbered by u16"));
         let volume = &cores[which].volume;
@@ -90,15 +90,15 @@ impl Disk {
         let (volume, file) = self.locate_file(place);
         volume.file_mut(file).flip_bits(place.offset, mask);
         if let (Some(core), FileName::Snapshot(..)) = (place.core, place.file) {
-            self.core_mut(core).corrupt_snapshots.push((file, place.offset, mask));
+            self.core_files_mut(core).corrupt_snapshots.push((file, place.offset, mask));
         }
         true
     }
 
     /// Undoes the corruption of the remaining snapshots. A node does not need a snapshot while its log has the same
     /// entries, so the damage could otherwise stay hidden until other nodes are damaged too.
-    pub fn repair_snapshots(&mut self) {
-        for core in self.cores_mut() {
+    pub fn undo_snapshot_damage(&mut self) {
+        for core in self.all_core_files_mut() {
             for (file, at, mask) in std::mem::take(&mut core.corrupt_snapshots) {
                 // A power loss may have truncated the snapshot before it was synced.
                 let exists = core.volume.list().any(|(_, listed)| listed == file);
@@ -124,7 +124,7 @@ impl Disk {
     /// If a process runs.
     pub fn wipe_core(&mut self, core: CoreId) {
         assert!(self.in_flight_operations.is_empty(), "a process writes to it");
-        let files = self.core_mut(core);
+        let files = self.core_files_mut(core);
         files.volume = Volume::default();
         // Clear the records of corrupted snapshots, because new files will reuse their file IDs.
         files.corrupt_snapshots.clear();
@@ -136,7 +136,7 @@ impl Disk {
         core: CoreId,
         write: &LogWrite,
         fault: Option<WriteFault>,
-    ) -> DiskOutput {
+    ) -> DiskCompletion {
         let LogWrite { segment, offset, ref bytes, .. } = *write;
         match fault {
             None => self.segment_file_mut(core, segment).write_durably(offset, bytes),
@@ -149,21 +149,21 @@ impl Disk {
             }
             Some(WriteFault::Failed) => {
                 self.tear_write(core, write);
-                return DiskOutput::WriteFailed;
+                return DiskCompletion::WriteFailed;
             }
         }
-        DiskOutput::LogWritten(write.write_id)
+        DiskCompletion::LogWritten(write.write_id)
     }
 
     /// Picks a target for a misdirected write that overlaps neither its own range nor the log's tail, where damage
     /// would be undetectable.
     fn misdirect_target(&mut self, core: CoreId, write: &LogWrite) -> Option<(SegmentId, u64)> {
-        if !self.core(core).missing_writes.is_empty() {
+        if !self.core_files(core).missing_writes.is_empty() {
             // A misdirected write must not hit the log's tail, which cannot be located while earlier writes are missing.
             return None;
         }
-        let tail = self.core(core).locate_log_tail();
-        let open = self.core(core).segments.list();
+        let tail = self.core_files(core).locate_log_tail();
+        let open = self.core_files(core).segments.list();
         let length = write.bytes.len() as u64;
         let last = (self.segment_bytes - length) / BLOCK as u64;
         let mut tries = (0..MISDIRECTED_WRITE_TRIES).map(|_| {
@@ -180,7 +180,7 @@ impl Disk {
 
     fn locate_file(&mut self, place: FilePosition) -> (&mut Volume, FileId) {
         let volume = match place.core {
-            Some(core) => &mut self.core_mut(core).volume,
+            Some(core) => &mut self.core_files_mut(core).volume,
             None => &mut self.root_dir,
         };
         let file = volume.open(place.file).expect("a file that is there");

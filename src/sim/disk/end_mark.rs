@@ -15,7 +15,7 @@ impl Disk {
     /// Starts writing `end`, the core's last durable log batch, to its end marker file if an update is due. Call at
     /// each tick; no completion is reported.
     pub fn advance_end_mark(&mut self, now: Time, core: CoreId, end: BatchNumber) {
-        let mark = self.core_mut(core).end_mark.as_mut();
+        let mark = self.core_files_mut(core).end_mark.as_mut();
         if let Some(write) = mark.and_then(|mark| mark.next_write_if_due(now, end)) {
             let took = self.speed.write_time(write.bytes.len(), false, &mut self.random);
             self.schedule_operation(now + took, core, Operation::WriteEndMark(write));
@@ -30,7 +30,9 @@ impl Disk {
     pub fn lose_log_tail(&mut self) -> bool {
         assert!(self.in_flight_operations.is_empty(), "a process writes to it");
         let Ok(Some(superblock)) = self.superblock() else { return false };
-        let Some(cores) = self.dir_layouts.get_mut(&superblock.generation) else { return false };
+        let Some(cores) = self.files_by_layout.get_mut(&superblock.generation) else {
+            return false;
+        };
         let mut is_lost = false;
         for (core, files) in (0..superblock.core_count).map(CoreId).zip(cores) {
             let marked = read_end_mark(&files.volume, superblock.log_config(core)).durable_batch();
@@ -72,8 +74,9 @@ fn zero_tail(volume: &mut Volume, marked: BatchNumber, random: &mut fastrand::Rn
     }
     // Spare the first batch that records where the log now starts. Otherwise recovery would look for older segments,
     // which may have been overwritten.
-    let start = view.log_start();
-    let numbers = || view.batches().filter(|it| it.1.log_start == start).map(|it| it.1.number);
+    let start = view.log_start_batch();
+    let numbers =
+        || view.batches().filter(|it| it.1.log_start_batch == start).map(|it| it.1.number);
     let Some(kept) = numbers().min() else { return false };
     let kept = kept.max(BatchNumber(marked.0.saturating_sub(LOST_BATCHES_MAX)));
     let candidates: Vec<_> = numbers().filter(|&it| kept < it && it <= marked).collect();

@@ -8,7 +8,7 @@ use sunstar_reactor::ShardMapWrite;
 use sunstar_reactor::map_bytes::decode_map;
 
 use super::startup::OpenError;
-use super::{Disk, DiskOutput, FileName, Operation};
+use super::{Disk, DiskCompletion, FileName, Operation};
 
 /// The delay before a map write to a full disk is retried.
 const RETRY_DELAY: Micros = Micros::from_millis(300);
@@ -41,7 +41,7 @@ impl Disk {
         &mut self,
         now: Time,
         write: ShardMapWrite,
-    ) -> Option<DiskOutput> {
+    ) -> Option<DiskCompletion> {
         if self.is_full {
             let write = self.map_writer.pending_write.take().unwrap_or(write);
             self.schedule_operation(now + RETRY_DELAY, CoreId(0), Operation::WriteMap(write));
@@ -51,7 +51,7 @@ impl Disk {
         self.sync_root();
         self.map_writer.is_writing = false;
         self.start_map_write(now);
-        Some(DiskOutput::MapWritten(write.epoch))
+        Some(DiskCompletion::MapWritten(write.epoch))
     }
 
     /// Simulates a crash during a map write. The file may or may not have been renamed, and the rename is not durable.
@@ -82,18 +82,18 @@ mod tests {
     use super::*;
     use crate::disk::tests::{blank_disk, open_settings};
 
-    fn map_write(epoch: u64) -> ShardMapWrite {
+    fn sample_map_write(epoch: u64) -> ShardMapWrite {
         let mut map = open_settings().fallback_map.clone();
         map.epoch = epoch;
         ShardMapWrite { epoch, bytes: encode_map(&map) }
     }
 
     fn start_and_read_map_epoch(disk: &mut Disk) -> u64 {
-        disk.start(&open_settings()).expect("undamaged").map.epoch
+        disk.recover(&open_settings()).expect("undamaged").map.epoch
     }
 
     /// Completes the disk operations that are due by `until`.
-    fn poll_until(disk: &mut Disk, until: Time) -> Vec<DiskOutput> {
+    fn poll_until(disk: &mut Disk, until: Time) -> Vec<DiskCompletion> {
         let mut done = Vec::new();
         while let Some(due) = disk.deadline().filter(|&due| due <= until) {
             done.extend(disk.poll(due).map(|(_, done)| done));
@@ -107,10 +107,10 @@ mod tests {
         for seed in 0..100 {
             let mut disk = blank_disk(seed);
             assert_eq!(start_and_read_map_epoch(&mut disk), 1, "a blank disk keeps none");
-            disk.write_map(Time(0), map_write(2));
-            assert_eq!(poll_until(&mut disk, Time(1_000_000)), [DiskOutput::MapWritten(2)]);
+            disk.write_map(Time(0), sample_map_write(2));
+            assert_eq!(poll_until(&mut disk, Time(1_000_000)), [DiskCompletion::MapWritten(2)]);
             for epoch in 3..6 {
-                disk.write_map(Time(1_000_000), map_write(epoch));
+                disk.write_map(Time(1_000_000), sample_map_write(epoch));
             }
             let loses_power = seed % 2 == 0;
             if loses_power {
@@ -129,17 +129,17 @@ mod tests {
         let mut disk = blank_disk(1);
         start_and_read_map_epoch(&mut disk);
         for epoch in 2..6 {
-            disk.write_map(Time(0), map_write(epoch));
+            disk.write_map(Time(0), sample_map_write(epoch));
         }
         let written = poll_until(&mut disk, Time(1_000_000));
-        assert_eq!(written, [DiskOutput::MapWritten(2), DiskOutput::MapWritten(5)]);
+        assert_eq!(written, [DiskCompletion::MapWritten(2), DiskCompletion::MapWritten(5)]);
         disk.set_full(true);
         for epoch in 6..9 {
-            disk.write_map(Time(1_000_000), map_write(epoch));
+            disk.write_map(Time(1_000_000), sample_map_write(epoch));
         }
         assert_eq!(poll_until(&mut disk, Time(3_000_000)), []);
         disk.set_full(false);
-        assert_eq!(poll_until(&mut disk, Time(5_000_000)), [DiskOutput::MapWritten(8)]);
+        assert_eq!(poll_until(&mut disk, Time(5_000_000)), [DiskCompletion::MapWritten(8)]);
         disk.lose_power();
         assert_eq!(start_and_read_map_epoch(&mut disk), 8);
         disk.crash_process();

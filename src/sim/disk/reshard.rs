@@ -53,7 +53,7 @@ impl Disk {
             cores.push(CoreFiles { volume, ..CoreFiles::default() });
         }
         let written = cores.len();
-        self.dir_layouts.insert(generation, cores);
+        self.files_by_layout.insert(generation, cores);
         if dies_at.is_some_and(|at| at <= written) {
             return Err(OpenError::Crashed);
         }
@@ -74,7 +74,7 @@ impl Disk {
         let mut homes: Vec<ReshardedCore> =
             (0..settings.cores).map(|_| ReshardedCore::default()).collect();
         let home = |group| usize::from(ShardMap::core_of_group(group, settings.cores).0);
-        for (core, files) in (0..superblock.core_count).map(CoreId).zip(self.cores()) {
+        for (core, files) in (0..superblock.core_count).map(CoreId).zip(self.all_core_files()) {
             let config = superblock.log_config(core);
             let log = read_log(core, &files.volume, config, PayloadBudget::default())?;
             // Ignore data of groups that belong to another core, because it was never in use.

@@ -8,7 +8,7 @@ use sunstar_reactor::SnapshotWrite;
 
 use super::contents::FileContents;
 use super::volume::{FileId, FileName, Volume};
-use super::{CoreFiles, Disk, DiskOutput, Operation};
+use super::{CoreFiles, Disk, DiskCompletion, Operation};
 
 /// The longest pause after a snapshot chunk, which leaves the disk to other writers.
 const CHUNK_PAUSE_MAX: Micros = Micros::from_millis(50);
@@ -54,7 +54,7 @@ pub(super) struct SnapshotQueue {
 impl Disk {
     /// Starts the snapshot writer's next job, if it is idle.
     pub(super) fn start_snapshot_task(&mut self, now: Time, core: CoreId) {
-        let snapshots = &mut self.core_mut(core).snapshots;
+        let snapshots = &mut self.core_files_mut(core).snapshots;
         if snapshots.has_step_in_flight {
             return;
         }
@@ -67,7 +67,7 @@ impl Disk {
                 (due.since(now), SnapshotStep::WriteChunk(write, took))
             }
             SnapshotTask::Remove(group) => {
-                self.core_mut(core).remove_snapshots(|owner, _| owner == group);
+                self.core_files_mut(core).remove_snapshots(|owner, _| owner == group);
                 (self.speed.flush_time(&mut self.random), SnapshotStep::SyncRemoval(group))
             }
         };
@@ -75,18 +75,18 @@ impl Disk {
     }
 
     /// Completes a step of the snapshot writer, and starts the next.
-    pub(super) fn snapshot_step(
+    pub(super) fn complete_snapshot_step(
         &mut self,
         now: Time,
         core: CoreId,
         step: SnapshotStep,
-    ) -> Option<DiskOutput> {
+    ) -> Option<DiskCompletion> {
         let no_room = self.is_full;
-        let files = self.core_mut(core);
+        let files = self.core_files_mut(core);
         let done = match step {
             SnapshotStep::WriteChunk(write, _) if no_room => {
                 files.abort_snapshot(&write);
-                DiskOutput::SnapshotFailed(write.snapshot)
+                DiskCompletion::SnapshotFailed(write.snapshot)
             }
             SnapshotStep::WriteChunk(write, took) => {
                 files.append_snapshot_chunk(&write);
@@ -100,7 +100,7 @@ impl Disk {
                 self.schedule_operation(now + took, core, Operation::Snapshot(next));
                 return None;
             }
-            SnapshotStep::PauseAfterChunk(snapshot) => DiskOutput::SnapshotWritten(snapshot),
+            SnapshotStep::PauseAfterChunk(snapshot) => DiskCompletion::SnapshotWritten(snapshot),
             SnapshotStep::SyncFile(whole) => {
                 files.finish_snapshot(whole);
                 let took = self.speed.flush_time(&mut self.random);
@@ -111,11 +111,11 @@ impl Disk {
             SnapshotStep::SyncRename(CompleteSnapshot { snapshot_id: snapshot, group, index }) => {
                 files.volume.sync();
                 files.remove_snapshots(|owner, other| owner == group && other != index);
-                DiskOutput::SnapshotWritten(snapshot)
+                DiskCompletion::SnapshotWritten(snapshot)
             }
             SnapshotStep::SyncRemoval(group) => {
                 files.volume.sync();
-                DiskOutput::SnapshotsRemoved(group)
+                DiskCompletion::SnapshotsRemoved(group)
             }
         };
         files.snapshots.has_step_in_flight = false;

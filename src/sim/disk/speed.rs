@@ -45,7 +45,7 @@ impl DiskSpeed {
     }
 
     /// Samples the duration of durably creating a file with `bytes` zeros.
-    pub(super) fn create_time(self, bytes: usize, random: &mut Rng) -> Micros {
+    pub(super) fn file_creation_time(self, bytes: usize, random: &mut Rng) -> Micros {
         Micros(self.flush_time(random).0 + self.transfer_time(bytes).0)
     }
 

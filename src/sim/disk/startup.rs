@@ -18,7 +18,7 @@ use super::{CoreFiles, Disk, end_mark};
 #[derive(Clone, Copy, Debug)]
 pub struct OpenSettings<'a> {
     /// The ID of the cluster that the disk belongs to.
-    pub cluster: ClusterId,
+    pub cluster_id: ClusterId,
     /// The ID of the node that the disk belongs to.
     pub node: NodeId,
     /// The shard map to use if the disk has none.
@@ -101,7 +101,7 @@ impl Disk {
     ///
     /// # Panics
     /// If a process is running.
-    pub fn start(&mut self, settings: &OpenSettings<'_>) -> Result<RecoveredDisk, OpenError> {
+    pub fn recover(&mut self, settings: &OpenSettings<'_>) -> Result<RecoveredDisk, OpenError> {
         assert!(self.in_flight_operations.is_empty(), "a process writes to it");
         let found = self.superblock()?;
         let was_blank = found.is_none();
@@ -112,12 +112,12 @@ impl Disk {
         let superblock =
             self.reshard_cores(&OpenSettings { fallback_map: &map, ..*settings }, superblock)?;
         self.select_dir_layout(&superblock)?;
-        for core in self.cores_mut() {
+        for core in self.all_core_files_mut() {
             core.sync_for_recovery();
         }
-        let (superblock, cores) = self.inspect()?;
+        let (superblock, cores) = self.dry_run_recovery()?;
         self.segment_bytes = superblock.segment_bytes;
-        for (id, core) in (0..superblock.core_count).map(CoreId).zip(self.cores_mut()) {
+        for (id, core) in (0..superblock.core_count).map(CoreId).zip(self.all_core_files_mut()) {
             core.open_segments();
             core.open_end_mark(superblock.log_config(id));
         }
@@ -127,16 +127,18 @@ impl Disk {
     /// Returns what a start would recover now, without changing the disk.
     ///
     /// # Errors
-    /// As for `start`, and if the disk is blank.
-    pub fn inspect(&self) -> Result<(Superblock, Vec<Recovered>), OpenError> {
+    /// As for `recover`, and if the disk is blank.
+    pub fn dry_run_recovery(&self) -> Result<(Superblock, Vec<Recovered>), OpenError> {
         let superblock = self.superblock()?.ok_or(SuperblockError::Blank)?;
         let layout =
-            self.dir_layouts.get(&superblock.generation).map(Vec::as_slice).unwrap_or_default();
+            self.files_by_layout.get(&superblock.generation).map(Vec::as_slice).unwrap_or_default();
         let cores = (0..superblock.core_count).map(CoreId).map(|core| {
             let files = layout.get(usize::from(core.0)).ok_or(OpenError::CoreMissing(core))?;
             let recovered = recover_core(core, &files.volume, superblock.log_config(core));
-            recovered
-                .map(|found| Recovered { has_joined: superblock.initial_group_count == 0, ..found })
+            recovered.map(|found| Recovered {
+                created_by_join: superblock.initial_group_count == 0,
+                ..found
+            })
         });
         Ok((superblock, cores.collect::<Result<_, _>>()?))
     }
@@ -144,7 +146,7 @@ impl Disk {
     /// Reads the superblock. Returns `None` if the disk is blank.
     pub(super) fn superblock(&self) -> Result<Option<Superblock>, OpenError> {
         let Some(file) = self.root_dir.open(FileName::Superblock) else {
-            let mut cores = self.dir_layouts.values().flatten();
+            let mut cores = self.files_by_layout.values().flatten();
             let holds_log = cores.any(|core| !core.volume.is_empty());
             return if holds_log { Err(OpenError::SuperblockMissing) } else { Ok(None) };
         };
@@ -156,14 +158,14 @@ impl Disk {
 
     pub(super) fn format(&mut self, settings: &OpenSettings<'_>) -> Superblock {
         let cores = (0..settings.cores).map(|_| CoreFiles::default()).collect();
-        self.dir_layouts = VecMap::from_iter([(0, cores)]);
+        self.files_by_layout = VecMap::from_iter([(0, cores)]);
         let groups =
             if settings.is_joining_cluster { 0 } else { settings.fallback_map.groups.len() };
         let incarnation = Incarnation(self.random.u64(1..));
         let segment_salt_seed = self.random.u64(1..);
         self.put_superblock(Superblock {
             sequence: 0,
-            cluster: settings.cluster,
+            cluster: settings.cluster_id,
             node: settings.node,
             incarnation,
             core_count: settings.cores,
@@ -171,7 +173,7 @@ impl Disk {
             segment_bytes: settings.segment_bytes,
             generation: 0,
             segment_salt_seed,
-            core_mapping: Superblock::CORE_MAPPING_VERSION,
+            core_mapping_version: Superblock::CORE_MAPPING_VERSION,
         })
     }
 
@@ -186,12 +188,12 @@ impl Disk {
 
     /// Switches to the directory layout that the superblock names, and removes the others.
     fn select_dir_layout(&mut self, superblock: &Superblock) -> Result<(), OpenError> {
-        let found = self.dir_layouts.get(&superblock.generation).map_or(0, Vec::len);
+        let found = self.files_by_layout.get(&superblock.generation).map_or(0, Vec::len);
         if let Some(core) = (0..superblock.core_count).map(CoreId).nth(found) {
             return Err(OpenError::CoreMissing(core));
         }
         self.current_dir_layout = superblock.generation;
-        self.dir_layouts.retain(|&layout, _| layout == superblock.generation);
+        self.files_by_layout.retain(|&layout, _| layout == superblock.generation);
         Ok(())
     }
 
@@ -236,7 +238,7 @@ impl CoreFiles {
 /// Recovers the log and snapshots in a core's directory.
 fn recover_core(core: CoreId, volume: &Volume, config: LogConfig) -> Result<Recovered, OpenError> {
     // Use a memory budget so small that most starts leave entry payloads on disk.
-    let outlines = payload_memory_budget(config.seed % (8 << 10));
+    let outlines = payload_memory_budget(config.salt_seed % (8 << 10));
     let mut recovered =
         Recovered { log: read_log(core, volume, config, outlines)?, ..Recovered::default() };
     let newest: VecMap<GroupId, Index> = snapshots_in(volume).into_iter().collect();

@@ -79,7 +79,7 @@ impl Disk {
             _ => false,
         };
         self.in_flight_operations.values().any(|(_, operation)| has_silent_fault(operation))
-            || self.cores_mut().iter_mut().any(|core| {
+            || self.all_core_files_mut().iter_mut().any(|core| {
                 core.forget_detectable_faults();
                 core.write_faults.iter().any(|fault| fault.appears_successful())
                     || !core.missing_writes.is_empty()
@@ -92,7 +92,7 @@ impl Disk {
         let (Some(core), FileName::Segment(segment)) = (place.core, place.file) else {
             return true;
         };
-        let files = self.core_mut(core);
+        let files = self.core_files_mut(core);
         if !files.missing_writes.is_empty() {
             return false;
         }
@@ -107,6 +107,8 @@ impl Disk {
 
     /// Records an acknowledged write that was lost or misdirected.
     pub(super) fn record_missing_write(&mut self, core: CoreId, write: &LogWrite) {
-        self.core_mut(core).missing_writes.push(LogWrite { bytes: write.bytes.clone(), ..*write });
+        self.core_files_mut(core)
+            .missing_writes
+            .push(LogWrite { bytes: write.bytes.clone(), ..*write });
     }
 }

@@ -33,7 +33,7 @@ struct Writer {
 
 pub(super) fn open_settings() -> OpenSettings<'static> {
     OpenSettings {
-        cluster: ClusterId(7),
+        cluster_id: ClusterId(7),
         node: NodeId(1),
         fallback_map: &MAP,
         is_joining_cluster: false,
@@ -116,19 +116,19 @@ impl Writer {
         self.now = end;
     }
 
-    fn handle_completion(&mut self, done: DiskOutput) {
+    fn handle_completion(&mut self, done: DiskCompletion) {
         match done {
-            DiskOutput::LogWritten(write) => {
+            DiskCompletion::LogWritten(write) => {
                 let durable = self.log.write_completed(write).0;
                 let upto = self.flushed.iter().filter(|(write, _)| write.0 <= durable);
                 self.durable_index =
                     upto.map(|(_, &index)| index).max().unwrap_or(self.durable_index);
             }
-            DiskOutput::SegmentReady(segment) => {
+            DiskCompletion::SegmentReady(segment) => {
                 self.log.segment_ready(segment);
                 self.flush();
             }
-            DiskOutput::SegmentFailed(segment) => self.log.segment_creation_failed(segment),
+            DiskCompletion::SegmentFailed(segment) => self.log.segment_creation_failed(segment),
             other => panic!("{other:?}"),
         }
     }
@@ -138,7 +138,7 @@ const LONG_WAIT: Micros = Micros::from_secs(10);
 
 fn writer_with_entry(seed: u64) -> Writer {
     let mut disk = blank_disk(seed);
-    let start = disk.start(&open_settings()).expect("nothing is damaged");
+    let start = disk.recover(&open_settings()).expect("nothing is damaged");
     let mut writer = Writer::resume(disk, start, Time(1_000_000));
     writer.append(100);
     writer.wait(LONG_WAIT);
@@ -155,8 +155,8 @@ fn a_log_is_recovered_after_a_restart() {
     writer.wait(LONG_WAIT);
     assert_eq!(writer.durable_index, writer.last_index);
     writer.disk.crash_process();
-    let superblock = writer.disk.inspect().expect("undamaged").0;
-    let start = writer.disk.start(&open_settings()).expect("undamaged");
+    let superblock = writer.disk.dry_run_recovery().expect("undamaged").0;
+    let start = writer.disk.recover(&open_settings()).expect("undamaged");
     assert_eq!((start.superblock, start.was_blank), (superblock, false));
     let indices: Vec<Index> = (1..=201).map(Index).collect();
     assert_eq!(entry_indexes(&single_core_state(start)), indices);
@@ -179,7 +179,7 @@ fn crashes_and_power_losses_keep_acknowledged_writes() {
             writer.disk.lose_power();
         }
         let found =
-            single_core_state(writer.disk.start(&open_settings()).expect("nothing is damaged"));
+            single_core_state(writer.disk.recover(&open_settings()).expect("nothing is damaged"));
         let entries = entry_indexes(&found);
         let last = entries.last().copied().unwrap_or_default();
         assert!(last >= durable && found.log.damage.is_empty(), "{seed}: {last} < {durable}");
@@ -187,7 +187,7 @@ fn crashes_and_power_losses_keep_acknowledged_writes() {
         torn += u32::from(found.log.torn_bytes > 0);
         // Recovered entries must already be durable, because the power may fail right after the start.
         writer.disk.lose_power();
-        let again = writer.disk.start(&open_settings()).expect("nothing is damaged");
+        let again = writer.disk.recover(&open_settings()).expect("nothing is damaged");
         assert_eq!(entry_indexes(&single_core_state(again)), entries, "{seed}");
     }
     assert!(torn > 30 && beyond > 30, "{torn} torn, {beyond} with more than was acknowledged");
@@ -216,7 +216,7 @@ impl Writer {
     /// Crashes the process, and returns the result of the next start.
     fn restart(&mut self) -> Result<Recovered, OpenError> {
         self.disk.crash_process();
-        self.disk.start(&open_settings()).map(single_core_state)
+        self.disk.recover(&open_settings()).map(single_core_state)
     }
 
     /// Asserts that a restart either recovers all entries or reports damage.
@@ -271,7 +271,7 @@ fn lost_and_misdirected_writes_are_never_silent() {
         run_seeds(300, &all, |seed| {
             let mut random = fastrand::Rng::with_seed(seed);
             let mut writer = writer_with_durable_log(seed, random.u32(0..40));
-            writer.disk.fail_write(CORE, fault);
+            writer.disk.queue_write_fault(CORE, fault);
             assert!(writer.disk.has_pending_damage());
             for _ in 0..random.u32(1..8) {
                 writer.append(random.usize(0..9_000));
@@ -296,7 +296,7 @@ fn a_lost_tail_is_detected_also_after_a_core_count_change() {
         assert!(writer.disk.lose_log_tail(), "{seed}");
         let cores = 1 + u16::from(seed % 2 == 0);
         let start =
-            writer.disk.start(&OpenSettings { cores, ..open_settings() }).expect("it starts");
+            writer.disk.recover(&OpenSettings { cores, ..open_settings() }).expect("it starts");
         let home = &start.cores[usize::from(ShardMap::core_of_group(GROUP, cores).0)];
         let loss_detected = home.log.groups.get(&GROUP).map(|group| group.loss_kind().is_some());
         assert!(loss_detected.unwrap_or(home.log.has_lost_unknown_batches), "{seed}");
@@ -311,7 +311,7 @@ fn a_lost_tail_is_detected_also_after_a_core_count_change() {
 fn an_undetectable_lost_write_is_restored() {
     run_seeds(300, &[RecoveryOutcome::Intact], |seed| {
         let mut writer = writer_with_durable_log(seed, 3);
-        writer.disk.fail_write(CORE, WriteFault::Lost);
+        writer.disk.queue_write_fault(CORE, WriteFault::Lost);
         writer.append(500);
         assert!(writer.disk.has_pending_damage(), "the write is under way");
         writer.wait(LONG_WAIT);
@@ -319,7 +319,7 @@ fn an_undetectable_lost_write_is_restored() {
         writer.append(500);
         writer.disk.crash_process();
         writer.disk.lose_power();
-        match writer.disk.start(&open_settings()).map(single_core_state) {
+        match writer.disk.recover(&open_settings()).map(single_core_state) {
             Ok(found) if found.log.damage.is_empty() => {
                 assert!(entry_indexes(&found).last() >= Some(&acknowledged), "{seed}");
                 RecoveryOutcome::Intact
@@ -336,10 +336,10 @@ fn a_failed_write_is_fatal_and_may_be_partly_stored() {
     for seed in 0..60 {
         let mut writer = writer_with_durable_log(seed, 3);
         let before = writer.last_index;
-        writer.disk.fail_write(CORE, WriteFault::Failed);
+        writer.disk.queue_write_fault(CORE, WriteFault::Failed);
         writer.append(5_000);
         writer.now = writer.disk.deadline().expect("a write is under way");
-        assert_eq!(writer.disk.poll(writer.now), Some((CORE, DiskOutput::WriteFailed)));
+        assert_eq!(writer.disk.poll(writer.now), Some((CORE, DiskCompletion::WriteFailed)));
         let found = writer.restart().expect("torn, if anything");
         let last = entry_indexes(&found).last().copied();
         assert!(last == Some(before) || last == Some(writer.last_index), "{seed}: {last:?}");
@@ -358,11 +358,11 @@ fn an_unreadable_block_fails_a_start_and_reads_as_empty() {
     writer.disk.read(writer.now, CORE, read);
     writer.now = writer.disk.deadline().expect("a read is under way");
     let done = writer.disk.poll(writer.now);
-    assert_eq!(done, Some((CORE, DiskOutput::LogRead { read_id: 9, bytes: Vec::new() })));
+    assert_eq!(done, Some((CORE, DiskCompletion::LogRead { read_id: 9, bytes: Vec::new() })));
     let refusal = writer.restart().expect_err("a part of the log cannot be read");
     assert!(matches!(refusal, OpenError::Unreadable { .. }), "{refusal}");
     writer.disk.wipe();
-    assert!(writer.disk.start(&open_settings()).expect("a blank disk").was_blank);
+    assert!(writer.disk.recover(&open_settings()).expect("a blank disk").was_blank);
 }
 
 #[test]
@@ -371,13 +371,13 @@ fn a_full_disk_creates_no_segment_until_space_is_freed() {
     writer.disk.set_full(true);
     writer.disk.create_segment(writer.now, CORE, SegmentId(77));
     let now = writer.now + LONG_WAIT;
-    assert_eq!(writer.disk.poll(now), Some((CORE, DiskOutput::SegmentFailed(SegmentId(77)))));
+    assert_eq!(writer.disk.poll(now), Some((CORE, DiskCompletion::SegmentFailed(SegmentId(77)))));
     writer.disk.set_full(false);
     writer.disk.create_segment(now, CORE, SegmentId(77));
     let now = now + LONG_WAIT;
     assert_eq!(writer.disk.poll(now + LONG_WAIT), None, "its name is not durable yet");
     let now = now + LONG_WAIT + LONG_WAIT;
-    assert_eq!(writer.disk.poll(now), Some((CORE, DiskOutput::SegmentReady(SegmentId(77)))));
+    assert_eq!(writer.disk.poll(now), Some((CORE, DiskCompletion::SegmentReady(SegmentId(77)))));
 }
 
 #[test]
@@ -412,15 +412,15 @@ fn survives_unsynced_rename(seed: u64, settles: bool) -> bool {
     }
     let (durable, mut disk) = (writer.durable_index, writer.disk);
     disk.crash_process();
-    let mut unsettled = disk.cores()[0].volume.clone();
-    let start = disk.start(&open_settings()).expect("nothing is damaged");
+    let mut unsettled = disk.all_core_files()[0].volume.clone();
+    let start = disk.recover(&open_settings()).expect("nothing is damaged");
     if !settles {
         unsettled.remove_temporary();
-        disk.cores_mut()[0].volume = unsettled;
+        disk.all_core_files_mut()[0].volume = unsettled;
     }
     let mut writer = Writer::resume(disk, start, writer.now);
     assert!(writer.last_index >= durable, "{seed}");
-    let spare = |writer: &Writer| writer.disk.cores()[0].segments.list().len();
+    let spare = |writer: &Writer| writer.disk.all_core_files()[0].segments.list().len();
     assert!(spare(&writer) > 1, "{seed}: the new segment is there");
     // Append too little to need another segment, whose creation would sync the directory.
     for _ in 0..4 {
@@ -429,7 +429,7 @@ fn survives_unsynced_rename(seed: u64, settles: bool) -> bool {
     }
     let durable = writer.durable_index;
     writer.disk.lose_power();
-    let found = writer.disk.start(&open_settings()).map(single_core_state);
+    let found = writer.disk.recover(&open_settings()).map(single_core_state);
     found.is_ok_and(|found| entry_indexes(&found).last().is_some_and(|&last| last >= durable))
 }
 
@@ -449,11 +449,11 @@ fn startup_must_sync_the_superblock() {
             disk.format(&open_settings());
             disk.crash_process();
             if settles {
-                disk.start(&open_settings()).expect("formatted");
+                disk.recover(&open_settings()).expect("formatted");
             }
-            let before = disk.inspect().expect("formatted").0;
+            let before = disk.dry_run_recovery().expect("formatted").0;
             disk.lose_power();
-            let after = disk.start(&open_settings()).expect("blank, or as before").superblock;
+            let after = disk.recover(&open_settings()).expect("blank, or as before").superblock;
             assert!(!settles || after == before, "{seed}: another incarnation");
             lost += u32::from(after != before);
         }
@@ -464,7 +464,7 @@ fn startup_must_sync_the_superblock() {
 /// Starts the disk with `cores` cores, and returns the group's recovered entries.
 fn recover_entries(disk: &mut Disk, cores: u16, crashes: bool) -> Result<Vec<Index>, OpenError> {
     let start =
-        disk.start(&OpenSettings { cores, crashes_in_reshard: crashes, ..open_settings() })?;
+        disk.recover(&OpenSettings { cores, crashes_in_reshard: crashes, ..open_settings() })?;
     assert_eq!((start.superblock.core_count, start.cores.len()), (cores, usize::from(cores)));
     let home = usize::from(ShardMap::core_of_group(GROUP, cores).0);
     let mut others = start.cores.iter().enumerate().filter(|&(core, _)| core != home);
@@ -486,7 +486,7 @@ fn a_core_count_change_survives_a_crash_at_any_point() {
             if seed % 2 == 0 {
                 disk.lose_power();
             }
-            let counts = disk.inspect().expect("one of the layouts").0.core_count;
+            let counts = disk.dry_run_recovery().expect("one of the layouts").0.core_count;
             *(if counts == smp { &mut new } else { &mut old }) += 1;
             assert_eq!(recover_entries(&mut disk, smp, false).expect("undamaged"), all, "{seed}");
             disk.crash_process();
@@ -502,8 +502,11 @@ fn a_core_count_change_survives_a_crash_at_any_point() {
 #[test]
 fn write_errors_and_unused_cores_have_no_pending_damage() {
     let mut writer = writer_with_durable_log(1, 1);
-    assert!(writer.disk.fail_write(CORE, WriteFault::Failed) && !writer.disk.has_pending_damage());
+    assert!(
+        writer.disk.queue_write_fault(CORE, WriteFault::Failed)
+            && !writer.disk.has_pending_damage()
+    );
     let mut disk = blank_disk(1);
-    disk.start(&open_settings()).expect("blank");
-    assert!(!disk.fail_write(CORE, WriteFault::Lost) && !disk.has_pending_damage());
+    disk.recover(&open_settings()).expect("blank");
+    assert!(!disk.queue_write_fault(CORE, WriteFault::Lost) && !disk.has_pending_damage());
 }

@@ -16,7 +16,7 @@ pub enum FileName {
     /// The superblock, in the root of the data directory.
     Superblock,
     /// The known incarnations of other nodes, in the root of the data directory.
-    Peers,
+    PeerIncarnations,
     /// The shard map, in the root of the data directory.
     Map,
     /// A segment of a core's log.
@@ -58,7 +58,7 @@ type DirChangeUndo = Vec<(DirEntry, Option<FileId>)>;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PowerLossDamage {
     /// The number of reverted directory changes.
-    pub directory_changes: usize,
+    pub reverted_dir_changes: usize,
     /// The number of reverted sectors.
     pub reverted_sectors: usize,
 }
@@ -150,7 +150,7 @@ impl Volume {
     pub(super) fn lose_power(&mut self, random: &mut fastrand::Rng) -> PowerLossDamage {
         let kept = random.usize(0..=self.unsynced_changes.len());
         let undone = self.unsynced_changes.split_off(kept);
-        let directory_changes = undone.len();
+        let reverted_dir_changes = undone.len();
         for change in undone.into_iter().rev() {
             for (entry, before) in change {
                 self.set_entry(entry, before);
@@ -158,7 +158,7 @@ impl Volume {
         }
         let reverted_sectors = self.files.values_mut().map(|file| file.lose_power(random)).sum();
         self.sync();
-        PowerLossDamage { directory_changes, reverted_sectors }
+        PowerLossDamage { reverted_dir_changes, reverted_sectors }
     }
 
     fn update_entries(&mut self, to: &[(DirEntry, Option<FileId>)]) {
@@ -208,7 +208,7 @@ mod tests {
             let lost = volume.lose_power(&mut fastrand::Rng::with_seed(seed));
             let exists = |name| volume.open(name).is_some();
             let found = (exists(FIRST_SEGMENT_FILE), exists(SECOND_SEGMENT_FILE));
-            *outcomes.entry((lost.directory_changes, found)).or_insert(0) += 1;
+            *outcomes.entry((lost.reverted_dir_changes, found)).or_insert(0) += 1;
         }
         let kinds: Vec<_> = outcomes.keys().copied().collect();
         let expected =
@@ -241,7 +241,7 @@ mod tests {
         let seeds = (0..).map(fastrand::Rng::with_seed);
         let lost = seeds.map(|mut random| {
             let mut volume = volume.clone();
-            (volume.lose_power(&mut random).directory_changes, volume.open(FIRST_SEGMENT_FILE))
+            (volume.lose_power(&mut random).reverted_dir_changes, volume.open(FIRST_SEGMENT_FILE))
         });
         assert!(lost.take(20).any(|(names, found)| names > 0 && found == old));
     }

@@ -28,7 +28,7 @@ const REPLY_TIMEOUT: Micros = Micros::from_secs(3);
 #[derive(Default)]
 pub(super) struct Clients {
     /// The client state for each cluster, by cluster index.
-    clusters: Vec<CounterWorkload>,
+    workloads: Vec<CounterWorkload>,
     pipeline_by_connection: VecMap<ConnectionId, Pipeline>,
     last_connection_id: u64,
     /// The last answered pipeline of each host: when it was sent, and its error, if any.
@@ -42,7 +42,7 @@ struct CounterWorkload {
     /// The counter values that were acknowledged, for each key.
     acked_values: [VecSet<u64>; COUNTER_KEYS.len()],
     native_client: Client,
-    records: CommandHistory,
+    history: CommandHistory,
 }
 
 /// A pipeline that increments each key once, on its own connection.
@@ -58,25 +58,29 @@ impl Clients {
     pub(super) fn add_cluster(&mut self, first_nodes: &[NodeInstance], random: Rng) {
         let addresses: Vec<String> =
             first_nodes.iter().map(|it| it.node_info().client_address).collect();
-        let (number, never) = (self.clusters.len() as u64 + 1, Time(u64::MAX / 2));
+        let (number, never) = (self.workloads.len() as u64 + 1, Time(u64::MAX / 2));
         let options = Options { operation_timeout: Micros::from_secs(60), ..Options::default() };
         let native_client = Client::new(number, &addresses, options, random, never);
-        let (sent_count, acked_values, records) = Default::default();
-        self.clusters.push(CounterWorkload { sent_count, acked_values, native_client, records });
+        let (sent_count, acked_values, history) = Default::default();
+        self.workloads.push(CounterWorkload { sent_count, acked_values, native_client, history });
     }
 
     /// Increments counters by a Redis pipeline to `node`, and by the cluster's native client unless that is busy.
-    pub(super) fn write(&mut self, node: NodeInstance, world: &mut World) -> Result<(), Failure> {
+    pub(super) fn increment(
+        &mut self,
+        node: NodeInstance,
+        world: &mut World,
+    ) -> Result<(), Failure> {
         if self.are_paused {
             return Ok(());
         }
         self.send_pipeline_to(node, world);
-        let CounterWorkload { native_client, records, .. } = &mut self.clusters[node.cluster];
+        let CounterWorkload { native_client, history, .. } = &mut self.workloads[node.cluster];
         if native_client.pending_commands().len() == 0 {
             let increment = Operation::Increment { delta: 1 };
             native_client.submit(b"native".to_vec(), increment, world.now());
         }
-        native_client.run_due_work(None, world, records)
+        native_client.run_due_work(None, world, history)
     }
 
     /// Sends a pipeline to `node`, unless one is in flight there.
@@ -90,7 +94,7 @@ impl Clients {
         }
         self.last_connection_id += 1;
         let (connection, counters) =
-            (ConnectionId(self.last_connection_id), &mut self.clusters[node.cluster]);
+            (ConnectionId(self.last_connection_id), &mut self.workloads[node.cluster]);
         counters.sent_count += 1;
         let acked_before_send =
             counters.acked_values.each_ref().map(|it| it.iter().copied().max().unwrap_or(0));
@@ -119,9 +123,9 @@ impl Clients {
         // Native clients are numbered from 1.
         let number = usize::try_from(event.client()).expect("a few clients");
         if let Some(cluster) = number.checked_sub(1) {
-            let CounterWorkload { native_client, records, .. } = &mut self.clusters[cluster];
+            let CounterWorkload { native_client, history, .. } = &mut self.workloads[cluster];
             native_client.handle_client_event(&event, world.now());
-            return native_client.run_due_work(None, world, records);
+            return native_client.run_due_work(None, world, history);
         }
         match event {
             ClientEvent::Received { connection, bytes } => {
@@ -143,9 +147,9 @@ impl Clients {
 
     /// Stops the native-protocol clients, and checks that each one's history of counter operations is linearizable.
     pub(super) fn check_histories(&mut self, world: &mut World) -> Result<(), Failure> {
-        for CounterWorkload { native_client, mut records, .. } in self.clusters.drain(..) {
-            native_client.terminate(world, &mut records);
-            if let Some(finding) = history::check(&records).iter().find(|it| !it.is_clean()) {
+        for CounterWorkload { native_client, mut history, .. } in self.workloads.drain(..) {
+            native_client.terminate(world, &mut history);
+            if let Some(finding) = history::check(&history).iter().find(|it| !it.is_clean()) {
                 let what = "a native client's history cannot be";
                 return Err(lifecycle_failure(world, what, finding.to_string()));
             }
@@ -162,7 +166,7 @@ impl Clients {
     fn check_replies(&mut self, pipeline: &Pipeline, world: &World) -> Result<(), Failure> {
         let &Pipeline { node, sent_at, acked_before_send, .. } = pipeline;
         let (counters, unit, mut error) =
-            (&mut self.clusters[node.cluster], increment_amount(node.cluster), None);
+            (&mut self.workloads[node.cluster], increment_amount(node.cluster), None);
         for (key, reply) in pipeline.received_replies.lines().enumerate() {
             let Some(value) = reply.strip_prefix(':').and_then(|it| it.parse::<u64>().ok()) else {
                 self.command_counts.unknown += 1;

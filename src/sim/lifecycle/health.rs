@@ -27,7 +27,7 @@ impl LifecycleRun<'_, '_> {
         self.retry_until_ok("a node does not become ready", |run| {
             nodes.iter().try_for_each(|&node| {
                 let cores: Vec<&Reactor> = run.reactors(node).collect();
-                let unready = Reactor::unready_groups(&cores);
+                let unready = Reactor::unready_reasons(&cores);
                 unready.is_empty().then_some(()).ok_or_else(|| format!("{node:?}: {unready:?}"))
             })
         })?;

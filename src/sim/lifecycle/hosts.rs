@@ -55,14 +55,18 @@ impl LifecycleRun<'_, '_> {
         let is_alone = nodes.len() == 1;
         let named = nodes.iter().map(|it| (it.id, if is_alone { "" } else { &*it.peer_address }));
         let lanes = PossibleLaneCounts::new("sunstar", &named.collect::<Vec<_>>(), None);
-        let founders =
-            lanes.founders(if is_alone { 1 } else { spec.lanes }).expect("a node for each lane");
-        let founding = FoundingConfig { founders, groups: Some(spec.groups), state };
+        let config_hash = lanes
+            .config_hash_for(if is_alone { 1 } else { spec.lanes })
+            .expect("a node for each lane");
+        let founding = FoundingConfig { config_hash, group_count: Some(spec.groups), state };
         let listed = nodes.iter().map(|it| (it.id, it.peer_address.clone()));
         let (now, timeout) = (self.world.now(), spec.election_timeout);
         let bootstrap = Bootstrap::new(now, node.node_id, listed, founding, lanes, timeout);
-        let new_cluster =
-            NewCluster { nodes, groups: spec.groups, random_id_bits: Some(self.random.u32(..)) };
+        let new_cluster = NewCluster {
+            nodes,
+            group_count: spec.groups,
+            random_id_bits: Some(self.random.u32(..)),
+        };
         self.world.node_mut(node.host).bootstrapper =
             Some(Bootstrapper::new(bootstrap, new_cluster));
     }
@@ -70,7 +74,7 @@ impl LifecycleRun<'_, '_> {
     /// Starts a node on an empty disk, with the map that `--join` has fetched.
     pub(super) fn start_joining_node(&mut self, node: NodeInstance, map: ShardMap) {
         self.install_node(node);
-        let cluster = self.clusters[node.cluster].identity;
+        let cluster = self.clusters[node.cluster].id;
         let identity = SimNodeIdentity { cluster, node_id: node.node_id, founding_settings: None };
         self.world.node_mut(node.host).set_identity(identity, map);
         self.start_node(node);
@@ -129,23 +133,24 @@ impl LifecycleRun<'_, '_> {
         let World { nodes, env, .. } = &mut self.world;
         let machine = nodes.get_mut(&node.host).expect("a host of the pool");
         if let Some(home) = machine.bootstrapper.as_mut().and_then(|it| it.tick(env, node.host)) {
-            if home.groups > 0 && self.clusters.iter().any(|it| it.identity == home.cluster) {
+            if home.initial_group_count > 0 && self.clusters.iter().any(|it| it.id == home.cluster)
+            {
                 let what = "a cluster's groups begin again";
                 return Err(lifecycle_failure(&self.world, what, format!("{node:?}")));
             }
             machine.kill(env);
-            let founding_settings = (home.groups > 0).then_some(home.founding_config);
+            let founding_settings = (home.initial_group_count > 0).then_some(home.founding_config);
             let identity =
                 SimNodeIdentity { cluster: home.cluster, node_id: node.node_id, founding_settings };
             machine.set_identity(identity, home.shard_map);
             self.start_node(node);
         }
-        let Some(&SimulatedProcess { rival_cluster: Some(rival), has_formatted_disk, .. }) =
+        let Some(&SimulatedProcess { rival_cluster: Some(rival), started_with_blank_disk, .. }) =
             self.process(node)
         else {
             return Ok(());
         };
-        if rival.may_wipe_data_dir(has_formatted_disk) {
+        if rival.may_wipe_data_dir(started_with_blank_disk) {
             self.record_event(node.cluster, "started-over");
             self.start_blank(node, InitialState::Auto);
         } else if self.is_member(node) {

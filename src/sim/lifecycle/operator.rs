@@ -27,7 +27,7 @@ impl LifecycleRun<'_, '_> {
             self.run_for_millis(pause)?;
         }
         self.await_healthy(cluster)?;
-        self.clusters[cluster].identity = self.world.nodes[&hosts[0]].identity.cluster;
+        self.clusters[cluster].id = self.world.nodes[&hosts[0]].identity.cluster;
         (hosts.len()..DEFAULT_REPLICAS).try_for_each(|_| self.add_node(cluster))?;
         Ok(cluster)
     }
@@ -64,8 +64,7 @@ impl LifecycleRun<'_, '_> {
     pub(super) fn readmit(&mut self, node: NodeInstance) -> Result<(), Failure> {
         let NodeInstance { cluster, node_id, .. } = node;
         let incarnation = self.retry_until_ok("a wiped node does not find its cluster", |run| {
-            let is_home =
-                run.world.nodes[&node.host].identity.cluster == run.clusters[cluster].identity;
+            let is_home = run.world.nodes[&node.host].identity.cluster == run.clusters[cluster].id;
             let process = run.process(node).filter(|_| is_home);
             process.map(|it| it.incarnation).ok_or_else(|| format!("{node:?}"))
         })?;
@@ -102,7 +101,7 @@ impl LifecycleRun<'_, '_> {
         self.last_request_id += 1;
         let (ticket, mut obstacle) = (self.last_request_id, "no answer".to_owned());
         self.retry_until_ok("the shard master does not make a change", |run| {
-            let answers = run.world.nodes.values_mut().flat_map(|it| it.replies.drain(..));
+            let answers = run.world.nodes.values_mut().flat_map(|it| it.admin_responses.drain(..));
             for answer in answers.filter(|it| it.ticket == ticket) {
                 match answer.answer {
                     AdminOutcome::ShardMaster(Err(it)) if it.reason != GroupError::NoChange => {

@@ -47,11 +47,11 @@ pub(crate) enum Payload {
     /// Reads and deletes the value of an earlier `CreateValue` test with a single command.
     ReadAndDeleteValue { length: usize },
     /// Creates and deletes a value, to test the value size limit.
-    Value { length: usize },
+    LargeValue { length: usize },
     /// Creates a long string, and also writes to one that is shared by all tests in the slot.
     LongString { length: usize },
     /// Uses a key of this length, to test the key size limit.
-    Key { length: usize },
+    LongKey { length: usize },
     /// Repeatedly creates and deletes a value, to test the per-request instruction limit.
     ChurnLoop { rounds: u64 },
     /// Runs a loop in a Lua script, to test the instruction limit.
@@ -101,9 +101,11 @@ impl Payload {
             && random.u64(..work) < MEAN_INSTRUCTIONS_MAX;
         let bulk = near(reply_max) - bulk_overhead(reply_max);
         match choice {
-            0 => Self::Value { length: near(VALUE_MAX) },
-            1 => Self::Value { length: [VALUE_MAX + 1, 3 * VALUE_MAX, LONG_VALUE_MAX + 1][step] },
-            2 => Self::Key { length: [KEY_MAX - 1, KEY_MAX, LONG_KEY_MAX + 1][step] },
+            0 => Self::LargeValue { length: near(VALUE_MAX) },
+            1 => Self::LargeValue {
+                length: [VALUE_MAX + 1, 3 * VALUE_MAX, LONG_VALUE_MAX + 1][step],
+            },
+            2 => Self::LongKey { length: [KEY_MAX - 1, KEY_MAX, LONG_KEY_MAX + 1][step] },
             3 | 4 if is_cheap && work < CHURN_INSTRUCTIONS_MAX => {
                 Self::ChurnLoop { rounds: work.div_ceil(INSTRUCTIONS_PER_CHURN) }
             }
@@ -124,7 +126,7 @@ impl Payload {
             Self::LargeReply { length } => vec![make(key, length), take],
             Self::CreateValue { length } => vec![make(key, length)],
             Self::ReadAndDeleteValue { .. } => vec![take],
-            Self::Value { length } => vec![make(key, length), delete],
+            Self::LargeValue { length } => vec![make(key, length), delete],
             Self::LongString { length } => {
                 let shared = format!("{}}}long", key.split('}').next().unwrap_or_default());
                 let append = |key| format!("APPEND {key} x");
@@ -132,7 +134,9 @@ impl Payload {
                 commands.extend([make(&shared, length), append(&shared)]);
                 commands
             }
-            Self::Key { length } => vec![format!("DEL {key}{}", "k".repeat(length - key.len()))],
+            Self::LongKey { length } => {
+                vec![format!("DEL {key}{}", "k".repeat(length - key.len()))]
+            }
             Self::ChurnLoop { rounds } => {
                 (0..rounds).flat_map(|_| [make(key, CHURN_VALUE_BYTES), delete.clone()]).collect()
             }
@@ -157,8 +161,8 @@ impl Payload {
             Self::ReadAndDeleteValue { length } => {
                 length + bulk_overhead(length) > limits.reply_max
             }
-            Self::Value { length } => length > LONG_VALUE_MAX,
-            Self::Key { length } => length > LONG_KEY_MAX,
+            Self::LargeValue { length } => length > LONG_VALUE_MAX,
+            Self::LongKey { length } => length > LONG_KEY_MAX,
             Self::ScriptLoop { rounds } => rounds > limits.work_max,
             Self::CreateValue { .. }
             | Self::LongString { .. }
@@ -173,11 +177,11 @@ impl Payload {
         use RequestLimit::{Instructions, KeySize, ReplySize, ValueSize};
         match (limit, self) {
             (ReplySize, Self::LargeReply { .. } | Self::ReadAndDeleteValue { .. })
-            | (ValueSize, Self::Value { .. })
-            | (KeySize, Self::Key { .. }) => self.exceeds_limit(limits),
+            | (ValueSize, Self::LargeValue { .. })
+            | (KeySize, Self::LongKey { .. }) => self.exceeds_limit(limits),
             (Instructions, Self::ScriptLoop { rounds }) => rounds > limits.work_max / 32,
             (Instructions, Self::ChurnLoop { rounds: repeat_count }) => repeat_count > 1,
-            (Instructions, Self::Value { .. } | Self::MemoryFiller { .. })
+            (Instructions, Self::LargeValue { .. } | Self::MemoryFiller { .. })
             | (RequestLimit::Memory | RequestLimit::ExceededEarlierInEntry, _) => true,
             _ => false,
         }

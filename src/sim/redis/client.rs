@@ -40,7 +40,7 @@ pub(crate) struct RedisClient {
     /// The earliest time at which the client may send its next pipeline of commands.
     idle_until: Time,
     /// The history records of completed commands that the simulation has not collected yet.
-    pub(crate) records: CommandHistory,
+    pub(crate) history: CommandHistory,
 }
 
 impl RedisClient {
@@ -56,7 +56,7 @@ impl RedisClient {
             backlog: Vec::new(),
             session: None,
             idle_until: Time(0),
-            records: CommandHistory::new(),
+            history: CommandHistory::new(),
         }
     }
 
@@ -113,7 +113,7 @@ impl RedisClient {
         for (&node, connection) in &mut self.connections {
             if let Some(mut request) = connection.pending_cas.take_if(|it| it.due_at <= now) {
                 (request.form, request.commands[0].invoked) = (RequestForm::ExecAfterWatch, now);
-                connection.send(request);
+                connection.queue_request(request);
             }
             if connection.cache.as_mut().is_some_and(|cache| cache.audit(node, world, observed)) {
                 connection.queue_command("PING", PendingReply::Pong);
@@ -176,7 +176,8 @@ impl RedisClient {
     fn begin_pipeline(&mut self, workload: &Workload, world: &mut World) {
         let home = self.default_node(world);
         if self.session.is_none() {
-            self.connect(home, world).queue_command("SESSION OPEN", PendingReply::SessionToken);
+            self.get_or_connect(home, world)
+                .queue_command("SESSION OPEN", PendingReply::SessionToken);
         }
         for _ in 0..self.random.usize(1..=workload.in_flight_max) {
             let operations = self.generator.generate(workload);
@@ -213,7 +214,7 @@ impl RedisClient {
     fn dispatch(&mut self, mut request: Request, world: &mut World) {
         let node =
             self.routes.get(&request.slot()).copied().unwrap_or_else(|| self.default_node(world));
-        let connection = self.connect(node, world);
+        let connection = self.get_or_connect(node, world);
         if matches!(request.form, RequestForm::Watch | RequestForm::Transaction)
             && connection.is_watching()
         {
@@ -230,7 +231,7 @@ impl RedisClient {
                 command.invoked = world.now();
             }
         }
-        connection.send(request);
+        connection.queue_request(request);
     }
 
     fn complete_request(
@@ -294,7 +295,7 @@ impl RedisClient {
                     }
                     let record = history_record(command, Outcome::Applied(answer), now);
                     observed.record(&record, (!request.may_have_run).then_some(connection.id));
-                    self.records.push(record);
+                    self.history.push(record);
                 }
             }
         }
@@ -322,7 +323,7 @@ impl RedisClient {
         let reason = reason.to_owned();
         let outcome = if request.may_have_run { Unknown { reason } } else { Rejected { reason } };
         let record = |it| history_record(it, outcome.clone(), now);
-        self.records.extend(request.commands.into_iter().map(record));
+        self.history.extend(request.commands.into_iter().map(record));
     }
 
     fn default_node(&mut self, world: &World) -> NodeId {
@@ -331,7 +332,7 @@ impl RedisClient {
         })
     }
 
-    fn connect(&mut self, node: NodeId, world: &mut World) -> &mut Connection {
+    fn get_or_connect(&mut self, node: NodeId, world: &mut World) -> &mut Connection {
         self.connections.entry(node).or_insert_with(|| {
             self.last_connection_id.0 += 1;
             let mut connection = Connection::open(self.last_connection_id, node, world);

@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 
 use fastrand::Rng;
 use model::CollectionModel;
-use queue::Queue;
+use queue::QueueHistory;
 use sunstar_base::collections::VecMap;
 use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::Reply;
@@ -31,7 +31,7 @@ const ZSET_QUEUE: &str = "ranked{other}";
 #[derive(Debug, Default)]
 pub(crate) struct CollectionClients {
     clients: VecMap<u64, Client>,
-    queue_histories: VecMap<&'static str, Queue>,
+    queue_histories: VecMap<&'static str, QueueHistory>,
 }
 
 #[derive(Debug)]
@@ -129,24 +129,27 @@ impl CollectionClients {
     }
 
     pub(crate) fn pending_command(&self) -> Option<&String> {
-        self.clients.values().find_map(|it| it.command().or(it.final_commands.front()))
+        self.clients.values().find_map(|it| it.pending_command().or(it.final_commands.front()))
     }
 
     /// Unblocks the pending pop commands by queuing one push for each.
     pub(crate) fn unblock_pops(&mut self) {
-        let pops =
-            self.clients.values().filter_map(Client::command).filter(|it| it.contains("POP"));
+        let pops = self
+            .clients
+            .values()
+            .filter_map(Client::pending_command)
+            .filter(|it| it.contains("POP"));
         for key in pops.filter_map(|pop| queue_key_of(pop)).collect::<Vec<_>>() {
             let producer = self.clients.values_mut().next().expect("there are clients");
-            let push = producer.push_command(key);
+            let push = producer.new_push_command(key);
             producer.final_commands.push_back(push);
         }
     }
 
     /// Reads every collection once more, and empties the queues.
-    pub(crate) fn audit(&mut self) {
+    pub(crate) fn start_audit(&mut self) {
         for client in self.clients.values_mut() {
-            client.final_commands.push_back(client.model.read_all());
+            client.final_commands.push_back(client.model.read_all_command());
             if client.is_producer {
                 client.final_commands.push_back(format!("LPOP {LIST_QUEUE} 100000"));
                 client.final_commands.push_back(format!("ZPOPMIN {ZSET_QUEUE} 100000"));
@@ -154,20 +157,20 @@ impl CollectionClients {
         }
     }
 
-    /// Checks the queues' histories. Call after `audit` has emptied the queues.
+    /// Checks the queues' histories. Call after `start_audit` has emptied the queues.
     pub(crate) fn check(&self) -> Result<(), Violation> {
         self.queue_histories.iter().try_for_each(|(&key, queue)| queue.check(key == LIST_QUEUE))
     }
 }
 
 impl Client {
-    fn command(&self) -> Option<&String> {
+    fn pending_command(&self) -> Option<&String> {
         self.sender.pending_command()
     }
 
     fn poll(&mut self, pause_us: Option<u64>, world: &mut World) {
         let now = world.now();
-        if self.command().is_none() {
+        if self.pending_command().is_none() {
             if let Some(command) = self.final_commands.pop_front() {
                 self.sender.submit(command, false, now);
             } else if let Some(pause_us) = pause_us.filter(|_| self.idle_until <= now) {
@@ -184,8 +187,8 @@ impl Client {
         let (key, pop) =
             if self.random.bool() { (LIST_QUEUE, "LPOP") } else { (ZSET_QUEUE, "ZPOPMIN") };
         match self.random.u8(..20) {
-            0..4 => self.push_command(key),
-            4 if self.is_producer => self.push_command(key),
+            0..4 => self.new_push_command(key),
+            4 if self.is_producer => self.new_push_command(key),
             4 if !self.pops_skip_exactly_once => format!("B{pop} {key} 0"),
             4..8 => format!("B{pop} {key} {}e-3", 1 << self.random.u8(4..13)),
             8 => format!("{pop} {key} 2"),
@@ -193,7 +196,7 @@ impl Client {
         }
     }
 
-    fn push_command(&mut self, key: &str) -> String {
+    fn new_push_command(&mut self, key: &str) -> String {
         self.pushed_element_count += 1;
         let element =
             format!("{}{:06}{}", self.random.u8(1..10), self.pushed_element_count, self.id);

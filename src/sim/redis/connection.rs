@@ -9,7 +9,7 @@ use sunstar_wire::resp::{ReadError, Reader, Token};
 use super::cache::ClientSideCache;
 use super::observations::Observations;
 use super::request::{Request, RequestForm, encode_command};
-use crate::node::Membership;
+use crate::node::MemberState;
 use crate::packet::Port;
 use crate::world::World;
 
@@ -49,7 +49,7 @@ impl Connection {
 
     /// Whether the node was removed. The client must then disconnect, since a powered-off machine resets nothing.
     pub(super) fn is_node_retired(&self, world: &World) -> bool {
-        world.nodes[&self.node].membership == Membership::Retired
+        world.nodes[&self.node].member_state == MemberState::Retired
     }
 
     pub(super) fn queue_command(&mut self, words: &str, awaited: PendingReply) {
@@ -57,7 +57,7 @@ impl Connection {
         self.pending_replies.push_back((awaited, 1));
     }
 
-    pub(super) fn send(&mut self, request: Request) {
+    pub(super) fn queue_request(&mut self, request: Request) {
         let count = request.encode(&mut self.output);
         self.pending_replies.push_back((PendingReply::Request(request), count));
     }

@@ -14,7 +14,7 @@ use sunstar_base::{GroupId, Index, Sequence, SessionId, Slot, Term, Time, WallTi
 use sunstar_client::Reply;
 use sunstar_commands::{CommandTip, Flags};
 use sunstar_generator::{self as generator, GeneratedCommand};
-use sunstar_kv::{Command, Machine, Operation, Position};
+use sunstar_kv::{Command, LogPosition, Machine, Operation};
 
 use super::bank::{NOT_READY_ERRORS, ROUND_INTERVAL_FACTOR};
 use super::observations::Observations;
@@ -38,7 +38,7 @@ const CLOCK_DEPENDENT_WORDS: [&str; 6] =
 const FILL_SCRIPT: &str = "local at = 1
     while ARGV[at] do redis.call(unpack(ARGV, at + 1, at + ARGV[at])) at = at + ARGV[at] + 1 end";
 
-const PCALL: &str = "return redis.pcall(unpack(ARGV))";
+const PCALL_SCRIPT: &str = "return redis.pcall(unpack(ARGV))";
 
 /// A script that deletes the keys and returns a hash of their values, which keeps the reply that `ONCE` stores small.
 /// It avoids `DUMP` for streams and for hashes with field TTLs, whose dumps contain clock-dependent timestamps.
@@ -196,11 +196,12 @@ impl CommandFuzzer {
         }
         let is_scripted = random.u8(..4) == 0;
         let words = &sample.words;
-        let command = if is_scripted { eval_command(PCALL, keys, words) } else { words.clone() };
+        let command =
+            if is_scripted { build_eval(PCALL_SCRIPT, keys, words) } else { words.clone() };
         let steps = [
-            (FuzzStep::FillKeys, eval_command(FILL_SCRIPT, keys, &fills)),
+            (FuzzStep::FillKeys, build_eval(FILL_SCRIPT, keys, &fills)),
             (FuzzStep::RunCommand, command),
-            (FuzzStep::DigestKeys, eval_command(DIGEST_SCRIPT, keys, &[])),
+            (FuzzStep::DigestKeys, build_eval(DIGEST_SCRIPT, keys, &[])),
         ];
         let steps = steps
             .map(|(step, words)| (step, words.join(" "), self.expected_reply(&keys[0], &words)));
@@ -211,14 +212,14 @@ impl CommandFuzzer {
     /// Executes a command on the reference state machine.
     fn expected_reply(&mut self, key: &str, words: &[String]) -> Reply {
         let name: &[&str] = if words[0] == "EVAL" { &["RUN", "", "", ""] } else { &[&words[0]] };
-        let call = &Scope::ACROSS.around(&[call_of(name), call_of(&words[1..])].concat());
+        let args = &Scope::ACROSS.around(&[call_of(name), call_of(&words[1..])].concat());
         let (machine, session) = &mut self.reference_model;
         let index = machine.applied().0.next();
         machine.begin_entry(index, Term(1), REFERENCE_MODEL_TIME);
         let (sequence, slot) = (Sequence(index.0), Slot::of_key(key.as_bytes()));
-        let command = Command { sequence, operation: Operation::Call { slot, call } };
+        let command = Command { sequence, operation: Operation::Call { slot, args } };
         let mut batch = machine.begin_batch(*session, sequence).expect("its time stands still");
-        let stored = batch.apply(Position { index, within_entry: 0 }, Some(command)).reply;
+        let stored = batch.apply(LogPosition { index, within_entry: 0 }, Some(command)).reply;
         let mut bytes = Vec::new();
         convert(&stored.expect("nothing is in its way"), Protocol::Resp2, &mut bytes)
             .expect("a group writes whole replies");
@@ -261,7 +262,7 @@ impl FuzzRound {
     }
 }
 
-fn eval_command(source: &str, keys: &[String], args: &[String]) -> Vec<String> {
+fn build_eval(source: &str, keys: &[String], args: &[String]) -> Vec<String> {
     // Use tabs in the source, because the command line is split at spaces.
     [&["EVAL".to_owned(), source.replace(' ', "\t"), keys.len().to_string()], keys, args].concat()
 }

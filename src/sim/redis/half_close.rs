@@ -35,7 +35,7 @@ impl HalfCloseClients {
     }
 
     /// Opens a single-use Redis connection, and queues `commands` on it.
-    pub(crate) fn start(
+    pub(crate) fn connect(
         &mut self,
         commands: &[String],
         closes_on_connect: bool,

@@ -55,7 +55,7 @@ pub(crate) struct ScriptClient {
     run_count: i64,
     /// The SHA of `DETERMINISM_SCRIPT`, once it is loaded.
     sha: Option<String>,
-    has_function: bool,
+    is_function_loaded: bool,
     /// A script that exceeds a resource limit and is still to be run, with its expected error.
     over_limit_script: Option<(&'static str, &'static str)>,
     idle_until: Time,
@@ -90,7 +90,7 @@ impl ScriptClient {
             expected_reply: RunCount(0),
             run_count: 0,
             sha: None,
-            has_function: false,
+            is_function_loaded: false,
             over_limit_script,
             idle_until: Time(0),
         }
@@ -134,7 +134,7 @@ impl ScriptClient {
                 if error.starts_with("ERR unknown command")
                     || error.starts_with("ERR scripts need cluster version") => {}
             (ScriptSha, Reply::Bulk(sha)) => self.sha = Some(sha.escape_ascii().to_string()),
-            (LoadedLibraryName, Reply::Bulk(_)) => self.has_function = true,
+            (LoadedLibraryName, Reply::Bulk(_)) => self.is_function_loaded = true,
             (RunCount(more), Reply::Integer(runs)) if runs == self.run_count + more => {
                 self.run_count = runs;
                 observed.count(if command.starts_with("FCALL") { "function" } else { "script" });
@@ -174,7 +174,7 @@ impl ScriptClient {
                 (format!("SCRIPT LOAD {}", counting_script(DETERMINISM_SCRIPT)), ScriptSha)
             }
             (2..5, Some(sha)) => (format!("EVALSHA {sha} {keys}"), RunCount(1)),
-            (5..8, _) if self.has_function => (format!("FCALL curious {keys}"), RunCount(1)),
+            (5..8, _) if self.is_function_loaded => (format!("FCALL curious {keys}"), RunCount(1)),
             (5..8, _) => {
                 let library = spaces_to_tabs(&format!(
                     "#!lua name=sim\nredis.register_function('curious', function(KEYS) {} end)",

@@ -25,7 +25,7 @@ pub(super) struct RetryingSender {
     last_connection_id: ConnectionId,
     /// The node named by the last `MOVED` error.
     redirect_target: Option<NodeId>,
-    session: Option<String>,
+    session_token: Option<String>,
     sequence: u64,
     /// The pending command and its start time.
     pub(super) command: Option<(String, Time)>,
@@ -47,7 +47,7 @@ impl RetryingSender {
             sent_eof: false,
             last_connection_id: ConnectionId(client_number << PER_CLIENT_CONN_ID_BITS),
             redirect_target: None,
-            session: None,
+            session_token: None,
             sequence: 0,
             command: None,
             skips_exactly_once: false,
@@ -133,8 +133,8 @@ impl RetryingSender {
                 self.redirect_target =
                     error.rsplit(' ').next().and_then(Port::parse_address).map(|(node, _)| node);
             }
-            Reply::Bulk(session) if self.session.is_none() => {
-                self.session = Some(session.escape_ascii().to_string());
+            Reply::Bulk(session) if self.session_token.is_none() => {
+                self.session_token = Some(session.escape_ascii().to_string());
                 self.due_at = Some(world.now());
             }
             _ => return Some(reply),
@@ -150,7 +150,7 @@ impl RetryingSender {
             self.last_connection_id.0 += 1;
             Connection::open(self.last_connection_id, node, world)
         });
-        let line = match &self.session {
+        let line = match &self.session_token {
             None => "SESSION OPEN",
             Some(_) if self.skips_exactly_once => command,
             Some(session) => match written_key(command) {
@@ -182,6 +182,6 @@ impl RetryingSender {
 fn written_key(line: &str) -> Option<&str> {
     let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
     let command = Command::from_args(&args).expect("a command");
-    let mut keys = command.keys.iter().flat_map(|keys| keys.find(args.len(), |at| args[at]));
+    let mut keys = command.keys.iter().flat_map(|keys| keys.positions(args.len(), |at| args[at]));
     if command.is_read() { None } else { line.split(' ').nth(keys.next().expect("it has a key")) }
 }

@@ -5,7 +5,7 @@ use sunstar_client::Options;
 use sunstar_history::{self as history, Operation};
 use sunstar_reactor::Reactor;
 
-use super::{NEVER, RECOVERY_IN_TIMEOUTS_MAX, Run};
+use super::{NEVER, RECOVERY_ELECTION_TIMEOUTS_MAX, Run};
 use crate::run_report::Failure;
 use crate::workload::{find_non_atomic_batch, key_in_slots};
 
@@ -23,7 +23,7 @@ const CONVERGENCE_ATTEMPTS: u32 = 5;
 impl Run<'_, '_> {
     /// Checks that each group accepts a write soon after the last fault.
     pub(super) fn check_groups_accept_writes(&mut self) -> Result<(), Failure> {
-        let bound = self.n_election_timeouts(RECOVERY_IN_TIMEOUTS_MAX);
+        let bound = self.n_election_timeouts(RECOVERY_ELECTION_TIMEOUTS_MAX);
         let map = self.world.shard_map().clone();
         let options = Options {
             operation_timeout: Micros(2 * bound.0),
@@ -138,16 +138,16 @@ impl Run<'_, '_> {
         let until = now + options.operation_timeout;
         self.run_while(until, |run| run.clients[&reader].pending_commands().len() > 0)?;
         let unanswered =
-            self.records.iter().find(|it| it.client == reader && it.answer().is_none());
+            self.history.iter().find(|it| it.client == reader && it.answer().is_none());
         if let Some(record) = unanswered {
             return Err(self.failure("a key cannot be read in the end", record.to_string()));
         }
         self.end_client(reader);
-        let read = self.records.iter().filter(|record| record.client == reader);
+        let read = self.history.iter().filter(|record| record.client == reader);
         let held = read.filter_map(|record| {
             Some((record.key.as_slice(), record.answer()?.value.clone().unwrap_or_default()))
         });
-        if let Some((token, missing)) = find_non_atomic_batch(&self.records, &held.collect()) {
+        if let Some((token, missing)) = find_non_atomic_batch(&self.history, &held.collect()) {
             let missing: Vec<_> = missing.iter().map(|it| it.escape_ascii().to_string()).collect();
             let detail = format!("{} is not in {}", token.escape_ascii(), missing.join(", "));
             return Err(self.failure("an atomic batch happened in part", detail));
@@ -156,7 +156,7 @@ impl Run<'_, '_> {
         if let Some(detail) = pipelines.find_cycle() {
             return Err(self.failure("pipelined commands ran out of order", detail));
         }
-        let findings = history::check(&self.records);
+        let findings = history::check(&self.history);
         let contradicted = findings.iter().find(|finding| !finding.contradictions.is_empty());
         let failed_check = contradicted.or_else(|| findings.iter().find(|it| !it.is_clean()));
         let Some(finding) = failed_check else { return Ok(()) };

@@ -20,8 +20,8 @@ impl Run<'_, '_> {
             return Ok(());
         }
         let node = self.random.choice(self.world.members()).expect("a cluster has members");
-        self.half_close_clients = HalfCloseClients::new(self.next_client, node);
-        self.next_client += 1;
+        self.half_close_clients = HalfCloseClients::new(self.next_client_id, node);
+        self.next_client_id += 1;
         (0..CONSUMER_COUNT)
             .try_for_each(|worker| self.race_push_with_close(&format!("left{worker}{{one}}")))
     }
@@ -29,8 +29,8 @@ impl Run<'_, '_> {
     /// Half-closes a blocked consumer just as jobs are pushed. Each job must reach the consumer or stay in the queue.
     fn race_push_with_close(&mut self, key: &str) -> Result<(), Failure> {
         let worker =
-            self.half_close_clients.start(&[format!("BLPOP {key} 0")], false, &mut self.world);
-        let producer = self.half_close_clients.start(&[], false, &mut self.world);
+            self.half_close_clients.connect(&[format!("BLPOP {key} 0")], false, &mut self.world);
+        let producer = self.half_close_clients.connect(&[], false, &mut self.world);
         self.run_while(self.world.now() + SETTLE_TIME, |_| true)?;
         let commands = vec![format!("RPUSH {key} job"); PUSHES_PER_PRODUCER];
         self.half_close_clients.half_close(producer, &commands, &mut self.world);
@@ -49,7 +49,7 @@ impl Run<'_, '_> {
         let (until, mut held) = (self.world.now() + REPLY_TIMEOUT, 0);
         while taken + held < pushed && self.world.now() < until {
             let reader =
-                self.half_close_clients.start(&[format!("LLEN {key}")], true, &mut self.world);
+                self.half_close_clients.connect(&[format!("LLEN {key}")], true, &mut self.world);
             if let [Reply::Integer(length)] = self.read_replies_until_closed(reader)?[..] {
                 held = usize::try_from(length).expect("a length");
             }

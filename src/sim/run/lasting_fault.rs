@@ -18,7 +18,7 @@ impl Run<'_, '_> {
     /// Runs the clients while slots move and one fault persists.
     pub(super) fn run_lasting_fault(&mut self, kind: LastingFaultKind) -> Result<(), Failure> {
         for node in self.world.nodes.values_mut() {
-            node.clock.set_wall(Time(0), 0);
+            node.clock.set_wall_skew(Time(0), 0);
         }
         self.run_until(Time(WARM_UP_TIME.0 * 2 / 3))?;
         let mut probes = Vec::new();
@@ -31,9 +31,9 @@ impl Run<'_, '_> {
         for guarantee in [Availability, Ttl, Watch, most, most, most] {
             probes.push(self.add_probe(guarantee, keys.clone())?);
         }
-        self.plan.workload.clients += probes.len();
+        self.plan.workload.client_count += probes.len();
         let (slots, until) =
-            (keys.iter().map(|key| Slot::of_key(key)), Time(self.plan.fault_duration.0));
+            (keys.iter().map(|key| Slot::of_key(key)), Time(self.plan.fault_phase.0));
         self.lasting_fault =
             Some(LastingFaultInjector::new(kind, slots.collect(), until, self.random.fork()));
         self.is_load_on = true;
@@ -50,7 +50,7 @@ impl Run<'_, '_> {
                 return Err(self.failure(what, detail));
             }
         }
-        self.plan.workload.clients -= probes.len();
+        self.plan.workload.client_count -= probes.len();
         for number in probes {
             self.end_client(number);
         }

@@ -19,7 +19,7 @@ const BATCHES_PER_RUN: u64 = 10;
 const LIMIT_TESTS_PER_BATCH_MAX: usize = 4;
 
 /// The reserved ID of the request that opens the session for exactly-once (`ONCE`) commands.
-const OPEN_SESSION_ID: usize = usize::MAX;
+const OPEN_SESSION_REQUEST_ID: usize = usize::MAX;
 
 /// The time limit for a request to a cluster without faults.
 pub(super) const REPLY_TIMEOUT: Micros = Micros::from_secs(60);
@@ -58,7 +58,7 @@ impl Run<'_, '_> {
     pub(super) fn drive_limit_tests(&mut self) -> Result<(), Failure> {
         self.collect_redis_test_replies()?;
         let tester = &mut self.limit_tester;
-        let rounds = self.plan.fault_duration.0 / ROUND_INTERVAL.0;
+        let rounds = self.plan.fault_phase.0 / ROUND_INTERVAL.0;
         if !self.is_load_on || tester.has_stopped || tester.random.u64(..rounds) >= BATCHES_PER_RUN
         {
             return Ok(());
@@ -87,14 +87,14 @@ impl Run<'_, '_> {
 
     /// Checks the outcomes of the requests that an active native-protocol client sent to test resource limits.
     pub(super) fn check_native_limit_tests(&mut self, client: u64) -> Result<(), Failure> {
-        let client = self.clients.get_mut(&client).filter(|client| client.is_active);
+        let client = self.clients.get_mut(&client).filter(|client| client.generates_commands);
         for (number, outcome) in client.map(Client::take_limit_test_outcomes).unwrap_or_default() {
             match (number, outcome) {
-                (OPEN_SESSION_ID, LimitTestOutcome::Reply(Reply::Bulk(token))) => {
+                (OPEN_SESSION_REQUEST_ID, LimitTestOutcome::Reply(Reply::Bulk(token))) => {
                     let token = token.escape_ascii().to_string();
                     self.limit_tester.test_requests.session_token.get_or_insert(token);
                 }
-                (OPEN_SESSION_ID, _) => {}
+                (OPEN_SESSION_REQUEST_ID, _) => {}
                 (_, outcome) => self.record_limit_test(number, &outcome)?,
             }
         }
@@ -161,13 +161,13 @@ impl Run<'_, '_> {
 
     fn send_native_limit_tests(&mut self, batch: &[usize]) -> Result<(), Failure> {
         let LimitTester { test_requests, random, .. } = &mut self.limit_tester;
-        let active = self.clients.iter_mut().filter(|(_, client)| client.is_active);
+        let active = self.clients.iter_mut().filter(|(_, client)| client.generates_commands);
         let clients: Vec<_> = active.filter(|(_, client)| !client.is_shutting_down).collect();
         let Some((&number, client)) = random.choice(clients) else { return Ok(()) };
         let now = self.world.now();
         if test_requests.session_token.is_none() {
             let open = call_of(["SESSION", "OPEN"]);
-            client.submit_limit_test(OPEN_SESSION_ID, HASH_TAGS[0], &open, false, now);
+            client.submit_limit_test(OPEN_SESSION_REQUEST_ID, HASH_TAGS[0], &open, false, now);
         }
         for &number in batch {
             let trial = test_requests.begin_attempt(number);
@@ -185,7 +185,8 @@ impl Run<'_, '_> {
         redis_clients.node = node.expect("a cluster has members");
         let lines: Vec<_> =
             batch.iter().flat_map(|&it| test_requests.begin_attempt(it).redis_commands()).collect();
-        request_ids_by_connection.push((redis_clients.start(&lines, true, &mut self.world), batch));
+        request_ids_by_connection
+            .push((redis_clients.connect(&lines, true, &mut self.world), batch));
     }
 
     fn collect_redis_test_replies(&mut self) -> Result<(), Failure> {

@@ -23,15 +23,21 @@ const COMMIT_DELAY_BANK_PAUSE_US: u64 = 500_000;
 impl Run<'_, '_> {
     /// Creates the Redis clients on the first call, and polls all of them.
     pub(super) fn spawn_and_poll_redis_clients(&mut self) {
-        while self.redis_clients.len() < self.plan.redis_workload.clients {
-            self.redis_clients
-                .insert(self.next_client, RedisClient::new(self.next_client, self.random.fork()));
-            self.next_client += 1;
+        while self.redis_clients.len() < self.plan.redis_workload.client_count {
+            self.redis_clients.insert(
+                self.next_client_id,
+                RedisClient::new(self.next_client_id, self.random.fork()),
+            );
+            self.next_client_id += 1;
         }
         self.poll_redis_clients();
     }
 
-    pub(super) fn handle_redis(&mut self, number: u64, event: &ClientEvent) -> Result<(), Failure> {
+    pub(super) fn handle_redis_event(
+        &mut self,
+        number: u64,
+        event: &ClientEvent,
+    ) -> Result<(), Failure> {
         let (world, observed) = (&mut self.world, &mut self.observations);
         if self.half_close_clients.handle_client_event(event, world, observed)
             || self.limit_tester.redis_clients.handle_client_event(event, world, observed)
@@ -68,7 +74,7 @@ impl Run<'_, '_> {
 
     /// Checks that the gateways of a settled cluster execute every write.
     pub(super) fn check_redis_liveness(&mut self) -> Result<(), Failure> {
-        let before = self.records.len();
+        let before = self.history.len();
         for (number, client) in &mut self.redis_clients {
             let keys = self.plan.redis_workload.keys();
             for key in keys.filter(|key| key.starts_with(LIST_PREFIX.as_bytes())) {
@@ -77,15 +83,16 @@ impl Run<'_, '_> {
             }
         }
         self.await_redis_replies()?;
-        let unanswered = self.records[before..].iter().find(|it| it.answer().is_none());
+        let unanswered = self.history[before..].iter().find(|it| it.answer().is_none());
         let Some(record) = unanswered else { return Ok(()) };
         Err(self.failure("a settled cluster fails a Redis command", record.to_string()))
     }
 
     /// Adds the collection, script and bank clients. They retry forever, so runs that lose a group omit them.
     pub(super) fn add_retrying_clients(&mut self) {
-        if self.plan.gateway_config.is_some() && self.limits.siege != Some(LastingFaultKind::Loss) {
-            let Self { next_client, random, world, .. } = self;
+        if self.plan.gateway_config.is_some() && self.options.siege != Some(LastingFaultKind::Loss)
+        {
+            let Self { next_client_id: next_client, random, world, .. } = self;
             self.collection_clients = CollectionClients::new(next_client, random, world);
             self.script_client = Some(ScriptClient::new(*next_client, random, world));
             *next_client += 1;
@@ -94,7 +101,7 @@ impl Run<'_, '_> {
                 // Under a long-lasting fault, a stuck bank transaction keeps its slots locked. So do not share slots
                 // with the other clients, whose keys must stay available.
                 let tags =
-                    self.plan.workload.hot_hash_tags().filter(|_| self.limits.siege.is_none());
+                    self.plan.workload.hot_hash_tags().filter(|_| self.options.siege.is_none());
                 self.bank_workload = BankWorkload::new(next_client, tags, random, world);
                 self.fuzzers = Fuzzers::new(next_client, self.bank_workload.key_prefixes(), random);
             }
@@ -126,7 +133,7 @@ impl Run<'_, '_> {
     }
 
     pub(super) fn audit_retrying_clients(&mut self) -> Result<(), Failure> {
-        self.collection_clients.audit();
+        self.collection_clients.start_audit();
         self.bank_workload.start_audit(self.world.now());
         if let Some(scripts) = &mut self.script_client {
             scripts.start_audit(self.world.now());
@@ -159,7 +166,7 @@ impl Run<'_, '_> {
             .poll(pause_us.filter(|_| self.limit_tester.supports_rollback), &mut self.world);
         for client in self.redis_clients.values_mut() {
             client.poll(workload, &mut self.world, &self.observations);
-            self.records.append(&mut client.records);
+            self.history.append(&mut client.history);
         }
     }
 }

@@ -20,7 +20,7 @@ impl Run<'_, '_> {
     /// Returns the pause between pipelines in runs that spread slots over more groups; shorter during migrations.
     /// Evaluated at every event, since a migration may finish within one simulation round.
     pub(super) fn pipeline_pause_us(&self) -> Option<u64> {
-        (self.limits.spreading && self.is_load_on).then(|| {
+        (self.options.spreading && self.is_load_on).then(|| {
             // Clients pause only briefly during migrations, and also before the first one, or they would sleep through it.
             let is_steady = self.world.env.newest_map.epoch > FIRST_EPOCH
                 && self.world.invariants.migrating_groups().is_empty();

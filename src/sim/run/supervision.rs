@@ -12,7 +12,7 @@ use sunstar_base::{Micros, NodeId, Time};
 use sunstar_placement::{NodeState, PolicyOverrides, ShardMap};
 use sunstar_reactor::MasterRequest;
 
-use super::{RECOVERY_IN_TIMEOUTS_MAX, Run};
+use super::{RECOVERY_ELECTION_TIMEOUTS_MAX, Run};
 use crate::process::SimulatedProcess;
 use crate::reports;
 use crate::run_report::Failure;
@@ -26,7 +26,7 @@ impl Run<'_, '_> {
     pub(super) fn send_due_node_reports(&mut self) {
         let (now, map) = (self.world.now(), self.world.env.newest_map.clone());
         let is_needed = self.is_load_on || !self.world.disk_repairs.no_disk_is_lost();
-        if !self.limits.supervised || !is_needed || now < self.next_state_report_at {
+        if !self.options.supervised || !is_needed || now < self.next_state_report_at {
             return;
         }
         self.next_state_report_at = now + REPORT_INTERVAL;
@@ -58,10 +58,10 @@ impl Run<'_, '_> {
 
     /// Waits until every group has the voters that the map lists, each with its current disk.
     pub(super) fn await_expected_voters(&mut self) -> Result<(), Failure> {
-        if !self.limits.supervised {
+        if !self.options.supervised {
             return Ok(());
         }
-        let until = self.world.now() + self.n_election_timeouts(RECOVERY_IN_TIMEOUTS_MAX);
+        let until = self.world.now() + self.n_election_timeouts(RECOVERY_ELECTION_TIMEOUTS_MAX);
         self.run_while(until, |run| run.world.group_with_wrong_voters().is_some())?;
         let Some(group) = self.world.group_with_wrong_voters() else { return Ok(()) };
         let detail = format!("{group}\n{}", self.world.describe_replicas());

@@ -15,7 +15,7 @@ use crate::packet::Port;
 use crate::world::{ClientEvent, World};
 
 /// The native client's number. The Redis clients' connections belong to number 0.
-const NATIVE_ID: u64 = 1;
+const NATIVE_CLIENT_ID: u64 = 1;
 
 /// The bytes kept in flight while all keys are being written.
 const FILL_BYTES_IN_FLIGHT: usize = 512 << 10;
@@ -28,8 +28,8 @@ const PIPELINE_LENGTH: usize = 4;
 
 pub(super) struct LoadGenerator {
     client: Client,
-    records: CommandHistory,
-    /// The number of `records` already included in a phase's statistics.
+    history: CommandHistory,
+    /// The number of `history` already included in a phase's statistics.
     reported_record_count: usize,
     random: Rng,
     key_count: u64,
@@ -41,7 +41,7 @@ pub(super) struct LoadGenerator {
     /// The bytes of values that the clients overwrite per `ROUND_INTERVAL`.
     pub(super) bytes_per_round: u64,
     /// The replies so far to each pipeline in flight.
-    pipelines: VecMap<ConnectionId, String>,
+    pipeline_replies: VecMap<ConnectionId, String>,
     last_connection_id: u64,
     /// The errors that Redis clients have got since they were last counted.
     errors: u64,
@@ -52,8 +52,14 @@ impl LoadGenerator {
         let mut random = Rng::with_seed(seed);
         let (options, never) = (Options::default(), Time(u64::MAX / 2));
         Self {
-            client: Client::new(NATIVE_ID, &world.addresses(), options, random.fork(), never),
-            records: CommandHistory::new(),
+            client: Client::new(
+                NATIVE_CLIENT_ID,
+                &world.client_addresses(),
+                options,
+                random.fork(),
+                never,
+            ),
+            history: CommandHistory::new(),
             reported_record_count: 0,
             random,
             key_count,
@@ -61,7 +67,7 @@ impl LoadGenerator {
             unwritten_keys: 0..0,
             is_active: false,
             bytes_per_round: 0,
-            pipelines: VecMap::new(),
+            pipeline_replies: VecMap::new(),
             last_connection_id: 0,
             errors: 0,
         }
@@ -114,20 +120,20 @@ impl LoadGenerator {
 
     pub(super) fn handle_client_event(&mut self, event: ClientEvent, world: &mut World) {
         match event {
-            _ if event.client() == NATIVE_ID => {
+            _ if event.client() == NATIVE_CLIENT_ID => {
                 self.client.handle_client_event(&event, world.now());
                 self.poll_native_client(world);
             }
             ClientEvent::Received { connection, bytes } => {
-                let replies = self.pipelines.get_mut(&connection).expect("it is open");
+                let replies = self.pipeline_replies.get_mut(&connection).expect("it is open");
                 *replies += &String::from_utf8_lossy(&bytes);
                 if replies.matches('\n').count() == PIPELINE_LENGTH {
                     self.errors += replies.lines().filter(|it| it.starts_with('-')).count() as u64;
-                    self.pipelines.remove(&connection);
+                    self.pipeline_replies.remove(&connection);
                     world.close(connection);
                 }
             }
-            ClientEvent::Closed { connection } => _ = self.pipelines.remove(&connection),
+            ClientEvent::Closed { connection } => _ = self.pipeline_replies.remove(&connection),
             ClientEvent::Connected { .. } | ClientEvent::Timer { .. } => {}
         }
     }
@@ -135,14 +141,14 @@ impl LoadGenerator {
     /// Returns the number of failed commands since the last call, and the highest latency of a native command.
     pub(super) fn take_failures_and_latency(&mut self) -> (u64, Micros) {
         let new =
-            &self.records[std::mem::replace(&mut self.reported_record_count, self.records.len())..];
+            &self.history[std::mem::replace(&mut self.reported_record_count, self.history.len())..];
         let failed = new.iter().filter(|it| !matches!(it.outcome, Outcome::Applied(_))).count();
         let slowest = new.iter().map(|it| it.completed.since(it.invoked)).max();
         (failed as u64 + std::mem::take(&mut self.errors), slowest.unwrap_or_default())
     }
 
     pub(super) fn check_history(&self) {
-        for finding in history::check(&self.records) {
+        for finding in history::check(&self.history) {
             assert!(finding.is_clean(), "{finding}");
         }
     }
@@ -154,7 +160,7 @@ impl LoadGenerator {
     }
 
     fn poll_native_client(&mut self, world: &mut World) {
-        let result = self.client.run_due_work(None, world, &mut self.records);
+        let result = self.client.run_due_work(None, world, &mut self.history);
         result.unwrap_or_else(|it| panic!("{it}"));
     }
 
@@ -165,7 +171,7 @@ impl LoadGenerator {
         for _ in 0..PIPELINE_LENGTH {
             _ = write!(commands, "INCR r{}\r\n", self.random.u16(..));
         }
-        self.pipelines.insert(connection, String::new());
+        self.pipeline_replies.insert(connection, String::new());
         world.connect(connection, &Port::Redis.address(world.shard_map().nodes[0].id));
         world.send_uncorrupted(connection, commands.as_bytes());
     }

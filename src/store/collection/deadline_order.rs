@@ -80,7 +80,7 @@ impl LargeCollection {
     }
 
     /// Converts a field's rank in deadline order to its rank in `items`.
-    pub(super) fn rank_by_deadline(&self, rank: usize) -> usize {
+    pub(super) fn item_rank_of_nth_deadline(&self, rank: usize) -> usize {
         if self.secondary_index.len() == 0 {
             return self.scan_for_nth_deadline(rank).1;
         }
@@ -124,7 +124,7 @@ impl<'a> UnexpiredFieldIter<'a> {
 
     fn unexpired_field_at(hash: &'a LargeCollection, due: usize, rank: usize) -> Item<'a> {
         let timed = rank.checked_sub(hash.non_expiring_count());
-        hash.items.item_at(timed.map_or(rank, |rank| hash.rank_by_deadline(due + rank)))
+        hash.items.item_at(timed.map_or(rank, |rank| hash.item_rank_of_nth_deadline(due + rank)))
     }
 }
 
@@ -172,7 +172,7 @@ mod tests {
             orders.for_each(|order| assert!(hash.remove((order, b"z"))));
             assert_eq!(hash.secondary_index.len() > 0, others > 0);
             let names = |hash: &LargeCollection| -> Vec<u8> {
-                let name = |rank| hash.items.item_at(hash.rank_by_deadline(rank)).name[0];
+                let name = |rank| hash.items.item_at(hash.item_rank_of_nth_deadline(rank)).name[0];
                 (0..hash.len()).map(name).collect()
             };
             assert_eq!((names(&hash), hash.count_expired(7)), (b"acdb".to_vec(), 3));

@@ -117,7 +117,7 @@ impl Collection<'_> {
         let count = self.expired_count().min(count_max);
         self.is_changed |= count > 0;
         let hash = self.convert_to_large();
-        (0..count).for_each(|_| hash.remove_at(hash.rank_by_deadline(0)));
+        (0..count).for_each(|_| hash.remove_at(hash.item_rank_of_nth_deadline(0)));
         count
     }
 

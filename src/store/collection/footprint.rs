@@ -22,44 +22,44 @@ const TREE_ROOT_OVERHEAD: u64 = 500;
 /// The overhead in bytes per B-tree item, by kind: its offset, its sort key and its share of the tree's nodes. Close
 /// sort keys are stored in fewer bytes. They are close in streams, in lists without insertions in the middle, sometimes
 /// for scores, and never for hashed names.
-const STREAM_ITEM_BYTES: u64 = 7;
-const LIST_ITEM_BYTES: u64 = 8;
-const HASHED_ITEM_BYTES: u64 = 16;
-const SCORED_ITEM_BYTES: u64 = 12;
+const STREAM_ITEM_OVERHEAD: u64 = 7;
+const LIST_ITEM_OVERHEAD: u64 = 8;
+const HASHED_ITEM_OVERHEAD: u64 = 16;
+const SCORED_ITEM_OVERHEAD: u64 = 12;
 
 const DEADLINE_ROW_BYTES: u64 = 16;
 
 /// The overheads under cluster versions 4 and 5: per collection, per item, per leaf (with its share of the branches),
 /// and per deadline index row (with its share of a leaf).
 const LEGACY_COLLECTION_OVERHEAD: u64 = 100;
-const LEGACY_ITEM_BYTES: u64 = 19;
-const LEGACY_LEAF_BYTES: u64 = 120;
+const LEGACY_ITEM_OVERHEAD: u64 = 19;
+const LEGACY_LEAF_OVERHEAD: u64 = 120;
 const LEGACY_DEADLINE_ROW_BYTES: u64 = 30;
 
 /// The per-item overhead under cluster versions 1 to 3.
-const V3_ITEM_BYTES: u64 = 24;
+const V3_ITEM_OVERHEAD: u64 = 24;
 
 impl LargeCollection {
     /// Returns two memory estimates: by the current formula, and by that of cluster versions 4 and 5.
     #[inline]
     pub(crate) fn memory_cost(&self) -> MemoryCost {
-        MemoryCost { actual: self.memory_bytes(), legacy_bytes: self.legacy_memory_bytes() }
+        MemoryCost { bytes: self.memory_bytes(), legacy_bytes: self.legacy_memory_bytes() }
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {
-        let (size, len) = (self.size() as u64, self.len() as u64);
+        let (size, len) = (self.data_bytes() as u64, self.len() as u64);
         // Estimate headers, branches and allocator rounding at a sixth of the items' bytes, with a cap per item.
         let spare = (size / 6).min(len * ONE_BYTE_GROWTH_MAX);
         // Lists and streams grow at their ends and so fill their leaves, unless only a few items fit in a leaf.
         let filled =
             |item_bytes| spare.max((size / 12).min(len * ONE_BYTE_GROWTH_MAX) + len * item_bytes);
         let trees = match self.kind {
-            Kind::List => tree_memory(size + filled(LIST_ITEM_BYTES)),
-            Kind::Stream => tree_memory(size + filled(STREAM_ITEM_BYTES)),
-            Kind::Set | Kind::Hash => tree_memory(size + spare + len * HASHED_ITEM_BYTES),
+            Kind::List => tree_memory(size + filled(LIST_ITEM_OVERHEAD)),
+            Kind::Stream => tree_memory(size + filled(STREAM_ITEM_OVERHEAD)),
+            Kind::Set | Kind::Hash => tree_memory(size + spare + len * HASHED_ITEM_OVERHEAD),
             Kind::SortedSet => {
-                tree_memory(size + spare + len * HASHED_ITEM_BYTES)
-                    + tree_memory(size + spare + len * SCORED_ITEM_BYTES)
+                tree_memory(size + spare + len * HASHED_ITEM_OVERHEAD)
+                    + tree_memory(size + spare + len * SCORED_ITEM_OVERHEAD)
             }
         };
         let timed = self.expiring_count();
@@ -70,7 +70,7 @@ impl LargeCollection {
 
     /// Returns the memory estimate of cluster versions 4 and 5, which is needed to replay their log entries.
     fn legacy_memory_bytes(&self) -> u64 {
-        let (size, len) = (self.size() as u64, self.len() as u64);
+        let (size, len) = (self.data_bytes() as u64, self.len() as u64);
         // Estimate the B-tree leaves as old versions did: full for lists and streams, otherwise about two thirds full.
         let (by_items, by_bytes) = if self.is_list_or_stream() {
             (len.div_ceil(31), size / 1_900)
@@ -79,9 +79,9 @@ impl LargeCollection {
         };
         let leaves = by_items.max(len.min(by_bytes));
         let spare = (size / 6).min(len * ONE_BYTE_GROWTH_MAX);
-        let tree = size + spare + len * LEGACY_ITEM_BYTES + leaves * LEGACY_LEAF_BYTES;
+        let tree = size + spare + len * LEGACY_ITEM_OVERHEAD + leaves * LEGACY_LEAF_OVERHEAD;
         let timed = self.expiring_count();
-        let rows = LEGACY_LEAF_BYTES + timed as u64 * LEGACY_DEADLINE_ROW_BYTES;
+        let rows = LEGACY_LEAF_OVERHEAD + timed as u64 * LEGACY_DEADLINE_ROW_BYTES;
         let rows = if timed > UNINDEXED_DEADLINES_MAX { rows } else { 0 };
         let trees = self.trees_per_element() * tree;
         LEGACY_COLLECTION_OVERHEAD + rows + trees + self.partial_item_bytes()
@@ -89,7 +89,7 @@ impl LargeCollection {
 
     #[inline]
     pub(crate) fn v3_memory_bytes(&self) -> u64 {
-        self.trees_per_element() * (self.size() as u64 + self.len() as u64 * V3_ITEM_BYTES)
+        self.trees_per_element() * (self.data_bytes() as u64 + self.len() as u64 * V3_ITEM_OVERHEAD)
     }
 
     fn partial_item_bytes(&self) -> u64 {
@@ -169,7 +169,7 @@ mod tests {
         for (rank, bytes_max) in ranks {
             let mut list = build_collection(Kind::List, 10_000, 8, rank);
             let (counted, allocated) =
-                (list.memory_cost().actual, list.convert_to_large().items.allocated_bytes());
+                (list.memory_cost().bytes, list.convert_to_large().items.allocated_bytes());
             assert!(counted.max(allocated) <= bytes_max * 10_000, "{counted}, {allocated}");
         }
     }
@@ -180,9 +180,9 @@ mod tests {
             let mut all = build_collection(kind, 600, size, |len| len);
             all.convert_to_large();
             while !all.is_empty() {
-                let before = all.memory_cost().actual;
+                let before = all.memory_cost().bytes;
                 all.remove_range(0..1);
-                assert!(all.memory_cost().actual < before, "{kind:?} at {}", all.len());
+                assert!(all.memory_cost().bytes < before, "{kind:?} at {}", all.len());
             }
         }
     }

@@ -24,7 +24,7 @@ use super::undo_log::UndoStep;
 use super::{deadlines, score, undo_log};
 use crate::encoding::content_hash;
 use crate::tree::{
-    Item, Key, LazyFreeHandle, Leaf, NewItem, PartialItem, Tree, TreeSearch, hash_of_name,
+    Item, Key, LazyFreeHandle, Leaf, NewItem, PartialItem, Tree, TreeSearch, hash_long_name,
 };
 
 const NAME_HASH_SEED: u64 = 0x3c6e_f372_fe94_f82b;
@@ -133,7 +133,7 @@ impl LargeCollection {
 
     /// Returns the total size of the elements' names and values, in bytes.
     #[inline]
-    pub(super) const fn size(&self) -> usize {
+    pub(super) const fn data_bytes(&self) -> usize {
         self.totals.name_and_value_bytes
     }
 
@@ -193,7 +193,7 @@ impl LargeCollection {
     }
 
     pub(crate) fn search_score_index<'a>(&'a self, member: Item<'a>) -> Option<TreeSearch<'a>> {
-        TreeSearch::begin(&self.secondary_index, item_by_score(member).key())
+        TreeSearch::begin(&self.secondary_index, score_keyed_item(member).key())
     }
 
     /// Starts a search for the position that a sorted set member would have with this score.
@@ -238,7 +238,7 @@ impl LargeCollection {
         totals.hash = totals.hash.wrapping_add(hash);
         totals.name_and_value_bytes += item.size();
         if *kind == Kind::SortedSet {
-            secondary_index.put(item_by_score(item), &mut |_| {});
+            secondary_index.put(score_keyed_item(item), &mut |_| {});
         } else if deadlines::has_deadline(*kind, item.order) {
             meter::charge(CHANGE_CPU_COST);
             totals.expiring_fields += 1;
@@ -269,7 +269,7 @@ impl LargeCollection {
         }
         let items = ranges.iter().flat_map(|ranks| self.rank_tree().items(ranks.clone()));
         let kept: usize = items.inspect(|_| meter::charge(2)).map(|item| item.size()).sum();
-        kept <= (self.size() / 2).min(TRIM_COPY_BYTES_MAX).max(self.size() / 8)
+        kept <= (self.data_bytes() / 2).min(TRIM_COPY_BYTES_MAX).max(self.data_bytes() / 8)
     }
 
     /// Keeps only the elements in the given position ranges, in time proportional to the number kept.
@@ -277,7 +277,7 @@ impl LargeCollection {
         let mut kept = Self::new(self.kind);
         for item in ranges.into_iter().flat_map(|ranks| self.rank_tree().items(ranks)) {
             let is_by_score = self.kind == Kind::SortedSet;
-            kept.put(if is_by_score { item_by_name(self.kind, item.into()) } else { item });
+            kept.put(if is_by_score { name_keyed_item(self.kind, item.into()) } else { item });
         }
         kept.lazy_free_handle = self.lazy_free_handle.clone();
         let mut old = std::mem::replace(self, kept);
@@ -300,7 +300,7 @@ impl LargeCollection {
         };
         (self.totals.hash, self.totals.name_and_value_bytes) = if ranks.len() <= self.len() / 2 {
             let (hash, size) = sum(ranks.clone());
-            (old.totals.hash.wrapping_sub(hash), old.size() - size)
+            (old.totals.hash.wrapping_sub(hash), old.data_bytes() - size)
         } else {
             let [before, after] = [0..ranks.start, ranks.end..self.len()].map(sum);
             (before.0.wrapping_add(after.0), before.1 + after.1)
@@ -353,14 +353,14 @@ impl LargeCollection {
         remove: impl FnOnce(&mut Tree, &mut dyn FnMut(Item<'_>)),
     ) {
         let (before, Self { kind, items, secondary_index, totals, undo_log, .. }) =
-            (self.size(), &mut *self);
+            (self.data_bytes(), &mut *self);
         remove(items, &mut |old| {
             if let Some(log) = &mut undo_log.0 {
                 log.record_removal(old);
             }
             update_after_removal(*kind, old, totals, secondary_index);
         });
-        self.charge_change_cost(before - self.size());
+        self.charge_change_cost(before - self.data_bytes());
     }
 
     /// Inserts an element into a list, before the one at `rank`.
@@ -368,7 +368,7 @@ impl LargeCollection {
         let mut radius = 0;
         let (window, (first, step)) = loop {
             let window = rank.saturating_sub(radius)..self.len().min(rank + radius);
-            match self.respace_sort_keys(&window) {
+            match self.find_sort_key_spacing(&window) {
                 Some(labels) => break (window, labels),
                 None => radius = (radius * 2).max(1),
             }
@@ -388,7 +388,7 @@ impl LargeCollection {
 
     /// Finds evenly spaced sort keys for the list elements in `window` plus one to insert. Returns the first key and
     /// the gap, or `None` if too crowded. Larger windows need wider gaps, which keeps inserts amortised O(log n).
-    fn respace_sort_keys(&self, window: &Range<usize>) -> Option<(u64, u64)> {
+    fn find_sort_key_spacing(&self, window: &Range<usize>) -> Option<(u64, u64)> {
         let count = window.len() as u64 + 1;
         let below = window.start.checked_sub(1).map(|rank| self.items.item_at(rank).order);
         let above = (window.end < self.len()).then(|| self.items.item_at(window.end).order);
@@ -451,7 +451,7 @@ fn update_after_removal(kind: Kind, item: Item<'_>, totals: &mut ElementTotals, 
     totals.hash = totals.hash.wrapping_sub(item_hash(item));
     totals.name_and_value_bytes -= item.size();
     if kind == Kind::SortedSet {
-        index.remove_key(item_by_score(item).key(), &mut |_| {});
+        index.remove_key(score_keyed_item(item).key(), &mut |_| {});
     } else if deadlines::has_deadline(kind, item.order) {
         meter::charge(CHANGE_CPU_COST);
         totals.expiring_fields -= 1;
@@ -465,16 +465,16 @@ fn update_after_removal(kind: Kind, item: Item<'_>, totals: &mut ElementTotals, 
 pub(super) fn tree_key(kind: Kind, name: &[u8]) -> Key<'_> {
     match kind {
         Kind::Stream => (StreamId::from_bytes(name).parts()[0], name),
-        _ if name.len() > VALUE_MAX => (hash_of_name(NAME_HASH_SEED, name) >> 16, name),
+        _ if name.len() > VALUE_MAX => (hash_long_name(NAME_HASH_SEED, name) >> 16, name),
         _ => (content_hash::of_bytes(NAME_HASH_SEED, name) >> 16, name),
     }
 }
 
-pub(super) fn item_by_name(kind: Kind, Element { name, value }: Element<'_>) -> Item<'_> {
+pub(super) fn name_keyed_item(kind: Kind, Element { name, value }: Element<'_>) -> Item<'_> {
     Item { order: tree_key(kind, name).0, name, value }
 }
 
-fn item_by_score(item: Item<'_>) -> Item<'_> {
+fn score_keyed_item(item: Item<'_>) -> Item<'_> {
     Item { order: score::sort_key(score::decode(item.value)), ..item }
 }
 

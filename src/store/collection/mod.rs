@@ -27,9 +27,11 @@ mod value;
 pub use self::deadline_order::HashField;
 pub use self::element::{Element, Kind};
 pub(crate) use self::large::{LargeCollection, LargeCollectionRef, UndoLog};
-pub(crate) use self::parts::{PART_BYTES_MAX, encode_string_part, hash_of_string, keyed_hash};
+pub(crate) use self::parts::{
+    PART_BYTES_MAX, encode_string_part, keyed_collection_hash, keyed_string_hash,
+};
 pub use self::parts::{ValueDiffCursor, ValueFormat};
-pub(crate) use self::rdb_parts::{ForEachValuePartFn, write_parts};
+pub(crate) use self::rdb_parts::{ForEachValuePartFn, write_collection};
 pub use self::stream::{
     Consumer, ConsumerId, Delivery, EntryFields, EntryFinder, LagCounters, PendingUpdate,
     StreamEntry, StreamGroup, StreamHeader,

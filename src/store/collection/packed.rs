@@ -73,7 +73,7 @@ pub(super) fn replace_elements(
 }
 
 /// Returns whether the collection still fits the packed encoding after adding the element.
-pub(super) fn can_add(kind: Kind, bytes: &[u8], new: Element<'_>) -> bool {
+pub(super) fn fits_after_adding(kind: Kind, bytes: &[u8], new: Element<'_>) -> bool {
     let is_short = new.name.len().max(new.value.len()) <= STRING_BYTES_MAX;
     let (fits, count_max) = match kind {
         Kind::List => (bytes.len() + new.value.len() <= LIST_BYTES_MAX, ELEMENTS_MAX),

@@ -9,7 +9,7 @@ use sunstar_rdb::StreamId;
 use self::ItemChange::{LongItemChunk, Put, Remove};
 use super::deadlines::{self, TTL_BIT, has_deadline};
 use super::element::{Element, Kind};
-use super::large::{LargeCollection, item_by_name, item_hash};
+use super::large::{LargeCollection, item_hash, name_keyed_item};
 use super::packed::{self, PackedIter};
 use super::validation::is_valid_packed;
 use super::{score, stream};
@@ -136,8 +136,8 @@ impl ValueFormat {
     pub fn validate(flags: u8, mut value: &[u8]) -> Option<Self> {
         let kind = match flags & Self::FLAGS_MASK {
             0x60 | 0x70 => Kind::Stream,
-            0x64 => return StringPart::read(value).map(|_| Self::FirstStringPart),
-            0x74 => return StringPart::read(value).map(|_| Self::NextStringPart),
+            0x64 => return StringPart::parse(value).map(|_| Self::FirstStringPart),
+            0x74 => return StringPart::parse(value).map(|_| Self::NextStringPart),
             0x40.. => return None,
             _ => Kind::PACKABLE[usize::from(flags >> 2 & 3)],
         };
@@ -160,9 +160,11 @@ impl ValueFormat {
             Self::String | Self::Packed(_) => {
                 content_hash::of_value(key ^ u64::from(self.flags()), value)
             }
-            Self::FirstPart(kind) => keyed_hash(key, kind, sum_of_hashes(kind, value)),
+            Self::FirstPart(kind) => keyed_collection_hash(key, kind, sum_of_hashes(kind, value)),
             Self::NextPart(kind) => sum_of_hashes(kind, value).wrapping_mul(key | 1),
-            Self::FirstStringPart => hash_of_string(key, StringPart::parse_trusted(value).hash()),
+            Self::FirstStringPart => {
+                keyed_string_hash(key, StringPart::parse_trusted(value).hash())
+            }
             Self::NextStringPart => StringPart::parse_trusted(value).hash().wrapping_mul(key | 1),
         }
     }
@@ -182,12 +184,12 @@ impl ValueFormat {
 /// Returns the hash of a large collection under a key. It is linear in the `sum` of the element hashes, so the hashes
 /// of parts add up, and renaming the key reads no element.
 #[inline]
-pub(crate) fn keyed_hash(key: u64, kind: Kind, sum: u64) -> u64 {
+pub(crate) fn keyed_collection_hash(key: u64, kind: Kind, sum: u64) -> u64 {
     content_hash::of_words(key, &[kind as u64]).wrapping_add(sum.wrapping_mul(key | 1))
 }
 
 /// Combines a long string's `hash` with its key's hash. Linear in `hash`, so the hashes of segments can be summed.
-pub(crate) fn hash_of_string(key: u64, hash: u64) -> u64 {
+pub(crate) fn keyed_string_hash(key: u64, hash: u64) -> u64 {
     let format = ValueFormat::FirstStringPart.flags().into();
     content_hash::of_words(key, &[format]).wrapping_add(hash.wrapping_mul(key | 1))
 }
@@ -267,7 +269,7 @@ impl LargeCollection {
             if at == end || part.len() >= size {
                 break;
             }
-            match earlier.items.shared_len(at.rank_in_old, &self.items, at.rank_in_new) {
+            match earlier.items.shared_subtree_len(at.rank_in_old, &self.items, at.rank_in_new) {
                 0 => self.append_leaf_diff(earlier, &mut at, size, &mut part),
                 count => {
                     at.rank_in_old += count;
@@ -492,8 +494,8 @@ fn to_tree_item(kind: Kind, label: u64, element: Element<'_>) -> Item<'_> {
     let order = match kind {
         Kind::List => label,
         Kind::Stream if stream::is_packed(name) => label,
-        Kind::Hash => item_by_name(kind, element).order | label & TTL_BIT,
-        _ => item_by_name(kind, element).order,
+        Kind::Hash => name_keyed_item(kind, element).order | label & TTL_BIT,
+        _ => name_keyed_item(kind, element).order,
     };
     Item { order, name, value }
 }

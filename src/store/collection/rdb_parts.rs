@@ -19,7 +19,7 @@ pub(crate) type ForEachValuePartFn<'a> =
 
 /// Writes a collection to an RDB file. `ahead_ms` converts field expiries to Unix time. Returns whether it is a stream
 /// whose encoding depends on the Redis version (see [`rdb::Element::differs_by_redis_version`]).
-pub(crate) fn write_parts(
+pub(crate) fn write_collection(
     writer: &mut Writer<impl Write>,
     key: &[u8],
     expiry_ms: Option<i64>,

@@ -195,7 +195,7 @@ fn chunks_that_are_malformed_or_out_of_place_give_no_element() {
     list.apply_part(&[&end[..], &all().skip(21 + (1 << 16)).collect::<Vec<_>>(), &end].concat());
     assert_eq!((list.len(), list.hash()), (0, 0));
     list.apply_part(&all().chain(end).collect::<Vec<_>>());
-    assert_eq!(list.size(), size as usize);
+    assert_eq!(list.data_bytes(), size as usize);
 }
 
 #[test]
@@ -207,7 +207,10 @@ fn a_queue_shares_its_middle_with_an_earlier_version() {
     list.insert(list.len(), b"job");
     let later = to_large_collection(&list);
     assert_eq!(apply_diff(&mut copy, &mut earlier.clone(), &list), 10 + 13);
-    assert!((1..20_000).any(|rank| earlier.items.shared_len(rank, &later.items, rank - 1) > 400));
+    assert!(
+        (1..20_000)
+            .any(|rank| earlier.items.shared_subtree_len(rank, &later.items, rank - 1) > 400)
+    );
 }
 
 #[test]

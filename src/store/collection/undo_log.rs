@@ -14,7 +14,7 @@ use crate::allocation::MemoryCost;
 use crate::tree::{Item, ShortBytes};
 
 /// The approximate memory overhead of one undo step, excluding the item's bytes.
-const UNDO_STEP_BYTES: u64 = 64;
+const UNDO_STEP_OVERHEAD: u64 = 64;
 
 /// The approximate bytes of shared tree nodes that are copied when a command removes many items and then writes.
 const BULK_REMOVE_COPY_BYTES: u64 = 16 << 10;
@@ -47,7 +47,7 @@ pub(crate) struct UndoLog<C> {
 #[derive(Default)]
 pub(crate) struct SavedItemKeys(Set<(u64, Box<[u8]>)>);
 
-/// The bytes of an item saved for undo, stored inline if the undo step then stays within [`UNDO_STEP_BYTES`].
+/// The bytes of an item saved for undo, stored inline if the undo step then stays within [`UNDO_STEP_OVERHEAD`].
 type UndoItemBytes = ShortBytes<46, Box<[u8]>>;
 
 pub(super) enum UndoStep<C> {
@@ -99,14 +99,14 @@ impl<C> UndoLog<C> {
     }
 
     pub(super) fn record_insert(&mut self, item: Item<'_>) {
-        self.bytes += UNDO_STEP_BYTES + item.name.len() as u64;
+        self.bytes += UNDO_STEP_OVERHEAD + item.name.len() as u64;
         let name = UndoItemBytes::from_item_name(item);
         self.push(UndoStep::Added { sort_key: item.order, name });
     }
 
     pub(super) fn record_removal(&mut self, item: Item<'_>) {
         let Item { order, name, .. } = item;
-        self.bytes += UNDO_STEP_BYTES + item.size() as u64;
+        self.bytes += UNDO_STEP_OVERHEAD + item.size() as u64;
         let bytes = UndoItemBytes::from_item(item);
         self.push(UndoStep::Removed { sort_key: order, name_size: name.len(), bytes });
     }
@@ -121,7 +121,7 @@ impl<C> UndoLog<C> {
             return self.record_removal(old);
         }
         let saved = if self.rules.bounds_repeated_arguments() { 0 } else { item_size as u64 };
-        self.bytes += UNDO_STEP_BYTES + saved;
+        self.bytes += UNDO_STEP_OVERHEAD + saved;
         self.push(UndoStep::SavedItemOverwritten { item_size });
     }
 
@@ -130,7 +130,7 @@ impl<C> UndoLog<C> {
     pub(super) fn record_rebuild(&mut self, old: C, old_cost: MemoryCost, new_cost: MemoryCost) {
         let (old_cost, new_cost) = (old_cost.bytes_for(self.rules), new_cost.bytes_for(self.rules));
         let removed = old_cost.saturating_sub(new_cost);
-        self.bytes += UNDO_STEP_BYTES + removed + new_cost.saturating_sub(removed / 7);
+        self.bytes += UNDO_STEP_OVERHEAD + removed + new_cost.saturating_sub(removed / 7);
         self.push(UndoStep::CollectionRebuilt(Box::new(old)));
     }
 

@@ -109,10 +109,10 @@ impl<'a> Collection<'a> {
     }
 
     /// Returns the approximate size of the elements in bytes.
-    pub fn size(&self) -> usize {
+    pub fn data_bytes(&self) -> usize {
         match &self.storage {
             Storage::Packed(bytes) => bytes.len(),
-            Storage::Large(large) => large.size(),
+            Storage::Large(large) => large.data_bytes(),
         }
     }
 
@@ -131,7 +131,9 @@ impl<'a> Collection<'a> {
             (Storage::Packed(set), Kind::Set) if packed::has_only_integers(set) => "intset",
             (Storage::Large(_), Kind::Set | Kind::Hash) => "hashtable",
             (Storage::Large(_), Kind::SortedSet) => "skiplist",
-            (Storage::Large(list), _) if list.size() + 2 * list.len() > packed::LIST_BYTES_MAX => {
+            (Storage::Large(list), _)
+                if list.data_bytes() + 2 * list.len() > packed::LIST_BYTES_MAX =>
+            {
                 "quicklist"
             }
             _ => "listpack",
@@ -289,14 +291,14 @@ impl Collection<'_> {
                 }
                 packed::replace_elements(kind, bytes, rank..rank + 1, None);
             }
-            if packed::can_add(kind, bytes, new) {
+            if packed::fits_after_adding(kind, bytes, new) {
                 let rank = packed::sorted_insert_rank(kind, bytes, new)
                     .unwrap_or(packed::element_count(bytes));
                 packed::replace_elements(kind, bytes, rank..rank, Some(new));
                 return old.is_none();
             }
         }
-        self.convert_to_large().put(large::item_by_name(kind, new));
+        self.convert_to_large().put(large::name_keyed_item(kind, new));
         self.len() > before
     }
 
@@ -333,7 +335,7 @@ impl Collection<'_> {
         let new = Element { name: &[], value };
         self.is_changed = true;
         match &mut self.storage {
-            Storage::Packed(bytes) if packed::can_add(Kind::List, bytes, new) => {
+            Storage::Packed(bytes) if packed::fits_after_adding(Kind::List, bytes, new) => {
                 packed::replace_elements(Kind::List, bytes, rank..rank, Some(new));
             }
             _ => self.convert_to_large().insert(rank, value),
@@ -374,7 +376,7 @@ impl Collection<'_> {
             for element in packed::elements(self.kind, bytes) {
                 match self.kind {
                     Kind::List => large.insert(large.len(), element.value),
-                    _ => large.put(large::item_by_name(self.kind, element)),
+                    _ => large.put(large::name_keyed_item(self.kind, element)),
                 }
             }
             self.storage = Storage::Large(LargeCollectionRef::Owned(Box::new(large)));

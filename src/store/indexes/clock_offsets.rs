@@ -57,7 +57,7 @@ impl SlotClockOffsets {
 
     /// Converts `time_ms` on the slot's clock to the group's log time.
     #[inline]
-    pub(crate) fn log_time(&self, slot: Slot, time_ms: u64) -> u64 {
+    pub(crate) fn to_log_time(&self, slot: Slot, time_ms: u64) -> u64 {
         time_ms.saturating_sub_signed(self.get(slot))
     }
 

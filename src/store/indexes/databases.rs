@@ -37,7 +37,7 @@ impl DatabaseMap {
 
     pub(crate) fn from_table(table: &Table) -> Self {
         let record = table.get(DATABASE_MAP_RECORD);
-        record.and_then(|record| Self::decode(record.value())).unwrap_or(Self::IDENTITY)
+        record.and_then(|record| Self::decode(record.short_value())).unwrap_or(Self::IDENTITY)
     }
 
     /// Parses the value of [`DATABASE_MAP_RECORD`]. Returns `None` unless it is a permutation of the database numbers.

@@ -27,7 +27,7 @@ pub(crate) struct ExpiryIndex {
     earliest_deadline: Option<u64>,
     /// The offset of each slot's clock from log time. Unlike the other fields, this is replicated state.
     slot_clock_offsets: SlotClockOffsets,
-    key_count: u64,
+    expiring_keys: u64,
     /// Whether indexing is disabled, for scratch tables that are dropped before any expired key is freed.
     is_disabled: bool,
 }
@@ -59,30 +59,30 @@ impl ExpiryIndex {
     /// Updates the counts when a user key gains or loses an expiry.
     pub(crate) fn update_key_count(&mut self, slot: Slot, expires: bool) {
         if !self.is_disabled {
-            for count in [&mut self.slots.get_mut(slot).expiring_keys, &mut self.key_count] {
+            for count in [&mut self.slots.get_mut(slot).expiring_keys, &mut self.expiring_keys] {
                 *count = if expires { *count + 1 } else { *count - 1 };
             }
         }
     }
 
-    /// Removes an emptied slot from the expiry index, and returns its index entry so that `restore` can undo this.
+    /// Removes an emptied slot from the expiry index, and returns its index entry so that `undo_clear` can undo this.
     pub(crate) fn clear(&mut self, slot: Slot) -> SlotExpiries {
         let cleared = self.slots.get(slot);
         if cleared.earliest != 0 {
             self.set_first_deadline(slot, 0);
-            self.key_count -= mem::take(&mut self.slots.get_mut(slot).expiring_keys);
+            self.expiring_keys -= mem::take(&mut self.slots.get_mut(slot).expiring_keys);
         }
         cleared
     }
 
     /// Undoes [`Self::clear`].
-    pub(crate) fn restore(&mut self, slot: Slot, saved: SlotExpiries) {
+    pub(crate) fn undo_clear(&mut self, slot: Slot, saved: SlotExpiries) {
         let SlotExpiries { earliest, expiring_keys } = saved;
         assert!(!self.has_deadline_in(slot), "slot {slot} is empty");
         if earliest != 0 {
             self.set_first_deadline(slot, earliest);
             self.slots.get_mut(slot).expiring_keys = expiring_keys;
-            self.key_count += expiring_keys;
+            self.expiring_keys += expiring_keys;
         }
     }
 
@@ -96,7 +96,7 @@ impl ExpiryIndex {
     pub(crate) fn set_clock_offset(&mut self, slot: Slot, offset: i64) {
         let cleared = self.clear(slot);
         self.slot_clock_offsets.set(slot, offset);
-        self.restore(slot, cleared);
+        self.undo_clear(slot, cleared);
     }
 
     /// Returns the earliest key expiry of each slot, soonest first, on the clock of the Raft log's timestamps.
@@ -116,8 +116,8 @@ impl ExpiryIndex {
     }
 
     #[inline]
-    pub(crate) const fn key_count(&self) -> u64 {
-        self.key_count
+    pub(crate) const fn expiring_keys(&self) -> u64 {
+        self.expiring_keys
     }
 
     pub(crate) fn count_in_slot(&self, slot: Slot) -> u64 {
@@ -132,7 +132,7 @@ impl ExpiryIndex {
         if old == new {
             return;
         }
-        let key = |expiry| (self.slot_clock_offsets.log_time(slot, expiry), slot);
+        let key = |expiry| (self.slot_clock_offsets.to_log_time(slot, expiry), slot);
         if old != 0 {
             self.first_deadline_by_slot.remove(&key(old));
         }
@@ -175,11 +175,14 @@ mod tests {
                 }
             }
             let offsets = &expiries.slot_clock_offsets;
-            let first = |slot| Some((offsets.log_time(slot, first_in(&model, slot)?), slot));
+            let first = |slot| Some((offsets.to_log_time(slot, first_in(&model, slot)?), slot));
             let firsts: BTreeSet<_> = slots.into_iter().filter_map(first).collect();
             assert!(expiries.first_deadline_by_slot().eq(firsts.iter().copied()), "step {step}");
             assert_eq!(expiries.has_due_expiry(3), firsts.first().is_some_and(|it| it.0 <= 3));
-            assert_eq!(expiries.key_count(), model.values().filter(|it| **it != 0).count() as u64);
+            assert_eq!(
+                expiries.expiring_keys(),
+                model.values().filter(|it| **it != 0).count() as u64
+            );
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::table::Location;
 
 const SLOT_SHIFT: u32 = 48;
 const EXCLUSIVE_BIT: u64 = 1;
-const HASH_BITS: u64 = (1 << SLOT_SHIFT) - 1 - EXCLUSIVE_BIT;
+const HASH_MASK: u64 = (1 << SLOT_SHIFT) - 1 - EXCLUSIVE_BIT;
 
 /// Whether a lock is a read lock or a write lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ impl KeyLock {
     /// Returns a lock on one key. `at` must be the key's location in database 0.
     #[inline]
     pub fn of_key(at: Location, mode: LockMode) -> Self {
-        Self(Self::of_whole_slot(at.slot, mode).0 | (at.hash & HASH_BITS).max(2))
+        Self(Self::of_whole_slot(at.slot, mode).0 | (at.hash & HASH_MASK).max(2))
     }
 
     /// Returns a lock on all keys of a slot.
@@ -62,7 +62,7 @@ impl KeyLock {
     /// Returns whether the lock covers a whole slot or all slots, instead of one key.
     #[inline]
     pub const fn covers_whole_slot(self) -> bool {
-        self.0 & HASH_BITS == 0
+        self.0 & HASH_MASK == 0
     }
 
     /// Returns whether the lock also blocks readers.
@@ -74,7 +74,7 @@ impl KeyLock {
     /// Returns this lock upgraded to exclusive mode.
     #[inline]
     #[must_use]
-    pub const fn exclusive(self) -> Self {
+    pub const fn to_exclusive(self) -> Self {
         Self(self.0 | EXCLUSIVE_BIT)
     }
 
@@ -92,9 +92,9 @@ impl KeyLock {
         if others.last().filter(excludes).is_some_and(|it| it.slot().is_none()) {
             return Some(self);
         }
-        let slot = self.0 & !(HASH_BITS | EXCLUSIVE_BIT);
+        let slot = self.0 & !(HASH_MASK | EXCLUSIVE_BIT);
         if self.covers_whole_slot() {
-            return between(slot, slot | HASH_BITS | EXCLUSIVE_BIT).map(narrowed);
+            return between(slot, slot | HASH_MASK | EXCLUSIVE_BIT).map(narrowed);
         }
         let same_key = between(self.0 & !EXCLUSIVE_BIT, self.0 | EXCLUSIVE_BIT);
         same_key.or_else(|| between(slot, slot | EXCLUSIVE_BIT)).map(|_| self)
@@ -102,13 +102,13 @@ impl KeyLock {
 
     /// Returns whether a lock in `others` (sorted) covers all of this lock's keys, whether shared or exclusive.
     pub fn is_covered_by_any(self, others: &[Self]) -> bool {
-        self.exclusive().conflict_with(others) == Some(self.exclusive())
+        self.to_exclusive().conflict_with(others) == Some(self.to_exclusive())
     }
 
     /// Sorts and deduplicates `list`. If it is too long, escalates it to slot locks, and then to a lock on all slots.
     pub fn normalize(list: &mut Vec<Self>) {
         let all = Self::of_all_slots(LockMode::Shared).0;
-        for (mask, added) in [(u64::MAX, 0), (!HASH_BITS, 0), (EXCLUSIVE_BIT, all)] {
+        for (mask, added) in [(u64::MAX, 0), (!HASH_MASK, 0), (EXCLUSIVE_BIT, all)] {
             for lock in &mut *list {
                 lock.0 = lock.0 & mask | added;
             }

@@ -91,7 +91,7 @@ impl LockKind {
 
 impl Lock {
     /// Parses a lock from the name of its record. Returns `None` if the record is not a lock.
-    pub fn read(stored_in_slot: Slot, name: &[u8], expiry: u64) -> Option<Self> {
+    pub fn from_record_name(stored_in_slot: Slot, name: &[u8], expiry: u64) -> Option<Self> {
         let mut reader = Reader(name);
         let [KEY_LOCK_PREFIX, kind] = reader.take_array().ok()? else { return None };
         let (kind, owner, age_order) =
@@ -129,7 +129,9 @@ impl LockIndex {
             return;
         }
         self.remove(home_slot, name.key);
-        if let Some(lock) = expiry.and_then(|expiry| Lock::read(home_slot, name.key, expiry)) {
+        if let Some(lock) =
+            expiry.and_then(|expiry| Lock::from_record_name(home_slot, name.key, expiry))
+        {
             self.counts_by_kind[lock.kind as usize] += 1;
             self.insert(lock);
         }
@@ -191,7 +193,7 @@ impl LockIndex {
     }
 
     /// Undoes [`Self::clear`].
-    pub(crate) fn restore(&mut self, home_slot: Slot, table: &Table) {
+    pub(crate) fn undo_clear(&mut self, home_slot: Slot, table: &Table) {
         if table.totals().transient_record_count > 0 {
             table.entries().for_each(|it| self.update(home_slot, it.name(), Some(it.expiry())));
         }

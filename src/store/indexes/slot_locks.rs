@@ -55,7 +55,7 @@ impl SlotLockIndex {
     }
 
     /// Undoes [`Self::clear`].
-    pub(crate) fn restore(&mut self, home_slot: Slot, table: &Table) {
+    pub(crate) fn undo_clear(&mut self, home_slot: Slot, table: &Table) {
         if table.totals().transient_record_count > 0 {
             table.entries().for_each(|it| self.update(home_slot, it.name(), Some(it.expiry())));
         }

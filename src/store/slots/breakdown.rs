@@ -1,4 +1,4 @@
-//! Tracks the memory used by internal records and by expiring keys (see `data_size`).
+//! Tracks the memory used by internal records and by expiring keys (see `served_data_size`).
 //!
 //! Keys without an expiry are not counted here, so a plain write costs only one comparison.
 
@@ -34,7 +34,7 @@ impl BytesByCategory {
     }
 
     pub(super) fn from_entry(entry: &Entry) -> Self {
-        Self::new(entry.is_internal_record(), entry_cost(entry).actual, entry.expiry())
+        Self::new(entry.is_internal_record(), entry_cost(entry).bytes, entry.expiry())
     }
 
     const fn replace(&mut self, old: Self, new: Self) {

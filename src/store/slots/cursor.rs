@@ -32,7 +32,7 @@ pub struct KeyCursor<'a> {
     slot: Slot,
     name: Name<'a>,
     /// The hash of the key's name.
-    hash: u64,
+    name_hash: u64,
     /// The key's position in its slot's table, or `None` if the key is absent.
     position: Option<usize>,
 }
@@ -65,7 +65,7 @@ impl SlotTables {
     fn raw_cursor_at<'a>(&'a mut self, at: Location, name: Name<'a>) -> KeyCursor<'a> {
         let Location { slot, hash } = at;
         let position = self.table(slot).and_then(|table| table.find(hash, name));
-        KeyCursor { tables: self, slot, name, hash, position }
+        KeyCursor { tables: self, slot, name, name_hash: hash, position }
     }
 }
 
@@ -144,7 +144,7 @@ impl KeyCursor<'_> {
         match (entry.collection(), entry.as_long_string()) {
             (Some(it), _) => self.put_collection(it.shift_ttls(postponed_ms), expiry),
             (_, Some(string)) => self.put_long_string(string.clone(), expiry),
-            _ => self.put_with_expiry(entry.value(), expiry),
+            _ => self.put_with_expiry(entry.short_value(), expiry),
         }
     }
 
@@ -165,7 +165,7 @@ impl KeyCursor<'_> {
     /// Changes the expiry of the key, if it exists.
     pub fn set_expiry(&mut self, expiry: u64) {
         let Some(entry) = self.entry() else { return };
-        if let Some(small) = entry.collection().filter(|_| entry.as_large().is_none()) {
+        if let Some(small) = entry.collection().filter(|_| entry.as_large_collection().is_none()) {
             return self.put_collection(small.into_owned(), expiry);
         }
         let meta = KeyMeta { version: self.tables.log_context.key_version, expiry };
@@ -180,7 +180,7 @@ impl KeyCursor<'_> {
         if existing.is_none() || !is_planted(PlantedBug::EditKeepsVersion) {
             meta.version = self.tables.log_context.key_version;
         }
-        if existing.and_then(Entry::as_large).is_some() {
+        if existing.and_then(Entry::as_large_collection).is_some() {
             let (mut edit, mut result) = (Some(edit), None);
             self.edit_large_collection(meta.version, &mut |it| {
                 result = edit.take().map(|edit| edit(it));
@@ -197,7 +197,7 @@ impl KeyCursor<'_> {
 
     /// Edits a large collection in place. Not generic, to avoid a compiled copy for each command.
     fn edit_large_collection(&mut self, version: u64, edit: &mut dyn FnMut(&mut Collection<'_>)) {
-        let (hash, is_recorded) = (self.hash, self.needs_undo_record());
+        let (hash, is_recorded) = (self.name_hash, self.needs_undo_record());
         let entry = self.entry().expect("it was found");
         let (before, old_version) = (summarize_entry(entry, hash), entry.meta().version);
         let has_ttls = before.2.first_field_deadline != 0;
@@ -300,11 +300,14 @@ impl KeyCursor<'_> {
             return self.insert(tail, KeyMeta { version, expiry: 0 });
         }
         meter::charge_bytes(KEY_CHANGE_CPU_COST, tail.len());
-        self.record_undo(|it| UndoOp::Appended { length: old_len, old_version: it.meta().version });
+        self.record_undo(|it| UndoOp::Appended {
+            old_length: old_len,
+            old_version: it.meta().version,
+        });
         self.change_entry_and_totals(|entry, hash| {
-            let (old, deadlines) = (entry.value().len(), entry.deadlines());
+            let (old, deadlines) = (entry.short_value().len(), entry.deadlines());
             let part = |entry: &Entry| {
-                let end = of_value_suffix(hash, entry.value(), old);
+                let end = of_value_suffix(hash, entry.short_value(), old);
                 (EntryMemory::new(entry), end.wrapping_add(entry.meta_hash(hash)), deadlines)
             };
             let before = part(entry);
@@ -325,12 +328,12 @@ impl KeyCursor<'_> {
         let version = self.tables.log_context.key_version;
         meter::charge_bytes(KEY_CHANGE_CPU_COST, 2 * bytes.len());
         self.record_undo(|entry| {
-            let bytes = entry.value()[at..end].into();
-            UndoOp::Overwritten { offset: at, bytes, old_version: entry.meta().version }
+            let bytes = entry.short_value()[at..end].into();
+            UndoOp::Overwritten { offset: at, old_bytes: bytes, old_version: entry.meta().version }
         });
         self.change_entry_and_totals(|entry, hash| {
             let part = |entry: &Entry| {
-                let words = of_value_range(hash, entry.value(), at, end);
+                let words = of_value_range(hash, entry.short_value(), at, end);
                 let partial_hash = words.wrapping_add(entry.meta_hash(hash));
                 (EntryMemory::new(entry), partial_hash, entry.deadlines())
             };
@@ -357,28 +360,29 @@ impl KeyCursor<'_> {
     }
 
     #[inline(never)]
-    fn write_long_string(&mut self, at: usize, bytes: &[u8]) {
+    fn write_long_string(&mut self, at: usize, old_bytes: &[u8]) {
         let text = self.entry().and_then(Entry::as_string).unwrap_or_default();
         if let StrRef::Short(short) = text {
             let mut string = LongString::from_bytes(short);
-            string.write_at(at, bytes);
+            string.write_at(at, old_bytes);
             return self.put_long_string(string, self.expiry());
         }
-        let (version, length, end) =
-            (self.tables.log_context.key_version, text.len(), at + bytes.len());
+        let (version, old_length, end) =
+            (self.tables.log_context.key_version, text.len(), at + old_bytes.len());
         meter::charge(KEY_CHANGE_CPU_COST);
-        if end >= length {
-            self.record_undo(|it| UndoOp::Appended { length, old_version: it.meta().version });
+        if end >= old_length {
+            self.record_undo(|it| UndoOp::Appended { old_length, old_version: it.meta().version });
         }
-        if at < length {
+        if at < old_length {
             self.record_undo(|entry| {
-                let bytes = entry.as_string().unwrap_or_default().slice(at..end.min(length)).into();
-                UndoOp::Overwritten { offset: at, bytes, old_version: entry.meta().version }
+                let old_bytes =
+                    entry.as_string().unwrap_or_default().slice(at..end.min(old_length)).into();
+                UndoOp::Overwritten { offset: at, old_bytes, old_version: entry.meta().version }
             });
         }
         self.change_entry_and_totals(|entry, hash| {
             let before = summarize_entry(entry, hash);
-            entry.overwrite(at, bytes, version);
+            entry.overwrite(at, old_bytes, version);
             (before, summarize_entry(entry, hash))
         });
     }
@@ -412,7 +416,7 @@ impl KeyCursor<'_> {
         let entry = self.entry().expect("the key was found there");
         meter::charge_bytes(KEY_CHANGE_CPU_COST, entry.len());
         let (EntryMemory { bytes: cost, v3_memory_bytes }, hash, deadlines) =
-            summarize_entry(entry, self.hash);
+            summarize_entry(entry, self.name_hash);
         if is_stream(entry) {
             self.record_removed_stream();
         }
@@ -420,7 +424,7 @@ impl KeyCursor<'_> {
         let table = self.tables.table_mut(self.slot);
         let (before, removed) = (table.totals(), table.remove(position));
         let sums = table.totals_mut();
-        sums.bytes = sums.bytes - cost;
+        sums.memory_bytes = sums.memory_bytes - cost;
         sums.content_hash = sums.content_hash.wrapping_sub(hash);
         let (records, marks) =
             (u32::from(self.name.is_internal), u32::from(self.name.is_transient_record()));
@@ -446,7 +450,7 @@ impl KeyCursor<'_> {
         self.tables.internal_count -= u64::from(records);
         self.tables.transient_record_count -= u64::from(marks);
         self.tables.memory_bytes = self.tables.memory_bytes - cost;
-        self.update_memory_breakdown((cost.actual, deadlines.expiry), (0, 0));
+        self.update_memory_breakdown((cost.bytes, deadlines.expiry), (0, 0));
         self.tables.v3_memory_bytes -= v3_memory_bytes;
         self.tables.update_content_hash(hash, 0);
         self.tables.reindex(self.slot, self.name, [Some(deadlines), None]);
@@ -514,13 +518,13 @@ impl KeyCursor<'_> {
         let position = self.position.expect("there is an entry to change");
         let table = self.tables.table_mut(self.slot);
         let (entry, sums) = table.entry_mut(position);
-        let ((old_cost, old_hash, old), (cost, hash, new)) = change(entry, self.hash);
-        sums.bytes = sums.bytes - old_cost.bytes + cost.bytes;
+        let ((old_cost, old_hash, old), (cost, hash, new)) = change(entry, self.name_hash);
+        sums.memory_bytes = sums.memory_bytes - old_cost.bytes + cost.bytes;
         sums.replace_hash(old_hash, hash);
-        table.update_deadline(position, self.hash, old.earliest(), new.earliest());
+        table.update_deadline(position, self.name_hash, old.earliest(), new.earliest());
         self.notify_change(false);
         self.tables.memory_bytes = self.tables.memory_bytes - old_cost.bytes + cost.bytes;
-        let (old_bytes, new_bytes) = (old_cost.bytes.actual, cost.bytes.actual);
+        let (old_bytes, new_bytes) = (old_cost.bytes.bytes, cost.bytes.bytes);
         self.update_memory_breakdown((old_bytes, old.expiry), (new_bytes, new.expiry));
         self.tables.v3_memory_bytes += cost.v3_memory_bytes - old_cost.v3_memory_bytes;
         self.tables.update_content_hash(old_hash, hash);
@@ -540,19 +544,19 @@ impl KeyCursor<'_> {
     fn insert(&mut self, value: &[u8], meta: KeyMeta) {
         let mut table = self.tables.table_mut(self.slot);
         if table.totals().transient_record_count > 0 && !self.name.is_internal {
-            self.tables.remove_watch_mark(self.slot, self.hash);
+            self.tables.remove_watch_mark(self.slot, self.name_hash);
             table = self.tables.table_mut(self.slot);
         }
         let (before, position) = (table.totals(), table.push(self.name, value, meta));
         let entry = table.entry(position).expect("pushed just now");
         meter::charge_bytes(KEY_CHANGE_CPU_COST, entry.len());
         let (EntryMemory { bytes: cost, v3_memory_bytes }, hash, deadlines) =
-            summarize_entry(entry, self.hash);
+            summarize_entry(entry, self.name_hash);
         let (records, marks) =
             (u32::from(self.name.is_internal), u32::from(self.name.is_transient_record()));
         self.position = Some(position);
         let sums = table.totals_mut();
-        sums.bytes = sums.bytes + cost;
+        sums.memory_bytes = sums.memory_bytes + cost;
         sums.content_hash = sums.content_hash.wrapping_add(hash);
         sums.internal_count += records;
         sums.transient_record_count += marks;
@@ -567,7 +571,7 @@ impl KeyCursor<'_> {
         self.tables.internal_count += u64::from(records);
         self.tables.transient_record_count += u64::from(marks);
         self.tables.memory_bytes = self.tables.memory_bytes + cost;
-        self.update_memory_breakdown((0, 0), (cost.actual, deadlines.expiry));
+        self.update_memory_breakdown((0, 0), (cost.bytes, deadlines.expiry));
         self.tables.v3_memory_bytes += v3_memory_bytes;
         self.tables.update_content_hash(0, hash);
         self.tables.reindex(self.slot, self.name, [None, Some(deadlines)]);
@@ -596,12 +600,12 @@ impl EntryMemory {
 /// that the compiler can leave the code for large values out of the common one.
 #[inline]
 fn summarize_entry(entry: &Entry, hash: u64) -> EntrySummary {
-    if entry.is_large() { summarize_big_value(entry, hash) } else { summarize_inlined(entry, hash) }
+    if entry.is_large() { summarize_big_value(entry, hash) } else { compute_summary(entry, hash) }
 }
 
 #[inline(never)]
 fn summarize_big_value(entry: &Entry, hash: u64) -> EntrySummary {
-    summarize_inlined(entry, hash)
+    compute_summary(entry, hash)
 }
 
 #[inline(always)]
@@ -609,11 +613,11 @@ fn summarize_big_value(entry: &Entry, hash: u64) -> EntrySummary {
     clippy::inline_always,
     reason = "`summarize_entry` is to have a copy that knows the kind of entry"
 )]
-fn summarize_inlined(entry: &Entry, hash: u64) -> EntrySummary {
+fn compute_summary(entry: &Entry, hash: u64) -> EntrySummary {
     (EntryMemory::new(entry), entry.content_hash_seeded(hash), entry.deadlines())
 }
 
 #[inline]
 fn is_stream(entry: &Entry) -> bool {
-    entry.as_large().is_some_and(|large| large.kind() == Kind::Stream)
+    entry.as_large_collection().is_some_and(|large| large.kind() == Kind::Stream)
 }

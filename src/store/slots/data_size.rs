@@ -58,31 +58,31 @@ impl Evictable {
 
 impl SlotTables {
     /// Returns the size of the user data in served slots. Takes time linear in the number of migrating slots.
-    pub fn data_size(&self) -> UserDataSize {
+    pub fn served_data_size(&self) -> UserDataSize {
         let mut data = self.total_data();
         for (slot, _) in self.ownership.migrating_slots_from(Slot::default()) {
             let bytes = self.memory_breakdown.of_slot(slot);
-            data.bytes -= self.slot_totals(slot).0.bytes.actual - bytes.internal_records;
+            data.bytes -= self.slot_totals(slot).0.memory_bytes.bytes - bytes.internal_records;
             data.expiring_bytes -= bytes.expiring_keys;
         }
         data
     }
 
-    /// Returns the size of the user data in all slots, in O(1). Unlike [`Self::data_size`] it includes slots that are
+    /// Returns the size of the user data in all slots, in O(1). Unlike [`Self::served_data_size`] it includes slots that are
     /// not served, but a command changes both by the same amount.
     #[inline]
     pub const fn total_data(&self) -> UserDataSize {
         let BytesByCategory { internal_records, expiring_keys: expiring_bytes } =
             self.memory_breakdown.total();
-        UserDataSize { bytes: self.memory_bytes.actual - internal_records, expiring_bytes }
+        UserDataSize { bytes: self.memory_bytes.bytes - internal_records, expiring_bytes }
     }
 
-    /// Recomputes [`Self::data_size`] from every entry.
-    pub fn recomputed_data_size(&self) -> UserDataSize {
+    /// Recomputes [`Self::served_data_size`] from every entry.
+    pub fn recomputed_served_data_size(&self) -> UserDataSize {
         let tables = self.ownership.served_slots().iter().filter_map(|slot| self.table(slot));
         let keys = tables.flat_map(Table::entries).filter(|entry| !entry.is_internal_record());
         keys.fold(UserDataSize::default(), |sum, entry| UserDataSize {
-            bytes: sum.bytes + entry_cost(entry).actual,
+            bytes: sum.bytes + entry_cost(entry).bytes,
             expiring_bytes: sum.expiring_bytes + BytesByCategory::from_entry(entry).expiring_keys,
         })
     }

@@ -10,7 +10,7 @@ use crate::table::{Entry, Location, Name};
 impl SlotTables {
     /// Returns the slot's mapping from client-visible to stored database numbers.
     pub fn database_map(&self, slot: Slot) -> DatabaseMap {
-        let table = self.table(slot).filter(|_| self.databases.swapdb_slot_count > 0);
+        let table = self.table(slot).filter(|_| self.database_stats.swapdb_slot_count > 0);
         table.map_or(DatabaseMap::IDENTITY, DatabaseMap::from_table)
     }
 
@@ -21,7 +21,7 @@ impl SlotTables {
         at: Location,
         name: Name<'a>,
     ) -> (Location, Name<'a>) {
-        if self.databases.swapdb_slot_count == 0 || name.is_internal {
+        if self.database_stats.swapdb_slot_count == 0 || name.is_internal {
             return (at, name);
         }
         let name = self.key_name_after_swapdb(at.slot, name);
@@ -40,18 +40,18 @@ impl SlotTables {
         slot: Slot,
         key: &[u8],
     ) -> impl Iterator<Item = (u8, &'a Entry)> {
-        let is_plain = self.databases.swapdb_slot_count == 0
-            && !self.databases.sizes_by_slot.contains_key(&slot);
+        let is_plain = self.database_stats.swapdb_slot_count == 0
+            && !self.database_stats.sizes_by_slot.contains_key(&slot);
         (0..if is_plain { 1 } else { DATABASES }).filter_map(move |database| {
             let name = Name { database, ..Name::of_user_key(key) };
-            Some((database, self.stored_entry_at(Location { slot, hash: name.hash() }, name)?))
+            Some((database, self.stored_entry_hashed(Location { slot, hash: name.hash() }, name)?))
         })
     }
 
     /// Returns the number of keys of `database` in `slot`, including expired keys that are not yet removed.
-    pub fn keys_in(&self, slot: Slot, database: u8) -> u64 {
+    pub fn key_count_in(&self, slot: Slot, database: u8) -> u64 {
         let Some(table) = self.table(slot) else { return 0 };
-        let sizes = self.databases.sizes_by_slot.get(&slot).map_or(&[][..], |sizes| sizes);
+        let sizes = self.database_stats.sizes_by_slot.get(&slot).map_or(&[][..], |sizes| sizes);
         match usize::from(self.database_map(slot).stored_number(database)) {
             0 => table.len() as u64 - u64::from(table.totals().internal_count) - sum_sizes(sizes).0,
             stored => sizes.get(stored).map_or(0, |size| size.0),
@@ -60,11 +60,14 @@ impl SlotTables {
 
     /// Adds the key counts of all databases except 0 to `totals`. Visits every slot if those databases are in use.
     pub fn add_database_sizes(&self, totals: &mut [DatabaseSize; DATABASES as usize]) {
-        if self.databases.sizes_by_slot.is_empty() && self.databases.swapdb_slot_count == 0 {
+        if self.database_stats.sizes_by_slot.is_empty()
+            && self.database_stats.swapdb_slot_count == 0
+        {
             return;
         }
         for (slot, table) in Slot::all().filter_map(|slot| Some((slot, self.table(slot)?))) {
-            let mut sizes = self.databases.sizes_by_slot.get(&slot).copied().unwrap_or_default();
+            let mut sizes =
+                self.database_stats.sizes_by_slot.get(&slot).copied().unwrap_or_default();
             let (order, others) = (self.database_map(slot), sum_sizes(&sizes));
             let records = u64::from(table.totals().internal_count);
             let expiring = self.expiries.count_in_slot(slot).saturating_sub(others.1);
@@ -77,7 +80,7 @@ impl SlotTables {
 
     /// Exchanges the keys of two databases in a slot.
     pub fn swap_databases(&mut self, slot: Slot, one: u8, other: u8) {
-        if one == other || self.keys_in(slot, one) + self.keys_in(slot, other) == 0 {
+        if one == other || self.key_count_in(slot, one) + self.key_count_in(slot, other) == 0 {
             return;
         }
         self.record_bulk_removal();

@@ -79,7 +79,7 @@ impl DiscardedTables {
                 continue;
             }
             let before = table.len();
-            table.truncate(before.saturating_sub(left));
+            table.free_tail_blocks(before.saturating_sub(left));
             left -= (before - table.len()).min(left);
             if table.len() > 0 {
                 self.tables.push_front(table);
@@ -87,7 +87,7 @@ impl DiscardedTables {
             }
         }
         let mut queues = self.adopted_lazy_free_queues.iter().chain([&self.lazy_free_queue]);
-        let has_nodes = queues.any(|it| it.free(keys_max));
+        let has_nodes = queues.any(|it| it.free_some(keys_max));
         has_nodes || self.tables.iter().any(|table| !table.is_shared())
     }
 
@@ -106,9 +106,10 @@ impl DiscardedTables {
         let mut left = usize::try_from(count).unwrap_or(usize::MAX);
         while left > 0 {
             let step = left.min(EAGER_FREE_KEYS_MAX);
-            let has_nodes = self.lazy_free_queue.free(step);
+            let has_nodes = self.lazy_free_queue.free_some(step);
             let table = self.tables.front_mut().filter(|table| !table.is_shared());
-            let has_keys = table.map(|it| it.truncate(it.len().saturating_sub(step))).is_some();
+            let has_keys =
+                table.map(|it| it.free_tail_blocks(it.len().saturating_sub(step))).is_some();
             self.tables.pop_front_if(|table| table.len() == 0);
             meter::tick(step as u64 * FREE_CPU_COST);
             left = if has_nodes || has_keys { left - step } else { 0 };

@@ -36,9 +36,9 @@ pub const EVICTION_RANK_MIN: u64 = 1 << TIE_BREAK_BITS;
 #[derive(Clone, Copy, Debug)]
 pub struct EvictionGoal {
     /// The approximate number of bytes to free.
-    pub bytes: u64,
+    pub bytes_to_free: u64,
     /// The minimum eviction priority (*rank*) that a key needs in order to be evicted. Higher ranks go first.
-    pub coldness_min: u64,
+    pub rank_min: u64,
     /// The maximum number of keys to evict.
     pub keys_max: usize,
 }
@@ -68,7 +68,7 @@ impl SlotTables {
     pub fn set_eviction_policy(&mut self, rule: Option<(Eviction, Term)>, now_ms: u64) {
         self.usage_tracker = rule.map(|(rule, term)| {
             let old = self.usage_tracker.take();
-            let kept = old.filter(|tracker| tracker.borrow().matches_eviction_policy(rule));
+            let kept = old.filter(|tracker| tracker.borrow().is_valid_under_policy(rule));
             let mut boxed =
                 kept.unwrap_or_else(|| Box::new(UsageTracker::new(rule, now_ms).into()));
             let tracker = boxed.get_mut();
@@ -154,13 +154,13 @@ impl SlotTables {
             samples.extend(drawn.find(|it| it.rank >= EVICTION_RANK_MIN));
         }
         sort_coldest_first(&mut samples);
-        samples.iter().map(|it| (it.rank, entry_cost(it.entry).actual)).collect()
+        samples.iter().map(|it| (it.rank, entry_cost(it.entry).bytes)).collect()
     }
 
     /// Returns the coldest keys of a random sample at log time `now_ms`, each with its memory cost.
     pub fn choose_victims(
         &self,
-        EvictionGoal { bytes, coldness_min, keys_max }: EvictionGoal,
+        EvictionGoal { bytes_to_free, rank_min, keys_max }: EvictionGoal,
         now_ms: u64,
         is_open: IsKeyUnlockedFn<'_>,
     ) -> Vec<(Victim<'_>, u64)> {
@@ -170,9 +170,9 @@ impl SlotTables {
         let (mut samples, mut key_count) = (Vec::new(), 0_usize);
         let (mut sampled_bytes, mut cold_bytes, mut enough_at) = (0, 0, None);
         for tried in 0..(keys_max * each).max(SAMPLES_MIN) {
-            if tried >= SAMPLES_MIN && sampled_bytes / each as u64 >= bytes {
+            if tried >= SAMPLES_MIN && sampled_bytes / each as u64 >= bytes_to_free {
                 let is_exhausted = tried >= OVERSAMPLING_FACTOR * *enough_at.get_or_insert(tried);
-                if cold_bytes >= bytes || is_exhausted {
+                if cold_bytes >= bytes_to_free || is_exhausted {
                     break;
                 }
             }
@@ -183,12 +183,12 @@ impl SlotTables {
                 continue;
             };
             // Do not count keys that are protected from eviction. Otherwise sampling could stop with too few candidates.
-            if sample.rank >= EVICTION_RANK_MIN || coldness_min < EVICTION_RANK_MIN {
-                sampled_bytes += entry_cost(sample.entry).actual;
+            if sample.rank >= EVICTION_RANK_MIN || rank_min < EVICTION_RANK_MIN {
+                sampled_bytes += entry_cost(sample.entry).bytes;
             }
             key_count += 1;
-            if sample.rank >> TIE_BREAK_BITS >= coldness_min >> TIE_BREAK_BITS {
-                cold_bytes += entry_cost(sample.entry).actual;
+            if sample.rank >> TIE_BREAK_BITS >= rank_min >> TIE_BREAK_BITS {
+                cold_bytes += entry_cost(sample.entry).bytes;
                 samples.push(sample);
             }
         }
@@ -198,12 +198,12 @@ impl SlotTables {
         let count = (key_count * samples.len() / cold.max(1)).div_ceil(each);
         let (mut victims, mut freed) = (Vec::new(), 0);
         for SampledKey { entry, .. } in samples.into_iter().take(count) {
-            if freed >= bytes {
+            if freed >= bytes_to_free {
                 break;
             }
-            freed += entry_cost(entry).actual;
+            freed += entry_cost(entry).bytes;
             let victim = Victim { name: entry.name(), key_version: entry.meta().version };
-            victims.push((victim, entry_cost(entry).actual));
+            victims.push((victim, entry_cost(entry).bytes));
         }
         victims
     }
@@ -232,17 +232,17 @@ impl SlotTables {
         let (slot, position, entry) =
             self.random_evictable_key(tracker).filter(|it| is_open(it.0, it.2.key()))?;
         // The tie-break depends only on the key and the current second, so all replicas make the same choice.
-        let chance = content_hash::of_words(now_ms / 1_000, &[entry.hash()]);
+        let chance = content_hash::of_words(now_ms / 1_000, &[entry.name_hash()]);
         let (level, coldness) = match tracker.config.policy.order {
             Order::LeastRecent | Order::LeastFrequent => (
-                tracker.min_coldness(slot, position, now_ms),
+                tracker.coldness_lower_bound(slot, position, now_ms),
                 tracker.coldness(slot, position, now_ms),
             ),
             Order::Soonest => {
-                let due_ms = self.offsets().log_time(slot, entry.expiry());
+                let due_ms = self.offsets().to_log_time(slot, entry.expiry());
                 (COLDNESS_LEVEL_MAX.saturating_sub(due_ms.saturating_sub(now_ms)), !due_ms)
             }
-            Order::Random => (0, entry.hash() ^ now_ms.reverse_bits()),
+            Order::Random => (0, entry.name_hash() ^ now_ms.reverse_bits()),
         };
         let level = match &tracker.protected_keys {
             protected if protected.contains(slot, entry, now_ms) => 0,
@@ -270,7 +270,7 @@ impl SlotTables {
             };
             let tried = (0..RANDOM_PICK_TRIES)
                 .find_map(|_| at(tracker.next_random() as usize % table.len()));
-            tried.or_else(|| at(table.random_expiring_entry(tracker.next_random())?))
+            tried.or_else(|| at(table.random_expiring_position(tracker.next_random())?))
         });
         // Finding no key suggests that the per-slot sampling weights are stale, so refresh them sooner.
         tracker.samples_until_recount =

@@ -6,7 +6,7 @@ use super::tables::SlotTables;
 use crate::collection::Collection;
 use crate::indexes::{KeyLock, LockKind, LockMode};
 use crate::planted::{PlantedBug, is_planted};
-use crate::table::{Entry, ExpiryKey, Location, Name};
+use crate::table::{Entry, ExpirySortKey, Location, Name};
 
 /// The number of hash fields that count as one key in the budget for removing expired data.
 const HASH_FIELDS_COUNTED_AS_KEY: usize = 4;
@@ -23,7 +23,7 @@ impl SlotTables {
 
     #[inline]
     fn deadline_has_passed(&self, slot: Slot, deadline: u64) -> bool {
-        let due = self.offsets().log_time(slot, deadline);
+        let due = self.offsets().to_log_time(slot, deadline);
         if due <= self.log_context.now_ms {
             return true;
         }
@@ -62,15 +62,16 @@ impl SlotTables {
     /// Returns the number of expired hash fields that are not yet removed. Such expiry changes a key but not its version.
     #[inline]
     pub fn expired_field_count(&self, slot: Slot, entry: &Entry) -> usize {
-        let Some(hash) = entry.expiring_hash() else { return 0 };
+        let Some(hash) = entry.hash_with_field_ttls() else { return 0 };
         hash.count_expired(self.slot_time_at_last_entry_ms(slot))
     }
 
     /// Returns the latest passed and the earliest future deadline of an entry and its fields.
     pub fn previous_and_next_expiry(&self, slot: Slot, entry: &Entry) -> [Option<u64>; 2] {
         let now_ms = self.slot_time_at_last_entry_ms(slot);
-        let [last, next] =
-            entry.expiring_hash().map_or([None; 2], |it| it.previous_and_next_expiry(now_ms));
+        let [last, next] = entry
+            .hash_with_field_ttls()
+            .map_or([None; 2], |it| it.previous_and_next_expiry(now_ms));
         match entry.expiry() {
             0 => [last, next],
             expiry if expiry <= now_ms => [last.max(Some(expiry)), next],
@@ -88,7 +89,7 @@ impl SlotTables {
 
     /// Returns a key's entry, even if expired. Skips the lookup and returns `None` if nothing in its slot has a TTL.
     pub fn entry_if_slot_has_ttls(&self, slot: Slot, name: Name<'_>) -> Option<&Entry> {
-        let stored = || self.stored_entry_at(Location { slot, hash: name.hash() }, name);
+        let stored = || self.stored_entry_hashed(Location { slot, hash: name.hash() }, name);
         self.expiries.has_deadline_in(slot).then(stored).flatten()
     }
 
@@ -128,8 +129,8 @@ impl SlotTables {
 
     /// Returns when the next key expires (in log time), its slot, and which key it is; `None` there means the slot's
     /// earliest. Skips keys locked by prepared transactions, which must stay unchanged.
-    fn first_to_expire(&self) -> Option<(u64, Slot, Option<ExpiryKey>)> {
-        let mut first: Option<(u64, Slot, Option<ExpiryKey>)> = None;
+    fn first_to_expire(&self) -> Option<(u64, Slot, Option<ExpirySortKey>)> {
+        let mut first: Option<(u64, Slot, Option<ExpirySortKey>)> = None;
         for (due, slot) in self.served_slot_deadlines() {
             if first.is_some_and(|(earlier, ..)| earlier <= due.max(self.log_context.now_ms)) {
                 break;
@@ -143,14 +144,18 @@ impl SlotTables {
             let table = self.table(slot)?;
             let free = table.first_matching_expiry(&|row| !self.is_key_locked_by_txn(slot, row));
             let candidate =
-                free.map(|row| (self.offsets().log_time(slot, row.deadline), slot, free));
+                free.map(|row| (self.offsets().to_log_time(slot, row.deadline), slot, free));
             first = first.into_iter().chain(candidate).min();
         }
         first
     }
 
-    fn is_key_locked_by_txn(&self, slot: Slot, ExpiryKey { deadline, hash }: ExpiryKey) -> bool {
-        let entry = self.table(slot).and_then(|table| table.find_expiring(hash, deadline));
+    fn is_key_locked_by_txn(
+        &self,
+        slot: Slot,
+        ExpirySortKey { deadline, name_hash }: ExpirySortKey,
+    ) -> bool {
+        let entry = self.table(slot).and_then(|table| table.find_by_deadline(name_hash, deadline));
         entry.filter(|it| !it.is_internal_record()).is_some_and(|entry| {
             let key = KeyLock::of_key(Location::of_key(entry.key()), LockMode::Shared);
             let mut locks = self.locks.locks_on(slot, LockMode::Exclusive);
@@ -168,9 +173,11 @@ impl SlotTables {
 
     /// Removes the expired keys with the deadline and name hash in `row`. If only some fields of a hash have expired,
     /// removes up to `fields_max` of them and returns the count.
-    fn remove_by_expiry_key(&mut self, slot: Slot, row: ExpiryKey, fields_max: usize) -> usize {
-        let ExpiryKey { deadline: due, hash } = row;
-        while let Some(entry) = self.table(slot).and_then(|table| table.find_expiring(hash, due)) {
+    fn remove_by_expiry_key(&mut self, slot: Slot, row: ExpirySortKey, fields_max: usize) -> usize {
+        let ExpirySortKey { deadline: due, name_hash } = row;
+        while let Some(entry) =
+            self.table(slot).and_then(|table| table.find_by_deadline(name_hash, due))
+        {
             let (Name { key, is_internal, database }, is_gone) =
                 (entry.name(), self.is_expired(slot, entry));
             let key = key.to_vec();

@@ -70,8 +70,8 @@ pub(super) enum UndoOp {
     Replaced(Entry),
     Removed(Entry),
     MetaChanged(KeyMeta),
-    Appended { length: usize, old_version: u64 },
-    Overwritten { offset: usize, bytes: Box<[u8]>, old_version: u64 },
+    Appended { old_length: usize, old_version: u64 },
+    Overwritten { offset: usize, old_bytes: Box<[u8]>, old_version: u64 },
     CollectionEdited { undo_log: Box<UndoLog>, old_version: u64 },
     SlotCleared(Box<ClearedSlot>),
     ClockOffset(i64),
@@ -132,9 +132,9 @@ impl UndoJournal {
         let rules = self.rules;
         let saved_bytes = match &operation {
             UndoOp::Replaced(entry) | UndoOp::Removed(entry) => entry_cost(entry).bytes_for(rules),
-            UndoOp::Overwritten { bytes, .. } => bytes.len() as u64,
+            UndoOp::Overwritten { old_bytes, .. } => old_bytes.len() as u64,
             UndoOp::CollectionEdited { undo_log, .. } => undo_log.bytes(),
-            UndoOp::SlotCleared(_) => old_totals.bytes.bytes_for(rules),
+            UndoOp::SlotCleared(_) => old_totals.memory_bytes.bytes_for(rules),
             UndoOp::Inserted
             | UndoOp::MetaChanged(_)
             | UndoOp::Appended { .. }

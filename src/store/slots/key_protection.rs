@@ -13,7 +13,7 @@ impl SlotTables {
         if let Some(tracker) = &self.usage_tracker
             && self.journal.is_open()
         {
-            tracker.borrow_mut().protected_keys.record_lookup(slot, entry.hash());
+            tracker.borrow_mut().protected_keys.record_lookup(slot, entry.name_hash());
         }
     }
 
@@ -36,7 +36,7 @@ impl SlotTables {
     pub fn protect_key_from_eviction(&self, slot: Slot, key: &[u8]) {
         let Some(tracker) = &self.usage_tracker else { return };
         for (_, entry) in self.find_in_dbs(slot, key) {
-            tracker.borrow_mut().protected_keys.add(slot, entry.hash(), self.read_time_ms());
+            tracker.borrow_mut().protected_keys.add(slot, entry.name_hash(), self.read_time_ms());
         }
     }
 
@@ -55,9 +55,9 @@ impl SlotTables {
         let Some(tracker) = &self.usage_tracker else { return 0 };
         let mut tracker = tracker.borrow_mut();
         let is_volatile = tracker.config.policy.is_volatile;
-        tracker.protected_keys.bytes(now_ms, |slot, hash| {
+        tracker.protected_keys.protected_key_bytes(now_ms, |slot, hash| {
             let entry = self.table(slot).filter(|_| self.owns(slot))?.find_by_hash(hash)?;
-            (!is_volatile || entry.expiry() != 0).then(|| entry_cost(entry).actual)
+            (!is_volatile || entry.expiry() != 0).then(|| entry_cost(entry).bytes)
         })
     }
 }

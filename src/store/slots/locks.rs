@@ -52,7 +52,7 @@ impl SlotTables {
     }
 
     /// Returns whether a lock may have been released, or a slot handed over, since this method was last called.
-    pub fn take_lock_changes(&mut self) -> bool {
+    pub fn take_may_have_unblocked(&mut self) -> bool {
         std::mem::take(&mut self.locks.may_have_unblocked_waiters)
     }
 

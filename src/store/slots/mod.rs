@@ -40,4 +40,4 @@ pub use self::retained_memory::{SNAPSHOT_PAGE_COUNT, SnapshotRetainedMemory};
 pub use self::tables::{HasSlotTables, SlotTables};
 pub use self::undo::Savepoint;
 pub use self::usage::KeyAccessStat;
-pub use self::watch_marks::WatchMark;
+pub use self::watch_marks::WatchMarkId;

@@ -27,7 +27,7 @@ const CACHE_LINE_BYTES: usize = 64;
 const PREFETCH_LINES: usize = 3;
 
 /// A collection of up to this many elements stays in the CPU cache while in use, so it needs no prefetching.
-const CACHED_ELEMENTS_MAX: usize = 8 << 10;
+const UNPREFETCHED_ELEMENTS_MAX: usize = 8 << 10;
 
 /// The longest element name that is prefetched. Hashing a longer name costs more than the cache miss.
 const ELEMENT_NAME_BYTES_MAX: usize = 256;
@@ -77,9 +77,9 @@ pub fn prefetch_keys_of_calls<'c>(
     if access == AccessKind::Write {
         prefetch_each(&positions, |(table, position)| table.prefetch_block_meta(position));
     }
-    load_cache_lines(&entries.map(|it| it.map(Entry::raw_bytes)));
+    load_cache_lines(&entries.map(|it| it.map(Entry::key_and_value)));
 
-    let large = entries.map(|it| it?.as_large());
+    let large = entries.map(|it| it?.as_large_collection());
     if large.iter().any(Option::is_some) {
         prefetch_each(&large, LargeCollection::len);
         load_cache_lines(&large.map(|it| it?.contents_if_single_block()));
@@ -133,8 +133,9 @@ struct ElementToPrefetch<'a> {
 
 impl<'a> ElementToPrefetch<'a> {
     fn from_call(entry: &'a Entry, call: &'a [u8]) -> Option<Self> {
-        let collection =
-            entry.as_large().filter(|collection| collection.len() > CACHED_ELEMENTS_MAX)?;
+        let collection = entry
+            .as_large_collection()
+            .filter(|collection| collection.len() > UNPREFETCHED_ELEMENTS_MAX)?;
         let behind_key = leading_arguments(call).skip_while(|it| *it != entry.key()).skip(1);
         let mut short = behind_key.take_while(|it| it.len() <= ELEMENT_NAME_BYTES_MAX);
         let (before, name) = match collection.kind() {

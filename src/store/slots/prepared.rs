@@ -7,7 +7,7 @@ use sunstar_base::{SLOT_COUNT, Slot};
 
 use super::tables::SlotTables;
 use crate::indexes::LockKind;
-use crate::table::records::PREPARE_RECORD;
+use crate::table::records::PREPARE_RECORD_NAME;
 use crate::table::{Entry, Name};
 
 impl SlotTables {
@@ -57,7 +57,7 @@ impl SlotTables {
     ) -> impl Iterator<Item = (RangeInclusive<Slot>, bool, &Entry)> {
         let slot_records = self.prepared_txns.unfinished_records().filter_map(|(slots, name)| {
             let record = self.live_entry(*slots.start(), Name::of_internal_record(&name))?;
-            Some((slots, name[0] == PREPARE_RECORD, record))
+            Some((slots, name[0] == PREPARE_RECORD_NAME, record))
         });
         let locks = self.locks.all().filter(|lock| lock.kind == LockKind::Prepared);
         let records = locks.filter_map(|it| Some((it.stored_in_slot, self.lock_record(it)?)));

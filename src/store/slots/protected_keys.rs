@@ -16,7 +16,7 @@ const EVICTION_PROTECTION_MS: u64 = 2_000;
 const EXTRA_KEYS_BEFORE_CLEANUP: usize = 4_096;
 
 /// Summing the sizes of eviction-protected keys is slow, so the sum is cached for 1 ms per this many keys.
-const SIZE_CACHE_KEYS_PER_MS: u64 = 1_024;
+const KEYS_PER_MS_OF_SIZE_TTL: u64 = 1_024;
 
 /// The keys protected from eviction. All times are the end of the protection, in milliseconds of log time.
 #[derive(Default)]
@@ -26,7 +26,7 @@ pub(super) struct EvictionProtectedKeys {
     /// The length of `current_call_keys` after it was last deduplicated.
     key_count_after_dedup: usize,
     /// When each key's protection ends, by slot and hash.
-    keys: BTreeMap<(Slot, u64), u64>,
+    until_ms: BTreeMap<(Slot, u64), u64>,
     /// The length of `keys` after expired protections were last removed.
     key_count_after_cleanup: usize,
     /// The cached total size of the protected keys, and the time until which it is valid.
@@ -66,10 +66,11 @@ impl EvictionProtectedKeys {
     }
 
     pub(super) fn contains(&self, slot: Slot, entry: &Entry, now_ms: u64) -> bool {
-        let protected_until = || self.keys.get(&(slot, entry.hash()));
+        let protected_until = || self.until_ms.get(&(slot, entry.name_hash()));
         entry.meta().version == self.largest_recent_write.key_version
             && now_ms < self.largest_recent_write.until_ms
-            || !self.keys.is_empty() && protected_until().is_some_and(|&until_ms| now_ms < until_ms)
+            || !self.until_ms.is_empty()
+                && protected_until().is_some_and(|&until_ms| now_ms < until_ms)
     }
 
     /// Returns whether a large command, whose keys are still unknown, is being uploaded to `slot` in chunks.
@@ -79,10 +80,10 @@ impl EvictionProtectedKeys {
     }
 
     pub(super) fn add(&mut self, slot: Slot, hash: u64, now_ms: u64) {
-        if self.keys.len() >= 2 * self.key_count_after_cleanup + EXTRA_KEYS_BEFORE_CLEANUP {
+        if self.until_ms.len() >= 2 * self.key_count_after_cleanup + EXTRA_KEYS_BEFORE_CLEANUP {
             self.remove_expired(now_ms);
         }
-        self.keys.insert((slot, hash), now_ms + EVICTION_PROTECTION_MS);
+        self.until_ms.insert((slot, hash), now_ms + EVICTION_PROTECTION_MS);
     }
 
     /// Protects the keys that the running command has looked up from eviction.
@@ -109,17 +110,22 @@ impl EvictionProtectedKeys {
     }
 
     /// Returns the total size of the individually protected keys. `cost` returns the size of one key.
-    pub(super) fn bytes(&mut self, now_ms: u64, cost: impl Fn(Slot, u64) -> Option<u64>) -> u64 {
+    pub(super) fn protected_key_bytes(
+        &mut self,
+        now_ms: u64,
+        cost: impl Fn(Slot, u64) -> Option<u64>,
+    ) -> u64 {
         if now_ms >= self.cached_size.1 {
             self.remove_expired(now_ms);
-            let bytes = self.keys.keys().filter_map(|&(slot, hash)| cost(slot, hash)).sum();
-            self.cached_size = (bytes, now_ms + self.keys.len() as u64 / SIZE_CACHE_KEYS_PER_MS);
+            let bytes = self.until_ms.keys().filter_map(|&(slot, hash)| cost(slot, hash)).sum();
+            self.cached_size =
+                (bytes, now_ms + self.until_ms.len() as u64 / KEYS_PER_MS_OF_SIZE_TTL);
         }
         self.cached_size.0
     }
 
     fn remove_expired(&mut self, now_ms: u64) {
-        self.keys.retain(|_, until_ms| now_ms < *until_ms);
-        self.key_count_after_cleanup = self.keys.len();
+        self.until_ms.retain(|_, until_ms| now_ms < *until_ms);
+        self.key_count_after_cleanup = self.until_ms.len();
     }
 }

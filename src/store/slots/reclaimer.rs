@@ -28,7 +28,7 @@ impl TableFreeQueue {
     }
 
     /// Frees about `keys_max` keys, or all there are. Returns whether more can be freed now.
-    pub fn free(&mut self, keys_max: usize) -> bool {
+    pub fn free_some(&mut self, keys_max: usize) -> bool {
         let mut left = keys_max;
         while left > 0 {
             let before = self.tables_to_free.key_count();

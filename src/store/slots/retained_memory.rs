@@ -70,7 +70,7 @@ fn page_retained_bytes(old: &SlotPage, new: Option<&SlotPage>) -> u64 {
 
 /// Returns the memory of table `old` that is not shared with table `new`, in bytes.
 pub(crate) fn unshared_bytes(old: &Table, new: Option<&Table>) -> u64 {
-    let Some(new) = new else { return old.totals().bytes.actual };
+    let Some(new) = new else { return old.totals().memory_bytes.bytes };
     let is_same = match (old, new) {
         (Table::Small(old), Table::Small(new)) => Rc::ptr_eq(old, new),
         (Table::Indexed(old), Table::Indexed(new)) => Rc::ptr_eq(old, new),
@@ -79,7 +79,7 @@ pub(crate) fn unshared_bytes(old: &Table, new: Option<&Table>) -> u64 {
     if is_same || old.len() == 0 {
         return 0;
     }
-    let (blocks, bytes) = (old.block_count(), old.totals().bytes.actual);
+    let (blocks, bytes) = (old.block_count(), old.totals().memory_bytes.bytes);
     let by_size = usize::try_from(bytes >> 18).unwrap_or(usize::MAX);
     let (samples_min, samples_max) = BLOCK_SAMPLE_SIZE_BOUNDS;
     let samples = by_size.max(blocks / 16).clamp(samples_min, samples_max).min(blocks);
@@ -110,8 +110,8 @@ fn block_retained_bytes(old: &[Entry], table: &Table, number: usize) -> u64 {
 /// Returns the bytes of an entry's large collection or long string that the same key in `table` no longer shares.
 fn big_value_retained_bytes(old: &Entry, table: &Table) -> u64 {
     let new = || table.get(old.name());
-    let large = old.as_large().map_or(0, |large| {
-        let current = new().and_then(Entry::as_large);
+    let large = old.as_large_collection().map_or(0, |large| {
+        let current = new().and_then(Entry::as_large_collection);
         current.map_or_else(|| large.memory_bytes(), |it| large.unshared_bytes(it))
     });
     let string = old.as_long_string();

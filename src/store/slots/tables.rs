@@ -59,7 +59,7 @@ pub struct SlotTables {
     pub(super) memory_breakdown: MemoryBreakdown,
     /// The expiry index, derived from the entries.
     pub(super) expiries: ExpiryIndex,
-    pub(super) databases: DatabaseStats,
+    pub(super) database_stats: DatabaseStats,
     pub(super) prepared_txns: PreparedTxnIndex,
     pub(super) locks: LockIndex,
     pub(super) slot_locks: SlotLockIndex,
@@ -105,7 +105,7 @@ impl SlotTables {
             transient_record_count: 0,
             memory_breakdown: MemoryBreakdown::default(),
             expiries: ExpiryIndex::default(),
-            databases: DatabaseStats::default(),
+            database_stats: DatabaseStats::default(),
             prepared_txns: PreparedTxnIndex::default(),
             locks: LockIndex::default(),
             slot_locks: SlotLockIndex::default(),
@@ -142,7 +142,7 @@ impl SlotTables {
             transient_record_count: self.transient_record_count,
             memory_breakdown: MemoryBreakdown::new_disabled(),
             expiries: ExpiryIndex::new_disabled(self.offsets().clone()),
-            databases: self.databases.clone(),
+            database_stats: self.database_stats.clone(),
             ..Self::new(Ownership::serving_all_without_hash())
         }
     }
@@ -155,7 +155,7 @@ impl SlotTables {
     }
 
     /// Returns the milliseconds to add to the clock of `slot` to get the wall-clock time.
-    pub fn log_to_wall_ms(&self, slot: Slot) -> i64 {
+    pub fn wall_clock_offset_ms(&self, slot: Slot) -> i64 {
         self.log_context.log_to_wall_ms.saturating_sub(self.offsets().get(slot))
     }
 
@@ -178,13 +178,14 @@ impl SlotTables {
     #[inline]
     fn expires_at(&self, slot: Slot, entry: &Entry) -> Option<u64> {
         let expiry = entry.expiry();
-        (expiry != 0).then(|| self.offsets().log_time(slot, expiry))
+        (expiry != 0).then(|| self.offsets().to_log_time(slot, expiry))
     }
 
     /// Returns whether a lock stored in `home_slot` is in force: unexpired, and not in a slot still being imported.
     #[inline]
     pub(super) fn is_lock_active(&self, home_slot: Slot, expiry: u64) -> bool {
-        let due = if expiry == 0 { u64::MAX } else { self.offsets().log_time(home_slot, expiry) };
+        let due =
+            if expiry == 0 { u64::MAX } else { self.offsets().to_log_time(home_slot, expiry) };
         let counts = self.log_context.now_ms < due && self.owns(home_slot);
         // The lock has expired by the read's clock, but not by the log's, so its holder may still write. Make the read
         // wait for a log entry with a later timestamp. On a full disk, one is appended only if a request waits for it.
@@ -303,7 +304,7 @@ impl SlotTables {
     #[inline]
     pub(super) fn reindex(&mut self, slot: Slot, name: Name<'_>, change: [Option<Deadlines>; 2]) {
         let expiries = change.map(|it| it.map(|it| it.expiry));
-        self.databases.update(slot, name, expiries);
+        self.database_stats.update(slot, name, expiries);
         if name.is_internal {
             self.prepared_txns.update(slot, name, expiries[1].is_some());
             self.locks.update(slot, name, expiries[1]);
@@ -315,12 +316,12 @@ impl SlotTables {
     #[inline]
     pub(super) fn index_ttl(&mut self, slot: Slot, is_record: bool, [old, new]: [Deadlines; 2]) {
         if old.expiry | old.first_field_deadline | new.expiry | new.first_field_deadline != 0 {
-            self.update_expiries_slow(slot, is_record, [old, new]);
+            self.update_expiry_index(slot, is_record, [old, new]);
         }
     }
 
     #[inline(never)]
-    fn update_expiries_slow(&mut self, slot: Slot, is_record: bool, [old, new]: [Deadlines; 2]) {
+    fn update_expiry_index(&mut self, slot: Slot, is_record: bool, [old, new]: [Deadlines; 2]) {
         if (old.expiry == 0) != (new.expiry == 0) && !is_record {
             self.expiries.update_key_count(slot, new.expiry != 0);
         }
@@ -370,7 +371,7 @@ impl SlotTables {
     /// Returns the number of keys that have an expiry.
     #[inline]
     pub const fn expiring_keys(&self) -> u64 {
-        self.expiries.key_count()
+        self.expiries.expiring_keys()
     }
 
     /// Estimates the average TTL of expiring keys in milliseconds, from equal-sized samples of a few slots.
@@ -505,14 +506,18 @@ impl SlotTables {
             changes.invalidate_all();
         }
         let table = self.optional_table_mut(slot).take().expect("looked at above");
-        let sums @ TableTotals { bytes, content_hash, internal_count, transient_record_count } =
-            table.totals();
+        let sums @ TableTotals {
+            memory_bytes,
+            content_hash,
+            internal_count,
+            transient_record_count,
+        } = table.totals();
         self.entry_count -= table.len() as u64;
         self.internal_count -= u64::from(internal_count);
         self.transient_record_count -= u64::from(transient_record_count);
         let (expiries, database_sizes) =
-            (self.expiries.clear(slot), self.databases.clear(slot, &table));
-        self.memory_bytes = self.memory_bytes - bytes;
+            (self.expiries.clear(slot), self.database_stats.clear(slot, &table));
+        self.memory_bytes = self.memory_bytes - memory_bytes;
         self.update_content_hash(content_hash, 0);
         let bytes_by_category = self.memory_breakdown.clear(slot);
         let cleared = ClearedSlot { table, expiries, database_sizes, bytes_by_category };
@@ -562,18 +567,18 @@ impl SlotTables {
     /// Returns the entry for `name`, unless it is absent or expired.
     #[inline]
     pub fn live_entry(&self, slot: Slot, name: Name<'_>) -> Option<&Entry> {
-        self.live_entry_at(Location { slot, hash: name.hash() }, name)
+        self.live_entry_hashed(Location { slot, hash: name.hash() }, name)
     }
 
     /// Like `live_entry`, with a precomputed slot and hash.
     #[inline]
-    pub fn live_entry_at(&self, at: Location, name: Name<'_>) -> Option<&Entry> {
-        self.stored_entry_at(at, name).filter(|entry| !self.is_expired(at.slot, entry))
+    pub fn live_entry_hashed(&self, at: Location, name: Name<'_>) -> Option<&Entry> {
+        self.stored_entry_hashed(at, name).filter(|entry| !self.is_expired(at.slot, entry))
     }
 
     /// Returns the entry for `name`, even if it has expired.
     #[inline]
-    pub(super) fn stored_entry_at(&self, at: Location, name: Name<'_>) -> Option<&Entry> {
+    pub(super) fn stored_entry_hashed(&self, at: Location, name: Name<'_>) -> Option<&Entry> {
         let (at, name) = self.location_after_swapdb(at, name);
         let table = self.table(at.slot)?;
         table.entry(table.find(at.hash, name)?)

@@ -13,7 +13,7 @@ use crate::table::{Deadlines, Entry};
 /// A point within a call to which its changes can be rolled back.
 pub struct Savepoint {
     saved_totals: SavedTotals,
-    record_count: usize,
+    undo_record_count: usize,
     journal_bytes: u64,
 }
 
@@ -21,7 +21,7 @@ impl SlotTables {
     /// Starts recording changes, so that they can be undone.
     #[inline]
     pub fn begin_journal(&mut self) {
-        let start = self.save_totals_for_undo();
+        let start = self.totals_for_undo();
         assert!(self.journal.initial_totals.replace(start).is_none(), "calls do not nest");
         self.journal.rules = self.log_context.rules;
         if let Some(tracker) = &mut self.usage_tracker {
@@ -30,7 +30,7 @@ impl SlotTables {
     }
 
     #[inline]
-    fn save_totals_for_undo(&self) -> SavedTotals {
+    fn totals_for_undo(&self) -> SavedTotals {
         let Self {
             entry_count, hash, internal_count, transient_record_count, expired_count, ..
         } = *self;
@@ -46,14 +46,14 @@ impl SlotTables {
     pub fn savepoint(&mut self) -> Savepoint {
         // Keys need new undo records, because their earlier ones would restore a state from before the savepoint.
         self.journal.forget_saved_entries();
-        let (record_count, journal_bytes) = (self.journal.records.len(), self.journal.bytes);
-        Savepoint { saved_totals: self.save_totals_for_undo(), record_count, journal_bytes }
+        let (undo_record_count, journal_bytes) = (self.journal.records.len(), self.journal.bytes);
+        Savepoint { saved_totals: self.totals_for_undo(), undo_record_count, journal_bytes }
     }
 
     /// Undoes all changes since the savepoint. The journal stays open.
     pub fn roll_back(&mut self, savepoint: Savepoint) {
-        let Savepoint { saved_totals, record_count, journal_bytes } = savepoint;
-        let mut later = self.journal.records.split_off(record_count);
+        let Savepoint { saved_totals, undo_record_count, journal_bytes } = savepoint;
+        let mut later = self.journal.records.split_off(undo_record_count);
         self.undo_records(&mut later, &saved_totals);
         self.journal.forget_saved_entries();
         self.journal.bytes = journal_bytes;
@@ -123,11 +123,11 @@ impl SlotTables {
                 let ClearedSlot { table, expiries, database_sizes, bytes_by_category: breakdown } =
                     *cleared;
                 self.memory_breakdown.update_slot(slot, BytesByCategory::default(), breakdown);
-                self.expiries.restore(slot, expiries);
-                self.databases.restore(slot, &table, database_sizes);
-                self.prepared_txns.restore(slot, &table);
-                self.locks.restore(slot, &table);
-                self.slot_locks.restore(slot, &table);
+                self.expiries.undo_clear(slot, expiries);
+                self.database_stats.restore(slot, &table, database_sizes);
+                self.prepared_txns.undo_clear(slot, &table);
+                self.locks.undo_clear(slot, &table);
+                self.slot_locks.undo_clear(slot, &table);
                 *self.optional_table_mut(slot) = Some(table);
             }
             UndoOp::Inserted => {
@@ -151,7 +151,7 @@ impl SlotTables {
                 let (later, breakdown) = (entry.deadlines(), BytesByCategory::from_entry(&entry));
                 undo_change(&mut entry, operation);
                 let (is_record, hash, earlier) =
-                    (entry.is_internal_record(), entry.hash(), entry.deadlines());
+                    (entry.is_internal_record(), entry.name_hash(), entry.deadlines());
                 let restored = BytesByCategory::from_entry(&entry);
                 self.memory_breakdown.update_slot(slot, breakdown, restored);
                 self.reindex(slot, entry.name(), [Some(later), Some(earlier)]);
@@ -176,9 +176,9 @@ fn undo_change(entry: &mut Entry, step: UndoOp) {
             meter::tick(entry.len() as u64 / 16);
             entry.set_meta(meta);
         }
-        UndoOp::Appended { length, old_version } => entry.truncate(length, old_version),
-        UndoOp::Overwritten { offset, bytes, old_version } => {
-            entry.overwrite(offset, &bytes, old_version);
+        UndoOp::Appended { old_length, old_version } => entry.truncate(old_length, old_version),
+        UndoOp::Overwritten { offset, old_bytes, old_version } => {
+            entry.overwrite(offset, &old_bytes, old_version);
         }
         UndoOp::CollectionEdited { undo_log, old_version } => {
             entry.large_collection_mut().expect("it was large").undo(*undo_log);

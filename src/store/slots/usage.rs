@@ -60,7 +60,7 @@ impl UsageTracker {
     }
 
     /// Returns whether the per-key usage data stays valid under `rule`, that is, LFU is not being switched on or off.
-    pub(super) fn matches_eviction_policy(&self, rule: Eviction) -> bool {
+    pub(super) fn is_valid_under_policy(&self, rule: Eviction) -> bool {
         self.is_lfu() == (rule.policy.order == Order::LeastFrequent)
     }
 
@@ -163,7 +163,7 @@ impl UsageTracker {
     /// Returns a 48-bit lower bound on how cold a key is, comparable between groups and leaders. Idle time counts only
     /// from the start of the Raft term. Otherwise a new leader's hot keys would look idle, and be evicted before other
     /// groups' cold ones.
-    pub(super) fn min_coldness(&self, slot: Slot, position: usize, now_ms: u64) -> u64 {
+    pub(super) fn coldness_lower_bound(&self, slot: Slot, position: usize, now_ms: u64) -> u64 {
         const IDLE_TIME_BITS: u32 = 40;
         // Under LFU, access times are whole seconds, so round the idle time up. Otherwise these keys would rank the
         // same as those of a group whose leader was just elected, which all look just used.

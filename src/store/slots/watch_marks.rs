@@ -28,7 +28,7 @@ const MARK_TTL_MS: u64 = 24 * 3_600_000;
 
 /// The unique ID of a *watch mark*, the record that tracks a watched absent key. Creating the key removes the mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WatchMark {
+pub struct WatchMarkId {
     /// The version that a key would get if written by the log entry in which `WATCH` created this record.
     pub key_version: u64,
     /// The index, within its log entry, of the `WATCH` command that created this record.
@@ -43,7 +43,7 @@ fn watch_record_name(hash: u64) -> [u8; 9] {
 
 /// The record that `WATCH` stores for an absent key, with its number of watchers and its expiry.
 struct WatchRecord {
-    watch_mark: WatchMark,
+    mark_id: WatchMarkId,
     /// The number of clients that watch the key through this mark.
     watchers: u32,
     expiry: u64,
@@ -51,9 +51,9 @@ struct WatchRecord {
 
 impl SlotTables {
     /// Returns the ID of the record that `WATCH` stored for the absent `key`, if there is one.
-    pub fn watch_mark(&self, slot: Slot, key: Name<'_>) -> Option<WatchMark> {
+    pub fn watch_mark_id(&self, slot: Slot, key: Name<'_>) -> Option<WatchMarkId> {
         self.load_watch_record(slot, self.key_name_after_swapdb(slot, key).hash())
-            .map(|record| record.watch_mark)
+            .map(|record| record.mark_id)
     }
 
     /// Registers a `WATCH` on the absent `key`. The first one stores a marker for the key, with a unique ID made of the
@@ -61,8 +61,8 @@ impl SlotTables {
     pub fn add_watcher(&mut self, slot: Slot, key: Name<'_>, command_position: u32) {
         let (key_version, now_ms) = (self.log_context().key_version, self.now_ms(slot));
         let hash = self.key_name_after_swapdb(slot, key).hash();
-        let watch_mark = WatchMark { key_version, command_position };
-        let new = WatchRecord { watch_mark, watchers: 0, expiry: 0 };
+        let mark_id = WatchMarkId { key_version, command_position };
+        let new = WatchRecord { mark_id, watchers: 0, expiry: 0 };
         let record = self.load_watch_record(slot, hash).unwrap_or(new);
         let (watchers, expiry) =
             (record.watchers.saturating_add(1), now_ms.saturating_add(MARK_TTL_MS));
@@ -90,17 +90,17 @@ impl SlotTables {
 
     fn load_watch_record(&self, slot: Slot, hash: u64) -> Option<WatchRecord> {
         let entry = self.live_entry(slot, Name::of_internal_record(&watch_record_name(hash)))?;
-        let (words, _) = entry.value().as_chunks();
+        let (words, _) = entry.short_value().as_chunks();
         let &[command_position, watchers] = words else { return None };
         let [command_position, watchers] = [command_position, watchers].map(u32::from_le_bytes);
         let KeyMeta { version, expiry } = entry.meta();
-        let watch_mark = WatchMark { key_version: version, command_position };
-        Some(WatchRecord { watch_mark, watchers, expiry })
+        let mark_id = WatchMarkId { key_version: version, command_position };
+        Some(WatchRecord { mark_id, watchers, expiry })
     }
 
     fn store_watch_record(&mut self, slot: Slot, hash: u64, record: &WatchRecord) {
-        let WatchRecord { watch_mark, watchers, expiry } = *record;
-        let WatchMark { key_version: version, command_position } = watch_mark;
+        let WatchRecord { mark_id, watchers, expiry } = *record;
+        let WatchMarkId { key_version: version, command_position } = mark_id;
         let value = [command_position.to_le_bytes(), watchers.to_le_bytes()];
         let name = watch_record_name(hash);
         let mut cursor = self.live_key_cursor(slot, Name::of_internal_record(&name));

@@ -95,13 +95,13 @@ impl LongString {
     /// Returns the memory, in bytes, of the blocks that the clone `later` no longer shares.
     pub(crate) fn unshared_bytes(&self, later: Option<&Self>) -> u64 {
         let nothing = Self::new();
-        let differences = self.diff_blocks(later.unwrap_or(&nothing), 0);
+        let differences = self.unshared_blocks(later.unwrap_or(&nothing), 0);
         differences.filter(|&number| self.block(number).is_some()).count() as u64
             * BLOCK_BYTES as u64
     }
 
     /// Returns the bytes in `range` as non-empty slices. Charges no CPU cost to the running command.
-    pub fn blocks(&self, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
+    pub fn slices(&self, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
         assert!(range.end <= self.len, "{range:?} of {} bytes", self.len);
         split_into_blocks(range)
             .map(|(number, within)| &self.block(number).map_or(&ZEROS[..], |it| &it.0)[within])
@@ -140,7 +140,7 @@ impl LongString {
     }
 
     /// Sets the queue that frees the string's pages after its last clone is dropped.
-    pub(crate) fn set_lazy_free(&mut self, lazy_free: LazyFreeHandle) {
+    pub(crate) fn set_free_queue(&mut self, lazy_free: LazyFreeHandle) {
         self.lazy_free_handle = lazy_free;
     }
 
@@ -170,7 +170,11 @@ impl LongString {
     }
 
     /// Returns the numbers of the blocks, from `first` on, that `other` does not share. Compares only pointers.
-    pub(super) fn diff_blocks(&self, other: &Self, first: usize) -> impl Iterator<Item = usize> {
+    pub(super) fn unshared_blocks(
+        &self,
+        other: &Self,
+        first: usize,
+    ) -> impl Iterator<Item = usize> {
         let pages = first / PAGE_BLOCKS..self.block_count().div_ceil(PAGE_BLOCKS);
         pages
             .filter(|&page| self.page(page).map(Rc::as_ptr) != other.page(page).map(Rc::as_ptr))

@@ -20,7 +20,7 @@ pub(crate) struct StringPart<'a> {
 
 impl<'a> StringPart<'a> {
     /// Parses and validates an untrusted part.
-    pub(crate) fn read(bytes: &'a [u8]) -> Option<Self> {
+    pub(crate) fn parse(bytes: &'a [u8]) -> Option<Self> {
         let mut reader = Reader(bytes);
         let (len, string_growth_bytes, blocks) =
             (take_u32(&mut reader)?, take_u32(&mut reader)?, reader.0);
@@ -34,7 +34,7 @@ impl<'a> StringPart<'a> {
 
     /// Parses a part that was already validated or was encoded locally.
     pub(crate) fn parse_trusted(bytes: &'a [u8]) -> Self {
-        Self::read(bytes).expect("the part was checked")
+        Self::parse(bytes).expect("the part was checked")
     }
 
     /// Returns what this chunk adds to the whole string's hash, provided that it overwrites no existing data.
@@ -78,7 +78,7 @@ impl LongString {
         about_bytes: usize,
     ) -> (Vec<u8>, Option<usize>) {
         let (nothing, mut part) = (Self::new(), vec![0; 8]);
-        let mut differences = self.diff_blocks(earlier.unwrap_or(&nothing), first);
+        let mut differences = self.unshared_blocks(earlier.unwrap_or(&nothing), first);
         for number in differences.by_ref() {
             let bytes = self.block(number).map_or(&[][..], |block| trim_trailing_zeros(&block.0));
             part.extend_from_slice([encode_u32(number), encode_u32(bytes.len())].as_flattened());

@@ -39,10 +39,10 @@ impl<'a> StrRef<'a> {
 
     /// Returns the bytes in `range` as non-empty slices. Charges no CPU cost to the running command.
     #[inline]
-    pub fn blocks(self, range: Range<usize>) -> impl Iterator<Item = &'a [u8]> {
+    pub fn slices(self, range: Range<usize>) -> impl Iterator<Item = &'a [u8]> {
         let (short, long) = match self {
             Self::Short(bytes) => (Some(&bytes[range]).filter(|it| !it.is_empty()), None),
-            Self::Long(string) => (None, Some(string.blocks(range))),
+            Self::Long(string) => (None, Some(string.slices(range))),
         };
         short.into_iter().chain(long.into_iter().flatten())
     }
@@ -54,7 +54,7 @@ impl<'a> StrRef<'a> {
             return bytes[range].into();
         }
         let mut bytes = Vec::with_capacity(range.len());
-        for block in self.blocks(range) {
+        for block in self.slices(range) {
             meter::charge_bytes(0, block.len());
             bytes.extend_from_slice(block);
         }
@@ -78,7 +78,7 @@ impl<'a> StrRef<'a> {
         match self {
             Self::Short(bytes) => bytes.get(at).copied().unwrap_or(0),
             Self::Long(string) if at >= string.len() => 0,
-            Self::Long(string) => string.blocks(at..at + 1).next().map_or(0, |block| block[0]),
+            Self::Long(string) => string.slices(at..at + 1).next().map_or(0, |block| block[0]),
         }
     }
 
@@ -89,7 +89,7 @@ impl<'a> StrRef<'a> {
         match self {
             Self::Short(stored) => stored.get(at..end) == Some(bytes),
             Self::Long(string) if end > string.len() => false,
-            Self::Long(string) => string.blocks(at..end).all(|block| {
+            Self::Long(string) => string.slices(at..end).all(|block| {
                 meter::tick(block.len() as u64 / 64);
                 bytes.split_off(..block.len()) == Some(block)
             }),

@@ -12,7 +12,7 @@ fn apply_diff(copy: &mut LongString, earlier: Option<&LongString>, later: &LongS
         let written;
         (written, next) = later.encode_next_part(earlier, first, 20_000);
         assert!(written.len() < 20_000 + BLOCK_BYTES + 8);
-        let part = StringPart::read(&written).expect("as it was written");
+        let part = StringPart::parse(&written).expect("as it was written");
         copy.apply_part(part);
         (bytes, hash) = (bytes + written.len(), hash.wrapping_add(part.hash()));
     }
@@ -101,7 +101,7 @@ fn the_hash_depends_on_every_bit_its_position_and_the_length() {
 fn a_malformed_part_is_refused() {
     let part = |words: &[u32], bytes: &[u8]| {
         let words: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
-        StringPart::read(&[&words, bytes].concat()).is_some()
+        StringPart::parse(&[&words, bytes].concat()).is_some()
     };
     let len = (1 << 20) + 2;
     assert!(part(&[len, len], b"") && part(&[len, 0, 64, 2], b"ab") && part(&[len, 0, 3, 0], b""));
@@ -114,13 +114,13 @@ fn a_malformed_part_is_refused() {
 #[test]
 fn a_dropped_string_is_freed_incrementally() {
     let (garbage, mut string) = (LazyFreeQueue::default(), LongString::new());
-    string.set_lazy_free(garbage.lazy_free_handle());
+    string.set_free_queue(garbage.lazy_free_handle());
     (0..5 * PAGE_BLOCKS).for_each(|number| string.write_at(number * BLOCK_BYTES, b"x"));
     let clone = string.clone();
     drop(string);
     assert_eq!(garbage.len(), 0);
     drop(clone);
-    assert!(garbage.free(2 * PAGE_BLOCKS));
+    assert!(garbage.free_some(2 * PAGE_BLOCKS));
     assert_eq!(garbage.len(), 3);
-    assert!(!garbage.free(usize::MAX));
+    assert!(!garbage.free_some(usize::MAX));
 }

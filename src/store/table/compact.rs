@@ -36,7 +36,7 @@ const _: () = assert!(size_of::<CompactEntry>() == 40, "tag, lengths and bytes s
 pub(crate) enum CompactEntry {
     Inline { kind: Option<Kind>, database: u8, key: u8, end: u8, bytes: [u8; INLINE_MAX] },
     Heap { kind: Option<Kind>, database: u8, key: u32, end: u32, expiry: u64, storage: Box<[u8]> },
-    Counted { kind: Option<Kind>, database: u8, key: u32, end: u32, expiry: u64, storage: Rc<[u8]> },
+    Shared { kind: Option<Kind>, database: u8, key: u32, end: u32, expiry: u64, storage: Rc<[u8]> },
     BigValue { kind: Option<Kind>, database: u8, expiry: u64, key: Box<[u8]>, value: Box<BigValue> },
 }
 
@@ -68,7 +68,7 @@ impl CompactEntry {
     pub(crate) const fn kind(&self) -> Option<Kind> {
         let (Self::Inline { kind, .. }
         | Self::Heap { kind, .. }
-        | Self::Counted { kind, .. }
+        | Self::Shared { kind, .. }
         | Self::BigValue { kind, .. }) = self;
         *kind
     }
@@ -77,7 +77,7 @@ impl CompactEntry {
     pub(crate) const fn database(&self) -> u8 {
         let (Self::Inline { database, .. }
         | Self::Heap { database, .. }
-        | Self::Counted { database, .. }
+        | Self::Shared { database, .. }
         | Self::BigValue { database, .. }) = self;
         *database
     }
@@ -86,7 +86,7 @@ impl CompactEntry {
     pub(crate) const fn with_database(mut self, number: u8) -> Self {
         let (Self::Inline { database, .. }
         | Self::Heap { database, .. }
-        | Self::Counted { database, .. }
+        | Self::Shared { database, .. }
         | Self::BigValue { database, .. }) = &mut self;
         *database = number;
         self
@@ -105,7 +105,7 @@ impl CompactEntry {
                 u64::from_le_bytes(*bytes.last_chunk().expect(EXPIRY_FITS_INLINE_PANIC_MSG))
             }
             Self::Heap { expiry, .. }
-            | Self::Counted { expiry, .. }
+            | Self::Shared { expiry, .. }
             | Self::BigValue { expiry, .. } => *expiry,
         }
     }
@@ -115,7 +115,7 @@ impl CompactEntry {
         match self {
             Self::Inline { key, bytes, .. } => &bytes[..usize::from(*key)],
             Self::Heap { key, storage, .. } => &storage[..*key as usize],
-            Self::Counted { key, storage, .. } => &storage[..*key as usize],
+            Self::Shared { key, storage, .. } => &storage[..*key as usize],
             Self::BigValue { key, .. } => key,
         }
     }
@@ -125,7 +125,7 @@ impl CompactEntry {
         match self {
             Self::Inline { key, end, bytes, .. } => &bytes[usize::from(*key)..usize::from(*end)],
             Self::Heap { key, end, storage, .. } => &storage[*key as usize..*end as usize],
-            Self::Counted { key, end, storage, .. } => &storage[*key as usize..*end as usize],
+            Self::Shared { key, end, storage, .. } => &storage[*key as usize..*end as usize],
             Self::BigValue { .. } => &[],
         }
     }
@@ -137,7 +137,7 @@ impl CompactEntry {
                 &mut bytes[usize::from(*key)..usize::from(*end)]
             }
             Self::Heap { key, end, storage, .. } => &mut storage[*key as usize..*end as usize],
-            Self::Counted { key, end, storage, .. } => {
+            Self::Shared { key, end, storage, .. } => {
                 &mut Rc::make_mut(storage)[*key as usize..*end as usize]
             }
             Self::BigValue { .. } => &mut [],
@@ -146,11 +146,11 @@ impl CompactEntry {
 
     /// Returns the key followed by the content.
     #[inline]
-    pub(crate) fn raw_bytes(&self) -> &[u8] {
+    pub(crate) fn key_and_content(&self) -> &[u8] {
         match self {
             Self::Inline { end, bytes, .. } => &bytes[..usize::from(*end)],
             Self::Heap { end, storage, .. } => &storage[..*end as usize],
-            Self::Counted { end, storage, .. } => &storage[..*end as usize],
+            Self::Shared { end, storage, .. } => &storage[..*end as usize],
             Self::BigValue { key, .. } => key,
         }
     }
@@ -160,7 +160,7 @@ impl CompactEntry {
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::Inline { end, .. } => usize::from(*end),
-            Self::Heap { end, .. } | Self::Counted { end, .. } => *end as usize,
+            Self::Heap { end, .. } | Self::Shared { end, .. } => *end as usize,
             Self::BigValue { key, .. } => key.len(),
         }
     }
@@ -207,7 +207,7 @@ impl CompactEntry {
             {
                 (*kind, *end, *expiry) = (new_kind, len_to_u32(new), new_expiry);
             }
-            Self::Counted { kind, end, expiry, storage, .. }
+            Self::Shared { kind, end, expiry, storage, .. }
                 if is_sole_owner(storage) && (new..=max_capacity(new)).contains(&storage.len()) =>
             {
                 (*kind, *end, *expiry) = (new_kind, len_to_u32(new), new_expiry);
@@ -225,7 +225,7 @@ impl CompactEntry {
         let is_inline = fits_inline(self.len(), new);
         match self {
             Self::Inline { bytes, .. } if is_inline => write_expiry(bytes, new),
-            Self::Heap { expiry, .. } | Self::Counted { expiry, .. } if !is_inline => *expiry = new,
+            Self::Heap { expiry, .. } | Self::Shared { expiry, .. } if !is_inline => *expiry = new,
             Self::BigValue { expiry, .. } => *expiry = new,
             _ => self.rebuild(self.content().len(), new),
         }
@@ -247,7 +247,7 @@ impl CompactEntry {
                 storage[old..new].copy_from_slice(tail);
                 *end = len_to_u32(new);
             }
-            Self::Counted { end, storage, .. } if new <= storage.len() => {
+            Self::Shared { end, storage, .. } if new <= storage.len() => {
                 Rc::make_mut(storage)[old..new].copy_from_slice(tail);
                 *end = len_to_u32(new);
             }
@@ -266,7 +266,7 @@ impl CompactEntry {
             Self::Heap { end, storage, .. } if storage.len() <= max_capacity(max_capacity(new)) => {
                 *end = len_to_u32(new);
             }
-            Self::Counted { end, storage, .. }
+            Self::Shared { end, storage, .. }
                 if storage.len() <= max_capacity(max_capacity(new)) =>
             {
                 *end = len_to_u32(new);
@@ -293,7 +293,7 @@ impl CompactEntry {
                 filled.copy_from_slice(part);
                 rest
             });
-            return Self::Counted { kind, database: 0, key, end, expiry, storage };
+            return Self::Shared { kind, database: 0, key, end, expiry, storage };
         }
         let mut storage = Vec::with_capacity(capacity);
         for part in parts {
@@ -306,7 +306,7 @@ impl CompactEntry {
     pub(crate) fn shares_storage(&self, other: &Self) -> bool {
         matches!(
             (self, other),
-            (Self::Counted { storage: own, .. }, Self::Counted { storage, .. }) if Rc::ptr_eq(own, storage)
+            (Self::Shared { storage: own, .. }, Self::Shared { storage, .. }) if Rc::ptr_eq(own, storage)
         )
     }
 }
@@ -420,7 +420,7 @@ mod tests {
     fn storage_is_reused_while_it_fits_and_given_back_when_much_is_unused() {
         let capacity = |compact: &CompactEntry| match compact {
             CompactEntry::Heap { storage, .. } => storage.len(),
-            CompactEntry::Counted { storage, .. } => storage.len(),
+            CompactEntry::Shared { storage, .. } => storage.len(),
             _ => 0,
         };
         let mut compact = CompactEntry::new(None, b"key", &[1; 1000], 0);

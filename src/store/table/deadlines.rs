@@ -15,27 +15,27 @@ use super::entry::Entry;
 
 /// The sort key that orders an entry's expiry within its slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct ExpiryKey {
+pub(crate) struct ExpirySortKey {
     /// The entry's earliest deadline, on its slot's clock.
     pub(crate) deadline: u64,
-    pub(crate) hash: u64,
+    pub(crate) name_hash: u64,
 }
 
-/// A tournament tree over the earliest [`ExpiryKey`] of each block of a table.
+/// A tournament tree over the earliest [`ExpirySortKey`] of each block of a table.
 #[derive(Clone, Default)]
 pub(super) struct ExpiryTree {
     /// The tree as an array: node 1 is the root, and node `n` has the children `2n` and `2n + 1`. The second half holds
     /// one leaf per table block. Empty until an entry has a deadline.
-    nodes: Box<[ExpiryKey]>,
+    nodes: Box<[ExpirySortKey]>,
 }
 
-impl ExpiryKey {
+impl ExpirySortKey {
     /// The key for "no deadline", which sorts after all others.
-    const NEVER: Self = Self { deadline: u64::MAX, hash: u64::MAX };
+    const NEVER: Self = Self { deadline: u64::MAX, name_hash: u64::MAX };
 
     #[inline]
-    fn new(deadline: u64, hash: u64) -> Self {
-        if deadline == 0 { Self::NEVER } else { Self { deadline, hash } }
+    fn new(deadline: u64, name_hash: u64) -> Self {
+        if deadline == 0 { Self::NEVER } else { Self { deadline, name_hash } }
     }
 
     fn none_if_never(self) -> Option<Self> {
@@ -51,18 +51,19 @@ pub(super) fn first_deadline(entries: &[Entry]) -> u64 {
 }
 
 /// Returns the first of `entries` to expire. Hashes only the names of the entries with the earliest deadline.
-pub(super) fn first_expiry(entries: &[Entry]) -> Option<ExpiryKey> {
+pub(super) fn first_expiry(entries: &[Entry]) -> Option<ExpirySortKey> {
     let deadline = Some(first_deadline(entries)).filter(|&deadline| deadline != 0)?;
     let tied = entries.iter().filter(|entry| entry.deadlines().earliest() == deadline);
-    tied.map(|entry| ExpiryKey { deadline, hash: entry.hash() }).min()
+    tied.map(|entry| ExpirySortKey { deadline, name_hash: entry.name_hash() }).min()
 }
 
 pub(super) fn first_matching_expiry(
     entries: &[Entry],
-    filter: &dyn Fn(ExpiryKey) -> bool,
-) -> Option<ExpiryKey> {
-    let all = entries.iter().map(|it| ExpiryKey::new(it.deadlines().earliest(), it.hash()));
-    all.filter_map(ExpiryKey::none_if_never).filter(|&due| filter(due)).min()
+    filter: &dyn Fn(ExpirySortKey) -> bool,
+) -> Option<ExpirySortKey> {
+    let all =
+        entries.iter().map(|it| ExpirySortKey::new(it.deadlines().earliest(), it.name_hash()));
+    all.filter_map(ExpirySortKey::none_if_never).filter(|&due| filter(due)).min()
 }
 
 impl ExpiryTree {
@@ -72,14 +73,14 @@ impl ExpiryTree {
         self.nodes.is_empty()
     }
 
-    pub(super) fn earliest(&self) -> Option<ExpiryKey> {
+    pub(super) fn earliest(&self) -> Option<ExpirySortKey> {
         self.nodes.get(1)?.none_if_never()
     }
 
     /// Returns the earliest expiry in `block`, or `NEVER` if it has none.
     #[inline]
-    pub(super) fn earliest_in_block(&self, block: usize) -> ExpiryKey {
-        self.nodes.get(self.leaf_count() + block).copied().unwrap_or(ExpiryKey::NEVER)
+    pub(super) fn earliest_in_block(&self, block: usize) -> ExpirySortKey {
+        self.nodes.get(self.leaf_count() + block).copied().unwrap_or(ExpirySortKey::NEVER)
     }
 
     /// Records that an entry's earliest deadline in `block` changed from `old` to `new`, where 0 means no deadline or
@@ -94,10 +95,10 @@ impl ExpiryTree {
         entries: impl FnOnce() -> &'a [Entry],
     ) {
         let first = self.earliest_in_block(block);
-        if ExpiryKey::new(new, hash) < first {
-            self.set_earliest_in_block(block, ExpiryKey::new(new, hash));
-        } else if old != 0 && ExpiryKey::new(old, hash) == first {
-            let earliest = first_expiry(entries()).unwrap_or(ExpiryKey::NEVER);
+        if ExpirySortKey::new(new, hash) < first {
+            self.set_earliest_in_block(block, ExpirySortKey::new(new, hash));
+        } else if old != 0 && ExpirySortKey::new(old, hash) == first {
+            let earliest = first_expiry(entries()).unwrap_or(ExpirySortKey::NEVER);
             self.set_earliest_in_block(block, earliest);
         }
     }
@@ -106,16 +107,16 @@ impl ExpiryTree {
     pub(super) fn earliest_matching<'a>(
         &self,
         entries: &dyn Fn(usize) -> &'a [Entry],
-        filter: &dyn Fn(ExpiryKey) -> bool,
-    ) -> Option<ExpiryKey> {
-        let (mut best, mut open) = (ExpiryKey::NEVER, vec![1]);
+        filter: &dyn Fn(ExpirySortKey) -> bool,
+    ) -> Option<ExpirySortKey> {
+        let (mut best, mut open) = (ExpirySortKey::NEVER, vec![1]);
         while let Some(node) = open.pop() {
             if self.nodes.get(node).is_none_or(|&first| first >= best) {
                 continue;
             }
             if let Some(block) = node.checked_sub(self.leaf_count()) {
                 let earliest = first_matching_expiry(entries(block), filter);
-                best = best.min(earliest.unwrap_or(ExpiryKey::NEVER));
+                best = best.min(earliest.unwrap_or(ExpirySortKey::NEVER));
             } else {
                 let earlier = 2 * node + usize::from(self.nodes[2 * node + 1] == self.nodes[node]);
                 open.extend([earlier ^ 1, earlier]);
@@ -130,7 +131,7 @@ impl ExpiryTree {
         let mut node = 1;
         while node < self.leaf_count() {
             let child = 2 * node + usize::from(draw & 1 == 1);
-            node = if self.nodes[child] == ExpiryKey::NEVER { child ^ 1 } else { child };
+            node = if self.nodes[child] == ExpirySortKey::NEVER { child ^ 1 } else { child };
             draw >>= 1;
         }
         Some(node - self.leaf_count())
@@ -149,7 +150,7 @@ impl ExpiryTree {
         self.nodes.len() / 2
     }
 
-    fn set_earliest_in_block(&mut self, block: usize, first: ExpiryKey) {
+    fn set_earliest_in_block(&mut self, block: usize, first: ExpirySortKey) {
         if block >= self.leaf_count() {
             self.resize((block + 1).next_power_of_two());
         }
@@ -162,7 +163,8 @@ impl ExpiryTree {
     }
 
     fn resize(&mut self, width: usize) {
-        let (mut nodes, kept) = (vec![ExpiryKey::NEVER; 2 * width], self.leaf_count().min(width));
+        let (mut nodes, kept) =
+            (vec![ExpirySortKey::NEVER; 2 * width], self.leaf_count().min(width));
         nodes[width..][..kept].copy_from_slice(&self.nodes[self.leaf_count()..][..kept]);
         for node in (1..width).rev() {
             nodes[node] = nodes[2 * node].min(nodes[2 * node + 1]);
@@ -202,15 +204,15 @@ mod tests {
                 }
                 let expiring = table.entries().filter(|it| it.expiry() != 0);
                 let all: Vec<_> =
-                    expiring.map(|it| ExpiryKey::new(it.expiry(), it.hash())).collect();
+                    expiring.map(|it| ExpirySortKey::new(it.expiry(), it.name_hash())).collect();
                 let (first, filter) =
-                    (all.iter().copied().min(), |it: ExpiryKey| it.hash % 16 == 1);
+                    (all.iter().copied().min(), |it: ExpirySortKey| it.name_hash % 16 == 1);
                 assert_eq!(table.first_expiry(), first, "{keys} keys, step {step}");
                 assert_eq!(table.first_deadline(), first.map_or(0, |it| it.deadline));
                 let first_fitting = all.into_iter().filter(|&it| filter(it)).min();
                 assert_eq!(table.first_matching_expiry(&filter), first_fitting);
                 let any =
-                    table.random_expiring_entry(rng.u64(..)).map(|at| table.entry(at).unwrap());
+                    table.random_expiring_position(rng.u64(..)).map(|at| table.entry(at).unwrap());
                 assert_eq!(any.map(|it| it.expiry() != 0), first.map(|_| true));
             }
         }

@@ -10,7 +10,7 @@ use crate::allocation::MemoryCost;
 use crate::collection::LargeCollectionRef::{BorrowedMut, ReadOnly};
 use crate::collection::{
     Collection, Kind, LargeCollection, PART_BYTES_MAX, Storage, ValueDiffCursor, ValueFormat,
-    encode_string_part, hash_of_string, keyed_hash,
+    encode_string_part, keyed_collection_hash, keyed_string_hash,
 };
 use crate::encoding::content_hash;
 use crate::string::{LongString, StrRef, StringPart};
@@ -87,7 +87,7 @@ impl Entry {
 
     /// Returns a short string or a packed collection. Use [`Self::as_string`] if the string may be long.
     #[inline]
-    pub fn value(&self) -> &[u8] {
+    pub fn short_value(&self) -> &[u8] {
         debug_assert!(self.as_long_string().is_none(), "a long string is read as a short one");
         self.embedded_value()
     }
@@ -127,7 +127,10 @@ impl Entry {
     /// Returns when the entry expires or loses its last hash field, whichever is earlier. Zero means never.
     #[inline]
     pub(crate) fn effective_expiry(&self) -> u64 {
-        match (self.expiry(), self.expiring_hash().and_then(LargeCollection::last_field_deadline)) {
+        match (
+            self.expiry(),
+            self.hash_with_field_ttls().and_then(LargeCollection::last_field_deadline),
+        ) {
             (expiry, None) => expiry,
             (0, Some(last)) => last,
             (expiry, Some(last)) => expiry.min(last),
@@ -137,7 +140,7 @@ impl Entry {
     /// Returns the earliest deadline of the entry's hash fields, or 0 if there is none.
     #[inline]
     pub(crate) fn first_field_deadline(&self) -> u64 {
-        self.expiring_hash().and_then(|hash| hash.deadline_at(0)).unwrap_or(0)
+        self.hash_with_field_ttls().and_then(|hash| hash.deadline_at(0)).unwrap_or(0)
     }
 
     /// Returns the entry's expiry and its earliest field deadline.
@@ -149,8 +152,8 @@ impl Entry {
     /// Returns the value if it is a user's hash with expiring fields. A hash in an internal record is excluded, because
     /// it comes from another slot and its expiry times are by that slot's clock.
     #[inline]
-    pub(crate) fn expiring_hash(&self) -> Option<&LargeCollection> {
-        let hash = self.as_large().filter(|it| it.kind() == Kind::Hash);
+    pub(crate) fn hash_with_field_ttls(&self) -> Option<&LargeCollection> {
+        let hash = self.as_large_collection().filter(|it| it.kind() == Kind::Hash);
         hash.filter(|it| !self.is_internal_record() && it.has_deadlines())
     }
 
@@ -197,8 +200,8 @@ impl Entry {
 
     /// Returns the key followed by the value.
     #[inline]
-    pub(crate) fn raw_bytes(&self) -> &[u8] {
-        self.bytes.raw_bytes()
+    pub(crate) fn key_and_value(&self) -> &[u8] {
+        self.bytes.key_and_content()
     }
 
     /// Replaces the value, version and expiry.
@@ -245,19 +248,19 @@ impl Entry {
     }
 
     #[inline]
-    pub(crate) fn as_large(&self) -> Option<&LargeCollection> {
+    pub(crate) fn as_large_collection(&self) -> Option<&LargeCollection> {
         let BigValue::Collection(large) = self.bytes.big_value()? else { return None };
         Some(large)
     }
 
     /// Returns the number of elements if the value is a large collection.
     pub fn large_collection_len(&self) -> Option<usize> {
-        self.as_large().map(LargeCollection::len)
+        self.as_large_collection().map(LargeCollection::len)
     }
 
     /// The memory of a value that its clones share: a large collection or a long string.
     #[inline]
-    pub fn shared_value_memory(&self) -> MemoryCost {
+    pub fn big_value_memory(&self) -> MemoryCost {
         match self.bytes.big_value() {
             None => MemoryCost::default(),
             Some(BigValue::Collection(large)) => large.memory_cost(),
@@ -270,9 +273,9 @@ impl Entry {
     /// Returns the value if it is a collection. Expired hash fields are not hidden.
     #[inline]
     pub fn collection(&self) -> Option<Collection<'_>> {
-        Some(match self.as_large() {
+        Some(match self.as_large_collection() {
             Some(large) => Collection::with_storage(large.kind(), Storage::Large(ReadOnly(large))),
-            None => Collection::from_packed(self.kind()?, self.value()),
+            None => Collection::from_packed(self.kind()?, self.short_value()),
         })
     }
 
@@ -322,7 +325,7 @@ impl Entry {
         meta: KeyMeta,
         lazy_free: LazyFreeHandle,
     ) {
-        string.set_lazy_free(lazy_free);
+        string.set_free_queue(lazy_free);
         self.bytes.set_big_value(BigValue::String(string), meta.expiry);
         self.set_version_and_flags(meta);
     }
@@ -384,7 +387,7 @@ impl Entry {
         let (format, part, next) = match self.bytes.big_value() {
             None => return (self.value_encoding(), self.embedded_value().into(), None),
             Some(BigValue::Collection(large)) => {
-                large.encode_next_part(earlier.and_then(Self::as_large), at, about_bytes)
+                large.encode_next_part(earlier.and_then(Self::as_large_collection), at, about_bytes)
             }
             Some(BigValue::String(string)) => {
                 encode_string_part(string, earlier.and_then(Self::as_long_string), at, about_bytes)
@@ -438,13 +441,13 @@ impl Entry {
     }
 
     /// Returns the hash of the entry's name.
-    pub(crate) fn hash(&self) -> u64 {
+    pub(crate) fn name_hash(&self) -> u64 {
         self.name().hash()
     }
 
     /// Returns a hash of the name, value, version and expiry.
     pub fn content_hash(&self) -> u64 {
-        self.content_hash_seeded(self.hash())
+        self.content_hash_seeded(self.name_hash())
     }
 
     /// Like `content_hash`, with a precomputed name hash.
@@ -455,7 +458,7 @@ impl Entry {
 
     /// Recomputes the content hash from every element.
     pub fn recomputed_content_hash(&self) -> u64 {
-        let hash = self.hash();
+        let hash = self.name_hash();
         self.content_hash_with(hash, LargeCollection::recomputed_hash, LongString::recomputed_hash)
     }
 
@@ -472,8 +475,10 @@ impl Entry {
     ) -> u64 {
         let value = match self.bytes.big_value() {
             None => self.value_encoding().hash(hash, self.embedded_value()),
-            Some(BigValue::Collection(large)) => keyed_hash(hash, large.kind(), hash_large(large)),
-            Some(BigValue::String(string)) => hash_of_string(hash, hash_long(string)),
+            Some(BigValue::Collection(large)) => {
+                keyed_collection_hash(hash, large.kind(), hash_large(large))
+            }
+            Some(BigValue::String(string)) => keyed_string_hash(hash, hash_long(string)),
         };
         value.wrapping_add(self.meta_hash(hash))
     }
@@ -488,7 +493,7 @@ impl Entry {
     /// Returns whether `other`, an entry with the same name, has the same value, version and expiry.
     pub(crate) fn has_same_content(&self, other: &Self) -> bool {
         let summary = |it: &Self| {
-            let collection_hash = it.as_large().map(LargeCollection::hash);
+            let collection_hash = it.as_large_collection().map(LargeCollection::hash);
             let string_hash = it.as_long_string().map(LongString::hash);
             (it.version_and_flags, it.expiry(), it.kind(), collection_hash, string_hash)
         };
@@ -558,7 +563,7 @@ impl<'a> Name<'a> {
     }
 
     /// Returns how much loading this serialized value adds to the table's content hash, if it replaces nothing.
-    pub fn record_hash(&self, format: ValueFormat, value: &[u8], meta: KeyMeta) -> u64 {
+    pub fn content_hash_delta(&self, format: ValueFormat, value: &[u8], meta: KeyMeta) -> u64 {
         let key = self.hash();
         let KeyMeta { version, expiry } = meta;
         let stamp = if format.is_continuation() {

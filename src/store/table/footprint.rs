@@ -12,10 +12,10 @@ use crate::collection::LargeCollection;
 const KEY_OVERHEAD: u64 = 60;
 
 /// The estimated bytes that one expiring entry uses in the deadline index.
-const EXPIRY_BYTES: u64 = 6;
+const EXPIRY_OVERHEAD: u64 = 6;
 
 /// The overhead of an expiry under cluster versions 1 to 5.
-const LEGACY_EXPIRY_BYTES: u64 = 40;
+const LEGACY_EXPIRY_OVERHEAD: u64 = 40;
 
 const V3_KEY_OVERHEAD: u64 = 72;
 
@@ -28,14 +28,14 @@ const V3_KEY_OVERHEAD: u64 = 72;
 pub fn entry_cost(entry: &Entry) -> MemoryCost {
     let mut own = MemoryCost::same_in_all_versions(KEY_OVERHEAD);
     if entry.len() > INLINE_MAX {
-        let (actual, legacy_bytes) =
+        let (bytes, legacy_bytes) =
             (allocated_size(entry.key_value_len() as u64), allocated_size(entry.len() as u64));
-        own = own + MemoryCost { actual, legacy_bytes };
+        own = own + MemoryCost { bytes, legacy_bytes };
     }
     if entry.expiry() != 0 {
-        own = own + MemoryCost { actual: EXPIRY_BYTES, legacy_bytes: LEGACY_EXPIRY_BYTES };
+        own = own + MemoryCost { bytes: EXPIRY_OVERHEAD, legacy_bytes: LEGACY_EXPIRY_OVERHEAD };
     }
-    own + entry.shared_value_memory()
+    own + entry.big_value_memory()
 }
 
 /// Returns an entry's memory estimate under cluster versions 1 to 3, which use it to meter scripts and in replies.
@@ -45,8 +45,8 @@ pub fn entry_cost(entry: &Entry) -> MemoryCost {
     reason = "twice in every write, and the parts share their branches"
 )]
 pub fn v3_entry_bytes(entry: &Entry) -> u64 {
-    let large = entry.as_large().map_or(0, LargeCollection::v3_memory_bytes);
-    let expiry = if entry.expiry() == 0 { 0 } else { LEGACY_EXPIRY_BYTES };
+    let large = entry.as_large_collection().map_or(0, LargeCollection::v3_memory_bytes);
+    let expiry = if entry.expiry() == 0 { 0 } else { LEGACY_EXPIRY_OVERHEAD };
     V3_KEY_OVERHEAD + entry.len() as u64 + expiry + large
 }
 
@@ -60,8 +60,8 @@ mod tests {
         let cost = |value: &[u8], expiry| {
             let entry =
                 Entry::new(Name::of_user_key(&[1; 16]), value, KeyMeta { version: 1, expiry });
-            let MemoryCost { actual, legacy_bytes } = entry_cost(&entry);
-            [actual, legacy_bytes]
+            let MemoryCost { bytes, legacy_bytes } = entry_cost(&entry);
+            [bytes, legacy_bytes]
         };
         assert_eq!(cost(&[2; 16], 0), [60, 60]);
         assert_eq!(cost(&[2; 16], 5), [98, 148]);

@@ -36,7 +36,7 @@ impl HashIndex {
     /// Returns the first position stored under `hash` for which `matches` is true.
     #[inline]
     pub(crate) fn find(&self, hash: u32, matches: impl Fn(usize) -> bool) -> Option<usize> {
-        let mask = self.buckets().checked_sub(1)?;
+        let mask = self.bucket_count().checked_sub(1)?;
         let hash = if self.has_16_bit_hashes() { hash & 0xffff } else { hash };
         let mut at = hash as usize & mask;
         loop {
@@ -52,13 +52,13 @@ impl HashIndex {
     /// Loads the bucket at which probing for `hash` starts, to bring it into the cache.
     #[inline]
     pub(crate) fn prefetch_bucket(&self, hash: u32) -> usize {
-        let Some(mask) = self.buckets().checked_sub(1) else { return 0 };
+        let Some(mask) = self.bucket_count().checked_sub(1) else { return 0 };
         self.get(hash as usize & mask).entry as usize
     }
 
     /// Inserts the next position under `hash`. `hash_at` returns the hashes of earlier positions, for resizing.
     pub(crate) fn push(&mut self, hash: u32, hash_at: impl Fn(usize) -> u32) {
-        if (self.used_buckets + 1) * 4 > self.buckets() * 3 {
+        if (self.used_buckets + 1) * 4 > self.bucket_count() * 3 {
             let buckets = ((self.used_buckets + 1) * 2).next_power_of_two();
             if self.has_16_bit_hashes() && buckets > HASH16_BUCKETS_MAX {
                 let rehash = |it: Bucket| Bucket { hash: hash_at(it.entry as usize - 1), ..it };
@@ -76,7 +76,7 @@ impl HashIndex {
     /// # Panics
     /// If the index does not contain it.
     pub(crate) fn remove(&mut self, hash: u32, position: usize) {
-        let mask = self.buckets() - 1;
+        let mask = self.bucket_count() - 1;
         let mut hole = self.bucket_of(hash, position);
         let mut next = (hole + 1) & mask;
         while self.get(next).entry != 0 {
@@ -107,7 +107,7 @@ impl HashIndex {
     /// larger one. The table may therefore be resized, or replaced by one with the same keys, without skipping a key
     /// that exists throughout. Keys may be visited twice. Source: Pieter Noordhuis' `dictScan` in Redis.
     pub(crate) fn scan(&self, cursor: u32, mut visit: impl FnMut(usize)) -> u32 {
-        let Some(mask) = self.buckets().checked_sub(1) else { return 0 };
+        let Some(mask) = self.bucket_count().checked_sub(1) else { return 0 };
         let home = cursor as usize & mask;
         let mut at = home;
         while let Some(position) = (self.get(at).entry as usize).checked_sub(1) {
@@ -123,14 +123,14 @@ impl HashIndex {
 
     /// Shrinks the index if less than an eighth of its buckets are in use.
     pub(crate) fn maybe_shrink(&mut self) {
-        if self.used_buckets * 8 < self.buckets() {
+        if self.used_buckets * 8 < self.bucket_count() {
             self.resize((self.used_buckets * 2).next_power_of_two(), identity);
         }
     }
 
     /// Returns the bucket that stores `position` under `hash`.
     fn bucket_of(&self, hash: u32, position: usize) -> usize {
-        let mask = self.buckets() - 1;
+        let mask = self.bucket_count() - 1;
         let mut at = hash as usize & mask;
         while self.get(at).entry != encode_position(position) {
             assert!(self.get(at).entry != 0, "position {position} is not filed under {hash:x}");
@@ -143,14 +143,14 @@ impl HashIndex {
         let bucket_words =
             vec![0; if buckets <= HASH16_BUCKETS_MAX { buckets } else { 2 * buckets }];
         let old = mem::replace(self, Self { bucket_words, used_buckets: self.used_buckets });
-        for bucket in (0..old.buckets()).map(|at| old.get(at)).filter(|it| it.entry != 0) {
+        for bucket in (0..old.bucket_count()).map(|at| old.get(at)).filter(|it| it.entry != 0) {
             self.insert_bucket(convert(bucket));
         }
     }
 
     /// Stores `bucket` in the first empty bucket of its probe sequence. The index must not be full.
     fn insert_bucket(&mut self, bucket: Bucket) {
-        let mask = self.buckets() - 1;
+        let mask = self.bucket_count() - 1;
         let mut at = bucket.hash as usize & mask;
         while self.get(at).entry != 0 {
             at = (at + 1) & mask;
@@ -164,7 +164,7 @@ impl HashIndex {
     }
 
     #[inline]
-    pub(crate) const fn buckets(&self) -> usize {
+    pub(crate) const fn bucket_count(&self) -> usize {
         if self.has_16_bit_hashes() { self.bucket_words.len() } else { self.bucket_words.len() / 2 }
     }
 

@@ -7,7 +7,7 @@ use super::entry::Name;
 
 /// Limits of the search for a call's key. A script's key comes after about a dozen other arguments.
 const KEY_SEARCH_ARGS_MAX: usize = 16;
-const KEY_BYTES_MAX: usize = 128;
+const GUESSED_KEY_BYTES_MAX: usize = 128;
 
 /// A key's precomputed slot and hash.
 #[derive(Clone, Copy, Debug, Default)]
@@ -28,7 +28,8 @@ impl Location {
     /// Guesses a call's key as the first argument that hashes to `slot`. Only suitable for prefetching.
     pub fn guess_key_from_args(slot: Slot, call: &[u8]) -> Self {
         let mut arguments = leading_arguments(call).skip(1);
-        let key = arguments.find(|it| it.len() <= KEY_BYTES_MAX && Slot::of_key(it) == slot);
+        let key =
+            arguments.find(|it| it.len() <= GUESSED_KEY_BYTES_MAX && Slot::of_key(it) == slot);
         Self { slot, hash: key.map_or(0, |key| Name::of_user_key(key).hash()) }
     }
 }

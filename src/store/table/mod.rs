@@ -30,7 +30,7 @@ use crate::allocation::MemoryCost;
 
 pub use self::chunks::CHUNK_LEN;
 pub(crate) use self::compact::REF_COUNTED_BYTES_MIN;
-pub(crate) use self::deadlines::ExpiryKey;
+pub(crate) use self::deadlines::ExpirySortKey;
 pub(crate) use self::entry::Deadlines;
 pub use self::entry::{Entry, KEY_VERSION_END, KeyMeta, Name};
 pub use self::footprint::{entry_cost, v3_entry_bytes};
@@ -52,7 +52,7 @@ pub enum Table {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TableTotals {
     /// Bytes of keys and values, with a fixed overhead for each key.
-    pub bytes: MemoryCost,
+    pub memory_bytes: MemoryCost,
     /// The order-independent sum of the entries' content hashes, which cover key, value, version and expiry.
     pub content_hash: u64,
     /// The number of internal records, which are entries that are not user keys.
@@ -161,7 +161,7 @@ impl Table {
 
     /// Frees the trailing blocks of a discarded table, leaving about `len` entries. Lookups no longer work afterwards.
     /// A small table is unchanged unless `len` is 0.
-    pub(crate) fn truncate(&mut self, len: usize) {
+    pub(crate) fn free_tail_blocks(&mut self, len: usize) {
         match self {
             _ if len == 0 => *self = Self::new(),
             Self::Small(_) => {}
@@ -193,16 +193,18 @@ impl Table {
     }
 
     /// Returns an entry with this name hash whose own expiry, or earliest field deadline, is `expiry`.
-    pub(crate) fn find_expiring(&self, hash: u64, expiry: u64) -> Option<&Entry> {
-        self.find_by(hash, |it| it.expiry() == expiry || it.first_field_deadline() == expiry)
+    pub(crate) fn find_by_deadline(&self, hash: u64, expiry: u64) -> Option<&Entry> {
+        self.find_by_hash_where(hash, |it| {
+            it.expiry() == expiry || it.first_field_deadline() == expiry
+        })
     }
 
     pub(crate) fn find_by_hash(&self, hash: u64) -> Option<&Entry> {
-        self.find_by(hash, |_| true)
+        self.find_by_hash_where(hash, |_| true)
     }
 
-    fn find_by(&self, hash: u64, filter: impl Fn(&Entry) -> bool) -> Option<&Entry> {
-        let is_match = |entry: &&Entry| filter(entry) && entry.hash() == hash;
+    fn find_by_hash_where(&self, hash: u64, filter: impl Fn(&Entry) -> bool) -> Option<&Entry> {
+        let is_match = |entry: &&Entry| filter(entry) && entry.name_hash() == hash;
         match self {
             Self::Small(_) => self.entries_in_block(0).iter().find(is_match),
             Self::Indexed(indexed) => {
@@ -305,7 +307,7 @@ impl Table {
         match self {
             Self::Small(_) => 0,
             Self::Indexed(indexed) => {
-                indexed.index.buckets() ^ indexed.entries.chunk(0).as_ptr().addr()
+                indexed.index.bucket_count() ^ indexed.entries.chunk(0).as_ptr().addr()
             }
         }
     }
@@ -324,7 +326,9 @@ impl Table {
     pub(crate) fn likely_position(&self, hash: u64) -> Option<usize> {
         let hash = lookup_hash(hash);
         match self {
-            Self::Small(small) => Some(small.first_match(hash).min(self.len().checked_sub(1)?)),
+            Self::Small(small) => {
+                Some(small.first_fingerprint_match(hash).min(self.len().checked_sub(1)?))
+            }
             Self::Indexed(indexed) => {
                 indexed.index.find(hash, |_| true).or(self.len().checked_sub(1))
             }
@@ -336,7 +340,7 @@ impl Table {
     pub(crate) fn prefetch_block_meta(&self, position: usize) -> usize {
         let Self::Indexed(indexed) = self else { return 0 };
         let first = indexed.deadlines.earliest_in_block(position / CHUNK_LEN);
-        indexed.entries.ref_count(position) ^ usize::from(first.hash & 1 == 1)
+        indexed.entries.ref_count(position) ^ usize::from(first.name_hash & 1 == 1)
     }
 }
 
@@ -364,7 +368,7 @@ impl Table {
     }
 
     /// Returns the entry that will be the first to expire or to lose a field.
-    pub(crate) fn first_expiry(&self) -> Option<ExpiryKey> {
+    pub(crate) fn first_expiry(&self) -> Option<ExpirySortKey> {
         match self {
             Self::Small(_) => deadlines::first_expiry(self.entries_in_block(0)),
             Self::Indexed(indexed) => indexed.deadlines.earliest(),
@@ -373,8 +377,8 @@ impl Table {
 
     pub(crate) fn first_matching_expiry(
         &self,
-        filter: &dyn Fn(ExpiryKey) -> bool,
-    ) -> Option<ExpiryKey> {
+        filter: &dyn Fn(ExpirySortKey) -> bool,
+    ) -> Option<ExpirySortKey> {
         match self {
             Self::Small(_) => deadlines::first_matching_expiry(self.entries_in_block(0), filter),
             Self::Indexed(indexed) => {
@@ -384,7 +388,7 @@ impl Table {
     }
 
     /// Returns the position of a random expiring entry, chosen by the given random number.
-    pub(crate) fn random_expiring_entry(&self, draw: u64) -> Option<usize> {
+    pub(crate) fn random_expiring_position(&self, draw: u64) -> Option<usize> {
         let block = match self {
             Self::Small(_) => 0,
             Self::Indexed(indexed) => indexed.deadlines.random_block_with_expiry(draw)?,
@@ -413,7 +417,7 @@ impl SmallTable {
 
     /// Returns the first position with the fingerprint of `hash`, or `SMALL_TABLE_KEYS_MAX`. Branch-free, to avoid mispredictions.
     #[inline]
-    fn first_match(&self, hash: u32) -> usize {
+    fn first_fingerprint_match(&self, hash: u32) -> usize {
         let matches =
             self.key_hash_fingerprints.map(|found| u8::from(found == hash_fingerprint(hash)));
         u64::from_le_bytes(matches).trailing_zeros() as usize / 8
@@ -421,7 +425,7 @@ impl SmallTable {
 
     fn push(&mut self, entry: Entry) {
         let position = usize::from(self.count);
-        self.key_hash_fingerprints[position] = hash_fingerprint(lookup_hash(entry.hash()));
+        self.key_hash_fingerprints[position] = hash_fingerprint(lookup_hash(entry.name_hash()));
         self.entries[position] = entry;
         self.count += 1;
     }
@@ -438,7 +442,7 @@ impl SmallTable {
 impl HashIndexedTable {
     fn push(&mut self, entry: Entry) {
         let (position, hash, deadline) =
-            (self.entries.len(), entry.hash(), entry.deadlines().earliest());
+            (self.entries.len(), entry.name_hash(), entry.deadlines().earliest());
         let hash_at = |position| lookup_hash(entry_hash_at(&self.entries, position));
         Rc::make_mut(&mut self.index).push(lookup_hash(hash), hash_at);
         self.entries.push(entry);
@@ -487,12 +491,12 @@ impl HashIndexedTable {
 }
 
 fn entry_hash_at(entries: &ChunkedVec<Entry>, position: usize) -> u64 {
-    entries.get(position).expect("a position that was found").hash()
+    entries.get(position).expect("a position that was found").name_hash()
 }
 
 /// Returns an entry's position in scan order, which is independent of the index's bucket count.
 pub(crate) fn scan_order_position(entry: &Entry) -> u32 {
-    lookup_hash(entry.hash()).reverse_bits()
+    lookup_hash(entry.name_hash()).reverse_bits()
 }
 
 /// Returns the 32 bits of a key's hash that table lookups use.
@@ -547,7 +551,7 @@ mod tests {
                     None => {}
                 }
             }
-            let actual = table.entries().map(|e| (e.key().to_vec(), e.value().to_vec()));
+            let actual = table.entries().map(|e| (e.key().to_vec(), e.short_value().to_vec()));
             assert!(actual.eq(model), "{keys} keys");
         }
     }
@@ -566,7 +570,7 @@ mod tests {
             assert_eq!(frozen.len(), keys);
             for (position, entry) in frozen.entries().enumerate() {
                 let key = position.to_le_bytes();
-                assert_eq!((entry.key(), entry.value()), (&key[..], &b"old"[..]));
+                assert_eq!((entry.key(), entry.short_value()), (&key[..], &b"old"[..]));
                 let name = Name::of_user_key(&key);
                 assert_eq!(frozen.find(name.hash(), name), Some(position));
             }

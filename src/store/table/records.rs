@@ -19,13 +19,13 @@ pub const WAITER_QUEUE_PREFIX: u8 = b'>';
 
 /// The name of the hidden entry that stores a slot's prepared (two-phase commit) transaction. For a range of slots, it
 /// is stored in the first, with the last slot's number appended to the name.
-pub const PREPARE_RECORD: u8 = b'#';
+pub const PREPARE_RECORD_NAME: u8 = b'#';
 
 /// The name prefix of a transaction's commit decision. The transaction's nonce follows.
 pub const TXN_DECISION_PREFIX: u8 = b'^';
 
 /// The name of a slot's fence: the counter that keeps aborted transactions from committing later.
-pub const TXN_FENCE_RECORD: u8 = b'|';
+pub const TXN_FENCE_RECORD_NAME: u8 = b'|';
 
 /// The name prefix of a slot lock. The lock's nonce and keys follow.
 pub(crate) const SLOT_LOCK_PREFIX: u8 = b'~';
@@ -34,7 +34,7 @@ pub(crate) const SLOT_LOCK_PREFIX: u8 = b'~';
 pub const KEY_LOCK_PREFIX: u8 = b'@';
 
 /// The name of the record that stores the Redis function libraries, preceded by a tag that changes whenever they do.
-pub const LIBRARIES_RECORD: &[u8] = b"$libraries";
+pub const LIBRARIES_RECORD_NAME: &[u8] = b"$libraries";
 
 /// Returns whether an internal record is temporary: for a `WATCH`, blocked client, transfer, transaction or lock.
 pub(crate) fn is_transient_record(name: &[u8]) -> bool {
@@ -45,9 +45,9 @@ pub(crate) fn is_transient_record(name: &[u8]) -> bool {
                 | CHUNKED_TRANSFER_PREFIX
                 | WAITER_PREFIX
                 | WAITER_QUEUE_PREFIX
-                | PREPARE_RECORD
+                | PREPARE_RECORD_NAME
                 | TXN_DECISION_PREFIX
-                | TXN_FENCE_RECORD
+                | TXN_FENCE_RECORD_NAME
                 | SLOT_LOCK_PREFIX
                 | KEY_LOCK_PREFIX,
             ..
@@ -70,7 +70,7 @@ pub fn temp_txn_value_record_name(nonce: u64, number: u32) -> Vec<u8> {
 /// Returns the name under which a prepared transaction is stored, for one slot or a slot range that ends at `last`.
 pub fn prepare_record_name(last: Option<Slot>) -> Vec<u8> {
     let last_slot = last.into_iter().flat_map(|it| it.number().to_le_bytes());
-    [PREPARE_RECORD].into_iter().chain(last_slot).collect()
+    [PREPARE_RECORD_NAME].into_iter().chain(last_slot).collect()
 }
 
 /// Returns the name of the internal record that stores a lock on `keys`, a sorted list of keys and whole slots.

@@ -67,7 +67,7 @@ impl SlotExport {
 
     /// Bytes of keys and values, with a fixed overhead for each key.
     pub fn bytes(&self) -> u64 {
-        self.table.totals().bytes.bytes_for(self.rules)
+        self.table.totals().memory_bytes.bytes_for(self.rules)
     }
 
     /// A hash of the keys and their values, whatever their order.
@@ -118,7 +118,7 @@ impl SlotChunkProducer {
     fn new(import_id: Index, sequence: u64, old_table: Table, export: &SlotExport) -> Self {
         let header = SlotChunkHeader {
             slot: export.slot,
-            is_last: false,
+            ends_round: false,
             is_final: export.is_frozen,
             import_id,
             sequence,
@@ -131,7 +131,7 @@ impl SlotChunkProducer {
     }
 
     /// Returns the sequence number of the next chunk.
-    pub const fn sequence(&self) -> u64 {
+    pub const fn next_sequence(&self) -> u64 {
         self.header.sequence
     }
 
@@ -158,7 +158,7 @@ impl SlotChunkProducer {
             && (piece.len() == header_bytes || piece.len() < about_bytes)
         {
             self.position =
-                self.write_next(next, about_bytes.saturating_sub(piece.len()), &mut piece);
+                self.write_change(next, about_bytes.saturating_sub(piece.len()), &mut piece);
             // End the chunk if a large value was only partly encoded, because a size or comparison limit was reached.
             if matches!(self.position, Some(DiffPhase::NewKeys(.., at)) if at != ValueDiffCursor::default())
             {
@@ -174,7 +174,7 @@ impl SlotChunkProducer {
     }
 
     /// Encodes at most one change between the old and new table. Returns where to resume comparing, or `None` if done.
-    fn write_next(&self, next: DiffPhase, budget: usize, out: &mut Vec<u8>) -> Option<DiffPhase> {
+    fn write_change(&self, next: DiffPhase, budget: usize, out: &mut Vec<u8>) -> Option<DiffPhase> {
         let (from, to) = (&self.old_table, &self.new_table);
         let block_count = || from.block_count().max(to.block_count());
         match next {

@@ -88,7 +88,7 @@ pub struct SlotChunkHeader {
     /// The slot whose data the chunk carries.
     pub slot: Slot,
     /// Whether this is the last chunk of its transfer round.
-    pub is_last: bool,
+    pub ends_round: bool,
     /// Whether the chunk belongs to the final copy of the slot, which is exported after the source has frozen it.
     pub is_final: bool,
     /// The log index that identifies the migration at the destination.
@@ -104,7 +104,7 @@ pub struct SlotChunkHeader {
 }
 
 impl SlotChunkHeader {
-    /// Encodes the header without `is_last`, which [`mark_last_chunk`] sets afterwards.
+    /// Encodes the header without `ends_round`, which [`mark_last_chunk`] sets afterwards.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&OLDEST_FORMAT.to_le_bytes());
         out.extend_from_slice(&self.slot.number().to_le_bytes());
@@ -127,13 +127,13 @@ impl SlotChunkHeader {
         if flags & !(LAST_CHUNK_FLAG | FINAL_ROUND_FLAG) != 0 {
             return Err(SlotChunkError::BadFlags(flags));
         }
-        let (is_last, is_final) = (flags & LAST_CHUNK_FLAG != 0, flags & FINAL_ROUND_FLAG != 0);
+        let (ends_round, is_final) = (flags & LAST_CHUNK_FLAG != 0, flags & FINAL_ROUND_FLAG != 0);
         let (import_id, sequence) = (Index(reader.u64()?), reader.u64()?);
         let (hash_before, hash_after) = (reader.u64()?, reader.u64()?);
         let slot_time = WallTime(reader.u64()?);
         Ok(Self {
             slot,
-            is_last,
+            ends_round,
             is_final,
             import_id,
             sequence,
@@ -165,9 +165,15 @@ impl ChunkRoutingHeader {
     /// # Errors
     /// If the header is malformed.
     pub fn parse(piece: &[u8]) -> Result<Self, SlotChunkError> {
-        let SlotChunkHeader { slot, is_last, is_final, import_id, sequence, .. } =
+        let SlotChunkHeader { slot, ends_round, is_final, import_id, sequence, .. } =
             SlotChunkHeader::read(&mut Reader(piece))?;
-        Ok(Self { slot, import_id, sequence, makes_slot_servable: is_last && is_final, is_final })
+        Ok(Self {
+            slot,
+            import_id,
+            sequence,
+            makes_slot_servable: ends_round && is_final,
+            is_final,
+        })
     }
 }
 
@@ -328,7 +334,7 @@ pub struct SlotChunk<'a> {
     pub header: SlotChunkHeader,
     format: u16,
     /// The concatenated, encoded changes.
-    records: &'a [u8],
+    encoded_changes: &'a [u8],
 }
 
 impl<'a> SlotChunk<'a> {
@@ -339,7 +345,8 @@ impl<'a> SlotChunk<'a> {
     pub fn parse(bytes: &'a [u8]) -> Result<Self, SlotChunkError> {
         let mut reader = Reader(bytes);
         let header = SlotChunkHeader::read(&mut reader)?;
-        let (records, format) = (reader.0, format_version(bytes).expect("the header was read"));
+        let (encoded_changes, format) =
+            (reader.0, format_version(bytes).expect("the header was read"));
         while !reader.0.is_empty() {
             let change = EntryChange::read(&mut reader, format)?;
             let name = change.name();
@@ -347,7 +354,7 @@ impl<'a> SlotChunk<'a> {
                 return Err(SlotChunkError::BadKey(header.slot));
             }
         }
-        Ok(Self { header, format, records })
+        Ok(Self { header, format, encoded_changes })
     }
 
     /// Returns the minimum cluster version that can apply this chunk.
@@ -363,7 +370,7 @@ impl<'a> SlotChunk<'a> {
 
     /// Returns the chunk's changes, in order.
     pub fn entry_changes(&self) -> impl Iterator<Item = EntryChange<'a>> {
-        let (mut reader, format) = (Reader(self.records), self.format);
+        let (mut reader, format) = (Reader(self.encoded_changes), self.format);
         std::iter::from_fn(move || EntryChange::read(&mut reader, format).ok())
     }
 }
@@ -379,10 +386,10 @@ mod tests {
         let (slot, import_id) = (Slot::of_key(b"{a}"), Index(0x42));
         let (hash_before, hash_after) = (0x0102_0304_0506_0708, 0x1112_1314_1516_1718);
         let slot_time = WallTime(0x2122_2324_2526_2728);
-        let (is_last, is_final, sequence) = (false, true, 3);
+        let (ends_round, is_final, sequence) = (false, true, 3);
         SlotChunkHeader {
             slot,
-            is_last,
+            ends_round,
             is_final,
             import_id,
             sequence,
@@ -392,14 +399,14 @@ mod tests {
         }
     }
 
-    const KEY_META_WITHOUT_EXPIRY: KeyMeta = KeyMeta { version: 0x31, expiry: 0 };
-    const KEY_META_WITH_TTL: KeyMeta = KeyMeta { version: 0x32, expiry: 0x0196_f8a1_2c00 };
+    const SAMPLE_KEY_META: KeyMeta = KeyMeta { version: 0x31, expiry: 0 };
+    const SAMPLE_META_WITH_TTL: KeyMeta = KeyMeta { version: 0x32, expiry: 0x0196_f8a1_2c00 };
 
     const SAMPLE_KEY_CHANGES: [EntryChange<'static>; 4] = [
-        put_string(Name::of_user_key(b"{a}one"), KEY_META_WITHOUT_EXPIRY, b"1"),
+        put_string(Name::of_user_key(b"{a}one"), SAMPLE_KEY_META, b"1"),
         EntryChange::Remove { name: Name::of_user_key(b"{a}two") },
-        put_string(Name::of_user_key(b"{a}"), KEY_META_WITHOUT_EXPIRY, b""),
-        put_string(Name::of_internal_record(b"told"), KEY_META_WITH_TTL, b"OK"),
+        put_string(Name::of_user_key(b"{a}"), SAMPLE_KEY_META, b""),
+        put_string(Name::of_internal_record(b"told"), SAMPLE_META_WITH_TTL, b"OK"),
     ];
 
     const fn put_string<'a>(name: Name<'a>, meta: KeyMeta, value: &'a [u8]) -> EntryChange<'a> {
@@ -422,7 +429,7 @@ mod tests {
         let bytes =
             hex_dump::bytes(include_str!("../../../schema/slot.hex"), sample_encoded_piece().len());
         let piece = SlotChunk::parse(&bytes).expect("as it was written");
-        assert_eq!(piece.header, SlotChunkHeader { is_last: true, ..sample_header() });
+        assert_eq!(piece.header, SlotChunkHeader { ends_round: true, ..sample_header() });
         assert!(piece.entry_changes().eq(SAMPLE_KEY_CHANGES));
     }
 

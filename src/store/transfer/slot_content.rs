@@ -11,7 +11,7 @@ use super::export::SlotExport;
 use super::piece::{EntryChange, SlotChunk, SlotChunkError, SlotChunkHeader};
 use crate::indexes::{DATABASE_MAP_RECORD, DatabaseMap};
 use crate::slots::SlotTables;
-use crate::table::records::LIBRARIES_RECORD;
+use crate::table::records::LIBRARIES_RECORD_NAME;
 use crate::table::{Entry, KeyMeta, Name, Table};
 use crate::tree::LazyFreeHandle;
 
@@ -26,7 +26,7 @@ pub struct SlotChunkSummary {
     /// The chunk's sequence number.
     pub sequence: u64,
     /// Whether this is the last chunk of its transfer round (one full or incremental copy of the slot).
-    pub is_last: bool,
+    pub is_last_in_round: bool,
     /// The hash of the slot's content before this chunk's full or incremental backup is applied; 0 for an empty slot.
     pub hash_before: u64,
     /// The slot's content hash after the full or incremental copy that this chunk is part of.
@@ -43,14 +43,18 @@ impl SlotChunkSummary {
     pub fn parse(bytes: &[u8]) -> Result<Self, SlotChunkError> {
         let piece = SlotChunk::parse(bytes)?;
         let hashes = piece.entry_changes().map(|change| match change {
-            EntryChange::Put { name, meta, format, value } => name.record_hash(format, value, meta),
+            EntryChange::Put { name, meta, format, value } => {
+                name.content_hash_delta(format, value, meta)
+            }
             EntryChange::Remove { .. } => 0,
         });
-        let SlotChunkHeader { slot, sequence, is_last, hash_before, hash_after, .. } = piece.header;
+        let SlotChunkHeader {
+            slot, sequence, ends_round: is_last, hash_before, hash_after, ..
+        } = piece.header;
         Ok(Self {
             slot,
             sequence,
-            is_last,
+            is_last_in_round: is_last,
             hash_before,
             hash_after,
             written_entries_hash: hashes.fold(0, u64::wrapping_add),
@@ -106,7 +110,7 @@ impl SlotContent {
             }
         }
         let (expected, found) = (piece.header.hash_after, self.content_hash());
-        if piece.header.is_last && found != expected {
+        if piece.header.ends_round && found != expected {
             return Err(SlotError::WrongContent { slot: self.slot, expected, found });
         }
         Ok(())
@@ -118,9 +122,9 @@ impl SlotContent {
     }
 
     /// Hashes the data that a restore preserves: keys, values, expiries and the results of at-most-once (`ONCE`) calls.
-    pub fn digest(&self) -> u64 {
+    pub fn restorable_digest(&self) -> u64 {
         let hash = |it: &Entry| clone_with_key_version(it, 0).content_hash();
-        self.persistent_entries().map(hash).fold(0, u64::wrapping_add)
+        self.non_transient_entries().map(hash).fold(0, u64::wrapping_add)
     }
 
     /// Returns the number of user keys.
@@ -138,8 +142,8 @@ impl SlotContent {
 
     /// Returns the code of each function library, if this is the slot that stores the cluster's libraries.
     pub fn libraries(&self) -> Vec<&[u8]> {
-        let record = self.key_table.get(Name::of_internal_record(LIBRARIES_RECORD));
-        let parts = record.and_then(|it| arguments_of(it.value())).unwrap_or_default();
+        let record = self.key_table.get(Name::of_internal_record(LIBRARIES_RECORD_NAME));
+        let parts = record.and_then(|it| arguments_of(it.short_value())).unwrap_or_default();
         parts.into_iter().skip(1).filter_map(|it| arguments_of(it)?.get(1).copied()).collect()
     }
 
@@ -161,7 +165,7 @@ impl SlotContent {
     /// The earliest expiry time of any key, hash field or internal record, by the slot's own clock (not Unix time).
     pub fn first_expiry(&self) -> Option<u64> {
         let deadlines =
-            self.persistent_entries().flat_map(|it| [it.expiry(), it.first_field_deadline()]);
+            self.non_transient_entries().flat_map(|it| [it.expiry(), it.first_field_deadline()]);
         deadlines.filter(|&expiry| expiry != 0).min()
     }
 
@@ -182,8 +186,9 @@ impl SlotContent {
         if let Some((name, value)) = first {
             restored.put(name, |entry| entry.set(value, KeyMeta { version, expiry: 0 }));
         }
-        for entry in
-            self.persistent_entries().filter(|it| first.is_none_or(|(name, _)| name != it.name()))
+        for entry in self
+            .non_transient_entries()
+            .filter(|it| first.is_none_or(|(name, _)| name != it.name()))
         {
             restored.put(entry.name(), |new| *new = clone_with_key_version(entry, version));
         }
@@ -196,7 +201,7 @@ impl SlotContent {
     }
 
     /// Returns all entries except transient records, such as watch marks and waiters, which belong to connections.
-    fn persistent_entries(&self) -> impl Iterator<Item = &Entry> {
+    fn non_transient_entries(&self) -> impl Iterator<Item = &Entry> {
         self.key_table.entries().filter(|entry| !entry.name().is_transient_record())
     }
 

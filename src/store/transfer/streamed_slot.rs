@@ -11,7 +11,7 @@ use sunstar_rdb::Writer;
 
 use super::piece::{EntryChange, SlotChunk};
 use super::slot_content::SlotContent;
-use crate::collection::{ForEachValuePartFn, ValueFormat, write_parts};
+use crate::collection::{ForEachValuePartFn, ValueFormat, write_collection};
 use crate::indexes::DatabaseMap;
 use crate::string::StringPart;
 use crate::table::{Entry, KeyMeta};
@@ -23,9 +23,9 @@ pub type SlotChunkSource<'a> = &'a dyn Fn(usize) -> io::Result<Option<Vec<u8>>>;
 /// A full slot export whose keys are streamed from its chunks instead of being loaded into memory.
 pub struct StreamingSlotExport<'a> {
     chunk_source: SlotChunkSource<'a>,
-    records: SlotContent,
+    internal_records: SlotContent,
     key_count: usize,
-    digest: u64,
+    restorable_digest: u64,
 }
 
 impl<'a> StreamingSlotExport<'a> {
@@ -33,21 +33,26 @@ impl<'a> StreamingSlotExport<'a> {
     ///
     /// # Errors
     /// If a piece cannot be read.
-    pub fn read(slot: Slot, chunk_source: SlotChunkSource<'a>) -> io::Result<Self> {
-        let mut round =
-            Self { chunk_source, records: SlotContent::new(slot), key_count: 0, digest: 0 };
+    pub fn from_chunks(slot: Slot, chunk_source: SlotChunkSource<'a>) -> io::Result<Self> {
+        let mut round = Self {
+            chunk_source,
+            internal_records: SlotContent::new(slot),
+            key_count: 0,
+            restorable_digest: 0,
+        };
         for_each_slot_chunk(chunk_source, 0, |_, changes| {
             for &change in changes {
                 let EntryChange::Put { name, meta, format, value } = change else { continue };
                 if name.is_internal {
-                    let records = &mut round.records;
+                    let records = &mut round.internal_records;
                     records.put(name, |it| it.load(format, value, meta, LazyFreeHandle::default()));
                 } else if !format.is_continuation() {
                     round.key_count += 1;
                 }
                 if !name.is_transient_record() {
-                    let hash = name.record_hash(format, value, KeyMeta { version: 0, ..meta });
-                    round.digest = round.digest.wrapping_add(hash);
+                    let hash =
+                        name.content_hash_delta(format, value, KeyMeta { version: 0, ..meta });
+                    round.restorable_digest = round.restorable_digest.wrapping_add(hash);
                 }
             }
             Ok(true)
@@ -56,8 +61,8 @@ impl<'a> StreamingSlotExport<'a> {
     }
 
     /// Returns the slot's internal records, without its user keys.
-    pub const fn records(&self) -> &SlotContent {
-        &self.records
+    pub const fn internal_records(&self) -> &SlotContent {
+        &self.internal_records
     }
 
     /// Returns the number of user keys.
@@ -65,9 +70,9 @@ impl<'a> StreamingSlotExport<'a> {
         self.key_count
     }
 
-    /// Returns the hash of the restorable content, like [`SlotContent::digest`].
-    pub const fn digest(&self) -> u64 {
-        self.digest
+    /// Returns the hash of the restorable content, like [`SlotContent::restorable_digest`].
+    pub const fn restorable_digest(&self) -> u64 {
+        self.restorable_digest
     }
 
     /// Writes all keys as RDB, adding `ahead_ms` to expiry times to get Unix times. Calls `on_versioned` with the key
@@ -75,13 +80,13 @@ impl<'a> StreamingSlotExport<'a> {
     ///
     /// # Errors
     /// If a chunk cannot be read, or the writer fails.
-    pub fn write(
+    pub fn write_rdb(
         &self,
         writer: &mut Writer<impl Write>,
         ahead_ms: i64,
         mut on_versioned: impl FnMut(&[u8]),
     ) -> io::Result<()> {
-        let order = DatabaseMap::from_table(self.records.key_table());
+        let order = DatabaseMap::from_table(self.internal_records.key_table());
         for_each_slot_chunk(self.chunk_source, 0, |number, changes| {
             for (at, &change) in changes.iter().enumerate() {
                 let EntryChange::Put { name, meta: KeyMeta { expiry, .. }, format, value } = change
@@ -109,7 +114,7 @@ impl<'a> StreamingSlotExport<'a> {
                         writer.write_collection(name.key, &small, unix_expiry)?;
                     }
                     ValueFormat::FirstPart(kind) => {
-                        if write_parts(writer, name.key, unix_expiry, kind, parts, ahead_ms)? {
+                        if write_collection(writer, name.key, unix_expiry, kind, parts, ahead_ms)? {
                             on_versioned(name.key);
                         }
                     }

@@ -98,7 +98,8 @@ impl SortedItemBlock {
 
     #[inline]
     pub(super) fn is_underfull(&self) -> bool {
-        let is_within = |(len_max, size_max)| self.len() <= len_max && self.size() <= size_max;
+        let is_within =
+            |(len_max, size_max)| self.len() <= len_max && self.used_bytes() <= size_max;
         LEAF_MERGE_THRESHOLDS.into_iter().any(is_within)
     }
 
@@ -209,7 +210,7 @@ impl SortedItemBlock {
 
     /// Returns the number of bytes in use in the block.
     #[inline]
-    fn size(&self) -> usize {
+    fn used_bytes(&self) -> usize {
         let BlockHeader { encoding, len, .. } = self.header();
         block_size_for(len, encoding.width, item_span(&self.0, len).0)
     }
@@ -245,7 +246,7 @@ impl SortedItemBlock {
             return self.try_insert_reencoding(at, item);
         }
         let width = usize::from(encoding.width);
-        let size = self.size() + ITEM_SPAN_BYTES + width + item.size();
+        let size = self.used_bytes() + ITEM_SPAN_BYTES + width + item.size();
         if !self.can_insert(at, size) {
             return false;
         }
@@ -313,7 +314,7 @@ impl SortedItemBlock {
 
     #[inline]
     fn size_after_replace(&self, at: usize, item: Item<'_>) -> usize {
-        self.size() + item.size() - (item_span(&self.0, at + 1).0 - item_span(&self.0, at).0)
+        self.used_bytes() + item.size() - (item_span(&self.0, at + 1).0 - item_span(&self.0, at).0)
     }
 
     /// Returns the block's unshared bytes, grown to at least `size`.
@@ -338,7 +339,7 @@ impl SortedItemBlock {
     /// leave the allocator with half-empty pages of every size.
     #[inline]
     fn maybe_shrink(&mut self) {
-        let size = self.size();
+        let size = self.used_bytes();
         if size + size / 2 + CACHE_LINE_BYTES < self.0.len() {
             self.reallocate(size);
         }

@@ -116,7 +116,7 @@ impl Branch {
     }
 
     #[inline]
-    pub(super) const fn item_count(&self, at: usize) -> usize {
+    pub(super) const fn child_item_count(&self, at: usize) -> usize {
         self.item_counts[at]
     }
 
@@ -166,7 +166,7 @@ impl Branch {
 
     /// Returns the child that holds `rank` of `count` items, and the rank within it. Scans from the nearer end.
     #[inline]
-    pub(super) fn child_at(&self, mut rank: usize, mut count: usize) -> (usize, usize) {
+    pub(super) fn child_at_rank(&self, mut rank: usize, mut count: usize) -> (usize, usize) {
         if rank < count / 2 {
             let mut at = 0;
             while rank >= self.item_counts[at] {

@@ -142,7 +142,7 @@ impl Tree {
 
     /// Finds the largest subtree that both trees share (copy-on-write), starting at item `rank` in `self` and at item
     /// `other_rank` in `other`. Returns its item count, or 0 if there is none.
-    pub(crate) fn shared_len(&self, rank: usize, other: &Self, other_rank: usize) -> usize {
+    pub(crate) fn shared_subtree_len(&self, rank: usize, other: &Self, other_rank: usize) -> usize {
         let is_shared = |node: &Node| {
             other.path_to_rank(other_rank).any(|(other_node, offset, _)| {
                 offset == 0 && other_node.address() == node.address()
@@ -227,8 +227,8 @@ impl Tree {
                 Node::Leaf(leaf) => return (leaf, rank - offset..rank - offset + count),
                 Node::Branch(branch) => {
                     let at;
-                    (at, offset) = branch.child_at(offset, count);
-                    (node, count) = (branch.node(at), branch.item_count(at));
+                    (at, offset) = branch.child_at_rank(offset, count);
+                    (node, count) = (branch.node(at), branch.child_item_count(at));
                 }
             }
         }
@@ -239,8 +239,8 @@ impl Tree {
         let root = self.root.as_ref().filter(|_| rank < self.len);
         std::iter::successors(root.map(|root| (root, rank, self.len)), |&(node, rank, count)| {
             let Node::Branch(branch) = node else { return None };
-            let (at, rank) = branch.child_at(rank, count);
-            Some((branch.node(at), rank, branch.item_count(at)))
+            let (at, rank) = branch.child_at_rank(rank, count);
+            Some((branch.node(at), rank, branch.child_item_count(at)))
         })
     }
 }
@@ -310,7 +310,7 @@ impl Node {
                 let branch = Rc::make_mut(branch);
                 let (at, target) = match target {
                     RemoveTarget::Rank(rank) => {
-                        let (at, rank) = branch.child_at(rank, count);
+                        let (at, rank) = branch.child_at_rank(rank, count);
                         (at, RemoveTarget::Rank(rank))
                     }
                     RemoveTarget::Key(key) => (branch.child_for(key), target),

@@ -46,7 +46,7 @@ impl LazyFreeQueue {
     }
 
     /// Frees up to `nodes_max` nodes; returns whether there are more.
-    pub(crate) fn free(&self, nodes_max: usize) -> bool {
+    pub(crate) fn free_some(&self, nodes_max: usize) -> bool {
         let mut nodes = self.0.borrow_mut();
         let mut left = nodes_max;
         while left > 0

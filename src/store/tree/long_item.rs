@@ -194,7 +194,7 @@ impl PartialItem {
 
 /// Hashes an element name that is longer than 1 MiB.
 #[cold]
-pub(crate) fn hash_of_name(seed: u64, name: &[u8]) -> u64 {
+pub(crate) fn hash_long_name(seed: u64, name: &[u8]) -> u64 {
     Item { order: seed, name, value: &[] }.sum_of_chunk_hashes()
 }
 

@@ -129,7 +129,7 @@ fn nodes_with_server_only_certificates_accept_each_other() {
         ("leaf-netscape-server", "root middle"),
     ] {
         let both = load_node_tls(own, ca, None).unwrap();
-        assert!(both.nonstandard_cert);
+        assert!(both.is_nonstandard);
         assert!(both.diagnostics().notes[0].cause.contains("lenient_peers"));
         handshake(&both.connector, LOOPBACK, both.accept_node()).unwrap();
         assert_refused(load_node_tls(own, ca, Some("self")), &["tls.peer_cert_file"]);

@@ -17,8 +17,9 @@ fn fixture_files(name: &str) -> NodeFiles {
 }
 
 pub(super) fn localhost() -> CertRequirements {
-    let (node_addresses, client_addresses) = (vec![LOOPBACK.to_owned()], vec![LOOPBACK.to_owned()]);
-    CertRequirements { node_addresses, client_addresses, ..CertRequirements::default() }
+    let (node_addresses, client_facing_addresses) =
+        (vec![LOOPBACK.to_owned()], vec![LOOPBACK.to_owned()]);
+    CertRequirements { node_addresses, client_facing_addresses, ..CertRequirements::default() }
 }
 
 fn single_node_requirements() -> CertRequirements {
@@ -220,7 +221,7 @@ fn nonstandard_peers_are_accepted_only_if_lenient() {
     let lenient = NodeTls::load(&fixture_files("usual"), &requirements).unwrap();
     for name in ["servers-only", "public-p384-sha512", "version-1", "common-name"] {
         let other = load_fixture(name).unwrap();
-        assert!(other.nonstandard_cert && !strict.nonstandard_cert && !lenient.nonstandard_cert);
+        assert!(other.is_nonstandard && !strict.is_nonstandard && !lenient.is_nonstandard);
         assert_refused(connect_peer(&other, &strict), &["tls.lenient_peers"]);
         connect_peer(&other, &lenient).unwrap();
         connect_peer(&lenient, &other).unwrap();
@@ -260,7 +261,7 @@ fn clients_and_nodes_are_shown_different_certificates() {
         client_ca: None,
     };
     let node = NodeTls::load(&with_public(form("servers-only").0), &localhost()).unwrap();
-    assert!(!node.nonstandard_cert && node.expires_at == 4_039_372_800);
+    assert!(!node.is_nonstandard && node.expires_at == 4_039_372_800);
     connect_client("servers-only", LOOPBACK, &node).unwrap();
     handshake(&node.connector, LOOPBACK, node.accept_client()).unwrap();
     connect_peer(&node, &node).unwrap();

@@ -42,7 +42,7 @@ impl LockConflicts {
     }
 
     /// Returns the slot of this round's first conflicting lock.
-    pub(super) fn first_slot(&self) -> Option<Slot> {
+    pub(super) fn first_contested_slot(&self) -> Option<Slot> {
         self.blocked_slots.first().map(|_| self.contested_slot)
     }
 

@@ -20,7 +20,7 @@ const GROUP_PREPARE_BYTES_MAX: usize = 1 << 20;
 impl<B: Buffer, E> Coordinator<B, E> {
     /// Decides whether two-phase commit sends one prepare per group or one per slot. A blocking command that was just
     /// woken needs one per slot, because each slot has reserved its own keys for it.
-    pub(super) fn begin_group_prepare(&mut self, slots: &[Slot], host: &impl Host<B>) {
+    pub(super) fn choose_prepare_mode(&mut self, slots: &[Slot], host: &impl Host<B>) {
         let sends_scripts_to_key_owners = self.planning_method == Method::Delegated;
         if sends_scripts_to_key_owners {
             self.planning_method = Method::Drafted;

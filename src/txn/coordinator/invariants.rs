@@ -11,7 +11,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// # Panics
     /// If the transaction could hang, leave a lock behind, or commit without one: a bug of ours.
     pub fn check_invariants(&self) {
-        let Self { transaction, in_flight, participants, locked_slots: locked, .. } = self;
+        let Self { transaction, steps_in_flight, participants, locked_slots: locked, .. } = self;
         assert!(locked.is_subset(participants), "{transaction:?} would not release {locked:?}");
         let has_valid_age = self.slot_ranges.is_none() || transaction.is_wide();
         assert!(has_valid_age, "{transaction:?} locks ranges, but is not the oldest");
@@ -19,7 +19,10 @@ impl<B: Buffer, E> Coordinator<B, E> {
         // Without a step in flight the host would never call again, so an unfinished transaction would hang.
         let has_ended =
             matches!(self.phase, Phase::ApplyingDecision(false) | Phase::RemovingDecision);
-        assert!(*in_flight > 0 || has_ended, "{transaction:?} waits, but has no step in flight");
+        assert!(
+            *steps_in_flight > 0 || has_ended,
+            "{transaction:?} waits, but has no step in flight"
+        );
 
         match self.phase {
             Phase::TryingAtPrimary => self.check_commit_invariants(),
@@ -36,9 +39,9 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     /// Checks that, during the commit request, the transaction still has its lock in every slot whose reply it uses.
     fn check_commit_invariants(&self) {
-        let Self { transaction, in_flight, .. } = self;
+        let Self { transaction, steps_in_flight: in_flight, .. } = self;
         assert!(*in_flight == 1, "{transaction:?} commits beside other steps: {in_flight}");
-        assert!(self.requests.is_empty(), "{transaction:?} commits without all receipts");
+        assert!(self.pending_requests.is_empty(), "{transaction:?} commits without all receipts");
         let unlocked = self.prepare_results.keys().find(|slot| !self.locked_slots.contains(slot));
         assert!(
             unlocked.is_none(),
@@ -51,9 +54,9 @@ impl<B: Buffer, E> Coordinator<B, E> {
         // A transaction may lock keys only once it has a fencing token, because recovery could not abort it without one.
         let is_abortable = self.round_step == Step::Ask || transaction.fence != NO_FENCE;
         assert!(is_abortable, "{transaction:?} locks without a fence");
-        let all: usize = self.requests.values().map(|it| it.len()).sum();
+        let all: usize = self.pending_requests.values().map(|it| it.len()).sum();
         let unsent: usize =
-            self.slots_left_to_prepare.iter().map(|slot| self.requests[slot].len()).sum();
+            self.slots_left_to_prepare.iter().map(|slot| self.pending_requests[slot].len()).sum();
         assert!(window + unsent == all, "{transaction:?} counts {window} of {all} bytes as sent");
     }
 }

@@ -41,7 +41,7 @@ use crate::dating::{StepParams, StepTimes, ValidityWindow};
 use crate::keepers::Keepers;
 use crate::locks::lock_queue_ticket;
 use crate::planted::{PlantedBug, is_planted};
-use crate::rehearsal::{CommitPlan, KEYS_CHANGED, MessagesBySlot};
+use crate::rehearsal::{CommitPlan, KEYS_CHANGED_REPLY, MessagesBySlot};
 use crate::slot_ranges::SlotRanges;
 use crate::step::{RUNS, Step};
 use crate::transaction::{NO_FENCE, Transaction, Unfinished};
@@ -62,10 +62,10 @@ const RETRY_PAUSE: Micros = Micros::from_millis(5);
 /// The maximum number of times that the back-off between transaction attempts doubles.
 const BACKOFF_DOUBLINGS_MAX: u32 = 6;
 
-/// The maximum number of prepare rounds per attempt. After `PREPARE_TIME_MAX`, the limit drops to `PREPARE_ROUNDS_MIN`.
+/// The maximum number of prepare rounds per attempt. After `PREPARE_TIME_MAX`, the limit drops to `SLOW_PREPARE_ROUND_LIMIT`.
 const PREPARE_ROUNDS_MAX: u32 = 1_000;
 const PREPARE_TIME_MAX: Micros = Micros::from_secs(10);
-const PREPARE_ROUNDS_MIN: u32 = 16;
+const SLOW_PREPARE_ROUND_LIMIT: u32 = 16;
 
 /// The prepare time limit for a transaction that locks slot ranges. It is short because the transaction blocks all
 /// other clients, which must not time out.
@@ -104,7 +104,7 @@ pub struct Coordinator<B: Buffer, E> {
     lease: Micros,
     phase: Phase<E>,
     /// The number of times the transaction has restarted.
-    attempts: u32,
+    restarts: u32,
     /// The number of prepare rounds in this attempt. `participants` are the slots in which it may hold locks.
     prepare_rounds: u32,
     participants: BTreeSet<Slot>,
@@ -113,10 +113,10 @@ pub struct Coordinator<B: Buffer, E> {
     prepare_results: BTreeMap<Slot, B::Piece>,
     round_step: Step,
     /// The unanswered requests, the slots whose requests are not sent yet, and the total size of the sent ones.
-    requests: BTreeMap<Slot, B::Piece>,
+    pending_requests: BTreeMap<Slot, B::Piece>,
     slots_left_to_prepare: VecDeque<Slot>,
     bytes_in_flight: usize,
-    in_flight: usize,
+    steps_in_flight: usize,
     conflicts: LockConflicts,
     /// The groups that the host reported as down, but that have answered a reachability check.
     responsive_groups: BTreeSet<u32>,
@@ -217,7 +217,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let is_primary_fixed = primary.is_some();
         let mut coordinator =
             Self { scripts, call, is_primary_fixed, planning_method, params, lease, ..idle };
-        coordinator.begin_group_prepare(slots, host);
+        coordinator.choose_prepare_mode(slots, host);
         coordinator.propose_timestamp(host);
         coordinator.begin_round(Micros(0), host);
         coordinator
@@ -249,15 +249,15 @@ impl<B: Buffer, E> Coordinator<B, E> {
             started_at: now,
             lease: BASE_LEASE,
             phase: Phase::TryingAtPrimary,
-            attempts: 0,
+            restarts: 0,
             prepare_rounds: 0,
             participants: BTreeSet::new(),
             locked_slots: BTreeSet::new(),
             prepare_results: BTreeMap::new(),
-            requests: BTreeMap::new(),
+            pending_requests: BTreeMap::new(),
             slots_left_to_prepare: VecDeque::new(),
             bytes_in_flight: 0,
-            in_flight: 0,
+            steps_in_flight: 0,
             conflicts: LockConflicts::default(),
             responsive_groups: BTreeSet::new(),
         }
@@ -272,12 +272,12 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     /// Whether the transaction is in its first attempt and waits only for responses, not for a lock or a back-off.
     pub const fn is_prompt(&self) -> bool {
-        self.attempts == 0 && matches!(self.phase, Phase::Preparing | Phase::TryingAtPrimary)
+        self.restarts == 0 && matches!(self.phase, Phase::Preparing | Phase::TryingAtPrimary)
     }
 
     /// Whether the transaction has committed or aborted, and none of its unlock requests is still in flight.
     pub const fn has_released(&self) -> bool {
-        matches!(self.phase, Phase::ApplyingDecision(_)) && self.in_flight == 0
+        matches!(self.phase, Phase::ApplyingDecision(_)) && self.steps_in_flight == 0
             || matches!(self.phase, Phase::RemovingDecision)
     }
 
@@ -291,7 +291,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// # Panics
     /// Unless `is_yielding` is true.
     pub fn extend(&mut self, (sources, call): (Vec<u8>, B), slots: &[Slot]) {
-        assert!(self.is_yielding(), "round {} of attempt {}", self.prepare_rounds, self.attempts);
+        assert!(self.is_yielding(), "round {} of attempt {}", self.prepare_rounds, self.restarts);
         (self.scripts, self.call, self.params.is_multi_client) = (sources, call, true);
         self.set_txn_key_slots(slots);
     }
@@ -303,7 +303,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         outcome: Told<B, E>,
         host: &mut impl Host<B>,
     ) -> Option<Told<B, E>> {
-        self.in_flight -= 1;
+        self.steps_in_flight -= 1;
         match &mut self.phase {
             Phase::TryingAtPrimary => return self.on_try_reply(outcome, host),
             Phase::QueryingDecision => self.on_decision_reply(outcome, host),
@@ -325,10 +325,10 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     /// Begins the next phase if this one has no step in flight.
     fn advance_phase(&mut self, host: &mut impl Host<B>) -> Option<Told<B, E>> {
-        while self.in_flight == 0 {
+        while self.steps_in_flight == 0 {
             match std::mem::replace(&mut self.phase, Phase::ApplyingDecision(false)) {
                 Phase::Preparing | Phase::TryingAtPrimary
-                    if let Some(slot) = self.conflicts.first_slot() =>
+                    if let Some(slot) = self.conflicts.first_contested_slot() =>
                 {
                     self.wait_for_locks(slot, host);
                 }
@@ -371,7 +371,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
         self.choose_delegates(host);
         let Some(mut needs) = planned else { return self.send_try_to_primary(pause, host) };
-        let may_change_primary = self.attempts == 0 && !self.is_primary_fixed;
+        let may_change_primary = self.restarts == 0 && !self.is_primary_fixed;
         if may_change_primary && self.group_prepare.is_none() && !needs.is_empty() {
             let slots: Vec<_> = needs.iter().map(|&(slot, _)| slot).collect();
             self.transaction.home = host.choose_home(&slots);
@@ -436,7 +436,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
         call.add_all(&self.call);
         (self.phase, self.steps_sent_at) = (Phase::TryingAtPrimary, host.now());
-        self.in_flight += 1;
+        self.steps_in_flight += 1;
         host.send(pause, self.transaction.home, call);
     }
 
@@ -514,7 +514,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 let needs = needs.into_iter().map(|(slot, it)| (slot, B::share(&bytes, it)));
                 self.send_step_to_slots(Step::Hold, needs, Micros(0), host);
             }
-            Some(Answer::Receipt(KEYS_CHANGED)) => {
+            Some(Answer::Receipt(KEYS_CHANGED_REPLY)) => {
                 self.participants.insert(primary);
                 self.locked_slots.insert(primary);
                 host.note(Event::Met(primary));
@@ -559,7 +559,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let time_max =
             if self.slot_ranges.is_some() { RANGE_LOCK_TIME_MAX } else { PREPARE_TIME_MAX };
         self.prepare_rounds >= PREPARE_ROUNDS_MAX
-            || self.prepare_rounds >= PREPARE_ROUNDS_MIN && now.since(self.started_at) >= time_max
+            || self.prepare_rounds >= SLOW_PREPARE_ROUND_LIMIT
+                && now.since(self.started_at) >= time_max
     }
 
     /// Reports an unknown commit outcome to the client at once, and asks the primary slot for the decision.
@@ -576,14 +577,14 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     /// Returns whether a rejection came early enough to try another method. A slow rejection means that the group is
     /// unavailable, so a retry would take just as long.
-    fn can_retry(&self, host: &impl Host<B>) -> bool {
+    fn can_try_other_method(&self, host: &impl Host<B>) -> bool {
         host.now().since(self.started_at).0 < host.patience().0 / 4
     }
 
     /// Handles a rejected request to lock keys. A per-group request may still succeed slot by slot.
     fn on_step_rejected(&mut self, error: Failure<E>, slot: Slot, host: &impl Host<B>) {
         let is_per_group = self.group_prepare.is_some();
-        if is_per_group && (matches!(error, Failure::TooOld) || self.can_retry(host)) {
+        if is_per_group && (matches!(error, Failure::TooOld) || self.can_try_other_method(host)) {
             self.retry_with_slot_prepare();
         } else {
             self.fail_attempt(error, slot, host);
@@ -601,7 +602,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     fn retry_round(&mut self, host: &mut impl Host<B>) {
         let pause = if self.conflicts.is_lock_holder_unconfirmed { RETRY_PAUSE } else { Micros(0) };
-        if !self.requests.is_empty() {
+        if !self.pending_requests.is_empty() {
             self.begin_prepare_round(pause, host);
         } else if self.planning_method == Method::Rehearsed {
             self.advance_trial_run(pause, host);
@@ -616,15 +617,15 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let nonce = host.nonce();
         self.transaction =
             Transaction { nonce, home: primary, fence: NO_FENCE, ..self.transaction };
-        (self.prepare_rounds, self.trial_run, self.prepare_results, self.requests) =
+        (self.prepare_rounds, self.trial_run, self.prepare_results, self.pending_requests) =
             Default::default();
         self.group_prepare.iter_mut().for_each(|it| it.delegate_slots = None);
         self.propose_timestamp(host);
         if let Some(ranges) = &mut self.slot_ranges {
             *ranges = SlotRanges::new(host.range_starts(), primary);
         }
-        let longest = (RETRY_PAUSE.0 << self.attempts.min(BACKOFF_DOUBLINGS_MAX)) - RETRY_PAUSE.0;
-        self.attempts += 1;
+        let longest = (RETRY_PAUSE.0 << self.restarts.min(BACKOFF_DOUBLINGS_MAX)) - RETRY_PAUSE.0;
+        self.restarts += 1;
         let backs_off = self.conflicts.is_lock_holder_unconfirmed;
         let pause = if backs_off { host.pause(Micros(longest)) } else { Micros(0) };
         self.begin_round(pause, host);
@@ -648,7 +649,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// Ends the transaction: commits `slots` and aborts all other participants.
     fn finish(&mut self, slots: &[Slot], host: &mut impl Host<B>) {
         self.phase = Phase::ApplyingDecision(!slots.is_empty());
-        (self.call, self.trial_run, self.prepare_results, self.requests) = Default::default();
+        (self.call, self.trial_run, self.prepare_results, self.pending_requests) =
+            Default::default();
         let delegates = self.group_prepare.take().and_then(|it| it.delegate_slots);
         let delegate_of =
             |slot| delegates.as_ref().and_then(|it| it.delegate_of(slot)).unwrap_or(slot);
@@ -662,7 +664,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     fn send_per_slot_requests(&mut self, calls: Vec<(Slot, Vec<u8>)>, host: &mut impl Host<B>) {
-        self.in_flight += calls.len();
+        self.steps_in_flight += calls.len();
         for (slot, call) in calls {
             host.send(Micros(0), slot, call.into());
         }
@@ -677,7 +679,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     fn send(&mut self, slot: Slot, step: Step, host: &mut impl Host<B>) {
-        self.in_flight += 1;
+        self.steps_in_flight += 1;
         host.send(Micros(0), slot, step.of(&self.transaction).into());
     }
 }

@@ -59,7 +59,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     const fn can_abort(&self) -> bool {
         use Phase::{AwaitingLocks, Backoff, Failing, Preparing, Probing};
         matches!(self.phase, Preparing | AwaitingLocks | Failing(..) | Backoff(_) | Probing(_))
-            && self.in_flight > 0
+            && self.steps_in_flight > 0
     }
 
     /// If the transaction needs a group that seems down, starts checking that group's reachability and returns true.
@@ -72,7 +72,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let is_reading = self.round_step == Step::Ask && self.participants.is_empty();
         let primary = (!is_reading).then_some(self.transaction.home);
         let ranges = self.slot_ranges.iter().flat_map(|_| host.range_starts());
-        let needed = self.requests.keys().chain(&self.participants).copied();
+        let needed = self.pending_requests.keys().chain(&self.participants).copied();
         let suspects: BTreeMap<_, _> = needed
             .chain(primary)
             .chain(ranges)
@@ -114,7 +114,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         self.phase = Phase::Probing(OutageProbe { started_at, error, possibly_down_groups });
         // An in-flight prepare may lock its slot after the abort arrives, so the slot is aborted again at the end.
         let unsettled =
-            if self.in_flight > 0 { self.participants.clone() } else { BTreeSet::new() };
+            if self.steps_in_flight > 0 { self.participants.clone() } else { BTreeSet::new() };
         self.participants.extend(slots);
         self.abort_participants(host);
         self.participants = unsettled;

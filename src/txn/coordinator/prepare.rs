@@ -27,7 +27,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
             self.conflicts.clear_blocked_state();
         }
         (self.prepare_rounds, self.round_step) = (self.prepare_rounds.saturating_add(1), step);
-        self.requests = bodies.into_iter().map(|(slot, body)| (slot, body.into())).collect();
+        self.pending_requests =
+            bodies.into_iter().map(|(slot, body)| (slot, body.into())).collect();
         self.begin_prepare_round(pause, host);
     }
 
@@ -35,7 +36,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         if self.probe_if_group_down(host) {
             return;
         }
-        self.slots_left_to_prepare = self.requests.keys().copied().collect();
+        self.slots_left_to_prepare = self.pending_requests.keys().copied().collect();
         (self.phase, self.steps_sent_at, self.bytes_in_flight) = (Phase::Preparing, host.now(), 0);
         self.send_requests(pause, host);
     }
@@ -44,7 +45,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         while self.bytes_in_flight < IN_FLIGHT_BYTES_MAX
             && let Some(slot) = self.slots_left_to_prepare.pop_front()
         {
-            self.bytes_in_flight += self.requests[&slot].len();
+            self.bytes_in_flight += self.pending_requests[&slot].len();
             self.send_prepare(slot, pause, host);
         }
     }
@@ -62,11 +63,11 @@ impl<B: Buffer, E> Coordinator<B, E> {
             }
             step => self.step_prefix(step),
         };
-        let (mut call, requests) = (B::from(head), &self.requests[&slot]);
+        let (mut call, requests) = (B::from(head), &self.pending_requests[&slot]);
         push_argument_length(&mut call, requests.len());
         call.add_piece(requests);
         self.append_slot_range_end(&mut call, slot);
-        self.in_flight += 1;
+        self.steps_in_flight += 1;
         if self.round_step == Step::Ask {
             return host.read(pause, slot, call);
         }
@@ -96,14 +97,14 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Err(Failure::Refused(_))
                 if self.planning_method == Method::Drafted
                     && self.group_prepare.is_none()
-                    && self.can_retry(host) =>
+                    && self.can_try_other_method(host) =>
             {
                 self.leave_planning_to_primary();
                 self.phase = Phase::Failing(None, self.transaction.home);
                 return;
             }
             Err(Failure::Refused(_))
-                if self.large_reply_strategy == TrialRun && self.can_retry(host) =>
+                if self.large_reply_strategy == TrialRun && self.can_try_other_method(host) =>
             {
                 return self.fall_back_to_run_in_log();
             }
@@ -114,7 +115,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         };
         match Answer::read(&bytes) {
             Some(Answer::Receipt(result)) => {
-                self.bytes_in_flight -= self.requests.remove(&slot).map_or(0, |it| it.len());
+                self.bytes_in_flight -=
+                    self.pending_requests.remove(&slot).map_or(0, |it| it.len());
                 match (self.round_step, &mut self.trial_run.commit_plan) {
                     (Step::Hold, _) => {
                         _ = self.prepare_results.insert(slot, B::share(&bytes, result));
@@ -135,7 +137,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
             }
             // The group does not own part of the slot range, so split it. The next round prepares the shorter ranges.
             Some(Answer::Lacks(missing)) => {
-                self.bytes_in_flight -= self.requests.remove(&slot).map_or(0, |it| it.len());
+                self.bytes_in_flight -=
+                    self.pending_requests.remove(&slot).map_or(0, |it| it.len());
                 self.slot_ranges.iter_mut().for_each(|ranges| ranges.cut(missing));
                 self.send_requests(Micros(0), host);
             }

@@ -80,9 +80,9 @@ fn the_invariants_hold_to_the_end_and_catch_each_breach() {
     let violations: [(usize, Violation, &str); 9] = [
         (2, |it| it.participants.clear(), "would not release"),
         (1, |it| it.slot_ranges = Some(SlotRanges::new([], Slot::default())), "not the oldest"),
-        (1, |it| it.in_flight = 0, "no step in flight"),
+        (1, |it| it.steps_in_flight = 0, "no step in flight"),
         (2, |it| it.phase = Phase::Backoff(Slot::default()), "has let go"),
-        (2, |it| it.in_flight = 2, "beside other steps"),
+        (2, |it| it.steps_in_flight = 2, "beside other steps"),
         (1, |it| it.phase = Phase::TryingAtPrimary, "without all receipts"),
         (2, |it| it.locked_slots.clear(), "without a lock"),
         (1, |it| it.transaction.fence = NO_FENCE, "without a fence"),

@@ -63,7 +63,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             }
             Cue::Ranges => self.restart_locking_all_slots(host),
             Cue::Pause => {
-                (self.phase, self.in_flight) = (Phase::TrialRunYielded, 1);
+                (self.phase, self.steps_in_flight) = (Phase::TrialRunYielded, 1);
                 host.send(Micros(1), self.transaction.home, B::default());
             }
             Cue::Commit(plan) => self.prepare(plan, pause, host),
@@ -84,7 +84,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             let mut call = B::from(Step::Ask.on_terms(&self.transaction, &self.params));
             call.add_bytes(&call_of([body]));
             self.append_slot_range_end(&mut call, slot);
-            self.in_flight += 1;
+            self.steps_in_flight += 1;
             host.read(Micros(0), slot, call);
         }
     }
@@ -145,7 +145,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         call.add_bytes(&call_of([&writers[..], &plan.calls_to_run_at_commit, payload]));
         self.append_slot_range_end(&mut call, self.transaction.home);
         (self.phase, self.steps_sent_at) = (Phase::TryingAtPrimary, host.now());
-        (self.trial_run.commit_plan, self.in_flight) = (Some(plan), 1);
+        (self.trial_run.commit_plan, self.steps_in_flight) = (Some(plan), 1);
         host.send(pause, self.transaction.home, call);
     }
 }

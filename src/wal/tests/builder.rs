@@ -14,7 +14,7 @@ pub(super) fn build_log(config: LogConfig, groups: &RecoveredGroups) -> Disk {
                 let bytes = vec![0; usize::try_from(config.segment_bytes).unwrap()];
                 assert!(disk.files.insert(segment, bytes).is_none(), "{segment} exists");
             }
-            BuildStep::Write(write) => disk.apply(&write, |_| true),
+            BuildStep::Write(write) => disk.write_sectors(&write, |_| true),
         }
     }
     disk

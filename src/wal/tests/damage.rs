@@ -77,7 +77,7 @@ fn a_damaged_final_preamble_is_not_a_torn_write() {
     for at in [BLOCK, BLOCK + 24, BLOCK + 62] {
         let mut wal = TestLog::new(16);
         let mut index = 0;
-        while wal.log.live_segments() < 2 {
+        while wal.log.live_segment_count() < 2 {
             wal.perform_writes();
             index += 1;
             wal.seal_batch_of_one_entry(G1, index, &[1; 3000]);
@@ -145,7 +145,7 @@ fn a_damaged_preamble_is_released_with_the_previous_segment() {
         assert_eq!(found[&G1].loss_kind(), None);
         wal.log.trim(G1, Index(third_begins.0 + 20));
         wal.append_and_trim(G2, 2..40, 0);
-        assert!(wal.log.live_segments() < 4, "{}", wal.log.live_segments());
+        assert!(wal.log.live_segment_count() < 4, "{}", wal.log.live_segment_count());
         let state = wal.restart()[&G1].hard_state;
         assert_eq!(state, Some(HardStateRecord { term: Term(4), vote: Some(NodeId(3)) }));
     }
@@ -282,7 +282,7 @@ fn every_damaged_byte_is_detected_or_harmless() {
     wal.log.stage_hard_state(G1, HardStateRecord { term: Term(1), vote: Some(NodeId(1)) });
     wal.append_each(G1, 1..8, &[3; 700]);
     wal.write_closing_batch();
-    assert!(wal.log.live_segments() > 1);
+    assert!(wal.log.live_segment_count() > 1);
     let good = wal.recover().groups;
     let segments: Vec<_> = wal.disk.files.keys().copied().collect();
     let (mut found, mut repaired, mut harmless) = (0, 0, 0);
@@ -317,7 +317,7 @@ fn every_damaged_byte_is_detected_or_harmless() {
 }
 
 /// Corrupts batch `copies`, which holds entries copied from an older segment, recovers `G2`, and undoes the damage.
-fn with_damaged_copies(wal: &mut TestLog, copies: BatchNumber) -> RecoveredGroup {
+fn recover_with_damaged_copies(wal: &mut TestLog, copies: BatchNumber) -> RecoveredGroup {
     let view = view_log(&wal.disk);
     let (segment, batch) =
         view.batches().find(|(_, batch)| batch.number == copies).expect("it was written");
@@ -346,27 +346,27 @@ fn a_damaged_copy_loses_an_entry_only_without_the_original() {
     };
     let second_begins = wal.fill_segments(&mut index, 2);
     let first = copies(&mut wal);
-    let found = with_damaged_copies(&mut wal, first);
+    let found = recover_with_damaged_copies(&mut wal, first);
     assert_eq!(indexes_and_loss(&found), (vec![1, 2, 3], None), "the originals are there");
 
     // Release the segment with the original entries, then copy the entries forward a second time.
     wal.fill_segments(&mut index, 3);
     wal.log.trim(G1, second_begins.previous());
-    assert_eq!(wal.log.live_segments(), 2);
+    assert_eq!(wal.log.live_segment_count(), 2);
     wal.fill_segments(&mut index, 3);
-    let found = with_damaged_copies(&mut wal, first);
+    let found = recover_with_damaged_copies(&mut wal, first);
     let expected = (vec![], Some(LossRecord::LOST_ENTRIES));
     assert_eq!(indexes_and_loss(&found), expected, "nothing else holds them");
     let second = copies(&mut wal);
-    let found = with_damaged_copies(&mut wal, second);
+    let found = recover_with_damaged_copies(&mut wal, second);
     assert_eq!(indexes_and_loss(&found), (vec![1, 2, 3], None), "the first copies are there");
-    let found = with_damaged_copies(&mut wal, first);
+    let found = recover_with_damaged_copies(&mut wal, first);
     assert_eq!(indexes_and_loss(&found), (vec![1, 2, 3], None), "the second ones are there");
 
     wal.log.stage_reset(G2, SnapshotPosition { index: Index(7), term: Term(1) });
     wal.append(G2, 8, b"next");
     let stale = copies(&mut wal);
-    let found = with_damaged_copies(&mut wal, stale);
+    let found = recover_with_damaged_copies(&mut wal, stale);
     assert_eq!(indexes_and_loss(&found), (vec![8], None), "they counted for nothing");
 }
 

@@ -29,14 +29,14 @@ pub(super) fn view_log(disk: &Disk) -> LogView {
     view
 }
 
-fn first_segment(disk: &mut Disk) -> &mut Vec<u8> {
+fn first_segment_file(disk: &mut Disk) -> &mut Vec<u8> {
     disk.files.get_mut(&SegmentId(0)).expect("the first segment")
 }
 
 #[test]
 fn every_batch_and_record_is_shown() {
     let view = view_log(&sample_disk());
-    assert_eq!((view.log_start(), view.durable_upto()), (BatchNumber(1), BatchNumber(3)));
+    assert_eq!((view.log_start_batch(), view.durable_upto()), (BatchNumber(1), BatchNumber(3)));
     let header = view.segments[0].header.clone().expect("readable").expect("used");
     assert_eq!((header.first_batch, header.restart_count), (BatchNumber(1), 1));
     let batches: Vec<_> = view.batches().map(|(_, batch)| batch).collect();
@@ -46,7 +46,7 @@ fn every_batch_and_record_is_shown() {
     assert_eq!(kinds, ["hard state", "entry"]);
     let entry = batches[3].records[0];
     assert_eq!((entry.group, entry.term, entry.index), (G1, Term(4), Index(3)));
-    assert_eq!((entry.entry_kind, entry.bytes), (Some(0), 7));
+    assert_eq!((entry.entry_kind, entry.payload_bytes), (Some(0), 7));
     assert_eq!(entry.timestamp, Some(WallTime(30)));
 }
 
@@ -54,7 +54,7 @@ fn every_batch_and_record_is_shown() {
 fn a_bad_payload_still_names_its_entries() {
     let mut disk = sample_disk();
     let payload = 2 * BLOCK + 64 + 2 * 40;
-    first_segment(&mut disk)[payload] ^= 1;
+    first_segment_file(&mut disk)[payload] ^= 1;
     let view = view_log(&disk);
     let (_, batch) = view.batches().find(|(_, batch)| !batch.payload_is_intact).expect("one");
     assert_eq!((batch.number, batch.offset), (BatchNumber(2), 2 * BLOCK as u64));
@@ -65,7 +65,7 @@ fn a_bad_payload_still_names_its_entries() {
 #[test]
 fn a_bad_header_breaks_the_chain() {
     let mut disk = sample_disk();
-    first_segment(&mut disk)[2 * BLOCK + 20] ^= 1;
+    first_segment_file(&mut disk)[2 * BLOCK + 20] ^= 1;
     let view = view_log(&disk);
     let broken = view.batches().filter(|(_, batch)| !view.has_previous_batch(batch));
     assert_eq!(broken.map(|(_, batch)| batch.number.0).collect::<Vec<_>>(), [3]);
@@ -74,7 +74,7 @@ fn a_bad_header_breaks_the_chain() {
 #[test]
 fn a_segment_without_a_header_and_one_never_used_are_told_apart() {
     let mut disk = sample_disk();
-    first_segment(&mut disk)[30] ^= 1;
+    first_segment_file(&mut disk)[30] ^= 1;
     disk.files.insert(SegmentId(1), vec![0; 8 * BLOCK]);
     let view = view_log(&disk);
     let segment = SegmentId(0);

@@ -129,7 +129,7 @@ impl ModelTest {
         }
     }
 
-    fn any_group(&mut self) -> GroupId {
+    fn random_group(&mut self) -> GroupId {
         GroupId(self.rng.u32(0..GROUP_COUNT))
     }
 
@@ -153,7 +153,7 @@ impl ModelTest {
     }
 
     fn stage_entries(&mut self) {
-        let group = self.any_group();
+        let group = self.random_group();
         if self.latest_state.get(&group).is_some_and(|latest| latest.has_left_node) {
             self.install_snapshot(group, self.snapshot_index(group).next());
         }
@@ -180,18 +180,18 @@ impl ModelTest {
         self.entry_counter += 1;
         let vote = self.rng.bool().then(|| NodeId(self.rng.u64(1..=3)));
         let state = HardStateRecord { term: Term(self.entry_counter), vote };
-        let group = self.any_group();
+        let group = self.random_group();
         self.stage_record(group, Record::HardState(state));
     }
 
     fn install_random_snapshot(&mut self) {
-        let group = self.any_group();
+        let group = self.random_group();
         let ahead = Index(self.snapshot_index(group).0 + self.rng.u64(1..20));
         self.install_snapshot(group, ahead);
     }
 
     fn stage_group_removal(&mut self) {
-        let group = self.any_group();
+        let group = self.random_group();
         self.stage_record(group, Record::GroupRetired);
     }
 
@@ -211,10 +211,10 @@ impl ModelTest {
         self.add_expected_batch_states(&writes);
         if let Some(number) = number {
             let mut state = self.states_by_batch.back().expect("never empty").1.clone();
-            let mut bytes: usize = self.staged_records.iter().map(GroupRecord::length).sum();
+            let mut bytes: usize = self.staged_records.iter().map(GroupRecord::encoded_len).sum();
             while bytes > self.log.staged_bytes() {
                 let record = self.staged_records.pop_front().expect("as many as bytes");
-                bytes -= record.length();
+                bytes -= record.encoded_len();
                 state.entry(record.group).or_default().apply(&record.record);
             }
             assert_eq!(bytes, self.log.staged_bytes());
@@ -261,7 +261,7 @@ impl ModelTest {
 
     /// Simulates snapshots of committed entries, i.e. those that are durable and will never be replaced.
     fn trim(&mut self) {
-        let mut groups = vec![self.any_group()];
+        let mut groups = vec![self.random_group()];
         if self.rng.bool() {
             let mut holders = Vec::new();
             self.log.groups_pinning_oldest(&mut holders);
@@ -301,7 +301,7 @@ impl ModelTest {
 
     /// Reads entries back and checks them, sometimes from a segment that is about to be released.
     fn check_read_back(&mut self) {
-        let group = self.any_group();
+        let group = self.random_group();
         let sealed = &self.states_by_batch.back().expect("never empty").1;
         let Some(entries) = sealed.get(&group).map(|group| group.entries.clone()) else { return };
         let from = self.log.first_stored_index(group).map_or(1, |first| first.0);
@@ -352,7 +352,7 @@ impl ModelTest {
         let state = self.states_by_batch.swap_remove_back(position).expect("just found").1;
         self.verify(&recovered.groups, &state);
 
-        self.config.seed += 1;
+        self.config.salt_seed += 1;
         self.log = Log::resume(self.config, recovered.log_state);
         assert_eq!(self.log.durable_batch(), end);
         self.staged_records.clear();

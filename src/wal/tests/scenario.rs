@@ -95,13 +95,13 @@ impl TestLog {
 
     /// Simulates a power loss in which only the last pending write reaches the disk.
     fn lose_all_but_last_write(&mut self) {
-        self.disk.apply(self.writes.last().expect("a write is pending"), |_| true);
+        self.disk.write_sectors(self.writes.last().expect("a write is pending"), |_| true);
         self.writes.clear();
     }
 
     /// Writes entries of `G1` after `index` until `segments` segments are in use. Returns the last index.
     pub(super) fn fill_segments(&mut self, index: &mut u64, segments: usize) -> Index {
-        while self.log.live_segments() < segments {
+        while self.log.live_segment_count() < segments {
             *index += 1;
             self.append(G1, *index, &[1; 3000]);
         }
@@ -209,7 +209,7 @@ fn entries_of_a_released_segment_are_not_recovered() {
     let first_kept = wal.fill_segments(&mut index, 2);
     wal.log.trim(G1, first_kept);
     wal.append(G1, index + 1, b"tells that the first segment is given up");
-    assert_eq!(wal.log.live_segments(), 1);
+    assert_eq!(wal.log.live_segment_count(), 1);
     assert_eq!(entry_indices(&wal.restart()[&G1]), [index, index + 1]);
 }
 
@@ -250,14 +250,14 @@ fn one_group_keeps_the_oldest_segment_and_is_named() {
     wal.append(G2, 1, b"lagging");
     wal.append_each(G1, 1..100, &[1; 3000]);
     wal.log.trim(G1, Index(99));
-    let segments = wal.log.live_segments();
+    let segments = wal.log.live_segment_count();
     assert!(segments > 5, "{segments}");
     assert_eq!(wal.log.live_bytes(), segments as u64 * wal.config.segment_bytes);
     let mut pinning = Vec::new();
     wal.log.groups_pinning_oldest(&mut pinning);
     assert_eq!(pinning.iter().map(|holder| holder.group).collect::<Vec<_>>(), [G2]);
     wal.log.trim(G2, Index(1));
-    assert_eq!(wal.log.live_segments(), 1);
+    assert_eq!(wal.log.live_segment_count(), 1);
 }
 
 /// Copies the entries that keep the oldest segment in use to the end of the log.
@@ -286,10 +286,10 @@ fn a_lagging_groups_entries_are_rewritten_and_recovered() {
     for index in 1..200 {
         wal.append(G1, index, &[1; 3000]);
         wal.log.trim(G1, Index(index));
-        if wal.log.live_segments() > 2 {
+        if wal.log.live_segment_count() > 2 {
             rewrite_oldest_entries(&mut wal);
         }
-        most = most.max(wal.log.live_segments());
+        most = most.max(wal.log.live_segment_count());
         if index % 20 == 0 {
             assert_eq!(wal.restart()[&G2].entries, kept, "after {index}");
             wal.log.trim(G1, Index(index));
@@ -315,10 +315,10 @@ fn copies_that_are_replaced_after_a_restart_keep_no_segment() {
         }
         wal.append(G1, index, &[1; 3000]);
         wal.log.trim(G1, Index(index));
-        if wal.log.live_segments() > 2 {
+        if wal.log.live_segment_count() > 2 {
             rewrite_oldest_entries(&mut wal);
         }
-        assert!(wal.log.live_segments() <= 4, "after {index}");
+        assert!(wal.log.live_segment_count() <= 4, "after {index}");
     }
     assert_eq!(entry_indices(&wal.restart()[&G2]), [1, 2]);
 }
@@ -344,13 +344,13 @@ fn entries_are_read_back_only_while_their_segment_stays() {
     assert_eq!(span.length, 2 * BLOCK, "two batches of a block");
     wal.append_each(G1, 5..100, &[1; 3000]);
     wal.log.trim(G1, Index(99));
-    assert!(wal.log.live_segments() > 5, "the read keeps it, and with it all that follow");
+    assert!(wal.log.live_segment_count() > 5, "the read keeps it, and with it all that follow");
     let start = usize::try_from(span.offset).expect("small");
     let bytes = wal.segment_file(span.segment)[start..start + span.length].to_vec();
     let found = span.decode(&bytes).expect("as written");
     assert_eq!(found, [(G1, make_entry(2, &[1; 3000])), (G1, make_entry(3, &[1; 3000]))]);
     wal.log.end_read(&span);
-    assert_eq!(wal.log.live_segments(), 1);
+    assert_eq!(wal.log.live_segment_count(), 1);
     assert!(wal.log.begin_read(G1, Index(2), 8192).is_none(), "it is gone");
 
     for position in 0..3000 {
@@ -497,17 +497,17 @@ fn a_full_disk_heals_by_snapshots_alone() {
 fn a_segment_whose_beginning_was_lost_is_used_again() {
     let mut wal = TestLog::new(16);
     let mut index = 0;
-    while wal.log.live_segments() < 2 {
+    while wal.log.live_segment_count() < 2 {
         index += 1;
         wal.seal_batch_of_one_entry(G1, index, &[1; 3000]);
-        if wal.log.live_segments() < 2 {
+        if wal.log.live_segment_count() < 2 {
             wal.perform_writes();
         }
     }
     assert_eq!(wal.writes.len(), 2, "the head of the segment, and the batch");
     for keep in [0, 1] {
         let mut torn = wal.disk.clone();
-        torn.apply(&wal.writes[keep], |_| true);
+        torn.write_sectors(&wal.writes[keep], |_| true);
         let recovered = torn.recover(&wal.config).expect("nothing was acknowledged there");
         let last = recovered.groups[&G1].entries.last().map(|entry| entry.index.0);
         assert_eq!(last, Some(index - 1));
@@ -529,7 +529,7 @@ fn a_segment_whose_beginning_was_lost_is_used_again() {
 fn a_log_whose_first_segment_never_arrived_is_empty() {
     let mut wal = TestLog::new(16);
     let mut index = 0;
-    while wal.log.live_segments() < 2 {
+    while wal.log.live_segment_count() < 2 {
         index += 1;
         wal.seal_batch_of_one_entry(G1, index, &[1; 3000]);
     }
@@ -595,7 +595,7 @@ fn a_missing_segment_file_is_detected() {
     let mut wal = TestLog::new(16);
     wal.append_each(G1, 1..60, &[1; 3000]);
     wal.write_closing_batch();
-    let segments = wal.log.live_segments();
+    let segments = wal.log.live_segment_count();
     assert!(segments > 3);
     for (position, (&segment, _)) in wal.disk.files.iter().enumerate() {
         let mut disk = wal.disk.clone();
@@ -652,7 +652,7 @@ fn a_segment_released_by_a_lost_batch_is_not_overwritten() {
     let mut index = 0;
     wal.fill_segments(&mut index, 2);
     wal.log.trim(G1, Index(index));
-    assert_eq!(wal.log.live_segments(), 1);
+    assert_eq!(wal.log.live_segment_count(), 1);
     for index in index + 1..=index + 2 {
         wal.seal_batch_of_one_entry(G1, index, b"");
     }

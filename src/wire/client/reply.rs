@@ -179,9 +179,10 @@ impl ReplyBuilder {
             Field::U32(head.group.0),
             Field::U8(head.outcome.number()),
             unless_empty(self.answers.is_empty(), Field::from_structs(&self.answers)),
-            unless_empty(self.data.is_empty(), Field::bytes(&self.data)),
-            detail.map_or(Field::Absent, |text| Field::bytes(truncate_detail(text).as_bytes())),
-            unless_empty(!has_notes, Field::bytes(&self.notes)),
+            unless_empty(self.data.is_empty(), Field::from_bytes(&self.data)),
+            detail
+                .map_or(Field::Absent, |text| Field::from_bytes(truncate_detail(text).as_bytes())),
+            unless_empty(!has_notes, Field::from_bytes(&self.notes)),
         ];
         let body_start = out.len() + HEADER_LEN;
         append_flat_frame(FrameKind::Reply, &fields, out);

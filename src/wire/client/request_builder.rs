@@ -160,8 +160,8 @@ impl RequestBuilder {
         lowest_awaited: Sequence,
         out: &mut Vec<u8>,
     ) {
-        let data = Field::bytes(&self.buffer[self.reserved_prefix_bytes..]);
-        let fields = write_request_fields(
+        let data = Field::from_bytes(&self.buffer[self.reserved_prefix_bytes..]);
+        let fields = fields_of_write(
             request,
             group,
             session,
@@ -175,8 +175,8 @@ impl RequestBuilder {
 
     /// Appends a `Read` frame to `out`. The builder keeps the commands until `clear`.
     pub fn encode_read(&self, request: u64, group: GroupId, out: &mut Vec<u8>) {
-        let data = Field::bytes(&self.buffer[self.reserved_prefix_bytes..]);
-        let fields = read_request_fields(request, group, &self.headers, data);
+        let data = Field::from_bytes(&self.buffer[self.reserved_prefix_bytes..]);
+        let fields = fields_of_read(request, group, &self.headers, data);
         self.append(FrameKind::Read, &fields, out);
     }
 
@@ -196,11 +196,11 @@ impl RequestBuilder {
         let kind = if let Some((session, lowest_awaited)) = session {
             let (atomic, rows) = (self.atomic, &self.headers);
             let fields =
-                write_request_fields(request, group, session, lowest_awaited, atomic, rows, data);
+                fields_of_write(request, group, session, lowest_awaited, atomic, rows, data);
             write_prefix(&fields, &mut self.prefix_buffer);
             FrameKind::Write
         } else {
-            let fields = read_request_fields(request, group, &self.headers, data);
+            let fields = fields_of_read(request, group, &self.headers, data);
             write_prefix(&fields, &mut self.prefix_buffer);
             FrameKind::Read
         };
@@ -245,7 +245,7 @@ impl RequestBuilder {
 }
 
 #[inline]
-const fn write_request_fields<'a>(
+const fn fields_of_write<'a>(
     request: u64,
     group: GroupId,
     session: SessionId,
@@ -266,7 +266,7 @@ const fn write_request_fields<'a>(
 }
 
 #[inline]
-const fn read_request_fields<'a>(
+const fn fields_of_read<'a>(
     request: u64,
     group: GroupId,
     rows: &'a [EncodedOperation],

@@ -7,7 +7,7 @@ use crate::frame::{Frame, FrameEncoder, FrameKind};
 use crate::generated::client as schema;
 use crate::tests::{encode_aligned, operation, sole_frame};
 
-const REPLY_HEAD: ReplyHead = ReplyHead {
+const SAMPLE_REPLY_HEAD: ReplyHead = ReplyHead {
     request: 1,
     group: GroupId(2),
     outcome: Outcome::Ok,
@@ -110,7 +110,7 @@ fn an_atomic_batch_has_one_slot_and_no_gaps() {
 fn a_request_without_the_atomic_field_is_not_atomic() {
     let row = schema::Operation::new(5, 1, 0, 1, OperationKind::Put.number(), 0, 0);
     let mut encoder = FrameEncoder::default();
-    let data = encoder.bytes(b"kv");
+    let data = encoder.add_bytes(b"kv");
     let body = encoder.body();
     let operations = body.create_vector(&[row]);
     let mut write = schema::WriteBuilder::new(body);
@@ -187,7 +187,7 @@ fn a_write_among_reads_is_refused_and_an_unknown_command_is_not() {
 
 fn unvalidated_write(rows: &[schema::Operation], data: &[u8]) -> AlignedBuf {
     let mut encoder = FrameEncoder::default();
-    let data = Some(encoder.bytes(data));
+    let data = Some(encoder.add_bytes(data));
     let operations = Some(encoder.body().create_vector(rows));
     let args = schema::WriteArgs { operations, data, ..Default::default() };
     let root = schema::Write::create(encoder.body(), &args);
@@ -302,7 +302,7 @@ fn replies_arrive_as_they_were_sent() {
 
 #[test]
 fn a_refusal_says_why_and_drops_the_answers() {
-    let head = ReplyHead { outcome: Outcome::NotLeader, leader: NodeId(3), ..REPLY_HEAD };
+    let head = ReplyHead { outcome: Outcome::NotLeader, leader: NodeId(3), ..SAMPLE_REPLY_HEAD };
     let mut builder = ReplyBuilder::new();
     builder.push(OK_ANSWER, Some(b"value"));
     let long = "ü".repeat(2_000);
@@ -324,7 +324,7 @@ fn values_that_do_not_fit_a_reply_are_asked_for_again() {
     while builder.len() < FRAME_COMMANDS_MAX {
         builder.push(OK_ANSWER, None);
     }
-    let buffer = encode_aligned(|out| builder.encode(&REPLY_HEAD, out));
+    let buffer = encode_aligned(|out| builder.encode(&SAMPLE_REPLY_HEAD, out));
     let frame = sole_frame(&buffer);
     assert!(frame.body.len() <= CLIENT_FRAME_BODY_MAX, "{}", frame.body.len());
     let reply = parse_reply(&frame).expect("a reply");
@@ -340,7 +340,7 @@ fn a_write_whose_reply_does_not_fit_is_not_asked_for_again() {
     for _ in 0..4 {
         builder.push_write(OK_ANSWER, Some(&vec![7; VALUE_MAX]));
     }
-    let buffer = encode_aligned(|out| builder.encode(&REPLY_HEAD, out));
+    let buffer = encode_aligned(|out| builder.encode(&SAMPLE_REPLY_HEAD, out));
     let reply = parse_reply(&sole_frame(&buffer)).expect("a reply");
     let statuses: Vec<Status> = reply.answers().map(|(answer, _)| answer.status).collect();
     assert_eq!(statuses, [OK_ANSWER.status, OK_ANSWER.status, OK_ANSWER.status, Status::Forgotten]);
@@ -413,9 +413,9 @@ fn an_owned_reply_matches_its_encoded_frame() {
             }
         };
         fill(&mut builder);
-        let owned = builder.take_reply(&REPLY_HEAD);
+        let owned = builder.take_reply(&SAMPLE_REPLY_HEAD);
         fill(&mut builder);
-        let frame = encode_aligned(|out| builder.encode(&REPLY_HEAD, out));
+        let frame = encode_aligned(|out| builder.encode(&SAMPLE_REPLY_HEAD, out));
         let parsed = parse_reply(&sole_frame(&frame)).expect("a reply");
         assert_eq!(format!("{:?}", owned.view()), format!("{parsed:?}"));
         assert_eq!(owned.into_values(), values.concat());

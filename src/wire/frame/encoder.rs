@@ -65,7 +65,7 @@ impl FrameEncoder {
     }
 
     /// Adds a byte vector to the body.
-    pub(crate) fn bytes(&mut self, bytes: &[u8]) -> WIPOffset<Vector<'static, u8>> {
+    pub(crate) fn add_bytes(&mut self, bytes: &[u8]) -> WIPOffset<Vector<'static, u8>> {
         // `create_vector` copies element by element; this copies all at once. It leaves a zero after
         // the vector, which does no harm.
         WIPOffset::new(self.body.create_byte_string(bytes).value())

@@ -8,7 +8,7 @@ fn encode_frame(kind: FrameKind, body: &[u8]) -> AlignedBuf {
 }
 
 /// Returns a frame with a modified header and a recomputed header checksum.
-fn edit_header(change: impl FnOnce(&mut [u8])) -> AlignedBuf {
+fn frame_with_edited_header(change: impl FnOnce(&mut [u8])) -> AlignedBuf {
     let mut frame = encode_frame(FrameKind::Ping, b"body");
     change(frame.as_mut_slice());
     let crc = crc32c(&frame[..HEADER_CHECKSUMMED_BYTES]);
@@ -46,7 +46,7 @@ fn consecutive_frames_are_scanned() {
         assert_eq!((frame.kind, frame.body), (FrameKind::Write, body));
         rest = &rest[frame.bytes.len()..];
     }
-    assert_eq!(scan_frame(rest, 9), Ok(FrameScan::Incomplete { needed: HEADER_LEN }));
+    assert_eq!(scan_frame(rest, 9), Ok(FrameScan::Incomplete { total_needed: HEADER_LEN }));
     assert_eq!(scan_trusted(rest), None);
 }
 
@@ -64,11 +64,14 @@ fn trusted_frames_stops_at_a_truncated_frame() {
 fn each_refusal_names_its_cause() {
     let cases: [(AlignedBuf, FrameError); 6] = [
         (AlignedBuf::copy_of(b"GET / HTTP/1.1\r\n"), FrameError::BadHeader),
-        (edit_header(|bytes| bytes[5] = 2), FrameError::UnknownVersion(2)),
-        (edit_header(|bytes| bytes[4] = 99), FrameError::UnknownKind(99)),
-        (edit_header(|bytes| bytes[7] = 1), FrameError::BadHeader),
-        (edit_header(|bytes| bytes[0] = 101), FrameError::TooLarge { length: 101, max: 100 }),
-        (edit_header(|bytes| bytes[HEADER_LEN + 5] = 1), FrameError::BadChecksum),
+        (frame_with_edited_header(|bytes| bytes[5] = 2), FrameError::UnknownVersion(2)),
+        (frame_with_edited_header(|bytes| bytes[4] = 99), FrameError::UnknownKind(99)),
+        (frame_with_edited_header(|bytes| bytes[7] = 1), FrameError::BadHeader),
+        (
+            frame_with_edited_header(|bytes| bytes[0] = 101),
+            FrameError::TooLarge { length: 101, max: 100 },
+        ),
+        (frame_with_edited_header(|bytes| bytes[HEADER_LEN + 5] = 1), FrameError::BadChecksum),
     ];
     for (bytes, error) in cases {
         assert_eq!(scan_frame(&bytes, 100), Err(error), "{error}");
@@ -80,7 +83,7 @@ fn an_oversized_frame_is_refused_by_its_header_alone() {
     let frame = encode_frame(FrameKind::Write, &[7; 101]);
     let header = AlignedBuf::copy_of(&frame[..HEADER_LEN]);
     assert_eq!(scan_frame(&header, 100), Err(FrameError::TooLarge { length: 101, max: 100 }));
-    assert_eq!(scan_frame(&header, 101), Ok(FrameScan::Incomplete { needed: frame.len() }));
+    assert_eq!(scan_frame(&header, 101), Ok(FrameScan::Incomplete { total_needed: frame.len() }));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use flatbuffers::{UnionWIPOffset, WIPOffset};
 use sunstar_base::limits::PEER_FRAME_BODY_MAX;
 use sunstar_base::{Bytes, GroupId, Index, Term};
 
-use super::packed::{AcknowledgementRow, ClockRow, EntriesRow, EntryRow};
+use super::packed::{AcknowledgementRow, AppendRow, ClockRow, EntryRow};
 use super::{
     PeerBody, PeerClock, PeerEntry, PeerVersions, SharedEntry, StateHashMessage, UsersMessage,
 };
@@ -25,7 +25,7 @@ type EncodedBody = (schema::Body, WIPOffset<UnionWIPOffset>);
 #[derive(Default)]
 pub struct PeerBatchBuilder {
     /// The encoded headers of the `Append` messages.
-    appends: Vec<EntriesRow>,
+    appends: Vec<AppendRow>,
     /// The entry headers of all `appends`, concatenated.
     entries: Vec<EntryRow>,
     /// The payload of each of `entries`. They are first copied when the frame is written.
@@ -80,7 +80,7 @@ impl PeerBatchBuilder {
     }
 
     /// Returns a close upper bound on the size of the frame's body.
-    pub fn len_bytes(&self) -> usize {
+    pub fn size_bound(&self) -> usize {
         let packed = size_of_val(&self.appends[..])
             + size_of_val(&self.entries[..])
             + size_of_val(&self.acknowledgements[..])
@@ -92,8 +92,8 @@ impl PeerBatchBuilder {
     /// Whether a message with `entries` entries of `payload_bytes` bytes in all, or a snapshot chunk
     /// of as many, still fits the frame.
     pub fn fits(&self, entries: usize, payload_bytes: usize) -> bool {
-        let message = MESSAGE_BYTES_MAX + entries * ENTRY_OVERHEAD + payload_bytes;
-        self.len_bytes() + message <= PEER_FRAME_BODY_MAX
+        let message = MESSAGE_OVERHEAD_MAX + entries * ENTRY_OVERHEAD + payload_bytes;
+        self.size_bound() + message <= PEER_FRAME_BODY_MAX
     }
 
     /// Adds a message.
@@ -172,7 +172,7 @@ impl PeerBatchBuilder {
         if self.is_empty() {
             return;
         }
-        let length = self.len_bytes();
+        let length = self.size_bound();
         assert!(length <= PEER_FRAME_BODY_MAX, "a batch of {length} bytes");
         let body_start = out.len() + HEADER_LEN;
         if self.messages.is_empty() {
@@ -194,12 +194,12 @@ impl PeerBatchBuilder {
     fn finish_appends_and_acks(&self, out: &mut Vec<u8>) {
         let clocks = &self.clocks;
         let fields = [
-            Field::bytes(&[]),
+            Field::from_bytes(&[]),
             Field::from_structs(&self.appends),
             Field::from_structs(&self.entries),
             Field::ChunkedBytes(&self.payloads),
             Field::from_structs(&self.acknowledgements),
-            Field::U8(self.cluster_versions.newest.0),
+            Field::U8(self.cluster_versions.newest_supported.0),
             Field::U8(self.cluster_versions.in_force.0),
             if clocks.is_empty() { Field::Absent } else { Field::from_structs(clocks) },
             if self.users_version == 0 { Field::Absent } else { Field::U64(self.users_version) },
@@ -209,8 +209,10 @@ impl PeerBatchBuilder {
 
     fn finish_mixed_batch(&mut self, out: &mut Vec<u8>) {
         let payloads = Some(match &self.payloads[..] {
-            [only] => self.encoder.bytes(only),
-            parts => self.encoder.bytes(&parts.iter().map(|it| &**it).collect::<Vec<_>>().concat()),
+            [only] => self.encoder.add_bytes(only),
+            parts => {
+                self.encoder.add_bytes(&parts.iter().map(|it| &**it).collect::<Vec<_>>().concat())
+            }
         });
         let body = self.encoder.body();
         let appends = self.appends.iter().copied().map(schema::Entries);
@@ -223,7 +225,7 @@ impl PeerBatchBuilder {
             entries: Some(body.create_vector_from_iter(entries)),
             payloads,
             acknowledgements: Some(body.create_vector_from_iter(acknowledgements)),
-            knows: self.cluster_versions.newest.0,
+            knows: self.cluster_versions.newest_supported.0,
             in_force: self.cluster_versions.in_force.0,
             clocks: (clocks.len() > 0).then(|| body.create_vector_from_iter(clocks)),
             users: self.users_version,
@@ -275,7 +277,7 @@ fn encode_body(encoder: &mut FrameEncoder, body: &PeerBody<'_>) -> EncodedBody {
         PeerBody::TimeoutNow => table!(TimeoutNow, TimeoutNowArgs {}),
         PeerBody::WhoLeads => table!(WhoLeads, WhoLeadsArgs {}),
         PeerBody::Propose { request, kind, payload } => {
-            let (kind, payload) = (schema::EntryKind(kind), Some(encoder.bytes(payload)));
+            let (kind, payload) = (schema::EntryKind(kind), Some(encoder.add_bytes(payload)));
             table!(Propose, ProposeArgs { request, kind, payload })
         }
         PeerBody::ProposeResponse { request, result } => {
@@ -286,33 +288,35 @@ fn encode_body(encoder: &mut FrameEncoder, body: &PeerBody<'_>) -> EncodedBody {
         }
         PeerBody::Whereabouts { committed, leader, configuration } => {
             let (Term(committed_term), Index(committed_index)) = committed;
-            let (leader, configuration) = (leader.0, Some(encoder.bytes(configuration)));
+            let (leader, configuration) = (leader.0, Some(encoder.add_bytes(configuration)));
             let args = WhereaboutsArgs { committed_term, committed_index, leader, configuration };
             table!(Whereabouts, args)
         }
         PeerBody::AdminRequest { request, body } => {
-            table!(AdminRequest, AdminRequestArgs { request, body: Some(encoder.bytes(body)) })
+            table!(AdminRequest, AdminRequestArgs { request, body: Some(encoder.add_bytes(body)) })
         }
         PeerBody::AdminReply { request, body } => {
-            table!(AdminReply, AdminReplyArgs { request, body: Some(encoder.bytes(body)) })
+            table!(AdminReply, AdminReplyArgs { request, body: Some(encoder.add_bytes(body)) })
         }
         PeerBody::Users(UsersMessage { held, applied, stored, asks, table }) => {
-            let body = Some(encoder.bytes(table));
+            let body = Some(encoder.add_bytes(table));
             table!(Users, UsersArgs { held, applied, stored, asks, body })
         }
         PeerBody::Room(message) => {
-            let ranks = message.eviction_ranks().map(|ranks| encoder.bytes(ranks));
+            let ranks = message.eviction_ranks().map(|ranks| encoder.add_bytes(ranks));
             table!(Room, RoomArgs { ranks, ..message.flatbuffer_args() })
         }
-        PeerBody::PubSub(body) => table!(PubSub, PubSubArgs { body: Some(encoder.bytes(body)) }),
+        PeerBody::PubSub(body) => {
+            table!(PubSub, PubSubArgs { body: Some(encoder.add_bytes(body)) })
+        }
         PeerBody::Map { epoch, body } => {
-            table!(Map, MapArgs { epoch, body: Some(encoder.bytes(body)) })
+            table!(Map, MapArgs { epoch, body: Some(encoder.add_bytes(body)) })
         }
         PeerBody::Movement { body, sender: GroupId(sender), sent } => {
-            table!(Movement, MovementArgs { body: Some(encoder.bytes(body)), sender, sent })
+            table!(Movement, MovementArgs { body: Some(encoder.add_bytes(body)), sender, sent })
         }
         PeerBody::SnapshotChunk { transfer, index, term, offset, last, data } => {
-            let (index, term, data) = (index.0, term.0, Some(encoder.bytes(data)));
+            let (index, term, data) = (index.0, term.0, Some(encoder.add_bytes(data)));
             table!(SnapshotChunk, SnapshotChunkArgs { transfer, index, term, offset, last, data })
         }
         PeerBody::SnapshotAck { transfer, next_offset, failed } => {
@@ -350,7 +354,7 @@ fn state_hash_message_args(message: StateHashMessage) -> schema::StateArgs {
 const BATCH_OVERHEAD: usize = 160;
 
 /// The maximum size of a message with its vtables, excluding entries and data.
-const MESSAGE_BYTES_MAX: usize = 256;
+const MESSAGE_OVERHEAD_MAX: usize = 256;
 
 /// Bytes of an entry beside its payload.
 const ENTRY_OVERHEAD: usize = size_of::<EntryRow>();
@@ -369,6 +373,6 @@ mod tests {
         builder.push_shared_append(GroupId(1), term, head, [entry].into_iter());
         assert_eq!(builder.payloads[0].as_ptr(), payload.as_ptr());
         builder.finish(&mut Vec::new());
-        assert_eq!((builder.payloads.len(), builder.len_bytes()), (0, BATCH_OVERHEAD));
+        assert_eq!((builder.payloads.len(), builder.size_bound()), (0, BATCH_OVERHEAD));
     }
 }

@@ -99,7 +99,7 @@ pub fn parse_peer_batch<'a>(frame: &Frame<'a>) -> Result<PeerBatchView<'a>, Wire
     // Releases that know only cluster version 1 omit the version fields, which then read as 0.
     let version = |field| batch.u8(field).map(|it| ClusterVersion(it).max(ClusterVersion::FIRST));
     let cluster_versions = PeerVersions {
-        newest: version(schema::PeerBatch::VT_KNOWS)?,
+        newest_supported: version(schema::PeerBatch::VT_KNOWS)?,
         in_force: version(schema::PeerBatch::VT_IN_FORCE)?,
     };
     let users_version = batch.u64(schema::PeerBatch::VT_USERS)?;
@@ -191,7 +191,7 @@ fn parse_body<'a>(message: &Message<'a>) -> Option<PeerBody<'a>> {
 /// Parses a node-level message, as opposed to a message of Raft itself.
 fn parse_non_raft_body<'a>(message: &Message<'a>) -> Option<PeerBody<'a>> {
     Some(match message.body_type() {
-        Body::SnapshotChunk => parse_chunk(&message.body_as_snapshot_chunk()?),
+        Body::SnapshotChunk => parse_snapshot_chunk(&message.body_as_snapshot_chunk()?),
         Body::SnapshotAck => {
             let ack = message.body_as_snapshot_ack()?;
             let (transfer, next_offset) = (ack.transfer(), ack.next_offset());
@@ -267,7 +267,7 @@ fn parse_propose_result(response: &ProposeResponse<'_>) -> Result<(Term, Index),
     }
 }
 
-fn parse_chunk<'a>(chunk: &schema::SnapshotChunk<'a>) -> PeerBody<'a> {
+fn parse_snapshot_chunk<'a>(chunk: &schema::SnapshotChunk<'a>) -> PeerBody<'a> {
     PeerBody::SnapshotChunk {
         transfer: chunk.transfer(),
         index: Index(chunk.index()),

@@ -11,7 +11,7 @@ use crate::WireError;
 use crate::flat::FlatTable;
 use crate::generated::peer::{self as schema, PeerBatch};
 
-pub(super) type EntriesRow = [u8; size_of::<schema::Entries>()];
+pub(super) type AppendRow = [u8; size_of::<schema::Entries>()];
 
 pub(super) type EntryRow = [u8; size_of::<schema::EntryHead>()];
 
@@ -22,7 +22,7 @@ pub(super) type ClockRow = [u8; size_of::<schema::Clock>()];
 /// An iterator over a batch's appends and acknowledgements.
 #[derive(Clone)]
 pub(super) struct PackedMessages<'a> {
-    appends: &'a [EntriesRow],
+    appends: &'a [AppendRow],
     /// The entry headers of all `appends`, concatenated.
     entries: &'a [EntryRow],
     /// The payloads of all `entries`, concatenated.

@@ -5,7 +5,7 @@ use crate::WireError;
 use crate::flat::{Field, append_flat_frame};
 use crate::frame::{FrameEncoder, FrameKind};
 use crate::generated::peer as schema;
-use crate::tests::{APPEND_HEAD, encode_aligned, sample_bodies, sole_frame};
+use crate::tests::{SAMPLE_HEAD, encode_aligned, sample_bodies, sole_frame};
 
 fn sample_entry(payload: &[u8]) -> PeerEntry<'_> {
     PeerEntry { term: Term(2), timestamp: 3, kind: 0, payload }
@@ -54,7 +54,7 @@ fn entries_arrive_as_they_were_sent() {
             payload: payload.clone().leak(),
         };
         for append in &appends {
-            builder.push_append(GroupId(1), Term(9), APPEND_HEAD, append.iter().map(entry));
+            builder.push_append(GroupId(1), Term(9), SAMPLE_HEAD, append.iter().map(entry));
         }
         let buffer = encode_aligned(|out| builder.finish(out));
         let batch = parse_peer_batch(&sole_frame(&buffer)).expect("a batch");
@@ -66,7 +66,7 @@ fn entries_arrive_as_they_were_sent() {
             else {
                 panic!("no append")
             };
-            assert_eq!(AppendHead { previous_index, previous_term, commit_index }, APPEND_HEAD);
+            assert_eq!(AppendHead { previous_index, previous_term, commit_index }, SAMPLE_HEAD);
             assert_eq!(entries.len(), sent.len());
             assert!(entries.eq(sent.iter().map(entry)));
         }
@@ -88,12 +88,12 @@ fn many_small_messages_and_entries_pass() {
         let response =
             PeerBody::AppendResponse { match_index: Index(1), provisional: false, partial: false };
         builder.push(GroupId(0), Term(0), &response);
-        builder.push_append(GroupId(1), Term(1), APPEND_HEAD, [sample_entry(b""); 4].into_iter());
+        builder.push_append(GroupId(1), Term(1), SAMPLE_HEAD, [sample_entry(b""); 4].into_iter());
     }
     let buffer = encode_aligned(|out| builder.finish(out));
     assert_eq!(parse_peer_batch(&sole_frame(&buffer)).expect("a batch").len(), 60_000);
     let nothing = PeerEntry { term: Term(0), timestamp: 0, kind: 0, payload: &[] };
-    builder.push_append(GroupId(0), Term(0), APPEND_HEAD, std::iter::repeat_n(nothing, 100_000));
+    builder.push_append(GroupId(0), Term(0), SAMPLE_HEAD, std::iter::repeat_n(nothing, 100_000));
     let buffer = encode_aligned(|out| builder.finish(out));
     assert!(parse_peer_batch(&sole_frame(&buffer)).is_ok());
 }
@@ -104,14 +104,14 @@ fn a_batch_filled_to_the_limit_is_accepted() {
     let largest = vec![7; ENTRY_BYTES_MAX + CLIENT_FRAME_BODY_MAX];
     let mut count = 0;
     while builder.fits(1, largest.len()) {
-        builder.push_append(GroupId(1), Term(1), APPEND_HEAD, [sample_entry(&largest)].into_iter());
+        builder.push_append(GroupId(1), Term(1), SAMPLE_HEAD, [sample_entry(&largest)].into_iter());
         count += 1;
     }
     assert_eq!(count, 3);
     while builder.fits(1, 0) {
-        builder.push_append(GroupId(1), Term(1), APPEND_HEAD, std::iter::once(sample_entry(b"")));
+        builder.push_append(GroupId(1), Term(1), SAMPLE_HEAD, std::iter::once(sample_entry(b"")));
     }
-    let estimate = builder.len_bytes();
+    let estimate = builder.size_bound();
     let buffer = encode_aligned(|out| builder.finish(out));
     let frame = sole_frame(&buffer);
     assert!(frame.body.len() <= estimate, "{} > {estimate}", frame.body.len());
@@ -122,7 +122,7 @@ fn a_batch_filled_to_the_limit_is_accepted() {
 /// Builds a batch in which `proposals` proposals point to one payload.
 fn shared_payload_batch(proposals: usize, payload: &[u8]) -> sunstar_base::AlignedBuf {
     let mut encoder = FrameEncoder::default();
-    let payload = Some(encoder.bytes(payload));
+    let payload = Some(encoder.add_bytes(payload));
     let body = encoder.body();
     let args = schema::ProposeArgs { payload, ..Default::default() };
     let build_message = |_| {
@@ -156,10 +156,10 @@ fn entries_that_do_not_add_up_are_refused() {
         let entries: Vec<_> =
             lengths.iter().map(|&length| schema::EntryHead::new(1, 5, length, 0).0).collect();
         let fields = [
-            Field::bytes(&[]),
+            Field::from_bytes(&[]),
             Field::from_structs(&appends),
             Field::from_structs(&entries),
-            Field::bytes(payloads),
+            Field::from_bytes(payloads),
         ];
         let frame = encode_aligned(|out| append_flat_frame(FrameKind::PeerBatch, &fields, out));
         parse_peer_batch(&sole_frame(&frame)).err()

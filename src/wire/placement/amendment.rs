@@ -6,7 +6,7 @@ use sunstar_placement::{AmendedGroup, MapAmendment};
 
 use super::layout::{build_layout, parse_layout};
 use super::{
-    Body, SLOTS_MAX, build_node_ids, build_node_incarnations, build_ranges, parse_node_ids,
+    Body, LIST_LEN_MAX, build_node_ids, build_node_incarnations, build_ranges, parse_node_ids,
     parse_node_incarnations, parse_ranges,
 };
 use crate::WireError;
@@ -17,9 +17,9 @@ pub(super) fn build_map_amendment(
     amendment: &MapAmendment,
     body: &mut Body,
 ) -> WIPOffset<schema::Amendment<'static>> {
-    let placed = |AmendedGroup { group, members, leader }: &AmendedGroup| {
+    let placed = |AmendedGroup { group, members, preferred_leader }: &AmendedGroup| {
         let members = Some(build_node_ids(members, body));
-        let args = schema::PlacedArgs { group: group.0, members, leader: leader.0 };
+        let args = schema::PlacedArgs { group: group.0, members, leader: preferred_leader.0 };
         schema::Placed::create(body, &args)
     };
     let groups: Vec<_> = amendment.changed_groups.iter().map(placed).collect();
@@ -35,10 +35,10 @@ pub(super) fn build_map_amendment(
 pub(super) fn parse_map_amendment(
     amendment: schema::Amendment<'_>,
 ) -> Result<MapAmendment, WireError> {
-    check_count("groups", amendment.groups().map_or(0, |it| it.len()), SLOTS_MAX)?;
+    check_count("groups", amendment.groups().map_or(0, |it| it.len()), LIST_LEN_MAX)?;
     let placed = |it: schema::Placed<'_>| {
-        let (group, leader) = (GroupId(it.group()), NodeId(it.leader()));
-        Ok(AmendedGroup { group, members: parse_node_ids(Some(it.members()))?, leader })
+        let (group, preferred_leader) = (GroupId(it.group()), NodeId(it.leader()));
+        Ok(AmendedGroup { group, members: parse_node_ids(Some(it.members()))?, preferred_leader })
     };
     let groups = amendment.groups().into_iter().flatten().map(placed);
     Ok(MapAmendment {

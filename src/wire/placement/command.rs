@@ -10,7 +10,7 @@ use super::policy::{
     build_placement_step, build_policy_change, parse_placement_step, parse_policy_change,
 };
 use super::{
-    Body, Command, MapBytesError, Node, SLOTS_MAX, build_group_ids, build_node, build_node_ids,
+    Body, Command, LIST_LEN_MAX, MapBytesError, Node, build_group_ids, build_node, build_node_ids,
     build_node_incarnations, finish_body, parse_group_ids, parse_node, parse_node_ids,
     parse_node_incarnations,
 };
@@ -112,49 +112,49 @@ fn build_add_node(node: &Node, zone: Option<&str>, body: &mut Body) -> EncodedOr
 fn parse_command(command: &schema::Command<'_>) -> Result<Command, WireError> {
     Ok(match command.order_type() {
         Order::Join => {
-            let order = verified(command.order_as_join());
+            let order = present(command.order_as_join());
             let incarnations = parse_node_incarnations(order.incarnations())?;
             Command::Join { groups: order.groups(), lanes: order.lanes(), incarnations }
         }
         Order::Leave => {
-            let groups = verified(command.order_as_leave()).groups();
+            let groups = present(command.order_as_leave()).groups();
             Command::Leave { groups: parse_group_ids(Some(groups))? }
         }
         Order::Move => {
-            let order = verified(command.order_as_move());
+            let order = present(command.order_as_move());
             Command::Move { slots: ranges_to_slots(order.slots())?, to: GroupId(order.to()) }
         }
         Order::AddNode => {
-            let order = verified(command.order_as_add_node());
+            let order = present(command.order_as_add_node());
             match (parse_node(&order.node())?, order.zone()) {
                 (node, None) => Command::AddNode(node),
                 (node, Some(zone)) => Command::AddNodeIn(node, zone.to_owned()),
             }
         }
         Order::SetPolicy => {
-            Command::SetPolicy(parse_policy_change(&verified(command.order_as_set_policy()))?)
+            Command::SetPolicy(parse_policy_change(&present(command.order_as_set_policy()))?)
         }
-        Order::Step => Command::Take(parse_placement_step(&verified(command.order_as_step()))?),
-        Order::ChangeCatalogue => Command::Catalogue(parse_catalogue_change(&verified(
+        Order::Step => Command::Take(parse_placement_step(&present(command.order_as_step()))?),
+        Order::ChangeCatalogue => Command::Catalogue(parse_catalogue_change(&present(
             command.order_as_change_catalogue(),
         ))),
-        Order::Drain => Command::Drain(NodeId(verified(command.order_as_drain()).node())),
-        Order::Undrain => Command::Undrain(NodeId(verified(command.order_as_undrain()).node())),
+        Order::Drain => Command::Drain(NodeId(present(command.order_as_drain()).node())),
+        Order::Undrain => Command::Undrain(NodeId(present(command.order_as_undrain()).node())),
         Order::RemoveNode => {
-            Command::RemoveNode(NodeId(verified(command.order_as_remove_node()).node()))
+            Command::RemoveNode(NodeId(present(command.order_as_remove_node()).node()))
         }
-        Order::Forget => Command::Forget(GroupId(verified(command.order_as_forget()).group())),
+        Order::Forget => Command::Forget(GroupId(present(command.order_as_forget()).group())),
         Order::SetMembers => {
-            let order = verified(command.order_as_set_members());
+            let order = present(command.order_as_set_members());
             let (group, epoch) = (GroupId(order.group()), order.since());
             Command::SetMembers { group, members: parse_node_ids(Some(order.members()))?, epoch }
         }
         Order::SetLeader => {
-            let order = verified(command.order_as_set_leader());
+            let order = present(command.order_as_set_leader());
             Command::SetLeader { group: GroupId(order.group()), leader: NodeId(order.leader()) }
         }
         Order::Arrange => {
-            Command::Arrange(parse_layout(verified(command.order_as_arrange()).layout())?)
+            Command::Arrange(parse_layout(present(command.order_as_arrange()).layout())?)
         }
         Order(number) => {
             return Err(WireError::UnknownValue { what: "the shard master's command", number });
@@ -163,7 +163,7 @@ fn parse_command(command: &schema::Command<'_>) -> Result<Command, WireError> {
 }
 
 /// Unwraps a union value, whose presence the verifier has checked.
-fn verified<T>(order: Option<T>) -> T {
+fn present<T>(order: Option<T>) -> T {
     order.expect("the verifier requires the order that its type names")
 }
 
@@ -181,7 +181,7 @@ fn slots_to_ranges(slots: &[Slot]) -> Vec<schema::Slots> {
 
 /// Expands slot ranges. They must ascend without overlap, which bounds the result's size.
 fn ranges_to_slots(runs: Vector<'_, schema::Slots>) -> Result<Vec<Slot>, WireError> {
-    check_count("runs of slots", runs.len(), SLOTS_MAX)?;
+    check_count("runs of slots", runs.len(), LIST_LEN_MAX)?;
     let mut slots = Vec::new();
     let mut free_from = 0;
     for (first, last) in runs.iter().map(|run| (run.first(), run.last())) {

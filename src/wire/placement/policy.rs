@@ -6,7 +6,7 @@ use sunstar_base::{GroupId, NodeId};
 use sunstar_placement::{Action, PlacementStep, Policy, PolicyChange, PolicyOverrides};
 
 use super::{
-    Body, SLOTS_MAX, TableVector, TableVectorOffset, build_group_ids, build_node_ids,
+    Body, LIST_LEN_MAX, TableVector, TableVectorOffset, build_group_ids, build_node_ids,
     build_node_incarnations, parse_group_ids, parse_node_ids, parse_node_incarnations,
 };
 use crate::WireError;
@@ -168,8 +168,8 @@ pub(super) fn build_placement_step(
 pub(super) fn parse_placement_step(step: &Step<'_>) -> Result<PlacementStep, WireError> {
     let (group, node, nodes) =
         (GroupId(step.group()), NodeId(step.node()), parse_node_ids(step.nodes())?);
-    check_count("groups", step.groups().map_or(0, |it| it.len()), SLOTS_MAX)?;
-    check_count("runs of slots", step.slots().map_or(0, |it| it.len()), SLOTS_MAX)?;
+    check_count("groups", step.groups().map_or(0, |it| it.len()), LIST_LEN_MAX)?;
+    check_count("runs of slots", step.slots().map_or(0, |it| it.len()), LIST_LEN_MAX)?;
     let action = match step.kind() {
         Kind::Place => {
             let placement = |it: schema::SetMembers<'_>| {

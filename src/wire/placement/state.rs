@@ -22,7 +22,7 @@ use crate::generated::map::{self as schema, ChangeArgs, Reason as Code};
 /// Encodes the shard master's state.
 pub fn encode_master(master: &Master) -> Vec<u8> {
     encode_master_parts(
-        &master.latest().to_parts(),
+        &master.map().to_parts(),
         master.map_history(),
         master.next_group(),
         master.users(),
@@ -75,7 +75,7 @@ pub(super) fn decode_master_parts(bytes: &[u8]) -> Result<MasterParts, WireError
         map: parse_map(&master.map())?,
         map_history: master.history().iter().map(parse_map_change).collect::<Result<_, _>>()?,
         next_group: GroupId(master.next_group()),
-        recovery: master.recovered().map(|groups| parse_group_ids(Some(groups))).transpose()?,
+        lost_groups: master.recovered().map(|groups| parse_group_ids(Some(groups))).transpose()?,
         policy: parse_policy(master.policy())?,
         catalogue: parse_catalogue(master.catalogue())?,
         users: UserTable {
@@ -106,10 +106,10 @@ fn build_map_change(change: &Change, body: &mut Body) -> WIPOffset<schema::Chang
         new_groups: build_unless_empty(&change.group_diff.new, body, build_group_ids),
         old_groups: build_unless_empty(&change.group_diff.old_items, body, build_groups),
         meta: change.old_meta_group.as_ref().map(|meta| build_group(meta, body)),
-        draining: build_unless_empty(&change.drain_diff, body, build_node_ids),
+        draining: build_unless_empty(&change.toggled_draining, body, build_node_ids),
         leaving: build_unless_empty(&change.toggled_leaving, body, build_group_ids),
         author: change.author.as_deref().map(|author| body.create_string(author)),
-        layout: build_layout(change.layout, body),
+        layout: build_layout(change.old_layout, body),
         ..reason
     };
     schema::Change::create(body, &args)
@@ -131,9 +131,9 @@ fn parse_map_change(change: schema::Change<'_>) -> Result<Change, WireError> {
             old_items: parse_groups(change.old_groups())?,
         },
         old_meta_group: change.meta().map(|meta| parse_group(&meta)).transpose()?,
-        drain_diff: parse_node_ids(change.draining())?,
+        toggled_draining: parse_node_ids(change.draining())?,
         toggled_leaving: parse_group_ids(change.leaving())?,
-        layout: parse_layout(change.layout())?,
+        old_layout: parse_layout(change.layout())?,
     })
 }
 
@@ -149,8 +149,8 @@ fn change_reason_args(reason: &ChangeReason, body: &mut Body) -> ChangeArgs<'sta
             left: build_unless_empty(groups, body, build_group_ids),
             ..plain(Code::Leave)
         },
-        ChangeReason::Move { slots, to } => {
-            ChangeArgs { count: slots, ..with_group(Code::Move, to) }
+        ChangeReason::Move { slot_count, to } => {
+            ChangeArgs { count: slot_count, ..with_group(Code::Move, to) }
         }
         ChangeReason::Recover(ref lost) => ChangeArgs {
             doubted: build_unless_empty(&lost.maybe_stale_slots, body, build_ranges),
@@ -185,7 +185,7 @@ fn parse_change_reason(change: &schema::Change<'_>) -> Result<ChangeReason, Wire
     Ok(match change.reason() {
         Code::Join => ChangeReason::Join { added_group_count: count },
         Code::Leave => ChangeReason::Leave { leaving_groups: left },
-        Code::Move => ChangeReason::Move { slots: count, to: group },
+        Code::Move => ChangeReason::Move { slot_count: count, to: group },
         Code::Recover => ChangeReason::Recover(LostSlots {
             maybe_stale_slots: parse_ranges(change.doubted())?,
             emptied_slots: parse_ranges(change.emptied())?,

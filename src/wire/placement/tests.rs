@@ -45,7 +45,7 @@ fn sample_change() -> Change {
     let old_nodes = vec![sample_node(1), sample_node(3)];
     let old_groups = vec![sample_group(1), sample_group(2)];
     Change {
-        layout: Layout::Manual,
+        old_layout: Layout::Manual,
         author: Some("ann@10.0.0.9:1".to_owned()),
         epoch: 7,
         at: WallTime(1 << 50),
@@ -54,14 +54,14 @@ fn sample_change() -> Change {
         node_diff: SortedListDiff { new: vec![NodeId(2)], old_items: old_nodes },
         group_diff: SortedListDiff { new: vec![GroupId(4)], old_items: old_groups },
         old_meta_group: Some(sample_group(0)),
-        drain_diff: vec![NodeId(1)],
+        toggled_draining: vec![NodeId(1)],
         toggled_leaving: vec![GroupId(1)],
     }
 }
 
 fn empty_map_change() -> Change {
     Change {
-        layout: Layout::Manual,
+        old_layout: Layout::Manual,
         epoch: 2,
         at: WallTime(0),
         author: None,
@@ -70,7 +70,7 @@ fn empty_map_change() -> Change {
         node_diff: SortedListDiff { new: vec![], old_items: vec![] },
         group_diff: SortedListDiff { new: vec![], old_items: vec![] },
         old_meta_group: None,
-        drain_diff: vec![],
+        toggled_draining: vec![],
         toggled_leaving: vec![],
     }
 }
@@ -81,7 +81,7 @@ fn sample_shard_master() -> Master {
         map_history: vec![empty_map_change(), sample_change()],
         next_group: GroupId(9),
         users: UserTable { version: 3, bytes: b"users".to_vec() },
-        recovery: Some(vec![GroupId(4)]),
+        lost_groups: Some(vec![GroupId(4)]),
         policy: Policy {
             replicas: 5,
             is_paused: true,
@@ -147,9 +147,9 @@ fn round_trip(command: &Command) -> Result<Command, MapBytesError> {
 }
 
 fn master_bytes(master: &Master) -> Vec<u8> {
-    let Master { map, map_history, next_group, users, recovery, policy, catalogue } = master;
-    let recovery = recovery.as_deref();
-    encode_master_parts(map, map_history.iter(), *next_group, users, recovery, policy, catalogue)
+    let Master { map, map_history, next_group, users, lost_groups, policy, catalogue } = master;
+    let lost_groups = lost_groups.as_deref();
+    encode_master_parts(map, map_history.iter(), *next_group, users, lost_groups, policy, catalogue)
 }
 
 fn sample_commands() -> Vec<Command> {

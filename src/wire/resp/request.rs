@@ -23,9 +23,9 @@ const RETAINED_INLINE_BYTES: usize = 256;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// The maximum length of an argument (`proto-max-bulk-len`).
-    pub argument_max: usize,
+    pub argument_bytes_max: usize,
     /// The maximum number of arguments. Redis' own limit is `i32::MAX`.
-    pub arguments_max: usize,
+    pub argument_count_max: usize,
 }
 
 /// A violation of RESP. The connection cannot be read any further.
@@ -69,10 +69,10 @@ pub enum ParseStep {
 /// `Command`, with the bytes that follow the command.
 #[derive(Clone, Debug, Default)]
 pub struct RequestParser {
-    /// The arguments' ranges: in `words` for an inline command, or else in the input.
-    arguments: Vec<Range<usize>>,
+    /// The arguments' ranges: in `inline_words` for an inline command, or else in the input.
+    argument_ranges: Vec<Range<usize>>,
     /// The concatenated, unquoted words of an inline command.
-    words: Vec<u8>,
+    inline_words: Vec<u8>,
     is_inline: bool,
     /// Arguments still to come; `None`: the command has not begun.
     remaining_arguments: Option<usize>,
@@ -119,13 +119,13 @@ impl RequestParser {
 
     /// Whether there is nothing to execute.
     pub fn is_empty(&self) -> bool {
-        self.arguments.is_empty()
+        self.argument_ranges.is_empty()
     }
 
     /// The arguments of the whole command that `bytes` begins with.
     pub fn arguments<'a>(&'a self, bytes: &'a [u8]) -> impl Iterator<Item = &'a [u8]> + Clone {
-        let source = if self.is_inline { &self.words } else { bytes };
-        self.arguments.iter().map(move |range| &source[range.clone()])
+        let source = if self.is_inline { &self.inline_words } else { bytes };
+        self.argument_ranges.iter().map(move |range| &source[range.clone()])
     }
 
     /// The argument at `position` of the whole command that `bytes` begins with, the name being 0.
@@ -134,29 +134,29 @@ impl RequestParser {
     /// If `position` is not below the number of arguments.
     #[inline]
     pub fn argument<'a>(&'a self, bytes: &'a [u8], position: usize) -> &'a [u8] {
-        let source = if self.is_inline { &self.words } else { bytes };
-        &source[self.arguments[position].clone()]
+        let source = if self.is_inline { &self.inline_words } else { bytes };
+        &source[self.argument_ranges[position].clone()]
     }
 
     /// Returns the ranges of the arguments parsed so far, and the buffer that they refer to.
     #[inline]
     pub fn argument_ranges<'a>(&'a self, bytes: &'a [u8]) -> (&'a [Range<usize>], &'a [u8]) {
-        (&self.arguments, if self.is_inline { &self.words } else { bytes })
+        (&self.argument_ranges, if self.is_inline { &self.inline_words } else { bytes })
     }
 
     /// Frees the memory that only long commands need. Call it between two commands.
     #[inline]
     pub fn shrink_buffers(&mut self) {
-        if self.arguments.capacity() > RETAINED_ARGUMENTS_MAX
-            || self.words.capacity() > RETAINED_INLINE_BYTES
+        if self.argument_ranges.capacity() > RETAINED_ARGUMENTS_MAX
+            || self.inline_words.capacity() > RETAINED_INLINE_BYTES
         {
             *self = Self::default();
         }
     }
 
     fn restart(&mut self) {
-        self.arguments.clear();
-        self.words.clear();
+        self.argument_ranges.clear();
+        self.inline_words.clear();
         (self.remaining_arguments, self.argument_length, self.position) = (None, None, 0);
         (self.is_inline, self.is_complete) = (false, false);
     }
@@ -173,10 +173,10 @@ impl RequestParser {
         }
         let line = bytes[..end].strip_suffix(b"\r").unwrap_or(&bytes[..end]);
         self.is_inline = true;
-        if !split_line(line, &mut self.words, &mut self.arguments) {
+        if !split_line(line, &mut self.inline_words, &mut self.argument_ranges) {
             return Err(ProtocolError::UnbalancedQuotes);
         }
-        if self.arguments.iter().any(|word| word.len() > limits.argument_max) {
+        if self.argument_ranges.iter().any(|word| word.len() > limits.argument_bytes_max) {
             return Err(ProtocolError::InvalidLength);
         }
         self.position = end + 1;
@@ -225,10 +225,10 @@ impl RequestParser {
                 _ => break,
             };
             let end = position + head + length;
-            if bytes.len() < end + 2 || length > limits.argument_max {
+            if bytes.len() < end + 2 || length > limits.argument_bytes_max {
                 break;
             }
-            self.arguments.push(position + head..end);
+            self.argument_ranges.push(position + head..end);
             (position, taken) = (end + 2, taken + 1);
         }
         self.position = position;
@@ -254,7 +254,7 @@ impl RequestParser {
             length?
         };
         self.argument_length = Some(length);
-        if length > limits.argument_max {
+        if length > limits.argument_bytes_max {
             return Err(ProtocolError::InvalidLength);
         }
         let end = self.position + length;
@@ -262,7 +262,7 @@ impl RequestParser {
         if bytes.len() < end + 2 {
             return Ok(false);
         }
-        self.arguments.push(self.position..end);
+        self.argument_ranges.push(self.position..end);
         self.position = end + 2;
         self.argument_length = None;
         Ok(true)
@@ -293,7 +293,7 @@ fn parse_count(text: &[u8], limits: &Limits) -> Result<usize, ProtocolError> {
         // An empty command is ignored.
         Some(count) if count <= 0 => Ok(0),
         Some(count) => match usize::try_from(count) {
-            Ok(count) if count <= limits.arguments_max => Ok(count),
+            Ok(count) if count <= limits.argument_count_max => Ok(count),
             _ => Err(ProtocolError::InvalidCount),
         },
         None => Err(ProtocolError::InvalidCount),
@@ -315,9 +315,9 @@ mod tests {
     #[test]
     fn nothing_is_allocated_for_what_a_length_claims() {
         let mut parser = RequestParser::default();
-        let limits = Limits { argument_max: 1 << 20, arguments_max: 1 << 20 };
+        let limits = Limits { argument_bytes_max: 1 << 20, argument_count_max: 1 << 20 };
         let bytes = b"*1048576\r\n$1048576\r\n";
         assert_eq!(parser.step(bytes, &limits), Ok(ParseStep::Incomplete));
-        assert!(parser.arguments.capacity() < 16 && parser.words.capacity() == 0);
+        assert!(parser.argument_ranges.capacity() < 16 && parser.inline_words.capacity() == 0);
     }
 }

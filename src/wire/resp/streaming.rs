@@ -14,7 +14,7 @@ pub struct StreamingParser {
     /// The number of the command's arguments whose parsing has not begun.
     pub(super) arguments_left: usize,
     /// The remaining bytes of the current argument, including its CRLF.
-    pub(super) remaining_bytes: usize,
+    pub(super) argument_bytes_left: usize,
     /// The received part of the next argument's length line.
     length_line: Vec<u8>,
 }
@@ -29,8 +29,8 @@ pub enum Chunk<'a> {
 }
 
 impl StreamingParser {
-    pub(super) const fn new(arguments_left: usize, remaining_bytes: usize) -> Self {
-        Self { arguments_left, remaining_bytes, length_line: Vec::new() }
+    pub(super) const fn new(arguments_left: usize, argument_bytes_left: usize) -> Self {
+        Self { arguments_left, argument_bytes_left, length_line: Vec::new() }
     }
 
     /// How many arguments have not begun.
@@ -39,38 +39,42 @@ impl StreamingParser {
     }
 
     /// Returns the remaining bytes of the current argument, if one has started.
-    pub const fn bytes_left(&self) -> Option<usize> {
-        self.remaining_bytes.checked_sub(2)
+    pub const fn argument_bytes_left(&self) -> Option<usize> {
+        self.argument_bytes_left.checked_sub(2)
     }
 
     /// Whether the command has ended.
     pub const fn is_finished(&self) -> bool {
-        self.arguments_left == 0 && self.remaining_bytes == 0
+        self.arguments_left == 0 && self.argument_bytes_left == 0
     }
 
     /// Consumes the next fragment from `bytes`; `None` at the end of the input or of the command.
     ///
     /// # Errors
     /// If the input violates the protocol. The connection cannot be read any further.
-    pub fn feed<'a>(&mut self, bytes: &mut &'a [u8]) -> Result<Option<Chunk<'a>>, ProtocolError> {
+    pub fn next_chunk<'a>(
+        &mut self,
+        bytes: &mut &'a [u8],
+    ) -> Result<Option<Chunk<'a>>, ProtocolError> {
         while !self.is_finished()
             && let Some((&byte, rest)) = bytes.split_first()
         {
-            if let Some(left @ 1..) = self.bytes_left() {
+            if let Some(left @ 1..) = self.argument_bytes_left() {
                 let part;
                 (part, *bytes) = bytes.split_at(left.min(bytes.len()));
-                self.remaining_bytes -= part.len();
+                self.argument_bytes_left -= part.len();
                 return Ok(Some(Chunk::Bytes(part)));
             }
             *bytes = rest;
-            if self.remaining_bytes > 0 {
-                self.remaining_bytes -= 1;
+            if self.argument_bytes_left > 0 {
+                self.argument_bytes_left -= 1;
                 continue;
             }
             self.length_line.push(byte);
             if byte == b'\n' {
                 let length = self.parse_length_line()?;
-                (self.remaining_bytes, self.arguments_left) = (length + 2, self.arguments_left - 1);
+                (self.argument_bytes_left, self.arguments_left) =
+                    (length + 2, self.arguments_left - 1);
                 self.length_line.clear();
                 return Ok(Some(Chunk::Length(length)));
             }
@@ -84,10 +88,10 @@ impl StreamingParser {
     /// Skips the command's share of `bytes`. Returns the number of bytes skipped, and whether the command has ended.
     ///
     /// # Errors
-    /// As [`feed`](Self::feed).
+    /// As [`Self::next_chunk`].
     pub fn skip(&mut self, bytes: &[u8]) -> Result<(usize, bool), ProtocolError> {
         let mut rest = bytes;
-        while self.feed(&mut rest)?.is_some() {}
+        while self.next_chunk(&mut rest)?.is_some() {}
         Ok((bytes.len() - rest.len(), self.is_finished()))
     }
 
@@ -131,7 +135,7 @@ mod tests {
         let (mut stream, mut bytes) =
             (StreamingParser::new(2, 3), &b"x\r\n$0\r\n\r\n$2\r\n\r\n\r\n*"[..]);
         let parts: Vec<_> =
-            std::iter::from_fn(|| stream.feed(&mut bytes).expect("valid")).collect();
+            std::iter::from_fn(|| stream.next_chunk(&mut bytes).expect("valid")).collect();
         let expected =
             [Chunk::Bytes(b"x"), Chunk::Length(0), Chunk::Length(2), Chunk::Bytes(b"\r\n")];
         assert_eq!((&parts[..], bytes, stream.is_finished()), (&expected[..], &b"*"[..], true));

@@ -2,7 +2,7 @@
 
 use super::{Limits, ParseStep, Protocol, ProtocolError, RequestParser, Writer};
 
-const PARSER_LIMITS: Limits = Limits { argument_max: 1 << 20, arguments_max: 1 << 20 };
+const PARSER_LIMITS: Limits = Limits { argument_bytes_max: 1 << 20, argument_count_max: 1 << 20 };
 
 /// All commands of `bytes`, and the error that ends them, if one does.
 fn parse_commands(bytes: &[u8]) -> (Vec<Vec<Vec<u8>>>, Option<ProtocolError>) {

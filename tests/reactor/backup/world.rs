@@ -224,7 +224,7 @@ impl World {
 
     fn forge(&mut self, (replica, question): &(ReplicaId, Request), response: &mut Response) {
         if let Request::Backup(_, BackupStep::PinSnapshot { .. }) = question {
-            let snapshot = PinnedSnapshotInfo::parse(&response.value).expect("well formed");
+            let snapshot = PinnedSnapshotInfo::parse(&response.step_result).expect("well formed");
             self.pinned.insert(*replica, snapshot.index);
         }
         response.index = self.pinned.get(replica).copied().unwrap_or_default();
@@ -264,7 +264,7 @@ impl BackupIo for World {
                 self.forge(question, &mut response);
             }
             if let (_, Request::Backup(_, BackupStep::Fetch(_))) = question
-                && let [_, _, .., last] = &mut response.value[..]
+                && let [_, _, .., last] = &mut response.step_result[..]
             {
                 *last ^= u8::from(self.corrupts_values);
             }

@@ -25,7 +25,7 @@ impl Door {
     pub(crate) fn start_gateway(&mut self, node: NodeId) {
         let info = self.cluster.map().nodes.iter().find(|info| info.id == node);
         let settings = Settings {
-            client_address: info.expect("a node of the cluster").client_address.clone(),
+            native_address: info.expect("a node of the cluster").client_address.clone(),
             seed: self.random.u64(..),
             wall_clock_offset_us: self.cluster.wall_offset(node),
             ..self.settings.clone()

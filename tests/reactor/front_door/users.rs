@@ -7,7 +7,7 @@ use sunstar::acl::{Acl, Edit, EditorOutput, LoginPolicy, UsersEditor};
 use sunstar::base::settings::ClusterSettings;
 use sunstar::base::{Freshness, NodeId, UserTable};
 use sunstar::reactor::{AdminOutcome, Input, MasterRequest};
-use sunstar::resp::acl_lookup;
+use sunstar::resp::has_subcommands;
 
 use super::Door;
 
@@ -22,7 +22,7 @@ pub(super) struct Keeper {
 impl Default for Keeper {
     fn default() -> Self {
         let guard = Rc::new(Acl::new(LoginPolicy::default(), Freshness::Current).into());
-        Self { guard, editor: UsersEditor::new(acl_lookup, [7; 32]), lags: false }
+        Self { guard, editor: UsersEditor::new(has_subcommands, [7; 32]), lags: false }
     }
 }
 
@@ -38,7 +38,8 @@ impl Door {
         settings.set(name, value);
         let guard = self.keepers.entry(at).or_default().guard.clone();
         let version = guard.borrow().users().version() + 1;
-        let edited = guard.borrow().users().apply(&Edit::ConfigSet(settings), acl_lookup, [7; 32]);
+        let edited =
+            guard.borrow().users().apply(&Edit::ConfigSet(settings), has_subcommands, [7; 32]);
         let table = UserTable { version, bytes: edited.expect("it fits").0 };
         let request = Box::new(MasterRequest::SetUsers(table));
         self.cluster.step(at, Input::AskMaster { ticket: at.0 << 32, request });
@@ -54,7 +55,7 @@ impl Door {
             keeper.guard.borrow_mut().update_users(table, Freshness::Current);
             self.at(at).set_acl(&keeper.guard);
         }
-        if let Some(settings) = self.at(at).unstored_settings() {
+        if let Some(settings) = self.at(at).keyspace_events_to_store() {
             keeper.editor.store_unstored_settings(settings, &keeper.guard.borrow(), now);
         }
         // A ticket has the node ID in its high half and the editor's attempt number in its low half.

@@ -85,7 +85,7 @@ fn a_line_that_cannot_be_changed_is_served_to_its_end() {
 #[test]
 fn a_gateway_that_splits_its_work_is_found_out() {
     let mut door = door(3, 0);
-    door.gateway.split_cross_group_commands();
+    door.gateway.disable_cross_group_txns();
     door.delay_max = 12;
     let is_torn = |number| {
         let mut recorder = Recorder::new(&mut door, &[1, 2]);

@@ -146,9 +146,9 @@ fn write_transactions(arguments: &Arguments, workload: Workload, count: usize) -
     out.flush()
 }
 
-fn write_random(arguments: &Arguments, operations: usize) -> io::Result<()> {
+fn write_random(arguments: &Arguments, operation_count: usize) -> io::Result<()> {
     let shape = HistoryParams {
-        operations,
+        operation_count,
         key_count: arguments.keys.max(1),
         client_count: arguments.clients.max(1),
         group_count: 4,

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use sunstar::acl::{Acl, Digest, Edit, LoginPolicy, Users};
 use sunstar::base::{ClusterId, ConnectionId, Freshness, Micros, NodeId, Time};
 use sunstar::placement::ShardMap;
-use sunstar::resp::{Gateway, Output, Settings, TopologyView, acl_lookup};
+use sunstar::resp::{Gateway, Output, Settings, TopologyView, has_subcommands};
 use sunstar::wire::resp::{Reader, Token};
 
 /// Checks that an unauthenticated client has no effect, and gets only errors except for `QUIT` and `RESET`.
@@ -35,11 +35,11 @@ pub(super) fn stranger(input: &[u8]) {
     assert!(before_quit.all(|line| line.starts_with('-') || line == "+RESET"), "{replies}");
 }
 
-fn gateway(initial_password: Option<Digest>) -> Gateway {
+fn gateway(initial_password_hash: Option<Digest>) -> Gateway {
     let settings = Settings {
         core: 0,
         core_count: 1,
-        client_address: "n1:1".to_owned(),
+        native_address: "n1:1".to_owned(),
         listeners: vec![([127, 0, 0, 1], 1).into()],
         proxies_commands: true,
         command_timeout: Micros(1_000_000),
@@ -58,7 +58,7 @@ fn gateway(initial_password: Option<Digest>) -> Gateway {
     let view =
         TopologyView { cluster: ClusterId::default(), node: NodeId(1), map, leaders, nodes, stats };
     let mut gateway = Gateway::new(settings, view);
-    let policy = LoginPolicy { initial_password, ..LoginPolicy::default() };
+    let policy = LoginPolicy { initial_password_hash, ..LoginPolicy::default() };
     gateway.set_acl(&Rc::new(RefCell::new(Acl::new(policy, Freshness::Current))));
     gateway
 }
@@ -119,9 +119,11 @@ pub(super) fn users(input: &[u8]) {
     let mut words = input.split(|&byte| byte == b';').map(Vec::from);
     let name = words.next().unwrap_or_default();
     let edit = Edit::Set(name.clone(), words.collect());
-    let Ok((table, _)) = Users::initial(None).apply(&edit, acl_lookup, [1; 32]) else { return };
+    let Ok((table, _)) = Users::initial(None).apply(&edit, has_subcommands, [1; 32]) else {
+        return;
+    };
     let users = Users::decode(1, &table).expect("what is stored can be read");
-    assert_eq!(users.apply(&Edit::Set(name, Vec::new()), acl_lookup, [2; 32]), Ok((table, 0)));
+    assert_eq!(users.apply(&Edit::Set(name, Vec::new()), has_subcommands, [2; 32]), Ok((table, 0)));
 }
 
 pub(super) fn users_seeds() -> Vec<Vec<u8>> {
@@ -130,6 +132,6 @@ pub(super) fn users_seeds() -> Vec<Vec<u8>> {
         "default;reset;nopass;(+set;%W~k);(~* +@all)",
     ];
     let table =
-        Users::initial(None).apply(&Edit::Set(b"u".into(), Vec::new()), acl_lookup, [1; 32]);
+        Users::initial(None).apply(&Edit::Set(b"u".into(), Vec::new()), has_subcommands, [1; 32]);
     rules.map(Vec::from).into_iter().chain([table.expect("valid").0]).collect()
 }

@@ -4,7 +4,7 @@ use sunstar::base::call::{call_of, push_argument};
 use sunstar::base::checksum::crc32c;
 use sunstar::base::{Slot, WallTime};
 use sunstar::kv::{SlotChunkSummary, SlotContent, SlotError};
-use sunstar::wire::backup::SlotOffsets;
+use sunstar::wire::backup::SlotClockOffsets;
 use sunstar_backup::{Verifier, file_name, parse_file_number};
 
 use super::calls::{Replica, slot};
@@ -32,7 +32,7 @@ pub(super) fn part_seeds() -> Vec<Vec<u8>> {
     push_argument(&mut part, &piece);
     let content = SlotChunkSummary::parse(&piece).expect("of our own writing").hash_after;
     let mut cut = [1, 9, content].map(u64::to_le_bytes).concat();
-    Slot::all().map(|slot| (slot, -2)).collect::<SlotOffsets>().encode(&mut cut);
+    Slot::all().map(|slot| (slot, -2)).collect::<SlotClockOffsets>().encode(&mut cut);
     part.push(2);
     push_argument(&mut part, &cut);
     let sealed = [&part[..], &crc32c(&part).to_le_bytes()].concat();

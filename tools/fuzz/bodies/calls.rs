@@ -4,7 +4,7 @@ use sunstar::base::call::call_of;
 use sunstar::base::{
     ClusterVersion, GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, WallTime,
 };
-use sunstar::kv::{Command, Limits, Machine, Operation, Position};
+use sunstar::kv::{Command, Limits, LogPosition, Machine, Operation};
 use sunstar::wire::resp::{Protocol, convert};
 
 use super::commands::through_snapshot;
@@ -50,13 +50,13 @@ impl Replica {
     }
 
     /// Executes a call in an entry of its own. Its reply must be one that a gateway can pass on.
-    pub(super) fn call(&mut self, call: &[u8]) -> Vec<u8> {
+    pub(super) fn call(&mut self, args: &[u8]) -> Vec<u8> {
         let index = self.machine.applied().0.next();
         self.machine.begin_entry(index, Term(1), WallTime(1_000_000 + index.0 * 1_000));
-        let (sequence, operation) = (Sequence(index.0 - 1), Operation::Call { slot: slot(), call });
+        let (sequence, operation) = (Sequence(index.0 - 1), Operation::Call { slot: slot(), args });
         let mut batch = self.machine.begin_batch(self.session, sequence).expect("it is open");
-        let answer =
-            batch.apply(Position { index, within_entry: 0 }, Some(Command { sequence, operation }));
+        let answer = batch
+            .apply(LogPosition { index, within_entry: 0 }, Some(Command { sequence, operation }));
         let Some(reply) = answer.reply else { return Vec::new() };
         let converted = convert(&reply, Protocol::Resp2, &mut Vec::new());
         assert!(converted.is_ok(), "{}", reply.escape_ascii());

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use sunstar::base::{GroupId, Index, Sequence, SlotSet, Term, WallTime};
-use sunstar::history::{self, Specification};
-use sunstar::kv::{Answer, Command, Machine, Operation, Position, Restorer, Status};
+use sunstar::history::{self, ReferenceStore};
+use sunstar::kv::{Answer, Command, LogPosition, Machine, Operation, Restorer, Status};
 
 use super::cursor::Cursor;
 
@@ -14,7 +14,7 @@ const GROUP: GroupId = GroupId(1);
 pub(super) fn execute(input: &[u8]) {
     let mut cursor = Cursor(input);
     let mut machine = Machine::new(GROUP, &SlotSet::full());
-    let mut store = Specification::default();
+    let mut store = ReferenceStore::default();
     machine.begin_entry(Index(1), Term(1), WallTime(1));
     let session = machine.open_session(0).expect("room for one");
     let mut first_answers: BTreeMap<u64, (Vec<u8>, history::Operation, Answer)> = BTreeMap::new();
@@ -22,7 +22,7 @@ pub(super) fn execute(input: &[u8]) {
     while !cursor.is_empty() {
         index += 1;
         machine.begin_entry(Index(index), Term(1), WallTime(index));
-        let place = Position { index: Index(index), within_entry: 0 };
+        let place = LogPosition { index: Index(index), within_entry: 0 };
         match cursor.below(8) {
             0 => machine = through_snapshot(&machine, GROUP),
             1 if !first_answers.is_empty() => {

@@ -189,6 +189,8 @@ pub(super) fn control_seeds() -> Vec<Vec<u8>> {
     add(&|out| encode_size_limit(1 << 20, OnMemoryFull::Reject, None, memory.into_iter(), out));
     let fetch = FetchRequest { index: transfer, bytes: 99, next_chunk: 0, slots: vec![(slot, 7)] };
     let step = BackupStep::Fetch(fetch);
-    add(&|out| BackupRequest { request: 1, group, backup_id: 2, step: step.clone() }.encode(out));
+    add(&|out| {
+        BackupRequest { request_id: 1, group, backup_id: 2, step: step.clone() }.encode(out);
+    });
     inputs
 }

@@ -42,7 +42,7 @@ fn written(history: &History) -> Vec<u8> {
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let shape = |seed| HistoryParams {
-        operations: 12,
+        operation_count: 12,
         key_count: 3,
         client_count: 3,
         group_count: 1,

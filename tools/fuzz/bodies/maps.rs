@@ -75,7 +75,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let of_kind = |kind: u8, bytes: Vec<u8>| [&[kind][..], &bytes].concat();
     let mut seeds: Vec<Vec<u8>> =
         commands().iter().map(|command| of_kind(1, encode_command(command))).collect();
-    seeds.push(of_kind(0, encode_map(master().latest())));
+    seeds.push(of_kind(0, encode_map(master().map())));
     seeds.push(of_kind(2, encode_answer(&Ok(7))));
     let (node, address) = (NodeId(1), "host1:1".to_owned());
     seeds.push(of_kind(2, encode_answer(&Err(Refusal::AddressTaken { node, address }))));

@@ -1,7 +1,7 @@
 //! Fuzzes the import of a moving slot's chunks, each of which must be applied or rejected atomically.
 
 use sunstar::base::{GroupId, Index, Sequence, Slot, SlotSet, Term, WallTime};
-use sunstar::kv::{Command, Machine, Operation, Position, SlotState};
+use sunstar::kv::{Command, LogPosition, Machine, Operation, SlotState};
 
 use super::commands::through_snapshot;
 use super::cursor::Cursor;
@@ -30,7 +30,7 @@ fn pieces() -> Vec<Vec<u8>> {
             let key = [b'{', b'a', b'}', number];
             let operation = Operation::Put { key: &key, value };
             let command = Command { sequence: Sequence(sequence.into()), operation };
-            batch.apply(Position { index, within_entry: 0 }, Some(command));
+            batch.apply(LogPosition { index, within_entry: 0 }, Some(command));
         }
     };
     put(&mut source, 0..20, 1, b"a value");

@@ -1,8 +1,8 @@
 //! Fuzzes the parsers of the `sunstar` program: settings, cgroup files, HTTP, and replies from Redis.
 
 use sunstar::base::{SLOT_COUNT, SlotSet};
-use sunstar::io::parsers::request_headers;
-use sunstar::load::parsers::{cluster_slots, parse_duration, parse_moved};
+use sunstar::io::parsers::parse_auth_and_origin;
+use sunstar::load::parsers::{parse_duration, parse_moved, parse_slot_ranges};
 use sunstar::server::parsers;
 
 use super::texts;
@@ -68,7 +68,7 @@ pub(super) fn http(input: &[u8]) {
         assert!(code < 1_000 && body.len() < input.len());
     }
     let text = String::from_utf8_lossy(input);
-    let (credentials, is_foreign) = request_headers(&text);
+    let (credentials, is_foreign) = parse_auth_and_origin(&text);
     assert!(credentials.is_none_or(|it| !it.parts().0.is_empty()));
     let lower = text.to_lowercase();
     assert!(!is_foreign || lower.contains("origin: ") || lower.contains("sec-fetch-site: "));
@@ -122,7 +122,7 @@ pub(super) fn redis(input: &[u8]) {
         assert!(end == whole && commands.starts_with(&again));
     }
     assert!(parsers::parse_manifest_entries(&text).len() <= text.lines().count());
-    assert!(cluster_slots(input).iter().flatten().all(|run| run.0.max(run.1) < SLOT_COUNT));
+    assert!(parse_slot_ranges(input).iter().flatten().all(|run| run.0.max(run.1) < SLOT_COUNT));
     assert!(parse_moved(input).is_none_or(|(_, address)| address.contains(':')));
 }
 

@@ -8,12 +8,12 @@ use super::calls::Replica;
 
 /// Checks that parsing stays within the input, and that each string round-trips through a `DUMP` payload.
 pub(super) fn read(input: &[u8]) {
-    let _ = payload::read_value(input);
+    let _ = payload::read_dump(input);
     let Ok(mut reader) = Reader::new(input) else { return };
     while let Ok(Some(item)) = reader.next_item() {
         if let Item::Key(Record { value: Value::String(text), .. }) = item {
             let dump = payload::dump_string(&text);
-            assert_eq!(payload::read_value(&dump).ok(), Some(Value::String(text)));
+            assert_eq!(payload::read_dump(&dump).ok(), Some(Value::String(text)));
         }
     }
     assert!(reader.position() <= input.len() as u64);
@@ -68,7 +68,7 @@ pub(super) fn payload_seeds() -> Vec<Vec<u8>> {
         other => panic!("{other:?}"),
     };
     let mut payloads = ["a", "h", "l", "s", "z", "x"].map(dump).to_vec();
-    payloads.push(payload::encode_functions([&b"#!lua name=a"[..], b"second"].into_iter()));
+    payloads.push(payload::dump_functions([&b"#!lua name=a"[..], b"second"].into_iter()));
     let mut bodies: Vec<_> = payloads.iter().map(|it| it[..it.len() - 8].to_vec()).collect();
     assert!(
         bodies.iter().zip(&payloads).all(|(body, it)| it.ends_with(&crc64(body).to_le_bytes()))

@@ -118,7 +118,8 @@ impl Host {
         for write in effects.snapshot_writes {
             // Only the last chunk of a snapshot is acknowledged.
             if write.last {
-                self.reactor.step(self.now, Input::SnapshotWritten { snapshot: write.snapshot });
+                self.reactor
+                    .step(self.now, Input::SnapshotChunkWritten { snapshot_id: write.snapshot });
             }
         }
         for group in effects.snapshot_removals {

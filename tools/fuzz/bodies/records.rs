@@ -63,7 +63,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     ));
     batch.push(Request::Chunk(BatchId { run_id: 3, number: 4 }, 0, b"bytes"));
     let answer =
-        PubSubReply { match_count: 2, names: [b"news".to_vec()].into(), is_partial: false };
+        PubSubReply { subscribers: 2, names: [b"news".to_vec()].into(), is_partial: false };
     let served_slots = Slot::all().step_by(5_000).zip(-1..).collect();
     let pinned = PinnedSnapshotInfo { index: Index(9), served_slots, ..Default::default() };
     let mut configuration = Configuration::new((1..=3).map(NodeId));

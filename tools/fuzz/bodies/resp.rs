@@ -5,7 +5,7 @@ use sunstar::wire::resp::{
     Limits, ParseStep, Protocol, Reader, RequestParser, convert, elements_of,
 };
 
-const LIMITS: Limits = Limits { argument_max: 1 << 16, arguments_max: 1 << 10 };
+const LIMITS: Limits = Limits { argument_bytes_max: 1 << 16, argument_count_max: 1 << 10 };
 
 /// Commands must be the same whether they come at once or byte by byte, and a reply is converted whole
 /// or not at all.
@@ -48,7 +48,7 @@ pub(super) fn reply(input: &[u8]) {
         assert_eq!(values.len(), elements.len());
     }
     let mut parser = RequestParser::default();
-    let _ = parser.step(input, &Limits { argument_max: 2, ..LIMITS });
+    let _ = parser.step(input, &Limits { argument_bytes_max: 2, ..LIMITS });
     let Some((passed, mut whole)) = parser.switch_to_streaming() else { return };
     let (mut pieces, mut slowly) = (whole.clone(), Ok((0, false)));
     for byte in input[passed..].chunks(1) {

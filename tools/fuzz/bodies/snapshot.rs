@@ -1,7 +1,7 @@
 //! Fuzzes the snapshot file format and the state encoded in it.
 
 use sunstar::base::{Bytes, GroupId, Index, NodeId, Sequence, SlotSet, Term, WallTime};
-use sunstar::kv::{Command, Machine, Operation, Position, Restorer};
+use sunstar::kv::{Command, LogPosition, Machine, Operation, Restorer};
 use sunstar::reactor::LoadedSnapshot;
 use sunstar::wal::{SnapshotError, SnapshotHeader, SnapshotReader, SnapshotWriter, read_snapshot};
 
@@ -102,7 +102,7 @@ fn machine() -> Machine {
         let key = [b'k', number];
         let operation = Operation::Put { key: &key, value: &[number; 30] };
         let sequence = Sequence(u64::from(number) + 1);
-        let place = Position { index: Index(2), within_entry: number.into() };
+        let place = LogPosition { index: Index(2), within_entry: number.into() };
         batch.apply(place, Some(Command { sequence, operation }));
     }
     machine

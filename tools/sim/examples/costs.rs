@@ -35,7 +35,7 @@ fn main() {
         let counted = measure_costs(1, shape, &|| ALLOCATED.load(Relaxed));
         for (name, costs) in ["ordinary", "master"].into_iter().zip(counted) {
             let NodeCosts {
-                idle_sockets: sockets,
+                sockets_when_idle: sockets,
                 idle_messages,
                 traffic_per_slot_move: change,
                 traffic_per_crash: crash,

@@ -144,9 +144,9 @@ fn explain(report: &Report, limits: &RunOptions, small: bool) {
             (now() - begun < SHRINKING_MAX).then(|| worker.run(&order).unwrap_or_default())
         });
         if let Some(failure) = &smallest.report.failure
-            && !smallest.limits.is_none()
+            && !smallest.options.is_none()
         {
-            let (limits, attempts) = (&smallest.limits, smallest.attempts);
+            let (limits, attempts) = (&smallest.options, smallest.attempts);
             eprintln!("  in {attempts} runs the smallest that fails: {limits}\n  {failure}");
             let limits = serde_json::to_string(limits).expect("plain data");
             eprintln!("  again: sunstar-sim --seed {seed} --trace --limits '{limits}'");

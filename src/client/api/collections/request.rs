@@ -98,7 +98,7 @@ impl<T> Request<'_, T> {
     }
 
     /// Wraps a blocking command in the internal `BLOCK START` call, which begins the wait on the server.
-    pub(crate) fn start(&mut self, step_timeout: Micros) {
+    pub(crate) fn wrap_in_block_start(&mut self, step_timeout: Micros) {
         if let Some(timeout) = self.timeout {
             let wait = BlockingWait::new(std::mem::take(&mut self.call), timeout, step_timeout);
             self.call = self.wait_state.insert(wait).encode_block_subcommand("START");
@@ -136,20 +136,20 @@ impl<T> Request<'_, T> {
 
     pub(super) fn timeout_arg(self, timeout: Duration) -> Self {
         // Clamp the timeout, because a server treats zero as unlimited and rejects a deadline that overflows.
-        self.number_arg(timeout.as_secs_f64().clamp(0.001, 1e9)).with_timeout(timeout)
+        self.number_arg(timeout.as_secs_f64().clamp(0.001, 1e9)).blocking_up_to(timeout)
     }
 
     /// Appends the `BLOCK` option of a stream read, and makes the request wait up to `timeout`.
-    pub(super) fn with_block_timeout(self, timeout: Duration) -> Self {
+    pub(super) fn block_option_arg(self, timeout: Duration) -> Self {
         let millis = timeout.as_millis().clamp(1, 1_000_000_000_000);
-        self.arg("BLOCK").number_arg(millis).with_timeout(timeout)
+        self.arg("BLOCK").number_arg(millis).blocking_up_to(timeout)
     }
 
     pub(super) fn read_only(self) -> Self {
         Self { read_only: true, ..self }
     }
 
-    fn with_timeout(self, timeout: Duration) -> Self {
+    fn blocking_up_to(self, timeout: Duration) -> Self {
         let timeout = Some(Micros(timeout.as_micros().try_into().unwrap_or(u64::MAX)));
         Self { timeout, ..self }
     }

@@ -63,7 +63,7 @@ impl<'a> Stream<'a> {
         count: u32,
         timeout: Duration,
     ) -> Request<'a, Vec<Entry>> {
-        let request = request_from_words(["XREAD"], self.0).with_block_timeout(timeout);
+        let request = request_from_words(["XREAD"], self.0).block_option_arg(timeout);
         with_stream_args(request, self.0, count).number_arg(after)
     }
 
@@ -135,7 +135,7 @@ impl<'a> Consumer<'a> {
 
     /// Reads up to `count` undelivered entries, or all if 0, waiting up to `timeout` for the first (`XREADGROUP`).
     pub fn read_within(self, count: u32, timeout: Duration) -> Request<'a, Vec<Entry>> {
-        with_stream_args(self.xreadgroup().with_block_timeout(timeout), self.group.key, count)
+        with_stream_args(self.xreadgroup().block_option_arg(timeout), self.group.key, count)
             .arg(">")
     }
 

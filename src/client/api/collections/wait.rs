@@ -15,15 +15,15 @@ pub(super) struct BlockingWait {
     /// Whether the server has queued this client. From then on, a failed request may still have popped an element.
     is_registered: bool,
     /// An upper bound on the time left to block. Lacking a clock, this type subtracts each pause and request timeout.
-    timeout: Micros,
+    time_left: Micros,
     /// The time after which a step fails if the group has no quorum.
     step_timeout: Micros,
 }
 
 impl BlockingWait {
-    pub(super) fn new(call: Vec<u8>, timeout: Micros, step_timeout: Micros) -> Self {
+    pub(super) fn new(call: Vec<u8>, time_left: Micros, step_timeout: Micros) -> Self {
         let id = format!("{:016x}{:016x}", random_u64(), random_u64());
-        Self { id, call, is_registered: false, timeout, step_timeout }
+        Self { id, call, is_registered: false, time_left, step_timeout }
     }
 
     pub(super) fn encode_block_subcommand(&self, step: &str) -> Vec<u8> {
@@ -39,15 +39,15 @@ impl BlockingWait {
         match outcome {
             Ok(answer) if answer.value.starts_with(b"+WAITING") => {
                 (*call, self.is_registered) = (self.encode_block_subcommand("RENEW"), true);
-                self.timeout.0 =
-                    self.timeout.0.saturating_sub(parse_wait_renewal_delay(&answer.value).0);
+                self.time_left.0 =
+                    self.time_left.0.saturating_sub(parse_wait_renewal_delay(&answer.value).0);
                 Ok(None)
             }
             // The rejected step had no effect, so it is retried.
             Err(ClientError::Rejected(reason))
-                if reason.is_outage() && self.timeout > self.step_timeout =>
+                if reason.is_outage() && self.time_left > self.step_timeout =>
             {
-                self.timeout.0 -= self.step_timeout.0;
+                self.time_left.0 -= self.step_timeout.0;
                 Ok(None)
             }
             Ok(answer)

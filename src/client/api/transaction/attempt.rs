@@ -28,7 +28,7 @@ pub(crate) struct Attempt {
 
 impl Attempt {
     pub(crate) fn queue(&mut self, call: Vec<u8>) {
-        match keys_of(&call) {
+        match row_and_keys(&call) {
             Ok((row, keys)) => {
                 self.queued_command_slots.extend(keys.iter().map(|key| Slot::of_key(key)));
                 let changed = keys.into_iter().filter(|_| !row.is_read());
@@ -36,7 +36,7 @@ impl Attempt {
                     .extend(changed.map(|key| (key.to_vec(), self.queued_calls.len())));
                 self.queued_calls.push(call);
             }
-            Err(error) => _ = self.fail(error),
+            Err(error) => _ = self.record_failure(error),
         }
     }
 
@@ -50,7 +50,7 @@ impl Attempt {
         }
     }
 
-    pub(super) fn fail(&mut self, error: TransactionError) -> TransactionError {
+    pub(super) fn record_failure(&mut self, error: TransactionError) -> TransactionError {
         self.failure.get_or_insert_with(|| error.clone());
         error
     }
@@ -80,7 +80,7 @@ pub(super) fn key_version_pairs(
 }
 
 /// Returns the command-table row and the keys of an encoded command. Fails if it has no key.
-pub(super) fn keys_of(call: &[u8]) -> Result<(&'static Row, Vec<&[u8]>), TransactionError> {
+pub(super) fn row_and_keys(call: &[u8]) -> Result<(&'static Row, Vec<&[u8]>), TransactionError> {
     let refuse = TransactionError::Unsupported;
     let args = arguments_of(call).ok_or(refuse("an empty command"))?;
     let row = Row::from_call(&args).filter(|row| row.id.is_keyed());
@@ -91,7 +91,7 @@ pub(super) fn keys_of(call: &[u8]) -> Result<(&'static Row, Vec<&[u8]>), Transac
     if row.keys.iter().any(|keys| keys.sort_pattern(&args).is_some()) {
         return Err(refuse("patterns that read unnamed keys"));
     }
-    let positions = row.keys.iter().flat_map(|keys| keys.find(args.len(), |at| args[at]));
+    let positions = row.keys.iter().flat_map(|keys| keys.positions(args.len(), |at| args[at]));
     let keys: Vec<_> = positions.map(|at| args[at]).collect();
     if keys.is_empty() { Err(refuse("a command without keys")) } else { Ok((row, keys)) }
 }

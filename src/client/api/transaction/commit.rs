@@ -88,7 +88,7 @@ impl Commit {
         Self { phase, coordinator_host: host, unwatch_calls, result }
     }
 
-    pub(crate) fn finish(self) -> TxnResult {
+    pub(crate) fn into_result(self) -> TxnResult {
         self.result
     }
 

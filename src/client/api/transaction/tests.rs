@@ -39,7 +39,7 @@ fn read_and_commit(key: &str, wants_writes: bool, script: &[(&str, CannedReply)]
     attempt.queue(call_of(["SET", key, "1"]));
     let mut commit = Commit::begin(attempt, wants_writes, Time(0), WallTime(0), LOCK_TIMEOUT);
     expect_calls(&mut commit, script);
-    commit.finish()
+    commit.into_result()
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn no_slot_is_locked_while_a_write_only_group_is_down() {
     commit.take(healthy, answer(b"*1\r\n_\r\n".to_vec()), Time(0));
     commit.take(down, Err(silence), Time(0));
     assert!(commit.round().is_none());
-    assert_eq!(commit.finish(), Err(silence.into()));
+    assert_eq!(commit.into_result(), Err(silence.into()));
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn a_failed_read_never_makes_the_outcome_unknown() {
     let mut attempt = Attempt::default();
     let mut reading = WatchedRead::begin(&mut attempt, call_of(["GET", "a"])).unwrap();
     expect_calls(&mut reading, &[("VERSION", Ok("*1\r\n_\r\n")), ("WATCH", Err(UNKNOWN_OUTCOME))]);
-    assert_eq!(reading.finish(), Err(ClientError::Rejected(Rejection::TimedOut).into()));
+    assert_eq!(reading.into_answer(), Err(ClientError::Rejected(Rejection::TimedOut).into()));
 }
 
 #[test]

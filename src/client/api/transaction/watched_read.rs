@@ -5,7 +5,7 @@
 use sunstar_base::call::call_of;
 use sunstar_base::{Slot, Time};
 
-use super::attempt::{Attempt, keys_of};
+use super::attempt::{Attempt, row_and_keys};
 use super::exchange::{Call, Exchange, RequestRound, reply_of};
 use super::result::TransactionError;
 use crate::api::answer::{Answer, ClientError};
@@ -17,22 +17,24 @@ pub(crate) struct WatchedRead<'a> {
     attempt: &'a mut Attempt,
     slot: Slot,
     call: Vec<u8>,
-    /// The keys whose versions must still be fetched. `keys_are_absent` is set once `VERSION` finds them missing.
+    /// The keys whose versions must still be fetched. `found_keys_absent` is set once `VERSION` finds them missing.
     unversioned_keys: Vec<Vec<u8>>,
-    keys_are_absent: bool,
+    found_keys_absent: bool,
     outcome: Option<Result<Answer, TransactionError>>,
 }
 
 impl<'a> WatchedRead<'a> {
     pub(crate) fn begin(attempt: &'a mut Attempt, call: Vec<u8>) -> Result<Self, TransactionError> {
         let (slot, unversioned_keys) =
-            plan_read(attempt, &call).map_err(|error| attempt.fail(error))?;
-        Ok(Self { attempt, slot, call, unversioned_keys, keys_are_absent: false, outcome: None })
+            plan_read(attempt, &call).map_err(|error| attempt.record_failure(error))?;
+        Ok(Self { attempt, slot, call, unversioned_keys, found_keys_absent: false, outcome: None })
     }
 
     /// The answer to the read, which may be an error of its command.
-    pub(crate) fn finish(self) -> Result<Answer, TransactionError> {
-        self.outcome.expect("it was driven to its end").map_err(|error| self.attempt.fail(error))
+    pub(crate) fn into_answer(self) -> Result<Answer, TransactionError> {
+        self.outcome
+            .expect("it was driven to its end")
+            .map_err(|error| self.attempt.record_failure(error))
     }
 
     fn record_versions(&mut self, reply: Reply) -> Result<(), TransactionError> {
@@ -45,13 +47,13 @@ impl<'a> WatchedRead<'a> {
                 Reply::Bulk(version) => {
                     self.attempt.watched.entry(self.slot).or_default().insert(key, version);
                 }
-                Reply::Null if !self.keys_are_absent => self.unversioned_keys.push(key),
+                Reply::Null if !self.found_keys_absent => self.unversioned_keys.push(key),
                 // Cluster version 1 reports key versions as integers, which cannot reveal that a key was created and
                 // deleted.
                 _ => return Err(TransactionError::ClusterTooOld),
             }
         }
-        self.keys_are_absent = true;
+        self.found_keys_absent = true;
         Ok(())
     }
 }
@@ -65,9 +67,9 @@ impl Exchange for WatchedRead<'_> {
             self.attempt.read_count += 1;
             (std::mem::take(&mut self.call), true)
         } else {
-            let name: &[u8] = if self.keys_are_absent { b"WATCH" } else { b"VERSION" };
+            let name: &[u8] = if self.found_keys_absent { b"WATCH" } else { b"VERSION" };
             let keys = self.unversioned_keys.iter().map(Vec::as_slice);
-            (call_of([name].into_iter().chain(keys)), !self.keys_are_absent)
+            (call_of([name].into_iter().chain(keys)), !self.found_keys_absent)
         };
         Some(RequestRound::from_calls([Call { slot: self.slot, bytes, read_only }]))
     }
@@ -86,7 +88,7 @@ fn plan_read(attempt: &Attempt, call: &[u8]) -> Result<(Slot, Vec<Vec<u8>>), Tra
     if let Some(failure) = &attempt.failure {
         return Err(failure.clone());
     }
-    let (row, mut keys) = keys_of(call)?;
+    let (row, mut keys) = row_and_keys(call)?;
     let slot = Slot::of_key(keys[0]);
     if !row.is_read() {
         return Err(TransactionError::Unsupported("a write in place of a read"));

@@ -18,7 +18,7 @@ use crate::core::wire_fields::WireFields;
 impl Channel {
     /// Moves each blocking command of the timed-out frame at index `at` into its own frame for retrying, and fails the
     /// other commands. Returns false, and does nothing, if there is no command to retry.
-    pub(super) fn retain_blocking_calls(&mut self, at: usize, shared: &mut SharedState) -> bool {
+    pub(super) fn split_off_blocking_calls(&mut self, at: usize, shared: &mut SharedState) -> bool {
         let batch = &self.in_flight[at];
         let is_in_doubt = batch.may_have_executed || batch.state != BatchState::WaitingToSend;
         let Some((session, first)) = batch.session_sequence else { return false };

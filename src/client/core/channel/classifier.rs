@@ -37,17 +37,17 @@ pub(super) struct AnswerClassifier<'a> {
     previous_read_pending: bool,
     /// If a read found its key locked: the ID of the sequence of commands that it must stay in order with. The later
     /// reads of that sequence are resent, so that they do not overtake it.
-    lock_blocked_stream: Option<u64>,
+    locked_order_stream: Option<u64>,
 }
 
 impl<'a> AnswerClassifier<'a> {
     pub(super) const fn new(batch: &'a Batch) -> Self {
-        Self { batch, previous_read_pending: false, lock_blocked_stream: None }
+        Self { batch, previous_read_pending: false, locked_order_stream: None }
     }
 
     #[inline]
     pub(super) fn classify(&mut self, row: Answer, value: &[u8], caller: &Caller) -> AnswerVerdict {
-        let is_behind_lock = self.lock_blocked_stream == Some(caller.order_stream)
+        let is_behind_lock = self.locked_order_stream == Some(caller.order_stream)
             && row.status != Status::WrongSlot;
         if self.previous_read_pending && caller.follows_previous || is_behind_lock {
             return AnswerVerdict::Resubmit(NotExecutedProof { redirect_to: None });
@@ -56,7 +56,7 @@ impl<'a> AnswerClassifier<'a> {
             || caller.is_call && value == FOREIGN_KEY_ANSWER)
             && self.batch.session_sequence.is_none();
         if self.previous_read_pending && row.status == Status::WrongSlot && !value.is_empty() {
-            self.lock_blocked_stream = Some(caller.order_stream);
+            self.locked_order_stream = Some(caller.order_stream);
         }
         AnswerVerdict::from_answer(row, self.batch)
     }

@@ -44,7 +44,7 @@ impl Channel {
             *map_request_count += 1;
             let next_leader = &leaders[*map_request_count % leaders.len()];
             let mut links = next_leader.link.into_iter().chain(self.link);
-            if let Some(link) = links.find(|&link| shared.is_ready(link)) {
+            if let Some(link) = links.find(|&link| shared.is_link_ready(link)) {
                 shared.request_map(link);
             }
         }
@@ -75,7 +75,7 @@ impl Channel {
     /// Whether the group has several leaders, and this client runs inside one of them, as that node's Redis gateway.
     pub(super) fn local_node_leads_lane(&self, shared: &SharedState) -> bool {
         self.has_lanes()
-            && shared.session_owner.is_some_and(|owner| self.leader_hint == Some(owner.node))
+            && shared.session_owner.is_some_and(|owner| self.local_leader_hint == Some(owner.node))
     }
 
     /// Chooses a nearby leader of a multi-leader group to send to. Clients prefer different leaders, to spread load.
@@ -99,7 +99,7 @@ impl Channel {
         shared: &SharedState,
     ) -> impl Iterator<Item = (usize, ConnectionId)> {
         let connected = self.lanes.leaders.iter().enumerate().filter_map(|(at, leader)| {
-            let link = leader.link.filter(|&link| shared.is_ready(link))?;
+            let link = leader.link.filter(|&link| shared.is_link_ready(link))?;
             Some((at, link, shared.round_trip_time(leader.node)?.0))
         });
         let nearest = connected.clone().map(|(.., distance)| distance).min().unwrap_or(0);
@@ -109,7 +109,7 @@ impl Channel {
     }
 
     /// Returns the connection for the next frame of writes, if writes are spread over several leaders.
-    pub(super) fn next_lane_link(&mut self, shared: &SharedState) -> Option<ConnectionId> {
+    pub(super) fn next_write_link(&mut self, shared: &SharedState) -> Option<ConnectionId> {
         if !self.has_lanes() || shared.session_owner.is_some() {
             return None;
         }

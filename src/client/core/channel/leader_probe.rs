@@ -34,7 +34,7 @@ const LATENCY_WINDOW_FRAMES: u64 = 8;
 
 impl Channel {
     /// Returns the connection and send time of each request in flight.
-    pub(super) fn sent_requests(&self) -> impl Iterator<Item = (ConnectionId, Time)> {
+    pub(super) fn in_flight_sends(&self) -> impl Iterator<Item = (ConnectionId, Time)> {
         let opening = match self.session {
             SessionState::Opening { link: connection, sent_at, .. } => Some((connection, sent_at)),
             _ => None,
@@ -59,7 +59,7 @@ impl Channel {
 
     /// Returns when the channel started waiting for a reply or searching for a leader.
     fn oldest_wait_started_at(&self) -> Option<Time> {
-        self.sent_requests().map(|(_, at)| at).chain(self.leader_search_started_at).min()
+        self.in_flight_sends().map(|(_, at)| at).chain(self.leader_search_started_at).min()
     }
 
     pub(super) fn is_stalled(&self, shared: &SharedState) -> bool {
@@ -70,10 +70,11 @@ impl Channel {
     /// Returns whether this client runs inside a node that will tell it of a new leader, so that it need not search.
     fn learns_leader_from_own_node(&self, shared: &SharedState) -> bool {
         let is_at_target = |(link, _)| self.link == Some(link);
-        let is_only_target = |it| it == self.target_node && self.sent_requests().all(is_at_target);
+        let is_only_target =
+            |it| it == self.target_node && self.in_flight_sends().all(is_at_target);
         shared.session_owner.is_some()
             && (!self.has_lanes() || self.local_node_leads_lane(shared))
-            && self.leader_hint.is_none_or(is_only_target)
+            && self.local_leader_hint.is_none_or(is_only_target)
     }
 
     /// While the channel is stalled, periodically asks the members who leads now. Otherwise stops asking.
@@ -102,9 +103,13 @@ impl Channel {
                 shared.schedule_wakeup(probe.due_at);
             } else if probe.request_id.is_none() {
                 probe.link = probe.link.or_else(|| shared.acquire_link(probe.node, self.group));
-                if let Some(link) = probe.link.filter(|&link| shared.is_ready(link)) {
+                if let Some(link) = probe.link.filter(|&link| shared.is_link_ready(link)) {
                     let request = *probe.request_id.insert(shared.next_request_id());
-                    RequestBuilder::new().encode_read(request, self.group, shared.output(link));
+                    RequestBuilder::new().encode_read(
+                        request,
+                        self.group,
+                        shared.output_for_send(link),
+                    );
                 }
             }
         }

@@ -44,12 +44,12 @@ impl Channel {
         is_up: impl Fn(NodeId) -> bool,
         shared: &mut SharedState,
     ) -> bool {
-        let has_changed = std::mem::replace(&mut self.leader_hint, leader) != leader;
+        let has_changed = std::mem::replace(&mut self.local_leader_hint, leader) != leader;
         let counts = self.local_node_leads_lane(shared) || has_changed && !self.has_lanes();
         let Some(leader) = leader.filter(|_| counts) else { return has_changed };
         if !has_changed {
             self.prepare_leader_switch_if_due(leader, shared);
-        } else if !is_up(self.target_node) || self.sent_requests().next().is_none() {
+        } else if !is_up(self.target_node) || self.in_flight_sends().next().is_none() {
             self.switch_target(leader, shared);
         } else {
             self.resume_at = shared.now;
@@ -82,7 +82,7 @@ impl Channel {
     /// Switches to the newly chosen leader if its connection is ready. Returns whether new frames must wait, so that
     /// they do not overtake frames that the current node has not answered.
     pub(super) fn switch_leader_if_ready(&mut self, shared: &mut SharedState) -> bool {
-        let Some((leader, _)) = self.next_target.filter(|it| shared.is_ready(it.1)) else {
+        let Some((leader, _)) = self.next_target.filter(|it| shared.is_link_ready(it.1)) else {
             return false;
         };
         let waits =
@@ -108,7 +108,7 @@ impl Channel {
     /// Abandons the requests sent to nodes that are neither the channel's target nor one of the group's leaders.
     pub(super) fn abandon_former_leaders(&mut self, shared: &SharedState) {
         let leads = |node| node == self.target_node || self.lanes.has_leader(node);
-        let links = self.sent_requests().map(|(link, _)| link);
+        let links = self.in_flight_sends().map(|(link, _)| link);
         let stale_links: Vec<ConnectionId> =
             links.filter(|&link| !shared.remote_node(link).is_some_and(leads)).collect();
         for link in stale_links {

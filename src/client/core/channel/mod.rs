@@ -50,7 +50,7 @@ pub(super) struct Channel {
     target_node: NodeId,
     lanes: Lanes,
     /// In a gateway, the group's leader according to the local node.
-    leader_hint: Option<NodeId>,
+    local_leader_hint: Option<NodeId>,
     /// The moving average of the group's response time. Zero before the first reply.
     latency: Micros,
     /// When the channel started connecting or being redirected. Cleared once a node serves the group.
@@ -109,7 +109,7 @@ impl Channel {
             members: Vec::new(),
             target_node: NodeId::default(),
             lanes: Lanes::default(),
-            leader_hint: None,
+            local_leader_hint: None,
             latency: Micros(0),
             leader_search_started_at: None,
             leader_probes: Vec::new(),
@@ -145,7 +145,7 @@ impl Channel {
         }
         // Prefer the local node if it is one of the group's leaders, as a map from another leader would name that one.
         let leader =
-            self.leader_hint.filter(|_| self.local_node_leads_lane(shared)).unwrap_or(leader);
+            self.local_leader_hint.filter(|_| self.local_node_leads_lane(shared)).unwrap_or(leader);
         if members.contains(&leader) {
             self.target_node = leader;
         } else if !members.contains(&self.target_node) {
@@ -172,9 +172,9 @@ impl Channel {
         });
         if begins {
             let staged = shared.new_staged_batch();
-            let must_wait = shared.options.in_order && !read && !queue.is_empty();
+            let awaits_earlier_writes = shared.options.in_order && !read && !queue.is_empty();
             let deadline = caller.deadline;
-            queue.push_back(StagedBatch { deadline, atomic, must_wait, ..staged });
+            queue.push_back(StagedBatch { deadline, atomic, awaits_earlier_writes, ..staged });
             shared.schedule_wakeup(deadline);
         }
         let staged = queue.back_mut().expect("pushed above if there was none");
@@ -239,8 +239,8 @@ impl Channel {
         };
         self.open_session(link, shared);
         self.resend_frames(link, shared);
-        self.seal_writes(link, shared);
-        self.seal_reads(link, shared);
+        self.send_staged_writes(link, shared);
+        self.send_staged_reads(link, shared);
         if self.has_lanes() {
             self.update_split_frame_bytes(shared);
         }
@@ -260,7 +260,7 @@ impl Channel {
     /// Returns the connection to the target if it is ready. Starts connecting if there is none.
     fn ready_link_or_connect(&mut self, shared: &mut SharedState) -> Option<ConnectionId> {
         if let Some(link) = self.link {
-            return shared.is_ready(link).then_some(link);
+            return shared.is_link_ready(link).then_some(link);
         }
         let Some(link) = shared.acquire_link(self.target_node, self.group) else {
             self.back_off(shared);
@@ -269,7 +269,7 @@ impl Channel {
             return None;
         };
         self.link = Some(link);
-        shared.is_ready(link).then_some(link)
+        shared.is_link_ready(link).then_some(link)
     }
 
     pub(super) fn release_target_links(&mut self, shared: &mut SharedState) {
@@ -312,7 +312,7 @@ impl Channel {
             return;
         }
         let request_id = shared.next_request_id();
-        let (owner, output) = (shared.session_owner, shared.output(link));
+        let (owner, output) = (shared.session_owner, shared.output_for_send(link));
         match owner {
             Some(owner) => encode_open_owned_session(request_id, self.group, owner, output),
             None => encode_open_session(request_id, self.group, output),
@@ -330,23 +330,24 @@ impl Channel {
         }
     }
 
-    fn seal_writes(&mut self, link: ConnectionId, shared: &mut SharedState) {
+    fn send_staged_writes(&mut self, link: ConnectionId, shared: &mut SharedState) {
         let SessionState::Open(session) = self.session else { return };
-        while self.frames_in_flight(true) < shared.options.frames_in_flight_max {
+        while self.count_in_flight(true) < shared.options.frames_in_flight_max {
             let min_pending = self.min_pending_sequence(session);
-            let none_in_flight = self.frames_in_flight(true) == 0;
+            let none_in_flight = self.count_in_flight(true) == 0;
             let fits = |staged: &mut StagedBatch| {
                 let end = staged.first_sequence.0 + staged.callers.len() as u64;
-                (!staged.must_wait || none_in_flight) && end - min_pending.0 <= SESSION_WINDOW_MAX
+                (!staged.awaits_earlier_writes || none_in_flight)
+                    && end - min_pending.0 <= SESSION_WINDOW_MAX
             };
             let Some(staged) = self.staged_writes.pop_front_if(fits) else { break };
-            let link = self.next_lane_link(shared).unwrap_or(link);
+            let link = self.next_write_link(shared).unwrap_or(link);
             self.seal_and_send(staged, Some((session, min_pending)), link, shared);
         }
     }
 
-    fn seal_reads(&mut self, link: ConnectionId, shared: &mut SharedState) {
-        while self.frames_in_flight(false) < shared.options.frames_in_flight_max {
+    fn send_staged_reads(&mut self, link: ConnectionId, shared: &mut SharedState) {
+        while self.count_in_flight(false) < shared.options.frames_in_flight_max {
             let Some(staged) = self.staged_reads.pop_front() else { break };
             self.seal_and_send(staged, None, link, shared);
         }
@@ -369,7 +370,7 @@ impl Channel {
         let StagedBatch { deadline, atomic, .. } = staged;
         shared.recycle_staged_batch(staged);
         let blocks_staged_writes = session_sequence.is_some()
-            && self.staged_writes.front().is_some_and(|next| next.must_wait);
+            && self.staged_writes.front().is_some_and(|next| next.awaits_earlier_writes);
         let mut batch = Batch {
             request_id,
             session_sequence,
@@ -398,7 +399,7 @@ impl Channel {
         sealed.chain(staged).flatten().any(|it| it.ticket == ticket)
     }
 
-    fn frames_in_flight(&self, writes: bool) -> usize {
+    fn count_in_flight(&self, writes: bool) -> usize {
         self.in_flight.iter().filter(|batch| batch.session_sequence.is_some() == writes).count()
     }
 
@@ -443,7 +444,7 @@ impl Channel {
 }
 
 fn send_batch(batch: &mut Batch, channel: usize, link: ConnectionId, shared: &mut SharedState) {
-    shared.schedule_send(link).send(batch, channel);
+    shared.schedule_send(link).queue_frame(batch, channel);
     batch.state = BatchState::Sent { connection: link, sent_at: shared.now };
     shared.counters.frames_sent += 1;
     shared.schedule_wakeup(shared.now + shared.options.request_timeout);

@@ -7,7 +7,7 @@ use sunstar_base::{ConnectionId, NodeId, sources};
 use sunstar_wire::client::{Answer, Outcome as Fate, ReplyView, Status};
 
 use super::classifier::{AnswerClassifier, AnswerVerdict};
-use super::transfer_replies::{may_start_transfer, transfer_step_outcome};
+use super::transfer_replies::{may_need_download, transfer_step_outcome};
 use super::{Channel, SessionState, TRIES_PER_MEMBER};
 use crate::api::{Doubt, Evidence, Outcome, Place, Rejection};
 use crate::core::batch::{Batch, BatchState, decode_commands};
@@ -60,7 +60,7 @@ impl Channel {
             }
             status @ (Fate::NotLeader | Fate::WrongGroup) => {
                 shared.map_stale |= status == Fate::WrongGroup;
-                self.redirect(link, reply.head.leader, shared);
+                self.on_not_leader(link, reply.head.leader, shared);
             }
             status => {
                 self.last_rejection = status_to_rejection(status);
@@ -123,7 +123,7 @@ impl Channel {
                 batch.state = BatchState::WaitingToSend;
                 batch.may_have_executed &= !is_planted(PlantedBug::RefusalEndsDoubt);
                 shared.map_stale |= status == Fate::WrongGroup;
-                self.redirect(link, reply.head.leader, shared);
+                self.on_not_leader(link, reply.head.leader, shared);
             }
             Fate::Denied if reply.len() != batch.callers.len() => return Err(ReplyMismatch),
             Fate::Denied if !batch.may_have_executed || batch.session_sequence.is_none() => {
@@ -217,7 +217,7 @@ impl Channel {
             let evidence = Evidence { place, ..evidence };
             let range = offset..offset + value.len();
             offset = range.end;
-            if (is_internal_ticket(caller.ticket) || may_start_transfer(row, value))
+            if (is_internal_ticket(caller.ticket) || may_need_download(row, value))
                 && let Some(step) =
                     transfer_step_outcome(&batch, &mut commands, at, &verdict, row, value, evidence)
             {
@@ -253,7 +253,10 @@ impl Channel {
             if is_put_off && row.number == sources::MISSING {
                 sent_sources = Some(BTreeSet::new());
             }
-            if sent_sources.as_mut().is_none_or(|sent| shared.scripts.restore(&mut command, sent)) {
+            if sent_sources
+                .as_mut()
+                .is_none_or(|sent| shared.scripts.reinsert_sources(&mut command, sent))
+            {
                 no_effect.reroute_command(command, self.index_in_channels, value, shared);
             } else {
                 shared.completions.reject(command.caller.ticket, Rejection::Malformed);
@@ -283,7 +286,7 @@ impl Channel {
     }
 
     /// Handles a not-leader reply on `link`. `leader` is the server's leader hint, if it has one.
-    fn redirect(&mut self, link: ConnectionId, leader: NodeId, shared: &mut SharedState) {
+    fn on_not_leader(&mut self, link: ConnectionId, leader: NodeId, shared: &mut SharedState) {
         shared.counters.redirects += 1;
         self.last_rejection = Rejection::NoLeader;
         self.leader_search_started_at.get_or_insert(shared.now);
@@ -314,7 +317,7 @@ impl Channel {
     }
 
     pub(crate) fn awaits_reply_on(&self, link: ConnectionId) -> bool {
-        self.sent_requests().any(|(on, _)| on == link)
+        self.in_flight_sends().any(|(on, _)| on == link)
     }
 
     /// Stops waiting for replies on `link`. Its frames may have executed, and will be resent.

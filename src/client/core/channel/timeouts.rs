@@ -59,7 +59,7 @@ impl Channel {
                 continue;
             }
             shared.map_stale = true;
-            if self.retain_blocking_calls(at, shared) {
+            if self.split_off_blocking_calls(at, shared) {
                 continue;
             }
             let batch = self.in_flight.remove(at).expect("at is in range");
@@ -85,7 +85,7 @@ impl Channel {
     /// Returns a connection on which a frame has gone unanswered for too long, if any.
     fn unresponsive_link(&self, shared: &SharedState) -> Option<ConnectionId> {
         let timeout = shared.options.request_timeout;
-        self.sent_requests().find(|&(_, at)| at + timeout <= shared.now).map(|(link, _)| link)
+        self.in_flight_sends().find(|&(_, at)| at + timeout <= shared.now).map(|(link, _)| link)
     }
 
     fn schedule_wakeup(&self, shared: &mut SharedState) {
@@ -127,10 +127,10 @@ impl Channel {
 
     fn close_session(&mut self, shared: &mut SharedState) -> Option<(u64, ConnectionId)> {
         let SessionState::Open(session) = self.session else { return None };
-        let link = self.link.filter(|&link| shared.is_ready(link))?;
+        let link = self.link.filter(|&link| shared.is_link_ready(link))?;
         self.session = SessionState::Closed;
         let request = shared.next_request_id();
-        encode_close_session(request, self.group, session, shared.output(link));
+        encode_close_session(request, self.group, session, shared.output_for_send(link));
         Some((request, link))
     }
 }

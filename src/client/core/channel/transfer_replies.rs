@@ -12,7 +12,7 @@ use crate::core::unrouted::UnroutedCommand;
 
 /// Returns whether an answer may mean that the reply is too large for a frame. Callers also check the command kind.
 #[inline]
-pub(super) fn may_start_transfer(row: Answer, value: &[u8]) -> bool {
+pub(super) fn may_need_download(row: Answer, value: &[u8]) -> bool {
     row.status == Status::ValueTooLarge || value == CROWDED || Handle::read(value).is_some()
 }
 
@@ -52,5 +52,5 @@ pub(super) fn transfer_step_outcome(
         OperationKind::Call => row.status == Status::Ok,
         _ => false,
     };
-    is_long.then(|| InternalOutcome { command: Some(command.clone()), ..step })
+    is_long.then(|| InternalOutcome { long_reply_command: Some(command.clone()), ..step })
 }

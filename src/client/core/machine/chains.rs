@@ -49,7 +49,7 @@ impl Core {
 
     /// Rejects, for `reason`, a command that was held back to preserve order.
     pub fn reject_parked(&mut self, Parked(stray): &Parked, reason: Rejection) {
-        self.reject_all(std::slice::from_ref(stray), reason);
+        self.reject_commands(std::slice::from_ref(stray), reason);
     }
 }
 

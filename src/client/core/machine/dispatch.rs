@@ -47,7 +47,10 @@ impl Core {
             && !(is_planted(PlantedBug::PipelinePassesHold) && self.redirects.has_paused_commands())
         {
             if caller.deadline <= self.shared.now + self.min_time_to_retry() {
-                return self.reject(&UnroutedCommand::new(commands, caller), Rejection::SlotMoving);
+                return self.reject_command(
+                    &UnroutedCommand::new(commands, caller),
+                    Rejection::SlotMoving,
+                );
             }
             let resume_at =
                 self.redirects.pause_command(slot, UnroutedCommand::new(commands, caller));
@@ -108,7 +111,7 @@ impl Core {
             } else if self.channel_for_slot(slot) != Some(source_channel) {
                 self.shared.unrouted_commands.push(command);
             } else if let Some(target_channel) = self.channel_of_group(target) {
-                let map_owner = self.channel_index_for_slot(slot);
+                let map_owner = self.mapped_channel_for_slot(slot);
                 let redirect = Redirect { source_channel, target_channel, map_owner };
                 self.shared.map_stale |=
                     self.redirects.record(slot, redirect, self.shared.now, &mut self.shared.random);
@@ -132,13 +135,13 @@ impl Core {
         let now = self.shared.now;
         let mut expired = Vec::new();
         let resume_at = self.redirects.expire(now, &mut expired);
-        self.reject_all(&expired, Rejection::SlotMoving);
+        self.reject_commands(&expired, Rejection::SlotMoving);
         expired.clear();
         let mapped_by = take_expired(&mut self.awaiting_map, now, &mut expired);
         if self.awaiting_map.is_empty() {
             self.unmapped_slots.clear();
         }
-        self.reject_all(&expired, Rejection::Unreachable);
+        self.reject_commands(&expired, Rejection::Unreachable);
         for time in [resume_at, mapped_by].into_iter().flatten() {
             self.shared.schedule_wakeup(time);
         }
@@ -151,12 +154,12 @@ impl Core {
         unrouted.append(&mut self.awaiting_map);
         let waiters = std::mem::take(&mut self.lock_waiters).entries.into_values();
         unrouted.extend(waiters.flat_map(|it| it.commands));
-        self.reject_all(&unrouted, Rejection::Closed);
+        self.reject_commands(&unrouted, Rejection::Closed);
     }
 
     /// Returns the channel that `slot` is routed to, by a redirect or else by the shard map.
     pub(super) fn channel_for_slot(&self, slot: Slot) -> Option<usize> {
-        self.redirects.channel_for_slot(slot).or_else(|| self.channel_index_for_slot(slot))
+        self.redirects.channel_for_slot(slot).or_else(|| self.mapped_channel_for_slot(slot))
     }
 
     /// Returns the group that commands for `slot` are currently sent to.
@@ -166,7 +169,7 @@ impl Core {
         self.channel_for_slot(slot).map(|position| self.channels[position].group)
     }
 
-    fn channel_index_for_slot(&self, slot: Slot) -> Option<usize> {
+    fn mapped_channel_for_slot(&self, slot: Slot) -> Option<usize> {
         self.shared.routing.as_ref()?.channel_for_slot(slot)
     }
 
@@ -191,13 +194,13 @@ impl Core {
         TIME_NEEDED_FOR_RETRY_MAX.min(Micros(self.shared.options.operation_timeout.0 / 8))
     }
 
-    pub(super) fn reject_all(&mut self, unrouted: &[UnroutedCommand], reason: Rejection) {
+    pub(super) fn reject_commands(&mut self, unrouted: &[UnroutedCommand], reason: Rejection) {
         for command in unrouted {
-            self.reject(command, reason);
+            self.reject_command(command, reason);
         }
     }
 
-    fn reject(&mut self, command: &UnroutedCommand, reason: Rejection) {
+    fn reject_command(&mut self, command: &UnroutedCommand, reason: Rejection) {
         for caller in command.callers() {
             self.shared.completions.reject(caller.ticket, reason);
         }

@@ -70,9 +70,10 @@ impl Core {
         let Some(link) = self.shared.links.get_mut(&connection) else { return };
         let mut sent = 0;
         let frame_refs = link.zero_copy_frames.iter_mut().flat_map(|it| it.drain(..));
-        for FrameRef { channel_index, request_id, offset } in frame_refs {
-            trusted_frames(&link.output[sent..offset]).for_each(|frame| receive(frame.bytes));
-            sent = offset;
+        for FrameRef { channel_index, request_id, output_offset } in frame_refs {
+            trusted_frames(&link.output[sent..output_offset])
+                .for_each(|frame| receive(frame.bytes));
+            sent = output_offset;
             if let Some(frame) = self.channels[channel_index].in_flight_frame(request_id) {
                 receive(frame);
             }

@@ -49,8 +49,10 @@ impl Core {
     fn send_lock_queue_request(&mut self, id: u64) {
         let entry = self.lock_waiters.entries.get_mut(&id).expect("it is open");
         entry.renew_at = None;
-        let (slot, call) =
-            (entry.slot, LockOp::QueueUntilUnlocked.encode(&[&entry.id, &entry.awaited_lock]));
+        let (slot, call) = (
+            entry.slot,
+            LockOp::QueueUntilUnlocked.encode(&[&entry.entry_id, &entry.awaited_lock]),
+        );
         self.send_internal_call(id, slot, false, &call);
     }
 
@@ -81,13 +83,14 @@ impl Core {
 
     pub(super) fn wake_lock_waiters(&mut self, id: u64) {
         self.extend_lock_wait_deadlines(id);
-        let LockWaiter { id: name, slot, mut commands, .. } = self.lock_waiters.remove_entry(id);
+        let LockWaiter { entry_id: name, slot, mut commands, .. } =
+            self.lock_waiters.remove_entry(id);
         let last_call = self.shared.now + self.min_time_to_retry();
         let expired: Vec<_> =
             commands.extract_if(.., |it| it.caller.deadline <= last_call).collect();
-        self.reject_all(&expired, Rejection::SlotMoving);
-        if let Some(ticket) = commands.last().map(|last| last.caller.ticket) {
-            let granted = GrantedLockWait { queue_entry_id: name, slot, ticket };
+        self.reject_commands(&expired, Rejection::SlotMoving);
+        if let Some(last_ticket) = commands.last().map(|last| last.caller.ticket) {
+            let granted = GrantedLockWait { queue_entry_id: name, slot, last_ticket };
             self.lock_waiters.granted_lock_waits.push(granted);
         } else {
             self.leave_lock_queue(name, slot);
@@ -112,7 +115,7 @@ impl Core {
     pub(super) fn leave_unneeded_lock_queues(&mut self) {
         for entry in std::mem::take(&mut self.lock_waiters.granted_lock_waits) {
             let channel = self.channel_for_slot(entry.slot);
-            if channel.is_some_and(|it| self.channels[it].has_command(entry.ticket)) {
+            if channel.is_some_and(|it| self.channels[it].has_command(entry.last_ticket)) {
                 self.lock_waiters.granted_lock_waits.push(entry);
             } else {
                 self.leave_lock_queue(entry.queue_entry_id, entry.slot);
@@ -127,7 +130,7 @@ impl Core {
     /// Rejects commands that timed out in a lock queue, and renews the remaining queue entries.
     pub(super) fn expire_lock_waiters(&mut self) {
         let expired = self.lock_waiters.take_expired(self.shared.now);
-        self.reject_all(&expired, Rejection::SlotMoving);
+        self.reject_commands(&expired, Rejection::SlotMoving);
         for id in self.lock_waiters.entries.keys().copied().collect::<Vec<_>>() {
             let LockWaiter { commands, renew_at, .. } = &self.lock_waiters.entries[&id];
             let Some(deadline) = commands.iter().map(|it| it.caller.deadline).min() else {

@@ -196,7 +196,7 @@ impl Core {
         self.shared.advance_clock(now);
         let caller = self.new_caller(ticket);
         if self.closing {
-            self.reject_all(&[UnroutedCommand::new(commands, caller)], Rejection::Closed);
+            self.reject_commands(&[UnroutedCommand::new(commands, caller)], Rejection::Closed);
         } else {
             self.submit_in_order(commands, caller);
         }
@@ -289,7 +289,7 @@ impl Core {
         self.shared.advance_clock(now);
         let Some(link) = self.shared.links.get_mut(&connection) else { return };
         link.send_hello(self.cluster, self.credentials.as_ref());
-        self.shared.output(connection);
+        self.shared.output_for_send(connection);
     }
 
     /// Handles the next bytes received on `connection`.
@@ -334,7 +334,7 @@ impl Core {
             return;
         }
         self.shared.wake_at = None;
-        self.shared.release_blocked_calls(self.shared.now);
+        self.shared.complete_due_blocked_calls(self.shared.now);
         self.expire_links();
         self.expire_unrouted();
         self.expire_lock_waiters();
@@ -343,7 +343,7 @@ impl Core {
             self.mark_channel_dirty(position);
         }
         self.abort_silent_links();
-        self.resume_transfers();
+        self.resume_due_reads();
     }
 
     /// Returns the next I/O action for the driver, if any.
@@ -376,8 +376,8 @@ impl Core {
     /// Returns the next completion, if any. Its value is valid until the next call.
     #[inline]
     pub fn poll_completion(&mut self) -> Option<Completion<'_>> {
-        self.shared.scripts.release_for_ticket(self.shared.completions.next_ticket()?);
-        self.shared.completions.take()
+        self.shared.scripts.release_for_ticket(self.shared.completions.peek_ticket()?);
+        self.shared.completions.pop_oldest()
     }
 
     /// Whether outcomes are waiting to be taken.
@@ -414,12 +414,12 @@ impl Core {
     pub fn shut_down(&mut self, now: Time) {
         self.shared.advance_clock(now);
         self.closing = true;
-        self.shared.release_blocked_calls(Time(u64::MAX));
+        self.shared.complete_due_blocked_calls(Time(u64::MAX));
         self.reject_unrouted();
         for channel in &mut self.channels {
             self.pending_closes.extend(channel.shut_down(&mut self.shared));
         }
-        self.end_transfers();
+        self.fail_transfers();
     }
 
     /// Whether nothing more needs to be sent or awaited after `shut_down`.

@@ -121,7 +121,7 @@ impl World {
     /// Submits `command` and waits for the outcomes of tickets `0..=ticket`.
     fn execute(&mut self, ticket: u64, command: Command<'_>) {
         self.submit(ticket, command);
-        self.run_until(ticket + 1);
+        self.await_outcomes(ticket + 1);
     }
 
     /// Submits an append to each numbered key, with the ticket `base + number`.
@@ -160,7 +160,7 @@ impl World {
                         self.schedule(connection, false, Event::Connected(connection));
                     }
                 }
-                Action::Send { connection } => self.send(connection),
+                Action::Send { connection } => self.transmit_unsent(connection),
                 Action::Close { connection } => self.cluster.disconnect(connection),
             }
         }
@@ -177,7 +177,7 @@ impl World {
         }
     }
 
-    fn send(&mut self, connection: ConnectionId) {
+    fn transmit_unsent(&mut self, connection: ConnectionId) {
         let bytes = self.core.unsent(connection).to_vec();
         // Simulate a partial socket write now and then.
         let taken = if self.random.u8(0..4) == 0 { bytes.len().div_ceil(2) } else { bytes.len() };
@@ -238,7 +238,7 @@ impl World {
     }
 
     /// Advances virtual time by `span`, running all events that fall due.
-    fn wait(&mut self, span: Micros) {
+    fn run_for(&mut self, span: Micros) {
         let until = self.now + span;
         self.perform_actions();
         while self.next_event_time().is_some_and(|next| next <= until) {
@@ -254,7 +254,7 @@ impl World {
         [event_at, self.core.deadline()].into_iter().flatten().min()
     }
 
-    fn run_until(&mut self, count: u64) {
+    fn await_outcomes(&mut self, count: u64) {
         let count = usize::try_from(count).expect("64 bits");
         for _ in 0..1_000_000 {
             if self.outcomes.len() >= count {
@@ -297,11 +297,11 @@ fn get_returns_the_value_of_a_put() {
     for number in 0..50 {
         world.submit(number, Command::Put { key: &key(number), value: b"value" });
     }
-    world.run_until(50);
+    world.await_outcomes(50);
     for number in 0..51 {
         world.submit(100 + number, Command::Get { key: &key(number) });
     }
-    world.run_until(101);
+    world.await_outcomes(101);
     for number in 0..50 {
         assert_eq!(world.applied_result(100 + number), (Effect::Done, 0, &b"value"[..]));
     }
@@ -314,7 +314,7 @@ fn commands_between_two_polls_share_a_frame() {
     for number in 0..1_000 {
         world.submit(number, Command::Append { key: &key(number % 7), value: b"x" });
     }
-    world.run_until(1_000);
+    world.await_outcomes(1_000);
     assert_eq!(world.cluster.write_frames, 1);
 }
 
@@ -326,7 +326,7 @@ fn frames_respect_the_size_limit() {
         world.submit(number, Command::Put { key: &key(number), value: &[0; 240] });
     }
     world.submit(20, Command::Put { key: b"large", value: &[0; 5_000] });
-    world.run_until(21);
+    world.await_outcomes(21);
     assert_eq!(world.cluster.write_frames, 5 + 1, "four fit a frame, the large one has its own");
 }
 
@@ -340,9 +340,9 @@ fn an_oversized_command_is_rejected_locally() {
     let put = Command::Put { key: b"k", value: &long };
     assert_eq!(submit(put), Err(CommandError::ValueTooLong(long.len())));
     world.submit(1, Command::Put { key: b"k", value: b"no number" });
-    world.run_until(1);
+    world.await_outcomes(1);
     world.submit(2, Command::Increment { key: b"k", delta: 1 });
-    world.run_until(2);
+    world.await_outcomes(2);
     assert_eq!(world.outcomes[&2], Rejected(Rejection::NotANumber));
 }
 
@@ -383,7 +383,7 @@ fn a_group_that_left_its_nodes_is_found() {
             world.cluster.move_group(GroupId(group), &[leader]);
         }
         world.submit_appends(0, 1..=50, b"x");
-        world.run_until(51);
+        world.await_outcomes(51);
         for number in 1..=50 {
             assert_eq!(world.applied_result(number), (Effect::Done, 1, &b""[..]));
         }
@@ -406,7 +406,7 @@ fn an_unreachable_cluster_causes_a_rejection() {
     world.network_faults.connect_refused = 100;
     world.submit(0, APPEND);
     world.submit(1, Command::Get { key: b"k" });
-    world.run_until(2);
+    world.await_outcomes(2);
     assert_eq!(world.outcomes[&0], Rejected(Rejection::Unreachable));
     assert_eq!(world.outcomes[&1], Rejected(Rejection::Unreachable));
     assert!(world.now >= Time(0) + Options::default().operation_timeout);
@@ -434,7 +434,7 @@ fn an_unanswered_write_is_unknown_and_a_read_is_rejected() {
     world.network_faults.blackholed = 100;
     world.submit(1, APPEND);
     world.submit(2, Command::Get { key: b"k" });
-    world.run_until(3);
+    world.await_outcomes(3);
     assert_eq!(world.outcomes[&1], Unknown(Doubt::TimedOut));
     assert!(matches!(world.outcomes[&2], Rejected(_)));
 }
@@ -443,7 +443,7 @@ fn an_unanswered_write_is_unknown_and_a_read_is_rejected() {
 fn a_closed_client_leaves_no_session() {
     let mut world = World::new(3, 3, Options::default());
     world.submit_appends(0, 0..100, b"x");
-    world.run_until(100);
+    world.await_outcomes(100);
     assert_eq!(world.cluster.session_count(), 3);
     world.submit(100, Command::Append { key: b"late", value: b"x" });
     world.core.shut_down(world.now);
@@ -519,9 +519,9 @@ fn run_chaos(seed: u64) -> World {
         }
         world.submit(round * 100 + 50, Command::Get { key: &key(round % 8) });
         // Wait for only some outcomes, so that commands of several rounds are outstanding together.
-        world.run_until(world.outcomes.len() as u64 + 10);
+        world.await_outcomes(world.outcomes.len() as u64 + 10);
     }
-    world.run_until(20 * 21);
+    world.await_outcomes(20 * 21);
     world.deliver_to_servers();
     check_outcomes(&world, &appends);
     for round in 0..20 {

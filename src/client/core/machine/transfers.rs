@@ -21,7 +21,9 @@ use sunstar_wire::client::RequestBuilder;
 use super::Core;
 use crate::api::{Command, CommandError, Doubt, Evidence, Outcome, Rejection};
 use crate::core::completions::{IGNORED_TICKET, InternalOutcome};
-use crate::core::long_call::{CallReply, CommandKind, LongCall, UNCHUNKED_MAX, error_to_rejection};
+use crate::core::long_call::{
+    CallReply, CommandKind, INLINE_BYTES_MAX, LongCall, error_to_rejection,
+};
 use crate::core::transfer::{
     CHUNK_BYTES_MAX, ChunkedTransfer, ChunkedTransfers, ReplyMetadata, TransferPhase, reply_length,
 };
@@ -68,14 +70,14 @@ impl Core {
         ticket: u64,
         call: LongCall,
     ) -> Result<(), CommandError> {
-        assert!(call.len() - call.body.len() <= UNCHUNKED_MAX, "the body is the bulk of a call");
+        assert!(call.len() - call.body.len() <= INLINE_BYTES_MAX, "the body is the bulk of a call");
         if call.len() > LONG_CALL_MAX {
             return Err(CommandError::CallTooLong(call.len()));
         }
         self.shared.advance_clock(now);
         self.begin_transfer(ticket, call, CommandKind::Call);
         if self.closing {
-            self.end_transfers();
+            self.fail_transfers();
         }
         Ok(())
     }
@@ -247,7 +249,7 @@ impl Core {
         if self.lock_waiters.entries.contains_key(&step.ticket) {
             return self.on_lock_queue_reply(&step);
         }
-        let (id, mut transfer) = if let Some(command) = step.command.take() {
+        let (id, mut transfer) = if let Some(command) = step.long_reply_command.take() {
             let (call, kind) = LongCall::new(&command.fields(), self.transfers.chunk_threshold);
             let caller = Caller { ticket: step.ticket, ..command.caller };
             let (id, transfer) = self.new_transfer(caller, call, kind);
@@ -375,7 +377,7 @@ impl Core {
                 return;
             }
             let is_overdue =
-                now >= queued.deadline && (is_write || now >= self.transfers.queue_deadline);
+                now >= queued.deadline && (is_write || now >= self.transfers.fetch_queue_deadline);
             if total > fetch_budget && length <= fetch_budget_max && !is_overdue {
                 return self.shared.schedule_wakeup(now + READ_BACKOFF.first);
             }
@@ -387,7 +389,7 @@ impl Core {
             // A write has already executed, so fetch its reply even if that exceeds the memory budget for large replies.
             if total > fetch_budget && !is_write || bytes.try_reserve_exact(length).is_err() {
                 self.free_reply_on_server(&transfer, handle);
-                let end = lost_reply(&transfer, Rejection::MemoryFull, result.1);
+                let end = lost_reply_outcome(&transfer, Rejection::MemoryFull, result.1);
                 self.finish_transfer(transfer, end);
                 continue;
             }
@@ -442,7 +444,7 @@ impl Core {
             if self.transfers.fetch_budget < usize::MAX {
                 self.transfers.fetch_budget = self.transfers.fetch_budget.saturating_sub(length);
             }
-            self.transfers.queue_deadline = transfer.deadline;
+            self.transfers.fetch_queue_deadline = transfer.deadline;
             let reply = CallReply { bytes, integer_result, evidence, is_chunked: true };
             Some(TransferOutcome::Replied(reply))
         } else if transfer.call.reads && step.value == GONE {
@@ -450,7 +452,7 @@ impl Core {
             self.retry_read(transfer, Rejection::TimedOut)
         } else {
             let cause = step_rejection(step.outcome, &step.value);
-            Some(lost_reply(transfer, cause, evidence))
+            Some(lost_reply_outcome(transfer, cause, evidence))
         }
     }
 
@@ -493,7 +495,7 @@ impl Core {
     }
 
     /// Restarts the reads whose back-off has elapsed.
-    pub(super) fn resume_transfers(&mut self) {
+    pub(super) fn resume_due_reads(&mut self) {
         let pausing = |(&id, transfer): (&u64, &ChunkedTransfer)| match transfer.phase {
             TransferPhase::BackingOff(until) => Some((id, until)),
             _ => None,
@@ -510,13 +512,13 @@ impl Core {
     }
 
     /// Fails all remaining transfers at shutdown. No step may still be in flight.
-    pub(super) fn end_transfers(&mut self) {
+    pub(super) fn fail_transfers(&mut self) {
         self.advance_transfers();
         self.transfers.fetch_queue.clear();
         while let Some((_, transfer)) = self.transfers.active.pop_first() {
             let end = match transfer.phase {
                 TransferPhase::AwaitingMemory(_, (_, evidence)) => {
-                    lost_reply(&transfer, Rejection::Closed, evidence)
+                    lost_reply_outcome(&transfer, Rejection::Closed, evidence)
                 }
                 _ => TransferOutcome::rejected(Rejection::Closed),
             };
@@ -535,7 +537,11 @@ fn step_rejection(outcome: Outcome<'_>, reply: &[u8]) -> Rejection {
 }
 
 /// Returns the result of a call that executed but whose reply could not be fetched.
-fn lost_reply(transfer: &ChunkedTransfer, cause: Rejection, evidence: Evidence) -> TransferOutcome {
+fn lost_reply_outcome(
+    transfer: &ChunkedTransfer,
+    cause: Rejection,
+    evidence: Evidence,
+) -> TransferOutcome {
     if transfer.call.reads {
         return TransferOutcome::rejected(cause);
     }

@@ -30,7 +30,7 @@ impl<R: Runtime> Client<R> {
 
     async fn run_commit(&self, mut commit: Commit) -> TxnResult {
         self.drive(&mut commit).await;
-        commit.finish()
+        commit.into_result()
     }
 }
 

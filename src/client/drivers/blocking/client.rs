@@ -163,7 +163,7 @@ impl Client {
     /// # Errors
     /// If the command failed, was rejected, or its outcome is unknown.
     pub fn run<T>(&mut self, mut request: Request<'_, T>) -> Result<At<T>, RequestError> {
-        request.start(self.core.operation_timeout());
+        request.wrap_in_block_start(self.core.operation_timeout());
         loop {
             let outcome = self.execute(request.command());
             let Some(answer) = request.handle_answer(outcome)? else { continue };

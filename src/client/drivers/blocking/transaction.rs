@@ -43,7 +43,7 @@ impl Client {
                 Commit::begin(attempt, returned.is_ok(), now, wall, retries.wait_timeout());
             // Run the commit to completion, not only to its reply, because no background task would release the locks.
             self.run_exchange(&mut commit);
-            match retries.finish_attempt(returned, commit.finish(), self.clock.now()) {
+            match retries.finish_attempt(returned, commit.into_result(), self.clock.now()) {
                 ControlFlow::Break(result) => return result,
                 ControlFlow::Continue(pause) => self.pause(pause),
             }
@@ -101,6 +101,6 @@ impl Transaction<'_> {
     fn execute_read(&mut self, call: Vec<u8>) -> Result<Answer, TransactionError> {
         let mut reading = WatchedRead::begin(&mut self.attempt, call)?;
         self.client.run_exchange(&mut reading);
-        reading.finish()
+        reading.into_answer()
     }
 }

@@ -32,7 +32,7 @@ impl Client {
         let client = self.clone();
         let task = tokio::spawn(async move {
             client.drive(&mut commit).await;
-            commit.finish()
+            commit.into_result()
         });
         task.await.unwrap_or(Err(ClientError::Unknown(Doubt::Closed).into()))
     }

@@ -6,9 +6,9 @@ use super::*;
 use crate::config::node_info;
 use crate::disk::tests::file_names;
 
-const GROUPS: u32 = 7;
+const GROUP_COUNT: u32 = 7;
 /// Groups in the shard map that have no log records, one on each of two cores.
-const GROUPS_WITHOUT_LOG: [GroupId; 2] = [GroupId(GROUPS + 1), GroupId(GROUPS + 2)];
+const GROUPS_WITHOUT_LOG: [GroupId; 2] = [GroupId(GROUP_COUNT + 1), GroupId(GROUP_COUNT + 2)];
 const SEGMENT_BYTES: u64 = 64 << 10;
 
 fn test_config(directory: &Path, smp: usize) -> NodeConfig {
@@ -16,9 +16,9 @@ fn test_config(directory: &Path, smp: usize) -> NodeConfig {
     NodeConfig {
         data_dir: directory.join("data"),
         smp,
-        shard_map: ShardMap::initial(default.shard_map.nodes.clone(), GROUPS + 2)
+        shard_map: ShardMap::initial(default.shard_map.nodes.clone(), GROUP_COUNT + 2)
             .expect("one node"),
-        initial_groups: GROUPS + 2,
+        initial_groups: GROUP_COUNT + 2,
         segment_bytes: SEGMENT_BYTES,
         ..default
     }
@@ -36,7 +36,7 @@ fn sample_groups() -> Groups {
             kind: 1,
             payload: Bytes::copy_of(&vec![u8::try_from(number).unwrap(); 1_000]),
         });
-        let is_retired = number == GROUPS;
+        let is_retired = number == GROUP_COUNT;
         // Mark the group that was removed from this node as having lost acknowledged entries.
         let forgotten =
             LossRecord { kind: LossRecord::LOST_ENTRIES, resume_after_index: Index(u64::MAX) };
@@ -51,7 +51,7 @@ fn sample_groups() -> Groups {
         };
         (GroupId(number), found)
     };
-    (1..=GROUPS).map(group).collect()
+    (1..=GROUP_COUNT).map(group).collect()
 }
 
 /// Creates a data directory for `smp` cores with `sample_groups()`. Each group but the last has a snapshot.
@@ -67,7 +67,7 @@ fn populated_dir(smp: usize) -> tempfile::TempDir {
         let core_dir =
             &mut core_dirs[usize::from(ShardMap::core_of_group(group, config.core_count()).0)];
         core_dir.groups.insert(group, found);
-        if group.0 < GROUPS {
+        if group.0 < GROUP_COUNT {
             create_directory(&core_dir.directory).expect("made");
             for index in [90, 100] {
                 let path = core_dir.directory.join(snapshot_name(group, Index(index)));
@@ -99,7 +99,7 @@ fn start_and_verify(directory: &Path, smp: usize) {
     let config = test_config(directory, smp);
     let data_dir = open_and_migrate(&config).expect("done");
     assert_eq!(usize::from(data_dir.core_count()), smp);
-    let snapshots = (1..GROUPS).map(|group| (GroupId(group), format!("g{group} 100")));
+    let snapshots = (1..GROUP_COUNT).map(|group| (GroupId(group), format!("g{group} 100")));
     assert_eq!(read_contents(&data_dir), (sample_groups(), snapshots.collect()));
 
     let layout = data_dir.layout();
@@ -261,7 +261,7 @@ fn groups_missing_from_a_damaged_log_are_marked_as_possibly_lost() {
     let kind = |group| after.get(&group).map(RecoveredGroup::loss_kind);
     let kinds = GROUPS_WITHOUT_LOG.map(kind);
     assert_eq!(kinds, [None, Some(Some(LossRecord::LOST_VOTES))], "core 1 had the second");
-    for group in (1..=GROUPS).map(GroupId) {
+    for group in (1..=GROUP_COUNT).map(GroupId) {
         assert!(group.0 % 2 == 1 || kind(group) == Some(None), "{group} is another core's");
     }
 }
@@ -269,7 +269,7 @@ fn groups_missing_from_a_damaged_log_are_marked_as_possibly_lost() {
 /// The shard map may omit a replica that the node still hosts, or list one that it has not received yet.
 #[test]
 fn damaged_log_is_assumed_to_have_held_the_founded_groups() {
-    let (moved_away, incoming) = (GroupId(GROUPS + 2), GroupId(GROUPS + 4));
+    let (moved_away, incoming) = (GroupId(GROUP_COUNT + 2), GroupId(GROUP_COUNT + 4));
     let directory = populated_dir(2);
     let mut config = test_config(directory.path(), 3);
     let (me, other) = (config.node, NodeId(2));
@@ -295,14 +295,14 @@ fn legacy_layout_is_rejected_only_if_it_has_lanes() {
     let directory = populated_dir(2);
     let config = test_config(directory.path(), 2);
     let mut data_dir = DataDir::open(&config).expect("ours");
-    let earlier = Superblock { core_mapping: 0, ..data_dir.superblock() };
+    let earlier = Superblock { core_mapping_version: 0, ..data_dir.superblock() };
     data_dir.commit_new_superblock(earlier).expect("written");
 
     let mut with_lanes = config.clone();
     let mut parts = config.shard_map.to_parts();
     let (me, other) = (config.node, NodeId(2));
     parts.nodes.push(node_info(other.0, "127.0.0.1:3", "127.0.0.1:4"));
-    let group = GroupId(GROUPS + 3);
+    let group = GroupId(GROUP_COUNT + 3);
     for (lane, leader) in [(0, me), (1, other)] {
         parts.groups.push(GroupInfo::new(group.with_lane(lane), vec![me, other], leader, 1));
     }
@@ -312,10 +312,10 @@ fn legacy_layout_is_rejected_only_if_it_has_lanes() {
     assert!(error.to_string().contains(&format!("sunstar ctl leave {group}")), "{error}");
 
     let data_dir = DataDir::open(&config).expect("ours");
-    assert_eq!(data_dir.superblock().core_mapping, 0, "as it was");
+    assert_eq!(data_dir.superblock().core_mapping_version, 0, "as it was");
     let data_dir =
         migrate_layout(&config, data_dir, &RecoveryProgress::default()).expect("it has no lanes");
-    assert_eq!(data_dir.superblock().core_mapping, Superblock::CORE_MAPPING_VERSION);
+    assert_eq!(data_dir.superblock().core_mapping_version, Superblock::CORE_MAPPING_VERSION);
     drop(data_dir);
     start_and_verify(directory.path(), 2);
 }

@@ -12,7 +12,7 @@ use crate::system::{Features, is_clock_synchronized};
 
 /// The recommended descriptor limit. Ordinary connection pools can exhaust a lower one.
 const DESCRIPTORS_ADVISED: u64 = 10_000;
-const CLOCK_SOURCE: &str = "/sys/devices/system/clocksource/clocksource0/current_clocksource";
+const CLOCK_SOURCE_PATH: &str = "/sys/devices/system/clocksource/clocksource0/current_clocksource";
 
 pub(super) fn run_checks(config: &NodeConfig) -> Vec<Finding> {
     let calls = check_syscalls(config.overprovisioned).map(|()| "allowed");
@@ -22,7 +22,10 @@ pub(super) fn run_checks(config: &NodeConfig) -> Vec<Finding> {
         check_locked_memory(config.io_backend),
         check_io_uring(config),
         Finding::from_result("system_calls", calls),
-        check_clock(fs::read_to_string(CLOCK_SOURCE).ok().as_deref(), is_clock_synchronized().ok()),
+        check_clock(
+            fs::read_to_string(CLOCK_SOURCE_PATH).ok().as_deref(),
+            is_clock_synchronized().ok(),
+        ),
     ]
 }
 

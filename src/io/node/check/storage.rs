@@ -87,7 +87,7 @@ fn check_speed(profile: &DiskProfile, write_path: WriteMode, election_timeout: M
         one.p99_us,
         most.per_second,
         most.in_flight,
-        write_path.writes_in_flight(|| profile.writes_in_flight()),
+        write_path.write_depth(|| profile.saturating_depth()),
     );
     let advised_us = one.p99_us * WRITES_PER_ELECTION_TIMEOUT;
     let timeout_ms = advised_us.div_ceil(1_000);

@@ -172,7 +172,11 @@ fn unsent_output_is_buffered_and_pauses_reading() {
             other.write_all(b"more").unwrap();
             table.turn();
             let unsent = table.socket(token).unsent_bytes();
-            assert_eq!(table.sockets.heaviest_client(), Some((token, unsent)), "nothing was read");
+            assert_eq!(
+                table.sockets.most_buffered_client(),
+                Some((token, unsent)),
+                "nothing was read"
+            );
 
             let mut received = vec![0; sent.len()];
             std::thread::scope(|scope| {

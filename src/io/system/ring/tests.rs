@@ -9,7 +9,7 @@ use sunstar_base::Micros;
 use sunstar_testbed::machine::or_stand_aside;
 
 use super::*;
-use crate::system::BlockMemory;
+use crate::system::AlignedBuffer;
 
 impl Ring {
     /// Creates an `io_uring` with the `wanted` features, falling back to `epoll`.
@@ -72,7 +72,7 @@ fn each_of_many_transfers_completes_with_its_own_result() {
         let named = tempfile::NamedTempFile::new().unwrap();
         let files = [named.reopen(), File::open(&named)].map(|file| Arc::new(file.unwrap()));
         for number in 0..=40_u8 {
-            let (mut buffer, tag) = (BlockMemory::default(), number.into());
+            let (mut buffer, tag) = (AlignedBuffer::default(), number.into());
             buffer.ensure_len(1);
             buffer[..1][0] = number;
             let file = files[usize::from(number % 2)].clone();

@@ -61,7 +61,7 @@ pub(super) fn bitop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
         }
         space.put_long_string(target, result, 0);
     }
-    reply.count(longest);
+    reply.integer_usize(longest);
     Ok(())
 }
 
@@ -131,7 +131,7 @@ fn combine_source_bitmaps(
         meter::charge_bytes(4, range.len());
         work::check_work_limits(0)?;
         let mut rest = &mut result[..];
-        for block in source.blocks(range.start.min(source.len())..range.end.min(source.len())) {
+        for block in source.slices(range.start.min(source.len())..range.end.min(source.len())) {
             join(rest.split_off_mut(..block.len()).expect("the blocks lie in the range"), block);
         }
         join(rest, &vec![0; rest.len()]);

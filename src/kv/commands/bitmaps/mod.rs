@@ -9,7 +9,7 @@ use sunstar_store::string::StrRef;
 
 use self::bitfield::{BAD_OFFSET, BIT_OFFSET_LIMIT};
 use super::strings::{clamped_range, resolve_range};
-use crate::calls::arguments::{is_arg, parse_int};
+use crate::calls::arguments::{arg_eq, parse_int};
 use crate::calls::failure::{SYNTAX, static_error};
 use crate::calls::{Args, Handler, Keyspace, Outcome, Reply, number};
 
@@ -52,7 +52,7 @@ fn setbit(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
         return Err(BAD_OFFSET);
     }
     space.check_value_length(offset / 8 + 1)?;
-    let byte = space.value(args[1])?.unwrap_or_default().byte(offset / 8);
+    let byte = space.string_value(args[1])?.unwrap_or_default().byte(offset / 8);
     let old = bit_at_offset(byte, offset);
     let mask = 0x80 >> (offset % 8);
     let byte = if bit == 1 { byte | mask } else { byte & !mask };
@@ -74,7 +74,7 @@ struct BitmapRange {
 impl BitmapRange {
     /// Reads `[start [end [BYTE | BIT]]]`.
     fn parse(space: &Keyspace<'_>, id: Id, words: &[&[u8]]) -> Outcome<Self> {
-        let is_unit = |word| is_arg(word, "BIT") || is_arg(word, "BYTE");
+        let is_unit = |word| arg_eq(word, "BIT") || arg_eq(word, "BYTE");
         let bounds = match *words {
             [] => (0, -1),
             [_] if id == Id::BITCOUNT => return Err(SYNTAX),
@@ -90,7 +90,7 @@ impl BitmapRange {
         };
         match *words {
             [] | [_] | [_, _] => Ok(Self { bounds, in_bits: false }),
-            [_, _, unit] if is_unit(unit) => Ok(Self { bounds, in_bits: is_arg(unit, "BIT") }),
+            [_, _, unit] if is_unit(unit) => Ok(Self { bounds, in_bits: arg_eq(unit, "BIT") }),
             _ => Err(SYNTAX),
         }
     }
@@ -124,12 +124,12 @@ fn bitcount(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
     };
     let count = span.first_and_last_bit(value.len(), resolve_range).map_or(0, |(first, last)| {
         let (from, to) = (first / 8, last / 8);
-        let all: usize = value.blocks(from..to + 1).map(count_ones).sum();
+        let all: usize = value.slices(from..to + 1).map(count_ones).sum();
         let before = value.byte(from) & !(0xff_u8 >> (first % 8));
         let trailing = value.byte(to) & (0x7f_u8 >> (last % 8));
         all - (before.count_ones() + trailing.count_ones()) as usize
     });
-    reply.count(count);
+    reply.integer_usize(count);
     Ok(())
 }
 
@@ -153,9 +153,11 @@ fn bitpos(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     let range_of = if space.has_redis_compatible_replies() { clamped_range } else { resolve_range };
     let range = span.first_and_last_bit(value.len(), range_of);
     match range.and_then(|(first, last)| find_first_bit(value, bit, first, last)) {
-        Some(at) => reply.count(at),
+        Some(at) => reply.integer_usize(at),
         // Without an explicit end, the string counts as padded with zeros.
-        None if bit == 0 && args.len() < 5 && range.is_some() => reply.count(value.len() * 8),
+        None if bit == 0 && args.len() < 5 && range.is_some() => {
+            reply.integer_usize(value.len() * 8);
+        }
         None => reply.integer(-1),
     }
     Ok(())
@@ -164,7 +166,7 @@ fn bitpos(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 /// Returns the position of the first bit equal to `bit` in the range from `first` to `last`.
 fn find_first_bit(value: StrRef<'_>, bit: u8, first: usize, last: usize) -> Option<usize> {
     let (none, mut start) = (if bit == 1 { 0 } else { 0xff }, first / 8 * 8);
-    value.blocks(first / 8..last / 8 + 1).find_map(|block| {
+    value.slices(first / 8..last / 8 + 1).find_map(|block| {
         let (from, to) = (first.max(start), last.min(start + block.len() * 8 - 1));
         let bytes = block.iter().zip((start..).step_by(8)).filter(|&(&byte, _)| byte != none);
         let mut bits = bytes

@@ -55,11 +55,11 @@ impl AwaitedKeys {
         space: &mut Keyspace<'_>,
         call: impl FnOnce(&mut Keyspace<'_>) -> Outcome,
     ) -> Outcome {
-        let earlier = space.key_usage.keys.take();
+        let earlier = space.lock_state.used_keys.take();
         let outcome = call(space);
-        let used = space.key_usage.keys.replace(earlier);
+        let used = space.lock_state.used_keys.replace(earlier);
         let is_awaited = used.iter().any(|key| key.conflict_with(&self.keys).is_some());
-        space.key_usage.keys.get_mut().extend(used);
+        space.lock_state.used_keys.get_mut().extend(used);
         if is_awaited {
             return Err(limit_error("TRYAGAIN a waiting client goes first".to_owned()));
         }

@@ -24,7 +24,7 @@ pub(crate) fn wake_stream_readers(state: &mut State) {
         let Some(queue) = queue else { continue };
         let tokens =
             queue.iter().filter_map(|member| member.name.get(size_of::<u16>()..)).map(wakeup_token);
-        let notices = tokens.map(|token| (token, WaitNotice { token, pause_ms: 0 }.encode()));
+        let notices = tokens.map(|token| (token, WaitNotice { token, renew_ms: 0 }.encode()));
         state.wakeups.extend(notices);
     }
 }

@@ -15,7 +15,7 @@ use sunstar_txn::guests::TXN_INVITATION_PREFIX;
 
 use super::reservations::owner_id;
 use super::wait_queues::{decode_queue_member, queue_members};
-use super::watchers::{is_watcher, waiter_can_join_txn};
+use super::watchers::{is_cross_group_waiter, waiter_can_join_txn};
 use crate::calls::Args;
 use crate::state::State;
 use crate::state::waiters::{PausedWaitQueue, Waiter, wakeup_token};
@@ -58,7 +58,7 @@ fn invite_waiters_to_join_txn(
     let clients =
         waiters.filter(|(_, it)| !std::mem::replace(&mut follows_joiner, it.has_joined_txn()));
     for (name, waiter) in clients.take(elements.saturating_sub(1).min(TXN_INVITATIONS_MAX)) {
-        if !is_watcher(&waiter) {
+        if !is_cross_group_waiter(&waiter) {
             continue;
         }
         let Some(position) = key_position(&waiter, key).filter(|_| waiter_can_join_txn(name))

@@ -38,12 +38,12 @@ pub(super) use self::awaited_keys::AwaitedKeys;
 use self::records::ID_BYTES_MAX;
 use self::reservations::LOWEST_PRIORITY;
 pub(super) use self::shared_pops::pop_and_serve_waiters;
-pub(super) use self::wait_queues::has_watchers;
+pub(super) use self::wait_queues::has_cross_group_waiters;
 use self::wait_queues::{
     deliver_reply, dequeue, enqueue, ensure_queue_capacity, next_lease_renewal_ms, remove_waiter,
     waiter_at_rank,
 };
-pub(super) use self::watchers::{begin_or_renew_watch, unwatch, write_watch_reply};
+pub(super) use self::watchers::{begin_or_renew_watch, end_cross_group_wait, write_watch_reply};
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::keyspace::DatabaseKey;
@@ -53,8 +53,8 @@ use crate::planted::{PlantedBug, is_planted};
 use crate::state::waiters::{Waiter, waiter_record_name, wakeup_token};
 
 /// The size limits of a blocked command in bytes: the current one, and the one before cluster version 4.
-const COMMAND_BYTES_MAX: usize = 256 << 10;
-const LEGACY_COMMAND_BYTES_MAX: usize = 64 << 10;
+const BLOCKED_COMMAND_BYTES_MAX: usize = 256 << 10;
+const LEGACY_BLOCKED_COMMAND_BYTES_MAX: usize = 64 << 10;
 
 /// The most bytes that one call copies to a stream's blocked readers. The rest are served when they renew their waits.
 const BLOCKED_XREAD_COPY_BYTES_MAX: i64 = 16 << 20;
@@ -141,16 +141,16 @@ fn start_wait(
     reply: &mut Reply,
 ) -> Outcome {
     let Some(wait) = try_command(space, command, WaitAttempt::First, reply)? else { return Ok(()) };
-    let WaitCondition { queue_ids: queues, xread_after_ids, deadline } = wait;
+    let WaitCondition { queue_ids, xread_after_ids, deadline } = wait;
     let call = call_of(command);
-    if call.len() > LEGACY_COMMAND_BYTES_MAX && !space.rules().has_long_values() {
+    if call.len() > LEGACY_BLOCKED_COMMAND_BYTES_MAX && !space.rules().has_long_values() {
         return Err(static_error("ERR the keys to wait for exceed 64 KiB"));
     }
-    if call.len() > COMMAND_BYTES_MAX {
+    if call.len() > BLOCKED_COMMAND_BYTES_MAX {
         return Err(static_error("ERR the keys to wait for exceed 256 KiB"));
     }
-    ensure_queue_capacity(space, &queues)?;
-    let waiter = Waiter { deadline, queues, xread_after_ids, call, ..Waiter::default() };
+    ensure_queue_capacity(space, &queue_ids)?;
+    let waiter = Waiter { deadline, queue_ids, xread_after_ids, call, ..Waiter::default() };
     enqueue_and_reply(space, name, waiter, reply);
     Ok(())
 }
@@ -165,7 +165,8 @@ fn join_waiter_to_txn(
     reply: &mut Reply,
 ) -> Outcome {
     let (name, call) = (waiter_record_name(id), call_of(command));
-    let is_long = id.len() > ID_BYTES_MAX || join_request.len() + call.len() > COMMAND_BYTES_MAX;
+    let is_long =
+        id.len() > ID_BYTES_MAX || join_request.len() + call.len() > BLOCKED_COMMAND_BYTES_MAX;
     if is_long || command.is_empty() || space.internal_record(&name).is_some() {
         return Err(SYNTAX);
     }
@@ -173,7 +174,7 @@ fn join_waiter_to_txn(
         Some(queue_id) => {
             let joiner = Waiter {
                 deadline: u64::MAX,
-                queues: vec![queue_id],
+                queue_ids: vec![queue_id],
                 encoded_join_txn_request: join_request.to_vec(),
                 call,
                 ..Waiter::default()
@@ -187,7 +188,7 @@ fn join_waiter_to_txn(
 
 fn renew_wait(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, reply: &mut Reply) -> Outcome {
     let attempt =
-        if space.now_ms() < waiter.deadline { WaitAttempt::Retry } else { WaitAttempt::TimedOut };
+        if space.slot_ms() < waiter.deadline { WaitAttempt::Retry } else { WaitAttempt::TimedOut };
     if retry_waiter(space, &waiter, attempt, reply)? {
         remove_waiter(space, name, &waiter);
     } else {
@@ -199,13 +200,13 @@ fn renew_wait(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, reply: &mut
 /// Queues the waiter with a fresh lease, and replies with the time until its next renewal.
 fn enqueue_and_reply(space: &mut Keyspace<'_>, name: &[u8], mut waiter: Waiter, reply: &mut Reply) {
     enqueue(space, name, &mut waiter);
-    let now = space.now_ms();
+    let now = space.slot_ms();
     let next = next_lease_renewal_ms(now).min(waiter.deadline);
     // `next` may be in the past: the deadline uses the clock of the first key's slot, which may lag this slot's.
-    let pause_ms =
+    let renew_ms =
         if is_planted(PlantedBug::HeldPopWaits) { next - now } else { next.saturating_sub(now) };
-    let pause_ms = pause_ms.min(space.unblocks_in_ms.take().unwrap_or(u64::MAX));
-    reply.push_raw(&WaitNotice { token: wakeup_token(name), pause_ms }.encode());
+    let renew_ms = renew_ms.min(space.unblocks_in_ms.take().unwrap_or(u64::MAX));
+    reply.push_raw(&WaitNotice { token: wakeup_token(name), renew_ms }.encode());
 }
 
 /// Serves the clients blocked on newly created keys, oldest first. Serving may create more keys.
@@ -225,7 +226,7 @@ fn serve_key(space: &mut Keyspace<'_>, kind: Kind, key: &[u8], before: u64, seri
     while (kind != Kind::Stream || space.tables().v3_memory_bytes() < bytes_max)
         && (space.tables().memory() <= before + UNBLOCKING_MEMORY_BYTES_MAX
             || !space.rules().bounds_serving_waiters())
-        && space.collection(key, kind).is_ok_and(|elements| !elements.is_empty())
+        && space.collection_or_empty(key, kind).is_ok_and(|elements| !elements.is_empty())
         && !reservations::is_reserved_exclusively(space, key)
         && let Some((slot, name, waiter)) = waiter_at_rank(space, queue_id, rank)
     {
@@ -260,8 +261,8 @@ fn maybe_serve_waiter(
             shared_pops::serve_or_reply_null(space, name, waiter);
             return true;
         }
-        true if watchers::is_watcher(&waiter) => {
-            watchers::wake_watcher(space, name, waiter, ready);
+        true if watchers::is_cross_group_waiter(&waiter) => {
+            watchers::wake_cross_group_waiter(space, name, waiter, ready);
             return false;
         }
         true if space.tables().is_slot_locked(space.slot) => Err(Failure::Locked),
@@ -274,7 +275,7 @@ fn maybe_serve_waiter(
         if tried.is_err() {
             // Serving the blocked client failed, so have it resend its request now, which waits for the lock and retries.
             let token = wakeup_token(name);
-            space.state_mut().wakeups.push((token, WaitNotice { token, pause_ms: 0 }.encode()));
+            space.state_mut().wakeups.push((token, WaitNotice { token, renew_ms: 0 }.encode()));
         }
         return false;
     }

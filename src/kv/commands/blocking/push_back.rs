@@ -10,7 +10,7 @@ use sunstar_store::collection::Kind;
 use sunstar_store::encoding::content_hash;
 
 use super::records::{RECORD_TTL_MS, locate_queue};
-use crate::calls::arguments::{CollectionEnd, is_arg};
+use crate::calls::arguments::{CollectionEnd, arg_eq};
 use crate::calls::call::Call;
 use crate::calls::failure::SYNTAX;
 use crate::calls::wait::queue_id_of;
@@ -46,20 +46,20 @@ pub(super) fn push_back_popped(
 pub(super) fn undo_pop(space: &mut Keyspace<'_>, command: &[&[u8]], waiter: &Waiter) -> bool {
     let Call { scope, args: all, command } = Call::from_args(space, command);
     let Some(command) = command else { return false };
-    let (args, texts) = (Args { command, all }, reply_strings(&waiter.reply));
+    let (args, texts) = (Args { command, all }, strings_in_reply(&waiter.reply));
     let (key, end, elements) = match (args.id(), &texts[..]) {
         (Id::BLPOP | Id::BRPOP, [key, elements @ ..]) => {
-            (*key, Some(CollectionEnd::last_or_first(args.id() == Id::BRPOP)), elements)
+            (*key, Some(CollectionEnd::from_is_last(args.id() == Id::BRPOP)), elements)
         }
         (Id::BLMPOP, [key, elements @ ..]) => {
             let keys = decimal::read(args[2]).and_then(|it| usize::try_from(it).ok());
             let side = keys.and_then(|keys| args.get(3 + keys));
-            let is_right = side.is_some_and(|it| is_arg(it, "RIGHT"));
-            (*key, Some(CollectionEnd::last_or_first(is_right)), elements)
+            let is_right = side.is_some_and(|it| arg_eq(it, "RIGHT"));
+            (*key, Some(CollectionEnd::from_is_last(is_right)), elements)
         }
         (Id::BZPOPMIN | Id::BZPOPMAX | Id::BZMPOP, [key, pairs @ ..]) => (*key, None, pairs),
         (Id::BLMOVE, [_]) => {
-            (args[1], Some(CollectionEnd::last_or_first(is_arg(args[3], "RIGHT"))), &texts[..])
+            (args[1], Some(CollectionEnd::from_is_last(arg_eq(args[3], "RIGHT"))), &texts[..])
         }
         (Id::BRPOPLPUSH, [_]) => (args[1], Some(CollectionEnd::Last), &texts[..]),
         _ => return false,
@@ -69,16 +69,16 @@ pub(super) fn undo_pop(space: &mut Keyspace<'_>, command: &[&[u8]], waiter: &Wai
     let queue_id = queue_id_of(kind, scope.database, key);
     let source = waiter.popped_key_state.unwrap_or_default();
     let expiry = if source.queue_id == queue_id { source.expiry_before_pop } else { 0 };
-    space.has_lock_conflict |=
+    space.is_push_back_locked |=
         args.keys().any(|key| space.tables().is_slot_locked(Slot::of_key(key)))
             || space.in_scope(slot, scope, |space| space.check_key_locks(args).is_err());
     space.tables().serves_slot(slot)
         && space.in_scope(slot, scope, |space| {
-            if space.collection(key, kind).is_err() || !undo_move(space, args, elements) {
+            if space.collection_or_empty(key, kind).is_err() || !undo_move(space, args, elements) {
                 return false;
             }
             let is_new = !space.contains(key);
-            if is_new && (1..=space.now_ms()).contains(&expiry) {
+            if is_new && (1..=space.slot_ms()).contains(&expiry) {
                 return true;
             }
             let is_restored = match end {
@@ -97,7 +97,7 @@ pub(super) fn undo_pop(space: &mut Keyspace<'_>, command: &[&[u8]], waiter: &Wai
 /// Removes a moved element from its destination list. Returns false if it is already gone or inaccessible.
 fn undo_move(space: &mut Keyspace<'_>, args: Args<'_>, elements: &[&[u8]]) -> bool {
     let count: &[u8] = match args.id() {
-        Id::BLMOVE if is_arg(args[4], "RIGHT") => b"-1",
+        Id::BLMOVE if arg_eq(args[4], "RIGHT") => b"-1",
         Id::BLMOVE | Id::BRPOPLPUSH => b"1",
         _ => return true,
     };
@@ -150,7 +150,7 @@ fn push_back_to_list(
     let words =
         words.flat_map(|it| it.popped_at.into_iter().chain(it.pushed_back_at).chain([it.hash]));
     let record: Vec<u8> = words.flat_map(u64::to_le_bytes).collect();
-    space.put_internal_record(&name, &record, space.now_ms() + RECORD_TTL_MS);
+    space.put_internal_record(&name, &record, space.slot_ms() + RECORD_TTL_MS);
     true
 }
 
@@ -161,19 +161,20 @@ fn pushed_back_elements(
     key: &[u8],
     is_last: bool,
 ) -> Vec<PushedBackElement> {
-    let (Some(record), Ok(list)) = (space.internal_record(name), space.collection(key, Kind::List))
+    let (Some(record), Ok(list)) =
+        (space.internal_record(name), space.collection_or_empty(key, Kind::List))
     else {
         return Vec::new();
     };
     let words: Vec<u64> =
-        record.value().as_chunks().0.iter().map(|it| u64::from_le_bytes(*it)).collect();
+        record.short_value().as_chunks().0.iter().map(|it| u64::from_le_bytes(*it)).collect();
     let read = |words: &[u64; 7]| PushedBackElement {
         popped_at: [words[0], words[1], words[2]],
         pushed_back_at: [words[3], words[4], words[5]],
         hash: words[6],
     };
     let run: Vec<PushedBackElement> = words.as_chunks().0.iter().map(read).collect();
-    let ranks = CollectionEnd::last_or_first(is_last).rank_range(run.len(), list.len());
+    let ranks = CollectionEnd::from_is_last(is_last).rank_range(run.len(), list.len());
     let hashes: Vec<u64> =
         list.range_directed(ranks, is_last).map(|it| element_hash(it.value)).collect();
     let is_still_there = |rest: &&[PushedBackElement]| {
@@ -191,7 +192,7 @@ fn element_hash(value: &[u8]) -> u64 {
 const ELEMENT_HASH_PREFIX_BYTES: usize = 1_024;
 
 /// Returns the strings and doubles of a reply, in order.
-pub(super) fn reply_strings(reply: &[u8]) -> Vec<&[u8]> {
+pub(super) fn strings_in_reply(reply: &[u8]) -> Vec<&[u8]> {
     let (mut reader, mut texts) = (Reader::new(reply), Vec::new());
     while let Ok(token) = reader.token() {
         if let Token::Bulk(text) | Token::Double(text) = token {
@@ -216,6 +217,6 @@ pub(super) fn capture_popped_key_state(
 }
 
 fn pop_order(space: &Keyspace<'_>, serial: u32) -> PopOrder {
-    let position = space.log_origin.log_position;
-    [space.now_ms(), position.index.0, u64::from(position.within_entry) << 32 | u64::from(serial)]
+    let position = space.group_position.log_position;
+    [space.slot_ms(), position.index.0, u64::from(position.within_entry) << 32 | u64::from(serial)]
 }

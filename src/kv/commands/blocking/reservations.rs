@@ -40,7 +40,7 @@ pub(super) fn is_reserved(
     let tables = space.tables();
     let locks = tables.locks_of(Slot::of_key(key), LockKind::Reserved, owner_id(name));
     let mut records = locks.filter_map(|lock| tables.lock_record(lock));
-    records.any(|record| record.value().split_first() == Some((&database, key)))
+    records.any(|record| record.short_value().split_first() == Some((&database, key)))
 }
 
 pub(super) fn is_reserved_exclusively(space: &Keyspace<'_>, key: &[u8]) -> bool {
@@ -65,8 +65,8 @@ pub(super) fn claim_reserved_keys(
     };
     let (slots, ranks): (Vec<_>, Vec<_>) =
         keys.into_iter().filter_map(own).map(|it| (it.stored_in_slot, it.age_order)).unzip();
-    space.key_usage.lock_requester.priority = ranks.first().copied();
-    space.key_usage.is_blocked_client = space.rules().waiter_awaits_one_lock();
+    space.lock_state.lock_requester.priority = ranks.first().copied();
+    space.lock_state.is_blocked_client = space.rules().waiter_awaits_one_lock();
     slots
 }
 
@@ -80,8 +80,11 @@ pub(super) fn release_reserved_keys(
         while let Some(lock) =
             leases::find_by_owner(space.tables(), slot, LockKind::Reserved, owner_id(name))
         {
-            let value =
-                space.tables().lock_record(lock).map(|it| it.value().to_vec()).unwrap_or_default();
+            let value = space
+                .tables()
+                .lock_record(lock)
+                .map(|it| it.short_value().to_vec())
+                .unwrap_or_default();
             let (record, has_stopped_line) =
                 (lock.name.clone(), lock.keys.iter().any(|it| it.is_exclusive()));
             leases::remove_lock(space.tables_mut(), slot, &record);

@@ -20,12 +20,12 @@ use sunstar_commands::{Flags, Id};
 use sunstar_store::collection::Kind;
 use sunstar_txn::guests::JoinTxnRequest;
 
-use super::push_back::{capture_popped_key_state, reply_strings};
+use super::push_back::{capture_popped_key_state, strings_in_reply};
 use super::reservations::{self, owner_id};
 use super::wait_queues::{
     deliver_reply, dequeue, enqueue_before, ensure_queue_capacity, waiter_at_rank,
 };
-use super::watchers::{is_watcher, suspend_watcher};
+use super::watchers::{is_cross_group_waiter, suspend_cross_group_waiter};
 use crate::calls::call::Call;
 use crate::calls::failure::SYNTAX;
 use crate::calls::keyspace::DatabaseKey;
@@ -40,7 +40,7 @@ const EXTRA_WAITERS_PER_TXN_MAX: usize = 128;
 
 /// The total reply size at which a transaction stops popping for further blocked clients. It is limited because the
 /// transaction's requests carry the moved elements.
-const REPLY_BYTES_MAX: usize = 1 << 20;
+const TOTAL_REPLY_BYTES_MAX: usize = 1 << 20;
 
 /// The most keys that a transaction checks when it pops for several blocked clients: `BLPOP a b` may pop `b` only if
 /// `a` is empty. A single client may exceed this limit.
@@ -127,7 +127,7 @@ pub(crate) fn pop_and_serve_waiters(
     reservations::release_reserved_keys(space, &waiter_record_name(id), [space.slot]);
     // A pop uses the first non-empty key, so those listed before it are empty. Remembering that saves a round trip.
     let has_passed = !first_client_pop.preceding_keys.is_empty()
-        && reply_strings(&reply.bytes_from(start)).first() == Some(&first_client_pop.source);
+        && strings_in_reply(&reply.bytes_from(start)).first() == Some(&first_client_pop.source);
     let passed_keys = first_client_pop.preceding_keys.iter().filter(|_| has_passed);
     let empty_keys = passed_keys.map(|key| key.to_vec()).collect();
     let scope = Scope::of(first_client_pop.database);
@@ -148,8 +148,10 @@ impl MultiClientPop<'_> {
         let (key, queue_id, mut rank) =
             (self.first_client_pop.source, self.first_client_pop.queue_id(), 0);
         while self.served_count < EXTRA_WAITERS_PER_TXN_MAX
-            && self.reply_bytes < REPLY_BYTES_MAX
-            && space.collection(key, self.first_client_pop.kind).is_ok_and(|it| !it.is_empty())
+            && self.reply_bytes < TOTAL_REPLY_BYTES_MAX
+            && space
+                .collection_or_empty(key, self.first_client_pop.kind)
+                .is_ok_and(|it| !it.is_empty())
             && !reservations::is_reserved_exclusively(space, key)
             && let Some((slot, name, waiter)) = waiter_at_rank(space, queue_id, rank)
         {
@@ -158,7 +160,9 @@ impl MultiClientPop<'_> {
                 continue;
             };
             if owner_id(&name) == self.lock_owner {
-                space.in_scope(slot, space.scope, |space| suspend_watcher(space, &name, waiter));
+                space.in_scope(slot, space.scope, |space| {
+                    suspend_cross_group_waiter(space, &name, waiter);
+                });
                 rank += 1;
                 continue;
             }
@@ -188,7 +192,7 @@ impl MultiClientPop<'_> {
         name: &[u8],
         waiter: Waiter,
     ) -> Outcome<bool> {
-        let command = arguments_of(&waiter.call).filter(|_| !is_watcher(&waiter));
+        let command = arguments_of(&waiter.call).filter(|_| !is_cross_group_waiter(&waiter));
         let Some(command) = command.as_deref() else { return Ok(false) };
         let Some(pop) = BlockingPop::parse(space, command) else { return Ok(false) };
         let join_request = JoinTxnRequest::read(&waiter.encoded_join_txn_request);
@@ -246,7 +250,7 @@ fn run_pop(space: &mut Keyspace<'_>, waiter: &Waiter, command: &[&[u8]]) -> Outc
         JoinTxnRequest::read(&waiter.encoded_join_txn_request)
     {
         space.in_scope(slot, space.scope, |space| {
-            dequeue(space, &waiter_record_name(id), &waiter.queues);
+            dequeue(space, &waiter_record_name(id), &waiter.queue_ids);
         });
     }
     Ok(reply.into_bytes())

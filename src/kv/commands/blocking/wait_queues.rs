@@ -37,11 +37,11 @@ pub(super) fn ensure_queue_capacity(space: &mut Keyspace<'_>, queue_ids: &[u64])
 
 /// Renews the waiter's lease, and appends it to each of its wait queues that lacks it.
 pub(super) fn enqueue(space: &mut Keyspace<'_>, name: &[u8], waiter: &mut Waiter) {
-    let (now, member) = (space.now_ms(), &encode_queue_member(space.slot, name));
+    let (now, member) = (space.slot_ms(), &encode_queue_member(space.slot, name));
     waiter.lease_end = (now + LEASE_MS).min(waiter.deadline);
     waiter.leader_term = space.tables().log_context().group_and_term_id;
     space.put_internal_record(name, &waiter.encode(), now + RECORD_TTL_MS);
-    for (slot, record) in waiter.queues.iter().copied().map(locate_queue) {
+    for (slot, record) in waiter.queue_ids.iter().copied().map(locate_queue) {
         let expiry = space.tables().now_ms(slot) + RECORD_TTL_MS;
         let mut cursor =
             space.tables_mut().live_key_cursor(slot, Name::of_internal_record(&record));
@@ -77,14 +77,14 @@ pub(super) fn enqueue_before(
 
 /// Dequeues a waiter, stores its reply, and queues the reply for sending to its client.
 pub(super) fn deliver_reply(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, reply: Vec<u8>) {
-    dequeue(space, name, &waiter.queues);
+    dequeue(space, name, &waiter.queue_ids);
     let mut waiter =
-        Waiter { queues: Vec::new(), encoded_join_txn_request: Vec::new(), reply, ..waiter };
-    space.put_internal_record(name, &waiter.encode(), space.now_ms() + RECORD_TTL_MS);
+        Waiter { queue_ids: Vec::new(), encoded_join_txn_request: Vec::new(), reply, ..waiter };
+    space.put_internal_record(name, &waiter.encode(), space.slot_ms() + RECORD_TTL_MS);
     let token = wakeup_token(name);
     if space.rules().has_long_values() && waiter.reply.len() > space.limits.inline_reply_bytes_max {
         // The reply is too long for the wake-up message. Tell the client to poll again at once, which returns it.
-        waiter.reply = WaitNotice { token, pause_ms: 0 }.encode();
+        waiter.reply = WaitNotice { token, renew_ms: 0 }.encode();
     }
     space.state_mut().wakeups.push((token, waiter.reply));
 }
@@ -96,7 +96,7 @@ pub(super) fn cross_group_queue_id(slot: Slot) -> u64 {
 }
 
 /// Returns whether any client is blocked on both a key of `slot` and keys of other groups.
-pub(crate) fn has_watchers(tables: &SlotTables, slot: Slot) -> bool {
+pub(crate) fn has_cross_group_waiters(tables: &SlotTables, slot: Slot) -> bool {
     let (_, name) = locate_queue(cross_group_queue_id(slot));
     tables.live_entry(slot, Name::of_internal_record(&name)).is_some()
 }
@@ -107,7 +107,7 @@ pub(super) const fn next_lease_renewal_ms(now: u64) -> u64 {
 }
 
 pub(super) fn remove_waiter(space: &mut Keyspace<'_>, name: &[u8], waiter: &Waiter) {
-    dequeue(space, name, &waiter.queues);
+    dequeue(space, name, &waiter.queue_ids);
     space.internal_record_cursor(name).remove();
 }
 
@@ -142,7 +142,7 @@ pub(super) fn decode_queue_member<'m>(
     let (slot, name) = member.split_first_chunk()?;
     let slot = Slot::new(u16::from_le_bytes(*slot))?;
     let waiter = Waiter::find(tables, slot, name)
-        .filter(|it| tables.owns(slot) && it.queues.contains(&queue_id));
+        .filter(|it| tables.owns(slot) && it.queue_ids.contains(&queue_id));
     Some((slot, name, waiter))
 }
 

@@ -9,7 +9,7 @@ use sunstar_commands::{Flags, Id};
 use sunstar_store::collection::Kind;
 use sunstar_store::indexes::LockMode;
 use sunstar_txn::encoding::{take_argument, take_word};
-use sunstar_txn::guests::{FIRST_IN_QUEUE_REPLY_PREFIX, SHARES_TXN_ID_SUFFIX};
+use sunstar_txn::guests::{CAN_SHARE_TXN_SUFFIX, FIRST_IN_QUEUE_REPLY_PREFIX};
 use sunstar_txn::locks::{KEY_READY_REPLY_PREFIX, LOCKS_COMMAND, WaitNotice};
 
 use super::records::{ID_BYTES_MAX, locate_queue};
@@ -19,7 +19,7 @@ use super::wait_queues::{
 };
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED};
-use crate::calls::key_usage::{KeyUsage, LockBehavior};
+use crate::calls::key_usage::{CallLockState, LockBehavior};
 use crate::calls::keyspace::DatabaseKey;
 use crate::calls::wait::{WaitAttempt, queue_id_of};
 use crate::calls::{Args, Keyspace, Outcome, Reply};
@@ -28,7 +28,7 @@ use crate::state::waiters::{PausedWaitQueue, Waiter, waiter_record_name, wakeup_
 
 /// A blocking command, restricted to the client's keys in this group.
 struct BlockedCommand<'a> {
-    start: u64,
+    since: u64,
     call: Call<'a>,
     kind: Kind,
     keys: Vec<&'a [u8]>,
@@ -70,7 +70,7 @@ pub(crate) fn begin_or_renew_watch(
     let call = [call_of([LOCKS_COMMAND, &start_time.to_le_bytes()]), call_of(command)].concat();
     let stops_waiting = ready.is_some_and(|at| watch.stops_waiting_on_other_keys(space, at));
     let deadline = if stops_waiting { 0 } else { u64::MAX };
-    enqueue(space, &name, &mut Waiter { deadline, queues, call, ..Waiter::default() });
+    enqueue(space, &name, &mut Waiter { deadline, queue_ids: queues, call, ..Waiter::default() });
     Ok(ready)
 }
 
@@ -83,33 +83,33 @@ pub(crate) fn write_watch_reply(
     ready: Option<usize>,
     reply: &mut Reply,
 ) {
-    let pause_ms = left_ms.min(next_lease_renewal_ms(space.now_ms()) - space.now_ms());
-    let pause_ms = pause_ms.min(space.unblocks_in_ms.unwrap_or(u64::MAX));
+    let renew_ms = left_ms.min(next_lease_renewal_ms(space.slot_ms()) - space.slot_ms());
+    let renew_ms = renew_ms.min(space.unblocks_in_ms.unwrap_or(u64::MAX));
     reply.push_raw(&match ready {
         Some(position) => encode_key_reserved_notice(space, id, position),
-        None => WaitNotice { token: wakeup_token(&waiter_record_name(id)), pause_ms }.encode(),
+        None => WaitNotice { token: wakeup_token(&waiter_record_name(id)), renew_ms }.encode(),
     });
 }
 
 /// Removes a client blocked on several groups from this group's wait queues, and frees the keys reserved for it.
-pub(crate) fn unwatch(space: &mut Keyspace<'_>, id: &[u8]) {
+pub(crate) fn end_cross_group_wait(space: &mut Keyspace<'_>, id: &[u8]) {
     let name = waiter_record_name(id);
     let waiter = Waiter::find(space.tables(), space.slot, &name);
-    let Some(waiter) = waiter.filter(is_watcher) else { return };
+    let Some(waiter) = waiter.filter(is_cross_group_waiter) else { return };
     remove_waiter(space, &name, &waiter);
     if space.tables().has_locks() && !is_planted(PlantedBug::ReservationLeftBehind) {
-        let slots = waiter.queues.iter().map(|&queue_id| locate_queue(queue_id).0);
+        let slots = waiter.queue_ids.iter().map(|&queue_id| locate_queue(queue_id).0);
         reservations::release_reserved_keys(space, &name, slots);
     }
 }
 
-pub(super) fn is_watcher(waiter: &Waiter) -> bool {
+pub(super) fn is_cross_group_waiter(waiter: &Waiter) -> bool {
     take_argument(&mut &waiter.call[..]) == Some(LOCKS_COMMAND)
 }
 
 /// Wakes a client that is blocked on keys in several groups and is first in line for the key just written. The client
 /// keeps its place in line, in case its retry finds nothing.
-pub(super) fn wake_watcher(
+pub(super) fn wake_cross_group_waiter(
     space: &mut Keyspace<'_>,
     name: &[u8],
     waiter: Waiter,
@@ -130,17 +130,17 @@ pub(super) fn wake_watcher(
     let notice = encode_key_reserved_notice(space, name, at);
     space.state_mut().wakeups.push((wakeup_token(name), notice));
     if watch.stops_waiting_on_other_keys(space, at) {
-        suspend_watcher(space, name, waiter);
+        suspend_cross_group_waiter(space, name, waiter);
     }
 }
 
 /// Stops serving a client that is blocked on keys of several groups. It stays in the wait queues, but is skipped.
-pub(super) fn suspend_watcher(space: &mut Keyspace<'_>, name: &[u8], watcher: Waiter) {
+pub(super) fn suspend_cross_group_waiter(space: &mut Keyspace<'_>, name: &[u8], watcher: Waiter) {
     space.internal_record_cursor(name).put_keep_ttl(&Waiter { lease_end: 0, ..watcher }.encode());
 }
 
 impl<'a> BlockedCommand<'a> {
-    fn parse(space: &Keyspace<'_>, start: u64, command: &'a [&'a [u8]]) -> Option<Self> {
+    fn parse(space: &Keyspace<'_>, since: u64, command: &'a [&'a [u8]]) -> Option<Self> {
         let call = Call::from_args(space, command);
         let command =
             call.command.filter(|it| it.has(Flags::BLOCKING) && it.arity_ok(call.args.len()))?;
@@ -149,7 +149,7 @@ impl<'a> BlockedCommand<'a> {
             Id::Stream(_) => Kind::Stream,
             _ => Kind::List,
         };
-        Some(Self { start, call, kind, keys: Args { command, all: call.args }.keys().collect() })
+        Some(Self { since, call, kind, keys: Args { command, all: call.args }.keys().collect() })
     }
 
     /// Returns whether the blocking command consumes elements, so that its key must be reserved for it alone.
@@ -172,13 +172,13 @@ impl<'a> BlockedCommand<'a> {
     fn is_ready(&self, space: &mut Keyspace<'_>, at: usize) -> bool {
         space.in_scope(Slot::of_key(self.keys[at]), self.call.scope, |space| match self.kind {
             Kind::Stream => self.is_stream_ready(space, at),
-            kind => space.collection(self.keys[at], kind).is_ok_and(|it| !it.is_empty()),
+            kind => space.collection_or_empty(self.keys[at], kind).is_ok_and(|it| !it.is_empty()),
         })
     }
 
     /// Fails if one of the command's keys is locked, unless it is only reserved for a client that blocked later.
     fn check_key_locks(&self, space: &mut Keyspace<'_>) -> Outcome {
-        space.key_usage.lock_requester.priority = Some(self.start);
+        space.lock_state.lock_requester.priority = Some(self.since);
         self.keys.iter().try_for_each(|key| {
             space.in_scope(Slot::of_key(key), self.call.scope, |it| {
                 it.check_key_lock(key, LockMode::Shared)
@@ -188,7 +188,7 @@ impl<'a> BlockedCommand<'a> {
 
     fn reserve_awaited_key(&self, space: &mut Keyspace<'_>, name: &[u8], at: usize) {
         let key = DatabaseKey { database: self.call.scope.database, key: self.keys[at] };
-        reservations::reserve_key(space, name, self.start, key, LockMode::new(!self.consumes()));
+        reservations::reserve_key(space, name, self.since, key, LockMode::new(!self.consumes()));
         if self.kind != Kind::Stream && space.rules().serves_guests() {
             let DatabaseKey { database, key } = key;
             let queue_id = queue_id_of(self.kind, database, key);
@@ -210,9 +210,9 @@ impl<'a> BlockedCommand<'a> {
         let hits_and_misses = space.state().lookup_counts.get();
         (space.wait_attempt, space.xread_after_ids) = (WaitAttempt::Retry, Vec::new());
         let ready_in_ms = space.unblocks_in_ms.take();
-        let exempt = KeyUsage::new(LockBehavior::IgnoreLocks);
+        let exempt = CallLockState::new(LockBehavior::IgnoreLocks);
         let (outcome, _) =
-            space.with_key_usage(exempt, |space| space.run_command(&args, &mut reply));
+            space.with_lock_state(exempt, |space| space.run_command(&args, &mut reply));
         space.state_mut().roll_back(savepoint);
         space.unblocks_in_ms = space.unblocks_in_ms.into_iter().chain(ready_in_ms).min();
         (space.ready_keys, space.adds_data) = (ready_keys, adds_data);
@@ -226,7 +226,7 @@ impl<'a> BlockedCommand<'a> {
 }
 
 pub(super) fn waiter_can_join_txn(name: &[u8]) -> bool {
-    name.ends_with(SHARES_TXN_ID_SUFFIX.as_bytes())
+    name.ends_with(CAN_SHARE_TXN_SUFFIX.as_bytes())
 }
 
 /// Encodes the notice to a client blocked on keys of several groups that its key at `position` is reserved for it.

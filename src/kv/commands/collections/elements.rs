@@ -8,7 +8,7 @@ use sunstar_commands::{Id, cursor};
 use sunstar_store::collection::{Collection, Element, Kind};
 
 use crate::calls::arguments::{
-    abs_usize, is_arg, is_novalues_or_noscores, parse_int, parse_signed,
+    abs_usize, arg_eq, is_novalues_or_noscores, parse_abs_and_sign, parse_int,
 };
 use crate::calls::failure::{SYNTAX, static_error};
 use crate::calls::{Args, Keyspace, Outcome, Reply, float, work};
@@ -32,7 +32,7 @@ pub(super) fn count_elements(
     args: Args<'_>,
     reply: &mut Reply,
 ) -> Outcome {
-    reply.count(space.look_up_collection(args[1], kind_of(args.id()))?.len());
+    reply.integer_usize(space.look_up_collection(args[1], kind_of(args.id()))?.len());
     Ok(())
 }
 
@@ -50,7 +50,7 @@ pub(super) fn contains(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
 
 /// Handles `HDEL`, `SREM` and `ZREM`.
 pub(super) fn remove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.count(space.modify_collection(args[1], kind_of(args.id()), |collection| {
+    reply.integer_usize(space.modify_collection(args[1], kind_of(args.id()), |collection| {
         args[2..].iter().filter(|name| collection.remove(name)).count()
     })?);
     Ok(())
@@ -66,7 +66,8 @@ pub(super) fn random_elements(
     if kind == Kind::Set && args.len() > 3 {
         return Err(SYNTAX);
     }
-    let Some((count, repeats)) = args.get(2).map(|count| parse_signed(count)).transpose()? else {
+    let Some((count, repeats)) = args.get(2).map(|count| parse_abs_and_sign(count)).transpose()?
+    else {
         let all = space.look_up_collection(args[1], kind)?;
         reply.maybe_bulk((!all.is_empty()).then(|| all.at(space.random_below(all.len())).name));
         return Ok(());
@@ -74,7 +75,7 @@ pub(super) fn random_elements(
     let values_option = if kind == Kind::Hash { "WITHVALUES" } else { "WITHSCORES" };
     let with_values = match args[3..] {
         [] => false,
-        [word] if is_arg(word, values_option) => true,
+        [word] if arg_eq(word, values_option) => true,
         _ => return Err(SYNTAX),
     };
     if with_values && count > abs_usize(i64::MAX / 2) {
@@ -87,7 +88,7 @@ pub(super) fn random_elements(
     } else {
         sample_ranks(space, count, all.len())?
     };
-    reply_list(reply, kind, with_values, ranks.len(), ranks.iter().map(|&rank| all.at(rank)))
+    reply_elements(reply, kind, with_values, ranks.len(), ranks.iter().map(|&rank| all.at(rank)))
 }
 
 /// Samples up to `count` distinct ranks below `len`, using a partial Fisher-Yates shuffle.
@@ -109,7 +110,7 @@ pub(super) fn sample_ranks(space: &Keyspace<'_>, count: usize, len: usize) -> Ou
 }
 
 /// Replies with the names of `count` elements, alone or paired with their values or scores.
-pub(super) fn reply_list<'a>(
+pub(super) fn reply_elements<'a>(
     reply: &mut Reply,
     kind: Kind,
     with_values: bool,
@@ -128,7 +129,7 @@ pub(super) fn reply_list<'a>(
 }
 
 pub(super) fn reply_members(set: &Collection<'_>, reply: &mut Reply) -> Outcome {
-    reply.set_header(set.len());
+    reply.begin_set(set.len());
     set.iter().try_for_each(|member| reply.bulk_within_size_limit(member.name))
 }
 
@@ -154,10 +155,10 @@ pub(super) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
             continue;
         }
         match *options.split_off_first().ok_or(SYNTAX)? {
-            value if is_arg(word, "COUNT") && parse_int(value)? > 0 => {
+            value if arg_eq(word, "COUNT") && parse_int(value)? > 0 => {
                 count = abs_usize(parse_int(value)?);
             }
-            value if is_arg(word, "MATCH") => pattern = Some(value).filter(|it| *it != b"*"),
+            value if arg_eq(word, "MATCH") => pattern = Some(value).filter(|it| *it != b"*"),
             _ => return Err(SYNTAX),
         }
     }

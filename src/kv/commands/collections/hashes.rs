@@ -45,7 +45,7 @@ fn hset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
         pairs.iter().filter(|[field, value]| hash.put(field, value)).count()
     })?;
     match args.id() {
-        Id::HSET => reply.count(added),
+        Id::HSET => reply.integer_usize(added),
         _ => reply.ok(),
     }
     Ok(())
@@ -86,7 +86,7 @@ fn hgetdel(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
 
 fn hstrlen(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let hash = space.look_up_elements(args[1], Hash, &args[2..])?;
-    reply.count(hash.get(args[2]).map_or(0, <[u8]>::len));
+    reply.integer_usize(hash.get(args[2]).map_or(0, <[u8]>::len));
     Ok(())
 }
 

@@ -6,7 +6,8 @@ use sunstar_store::collection::Kind::List;
 
 use super::{elements, pops};
 use crate::calls::arguments::{
-    CollectionEnd, abs_usize, indexes_to_ranks, is_arg, parse_at_least, parse_int, parse_signed,
+    CollectionEnd, abs_usize, arg_eq, indexes_to_ranks, parse_abs_and_sign, parse_at_least,
+    parse_int,
 };
 use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::{Args, Handler, Keyspace, Outcome, Reply, work};
@@ -36,7 +37,7 @@ pub(crate) const fn handler(id: ListCommand) -> Handler {
 fn push(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let creates = matches!(args.id(), Id::LPUSH | Id::RPUSH);
     let is_left = matches!(args.id(), Id::LPUSH | Id::LPUSHX);
-    reply.count(space.modify_collection(args[1], List, |list| {
+    reply.integer_usize(space.modify_collection(args[1], List, |list| {
         if creates || !list.is_empty() {
             for value in &args[2..] {
                 list.insert(if is_left { 0 } else { list.len() }, value);
@@ -96,7 +97,7 @@ fn linsert(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
         match (ListSearch { matches_max: 1, ..ListSearch::default() }).run(list, args[3])?.first() {
             Some(pivot) => {
                 list.insert(pivot + usize::from(is_after), args[4]);
-                reply.count(list.len());
+                reply.integer_usize(list.len());
             }
             None => reply.integer(if list.is_empty() { 0 } else { -1 }),
         }
@@ -106,7 +107,7 @@ fn linsert(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
 
 fn lrem(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     if space.rules().follows_redis_7_4() {
-        parse_signed(args[2])?;
+        parse_abs_and_sign(args[2])?;
     }
     let count = parse_int(args[2])?;
     let search =
@@ -115,7 +116,7 @@ fn lrem(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
         let mut found = search.run(list, args[3])?;
         found.sort_unstable();
         found.iter().rev().for_each(|&rank| list.remove_range(rank..rank + 1));
-        reply.count(found.len());
+        reply.integer_usize(found.len());
         Ok(())
     })?
 }
@@ -128,15 +129,15 @@ fn lpos(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     let (mut search, mut count) = (ListSearch::default(), None);
     for option in args[3..].chunks(2) {
         match *option {
-            [word, value] if is_arg(word, "RANK") => {
-                let (rank, reverse) = parse_signed(value)?;
+            [word, value] if arg_eq(word, "RANK") => {
+                let (rank, reverse) = parse_abs_and_sign(value)?;
                 (search.skip_count, search.reverse) =
                     (rank.checked_sub(1).ok_or(RANK_ZERO_ERROR)?, reverse);
             }
-            [word, value] if is_arg(word, "COUNT") => {
+            [word, value] if arg_eq(word, "COUNT") => {
                 count = Some(parse_at_least(0, value, "ERR COUNT can't be negative")?);
             }
-            [word, value] if is_arg(word, "MAXLEN") => {
+            [word, value] if arg_eq(word, "MAXLEN") => {
                 search.comparisons_max = parse_at_least(0, value, "ERR MAXLEN can't be negative")?;
             }
             _ => return Err(SYNTAX),
@@ -150,7 +151,7 @@ fn lpos(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
         reply.null();
     }
     for rank in found {
-        reply.count(rank);
+        reply.integer_usize(rank);
     }
     reply.check_size()
 }

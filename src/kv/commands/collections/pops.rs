@@ -9,7 +9,7 @@ use sunstar_store::collection::Kind::{self, List, SortedSet};
 
 use super::elements;
 use crate::calls::arguments::{
-    CollectionEnd, NO_KEYS_ERROR, is_arg, parse_at_least, parse_pop_count,
+    CollectionEnd, ZERO_NUMKEYS_ERROR, arg_eq, parse_at_least, parse_pop_count,
 };
 use crate::calls::failure::{Failure, SYNTAX, static_error, wrong_arity};
 use crate::calls::wait::{WaitAttempt, WaitCondition};
@@ -23,7 +23,7 @@ pub(super) fn pop_list(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
         return Err(wrong_arity(args[0]));
     }
     let (end, count) =
-        (CollectionEnd::last_or_first(args.id() == Id::RPOP), parse_pop_count(&args[2..])?);
+        (CollectionEnd::from_is_last(args.id() == Id::RPOP), parse_pop_count(&args[2..])?);
     space.modify_collection(args[1], List, |list| {
         match (count, list.len()) {
             (None, 0) => reply.null(),
@@ -42,7 +42,7 @@ pub(super) fn pop_sorted_set(
     reply: &mut Reply,
 ) -> Outcome {
     let (end, count) =
-        (CollectionEnd::last_or_first(args.id() == Id::ZPOPMAX), parse_pop_count(&args[2..])?);
+        (CollectionEnd::from_is_last(args.id() == Id::ZPOPMAX), parse_pop_count(&args[2..])?);
     space.modify_collection(args[1], SortedSet, |set| {
         match count {
             Some(count) => reply.pair_array(count.min(set.len())),
@@ -55,7 +55,7 @@ pub(super) fn pop_sorted_set(
 /// Handles `BLPOP`, `BRPOP`, `BZPOPMIN` and `BZPOPMAX`.
 pub(super) fn blocking_pop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let kind = elements::kind_of(args.id());
-    let end = CollectionEnd::last_or_first(matches!(args.id(), Id::BRPOP | Id::BZPOPMAX));
+    let end = CollectionEnd::from_is_last(matches!(args.id(), Id::BRPOP | Id::BZPOPMAX));
     let (timeout, keys) = args[1..].split_last().expect("the arity is checked");
     let Some(key) = first_nonempty_key(space, kind, keys, Some(timeout))? else {
         reply.null_array();
@@ -73,12 +73,12 @@ pub(super) fn multi_pop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
     let is_blocking = args.command.has(Flags::BLOCKING);
     let (timeout, rest) =
         if is_blocking { (Some(args[1]), &args[2..]) } else { (None, &args[1..]) };
-    let parts = rest[1..].split_at_checked(parse_at_least(1, rest[0], NO_KEYS_ERROR)?);
+    let parts = rest[1..].split_at_checked(parse_at_least(1, rest[0], ZERO_NUMKEYS_ERROR)?);
     let Some((keys, [end, options @ ..])) = parts else { return Err(SYNTAX) };
     let (end, mut count) = (CollectionEnd::parse(end, ends)?, None);
     for option in options.chunks(2) {
         match *option {
-            [word, value] if is_arg(word, "COUNT") && count.is_none() => {
+            [word, value] if arg_eq(word, "COUNT") && count.is_none() => {
                 count = Some(parse_at_least(1, value, "ERR count should be greater than 0")?);
             }
             _ => return Err(SYNTAX),
@@ -112,7 +112,7 @@ pub(super) fn lmove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
         }
         return Ok(());
     }
-    let list = space.collection(args[1], List)?;
+    let list = space.collection_or_empty(args[1], List)?;
     let mut rank = from.rank_range(1, list.len()).start;
     let value = list.at(rank).value.to_vec();
     // Push before popping: a destination of the wrong type then fails before anything is removed, and a rotated
@@ -157,7 +157,7 @@ fn first_nonempty_key<'k>(
     let deadline = timeout.map(|timeout| parse_deadline(timeout, space.now())).transpose()?;
     let is_first_attempt = matches!(space.wait_attempt, WaitAttempt::NoWait | WaitAttempt::First);
     for key in keys {
-        match space.collection(key, kind) {
+        match space.collection_or_empty(key, kind) {
             Ok(found) if !found.is_empty() => return Ok(Some(key)),
             // A wrong type is an error only at first: a client that is already blocked keeps waiting.
             Err(failure) if is_first_attempt => return Err(failure),

@@ -7,7 +7,7 @@ use sunstar_store::collection::Collection;
 use sunstar_store::collection::Kind::SortedSet;
 
 use super::elements;
-use crate::calls::arguments::{self, CollectionEnd, is_arg, parse_int};
+use crate::calls::arguments::{self, CollectionEnd, arg_eq, parse_int};
 use crate::calls::failure::{SYNTAX, static_error};
 use crate::calls::{Args, Keyspace, Outcome, Reply, float, work};
 
@@ -45,19 +45,19 @@ pub(super) fn zrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     let ranks = query.ranks(&set);
     let count = ranks.len();
     let members = set.range_directed(ranks, query.reverse);
-    elements::reply_list(reply, SortedSet, query.with_scores, count, members)
+    elements::reply_elements(reply, SortedSet, query.with_scores, count, members)
 }
 
 pub(super) fn zrangestore(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let query = RangeQuery::parse(args.id(), &args[3..])?;
     let set = space.look_up_collection(args[2], SortedSet)?;
     let (ranks, mut result) = (query.ranks(&set), Collection::new(SortedSet));
-    work::check_element_limits(&set, ranks.len())?;
+    work::check_work_for_elements(&set, ranks.len())?;
     for member in set.range(ranks) {
         result.set_score(member.name, member.score());
         space.check_result_limits(&result)?;
     }
-    reply.count(result.len());
+    reply.integer_usize(result.len());
     space.store_collection(args[1], result);
     Ok(())
 }
@@ -66,7 +66,7 @@ pub(super) fn zrangestore(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
 pub(super) fn zcount(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let by = if args.id() == Id::ZCOUNT { RangeBy::Score } else { RangeBy::Lex };
     let interval = RangeSpec::parse(by, [args[2], args[3]])?;
-    reply.count(interval.ranks(&space.look_up_collection(args[1], SortedSet)?).len());
+    reply.integer_usize(interval.ranks(&space.look_up_collection(args[1], SortedSet)?).len());
     Ok(())
 }
 
@@ -76,7 +76,7 @@ pub(super) fn zremrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
     space.modify_collection(args[1], SortedSet, |set| {
         let ranks = interval.ranks(set);
         work::check_trim_work_limits(set, ranks.len())?;
-        reply.count(ranks.len());
+        reply.integer_usize(ranks.len());
         set.remove_range(ranks);
         Ok(())
     })?
@@ -102,13 +102,13 @@ impl<'a> RangeQuery<'a> {
         while let Some(word) = options.split_off_first() {
             let accepts_by = is_general && by == RangeBy::Rank;
             match options {
-                [offset, count, rest @ ..] if is_arg(word, "LIMIT") => {
+                [offset, count, rest @ ..] if arg_eq(word, "LIMIT") => {
                     (limit, options) = ((parse_int(offset)?, parse_int(count)?), rest);
                 }
-                _ if is_arg(word, "WITHSCORES") && id != Id::ZRANGESTORE => with_scores = true,
-                _ if is_arg(word, "REV") && is_general && !reverse => reverse = true,
-                _ if is_arg(word, "BYSCORE") && accepts_by => by = RangeBy::Score,
-                _ if is_arg(word, "BYLEX") && accepts_by => by = RangeBy::Lex,
+                _ if arg_eq(word, "WITHSCORES") && id != Id::ZRANGESTORE => with_scores = true,
+                _ if arg_eq(word, "REV") && is_general && !reverse => reverse = true,
+                _ if arg_eq(word, "BYSCORE") && accepts_by => by = RangeBy::Score,
+                _ if arg_eq(word, "BYLEX") && accepts_by => by = RangeBy::Lex,
                 _ => return Err(SYNTAX),
             }
         }

@@ -9,7 +9,7 @@ use sunstar_store::collection::Kind::{self, Set, SortedSet};
 use sunstar_store::collection::{Collection, Element};
 
 use super::elements;
-use crate::calls::arguments::{NO_KEYS_ERROR, abs_usize, is_arg, parse_at_least, parse_int};
+use crate::calls::arguments::{ZERO_NUMKEYS_ERROR, abs_usize, arg_eq, parse_at_least, parse_int};
 use crate::calls::failure::{SYNTAX, owned_error, static_error};
 use crate::calls::memory::to_usize;
 use crate::calls::{Args, Keyspace, Outcome, Reply, float, work};
@@ -57,17 +57,17 @@ pub(super) fn evaluate(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
     };
     if query.output == OutputMode::Members {
         let result_cost = to_usize(result.memory_cost().bytes_for(space.rules()));
-        space.check_working_memory(result_cost + result.size())?;
+        space.check_working_memory(result_cost + result.data_bytes())?;
     }
     match (query.output, query.collection_kind) {
         (OutputMode::Members, Set) => return elements::reply_members(&result, reply),
         (OutputMode::Members, kind) => {
-            return elements::reply_list(reply, kind, query.with_scores, count, result.iter());
+            return elements::reply_elements(reply, kind, query.with_scores, count, result.iter());
         }
         (OutputMode::Stored, _) => space.store_collection(args[1], result),
         (OutputMode::Count, _) => {}
     }
-    reply.count(count);
+    reply.integer_usize(count);
     Ok(())
 }
 
@@ -110,7 +110,7 @@ impl<'a> SetOperation<'a> {
         let mut known = BTreeMap::new();
         for key in keys {
             let members = space.look_up_collection(key, query.collection_kind);
-            let members = members.or_else(|_| space.collection(key, Set))?;
+            let members = members.or_else(|_| space.collection_or_empty(key, Set))?;
             let members = Rc::clone(known.entry(key).or_insert_with(|| Rc::new(members)));
             query.sources.push(WeightedSet { members, weight: 1.0 });
             if space.rules().bounds_repeated_arguments() {
@@ -133,7 +133,7 @@ impl<'a> SetOperation<'a> {
         }
         let count = words.split_off_first().expect("the arity is checked");
         if self.collection_kind == Set {
-            return parse_at_least(1, count, NO_KEYS_ERROR);
+            return parse_at_least(1, count, ZERO_NUMKEYS_ERROR);
         }
         Some(parse_int(count)?).filter(|&count| count > 0).map(abs_usize).ok_or_else(|| {
             owned_error(format!("ERR at least 1 input key is needed for '{name}' command"))
@@ -145,12 +145,12 @@ impl<'a> SetOperation<'a> {
             self.operator != SetOperator::Difference && self.output != OutputMode::Count;
         let mut words = words.iter();
         while let Some(word) = words.next() {
-            if is_arg(word, "WEIGHTS") && allows_weights && words.len() >= self.sources.len() {
+            if arg_eq(word, "WEIGHTS") && allows_weights && words.len() >= self.sources.len() {
                 for (source, weight) in self.sources.iter_mut().zip(&mut words) {
                     source.weight = float::parse_strict(weight)
                         .ok_or(static_error("ERR weight value is not a float"))?;
                 }
-            } else if is_arg(word, "AGGREGATE") && allows_weights {
+            } else if arg_eq(word, "AGGREGATE") && allows_weights {
                 let name = words.next().ok_or(SYNTAX)?.to_ascii_uppercase();
                 self.ignores_scores = name == b"COUNT";
                 self.aggregate = match &name[..] {
@@ -160,9 +160,9 @@ impl<'a> SetOperation<'a> {
                     b"MAX" => f64::max,
                     _ => return Err(SYNTAX),
                 };
-            } else if is_arg(word, "WITHSCORES") && self.output == OutputMode::Members {
+            } else if arg_eq(word, "WITHSCORES") && self.output == OutputMode::Members {
                 self.with_scores = true;
-            } else if is_arg(word, "LIMIT") && self.output == OutputMode::Count {
+            } else if arg_eq(word, "LIMIT") && self.output == OutputMode::Count {
                 self.limit =
                     parse_at_least(0, words.next().ok_or(SYNTAX)?, "ERR LIMIT can't be negative")?;
             } else {
@@ -174,7 +174,9 @@ impl<'a> SetOperation<'a> {
 
     fn union(&self, space: &Keyspace<'_>, result: &mut Collection<'_>) -> Outcome<usize> {
         work::check_work_limits(self.sources.iter().map(|source| source.members.len()).sum())?;
-        work::check_byte_limit(self.sources.iter().map(|source| source.members.size()).sum())?;
+        work::check_byte_limit(
+            self.sources.iter().map(|source| source.members.data_bytes()).sum(),
+        )?;
         for source in &self.sources {
             for member in source.members.iter() {
                 let weighted = nan_to_zero(self.weighted_score(source, member));
@@ -195,7 +197,7 @@ impl<'a> SetOperation<'a> {
     ) -> Outcome<usize> {
         let (first, others) = self.sources.split_first().expect("there is at least one key");
         if self.limit == 0 {
-            work::check_element_limits(&first.members, first.members.len())?;
+            work::check_work_for_elements(&first.members, first.members.len())?;
         }
         let (mut count, mut lookups) = (0, 0);
         for member @ Element { name, .. } in first.members.iter() {

@@ -29,7 +29,7 @@ pub(crate) const fn handler(id: SetCommand) -> Handler {
 }
 
 fn sadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.count(space.modify_collection(args[1], Set, |set| {
+    reply.integer_usize(space.modify_collection(args[1], Set, |set| {
         args[2..].iter().filter(|it| set.add(it)).count()
     })?);
     Ok(())
@@ -42,9 +42,9 @@ fn smembers(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
 fn smove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (from, to, member) = (args[1], args[2], args[3]);
     if space.contains(from) {
-        space.collection(to, Set)?;
+        space.collection_or_empty(to, Set)?;
     }
-    let is_member = space.collection(from, Set)?.contains(member);
+    let is_member = space.collection_or_empty(from, Set)?.contains(member);
     if is_member && from != to {
         space.modify_collection(from, Set, |set| set.remove(member))?;
         space.modify_collection(to, Set, |set| set.add(member))?;
@@ -55,10 +55,10 @@ fn smove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
 
 fn spop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let count = parse_pop_count(&args[2..])?;
-    let set = space.collection(args[1], Set)?;
+    let set = space.collection_or_empty(args[1], Set)?;
     let mut ranks = elements::sample_ranks(space, count.unwrap_or(1), set.len())?;
     if count.is_some() {
-        reply.set_header(ranks.len());
+        reply.begin_set(ranks.len());
     } else if ranks.is_empty() {
         reply.null();
     }

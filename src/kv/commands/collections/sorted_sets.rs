@@ -4,7 +4,7 @@ use sunstar_commands::{Id, SortedSetCommand};
 use sunstar_store::collection::Kind::SortedSet;
 
 use super::{elements, pops, ranges, set_operations};
-use crate::calls::arguments::is_arg;
+use crate::calls::arguments::arg_eq;
 use crate::calls::failure::{NOT_A_FLOAT, SYNTAX, static_error, wrong_arity};
 use crate::calls::{Args, Handler, Keyspace, Outcome, Reply, float};
 
@@ -79,7 +79,7 @@ pub(crate) fn zadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         if options.is_increment {
             reply.maybe_double(new);
         } else {
-            reply.count(count);
+            reply.integer_usize(count);
         }
         Ok(())
     })?
@@ -96,7 +96,7 @@ impl ZaddOptions {
             ("CH", &mut self.counts_changed),
             ("INCR", &mut self.is_increment),
         ];
-        let found = flags.into_iter().find(|(name, _)| is_arg(word, name));
+        let found = flags.into_iter().find(|(name, _)| arg_eq(word, name));
         found.map(|(_, flag)| *flag = true).is_some()
     }
 
@@ -145,7 +145,7 @@ fn zscore(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 fn zrank(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let with_score = match args[3..] {
         [] => false,
-        [word] if is_arg(word, "WITHSCORE") => true,
+        [word] if arg_eq(word, "WITHSCORE") => true,
         [_] => return Err(SYNTAX),
         _ => return Err(wrong_arity(args[0])),
     };
@@ -157,10 +157,10 @@ fn zrank(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
     match (set.score(args[2]), with_score) {
         (None, false) => reply.null(),
         (None, true) => reply.null_array(),
-        (Some(score), false) => reply.count(rank(score)),
+        (Some(score), false) => reply.integer_usize(rank(score)),
         (Some(score), true) => {
             reply.array(2);
-            reply.count(rank(score));
+            reply.integer_usize(rank(score));
             reply.double(score);
         }
     }

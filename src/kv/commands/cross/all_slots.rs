@@ -4,8 +4,8 @@ use sunstar_base::Slot;
 use sunstar_commands::{Command, Id};
 
 use super::replies::{parse_bulk, parse_int, skip_line};
-use super::requests::{Response, request_from_slot};
-use crate::calls::arguments::is_arg;
+use super::requests::{MaybeReply, request_from_slot};
+use crate::calls::arguments::arg_eq;
 use crate::calls::failure::{MALFORMED, SYNTAX, static_limit_error};
 use crate::calls::{Args, Keyspace, Outcome, Reply};
 use crate::commands::keyspace::{self, slots};
@@ -17,12 +17,13 @@ pub(crate) fn handle_keyspace_call(
     reply: &mut Reply,
 ) -> Outcome {
     let all = &args.all[1..];
-    let command = Command::named(all[0]).filter(|it| it.arity_ok(all.len())).ok_or(MALFORMED)?;
+    let command =
+        Command::for_client(all[0]).filter(|it| it.arity_ok(all.len())).ok_or(MALFORMED)?;
     // Validate the arguments of `FLUSHALL` and `FLUSHDB`, except from a script, which is exempt for compatibility.
     let is_checked = matches!(command.id, Id::FLUSHALL | Id::FLUSHDB) && space.slot_range.is_none();
     match all {
         [_, _, _, ..] if is_checked => Err(SYNTAX),
-        [_, mode] if is_checked && !is_arg(mode, "ASYNC") && !is_arg(mode, "SYNC") => Err(SYNTAX),
+        [_, mode] if is_checked && !arg_eq(mode, "ASYNC") && !arg_eq(mode, "SYNC") => Err(SYNTAX),
         _ => run_keyspace_command(space, Args { command, all }, reply),
     }
 }
@@ -51,15 +52,18 @@ fn run_on_all_slot_ranges(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
     };
     if args.id() == Id::SCAN {
         let cursor = u16::try_from(slots::parse_cursor(args[1])?).ok().and_then(Slot::new);
-        let response =
-            run_range(space, cursor.map_or(space.slot, |slot| ranges.first_of(slot)), args)?;
+        let response = run_on_slot_range(
+            space,
+            cursor.map_or(space.slot, |slot| ranges.first_of(slot)),
+            args,
+        )?;
         reply.push_raw(response.as_deref().unwrap_or(b"*2\r\n$1\r\n0\r\n*0\r\n"));
         return reply.check_size();
     }
     // The primary slot comes first: if the command is malformed, no other slot is asked.
     let (primary, mut replies) = (space.slot, Vec::new());
     for first in [primary].into_iter().chain(ranges.firsts().filter(|&first| first != primary)) {
-        replies.extend(run_range(space, first, args)?);
+        replies.extend(run_on_slot_range(space, first, args)?);
     }
     merge_range_replies(space, args.id(), &replies, reply)
 }
@@ -72,7 +76,7 @@ pub(crate) fn merge_range_replies(
 ) -> Outcome {
     let sum = || replies.iter().map(|response| parse_count(response)).sum();
     match id {
-        Id::DBSIZE => reply.count(sum()),
+        Id::DBSIZE => reply.integer_usize(sum()),
         Id::KEYS => {
             reply.array(sum());
             for response in replies {
@@ -88,7 +92,7 @@ pub(crate) fn merge_range_replies(
     reply.check_size()
 }
 
-fn run_range(space: &mut Keyspace<'_>, first: Slot, args: Args<'_>) -> Outcome<Response> {
+fn run_on_slot_range(space: &mut Keyspace<'_>, first: Slot, args: Args<'_>) -> Outcome<MaybeReply> {
     if first != space.slot {
         return request_from_slot(space, first, &[&[&b"KEYSPACE"[..]], args.all].concat());
     }

@@ -20,12 +20,12 @@ pub(crate) fn write_commit_header(
     reply: &mut Reply,
 ) -> usize {
     reply.push_raw(&Answer::Committed(slots, &[]).to_bytes());
-    space.reply_header_len = reply.len();
+    space.txn_header_len = reply.len();
     reply.len()
 }
 
 /// Replies `Busy` or `Draining` (`answer`) to a transaction's coordinator, and names the lock that it must wait for.
-pub(crate) fn reject(
+pub(crate) fn reply_lock_conflict(
     space: &Keyspace<'_>,
     answer: &Answer<'_>,
     conflict: Conflict,

@@ -11,7 +11,7 @@ use sunstar_rdb::payload;
 use super::replies::{parse_bulk, parse_int};
 use super::requests::run_in_key_slot;
 use super::scratch_tables::check_syntax;
-use crate::calls::arguments::is_arg;
+use crate::calls::arguments::arg_eq;
 use crate::calls::failure::static_error;
 use crate::calls::{Args, Keyspace, Outcome, Reply};
 
@@ -49,9 +49,9 @@ pub(super) fn copy_or_rename(
         check_syntax(space, args)?;
         let mut options = args[3..].iter();
         while let Some(option) = options.next() {
-            match options.clone().next().filter(|_| is_arg(option, "DB")) {
+            match options.clone().next().filter(|_| arg_eq(option, "DB")) {
                 Some(number) => database = database_of(number).map_err(static_error)?,
-                None => replaces |= is_arg(option, "REPLACE"),
+                None => replaces |= arg_eq(option, "REPLACE"),
             }
         }
     }
@@ -88,8 +88,10 @@ pub(super) fn fetch_dump(
     let response = run_in_key_slot(space, &[b"DUMP", key])?
         .zip(run_in_key_slot(space, &[b"PEXPIRETIME", key])?);
     let ttl_ms = if space.rules().moves_lifetimes() { fetch_ttl(space, key)? } else { None };
-    let has_deadlines =
-        response.as_ref().and_then(|it| parse_bulk(&it.0)).is_some_and(payload::has_field_ttls);
+    let has_deadlines = response
+        .as_ref()
+        .and_then(|it| parse_bulk(&it.0))
+        .is_some_and(payload::dump_has_field_ttls);
     let sent_at = if has_deadlines { fetch_time_in_key_slot(space, key)? } else { None };
     Ok(response.map(|(dumped, expires_at)| {
         let expires_at = parse_int(&expires_at).clamp(0, EXPIRY_MS_MAX);
@@ -146,7 +148,7 @@ fn shift_field_expiries(
         return Ok(None);
     };
     space.check_working_memory(4 * bytes.len())?;
-    let Ok(sunstar_rdb::Value::Collection(mut hash)) = payload::read_value(bytes) else {
+    let Ok(sunstar_rdb::Value::Collection(mut hash)) = payload::read_dump(bytes) else {
         return Ok(None);
     };
     hash.shift_expiries(unix_ms.saturating_sub(sent_at));

@@ -31,7 +31,7 @@ pub(super) const PREPARE_BYTES_MAX: usize = 1 << 20;
 const PREPARE_WORK_LIMIT_DIVISOR: u64 = 16;
 
 /// Runs `step` with access to all slots of the group. If `prepares`, its writes are recorded for a later commit.
-pub(crate) fn run_on_all_slots<T>(
+pub(crate) fn with_all_group_slots<T>(
     space: &mut Keyspace<'_>,
     prepares: bool,
     step: impl FnOnce(&mut Keyspace<'_>) -> T,
@@ -39,7 +39,7 @@ pub(crate) fn run_on_all_slots<T>(
     let dispatcher = std::mem::replace(&mut space.dispatcher, dispatch);
     let encoded_writes = prepares.then(Vec::new);
     let group_step = GroupTxnStep { encoded_writes, ..GroupTxnStep::default() };
-    space.key_usage.group_txn_step = Some(Box::new(group_step));
+    space.lock_state.group_txn_step = Some(Box::new(group_step));
     // Set the step's instruction limit, except in the gateway's dry run, which already has a smaller one.
     if !space.cross_slot_requests.as_ref().is_some_and(|remote| remote.is_dry_run) {
         let work_max = space.work_max() / PREPARE_WORK_LIMIT_DIVISOR;
@@ -57,7 +57,7 @@ pub(crate) fn run_on_all_slots<T>(
 /// Gives up preparing all of a group's slots with one request, because the replies exceed [`PREPARE_BYTES_MAX`].
 pub(super) fn refuse_large_reply(space: &mut Keyspace<'_>) -> Failure {
     let is_reported = space.rules().reports_large_replies();
-    space.key_usage.group_txn_step.iter_mut().for_each(|it| it.is_reply_too_large = is_reported);
+    space.lock_state.group_txn_step.iter_mut().for_each(|it| it.is_reply_too_large = is_reported);
     space.abort_group_txn_step()
 }
 
@@ -96,7 +96,7 @@ fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> O
 
 fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     if space.is_in_script {
-        run_for_script(space, args, reply)
+        run_script_command(space, args, reply)
     } else if !is_script(args.id()) || !args.command.arity_ok(args.len()) {
         run_command(space, args, reply)
     } else if space.cross_slot_requests.is_some() {
@@ -128,13 +128,13 @@ fn send_script_to_group(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
     Ok(())
 }
 
-fn run_for_script(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+fn run_script_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     match args.id() {
         Id::TIME => {
             // Let the `TIME` reply expire like a key, so the script reruns if it gets its locks only later. Otherwise
             // it could see an earlier time than the previous script on the same key.
             let end = space.unix_ms() + 1;
-            space.key_usage.nearest_expiries.update(|(last, next)| (last, next.min(end)));
+            space.lock_state.nearest_expiries.update(|(last, next)| (last, next.min(end)));
             run_command(space, args, reply)
         }
         Id::ECHO | Id::INFO | Id::PING | Id::SELECT | Id::WAIT | Id::WAITAOF => {
@@ -173,7 +173,7 @@ fn run_key_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         space.is_in_script = true;
         outcome?;
         let prepares =
-            space.key_usage.group_txn_step.as_ref().is_some_and(|it| it.encoded_writes.is_some());
+            space.lock_state.group_txn_step.as_ref().is_some_and(|it| it.encoded_writes.is_some());
         if !prepares || is_planted(PlantedBug::ScriptWritesNotPrepared) {
             return Ok(());
         }
@@ -183,7 +183,7 @@ fn run_key_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 
 /// Numbers the transaction's next command and returns the number. Moves the RNG to a range unique to that command.
 fn begin_next_txn_command(space: &mut Keyspace<'_>) -> u32 {
-    let grouped = space.key_usage.group_txn_step.as_mut().expect("the step is grouped");
+    let grouped = space.lock_state.group_txn_step.as_mut().expect("the step is grouped");
     grouped.command_count += 1;
     let ordinal = grouped.command_count;
     space.set_random_numbers_drawn(u64::from(ordinal) << LOG2_RNG_DRAWS_PER_REQUEST);
@@ -193,7 +193,7 @@ fn begin_next_txn_command(space: &mut Keyspace<'_>) -> u32 {
 /// Appends a write that has just run in the current slot to the transaction's prepare record.
 fn record_write(space: &mut Keyspace<'_>, ordinal: u32, write: &[u8]) -> Outcome {
     let (slot, context) = (space.slot, ExecutionContext::from_keyspace(space));
-    let group_step = space.key_usage.group_txn_step.as_mut();
+    let group_step = space.lock_state.group_txn_step.as_mut();
     let Some(parts) = group_step.and_then(|it| it.encoded_writes.as_mut()) else { return Ok(()) };
     if parts.len() + write.len() > PREPARE_BYTES_MAX {
         return Err(space.abort_group_txn_step());

@@ -17,7 +17,7 @@ pub(crate) fn run_in_one_group(
     reply: &mut Reply,
 ) -> Outcome {
     if space.tables().is_slot_locked(space.slot) {
-        return Err(space.conflict(Conflict::with_locked_slot(space.slot)));
+        return Err(space.fail_locked(Conflict::with_locked_slot(space.slot)));
     }
     let call = space.maybe_track_reads(call);
     let call = Call::from_args(space, call);
@@ -46,7 +46,7 @@ fn is_local_flush(space: &Keyspace<'_>, call: Call<'_>) -> bool {
 
 /// Returns whether a call that hit a lock should wait instead of being retried with two-phase commit. That retry would
 /// take more locks, which further calls would hit in turn.
-fn waits_for_lock(space: &Keyspace<'_>) -> bool {
+fn should_wait_for_lock(space: &Keyspace<'_>) -> bool {
     let tables = space.tables();
     // A read is never replayed from the log, so it may wait for the lock under any cluster version.
     (space.may_queue_for_lock()
@@ -66,7 +66,7 @@ pub(crate) fn try_in_one_group(
     let outcome = call.run(space, reply);
     space.may_cross_groups = false;
     match outcome {
-        Err(Failure::Locked) if waits_for_lock(space) => return Err(Failure::Locked),
+        Err(Failure::Locked) if should_wait_for_lock(space) => return Err(Failure::Locked),
         Err(Failure::SlotNotServed | Failure::Locked) => {
             reply.truncate(0);
             return write_answer(reply, &Answer::Foreign).map(|()| true);

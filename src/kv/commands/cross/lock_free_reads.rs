@@ -41,7 +41,7 @@ pub(crate) fn read_with_version_hash(
     let mut validity = ValidityWindow::default();
     let stamp = space.in_scope(space.slot, call.scope, |space| {
         let counters =
-            [space.log_origin.group.0.into(), space.tables().last_bulk_removal_version()];
+            [space.group_position.group.0.into(), space.tables().last_bulk_removal_version()];
         let first = content_hash::of_counters(space.rules(), counters);
         if call.id() == Some(Id::CALL_COUNTSLOTS) {
             return Ok(key_set_checksum(space, first));
@@ -53,7 +53,7 @@ pub(crate) fn read_with_version_hash(
             sunstar_meter::charge_bytes(20, key.len());
             // A missing key has no version. To notice a create and delete, use that of the slot's last key removal.
             let entry = space.entry(key);
-            validity = validity.intersect(read_validity_window(space, key, entry));
+            validity = validity.intersect(validity_window(space, key, entry));
             let key_stamp = match entry {
                 Some(entry) => [1 + space.expired_field_count(key, entry), entry.meta().version],
                 None if is_planted(PlantedBug::StampMissesRemovals) => [0, 0],
@@ -78,15 +78,15 @@ pub(crate) fn read_with_version_hash(
 
 /// Returns the time window in which a read of `key` is valid. Clocks differ slightly, so keys with the same expiry may
 /// expire at different moments in different groups.
-fn read_validity_window(space: &Keyspace<'_>, key: &[u8], entry: Option<&Entry>) -> ValidityWindow {
+fn validity_window(space: &Keyspace<'_>, key: &[u8], entry: Option<&Entry>) -> ValidityWindow {
     let (any, slot) = (ValidityWindow::default(), Slot::of_key(key));
     let Some(entry) = entry else { return ValidityWindow { locked_at: space.unix_ms(), ..any } };
     let [_, next] = space.tables().previous_and_next_expiry(slot, entry);
     let to_unix_ms =
-        |deadline: u64| deadline.saturating_add_signed(space.tables().log_to_wall_ms(slot));
+        |deadline: u64| deadline.saturating_add_signed(space.tables().wall_clock_offset_ms(slot));
     // Fields of a hash may have expired at any earlier time, so a reply about it is known to hold only from now on.
     let locked_at = if entry.kind() == Some(Kind::Hash) { space.unix_ms() } else { any.locked_at };
-    ValidityWindow { locked_at, expiry: next.map_or(any.expiry, to_unix_ms), ..any }
+    ValidityWindow { locked_at, key_expiry: next.map_or(any.key_expiry, to_unix_ms), ..any }
 }
 
 /// Returns a checksum that changes whenever a key is added to or removed from the slots that `COUNTSLOTS` counts. It is
@@ -110,7 +110,7 @@ pub(crate) fn read_with_last_change_index(
     call: Call<'_>,
     reply: &mut Reply,
 ) -> Outcome {
-    let (slot, origin) = (space.slot, space.log_origin);
+    let (slot, origin) = (space.slot, space.group_position);
     let last = space.in_scope(slot, call.scope, |space| {
         let change_of = |key| match space.entry(key) {
             Some(entry) if space.expired_field_count(key, entry) > 0 => origin.log_position.index,
@@ -122,7 +122,7 @@ pub(crate) fn read_with_last_change_index(
     });
     write_answer(reply, &Answer::Stamped(last.0, &[]))?;
     let start = reply.len();
-    space.reply_header_len = start;
+    space.txn_header_len = start;
     let outcome = call.run(space, reply);
     reply.catch_error(start, outcome)
 }
@@ -144,7 +144,7 @@ pub(crate) fn get_with_last_change_index(
     if !(is_plain && tables.serves_slot(slot) && is_unlocked(tables, at, key, LockMode::Shared)) {
         return None;
     }
-    let entry = tables.live_entry_at(at, name);
+    let entry = tables.live_entry_hashed(at, name);
     let value = match entry {
         Some(entry) => {
             Some(entry.as_string()?.as_short().filter(|it| it.len() <= FAST_PATH_BYTES_MAX)?)

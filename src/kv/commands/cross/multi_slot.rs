@@ -39,8 +39,9 @@ pub(super) fn run_on_fetched_values(
     }
     run_on_scratch(space, &mut state, |copies| copies.dispatch(args, reply))?;
     for key in BTreeSet::from_iter(targets) {
-        let value =
-            run_on_scratch(space, &mut state, |copies| fetch_dump(copies.set_slot(key), key))?;
+        let value = run_on_scratch(space, &mut state, |copies| {
+            fetch_dump(copies.select_slot_of(key), key)
+        })?;
         space.with_working_memory(to_usize(state.tables.memory()), |space| {
             store_dumped_value(space, key, value.flatten().as_ref())
         })?;
@@ -60,7 +61,7 @@ fn copy_keys_to_scratch(
         match space.with_working_memory(scratch_bytes, |space| fetch_dump(space, key))? {
             Some(Some(value)) if has_all => {
                 run_on_scratch(space, state, |copies| {
-                    store_dumped_value(copies.set_slot(key), key, Some(&value))
+                    store_dumped_value(copies.select_slot_of(key), key, Some(&value))
                 })?;
                 space.check_memory(to_usize(state.tables.memory()))?;
             }

@@ -12,7 +12,7 @@ use sunstar_txn::encoding::take_argument;
 use sunstar_txn::envelope::CoveredSlots;
 use sunstar_txn::{Answer, Transaction};
 
-use super::answers::{reject, write_answer};
+use super::answers::{reply_lock_conflict, write_answer};
 use super::prepared::{ExecutionContext, LOG2_RNG_DRAWS_PER_REQUEST, PrepareRecord, WriteSet};
 use super::txn_step::{StepRejection, TxnStep, validity_window};
 use super::{grouped, legacy, prefetch, transfers};
@@ -42,13 +42,13 @@ pub(crate) fn prepare(
     {
         return Err(MALFORMED);
     }
-    let Some(prepared) = begin(space, step, extent, reply)? else { return Ok(()) };
+    let Some(prepared) = begin_prepare(space, step, extent, reply)? else { return Ok(()) };
     finish_prepare(space, step, prepared, requests, reply)
 }
 
 /// Starts the prepare phase in this slot, and returns the record to store for the transaction. If someone else has
 /// locked the slot, writes a rejection to `reply` and returns `None`.
-pub(crate) fn begin(
+pub(crate) fn begin_prepare(
     space: &mut Keyspace<'_>,
     step: &TxnStep,
     extent: CoveredSlots,
@@ -64,12 +64,13 @@ pub(crate) fn begin(
     match PrepareRecord::find(space, &step.transaction) {
         Ok(existing) => Ok(Some(PrepareRecord::new(space, step.transaction, existing.as_ref()))),
         Err(busy) => {
-            reject(space, &busy, Conflict::with_locked_slot(space.slot), reply).map(|()| None)
+            reply_lock_conflict(space, &busy, Conflict::with_locked_slot(space.slot), reply)
+                .map(|()| None)
         }
     }
 }
 
-/// Like [`begin`], but prepares a whole slot range. While the transaction waits for existing locks in the range, no new
+/// Like [`begin_prepare`], but prepares a whole slot range. While the transaction waits for existing locks in the range, no new
 /// ones are granted, so that it cannot starve.
 fn begin_slot_range_prepare(
     space: &mut Keyspace<'_>,
@@ -83,7 +84,8 @@ fn begin_slot_range_prepare(
         Ok(existing) => existing,
         Err(busy) => {
             let locked = tables.locked_range(range).map_or(last, |other| last.min(*other.end()));
-            return reject(space, &busy, Conflict::with_locked_slot(locked), reply).map(|()| None);
+            return reply_lock_conflict(space, &busy, Conflict::with_locked_slot(locked), reply)
+                .map(|()| None);
         }
     };
     let mut slots = (space.slot.number()..=last.number()).filter_map(Slot::new);
@@ -111,7 +113,7 @@ fn begin_slot_range_prepare(
         prepared.store(space, 0);
         space.exempt_from_memory_limit();
         match holder {
-            Some(conflict) => reject(space, &Answer::Draining, conflict, reply)?,
+            Some(conflict) => reply_lock_conflict(space, &Answer::Draining, conflict, reply)?,
             None => write_answer(reply, &Answer::Draining)?,
         }
         return Ok(None);
@@ -130,7 +132,8 @@ fn finish_prepare(
     let bytes = 2 * requests.len();
     space.check_working_memory(bytes)?;
     let requests = arguments_of(requests).ok_or(MALFORMED)?;
-    let (is_time_set, start) = (step.set_time(space, &mut prepared), space.state_mut().savepoint());
+    let (is_time_set, start) =
+        (step.adopt_time(space, &mut prepared), space.state_mut().savepoint());
     prepared.remove(space);
     step.begin_answer(&Answer::Receipt(&space.slot.number().to_le_bytes()), reply);
     let (savepoint, before) = (space.state_mut().savepoint(), space.tables().memory());
@@ -143,9 +146,13 @@ fn finish_prepare(
             })
         })
     };
-    let (tried, mut usage) = space.with_key_usage(step.initial_key_usage(&prepared), |space| {
+    let (tried, mut usage) = space.with_lock_state(step.initial_lock_state(&prepared), |space| {
         let is_grouped = step.may_use_all_group_slots;
-        if is_grouped { grouped::run_on_all_slots(space, true, try_all) } else { try_all(space) }
+        if is_grouped {
+            grouped::with_all_group_slots(space, true, try_all)
+        } else {
+            try_all(space)
+        }
     });
     prepared.writes_by_slot =
         usage.group_txn_step.as_mut().and_then(|it| it.encoded_writes.take()).unwrap_or_default();
@@ -156,7 +163,7 @@ fn finish_prepare(
     let adds_data = space.adds_data && growth > 0;
     space.roll_back(savepoint);
     let validity = validity_window(space, &usage);
-    if let Some(refusal) = step.validate(space, &mut prepared, usage, true) {
+    if let Some(refusal) = step.validate_and_lock(space, &mut prepared, usage, true) {
         space.roll_back(start);
         return step.refuse(space, refusal, reply);
     }
@@ -206,7 +213,7 @@ pub(crate) fn run_requests(
     replies: &mut Reply,
 ) -> Outcome<Vec<u8>> {
     let (mut writes, mut written, mut buffer) = (Vec::new(), 0, Vec::new());
-    let is_grouped = space.key_usage.group_txn_step.is_some();
+    let is_grouped = space.lock_state.group_txn_step.is_some();
     if is_grouped {
         prefetch::prefetch_requests(space.tables(), requests);
     }
@@ -214,7 +221,7 @@ pub(crate) fn run_requests(
     for (request, number) in requests.iter().zip(0..) {
         let call = Call::from_args(space, arguments.parse(request).ok_or(MALFORMED)?);
         let is_script = is_grouped && call.id().is_some_and(grouped::is_script);
-        let is_valid = is_valid_request(call, space.slot_range.is_some());
+        let is_valid = stays_in_locked_slots(call, space.slot_range.is_some());
         if !is_valid && !is_script && !transfers::is_transfer_request(space, call) {
             return Err(MALFORMED);
         }
@@ -263,7 +270,7 @@ pub(crate) fn run_requests(
             return Err(grouped::refuse_large_reply(space));
         }
         buffer = reply.into_bytes();
-        let length = u32::try_from(buffer.len()).map_err(|_| Failure::TooLarge)?;
+        let length = u32::try_from(buffer.len()).map_err(|_| Failure::ValueTooLarge)?;
         replies.push_raw(&request_digest(request).to_le_bytes());
         replies.push_raw(&length.to_le_bytes());
         replies.push_raw(&buffer);
@@ -276,7 +283,7 @@ pub(crate) fn run_requests(
 }
 
 /// Returns whether a request is sure to stay within its slot, or within its locked slot range if `has_range`.
-fn is_valid_request(call: Call<'_>, has_range: bool) -> bool {
+fn stays_in_locked_slots(call: Call<'_>, has_range: bool) -> bool {
     call.scope.is_across == has_range
         && call.id().is_some_and(|id| match (id, call.args) {
             // An `EXEC` without queued commands only checks one watched key.
@@ -310,7 +317,7 @@ pub(crate) fn commit_prepared(space: &mut Keyspace<'_>, transaction: &Transactio
     }
     apply_prepared(space, &prepared)?;
     transfers::remove_uploaded_values(space, transaction.nonce);
-    space.key_usage.lock_behavior = LockBehavior::WaitWithoutLocking;
+    space.lock_state.lock_behavior = LockBehavior::WaitWithoutLocking;
     if !commit_ignores_limits(space) {
         space.start_work_meter();
     }
@@ -323,7 +330,7 @@ pub(crate) fn apply_prepared(space: &mut Keyspace<'_>, prepared: &PrepareRecord)
     if !is_planted(PlantedBug::RunNeedsRoom) {
         space.budget = MemoryBudget::UNLIMITED;
     }
-    space.key_usage.lock_behavior = LockBehavior::IgnoreLocks;
+    space.lock_state.lock_behavior = LockBehavior::IgnoreLocks;
     if !prepared.writes_by_slot.is_empty() {
         prefetch::prefetch_slot_writes(space.tables(), prepared.all_writes(space.slot).skip(1));
     }

@@ -6,11 +6,11 @@
 
 use sunstar_store::indexes::{KeyLock, Lock, LockKind};
 use sunstar_txn::Answer;
-use sunstar_txn::locks::LOCK_REPLY_PREFIX;
+use sunstar_txn::locks::ACQUIRE_REPLY_PREFIX;
 
 use crate::calls::failure::{Failure, static_error};
 use crate::calls::{Keyspace, Outcome, Reply};
-use crate::commands::blocking::has_watchers;
+use crate::commands::blocking::has_cross_group_waiters;
 use crate::locks::conflicts::{Conflict, LockRequester, find_conflicting_lock};
 use crate::locks::leases::{self, LEASE_MS};
 use crate::locks::queue::{self, QueuePosition};
@@ -40,7 +40,8 @@ pub(crate) fn take_locks(
         can_keep
             && key.slot().is_some_and(|slot| {
                 tables.serves_slot(slot)
-                    && !(key.conflict_with(recurring).is_some() && has_watchers(tables, slot))
+                    && !(key.conflict_with(recurring).is_some()
+                        && has_cross_group_waiters(tables, slot))
             })
             && find_conflicting_lock(tables, key, is_blocking).is_none()
     };
@@ -49,7 +50,7 @@ pub(crate) fn take_locks(
     if !keys.is_empty() {
         leases::put(tables, record_slot, &LockKind::Pipeline.name(nonce, 0, &keys), &[], LEASE_MS);
     }
-    let mut answer = LOCK_REPLY_PREFIX.to_vec();
+    let mut answer = ACQUIRE_REPLY_PREFIX.to_vec();
     KeyLock::encode_list(&refused, &mut answer);
     reply.push_raw(&answer);
 }
@@ -88,7 +89,7 @@ fn try_use_pipeline_lock(space: &mut Keyspace<'_>, nonce: u64) -> bool {
         leases::put(space.tables_mut(), record_slot, &name, &[], LEASE_MS);
     }
     // Take top priority, so that a blocked client woken by this pipeline is served only after its last command.
-    space.key_usage.lock_requester = LockRequester { owner_id: Some(nonce), priority: Some(0) };
+    space.lock_state.lock_requester = LockRequester { owner_id: Some(nonce), priority: Some(0) };
     true
 }
 
@@ -107,7 +108,7 @@ pub(crate) fn check_older_pipeline_locks(
         return Ok((!found.is_empty()).then(|| Answer::Claims(&found).to_bytes()));
     }
     let wait_for =
-        |lock: &Lock| space.conflict(Conflict::from_lock(lock, lock.keys[0].exclusive()));
+        |lock: &Lock| space.fail_locked(Conflict::from_lock(lock, lock.keys[0].to_exclusive()));
     let earlier = all.find(|(nonce, _)| known.as_chunks().0.contains(&nonce.to_le_bytes()));
     earlier.map_or(Ok(None), |(_, lock)| Err(lock.map_or(Failure::Locked, wait_for)))
 }

@@ -10,9 +10,9 @@ use sunstar_store::table::records::prepare_record_name;
 use sunstar_txn::encoding::{take, take_argument, take_slot, take_word};
 use sunstar_txn::{Answer, Transaction};
 
-use crate::api::command::Position;
+use crate::api::command::LogPosition;
 use crate::calls::Keyspace;
-use crate::calls::key_usage::KeyUsage;
+use crate::calls::key_usage::CallLockState;
 use crate::locks::conflicts::dummy_key_lock;
 use crate::state::transactions::transaction_of;
 
@@ -26,10 +26,10 @@ const RNG_SEED_INCLUDES_SLOT_FLAG: u32 = 1 << 31;
 #[derive(Clone, Copy)]
 pub(crate) struct ExecutionContext {
     /// The slot's log time, and its offset to wall-clock time, in milliseconds.
-    now_ms: u64,
-    log_to_wall_ms: i64,
+    slot_time_ms: u64,
+    wall_offset_ms: i64,
     /// The seed of the commands' random numbers.
-    seed: Position,
+    seed: LogPosition,
     rng_seed_includes_slot: bool,
     string_bytes_max: u64,
 }
@@ -105,9 +105,9 @@ impl<'a> WriteSet<'a> {
 impl ExecutionContext {
     pub(crate) fn from_keyspace(space: &Keyspace<'_>) -> Self {
         Self {
-            now_ms: space.tables().now_ms(space.slot),
-            log_to_wall_ms: space.log_to_wall_ms(),
-            seed: space.log_origin.log_position,
+            slot_time_ms: space.tables().now_ms(space.slot),
+            wall_offset_ms: space.wall_offset_ms(),
+            seed: space.group_position.log_position,
             rng_seed_includes_slot: space.rng_seed_includes_slot(),
             string_bytes_max: space.string_bytes_max as u64,
         }
@@ -118,51 +118,57 @@ impl ExecutionContext {
     /// version.
     pub(crate) const fn for_trial_run(
         unix_ms: u64,
-        log_to_wall_ms: i64,
+        wall_offset_ms: i64,
         seed: u64,
         string_bytes_max: u64,
     ) -> Self {
         // The random seed is normally a log position, so make one up. `| 1` avoids index 0, which means "unset".
-        let seed = Position { index: Index(seed | 1), within_entry: 0 };
-        let now_ms = unix_ms.saturating_sub_signed(log_to_wall_ms);
-        Self { now_ms, log_to_wall_ms, seed, rng_seed_includes_slot: false, string_bytes_max }
+        let seed = LogPosition { index: Index(seed | 1), within_entry: 0 };
+        let slot_time_ms = unix_ms.saturating_sub_signed(wall_offset_ms);
+        Self { slot_time_ms, wall_offset_ms, seed, rng_seed_includes_slot: false, string_bytes_max }
     }
 
-    pub(crate) const fn now_ms(self) -> u64 {
-        self.now_ms
+    pub(crate) const fn slot_time_ms(self) -> u64 {
+        self.slot_time_ms
     }
 
     pub(crate) fn encode(self, out: &mut Vec<u8>) {
-        let Self { now_ms, log_to_wall_ms, seed, rng_seed_includes_slot, string_bytes_max } = self;
-        let words = [now_ms, log_to_wall_ms.cast_unsigned(), seed.index.0, string_bytes_max];
+        let Self { slot_time_ms, wall_offset_ms, seed, rng_seed_includes_slot, string_bytes_max } =
+            self;
+        let words = [slot_time_ms, wall_offset_ms.cast_unsigned(), seed.index.0, string_bytes_max];
         out.extend_from_slice(words.map(u64::to_le_bytes).as_flattened());
         let flag = if rng_seed_includes_slot { RNG_SEED_INCLUDES_SLOT_FLAG } else { 0 };
         out.extend((seed.within_entry | flag).to_le_bytes());
     }
 
     pub(crate) fn decode(bytes: &mut &[u8]) -> Option<Self> {
-        let (now_ms, log_to_wall_ms) = (take_word(bytes)?, take_word(bytes)?.cast_signed());
+        let (slot_time_ms, wall_offset_ms) = (take_word(bytes)?, take_word(bytes)?.cast_signed());
         let (index, string_bytes_max) = (Index(take_word(bytes)?), take_word(bytes)?);
         let position = u32::from_le_bytes(take(bytes)?);
-        let seed = Position { index, within_entry: position & !RNG_SEED_INCLUDES_SLOT_FLAG };
+        let seed = LogPosition { index, within_entry: position & !RNG_SEED_INCLUDES_SLOT_FLAG };
         let rng_seed_includes_slot = position & RNG_SEED_INCLUDES_SLOT_FLAG != 0;
-        Some(Self { now_ms, log_to_wall_ms, seed, rng_seed_includes_slot, string_bytes_max })
+        Some(Self { slot_time_ms, wall_offset_ms, seed, rng_seed_includes_slot, string_bytes_max })
     }
 
     pub(crate) const fn unix_ms(self) -> u64 {
-        self.now_ms.saturating_add_signed(self.log_to_wall_ms)
+        self.slot_time_ms.saturating_add_signed(self.wall_offset_ms)
     }
 
     pub(crate) const fn set_unix_ms(&mut self, unix_ms: u64) {
-        self.now_ms = unix_ms.saturating_sub_signed(self.log_to_wall_ms);
+        self.slot_time_ms = unix_ms.saturating_sub_signed(self.wall_offset_ms);
     }
 
     /// Returns whether the commands, run at the transaction's timestamp, saw a key as expired that is still live by the
     /// slot's own clock.
-    pub(crate) fn saw_live_key_as_expired(self, space: &Keyspace<'_>, usage: &KeyUsage) -> bool {
+    pub(crate) fn saw_live_key_as_expired(
+        self,
+        space: &Keyspace<'_>,
+        usage: &CallLockState,
+    ) -> bool {
         let (last, _) = usage.nearest_expiries.get();
         last != 0
-            && self.now_ms.min(last.saturating_sub_signed(self.log_to_wall_ms)) > space.now_ms()
+            && self.slot_time_ms.min(last.saturating_sub_signed(self.wall_offset_ms))
+                > space.slot_ms()
     }
 
     pub(crate) fn run_in_context<T>(
@@ -170,13 +176,13 @@ impl ExecutionContext {
         space: &mut Keyspace<'_>,
         work: impl FnOnce(&mut Keyspace<'_>) -> T,
     ) -> T {
-        let before = (space.tables().log_context(), space.log_origin, space.string_bytes_max);
+        let before = (space.tables().log_context(), space.group_position, space.string_bytes_max);
         let offset = space.tables().offsets().get(space.slot);
-        let now_ms = self.now_ms.saturating_add_signed(-offset);
-        let log_to_wall_ms = self.log_to_wall_ms.saturating_add(offset);
+        let now_ms = self.slot_time_ms.saturating_add_signed(-offset);
+        let log_to_wall_ms = self.wall_offset_ms.saturating_add(offset);
         space.tables_mut().set_log_context(LogEntryContext { now_ms, log_to_wall_ms, ..before.0 });
         space.string_bytes_max = usize::try_from(self.string_bytes_max).unwrap_or(usize::MAX);
-        space.log_origin.log_position = self.seed;
+        space.group_position.log_position = self.seed;
         space.set_random_numbers_drawn(0);
         let separated_draws = space.rng_seed_includes_slot.replace(self.rng_seed_includes_slot);
         // Forbid partial results when memory is short: the commands run again at commit, and must do the same then.
@@ -185,7 +191,7 @@ impl ExecutionContext {
         space.budget.is_last_attempt = is_last_chance;
         space.rng_seed_includes_slot = separated_draws;
         space.tables_mut().set_log_context(before.0);
-        (space.log_origin, space.string_bytes_max) = (before.1, before.2);
+        (space.group_position, space.string_bytes_max) = (before.1, before.2);
         result
     }
 }
@@ -193,7 +199,7 @@ impl ExecutionContext {
 impl PrepareRecord {
     /// Creates an empty prepare record. It inherits the locks of `own`, the transaction's earlier record, if there is one.
     pub(crate) fn new(space: &Keyspace<'_>, transaction: Transaction, own: Option<&Self>) -> Self {
-        let lease_end_ms = space.now_ms() + u64::from(transaction.lease_ms);
+        let lease_end_ms = space.slot_ms() + u64::from(transaction.lease_ms);
         let same_calls = own.filter(|it| it.transaction.joins == transaction.joins);
         let kept =
             same_calls.map(|it| it.execution_context).filter(|it| it.seed.index != Index::ZERO);

@@ -5,20 +5,20 @@
 //! clock.
 
 use sunstar_base::Slot;
-use sunstar_store::table::records::{TXN_FENCE_RECORD, txn_decision_record_name};
+use sunstar_store::table::records::{TXN_FENCE_RECORD_NAME, txn_decision_record_name};
 use sunstar_txn::dating::{SKEW_MAX_MS, ValidityWindow};
 use sunstar_txn::encoding::{bytes_of, slots_of, take_word};
 use sunstar_txn::envelope::{CoveredSlots, Envelope};
 use sunstar_txn::{Answer, Keepers, NO_FENCE, SlotRanges, Transaction};
 
 use super::answers::{write_answer, write_commit_header};
-use super::participant::begin;
+use super::participant::begin_prepare;
 use super::prepared::PrepareRecord;
 use super::txn_step::{TxnStep, validity_window};
 use super::{grouped, prefetch, transfers};
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::inline_args::Arguments;
-use crate::calls::key_usage::KeyUsage;
+use crate::calls::key_usage::CallLockState;
 use crate::calls::remote::CrossSlotRequests;
 use crate::calls::wait::WaitAttempt;
 use crate::calls::{Keyspace, Outcome, Reply, atomicity};
@@ -30,9 +30,9 @@ struct CommitAttempt {
     outcome: Outcome,
     reply: Reply,
     cross_slot_requests: Box<CrossSlotRequests>,
-    key_usage: KeyUsage,
+    lock_state: CallLockState,
     /// Whether just building the requests for other slots exceeded the memory limit, so sending them is pointless.
-    is_too_large: bool,
+    is_out_of_memory: bool,
 }
 
 /// A request to commit: the transaction's commands, and the replies that the other slots gave when preparing.
@@ -61,10 +61,10 @@ pub(crate) fn try_commit(
         return write_answer(reply, &Answer::Aborted);
     }
     step.transaction.fence = fence;
-    let Some(mut prepared) = begin(space, &step, CoveredSlots::Slot, reply)? else {
+    let Some(mut prepared) = begin_prepare(space, &step, CoveredSlots::Slot, reply)? else {
         return Ok(());
     };
-    step.set_time(space, &mut prepared);
+    step.adopt_time(space, &mut prepared);
     if step.may_use_all_group_slots {
         prefetch::prefetch_call(space.tables(), work.call);
     }
@@ -82,8 +82,13 @@ pub(crate) fn try_commit(
         let (remote, call) = work.decode(space)?;
         run = CommitAttempt::execute(space, &step, &prepared, remote, call);
     }
-    let CommitAttempt { outcome, reply: response, cross_slot_requests, key_usage, is_too_large } =
-        run;
+    let CommitAttempt {
+        outcome,
+        reply: response,
+        cross_slot_requests,
+        lock_state,
+        is_out_of_memory,
+    } = run;
     if cross_slot_requests.needs_slot_ranges {
         space.roll_back(savepoint);
         return write_answer(reply, &Answer::NeedsRuns);
@@ -93,12 +98,12 @@ pub(crate) fn try_commit(
         .is_some_and(|it| !it.are_replies_valid_at(prepared.execution_context.unix_ms()));
     let needs = cross_slot_requests.requests_to_prepare(is_stale);
     let takes_locks = locks_primary && !needs.is_empty();
-    if let Some(refusal) = step.validate(space, &mut prepared, key_usage, takes_locks) {
+    if let Some(refusal) = step.validate_and_lock(space, &mut prepared, lock_state, takes_locks) {
         space.roll_back(start);
         return step.refuse(space, refusal, reply);
     }
     let exceeds_limit = outcome.as_ref().is_err_and(Failure::is_limit_error);
-    if is_too_large || exceeds_limit && !cross_slot_requests.has_guessed_reply() {
+    if is_out_of_memory || exceeds_limit && !cross_slot_requests.has_guessed_reply() {
         return outcome;
     }
     if needs.is_empty() {
@@ -159,14 +164,14 @@ impl CommitAttempt {
             }
             outcome
         };
-        let initial_usage = step.initial_key_usage(prepared);
-        let (outcome, key_usage) = space.with_key_usage(initial_usage, |space| {
-            if is_grouped { grouped::run_on_all_slots(space, false, run) } else { run(space) }
+        let initial_usage = step.initial_lock_state(prepared);
+        let (outcome, lock_state) = space.with_lock_state(initial_usage, |space| {
+            if is_grouped { grouped::with_all_group_slots(space, false, run) } else { run(space) }
         });
-        let is_too_large =
-            matches!(outcome, Err(Failure::NoMemory(_))) && space.working_memory() > 0;
+        let is_out_of_memory =
+            matches!(outcome, Err(Failure::NoMemory(_))) && space.charged_working_bytes() > 0;
         let cross_slot_requests = space.cross_slot_requests.take().expect("it was put there");
-        Self { outcome, reply, cross_slot_requests, key_usage, is_too_large }
+        Self { outcome, reply, cross_slot_requests, lock_state, is_out_of_memory }
     }
 
     /// Returns the period in which all of the transaction's keys are locked and none has expired, so that its replies
@@ -176,7 +181,7 @@ impl CommitAttempt {
         if others.locked_at > space.unix_ms() + 2 * SKEW_MAX_MS {
             others.locked_at = 0;
         }
-        others.intersect(validity_window(space, &self.key_usage))
+        others.intersect(validity_window(space, &self.lock_state))
     }
 
     /// Returns a later timestamp to rerun the transaction with, if its own is too old (`txn/dating`). Otherwise a
@@ -262,13 +267,13 @@ fn run_batched_calls(space: &mut Keyspace<'_>, calls: &[&[u8]], reply: &mut Repl
 /// expired or its own coordinator is asking.
 pub(crate) fn resolve_txn(space: &mut Keyspace<'_>, transaction: &Transaction) -> Answer<'static> {
     if let Some(decision) = space.internal_record(&txn_decision_record_name(transaction.nonce)) {
-        let slots = decision.value().get(Transaction::BYTES..).and_then(slots_of);
+        let slots = decision.short_value().get(Transaction::BYTES..).and_then(slots_of);
         return Answer::Committed(slots.unwrap_or_default(), &[]);
     }
     if let Ok(Some(prepared)) = PrepareRecord::find(space, transaction) {
         // The transaction's own coordinator sends `lease_ms` 0, so it can abort before the lease ends.
         let has_lease =
-            space.now_ms() < prepared.lease_end_ms || is_planted(PlantedBug::AskingRenewsHold);
+            space.slot_ms() < prepared.lease_end_ms || is_planted(PlantedBug::AskingRenewsHold);
         if has_lease && transaction.lease_ms > 0 {
             return Answer::Alive;
         }
@@ -279,7 +284,11 @@ pub(crate) fn resolve_txn(space: &mut Keyspace<'_>, transaction: &Transaction) -
     // A transaction commits only if its fencing number equals the slot's, so raise the slot's above it. Do so even if
     // the slot's is lower (a recovery emptied the slot), or a later abort could make them equal.
     if (fence..NO_FENCE - 1).contains(&transaction.fence) {
-        space.put_internal_record(&[TXN_FENCE_RECORD], &(transaction.fence + 1).to_le_bytes(), 0);
+        space.put_internal_record(
+            &[TXN_FENCE_RECORD_NAME],
+            &(transaction.fence + 1).to_le_bytes(),
+            0,
+        );
         space.exempt_from_memory_limit();
     }
     Answer::Aborted
@@ -297,6 +306,6 @@ pub(crate) fn forget_decision(
 }
 
 pub(crate) fn txn_fence(space: &Keyspace<'_>) -> u64 {
-    let record = space.internal_record(&[TXN_FENCE_RECORD]);
-    record.and_then(|record| take_word(&mut record.value())).unwrap_or(0)
+    let record = space.internal_record(&[TXN_FENCE_RECORD_NAME]);
+    record.and_then(|record| take_word(&mut record.short_value())).unwrap_or(0)
 }

@@ -10,10 +10,10 @@ use crate::calls::remote::request_digest;
 use crate::calls::{Keyspace, Outcome};
 
 /// A command's reply, or `None` until its key's slot has run it in the prepare phase. A script then gets a guess.
-pub(super) type Response = Option<Vec<u8>>;
+pub(super) type MaybeReply = Option<Vec<u8>>;
 
 /// Executes a single-key command in the slot of its key, `words[1]`.
-pub(super) fn run_in_key_slot(space: &mut Keyspace<'_>, words: &[&[u8]]) -> Outcome<Response> {
+pub(super) fn run_in_key_slot(space: &mut Keyspace<'_>, words: &[&[u8]]) -> Outcome<MaybeReply> {
     run_in_slot_of(space, words[1], words)
 }
 
@@ -21,7 +21,7 @@ pub(super) fn run_in_slot_of(
     space: &mut Keyspace<'_>,
     key: &[u8],
     words: &[&[u8]],
-) -> Outcome<Response> {
+) -> Outcome<MaybeReply> {
     let slot = Slot::of_key(key);
     if slot == space.slot || space.trial_run_state.is_some() {
         return run_locally(space, words);
@@ -29,7 +29,7 @@ pub(super) fn run_in_slot_of(
     request_from_slot(space, slot, words)
 }
 
-fn run_locally(space: &mut Keyspace<'_>, words: &[&[u8]]) -> Outcome<Response> {
+fn run_locally(space: &mut Keyspace<'_>, words: &[&[u8]]) -> Outcome<MaybeReply> {
     let mut reply = space.new_nested_reply(Vec::new());
     space.run_command(words, &mut reply)?;
     Ok(Some(reply.into_bytes()))
@@ -41,7 +41,7 @@ fn run_in_primary_group(
     space: &mut Keyspace<'_>,
     slot: Slot,
     words: &[&[u8]],
-) -> Outcome<Response> {
+) -> Outcome<MaybeReply> {
     if space.cross_slot_requests.as_ref().is_some_and(|remote| remote.is_dry_run) {
         return Ok(None);
     }
@@ -60,7 +60,7 @@ pub(super) fn request_from_slot(
     space: &mut Keyspace<'_>,
     slot: Slot,
     words: &[&[u8]],
-) -> Outcome<Response> {
+) -> Outcome<MaybeReply> {
     let response = request_allowing_error_reply(space, slot, words)?;
     if let Some([b'-', text @ .., b'\r', b'\n']) = response.as_deref() {
         return Err(owned_error(String::from_utf8_lossy(text).into_owned()));
@@ -73,7 +73,7 @@ pub(super) fn request_allowing_error_reply(
     space: &mut Keyspace<'_>,
     slot: Slot,
     args: &[&[u8]],
-) -> Outcome<Response> {
+) -> Outcome<MaybeReply> {
     let remote = space.cross_slot_requests.as_ref();
     let slot = match remote.and_then(|remote| remote.prepare_record_slots.as_ref()) {
         None => slot,
@@ -106,7 +106,7 @@ pub(super) fn request_allowing_error_reply(
     }
     let script_request =
         ScriptRequest { database: space.scope.database, args, digest: request_digest(&request) };
-    let response = response.or_else(|| remote.earlier_reply(slot, script_request.digest));
+    let response = response.or_else(|| remote.guess_from_last_attempt(slot, script_request.digest));
     if let Some(reply) = &response {
         script_request.predict_later_replies(reply, &mut remote.reply_predictor);
     }

@@ -13,7 +13,7 @@ use super::requests::{run_in_key_slot, run_in_slot_of};
 use super::scratch_tables::check_syntax;
 use super::transfers::ADD_ELEMENT_REQUEST;
 use super::{dumped_values, multi_slot};
-use crate::calls::arguments::is_arg;
+use crate::calls::arguments::arg_eq;
 use crate::calls::failure::{Failure, WRONG_TYPE};
 use crate::calls::wait::WaitAttempt;
 use crate::calls::{Args, Handler, Keyspace, Outcome, Reply};
@@ -70,7 +70,7 @@ pub(crate) fn per_slot_handler(id: Id) -> Option<Handler> {
 /// Returns whether the command is a `SORT` that the slot of its source cannot execute by itself.
 pub(crate) fn is_nonlocal_sort(space: &Keyspace<'_>, args: Args<'_>) -> bool {
     matches!(args.id(), Id::SORT | Id::SORT_RO)
-        && (sort::has_key_patterns(args) || sort::is_ordered_for_script(space, args))
+        && (sort::has_key_patterns(args) || sort::is_sort_by_in_script(space, args))
 }
 
 /// Runs a `SORT` whose named keys are in this slot. Its patterns may still name keys of other slots.
@@ -178,7 +178,7 @@ fn has_type(space: &mut Keyspace<'_>, key: &[u8], name: &str) -> Outcome<Option<
 fn move_element(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     check_syntax(space, args)?;
     let (from_left, to_left) = match args[3..] {
-        [from, to, ..] => (is_arg(from, "LEFT"), is_arg(to, "LEFT")),
+        [from, to, ..] => (arg_eq(from, "LEFT"), arg_eq(to, "LEFT")),
         _ => (false, true),
     };
     if has_type(space, args[2], "list")? == Some(false) {
@@ -287,7 +287,7 @@ fn read_streams(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> 
     if found.is_empty() {
         reply.null_array();
     } else {
-        reply.nested_map(found.len());
+        reply.map_or_pairs(found.len());
     }
     for response in &found {
         reply.push_raw(skip_line(response));

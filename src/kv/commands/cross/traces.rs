@@ -10,7 +10,7 @@ use sunstar_txn::encoding::slots_of;
 use sunstar_txn::traces::Trace;
 
 use super::prepared::PrepareRecord;
-use crate::commands::describe::describe_all;
+use crate::commands::describe::describe_requests;
 use crate::state::transactions::transaction_of;
 
 pub(crate) fn describe_unfinished_txns(
@@ -36,7 +36,7 @@ fn describe_prepare_record(prepared: &PrepareRecord, slots: &RangeInclusive<Slot
     }
     let traces = writes.into_iter().map(|(first, writes)| {
         let last = if first == *slots.start() { *slots.end() } else { first };
-        Trace::Hold { first, last, writes: describe_all(&writes) }
+        Trace::Hold { first, last, writes: describe_requests(&writes) }
     });
     traces.collect()
 }

@@ -78,7 +78,7 @@ fn add_moved_element(space: &mut Keyspace<'_>, command: &[&[u8]], reply: &mut Re
 fn check_and_parse<'a>(space: &Keyspace<'_>, key: &[u8], all: &'a [&'a [u8]]) -> Outcome<Args<'a>> {
     space.check_key(key)?;
     space.check_key_lock(key, LockMode::Exclusive)?;
-    let command = all.first().and_then(|name| Command::by_name(name));
+    let command = all.first().and_then(|name| Command::by_call_name(name));
     let is_store =
         |it: &&Command| it.arity_ok(all.len()) && it.id.is_keyed() && it.has(Flags::WRITE);
     Ok(Args { command: command.filter(is_store).ok_or(MALFORMED)?, all })
@@ -99,7 +99,7 @@ fn decode_moved_value(
             // Leave an empty record: cleanup deletes uploaded values in order, and a gap would make it miss the rest.
             space.put_internal_record(value, &[], 0);
             let journaled = space.tables().journal_bytes() - before;
-            let shared = entry.shared_value_memory().bytes_for(space.rules());
+            let shared = entry.big_value_memory().bytes_for(space.rules());
             space.tables_mut().subtract_journal_bytes(shared.min(journaled));
             Ok(Some(entry))
         }
@@ -122,7 +122,7 @@ fn store_moved_value(
     space.adds_data |= args.command.has(Flags::DENYOOM);
     space.slot = Slot::of_key(key);
     let put = |space: &mut Keyspace<'_>| {
-        let lag_ms = space.now_ms().wrapping_sub(sent_at).cast_signed();
+        let lag_ms = space.slot_ms().wrapping_sub(sent_at).cast_signed();
         match entry {
             Some(entry) => space.store_copy(key, entry, expiry, lag_ms),
             None => _ = space.remove(key),

@@ -7,9 +7,9 @@ use sunstar_txn::envelope::StepHeader;
 use sunstar_txn::locks::lock_queue_ticket;
 use sunstar_txn::{Answer, REPLY_TOO_LARGE, Transaction};
 
-use super::answers::{reject, write_answer};
+use super::answers::{reply_lock_conflict, write_answer};
 use super::prepared::PrepareRecord;
-use crate::calls::key_usage::{KeyUsage, LockBehavior};
+use crate::calls::key_usage::{CallLockState, LockBehavior};
 use crate::calls::{Keyspace, Outcome, Reply};
 use crate::locks::conflicts::{Conflict, LockRequester};
 use crate::locks::queue::QueuePosition;
@@ -57,7 +57,7 @@ impl TxnStep {
 
     /// Returns the initial lock-tracking state for the transaction's commands. A transaction that locks a slot range
     /// has waited for existing locks, and ignores keys reserved later for blocked clients.
-    pub(crate) fn initial_key_usage(&self, prepared: &PrepareRecord) -> KeyUsage {
+    pub(crate) fn initial_lock_state(&self, prepared: &PrepareRecord) -> CallLockState {
         let priority = (self.is_for_woken_waiter() || prepared.locked_range_end.is_some())
             .then_some(self.transaction.since);
         let lock_requester = LockRequester { owner_id: Some(self.transaction.nonce), priority };
@@ -65,12 +65,16 @@ impl TxnStep {
             prepared.already_held_locks.then_some(KeyLock::of_all_slots(LockMode::Exclusive));
         let owned_locks =
             prepared.locked_keys.clone().unwrap_or_else(|| all_slots.into_iter().collect());
-        KeyUsage { lock_requester, owned_locks, ..KeyUsage::new(LockBehavior::WaitAndLockKeys) }
+        CallLockState {
+            lock_requester,
+            owned_locks,
+            ..CallLockState::new(LockBehavior::WaitAndLockKeys)
+        }
     }
 
     /// Gives the prepare record the coordinator's proposed timestamp, unless the clock skew is too large. Returns
     /// whether the record now has that timestamp.
-    pub(crate) fn set_time(&self, space: &Keyspace<'_>, prepared: &mut PrepareRecord) -> bool {
+    pub(crate) fn adopt_time(&self, space: &Keyspace<'_>, prepared: &mut PrepareRecord) -> bool {
         let params = self.params.filter(|_| !is_planted(PlantedBug::OwnDates));
         let Some(params) = params else { return false };
         if params.is_clock_skew_acceptable(space.unix_ms())
@@ -83,11 +87,11 @@ impl TxnStep {
 
     /// Returns why the transaction's commands must be rejected, if they must, such as for a lock conflict. Otherwise,
     /// if `locks` is set, locks their keys in the prepare record.
-    pub(crate) fn validate(
+    pub(crate) fn validate_and_lock(
         &self,
         space: &Keyspace<'_>,
         prepared: &mut PrepareRecord,
-        usage: KeyUsage,
+        usage: CallLockState,
         locks: bool,
     ) -> Option<StepRejection> {
         match usage.lock_conflict.get().filter(|it| it.owner != 0) {
@@ -111,7 +115,7 @@ impl TxnStep {
     /// Returns whether the transaction must be prepared with one request per slot instead of one per group. That is so
     /// if the group-wide request gave up, or used a slot that the transaction has prepared separately. A slot migration
     /// can bring two such prepares into one group, where neither would see the other's writes.
-    fn must_prepare_each_slot(&self, space: &Keyspace<'_>, usage: &KeyUsage) -> bool {
+    fn must_prepare_each_slot(&self, space: &Keyspace<'_>, usage: &CallLockState) -> bool {
         let is_kept_elsewhere = |slot| {
             let mut locks =
                 space.tables().locks_of(slot, LockKind::Prepared, self.transaction.nonce);
@@ -119,7 +123,7 @@ impl TxnStep {
                 && !is_planted(PlantedBug::KeepersShareGroup)
         };
         usage.group_txn_step.as_ref().is_some_and(|it| it.must_prepare_each_slot)
-            || usage.keys.borrow().iter().any(|key| key.slot().is_none_or(is_kept_elsewhere))
+            || usage.used_keys.borrow().iter().any(|key| key.slot().is_none_or(is_kept_elsewhere))
     }
 
     /// Adds the keys in `usage` to the prepare record's locks. Fails if another client is queued ahead for one of them.
@@ -127,10 +131,10 @@ impl TxnStep {
         &self,
         space: &Keyspace<'_>,
         prepared: &mut PrepareRecord,
-        usage: KeyUsage,
+        usage: CallLockState,
     ) -> Result<(), StepRejection> {
         let Some(locked) = &mut prepared.locked_keys else { return Ok(()) };
-        locked.extend(usage.keys.into_inner());
+        locked.extend(usage.used_keys.into_inner());
         KeyLock::normalize(locked);
         // There were too many keys, so their locks were escalated to whole slots.
         if self.may_use_all_group_slots && locked.iter().any(|key| key.covers_whole_slot()) {
@@ -140,7 +144,7 @@ impl TxnStep {
         for &key in &*locked {
             // Many key locks may have been merged into a slot lock. It covers more keys, so check for conflicts again.
             let is_whole_slot =
-                key.exclusive() == KeyLock::of_whole_slot(space.slot, LockMode::Exclusive);
+                key.to_exclusive() == KeyLock::of_whole_slot(space.slot, LockMode::Exclusive);
             let holder = is_whole_slot.then(|| {
                 LockRequester { priority: Some(0), ..usage.lock_requester }
                     .conflicting_lock(tables, key)
@@ -164,7 +168,7 @@ impl TxnStep {
         match refusal {
             StepRejection::Locked(it) => {
                 let is_holder_older = it.holder_start_time <= self.transaction.since;
-                reject(space, &Answer::Busy(is_holder_older), it, reply)
+                reply_lock_conflict(space, &Answer::Busy(is_holder_older), it, reply)
             }
             StepRejection::ClockBehind => write_answer(reply, &Answer::Busy(false)),
             StepRejection::MustPrepareEachSlot => write_answer(reply, &Answer::Foreign),
@@ -198,10 +202,10 @@ impl TxnStep {
 }
 
 /// Returns the period from when a transaction locked its keys until the first key expires. Its replies hold only then.
-pub(crate) fn validity_window(space: &Keyspace<'_>, usage: &KeyUsage) -> ValidityWindow {
+pub(crate) fn validity_window(space: &Keyspace<'_>, usage: &CallLockState) -> ValidityWindow {
     let has_new_keys =
-        usage.keys.borrow().iter().any(|key| !key.is_covered_by_any(&usage.owned_locks));
+        usage.used_keys.borrow().iter().any(|key| !key.is_covered_by_any(&usage.owned_locks));
     let locked_at = if has_new_keys { space.unix_ms() } else { 0 };
-    let (_, expiry) = usage.nearest_expiries.get();
-    ValidityWindow { locked_at, expiry, needs_exact_time: usage.has_read_clock.get() }
+    let (_, key_expiry) = usage.nearest_expiries.get();
+    ValidityWindow { locked_at, key_expiry, needs_exact_time: usage.has_read_clock.get() }
 }

@@ -21,7 +21,7 @@ use crate::state::State;
 
 /// The limits of a keyless dry run, which keep it from blocking its core for more than a few milliseconds.
 const DRY_RUN_LIMITS: Limits =
-    Limits { work_max: 1_000_000, undo_bytes_max: 1 << 20, ..Limits::STANDARD };
+    Limits { work_max: 1_000_000, undo_headroom_max: 1 << 20, ..Limits::STANDARD };
 const DRY_RUN_MEMORY_LIMIT: SizeLimit = SizeLimit::hard(1 << 20);
 
 /// The arbitrary slot in which a command is dry-run to predict what it will ask of other slots. Keys that happen to
@@ -42,7 +42,7 @@ pub fn predict_per_slot_requests(
         State::new_scratch(LogEntryContext { rules: Rules::NEWEST, ..LogEntryContext::default() });
     let budget = MemoryBudget::new(DRY_RUN_MEMORY_LIMIT, &DRY_RUN_LIMITS, 0, 0);
     let bounds =
-        CallContext { log_origin: GroupLogPosition::default(), limits: &DRY_RUN_LIMITS, budget };
+        CallContext { position: GroupLogPosition::default(), limits: &DRY_RUN_LIMITS, budget };
     let mut space = Keyspace::for_write(&mut state, run_command, DRY_RUN_SLOT, bounds);
     let remote = space.cross_slot_requests.insert(Box::default());
     (remote.prepare_record_slots, remote.is_dry_run) = (delegates.cloned(), true);
@@ -50,7 +50,7 @@ pub fn predict_per_slot_requests(
     let mut reply = space.new_client_reply(Vec::new());
     let mut run = |space: &mut Keyspace<'_>| run_call(space, &args, &mut reply);
     let outcome = match delegates {
-        Some(_) => grouped::run_on_all_slots(&mut space, false, run),
+        Some(_) => grouped::with_all_group_slots(&mut space, false, run),
         None => run(&mut space),
     };
     let is_limit = outcome.is_err_and(|it| it.is_limit_error());

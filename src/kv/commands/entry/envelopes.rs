@@ -75,7 +75,7 @@ pub(super) fn run_lock_call(
     call: &LockCall<'_>,
     reply: &mut Reply,
 ) -> Outcome {
-    let (slot, arrival_index) = (space.slot, space.log_origin.log_position.index.0);
+    let (slot, arrival_index) = (space.slot, space.group_position.log_position.index.0);
     match *call {
         LockCall::QueueUntilUnlocked(ticket, keys) | LockCall::QueueForLock(ticket, keys) => {
             let is_command = matches!(call, LockCall::QueueUntilUnlocked(..));
@@ -110,7 +110,7 @@ pub(super) fn run_lock_call(
             blocking::write_watch_reply(space, id, left_ms, ready, reply);
         }
         LockCall::CancelWait(id) => {
-            blocking::unwatch(space, id);
+            blocking::end_cross_group_wait(space, id);
             reply.ok();
         }
         LockCall::Malformed(_) => return Err(MALFORMED),

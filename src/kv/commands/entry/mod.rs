@@ -130,7 +130,11 @@ fn answer_read(
     }
     let opened = unwrap_envelopes(&mut space, args, &mut envelope);
     if state.tables.is_slot_locked(slot) && !is_planted(PlantedBug::HeldSlotRead) {
-        return finish_reply(&space, Err(space.conflict(Conflict::with_locked_slot(slot))), reply);
+        return finish_reply(
+            &space,
+            Err(space.fail_locked(Conflict::with_locked_slot(slot))),
+            reply,
+        );
     }
     let step = match &envelope {
         Some(Envelope::TxnStep(step)) if space.rules().has_holds() => Some(step),
@@ -225,7 +229,7 @@ fn unwrap_and_run(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -
             stage::handle_chunked_upload(space, args, unwrap_and_run, reply)
         }
         _ if space.tables().is_slot_locked(space.slot) => {
-            Err(space.conflict(Conflict::with_locked_slot(space.slot)))
+            Err(space.fail_locked(Conflict::with_locked_slot(space.slot)))
         }
         (_, [OPERATIONS, ..]) if rules.has_long_values() => operations::run(space, args, reply),
         (Some(Envelope::BlockingWait { subcommand, id, call: call @ [_, ..] }), _)
@@ -235,7 +239,7 @@ fn unwrap_and_run(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -
             // Exempt this from the check for new data in full memory: a pop only moves elements, and undoing one must
             // not fail.
             space.adds_data = false;
-            if space.has_lock_conflict { Err(Failure::Locked) } else { outcome }
+            if space.is_push_back_locked { Err(Failure::Locked) } else { outcome }
         }
         _ => Call::from_args(space, args).run_with_dispatcher(run_command, space, reply),
     };
@@ -243,7 +247,7 @@ fn unwrap_and_run(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -
         // Blocked clients are served next, and may use any key of the slot. Drop this call's right to use locked keys
         // first, or they would inherit it and bypass other clients' locks or reservations.
         space.tables().revoke_access_if_locked_twice();
-        space.key_usage.lock_requester.priority = None;
+        space.lock_state.lock_requester.priority = None;
         blocking::serve_waiters(space);
     }
     outcome
@@ -261,7 +265,7 @@ fn finish_reply(space: &Keyspace<'_>, outcome: Outcome, mut reply: Reply) -> (St
     if let Err(failure) = outcome {
         reply.truncate(0);
         match failure {
-            Failure::TooLarge => return (Status::ValueTooLarge, reply.into_bytes()),
+            Failure::ValueTooLarge => return (Status::ValueTooLarge, reply.into_bytes()),
             Failure::Locked => return (Status::WrongSlot, space.encode_locks_to_await()),
             _ => reply.error(failure.message()),
         }

@@ -30,7 +30,7 @@ const CHUNKED_REPLY_BYTES_MAX: usize = 2 << 30;
 const CHUNK_BYTES_MAX: usize = 1 << 20;
 
 /// A replica buffers long read replies up to this many bytes or half its state's size, whichever is larger.
-const READ_BUFFER_BYTES_MIN: u64 = 256 << 20;
+const READ_REPLY_BUDGET_MIN: u64 = 256 << 20;
 
 /// The function that executes a call once its chunks are reassembled.
 type CallExecutor = fn(&mut Keyspace<'_>, &[&[u8]], &mut Reply) -> Outcome;
@@ -50,15 +50,15 @@ pub(super) fn handle_chunked_upload(
     match stage {
         Stage::Open(length) => {
             if length > LONG_CALL_MAX as u64 {
-                return Err(Failure::TooLarge);
+                return Err(Failure::ValueTooLarge);
             }
             // Fail before the upload starts if the command cannot fit in memory. Replicas reserve that memory meanwhile.
             space.budget.check(space.tables().memory() + length, false)?;
-            let token = new_token(space, owner);
+            let token = new_transfer_token(space, owner);
             space.put_internal_record(
                 &chunk_record_name(&token),
                 &[],
-                space.now_ms() + CHUNKS_TTL_MS,
+                space.slot_ms() + CHUNKS_TTL_MS,
             );
             reply.push_raw(&Handle { token, length }.to_reply());
         }
@@ -93,9 +93,9 @@ fn append_uploaded_chunk(
         return Err(MALFORMED);
     }
     if length + bytes.len() > LONG_CALL_MAX {
-        return Err(Failure::TooLarge);
+        return Err(Failure::ValueTooLarge);
     }
-    let expiry = space.now_ms() + CHUNKS_TTL_MS;
+    let expiry = space.slot_ms() + CHUNKS_TTL_MS;
     let mut cursor = space.internal_record_cursor(&name);
     if !is_planted(PlantedBug::PieceDropped) || length == 0 {
         cursor.append(bytes);
@@ -121,7 +121,7 @@ fn run_uploaded_call(
     };
     let (call, value) = match text {
         StrRef::Long(string)
-            if let Some(call) = set_without_uploaded_value(before, after, string.len()) =>
+            if let Some(call) = call_without_uploaded_value(before, after, string.len()) =>
         {
             (call, Some(string.clone()))
         }
@@ -130,7 +130,7 @@ fn run_uploaded_call(
     // Delete the uploaded chunks first, because the command's memory growth is measured without them.
     let bytes_before = space.tables().memory();
     space.internal_record_cursor(&name).remove();
-    space.budget.exclude_uploaded_bytes(bytes_before - space.tables().memory());
+    space.budget.charge_uploaded_bytes(bytes_before - space.tables().memory());
     let args = arguments_of(&call).filter(|args| args[0] != STAGE).ok_or(MALFORMED)?;
     if !grants.is_empty() {
         staged_acl::check_permissions(grants, &args)?;
@@ -143,14 +143,14 @@ fn run_uploaded_call(
 
 /// If the uploaded bytes are just the value of a `SET`-like command, returns the call with that value left empty. The
 /// command then takes the value from [`Keyspace::uploaded_set_value`] without copying it.
-fn set_without_uploaded_value(before: &[u8], after: &[u8], length: usize) -> Option<Vec<u8>> {
+fn call_without_uploaded_value(before: &[u8], after: &[u8], length: usize) -> Option<Vec<u8>> {
     let (head, announced) = before.split_last_chunk()?;
     if u32::from_le_bytes(*announced) as usize != length || length <= VALUE_MAX {
         return None;
     }
     let args = arguments_of(head)?;
     let args = unscoped(&args);
-    let is_value = match Command::by_name(args[0])?.id {
+    let is_value = match Command::by_call_name(args[0])?.id {
         Id::SET | Id::SETNX | Id::GETSET => args.len() == 2,
         Id::SETEX | Id::PSETEX => args.len() == 3,
         _ => false,
@@ -161,7 +161,7 @@ fn set_without_uploaded_value(before: &[u8], after: &[u8], length: usize) -> Opt
 fn reassemble_call(before: &[u8], after: &[u8], text: StrRef<'_>) -> Vec<u8> {
     let mut call = Vec::with_capacity(before.len() + text.len() + after.len());
     call.extend_from_slice(before);
-    for block in text.blocks(0..text.len()) {
+    for block in text.slices(0..text.len()) {
         // Let a long copy yield, but do not count it against the instruction limit: running the command does that.
         meter::tick(block.len() as u64 / 8);
         call.extend_from_slice(block);
@@ -188,7 +188,7 @@ pub(super) fn store_long_reply(space: &mut Keyspace<'_>, reply: &mut Reply) -> O
     space.budget.check(space.tables().memory() + counted_bytes, false)?;
     let string = reply.take_buffers().into_string();
     let (token, expiry) =
-        (new_token(space, owner), space.now_ms() + CHUNKS_TTL_MS + length as u64 / 1_024);
+        (new_transfer_token(space, owner), space.slot_ms() + CHUNKS_TTL_MS + length as u64 / 1_024);
     space.internal_record_cursor(&chunk_record_name(&token)).put_long_string(string, expiry);
     reply.push_raw(&Handle { token, length: length as u64 }.to_reply());
     Ok(())
@@ -203,7 +203,7 @@ pub(super) fn buffer_read_reply(space: &Keyspace<'_>, reply: &mut Reply) {
     };
     let (tables, parts) = (space.tables(), reply.take_buffers());
     let (handle, bytes_max) =
-        (reply_handle(owner, &parts), READ_BUFFER_BYTES_MIN.max(tables.memory() / 2));
+        (reply_handle(owner, &parts), READ_REPLY_BUDGET_MIN.max(tables.memory() / 2));
     let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
     if space.state().long_replies.borrow_mut().add(parts, handle, bytes_max, tables.read_time_ms())
     {
@@ -226,7 +226,7 @@ pub(super) fn fetch_chunk(space: &Keyspace<'_>, args: &[&[u8]]) -> Option<Vec<u8
             return Some(GONE.to_vec());
         };
         let range = offset.min(text.len())..offset.saturating_add(length).min(text.len());
-        text.blocks(range).for_each(|block| chunk.extend_from_slice(block));
+        text.slices(range).for_each(|block| chunk.extend_from_slice(block));
     }
     meter::charge_bytes(0, chunk.len());
     Some(chunk)
@@ -237,8 +237,8 @@ fn stored_chunk_data<'a>(space: &'a Keyspace<'_>, name: &[u8]) -> Option<StrRef<
 }
 
 /// Creates the ID of a chunked upload or reply. The command's group and log position make it unique.
-fn new_token(space: &Keyspace<'_>, owner: Owner) -> Token {
-    let (group, position) = (space.log_origin.group.0, space.log_origin.log_position);
+fn new_transfer_token(space: &Keyspace<'_>, owner: Owner) -> Token {
+    let (group, position) = (space.group_position.group.0, space.group_position.log_position);
     let parts = [&owner[..], &group.to_le_bytes(), &position.index.0.to_le_bytes()];
     let token = [&parts.concat()[..], &position.within_entry.to_le_bytes()].concat();
     token.try_into().expect("24 bytes")

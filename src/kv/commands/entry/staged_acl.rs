@@ -8,7 +8,7 @@ use sunstar_commands::{Command, Id};
 use sunstar_meter as meter;
 use sunstar_txn::envelope::Envelope;
 
-use crate::calls::arguments::split_exec_args;
+use crate::calls::arguments::split_watches_and_calls;
 use crate::calls::failure::{Failure, static_error};
 use crate::calls::{Outcome, work};
 
@@ -25,9 +25,9 @@ pub(super) fn check_permissions(grants: &[u8], args: &[&[u8]]) -> Outcome {
             permissions.check_command(command, &args[..count])
         });
     }
-    match (Command::by_name(args[0]).ok_or(DENIED_ERROR)?.id, args) {
+    match (Command::by_call_name(args[0]).ok_or(DENIED_ERROR)?.id, args) {
         (Id::CALL_EXEC, [_, _, ..]) => {
-            let (watched, calls) = split_exec_args(&args[1..]).ok_or(DENIED_ERROR)?;
+            let (watched, calls) = split_watches_and_calls(&args[1..]).ok_or(DENIED_ERROR)?;
             permissions.check_command(Id::EXEC.command(), &args[..1])?;
             for [key, _] in watched {
                 permissions.check_command(Id::WATCH.command(), &[b"WATCH", key])?;

@@ -10,7 +10,7 @@ use sunstar_store::indexes::LockMode;
 use self::query::{GeoQuery, parse_point, parse_unit};
 use self::sphere::Point;
 use super::collections::sorted_sets;
-use crate::calls::arguments::is_arg;
+use crate::calls::arguments::arg_eq;
 use crate::calls::failure::SYNTAX;
 use crate::calls::memory::to_usize;
 use crate::calls::{Args, Handler, Keyspace, Outcome, Reply, work};
@@ -37,15 +37,16 @@ struct Match<'a> {
 
 /// Handles `GEOADD key [NX | XX] [CH] longitude latitude member …`, as a `ZADD`.
 fn geoadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let is_option = |word: &[u8]| ["NX", "XX", "CH"].iter().any(|it| is_arg(word, it));
+    let is_option = |word: &[u8]| ["NX", "XX", "CH"].iter().any(|it| arg_eq(word, it));
     let (options, places) =
         args[2..].split_at(args[2..].iter().take_while(|it| is_option(it)).count());
-    let has = |option| options.iter().any(|word| is_arg(word, option));
+    let has = |option| options.iter().any(|word| arg_eq(word, option));
     let (places, rest) = places.as_chunks::<3>();
     if !rest.is_empty() || has("NX") && has("XX") {
         return Err(SYNTAX);
     }
-    let scores = places.iter().map(|place| Ok(parse_point(place[0], place[1])?.hash().to_string()));
+    let scores =
+        places.iter().map(|place| Ok(parse_point(place[0], place[1])?.to_score().to_string()));
     let scores = scores.collect::<Outcome<Vec<_>>>()?;
     let mut call = [&[b"ZADD", args[1]], options].concat();
     call.extend(scores.iter().zip(places).flat_map(|(score, place)| [score.as_bytes(), place[2]]));
@@ -97,10 +98,11 @@ fn search(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     space.check_key_lock(target, LockMode::Exclusive)?;
     let mut stored = Collection::new(Kind::SortedSet);
     for Match { name, score, distance } in found {
-        stored.set_score(name, if query.stores_distances { distance / query.unit } else { score });
+        stored
+            .set_score(name, if query.stores_distances { distance / query.unit_m } else { score });
         space.check_working_memory(to_usize(stored.memory_cost().bytes_for(space.rules())))?;
     }
-    reply.count(stored.len());
+    reply.integer_usize(stored.len());
     space.store_collection(target, stored);
     Ok(())
 }
@@ -117,7 +119,7 @@ fn find_in_area<'a>(index: &'a Collection<'_>, query: &GeoQuery<'_>) -> Outcome<
         work::check_work_limits(visited)?;
         sunstar_meter::charge(40);
         let (name, score) = (element.name, element.score());
-        let distance = area.distance_within(centre, Point::from_score(score));
+        let distance = area.distance_if_inside(centre, Point::from_score(score));
         found.extend(distance.map(|distance| Match { name, score, distance }));
         if query.stops_at_first_matches && found.len() == count {
             break;
@@ -141,7 +143,7 @@ fn write_match(found: &Match<'_>, query: &GeoQuery<'_>, reply: &mut Reply) -> Ou
     }
     reply.bulk_within_size_limit(found.name)?;
     if details.with_distance {
-        write_distance(found.distance / query.unit, reply);
+        write_distance(found.distance / query.unit_m, reply);
     }
     if details.with_hash {
         reply.integer(found.score as i64);

@@ -15,7 +15,7 @@ pub(super) struct GeoQuery<'a> {
     /// The centre and area of the search. `None` only if the key does not exist.
     pub(super) centre: Option<Point>,
     pub(super) area: Option<Area>,
-    pub(super) unit: f64,
+    pub(super) unit_m: f64,
     pub(super) is_ascending: Option<bool>,
     pub(super) results_max: Option<usize>,
     /// Whether `ANY` was given: the search stops at `results_max` members, even if they are not the nearest.
@@ -149,8 +149,8 @@ impl<'a> GeoQuery<'a> {
         if radius < 0.0 {
             return Err(static_error("ERR radius cannot be negative"));
         }
-        self.unit = parse_unit(unit)?;
-        self.area = Some(Area::Circle { radius: radius * self.unit });
+        self.unit_m = parse_unit(unit)?;
+        self.area = Some(Area::Circle { radius: radius * self.unit_m });
         Ok(())
     }
 
@@ -160,8 +160,8 @@ impl<'a> GeoQuery<'a> {
         if width < 0.0 || height < 0.0 {
             return Err(static_error("ERR height or width cannot be negative"));
         }
-        self.unit = parse_unit(unit)?;
-        self.area = Some(Area::Box { width: width * self.unit, height: height * self.unit });
+        self.unit_m = parse_unit(unit)?;
+        self.area = Some(Area::Box { width: width * self.unit_m, height: height * self.unit_m });
         Ok(())
     }
 
@@ -186,7 +186,7 @@ impl<'a> GeoQuery<'a> {
             parse_point(longitude, latitude)
         });
         let vertices = vertices.collect::<Result<Vec<_>, _>>()?;
-        (self.centre, self.unit) = (Some(Point::centroid(&vertices)), 1.0);
+        (self.centre, self.unit_m) = (Some(Point::centroid(&vertices)), 1.0);
         self.area = Some(Area::Polygon(vertices));
         Ok(1 + 2 * count)
     }

@@ -76,7 +76,7 @@ impl Point {
 
     /// Returns whether the point is in a polygon, by the even-odd rule: a ray to the east crosses an odd number of its
     /// edges.
-    fn is_inside(self, vertices: &[Self]) -> bool {
+    fn is_in_polygon(self, vertices: &[Self]) -> bool {
         sunstar_meter::charge(vertices.len() as u64);
         let is_crossed = |(from, to): &(&Self, &Self)| {
             (from.latitude > self.latitude) != (to.latitude > self.latitude) && {
@@ -92,7 +92,7 @@ impl Point {
     }
 
     /// Returns the point's 52-bit geohash, which is its sorted set score.
-    pub(super) fn hash(self) -> u64 {
+    pub(super) fn to_score(self) -> u64 {
         let column = LONGITUDE_AXIS.cell_index(self.longitude, BITS_PER_AXIS);
         interleave(column, LATITUDE_AXIS.cell_index(self.latitude, BITS_PER_AXIS))
     }
@@ -122,7 +122,7 @@ impl Point {
 
 impl Area {
     /// Returns the distance of `point` from `centre`, or `None` if `point` is outside the area.
-    pub(super) fn distance_within(&self, centre: Point, point: Point) -> Option<f64> {
+    pub(super) fn distance_if_inside(&self, centre: Point, point: Point) -> Option<f64> {
         match *self {
             Self::Circle { radius } => Some(centre.distance(point)).filter(|&it| it <= radius),
             Self::Box { width, height } => {
@@ -131,7 +131,7 @@ impl Area {
                     .then(|| centre.distance(point))
             }
             Self::Polygon(ref vertices) => {
-                point.is_inside(vertices).then(|| centre.distance(point))
+                point.is_in_polygon(vertices).then(|| centre.distance(point))
             }
         }
     }

@@ -29,7 +29,7 @@ const MERGE_COST: usize = 250;
 const REGISTER_SCAN_COST: u64 = 8_000;
 
 fn pfadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let value = space.value(args[1])?;
+    let value = space.string_value(args[1])?;
     let mut sketch = decode_sketch(value)?;
     let changed = args[2..].iter().fold(value.is_none(), |changed, element| {
         meter::charge(if sketch.is_dense() { 10 } else { 100 });
@@ -58,7 +58,7 @@ fn pfmerge(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
 /// Handles `PFDEBUG GETREG | DECODE | ENCODING | TODENSE key`.
 fn pfdebug(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let value =
-        space.value(args[2])?.ok_or(static_error("ERR The specified key does not exist"))?;
+        space.string_value(args[2])?.ok_or(static_error("ERR The specified key does not exist"))?;
     let mut sketch = decode_sketch(Some(value))?;
     meter::charge(4 * REGISTER_SCAN_COST);
     let (action, was_sparse) = (args[1].to_ascii_uppercase(), !sketch.is_dense());

@@ -1,7 +1,7 @@
 //! `DUMP` and `RESTORE`: values in Redis' serialization.
 
 use sunstar_base::limits::LONG_CALL_MAX;
-use sunstar_rdb::{Error, REDIS_7_4, REDIS_8_8, Value, payload};
+use sunstar_rdb::{Error, REDIS_7_4_VERSION, REDIS_8_8_VERSION, Value, payload};
 use sunstar_store::collection::{Collection, Kind};
 use sunstar_store::slots::KeyAccessStat::{self, Frequency, Idle};
 use sunstar_store::string::{LongString, StrRef};
@@ -27,7 +27,7 @@ pub(super) fn dump(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     };
     let collection = space.without_expired_fields(args[1], collection, None);
     let plain_size = collection.unpacked_size();
-    sunstar_meter::add_unpacked_bytes(plain_size.saturating_sub(collection.size()));
+    sunstar_meter::add_unpacked_bytes(plain_size.saturating_sub(collection.data_bytes()));
     if plain_size > reply.remaining_bytes() {
         return Err(reply.too_long_error());
     }
@@ -37,7 +37,7 @@ pub(super) fn dump(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     // At most two of the three copies (elements, payload and reply) are in memory at a time.
     space.check_working_memory(2 * plain_size + pending * PENDING_ENTRY_BYTES)?;
     let mut copy = if has_state { collection.to_rdb() } else { collection.elements_to_rdb() };
-    copy.shift_expiries(space.log_to_wall_ms());
+    copy.shift_expiries(space.wall_offset_ms());
     let payload = payload::dump_collection(&copy);
     reply.bulk_within_size_limit(&payload)
 }
@@ -48,7 +48,7 @@ fn count_pending_stream_entries(stream: &Collection<'_>) -> usize {
 
 fn dump_long_string(space: &Keyspace<'_>, string: &LongString, reply: &mut Reply) -> Outcome {
     space.check_memory(string.len())?;
-    let (mut dumped, blocks) = (LongString::new(), string.blocks(0..string.len()));
+    let (mut dumped, blocks) = (LongString::new(), string.slices(0..string.len()));
     payload::write_long_string(string.len(), blocks, |bytes| dumped.append(bytes));
     reply.bulk_range(StrRef::Long(&dumped), 0..dumped.len());
     Ok(())
@@ -92,7 +92,7 @@ fn decode_payload(space: &Keyspace<'_>, bytes: &[u8]) -> Outcome<DecodedValue> {
     const DECODED_BYTES_MAX: usize = 32 << 20;
     const BAD_FORMAT: Failure = static_error("ERR Bad data format");
     let rules = space.rules();
-    let newest = if rules.restores_redis_8() { REDIS_8_8 } else { REDIS_7_4 };
+    let newest = if rules.restores_redis_8() { REDIS_8_8_VERSION } else { REDIS_7_4_VERSION };
     space.check_memory(bytes.len())?;
     let size_max = space.free_bytes().min(LONG_CALL_MAX);
     let value = if rules.has_long_values() {
@@ -107,9 +107,9 @@ fn decode_payload(space: &Keyspace<'_>, bytes: &[u8]) -> Outcome<DecodedValue> {
             Ok(DecodedValue::String(value))
         }
         Ok(Value::Collection(mut collection)) => {
-            collection.shift_expiries(-space.log_to_wall_ms());
+            collection.shift_expiries(-space.wall_offset_ms());
             work::check_work_limits(collection.elements().len())?;
-            let expansion = expansion(collection.size());
+            let expansion = expansion(collection.memory_bytes());
             let check = |it: &Collection<'_>| {
                 let decoded_bytes = to_usize(it.memory_cost().bytes_for(space.rules()));
                 space.check_working_memory(decoded_bytes + expansion)
@@ -119,9 +119,9 @@ fn decode_payload(space: &Keyspace<'_>, bytes: &[u8]) -> Outcome<DecodedValue> {
         }
         // Decoding stopped at the memory limit, so the real size is unknown. Ask for twice the limit as a guess.
         Ok(Value::TooLarge) if size_max < LONG_CALL_MAX => {
-            space.check_memory(2 * size_max + 1).and(Err(Failure::TooLarge))
+            space.check_memory(2 * size_max + 1).and(Err(Failure::ValueTooLarge))
         }
-        Ok(Value::TooLarge) => Err(Failure::TooLarge),
+        Ok(Value::TooLarge) => Err(Failure::ValueTooLarge),
         Ok(Value::Unsupported(kind)) => {
             Err(limit_error(format!("ERR the type {kind} is not supported")))
         }

@@ -45,9 +45,9 @@ impl ExpiryFormat {
             Self::InSeconds => number.checked_mul(1_000)?.checked_add(space.now()),
             Self::InMillis => number.checked_add(space.now()),
             Self::AtSeconds => {
-                Some(number.checked_mul(1_000)?.saturating_sub(space.log_to_wall_ms()))
+                Some(number.checked_mul(1_000)?.saturating_sub(space.wall_offset_ms()))
             }
-            Self::AtMillis => Some(number.saturating_sub(space.log_to_wall_ms())),
+            Self::AtMillis => Some(number.saturating_sub(space.wall_offset_ms())),
         }
     }
 }
@@ -143,7 +143,7 @@ pub(super) fn ttl(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
         None => -2,
         Some(0) => -1,
         Some(expiry) => {
-            let base_ms = if is_relative { space.now() } else { -space.log_to_wall_ms() };
+            let base_ms = if is_relative { space.now() } else { -space.wall_offset_ms() };
             let unit = if matches!(args.id(), Id::PTTL | Id::PEXPIRETIME) { 1 } else { 1_000 };
             let millis = expiry.saturating_sub(base_ms).saturating_add(unit / 2);
             if is_relative {

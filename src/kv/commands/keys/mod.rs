@@ -43,13 +43,13 @@ const SAME_OBJECT_ERROR: Failure = static_error("ERR source and destination obje
 /// Handles `DEL` and `UNLINK`.
 fn delete(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let removed = args[1..].iter().filter(|key| space.remove(key)).count();
-    reply.count(removed);
+    reply.integer_usize(removed);
     Ok(())
 }
 
 /// Handles `EXISTS` and `TOUCH`: a key that is named twice counts twice.
 fn exists(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.count(args[1..].iter().filter(|key| space.look_up(key).is_some()).count());
+    reply.integer_usize(args[1..].iter().filter(|key| space.look_up(key).is_some()).count());
     Ok(())
 }
 
@@ -79,7 +79,7 @@ fn rename(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 
 fn move_value(space: &mut Keyspace<'_>, from: &[u8], database: u8, to: &[u8]) {
     let shared =
-        space.entry(from).map_or(0, |entry| entry.shared_value_memory().bytes_for(space.rules()));
+        space.entry(from).map_or(0, |entry| entry.big_value_memory().bytes_for(space.rules()));
     copy_value(space, from, database, to);
     let before = space.tables().journal_bytes();
     space.remove(from);
@@ -104,7 +104,7 @@ fn copy_value(space: &mut Keyspace<'_>, from: &[u8], database: u8, to: &[u8]) {
     if let Some(string) = entry.as_long_string().cloned() {
         return space.in_database(database, |space| space.put_long_string(to, string, expiry));
     }
-    let value = entry.value().to_vec();
+    let value = entry.short_value().to_vec();
     space.in_database(database, |space| space.put(to, &value, expiry));
 }
 

@@ -9,7 +9,7 @@ use sunstar_store::collection::{Collection, Element, Kind};
 use sunstar_store::indexes::{KeyLock, LockMode};
 use sunstar_store::string::StrRef;
 
-use crate::calls::arguments::{abs_usize, is_arg, parse_int};
+use crate::calls::arguments::{abs_usize, arg_eq, parse_int};
 use crate::calls::failure::{Failure, SYNTAX, WRONG_TYPE, owned_error, static_error};
 use crate::calls::{Args, Keyspace, Outcome, Reply, float, work};
 
@@ -52,11 +52,11 @@ pub(crate) fn sort(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let mut list = Collection::new(Kind::List);
     for (pattern, element) in wanted {
         list.insert(list.len(), &look_up_pattern(space, pattern, element).unwrap_or_default());
-        work::check_byte_limit(list.size())?;
+        work::check_byte_limit(list.data_bytes())?;
         space.check_result_limits(&list)?;
     }
     space.store_collection(destination, list);
-    reply.count(count);
+    reply.integer_usize(count);
     Ok(())
 }
 
@@ -67,10 +67,10 @@ pub(crate) fn has_key_patterns(args: Args<'_>) -> bool {
 
 /// Returns whether a script is calling `SORT … BY`, which may then have to sort a set to be deterministic. If the
 /// command were forwarded to another group, that group would not know of the script, and could use another order.
-pub(crate) fn is_ordered_for_script(space: &Keyspace<'_>, args: Args<'_>) -> bool {
+pub(crate) fn is_sort_by_in_script(space: &Keyspace<'_>, args: Args<'_>) -> bool {
     space.is_in_script
         && space.rules().orders_distant_sets()
-        && args[2..].iter().any(|it| is_arg(it, "BY"))
+        && args[2..].iter().any(|it| arg_eq(it, "BY"))
 }
 
 /// Returns all keys to which the `BY` and `GET` patterns of a `SORT` expand.
@@ -141,7 +141,7 @@ impl<'a> SortOptions<'a> {
         while let Some(word) = words.next() {
             let mut next = || words.next().ok_or(SYNTAX);
             match &word.to_ascii_uppercase()[..] {
-                b"ASC" | b"DESC" => options.descending = is_arg(word, "DESC"),
+                b"ASC" | b"DESC" => options.descending = arg_eq(word, "DESC"),
                 b"ALPHA" => options.alphabetic = true,
                 b"LIMIT" => {
                     let (offset, count) = (next()?, next()?);
@@ -184,12 +184,12 @@ impl<'a> SortOptions<'a> {
         let text = |it: Element<'c>| if source.kind() == Kind::List { it.value } else { it.name };
         let (len, window) = (source.len(), self.limit_range(source.len()));
         if self.is_unsorted {
-            work::check_element_limits(source, window.len())?;
+            work::check_work_for_elements(source, window.len())?;
             let reverse = self.descending && source.kind() != Kind::Set;
             let ranks = if reverse { len - window.end..len - window.start } else { window };
             return Ok(source.range_directed(ranks, reverse).map(text).collect());
         }
-        work::check_element_limits(source, len)?;
+        work::check_work_for_elements(source, len)?;
         space.check_working_memory(len * ELEMENT_OVERHEAD_BYTES)?;
         let (mut rows, mut bytes) = (Vec::with_capacity(len), 0);
         for element in source.iter().map(text) {
@@ -205,7 +205,7 @@ impl<'a> SortOptions<'a> {
             };
             rows.push((key, element));
         }
-        let compared = if self.alphabetic { bytes } else { source.size() } as u64;
+        let compared = if self.alphabetic { bytes } else { source.data_bytes() } as u64;
         let cost = compared * u64::from(len.max(1).ilog2()) / BYTES_PER_INSTRUCTION;
         sunstar_meter::charge_version_gated(cost);
         work::sort_by(&mut rows, |(one, _), (other, _)| {

@@ -4,7 +4,7 @@ use sunstar_base::limits::DATABASES;
 use sunstar_base::scope::Scope;
 use sunstar_commands::Id;
 
-use super::slot_range::{all_slots, check_entry_limit, entries_in_range};
+use super::slot_range::{check_entry_limit, entry_count_in_range, slots_in_range};
 use super::slots;
 use crate::calls::{Args, Keyspace, Outcome, Reply, work};
 use crate::planted::{PlantedBug, is_planted};
@@ -13,12 +13,12 @@ use crate::planted::{PlantedBug, is_planted};
 /// flush, it fails if the tables have too many entries, and leaves the surviving entries in another order.
 pub(super) fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     debug_assert!(!space.rules().meters_flushes() || is_planted(PlantedBug::CommitMeetsLimit));
-    check_entry_limit(entries_in_range(space))?;
+    check_entry_limit(entry_count_in_range(space))?;
     let saved_scope = space.scope;
     let flushes_all = args.id() == Id::FLUSHALL;
     for database in (0..DATABASES).filter(|&it| it == saved_scope.database || flushes_all) {
-        for slot in all_slots(space)? {
-            while space.tables().keys_in(slot, database) > 0 {
+        for slot in slots_in_range(space)? {
+            while space.tables().key_count_in(slot, database) > 0 {
                 work::check_work_limits(0)?;
                 space.in_scope(slot, Scope::of(database), |it| {
                     slots::flush_slot(it, args, &mut Reply::default())

@@ -1,5 +1,5 @@
 //! Commands on the whole keyspace, in a script or a transaction. They need a group that has all slots, or a transaction
-//! across groups that locks them range by range (`cross::all_slots`).
+//! across groups that locks them range by range (`cross::slots_in_range`).
 
 mod legacy;
 pub(super) mod scan_page;
@@ -14,9 +14,11 @@ use sunstar_store::indexes::{KeyLock, LockMode};
 use sunstar_store::table::Entry;
 
 use self::scan_page::ScanPage;
-use self::slot_range::{all_slots, check_entry_limit, entries_in_range, is_in_range, write_keys};
+use self::slot_range::{
+    check_entry_limit, entry_count_in_range, is_in_range, slots_in_range, write_keys,
+};
 use self::slots::{SCANNED_KEYS_MAX, ScanArgs, key_count, live_keys};
-use crate::calls::arguments::is_arg;
+use crate::calls::arguments::arg_eq;
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, static_error};
 use crate::calls::{Args, Handler, Keyspace, Outcome, Reply, work};
@@ -30,7 +32,7 @@ const UNDOABLE_FLUSH_KEYS_MAX: u64 = 250_000;
 /// Returns whether the call is `KEYSPACE FLUSHALL` or `KEYSPACE FLUSHDB`.
 pub(super) fn is_flush(call: Call<'_>) -> bool {
     call.id() == Some(Id::CALL_KEYSPACE)
-        && call.args.get(1).is_some_and(|name| is_arg(name, "FLUSHALL") || is_arg(name, "FLUSHDB"))
+        && call.args.get(1).is_some_and(|name| arg_eq(name, "FLUSHALL") || arg_eq(name, "FLUSHDB"))
 }
 
 /// Executes a keyspace-wide command on the call's slot range, or on all slots.
@@ -70,7 +72,7 @@ pub(super) fn handler(id: Id) -> Option<Handler> {
 
 fn swapdb(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (one, other) = databases_to_swap(args[1], args[2]).map_err(static_error)?;
-    for slot in all_slots(space)? {
+    for slot in slots_in_range(space)? {
         space.tables_mut().swap_databases(slot, one, other);
     }
     reply.ok();
@@ -78,37 +80,37 @@ fn swapdb(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 }
 
 fn dbsize(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.count(all_slots(space)?.map(|slot| key_count(space, slot)).sum());
+    reply.integer_usize(slots_in_range(space)?.map(|slot| key_count(space, slot)).sum());
     Ok(())
 }
 
 fn randomkey(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
-    let slots = all_slots(space)?.skip(space.random_below(SLOT_COUNT.into()));
+    let slots = slots_in_range(space)?.skip(space.random_below(SLOT_COUNT.into()));
     let mut slots = slots.chain(Slot::all().filter(|&slot| is_in_range(space, slot)));
     reply.maybe_bulk(slots.find_map(|slot| live_keys(space, slot, 0).next()).map(Entry::key));
     Ok(())
 }
 
 fn keys(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    check_entry_limit(entries_in_range(space))?;
-    let slots = all_slots(space)?;
+    check_entry_limit(entry_count_in_range(space))?;
+    let slots = slots_in_range(space)?;
     write_keys(space, slots, &ScanArgs::parse(&[b"MATCH", args[1]], space.rules())?, reply)
 }
 
 fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     if !space.rules().scans_within_slots() || space.slot_range.is_some() {
-        return scan_slots(space, args, reply);
+        return scan_whole_slots(space, args, reply);
     }
     let (cursor, search) =
         (scan_page::parse_cursor(args[1])?, ScanArgs::parse(&args[2..], space.rules())?);
-    all_slots(space).map(drop)?;
+    slots_in_range(space).map(drop)?;
     let ScanPage { keys, next_cursor } = ScanPage::read(space, cursor, &search)?;
     scan_page::write_reply(next_cursor, keys.into_iter().map(|(_, key)| key), reply)
 }
 
 /// Handles `SCAN` in its coarse form: each page has all keys of some slots, and the cursor is the next slot's number.
 /// Used in transactions that lock slot ranges, and before cluster version 5.
-fn scan_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+fn scan_whole_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (slots, entries) = next_scan_slots(space, args)?;
     check_entry_limit(entries)?;
     reply.array(2);
@@ -124,7 +126,7 @@ pub(super) fn next_scan_slots(space: &Keyspace<'_>, args: Args<'_>) -> Outcome<(
     let (mut slots, mut entries) = (Vec::new(), 0);
     // In a cross-group transaction each `SCAN` step costs two round trips, so ignore `COUNT` and scan the maximum.
     let count = if space.slot_range.is_some() { SCANNED_KEYS_MAX } else { search.count };
-    for slot in all_slots(space)?.skip_while(|slot| u32::from(slot.number()) < cursor) {
+    for slot in slots_in_range(space)?.skip_while(|slot| u32::from(slot.number()) < cursor) {
         slots.push(slot);
         entries += space.tables().slot_totals(slot).1 as u64;
         if entries >= count {
@@ -145,13 +147,13 @@ fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
     let selected = space.scope.database;
     let databases = if args.id() == Id::FLUSHALL { 0..DATABASES } else { selected..selected + 1 };
     let (mut journaled, may_go_across) = (0, space.may_cross_groups && !space.is_in_script);
-    for slot in all_slots(space)? {
+    for slot in slots_in_range(space)? {
         let entries = space.tables().slot_totals(slot).1 as u64;
         if entries == 0 {
             continue;
         }
         sunstar_meter::charge(2 * databases.len() as u64);
-        let keys: u64 = databases.clone().map(|it| space.tables().keys_in(slot, it)).sum();
+        let keys: u64 = databases.clone().map(|it| space.tables().key_count_in(slot, it)).sum();
         if keys == entries {
             space.tables_mut().clear(slot);
             continue;
@@ -176,7 +178,7 @@ fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
 fn remove_keys(space: &mut Keyspace<'_>) -> Outcome {
     let (slot, stored) = (space.slot, space.physical_database(space.slot));
     for position in (0..space.tables().slot_totals(slot).1).rev() {
-        if space.tables().keys_in(slot, space.scope.database) == 0 {
+        if space.tables().key_count_in(slot, space.scope.database) == 0 {
             break;
         }
         let entry = space.tables().slot_entries(slot, position).next();

@@ -8,7 +8,7 @@ use crate::calls::{Keyspace, Outcome, Reply, work};
 
 /// Returns the slots that a command such as `KEYS` covers: its transaction's range, or else all slots. In that case it
 /// fails unless this group has them all, or a script that deletes by pattern would miss keys.
-pub(super) fn all_slots(space: &Keyspace<'_>) -> Outcome<impl Iterator<Item = Slot> + use<>> {
+pub(super) fn slots_in_range(space: &Keyspace<'_>) -> Outcome<impl Iterator<Item = Slot> + use<>> {
     let error = "ERR a script can use the whole keyspace only if one group has all slots";
     let numbers = match &space.slot_range {
         Some(range) => range.start().number()..range.end().number() + 1,
@@ -25,7 +25,7 @@ pub(super) fn is_in_range(space: &Keyspace<'_>, slot: Slot) -> bool {
     space.slot_range.as_ref().is_none_or(|range| range.contains(&slot))
 }
 
-pub(super) fn entries_in_range(space: &Keyspace<'_>) -> u64 {
+pub(super) fn entry_count_in_range(space: &Keyspace<'_>) -> u64 {
     if space.slot_range.is_none() {
         return space.tables().entry_count();
     }

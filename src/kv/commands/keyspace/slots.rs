@@ -6,7 +6,7 @@ use sunstar_base::{Rules, Slot};
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::Entry;
 
-use crate::calls::arguments::{is_arg, is_novalues_or_noscores};
+use crate::calls::arguments::{arg_eq, is_novalues_or_noscores};
 use crate::calls::failure::{NOT_AN_INTEGER, SYNTAX, static_error};
 use crate::calls::{Args, Keyspace, Outcome, Reply, number, work};
 use crate::locks::conflicts::has_prepared_writes;
@@ -47,7 +47,7 @@ impl<'a> ScanArgs<'a> {
     }
 
     pub(super) fn matches(&self, entry: &Entry) -> bool {
-        self.type_name.is_none_or(|name| is_arg(name, entry.type_name()))
+        self.type_name.is_none_or(|name| arg_eq(name, entry.type_name()))
             && self.pattern.is_none_or(|pattern| work::matches_glob(pattern, entry.key()))
     }
 }
@@ -157,13 +157,17 @@ const SCAN_BYTES_MAX: usize = CALL_REPLY_MAX / 4;
 
 /// Handles `COUNTSLOT`: counts the slot's keys. As in Redis, that includes expired keys which are not removed yet.
 pub(crate) fn count_slot_keys(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.count(key_count(space, space.slot));
+    reply.integer_usize(key_count(space, space.slot));
     Ok(())
 }
 
 /// Handles `COUNTSLOTS n`: counts the keys in consecutive slots served by this group. Replies with the next slot, the
 /// key count, and the first n non-empty slots.
-pub(crate) fn count_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(crate) fn count_keys_in_slots(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
     let wanted = number::parse_u64(args[1]).ok_or(NOT_AN_INTEGER)?;
     let (tables, mut next) = (space.tables(), space.slot.number());
     let (mut keys, mut nonempty) = (0, Vec::new());
@@ -177,7 +181,7 @@ pub(crate) fn count_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
     }
     reply.array(3);
     reply.integer(i64::from(next));
-    reply.count(keys);
+    reply.integer_usize(keys);
     reply.array(nonempty.len());
     for slot in nonempty {
         reply.integer(i64::from(slot.number()));
@@ -187,7 +191,8 @@ pub(crate) fn count_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
 
 pub(crate) fn key_count(space: &Keyspace<'_>, slot: Slot) -> usize {
     sunstar_meter::charge(2);
-    usize::try_from(space.tables().keys_in(slot, space.scope.database)).expect("they are in memory")
+    usize::try_from(space.tables().key_count_in(slot, space.scope.database))
+        .expect("they are in memory")
 }
 
 /// Returns the database's keys in a slot, from a position in its table on. All replicas have the same order.
@@ -202,7 +207,11 @@ pub(super) fn live_keys<'a>(
 }
 
 /// Handles `SWAPSLOTS a b`: swaps two databases in consecutive slots served by this group. Replies with the next slot.
-pub(crate) fn swap_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(crate) fn swap_slot_databases(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
     let (one, other) =
         (database_of(args[1]).map_err(static_error)?, database_of(args[2]).map_err(static_error)?);
     if space.scope.is_across {
@@ -213,7 +222,7 @@ pub(crate) fn swap_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
         sunstar_meter::charge(10);
         space.tables_mut().swap_databases(slot, one, other);
     }
-    reply.count(space.slot.position() + run.len());
+    reply.integer_usize(space.slot.position() + run.len());
     Ok(())
 }
 
@@ -239,7 +248,7 @@ pub(crate) fn list_slot_keys(
 pub(crate) fn random_key(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let number = match args.get(1) {
         Some(number) => number::parse_u64(number).ok_or(NOT_AN_INTEGER)?,
-        None => space.log_origin.log_position.index.0,
+        None => space.group_position.log_position.index.0,
     };
     let (_, entries) = space.tables().slot_totals(space.slot);
     let start = number.checked_rem(entries as u64).unwrap_or(0);
@@ -262,6 +271,6 @@ pub(crate) fn flush_slot(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Repl
             space.remove(&key);
         }
     }
-    reply.count(key_count(space, slot));
+    reply.integer_usize(key_count(space, slot));
     Ok(())
 }

@@ -12,7 +12,7 @@ use sunstar_store::table::{Location, Name};
 use sunstar_txn::envelope::split_locked_call;
 
 use crate::api::reply_bytes::ReplyBytes;
-use crate::calls::arguments::is_arg;
+use crate::calls::arguments::arg_eq;
 use crate::calls::inline_args::Arguments;
 use crate::calls::work;
 use crate::locks::conflicts::LockRequester;
@@ -48,7 +48,7 @@ pub(crate) fn try_execute(tables: &mut SlotTables, slot: Slot, call: &[u8]) -> O
 
 /// Returns whether a key is unlocked, or locked by the caller's own pipeline (`nonce`) with enough lease left.
 #[inline(never)]
-fn may_write(tables: &SlotTables, at: Location, nonce: Option<u64>) -> bool {
+fn locks_allow_write(tables: &SlotTables, at: Location, nonce: Option<u64>) -> bool {
     let is_entered = nonce.is_none_or(|nonce| {
         leases::find_by_owner(tables, at.slot, LockKind::Pipeline, nonce)
             .is_some_and(|it| !leases::needs_renewal(tables, it))
@@ -73,14 +73,14 @@ fn execute(
     if at.slot != slot || key.len() > tables.log_context().key_len_max() {
         return None;
     }
-    if (nonce.is_some() || tables.has_locks()) && !may_write(tables, at, nonce) {
+    if (nonce.is_some() || tables.has_locks()) && !locks_allow_write(tables, at, nonce) {
         return None;
     }
     let expiry = match ttl_ms {
         Some(ttl) => ttl.checked_add(tables.now_ms(slot).cast_signed())?.cast_unsigned(),
         None => 0,
     };
-    let current = tables.live_entry_at(at, name);
+    let current = tables.live_entry_hashed(at, name);
     // Leave overwriting a collection to the slow path: it may be a stream whose blocked readers must be woken.
     if value.is_some() && current.is_some_and(|current| current.kind().is_some()) {
         return None;
@@ -112,9 +112,9 @@ impl<'a> FastPathWrite<'a> {
         let (key, value, ttl, only_if_absent) = match *args {
             [b"SET", key, value, ref options @ ..] => match *options {
                 [] => (key, Some(value), None, false),
-                [word] if is_arg(word, "NX") => (key, Some(value), None, true),
+                [word] if arg_eq(word, "NX") => (key, Some(value), None, true),
                 [unit, number] => (key, Some(value), Some((millis_per_unit(unit)?, number)), false),
-                [word, unit, number] | [unit, number, word] if is_arg(word, "NX") => {
+                [word, unit, number] | [unit, number, word] if arg_eq(word, "NX") => {
                     (key, Some(value), Some((millis_per_unit(unit)?, number)), true)
                 }
                 _ => return None,

@@ -21,7 +21,7 @@ pub(crate) fn run(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -
             decode_operation(fields).ok_or_else(|| limit_error(MALFORMED.message().to_owned()))?;
         space.check_key(fields.key).map_err(|failure| limit_error(failure.message().to_owned()))?;
         space.check_key_lock(fields.key, LockMode::Exclusive)?;
-        space.adds_data |= operation.size() > fields.key.len();
+        space.adds_data |= operation.key_value_bytes() > fields.key.len();
         meter::charge_bytes(OPERATION_BASE_COST, fields.key.len() + fields.expected.len());
         let (status, number) = execute(space.tables_mut(), &operation);
         if !status.is_success() {

@@ -3,7 +3,7 @@
 use sunstar_base::scope::database_of;
 use sunstar_commands::Id;
 
-use crate::calls::arguments::is_arg;
+use crate::calls::arguments::arg_eq;
 use crate::calls::failure::{NOT_AN_INTEGER, static_error, wrong_arity};
 use crate::calls::{Args, Keyspace, Outcome, Reply, number};
 use crate::commands::cross::all_slots;
@@ -38,7 +38,7 @@ fn info(_: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
         ("persistence", "# Persistence\r\nloading:0\r\naof_enabled:1\r\n"),
         ("replication", "# Replication\r\nrole:master\r\nconnected_slaves:0\r\n"),
     ];
-    let is_named = |name| args[1..].iter().any(|word| is_arg(word, name));
+    let is_named = |name| args[1..].iter().any(|word| arg_eq(word, name));
     let all = args.len() == 1 || ["all", "everything", "default"].into_iter().any(is_named);
     let response = SECTIONS.into_iter().filter(|(name, _)| all || is_named(name));
     reply.bulk(response.map(|(_, text)| text).collect::<Vec<_>>().join("\r\n").as_bytes());

@@ -20,7 +20,7 @@ const EXTRA_MEMORY_MAX: u64 = 2 << 30;
 const REMOVAL_CREDIT_DIVISOR: u64 = 50_000;
 
 /// A running script's memory and work limits are raised only in steps of at least these sizes.
-const MEMORY_CREDIT_BYTES_MIN: u64 = 1 << 20;
+const MEMORY_RAISE_STEP_BYTES: u64 = 1 << 20;
 const REMOVALS_PER_LIMIT_RAISE: u64 = 64;
 
 /// The extra memory and work granted to one script for the data that it reads and removes.
@@ -95,7 +95,7 @@ impl ScriptCredit {
 
     pub(super) fn take_credit(&mut self) -> Option<ScriptLimitIncrease> {
         let pending = self.pending_credit;
-        let is_worthwhile = pending.extra_memory >= MEMORY_CREDIT_BYTES_MIN
+        let is_worthwhile = pending.extra_memory >= MEMORY_RAISE_STEP_BYTES
             || pending.extra_instructions > REMOVALS_PER_LIMIT_RAISE * self.work_per_removal;
         is_worthwhile.then(|| std::mem::take(&mut self.pending_credit))
     }

@@ -137,7 +137,7 @@ impl ScriptHost<'_, '_> {
         if self.space.rules().has_long_values() {
             args.iter().try_for_each(|it| self.space.check_value_length(it.len()))?;
             if bytes > LONG_CALL_MAX {
-                return Err(Failure::TooLarge);
+                return Err(Failure::ValueTooLarge);
             }
         } else {
             legacy::check_argument_sizes(args, bytes)?;
@@ -167,7 +167,7 @@ impl ScriptHost<'_, '_> {
 
     fn resolve_command<'a>(&self, all: &'a [&'a [u8]]) -> Result<Args<'a>, CallError> {
         let rules = self.space.rules();
-        let named = Command::named(all[0]).filter(|it| self.space.supports_command(it));
+        let named = Command::for_client(all[0]).filter(|it| self.space.supports_command(it));
         let named = named.map(|command| command.resolve_subcommand(all.get(1).copied()));
         let command = match named.map(|command| (command, command.in_scripts)) {
             Some((command, _))
@@ -213,9 +213,9 @@ impl ScriptHost<'_, '_> {
                 },
             };
             if is_called {
-                let (client, user, reason) = (self.client_id, grants.user, reason.as_bytes());
+                let (client_id, user, reason) = (self.client_id, grants.user, reason.as_bytes());
                 let denied_name = &denied_name[..denied_name.len().min(LONG_KEY_MAX)];
-                let denial = ScriptEvent::DeniedByAcl { client, user, reason, denied_name };
+                let denial = ScriptEvent::DeniedByAcl { client_id, user, reason, denied_name };
                 self.space.state().script_activity.borrow_mut().push(denial);
             }
             let [user, name] = [grants.user, &name].map(String::from_utf8_lossy);

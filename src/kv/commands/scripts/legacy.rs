@@ -95,7 +95,7 @@ fn keyspace_command_cost(space: &Keyspace<'_>, args: Args<'_>) -> u64 {
 /// Applies the argument limits of cluster versions below 4 to a script's command. `bytes` is its total size.
 pub(super) fn check_argument_sizes(args: Args<'_>, bytes: usize) -> Outcome {
     if bytes > CALL_MAX || args.id() != Id::RESTORE && args.iter().any(|it| it.len() > VALUE_MAX) {
-        return Err(Failure::TooLarge);
+        return Err(Failure::ValueTooLarge);
     }
     if args.keys().any(<[u8]>::is_empty) && args.command.has(Flags::DENYOOM) {
         return Err(static_limit_error("ERR empty keys are not supported"));

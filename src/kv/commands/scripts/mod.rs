@@ -64,7 +64,7 @@ fn run_lua(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
     let work_max = usize::try_from(space.work_max()).ok().filter(|_| space.rules().meters_calls());
     let invocation = ScriptInvocation {
         source,
-        function: (!function.is_empty()).then_some(function),
+        function_name: (!function.is_empty()).then_some(function),
         keys,
         args,
         seed: seed as u64,
@@ -107,7 +107,7 @@ fn run_lua(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
         command_limit.or_else(|| is_oom.then(|| space.budget.out_of_memory_error().into()));
     // A script that runs in the prepare phase of a cross-group transaction has lower limits. If it exceeds them, abort
     // that step, so that the gateway runs the script itself.
-    let must_abort = result.is_err() && space.key_usage.group_txn_step.is_some();
+    let must_abort = result.is_err() && space.lock_state.group_txn_step.is_some();
     let command_limit = command_limit.or_else(|| must_abort.then(|| space.abort_group_txn_step()));
     space.is_in_script = false;
     if words().any(|word| word == ALLOW_OOM) {
@@ -136,7 +136,7 @@ fn run_lua(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
         Err(exceeded) if is_undoable => {
             let failure = command_limit.unwrap_or_else(|| limit_error(exceeded.into_text()));
             let explain = |text: &str| format!("{text}. The script has changed nothing");
-            return Err(failure.with_message(explain));
+            return Err(failure.into_limit_error(explain));
         }
         Err(exceeded) => reply.error(&exceeded.into_text()),
     }

@@ -8,7 +8,7 @@ use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_store::collection::{Collection, Kind, ValueFormat};
 use sunstar_store::encoding::content_hash;
-use sunstar_store::table::records::LIBRARIES_RECORD;
+use sunstar_store::table::records::LIBRARIES_RECORD_NAME;
 
 use crate::calls::failure::{Failure, SYNTAX, owned_error, static_error, static_limit_error};
 use crate::calls::{Args, Keyspace, Outcome, Reply};
@@ -26,7 +26,7 @@ type Library<'a> = Vec<&'a [u8]>;
 
 pub(crate) fn is_registry_record(name: &[u8], form: ValueFormat) -> bool {
     match form {
-        ValueFormat::String => name == LIBRARIES_RECORD,
+        ValueFormat::String => name == LIBRARIES_RECORD_NAME,
         ValueFormat::Packed(kind) | ValueFormat::FirstPart(kind) | ValueFormat::NextPart(kind) => {
             kind == Kind::Hash && matches!(name, LOADED_SCRIPTS_RECORD | EVAL_SCRIPTS_RECORD)
         }
@@ -49,7 +49,7 @@ pub(crate) fn handle_read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
             }
         }
         [b"LIBRARIES", known] => {
-            let stored = stored_libraries(space);
+            let stored = encoded_libraries(space);
             let tag = arguments_of(stored).map_or(&[][..], |parts| parts[0]);
             reply.maybe_bulk((tag != known).then_some(stored));
         }
@@ -95,11 +95,12 @@ fn store_script(
     reply: &mut Reply,
 ) -> Outcome {
     if source.len() > VALUE_MAX {
-        return Err(Failure::TooLarge);
+        return Err(Failure::ValueTooLarge);
     }
     let (sha, chance) = (sunstar_lua::sha1_hex(source), space.random_below(usize::MAX));
-    let is_full =
-        |it: &Collection<'_>| it.len() >= EVAL_SCRIPTS_MAX || it.size() > EVAL_CACHE_BYTES_MAX;
+    let is_full = |it: &Collection<'_>| {
+        it.len() >= EVAL_SCRIPTS_MAX || it.data_bytes() > EVAL_CACHE_BYTES_MAX
+    };
     space.internal_record_cursor(record).edit(Kind::Hash, |scripts| {
         if scripts.contains(sha.as_bytes()) {
             return;
@@ -156,8 +157,8 @@ fn edit_libraries(
     new: &[Library<'_>],
     edit: impl FnOnce(&mut Vec<Library<'_>>) -> Outcome,
 ) -> Outcome {
-    sunstar_meter::charge(stored_libraries(space).len() as u64);
-    let stored = arguments_of(stored_libraries(space)).unwrap_or_default();
+    sunstar_meter::charge(encoded_libraries(space).len() as u64);
+    let stored = arguments_of(encoded_libraries(space)).unwrap_or_default();
     let mut all = stored.into_iter().skip(1).flat_map(decode_library).collect();
     edit(&mut all)?;
     let libraries = call_of(all.iter().chain(new).map(call_of));
@@ -168,7 +169,7 @@ fn edit_libraries(
             "ERR all function libraries together would exceed 1 MiB: delete or shorten one",
         ));
     }
-    let mut cursor = space.internal_record_cursor(LIBRARIES_RECORD);
+    let mut cursor = space.internal_record_cursor(LIBRARIES_RECORD_NAME);
     if libraries.is_empty() {
         cursor.remove();
     } else {
@@ -177,8 +178,8 @@ fn edit_libraries(
     Ok(())
 }
 
-fn stored_libraries<'a>(space: &'a Keyspace<'_>) -> &'a [u8] {
-    space.internal_record(LIBRARIES_RECORD).map_or(&[], |record| record.value())
+fn encoded_libraries<'a>(space: &'a Keyspace<'_>) -> &'a [u8] {
+    space.internal_record(LIBRARIES_RECORD_NAME).map_or(&[], |record| record.short_value())
 }
 
 fn decode_library(bytes: &[u8]) -> Outcome<Library<'_>> {

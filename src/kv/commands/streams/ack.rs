@@ -5,8 +5,8 @@ use sunstar_store::collection::{ConsumerId, Delivery, PendingUpdate};
 
 use super::ids;
 use super::lookup::{self, truncate_for_error};
-use super::options::{parse_u64, take_value};
-use crate::calls::arguments::{is_arg, parse_at_least};
+use super::options::{parse_usize, take_value};
+use crate::calls::arguments::{arg_eq, parse_at_least};
 use crate::calls::failure::{Failure, owned_error, static_error};
 use crate::calls::{Args, Keyspace, Outcome, Reply, work};
 
@@ -17,13 +17,13 @@ pub(super) fn xack(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         work::sort_by(&mut ids, Ord::cmp);
         Ok(group.acknowledge(stream, &ids))
     })??;
-    reply.count(count);
+    reply.integer_usize(count);
     Ok(())
 }
 
 /// Handles `XNACK key group mode IDS count id … [RETRYCOUNT count] [FORCE]`.
 pub(super) fn xnack(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let mut group = lookup::consumer_group(&space.collection(args[1], Stream)?, args)?;
+    let mut group = lookup::consumer_group(&space.collection_or_empty(args[1], Stream)?, args)?;
     let release = NackOptions::parse(&args.all[3..])?;
     let (ids, mut released) = (ids::parse_all(release.ids)?, 0);
     space.modify_collection(args[1], Stream, |stream| {
@@ -42,7 +42,7 @@ pub(super) fn xnack(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     })?;
     // A reader blocked with the `CLAIM` option can take the released entries immediately.
     space.signal_key_ready(args[1], Stream);
-    reply.count(released);
+    reply.integer_usize(released);
     Ok(())
 }
 
@@ -61,9 +61,9 @@ impl<'a> NackOptions<'a> {
     fn parse(words: &'a [&'a [u8]]) -> Outcome<Self> {
         let (mut release, mut rest) = (Self::default(), &words[1..]);
         match words[0] {
-            mode if is_arg(mode, "SILENT") => release.is_silent = true,
-            mode if is_arg(mode, "FAIL") => {}
-            mode if is_arg(mode, "FATAL") => {
+            mode if arg_eq(mode, "SILENT") => release.is_silent = true,
+            mode if arg_eq(mode, "FAIL") => {}
+            mode if arg_eq(mode, "FATAL") => {
                 release.delivery_count = Some(i64::MAX.cast_unsigned());
             }
             _ => return Err(static_error("ERR mode must be SILENT, FAIL, or FATAL")),
@@ -75,8 +75,8 @@ impl<'a> NackOptions<'a> {
                 release.ids = rest.split_off(..count).ok_or(mismatch)?;
             } else if let Some(count) = take_value(word, "RETRYCOUNT", &mut rest) {
                 release.delivery_count =
-                    Some(parse_u64(count, "ERR Invalid RETRYCOUNT value, must be >= 0")? as u64);
-            } else if is_arg(word, "FORCE") {
+                    Some(parse_usize(count, "ERR Invalid RETRYCOUNT value, must be >= 0")? as u64);
+            } else if arg_eq(word, "FORCE") {
                 release.is_forced = true;
             } else {
                 let option = truncate_for_error(word);

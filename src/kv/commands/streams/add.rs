@@ -6,9 +6,9 @@ use sunstar_store::collection::{EntryFields, StreamHeader};
 
 use super::ids::{self, NewId};
 use super::lookup::NO_KEY_ERROR;
-use super::options::{AddTrimOptions, parse_u64};
+use super::options::{AddTrimOptions, parse_usize};
 use super::trim;
-use crate::calls::arguments::is_arg;
+use crate::calls::arguments::arg_eq;
 use crate::calls::failure::{Failure, SYNTAX, owned_error, static_error, wrong_arity};
 use crate::calls::{Args, Keyspace, Outcome, Reply};
 
@@ -54,10 +54,10 @@ pub(super) fn xsetid(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     };
     for option in args[3..].chunks(2) {
         match *option {
-            [word, count] if is_arg(word, "ENTRIESADDED") => {
-                added = Some(parse_u64(count, "ERR entries_added must be positive")?);
+            [word, count] if arg_eq(word, "ENTRIESADDED") => {
+                added = Some(parse_usize(count, "ERR entries_added must be positive")?);
             }
-            [word, id] if is_arg(word, "MAXDELETEDID") => match ids::parse(id, 0)? {
+            [word, id] if arg_eq(word, "MAXDELETEDID") => match ids::parse(id, 0)? {
                 id if id > last_id => return too_small("ID", "the provided max_deleted_entry_id"),
                 id => deleted = (id != StreamId::ZERO).then_some(id),
             },

@@ -8,7 +8,7 @@ use super::consumer::{GroupConsumer, is_idle, redelivery_update};
 use super::lookup::{self, truncate_for_error};
 use super::options::take_value;
 use super::{ids, replies};
-use crate::calls::arguments::{CollectionEnd, is_arg, parse_at_least};
+use crate::calls::arguments::{CollectionEnd, arg_eq, parse_at_least};
 use crate::calls::failure::{SYNTAX, owned_error, static_error};
 use crate::calls::{Args, Keyspace, Outcome, Reply, number, work};
 
@@ -37,7 +37,7 @@ struct ClaimOptions {
 
 /// Handles `XCLAIM key group consumer idle id … option …`.
 pub(super) fn xclaim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let group = lookup::consumer_group(&space.collection(args[1], Stream)?, args)?;
+    let group = lookup::consumer_group(&space.collection_or_empty(args[1], Stream)?, args)?;
     let mut claim = ClaimOptions::from_args(args)?;
     let ids: Vec<_> = args[5..].iter().map_while(|id| ids::parse(id, 0).ok()).collect();
     claim.parse_claim_options(&args[5 + ids.len()..], space.unix_ms())?;
@@ -51,11 +51,11 @@ pub(super) fn xclaim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
 }
 
 /// Handles `XAUTOCLAIM key group consumer idle start [COUNT count] [JUSTID]`.
-pub(super) fn claim_idle(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(super) fn xautoclaim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (mut claim, first) =
         (ClaimOptions::from_args(args)?, ids::parse_bound(args[5], CollectionEnd::First)?);
     let count = claim.parse_autoclaim_options(&args[6..])?;
-    let (stream, unix_ms) = (space.collection(args[1], Stream)?, space.unix_ms());
+    let (stream, unix_ms) = (space.collection_or_empty(args[1], Stream)?, space.unix_ms());
     let group = lookup::consumer_group(&stream, args)?;
     let (mut idle, mut gone, mut next) = (Vec::new(), Vec::new(), StreamId::ZERO);
     let mut entries = stream.entry_finder();
@@ -97,9 +97,9 @@ impl ClaimOptions {
             })
         };
         while let Some(word) = rest.split_off_first() {
-            if is_arg(word, "FORCE") {
+            if arg_eq(word, "FORCE") {
                 self.is_forced = true;
-            } else if is_arg(word, "JUSTID") {
+            } else if arg_eq(word, "JUSTID") {
                 self.omits_fields = true;
             } else if let Some(idle) = take_value(word, "IDLE", &mut rest) {
                 self.delivery_time_ms = unix_ms.cast_signed().checked_sub(integer("IDLE", idle)?);
@@ -126,7 +126,7 @@ impl ClaimOptions {
                 count = Some(parse_at_least(1, value, BAD_COUNT)?)
                     .filter(|&it| it <= XAUTOCLAIM_COUNT_MAX)
                     .ok_or(static_error(BAD_COUNT))?;
-            } else if is_arg(word, "JUSTID") {
+            } else if arg_eq(word, "JUSTID") {
                 self.omits_fields = true;
             } else {
                 return Err(SYNTAX);

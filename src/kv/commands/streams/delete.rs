@@ -24,7 +24,7 @@ pub(super) fn xdel(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         let mut ids = ids::parse_all(if stream.is_empty() { &[] } else { &args[2..] })?;
         ids.retain(|&id| stream.remove_entry(id));
         record_deletions(stream, &ids, counts);
-        reply.count(ids.len());
+        reply.integer_usize(ids.len());
         Ok(())
     })?
 }

@@ -5,10 +5,10 @@ use sunstar_rdb::StreamId;
 use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{Collection, StreamHeader};
 
-use super::lookup::{bad_subcommand, check_name_length, consumer_group_from_args};
+use super::lookup::{bad_subcommand, check_name_length, subcommand_group};
 use super::options::take_value;
 use super::{ids, replies};
-use crate::calls::arguments::{is_arg, parse_int};
+use crate::calls::arguments::{arg_eq, parse_int};
 use crate::calls::failure::{Failure, static_error};
 use crate::calls::{Args, Keyspace, Outcome, Reply, work};
 
@@ -45,7 +45,7 @@ pub(super) fn create(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
 pub(super) fn set_id(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let options = GroupOptions::parse(args)?;
     edit_stream(space, args, &mut |stream| {
-        let mut group = consumer_group_from_args(stream, args)?;
+        let mut group = subcommand_group(stream, args)?;
         let (last, entries_read) = options.last_id_and_entries_read(stream, args)?;
         if last > group.last_id {
             stream.mark_entries_skipped(group.last_id);
@@ -72,7 +72,7 @@ pub(super) fn create_consumer(
 ) -> Outcome {
     let unix_ms = space.unix_ms();
     edit_stream(space, args, &mut |stream| {
-        let mut group = consumer_group_from_args(stream, args)?;
+        let mut group = subcommand_group(stream, args)?;
         check_name_length(args[4])?;
         let is_new = group.consumer(stream, args[4]).is_none();
         if is_new {
@@ -90,7 +90,7 @@ pub(super) fn delete_consumer(
     reply: &mut Reply,
 ) -> Outcome {
     edit_stream(space, args, &mut |stream| {
-        let group = consumer_group_from_args(stream, args)?;
+        let group = subcommand_group(stream, args)?;
         let Some(consumer) = group.consumer(stream, args[4]) else {
             reply.integer(0);
             return Ok(());
@@ -100,7 +100,7 @@ pub(super) fn delete_consumer(
         while let Some(first) = next {
             work::check_work_limits(0)?;
             let ids: Vec<_> =
-                group.pending_ids(stream, consumer.id, first).take(IDS_PER_BATCH).collect();
+                group.pending_ids_of(stream, consumer.id, first).take(IDS_PER_BATCH).collect();
             group.acknowledge(stream, &ids);
             next = ids.last().and_then(|id| id.next());
         }
@@ -133,7 +133,7 @@ impl GroupOptions {
     fn parse(args: Args<'_>) -> Outcome<Self> {
         let (mut options, mut rest) = (Self::default(), &args[5..]);
         while let Some(word) = rest.split_off_first() {
-            if is_arg(word, "MKSTREAM") && args.id() == Id::XGROUP_CREATE {
+            if arg_eq(word, "MKSTREAM") && args.id() == Id::XGROUP_CREATE {
                 options.creates_stream = true;
             } else if let Some(count) = take_value(word, "ENTRIESREAD", &mut rest) {
                 let count = parse_int(count)?;

@@ -32,10 +32,7 @@ pub(super) fn consumer_group(stream: &Collection<'_>, args: Args<'_>) -> Outcome
 }
 
 /// Looks up the consumer group named by the arguments `CONTAINER SUBCOMMAND key group …`.
-pub(super) fn consumer_group_from_args(
-    stream: &Collection<'_>,
-    args: Args<'_>,
-) -> Outcome<StreamGroup> {
+pub(super) fn subcommand_group(stream: &Collection<'_>, args: Args<'_>) -> Outcome<StreamGroup> {
     stream.group(args[3]).ok_or_else(|| {
         let [key, group] = [args[2], args[3]].map(truncate_for_error);
         owned_error(no_consumer_group(format_args!(

@@ -39,7 +39,7 @@ pub(super) const fn handler(id: StreamCommand) -> Handler {
         StreamCommand::XACK => ack::xack,
         StreamCommand::XACKDEL | StreamCommand::XDELEX => delete::delete_ids,
         StreamCommand::XADD => add::xadd,
-        StreamCommand::XAUTOCLAIM => claim::claim_idle,
+        StreamCommand::XAUTOCLAIM => claim::xautoclaim,
         StreamCommand::XCLAIM => claim::xclaim,
         StreamCommand::XDEL => delete::xdel,
         StreamCommand::XGROUP_CREATE => groups::create,

@@ -5,7 +5,7 @@ use sunstar_commands::Id;
 use sunstar_rdb::StreamId;
 
 use super::ids::{self, NewId};
-use crate::calls::arguments::{is_arg, parse_int};
+use crate::calls::arguments::{arg_eq, parse_int};
 use crate::calls::failure::{Failure, SYNTAX, owned_error, static_error};
 use crate::calls::{Args, Outcome};
 
@@ -45,7 +45,7 @@ impl DeletePolicy {
             ("DELREF", Self::DeleteReferences),
             ("ACKED", Self::OnlyIfAcknowledged),
         ];
-        all.into_iter().find(|it| is_arg(word, it.0)).map(|it| it.1)
+        all.into_iter().find(|it| arg_eq(word, it.0)).map(|it| it.1)
     }
 }
 
@@ -57,10 +57,10 @@ impl AddTrimOptions {
         while options.id.is_none()
             && let Some(word) = rest.split_off_first()
         {
-            if (is_arg(word, "MAXLEN") || is_arg(word, "MINID")) && !rest.is_empty() {
+            if (arg_eq(word, "MAXLEN") || arg_eq(word, "MINID")) && !rest.is_empty() {
                 options.parse_threshold(word, &mut rest)?;
             } else if let Some(limit) = take_value(word, "LIMIT", &mut rest) {
-                options.limit = Some(parse_u64(limit, "ERR The LIMIT argument must be >= 0.")?);
+                options.limit = Some(parse_usize(limit, "ERR The LIMIT argument must be >= 0.")?);
             } else if options.delete_policy.is_none()
                 && rules.trims_like_redis()
                 && let Some(policy) = DeletePolicy::parse(word)
@@ -68,7 +68,7 @@ impl AddTrimOptions {
                 options.delete_policy = Some(policy);
             } else if !adds {
                 return Err(SYNTAX);
-            } else if is_arg(word, "NOMKSTREAM") {
+            } else if arg_eq(word, "NOMKSTREAM") {
                 options.no_mkstream = true;
             } else {
                 options.id = Some(NewId::parse(word)?);
@@ -94,8 +94,8 @@ impl AddTrimOptions {
             (self.is_approximate, *rest) = (modifier == b"~", &rest[1..]);
         }
         let threshold = rest.split_off_first().ok_or(SYNTAX)?;
-        self.threshold = Some(if is_arg(word, "MAXLEN") {
-            TrimThreshold::MaxLen(parse_u64(threshold, "ERR The MAXLEN argument must be >= 0.")?)
+        self.threshold = Some(if arg_eq(word, "MAXLEN") {
+            TrimThreshold::MaxLen(parse_usize(threshold, "ERR The MAXLEN argument must be >= 0.")?)
         } else {
             TrimThreshold::MinId(ids::parse(threshold, 0)?)
         });
@@ -103,7 +103,7 @@ impl AddTrimOptions {
     }
 }
 
-pub(super) fn parse_u64(text: &[u8], if_negative: &'static str) -> Outcome<usize> {
+pub(super) fn parse_usize(text: &[u8], if_negative: &'static str) -> Outcome<usize> {
     usize::try_from(parse_int(text)?).map_err(|_| static_error(if_negative))
 }
 
@@ -117,5 +117,5 @@ pub(super) fn take_value<'a>(
     option: &str,
     rest: &mut &[&'a [u8]],
 ) -> Option<&'a [u8]> {
-    if is_arg(word, option) { rest.split_off_first().copied() } else { None }
+    if arg_eq(word, option) { rest.split_off_first().copied() } else { None }
 }

@@ -8,7 +8,7 @@ use sunstar_store::collection::{Collection, ConsumerId, Delivery, StreamGroup};
 
 use super::consumer::is_idle;
 use super::{ids, lookup, replies};
-use crate::calls::arguments::{CollectionEnd, abs_usize, is_arg, parse_int};
+use crate::calls::arguments::{CollectionEnd, abs_usize, arg_eq, parse_int};
 use crate::calls::failure::SYNTAX;
 use crate::calls::{Args, Keyspace, Outcome, Reply, work};
 
@@ -88,7 +88,7 @@ impl<'a> PendingFilter<'a> {
     fn parse(words: &[&'a [u8]]) -> Outcome<Self> {
         let (min_idle_ms, rest) = match words {
             _ if !(3..=6).contains(&words.len()) => return Err(SYNTAX),
-            [word, idle, rest @ ..] if is_arg(word, "IDLE") => (parse_int(idle)?, rest),
+            [word, idle, rest @ ..] if arg_eq(word, "IDLE") => (parse_int(idle)?, rest),
             _ => (0, words),
         };
         let [first_id, last_id, entries_max, rest @ ..] = rest else { return Err(SYNTAX) };

@@ -3,13 +3,13 @@
 use sunstar_commands::Id;
 
 use super::options::take_value;
-use crate::calls::arguments::{abs_usize, is_arg, parse_int};
+use crate::calls::arguments::{abs_usize, arg_eq, parse_int};
 use crate::calls::failure::{SYNTAX, owned_error, static_error};
 use crate::calls::{Args, Keyspace, Outcome, number};
 use crate::commands::collections::pops::deadline_after;
 
 /// The approximate reply size limit without `COUNT`. Otherwise a reader that is far behind could never catch up.
-const DEFAULT_REPLY_BYTES: usize = 64 << 20;
+const REPLY_BYTES_WITHOUT_COUNT: usize = 64 << 20;
 
 #[derive(Default)]
 pub(super) struct ReadQuery<'a> {
@@ -27,7 +27,7 @@ pub(super) struct ReadQuery<'a> {
 impl<'a> ReadQuery<'a> {
     pub(super) fn parse(space: &Keyspace<'_>, args: Args<'a>) -> Outcome<Self> {
         let (mut query, mut rest) = (Self { limit: usize::MAX, ..Self::default() }, &args.all[1..]);
-        while !matches!(rest, [word, _, ..] if is_arg(word, "STREAMS")) {
+        while !matches!(rest, [word, _, ..] if arg_eq(word, "STREAMS")) {
             query.parse_option(space, args.id(), &mut rest)?;
         }
         (query.keys, query.ids) = rest[1..].split_at((rest.len() - 1) / 2);
@@ -42,11 +42,11 @@ impl<'a> ReadQuery<'a> {
     }
 
     /// Returns the reply size at which reading one stream stops, given `total_bytes` bytes for all streams.
-    pub(super) fn bytes_max(&self, total_bytes: usize) -> usize {
+    pub(super) fn stream_bytes_max(&self, total_bytes: usize) -> usize {
         if self.limit < usize::MAX {
             return usize::MAX;
         }
-        (total_bytes.min(DEFAULT_REPLY_BYTES) / self.keys.len()).max(1)
+        (total_bytes.min(REPLY_BYTES_WITHOUT_COUNT) / self.keys.len()).max(1)
     }
 
     fn parse_option(&mut self, space: &Keyspace<'_>, id: Id, rest: &mut &[&'a [u8]]) -> Outcome {
@@ -66,7 +66,7 @@ impl<'a> ReadQuery<'a> {
         } else if let Some(group) = take_value(word, "GROUP", rest) {
             self.group_and_consumer = Some([group, rest.split_off_first().ok_or(SYNTAX)?]);
             check_grouped("GROUP")?;
-        } else if is_arg(word, "NOACK") {
+        } else if arg_eq(word, "NOACK") {
             check_grouped("NOACK")?;
             self.no_ack = true;
         } else if space.rules().has_consumer_groups()

@@ -8,7 +8,7 @@ use sunstar_store::collection::Kind::Stream;
 
 use super::query::ReadQuery;
 use super::{ids, replies};
-use crate::calls::arguments::{CollectionEnd, abs_usize, is_arg, parse_int};
+use crate::calls::arguments::{CollectionEnd, abs_usize, arg_eq, parse_int};
 use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::wait::{WaitAttempt, WaitCondition};
 use crate::calls::{Args, Keyspace, Outcome, Reply};
@@ -18,7 +18,7 @@ use crate::calls::{Args, Keyspace, Outcome, Reply};
 const SINGLE_FRAME_REPLY_BYTES: usize = 448 << 10;
 
 pub(super) fn xlen(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.count(space.look_up_collection(args[1], Stream)?.entry_ranks().len());
+    reply.integer_usize(space.look_up_collection(args[1], Stream)?.entry_ranks().len());
     Ok(())
 }
 
@@ -30,7 +30,7 @@ pub(super) fn xrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     let last = ids::parse_bound(last, CollectionEnd::Last)?;
     for option in args[4..].chunks(2) {
         match *option {
-            [word, value] if is_arg(word, "COUNT") => count = abs_usize(parse_int(value)?.max(0)),
+            [word, value] if arg_eq(word, "COUNT") => count = abs_usize(parse_int(value)?.max(0)),
             _ => return Err(SYNTAX),
         }
     }
@@ -61,7 +61,7 @@ pub(super) fn xread(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
         let bytes_max = if is_short {
             SINGLE_FRAME_REPLY_BYTES.saturating_sub(found.len())
         } else {
-            query.bytes_max(found.remaining_bytes() / 2)
+            query.stream_bytes_max(found.remaining_bytes() / 2)
         };
         while entries.len() < bytes_max
             && let Some(entry) = newer.next()
@@ -85,7 +85,7 @@ pub(super) fn xread(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
             return Err(Failure::WouldBlock(Box::new(WaitCondition { xread_after_ids, ..wait })));
         }
         (0, ..) => reply.null_array(),
-        _ => reply.nested_map(streams),
+        _ => reply.map_or_pairs(streams),
     }
     reply.push_raw(&found.bytes_from(0));
     reply.check_size()
@@ -99,7 +99,7 @@ fn stream_and_position<'s>(
 ) -> Outcome<(Collection<'s>, StreamId)> {
     if let Some(&position) = space.xread_after_ids.get(at) {
         // Treat a key of the wrong type as empty, so that an already blocked client keeps waiting.
-        let stream = space.collection(query.keys[at], Stream);
+        let stream = space.collection_or_empty(query.keys[at], Stream);
         return Ok((stream.unwrap_or(Collection::new(Stream)), position));
     }
     let stream = space.look_up_collection(query.keys[at], Stream)?;

@@ -39,7 +39,7 @@ struct StreamRead<'a> {
     redelivered_ids: Vec<StreamId>,
     new: Vec<StreamId>,
     /// The encoded entries selected so far, and their count. A read of pending entries includes deleted ones.
-    entries: Reply,
+    encoded_entries: Reply,
     entry_count: usize,
     /// The milliseconds until the next pending entry has been idle long enough to be claimed.
     claimable_in_ms: Option<u64>,
@@ -48,7 +48,7 @@ struct StreamRead<'a> {
 pub(super) fn xreadgroup(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let reader = GroupReader::from_args(space, args)?;
     let sources = reader.query.keys.iter().zip(reader.query.ids);
-    let shares = sources.map(|(key, id)| reader.begin_delivery(space, key, id));
+    let shares = sources.map(|(key, id)| reader.new_stream_read(space, key, id));
     let mut shares = shares.collect::<Result<Vec<_>, _>>()?;
     let (mut found, mut streams) = (space.new_nested_reply(Vec::new()), 0);
     let (mut unmarked, mut keys) = (0, BTreeSet::new());
@@ -66,7 +66,7 @@ pub(super) fn xreadgroup(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
     if streams == 0 {
         reply.null_array();
     } else {
-        reply.nested_map(streams);
+        reply.map_or_pairs(streams);
         reply.push_raw(&found.bytes_from(0));
         reply.check_size()?;
     }
@@ -114,7 +114,7 @@ impl<'a> GroupReader<'a> {
         Ok(Self { query, group, consumer, unix_ms, reply_budget })
     }
 
-    fn begin_delivery(
+    fn new_stream_read(
         &self,
         space: &Keyspace<'_>,
         key: &'a [u8],
@@ -126,7 +126,7 @@ impl<'a> GroupReader<'a> {
             after_id: parse_history_start(id)?,
             redelivered_ids: Vec::new(),
             new: Vec::new(),
-            entries: Reply::default(),
+            encoded_entries: Reply::default(),
             entry_count: 0,
             claimable_in_ms: None,
         })
@@ -144,14 +144,14 @@ impl<'a> GroupReader<'a> {
         share: &mut StreamRead<'_>,
         found: &mut Reply,
     ) -> Outcome<bool> {
-        if self.query.claim_idle_ms.is_some() && !share.group.is_sorted_by_time() {
+        if self.query.claim_idle_ms.is_some() && !share.group.can_list_by_age() {
             space.modify_collection(share.key, Stream, |stream| {
-                share.group.sort_by_time(stream);
+                share.group.build_time_table(stream);
                 stream.put_group(self.group, &share.group);
             })?;
         }
-        let stream = space.collection(share.key, Stream)?;
-        share.entries = space.new_nested_reply(Vec::new());
+        let stream = space.collection_or_empty(share.key, Stream)?;
+        share.encoded_entries = space.new_nested_reply(Vec::new());
         if let Some(after) = share.after_id {
             self.select_history(&stream, after, share)?;
         } else {
@@ -162,7 +162,7 @@ impl<'a> GroupReader<'a> {
         if is_shown {
             found.bulk(share.key);
             found.array(share.entry_count);
-            found.push_raw(&std::mem::take(&mut share.entries).bytes_from(0));
+            found.push_raw(&std::mem::take(&mut share.encoded_entries).bytes_from(0));
         }
         found.check_size().map(|()| is_shown)
     }
@@ -176,12 +176,12 @@ impl<'a> GroupReader<'a> {
         let Some(consumer) = share.group.consumer(stream, self.consumer) else { return Ok(()) };
         let Some(first) = after.next() else { return Ok(()) };
         let mut entries = stream.entry_finder();
-        let mut owned = share.group.pending_ids(stream, consumer.id, first);
+        let mut owned = share.group.pending_ids_of(stream, consumer.id, first);
         while self.has_reply_capacity(share)
             && let Some(id) = owned.next()
         {
             let fields = entries.fields(id);
-            share.write(id, fields, None)?;
+            share.write_entry(id, fields, None)?;
             share.redelivered_ids.extend(fields.map(|_| id));
         }
         Ok(())
@@ -202,7 +202,7 @@ impl<'a> GroupReader<'a> {
             }
             if let Some(fields) = entries.fields(id) {
                 let count = share.group.delivery(stream, id).map_or(0, |it| it.count);
-                share.write(id, Some(fields), Some([idle_ms, count]))?;
+                share.write_entry(id, Some(fields), Some([idle_ms, count]))?;
                 share.redelivered_ids.push(id);
             }
         }
@@ -214,7 +214,11 @@ impl<'a> GroupReader<'a> {
         while self.has_reply_capacity(share)
             && let Some(entry) = newer.next()
         {
-            share.write(entry.id, Some(entry.fields), self.query.claim_idle_ms.map(|_| [0, 0]))?;
+            share.write_entry(
+                entry.id,
+                Some(entry.fields),
+                self.query.claim_idle_ms.map(|_| [0, 0]),
+            )?;
             share.new.push(entry.id);
         }
         Ok(())
@@ -224,7 +228,7 @@ impl<'a> GroupReader<'a> {
     /// because a cross-group transaction runs the command twice and must get the same entries.
     fn has_reply_capacity(&self, share: &StreamRead<'_>) -> bool {
         share.entry_count < self.query.limit
-            && share.entries.len() < self.query.bytes_max(self.reply_budget)
+            && share.encoded_entries.len() < self.query.stream_bytes_max(self.reply_budget)
     }
 
     fn record_delivery(&self, space: &mut Keyspace<'_>, share: &StreamRead<'_>) -> Outcome {
@@ -256,13 +260,13 @@ impl<'a> GroupReader<'a> {
 
 impl StreamRead<'_> {
     /// Writes an entry. With `CLAIM`, `past` holds its idle time and delivery count, which are written too.
-    fn write(
+    fn write_entry(
         &mut self,
         id: StreamId,
         fields: Option<EntryFields<'_>>,
         past: Option<[u64; 2]>,
     ) -> Outcome {
-        let reply = &mut self.entries;
+        let reply = &mut self.encoded_entries;
         self.entry_count += 1;
         reply.array(if past.is_some() { 4 } else { 2 });
         replies::write_id(id, reply);

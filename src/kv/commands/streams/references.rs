@@ -34,7 +34,7 @@ impl GroupReferences {
     }
 
     /// Returns the first `count` entries below rank `end` that no consumer group still needs. The caller removes them.
-    pub(super) fn take_removable_ids(
+    pub(super) fn select_removable_ids(
         &self,
         stream: &mut Collection<'_>,
         end: usize,

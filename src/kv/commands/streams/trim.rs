@@ -41,7 +41,7 @@ pub(super) fn xtrim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     if count == 0 {
         suppress_event(space);
     }
-    reply.count(count);
+    reply.integer_usize(count);
     Ok(())
 }
 
@@ -58,7 +58,7 @@ pub(super) fn trim_stream(
         return Ok(0);
     }
     let (header, policy) = (stream.stream_header(), options.delete_policy.unwrap_or_default());
-    let in_blocks = |count| round_down(stream, &all, header.removed_count, count);
+    let in_blocks = |count| round_to_node(stream, &all, header.removed_count, count);
     let mut count = match policy {
         _ if !options.is_approximate => excess,
         DeletePolicy::KeepReferences => in_blocks(excess.min(limit)),
@@ -71,7 +71,7 @@ pub(super) fn trim_stream(
         // enough.
         let end =
             if matches!(keep, TrimThreshold::MaxLen(_)) { all.end } else { all.start + excess };
-        let ids = references.take_removable_ids(stream, end, count, rules)?;
+        let ids = references.select_removable_ids(stream, end, count, rules)?;
         count = ids.into_iter().filter(|&id| stream.remove_entry(id)).count();
     } else {
         let ranks = all.start..all.start + count;
@@ -132,7 +132,7 @@ fn trim_limit(options: &AddTrimOptions) -> usize {
 }
 
 /// Rounds a trim's `count` down to where a Redis stream node would end. `removed`: the entries removed earlier.
-fn round_down(stream: &Collection<'_>, all: &Range<usize>, removed: u64, count: usize) -> usize {
+fn round_to_node(stream: &Collection<'_>, all: &Range<usize>, removed: u64, count: usize) -> usize {
     if count >= all.len() {
         return all.len();
     }

@@ -75,7 +75,7 @@ pub(super) fn delex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
 }
 
 pub(super) fn delifeq(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let is_equal = space.value(args[1])?.is_some_and(|value| value.equals(args[2]));
+    let is_equal = space.string_value(args[1])?.is_some_and(|value| value.equals(args[2]));
     reply.integer((is_equal && space.remove(args[1])).into());
     Ok(())
 }
@@ -83,7 +83,7 @@ pub(super) fn delifeq(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
 /// XXH3 of 64 bits without a seed, which clients can compute too.
 fn digest_of(value: StrRef<'_>) -> Outcome<String> {
     let mut hasher = XxHash3_64::new();
-    for block in value.blocks(0..value.len()) {
+    for block in value.slices(0..value.len()) {
         meter::charge(block.len() as u64 / HASHED_BYTES_PER_INSTRUCTION);
         work::check_work_limits(0)?;
         hasher.write(block);

@@ -40,7 +40,8 @@ pub(super) fn increx(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     let bounds = options.bounds(kind)?;
     let expiry = options.expiry(space, key)?;
     // A long string cannot be a number, so it is replaced by an empty one, which fails to parse.
-    let current = space.value(key)?.map_or(Some(&b"0"[..]), StrRef::as_short).unwrap_or_default();
+    let current =
+        space.string_value(key)?.map_or(Some(&b"0"[..]), StrRef::as_short).unwrap_or_default();
     let current = require_finite(kind.parse(current, "value")?, "value")?;
     let sum = current.saturating_add(increment).clamp(1 - INFINITY, INFINITY - 1);
     let is_applied = options.saturates || bounds.contains(&sum);

@@ -47,7 +47,7 @@ struct Match {
 }
 
 pub(super) fn lcs(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    if args[1..3].iter().any(|key| space.value(key).is_err()) {
+    if args[1..3].iter().any(|key| space.string_value(key).is_err()) {
         return Err(static_error("ERR The specified keys must contain string values"));
     }
     let options = Options::read(&args[3..])?;
@@ -62,11 +62,11 @@ pub(super) fn lcs(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     let lengths = LcsTable::compute(first, second);
     let total = lengths.at(first.len(), second.len()) as usize;
     if options.length_only {
-        reply.count(total);
+        reply.integer_usize(total);
         return Ok(());
     }
     // The matches are ordered from the last to the first.
-    let matches = lengths.matches(first, second);
+    let matches = lengths.matching_runs(first, second);
     if !options.wants_ranges {
         let runs = matches.iter().rev();
         let common: Vec<&[u8]> =
@@ -82,15 +82,15 @@ pub(super) fn lcs(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
         reply.array(if options.with_lengths { 3 } else { 2 });
         for start in [run.start_in_first, run.start_in_second] {
             reply.array(2);
-            reply.count(start);
-            reply.count(start + run.length - 1);
+            reply.integer_usize(start);
+            reply.integer_usize(start + run.length - 1);
         }
         if options.with_lengths {
-            reply.count(run.length);
+            reply.integer_usize(run.length);
         }
     }
     reply.bulk(b"len");
-    reply.count(total);
+    reply.integer_usize(total);
     Ok(())
 }
 
@@ -123,7 +123,7 @@ impl LcsTable {
     }
 
     /// Returns the runs of the same longest common subsequence that Redis finds, in reverse order.
-    fn matches(&self, first: &[u8], second: &[u8]) -> Vec<Match> {
+    fn matching_runs(&self, first: &[u8], second: &[u8]) -> Vec<Match> {
         let (mut i, mut j) = (first.len(), second.len());
         let mut matches: Vec<Match> = Vec::new();
         while i > 0 && j > 0 {

@@ -62,7 +62,7 @@ fn set(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
         Some(SetCondition::Absent) => space.contains(key),
         Some(SetCondition::Present) => !space.contains(key),
         Some(SetCondition::ValueComparison(comparison)) => {
-            !comparison.holds(space.value(key)?, options.comparison_operand)?
+            !comparison.holds(space.string_value(key)?, options.comparison_operand)?
         }
     };
     if options.returns_old_value {
@@ -111,7 +111,7 @@ fn getdel(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 
 fn getex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let options = Options::parse(space, args, 2)?;
-    if space.has_redis_compatible_replies() && space.value(args[1])?.is_none() {
+    if space.has_redis_compatible_replies() && space.string_value(args[1])?.is_none() {
         // An absent key gives null, even if the expiry is invalid.
         reply.string_or_null(space.look_up_value(args[1])?);
         return Ok(());
@@ -119,7 +119,7 @@ fn getex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
     let deadline = options.expiry(space, b"getex")?;
     reply.string_or_null(space.look_up_value(args[1])?);
     match deadline {
-        Some(expiry) if expiry <= space.now_ms() => {
+        Some(expiry) if expiry <= space.slot_ms() => {
             space.remove(args[1]);
         }
         Some(expiry) => space.set_expiry(args[1], expiry),
@@ -152,12 +152,12 @@ fn append(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     let length = space.string_len(args[1])? + args[2].len();
     space.check_new_string_length(length)?;
     space.append(args[1], args[2]);
-    reply.count(length);
+    reply.integer_usize(length);
     Ok(())
 }
 
 fn strlen(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.count(space.look_up_value(args[1])?.map_or(0, StrRef::len));
+    reply.integer_usize(space.look_up_value(args[1])?.map_or(0, StrRef::len));
     Ok(())
 }
 
@@ -188,11 +188,11 @@ pub(super) fn clamped_range(start: i64, end: i64, length: usize) -> Option<(usiz
 fn setrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let offset = number::to_i64(args[2]).ok_or(NOT_AN_INTEGER)?;
     let offset = usize::try_from(offset).map_err(|_| static_error("ERR offset is out of range"))?;
-    space.value(args[1])?;
+    space.string_value(args[1])?;
     if !args[3].is_empty() {
         space.check_new_string_length(offset.saturating_add(args[3].len()))?;
         space.write_at(args[1], offset, args[3]);
     }
-    reply.count(space.string_len(args[1])?);
+    reply.integer_usize(space.string_len(args[1])?);
     Ok(())
 }

@@ -16,7 +16,7 @@ const EXPIRY_MS_MAX: u64 = i64::MAX.cast_unsigned();
 pub(crate) struct MsetArgs<'a> {
     /// The key-value pairs to set.
     pub(crate) pairs: &'a [[&'a [u8]; 2]],
-    id: Id,
+    command_id: Id,
     options: Options<'a>,
     expiry: Option<u64>,
 }
@@ -33,7 +33,7 @@ pub(super) fn mset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         }
         // Convert the expiry to the clock of each key's slot, because a slot that has migrated has its own clock offset.
         let expiry = all.expiry.map(|it| {
-            it.saturating_add_signed(space.set_slot(key).now() - first_now).min(EXPIRY_MS_MAX)
+            it.saturating_add_signed(space.select_slot_of(key).now() - first_now).min(EXPIRY_MS_MAX)
         });
         store_string(space, key, value, expiry, all.options.keep_ttl);
     }
@@ -43,8 +43,8 @@ pub(super) fn mset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 
 impl<'a> MsetArgs<'a> {
     pub(crate) fn parse(space: &Keyspace<'_>, args: Args<'a>) -> Outcome<Self> {
-        let id = args.id();
-        let (pairs, options) = if id == Id::MSETEX {
+        let command_id = args.id();
+        let (pairs, options) = if command_id == Id::MSETEX {
             let count = number::to_i64(args[1]).filter(|it| (1..=i32::MAX.into()).contains(it));
             let count = abs_usize(count.ok_or(static_error("ERR invalid numkeys value"))?);
             let pairs = args.all[2..].as_chunks().0.get(..count);
@@ -52,10 +52,10 @@ impl<'a> MsetArgs<'a> {
             (pairs, Options::parse(space, args, 2 + 2 * count)?)
         } else {
             let (pairs, []) = args.all[1..].as_chunks() else { return Err(wrong_arity(args[0])) };
-            let condition = (id == Id::MSETNX).then_some(SetCondition::Absent);
+            let condition = (command_id == Id::MSETNX).then_some(SetCondition::Absent);
             (pairs, Options { condition, ..Options::default() })
         };
-        Ok(Self { pairs, id, options, expiry: options.expiry(space, args[0])? })
+        Ok(Self { pairs, command_id, options, expiry: options.expiry(space, args[0])? })
     }
 
     /// Returns whether all keys must exist, or none may; `None` if it does not matter.
@@ -73,6 +73,6 @@ impl<'a> MsetArgs<'a> {
     }
 
     pub(crate) fn write_reply(&self, are_set: bool, reply: &mut Reply) {
-        if self.id == Id::MSET { reply.ok() } else { reply.integer(are_set.into()) }
+        if self.command_id == Id::MSET { reply.ok() } else { reply.integer(are_set.into()) }
     }
 }

@@ -13,7 +13,8 @@ pub(super) fn increment(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
     if matches!(args.id(), Id::DECR | Id::DECRBY) {
         by = by.checked_neg().ok_or(static_error("ERR decrement would overflow"))?;
     }
-    let current = space.value(args[1])?.map_or(Some(0), |text| number::to_i64(text.as_short()?));
+    let current =
+        space.string_value(args[1])?.map_or(Some(0), |text| number::to_i64(text.as_short()?));
     let current = current.ok_or(NOT_AN_INTEGER)?;
     let overflow = static_error("ERR increment or decrement would overflow");
     let sum = current.checked_add(by).ok_or(overflow)?;
@@ -35,7 +36,7 @@ pub(super) fn increment_decimal(
         }
         number => Ok(number),
     };
-    let current = space.value(args[1])?.map_or(Some(&b"0"[..]), StrRef::as_short);
+    let current = space.string_value(args[1])?.map_or(Some(&b"0"[..]), StrRef::as_short);
     let current = read(current.ok_or(NOT_A_FLOAT)?)?;
     let by = read(args[2])?;
     let sum = current.zip(by).and_then(|(current, by)| current.checked_add(by));

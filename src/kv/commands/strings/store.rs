@@ -12,7 +12,7 @@ pub(super) fn store_string(
     keeps: bool,
 ) {
     match expiry {
-        Some(expiry) if expiry <= space.now_ms() => {
+        Some(expiry) if expiry <= space.slot_ms() => {
             space.remove(key);
             space.remove_watch_mark(key);
         }

@@ -86,7 +86,7 @@ impl TestHost {
         let tables = self.machine.tables();
         let entries: Vec<_> =
             tables.entries().map(|it| (it.name(), it.recomputed_content_hash())).collect();
-        let databases = [0, 1].map(|database| tables.keys_in(slot(), database));
+        let databases = [0, 1].map(|database| tables.key_count_in(slot(), database));
         let totals =
             (tables.content_hash(), tables.memory(), tables.entry_count(), tables.internal_count());
         let expiries = (tables.next_expiry(), tables.expiring_keys());
@@ -244,14 +244,14 @@ fn replicas_abort_a_transaction_at_the_same_instruction_count() {
 
 #[test]
 fn commands_that_add_no_data_run_when_memory_is_full() {
-    let mut host = TestHost::with_limits(Limits { undo_bytes_max: 100_000, ..SMALL_LIMITS });
+    let mut host = TestHost::with_limits(Limits { undo_headroom_max: 100_000, ..SMALL_LIMITS });
     let value = "v".repeat(2_000);
     for number in 0..300 {
         host.call(&["RPUSH", "{t}jobs", &value]);
         host.call(&["HSET", "{t}index", &number.to_string(), &value]);
     }
     host.assert_replies("SET {t}lock me => +OK \n SET {t}other me => +OK");
-    let exec = |commands: &[&str]| call_of(exec(commands.iter().copied().map(encode)));
+    let exec = |commands: &[&str]| call_of(exec_args(commands.iter().copied().map(encode)));
     for call in [
         encode("EXPIRE {t}other 100"),
         encode("LMOVE {t}jobs {t}taken LEFT RIGHT"),
@@ -299,7 +299,7 @@ fn command_over_memory_limit_is_rejected_or_defers_its_frame() {
 
 #[test]
 fn trim_copies_no_large_elements_and_rename_is_accounted() {
-    let mut host = TestHost::with_limits(Limits { undo_bytes_max: 1 << 20, ..SMALL_LIMITS });
+    let mut host = TestHost::with_limits(Limits { undo_headroom_max: 1 << 20, ..SMALL_LIMITS });
     let element = "e".repeat(300_000);
     for key in ["{t}list", "{t}other"] {
         host.call(&["RPUSH", key, &element, &element, &element, &element]);

@@ -40,7 +40,7 @@ fn waiters_see_only_the_end_of_a_transaction_and_may_serve_each_other() {
     assert_blocks(&mut host, "START 1 BLPOP {t}b 0");
     assert_blocks(&mut host, "START 2 BRPOPLPUSH {t}a {t}b 0");
     let calls = ["RPUSH {t}a x", "DEL {t}a", "BLPOP {t}a 0", "ZADD {t}a 1 m"];
-    assert_eq!(host.call(&exec(calls.map(encode))), "*4 :1 :1 *-1 :1");
+    assert_eq!(host.call(&exec_args(calls.map(encode))), "*4 :1 :1 *-1 :1");
     assert_blocks(&mut host, "RENEW 2 BRPOPLPUSH {t}a {t}b 0");
     host.assert_replies("RPUSH {t}c y => :1\nRENAME {t}c {t}a => +OK\nBLOCK RENEW 1 BLPOP {t}b 0 => *2 $4 {t}b $1 y");
 }

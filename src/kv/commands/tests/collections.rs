@@ -65,7 +65,7 @@ fn replicas_moves_and_backups_agree_whatever_the_shapes_of_their_trees() {
             for database in 0..3 {
                 let keys = backup.strings(database).count() + backup.collections(database).count();
                 let counted = [&host.machine, &replica.machine, &destination]
-                    .map(|it| it.tables().keys_in(slot(), database));
+                    .map(|it| it.tables().key_count_in(slot(), database));
                 assert_eq!(counted, [keys as u64; 3], "seed {seed}");
             }
             assert_eq!(destination.content_hash(), later.content_hash(), "seed {seed}");

@@ -36,7 +36,7 @@ fn a_flush_removes_any_number_of_keys_and_version_4_replays_as_it_ran() {
             let pairs = (first..first + LARGE_ELEMENT_COUNT / 5)
                 .flat_map(|it| [format!("{{o}}{it}"), "1".into()]);
             let call = [call_of(["MSET"]), call_of(pairs)].concat();
-            host.apply(Operation::Call { slot: other_slot(), call: &call });
+            host.apply(Operation::Call { slot: other_slot(), args: &call });
         }
         if is_local {
             let flush = call_of(["KEYSPACE", "FLUSHDB"]);

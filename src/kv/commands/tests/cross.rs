@@ -18,8 +18,8 @@ pub(super) fn other_slot() -> Slot {
 }
 
 impl TestHost {
-    pub(super) fn call_slot(&mut self, slot: Slot, call: &[u8]) -> Vec<u8> {
-        let answer = self.apply(Operation::Call { slot, call });
+    pub(super) fn call_slot(&mut self, slot: Slot, args: &[u8]) -> Vec<u8> {
+        let answer = self.apply(Operation::Call { slot, args });
         self.check_invariants();
         answer.reply.unwrap_or_else(|| panic!("{:?}", answer.status)).to_vec()
     }
@@ -38,7 +38,7 @@ impl TestHost {
 impl Coordinator {
     fn new(since: u64, commands: &[&str]) -> Self {
         let transaction = Transaction { fence: NO_FENCE, ..new_cross_group_txn(since) };
-        let call = call_of(exec(commands.iter().copied().map(encode)));
+        let call = call_of(exec_args(commands.iter().copied().map(encode)));
         Self { transaction, call, participant_replies: BTreeMap::new() }
     }
 
@@ -87,7 +87,7 @@ fn prepared_key_stays_locked_until_commit_across_snapshots() {
     let across = call_of(["ACROSS", "MSET", "{t}b", "1", "o", "1"]);
     let count = call_of(["ACROSS", "KEYSPACE", "DBSIZE"]);
     let put = Operation::Put { key: b"o", value: b"1" };
-    let read = Operation::Call { slot: other_slot(), call: &get };
+    let read = Operation::Call { slot: other_slot(), args: &get };
     for operation in [call_op(&count), put, read, call_op(&across)] {
         let answer = host.apply(operation);
         assert_eq!((answer.status, answer.number), (Status::WrongSlot, 1));
@@ -171,7 +171,7 @@ fn prepare_reserves_the_memory_needed_to_commit() {
     let bytes_before = host.machine.bytes();
     assert!(bytes_before > 3_000_000);
     host.begin_entry_with_limit(|_| 1);
-    let run = Operation::Call { slot: other_slot(), call: &Step::Run.of(&leader.transaction) };
+    let run = Operation::Call { slot: other_slot(), args: &Step::Run.of(&leader.transaction) };
     assert_eq!(host.apply_in_entry(None, run).status, Status::Ok);
     assert!(host.machine.bytes() <= bytes_before);
     assert_eq!(host.in_other_slot("STRLEN o"), ":3000001");
@@ -181,7 +181,7 @@ fn prepare_reserves_the_memory_needed_to_commit() {
 fn a_backup_has_all_of_a_transaction_or_nothing() {
     let backed_up = |host: &TestHost| {
         host.backup_contents([slot(), other_slot()], &mut CommitDecisions::default())
-            .map(|it| it.digest())
+            .map(|it| it.restorable_digest())
     };
     let (mut host, mut leader) =
         (TestHost::new(), Coordinator::new(5, &["SET {t}a 1 PX 900", "RPUSH o b", "DEL {o}x"]));

@@ -2,7 +2,7 @@
 
 use sunstar_txn::Step;
 
-use super::locks::lock_call;
+use super::locks::encode_lock_call;
 use super::*;
 use crate::Limits;
 use crate::commands::native::fast_path::{FAST_PATH_WORK_MAX, try_execute};
@@ -37,7 +37,7 @@ fn random_command(rng: &mut fastrand::Rng) -> String {
 fn random_call(rng: &mut fastrand::Rng) -> Vec<u8> {
     let (nonce, command) = (rng.u64(1..3), call_of(random_command(rng).split(' ')));
     match rng.u8(..40) {
-        0 => lock_call(nonce, &[["{t}a", "{t}b"][rng.usize(..2)]]),
+        0 => encode_lock_call(nonce, &[["{t}a", "{t}b"][rng.usize(..2)]]),
         1 => Step::Release.of_claim(nonce),
         2..16 => [Step::Within.of_claim(nonce), command].concat(),
         _ => command,
@@ -98,8 +98,8 @@ fn common_set_and_expire_forms_take_the_fast_path() {
 #[test]
 fn a_locked_batch_takes_the_direct_path_only_for_its_own_keys() {
     let mut host = TestHost::new();
-    host.call_slot(slot(), &lock_call(1, &["{t}a"]));
-    host.call_slot(slot(), &lock_call(2, &["{t}b"]));
+    host.call_slot(slot(), &encode_lock_call(1, &["{t}a"]));
+    host.call_slot(slot(), &encode_lock_call(2, &["{t}b"]));
     let mut is_direct = |nonce: Option<u64>, key| {
         let head = nonce.map(|it| Step::Within.of_claim(it)).unwrap_or_default();
         let call = [head, call_of(["SET", key, "v"])].concat();

@@ -155,7 +155,7 @@ fn a_call_that_is_undone_leaves_the_deadlines_as_they_were() {
     host.machine.set_limits(crate::Limits { reply_max: 20, ..crate::Limits::STANDARD });
     let commands =
         ["HPERSIST {t}h FIELDS 3 0 1 2", "HSETEX {t}g PX 1 FIELDS 1 a 1", "HGETALL {t}h"];
-    let reply = host.call(&exec(commands.map(encode)));
+    let reply = host.call(&exec_args(commands.map(encode)));
     assert!(reply.starts_with("-EXECABORT") && reply.contains("reply would exceed"), "{reply}");
     assert_eq!(host.machine.next_expiry(), Some(2_000));
     host.now_ms = 2_000;

@@ -168,8 +168,9 @@ fn a_backup_has_all_of_the_transaction_or_nothing_in_every_slot() {
     let slots = ["{t}", "o", "p", "q", "u"].map(slot_of);
     // All backups share one `CommitDecisions`, as consecutive full backup rounds do.
     let mut decisions = CommitDecisions::default();
-    let mut backed_up =
-        |host: &TestHost| host.backup_contents(slots, &mut decisions).map(|it| it.digest());
+    let mut backed_up = |host: &TestHost| {
+        host.backup_contents(slots, &mut decisions).map(|it| it.restorable_digest())
+    };
     // The write to `q` covers two edge cases: an empty slot, and a prepare record large enough to be a long string.
     let commands = ["INCR o", "SPOP p", "PEXPIRE p 900", "SETRANGE q 3000000 x", "INCR u"];
     let mut host = TestHost::new();

@@ -1,7 +1,8 @@
 //! Tests the lock table by sending calls directly to one state machine that has all slots.
 
 use sunstar_txn::locks::{
-    LOCK_AVAILABLE_REPLY, LOCK_REPLY_PREFIX, LockOp, OVERDUE_LOCK_REPLY_PREFIX, WAIT_REPLY_PREFIX,
+    ACQUIRE_REPLY_PREFIX, LOCK_AVAILABLE_REPLY, LockOp, OVERDUE_LOCK_REPLY_PREFIX,
+    WAIT_REPLY_PREFIX,
 };
 use sunstar_txn::{Answer as Told, Step, Transaction};
 
@@ -10,7 +11,7 @@ use super::*;
 use crate::{KeyLock, LockMode, WaitNotice, lock_for_key};
 
 /// Builds the `LOCKS TAKE` call that locks `keys` for pipeline `nonce`.
-pub(super) fn lock_call(nonce: u64, keys: &[&str]) -> Vec<u8> {
+pub(super) fn encode_lock_call(nonce: u64, keys: &[&str]) -> Vec<u8> {
     let lock = |key: &&str| {
         lock_for_key(Slot::of_key(key.as_bytes()), key.as_bytes(), LockMode::Exclusive)
     };
@@ -38,7 +39,7 @@ impl TestHost {
     }
 
     /// Commits a prepared transaction, and returns the wakeup IDs of the clients that its released locks woke.
-    fn run_prepared(&mut self, since: u64) -> Vec<u64> {
+    fn commit_prepared(&mut self, since: u64) -> Vec<u64> {
         self.call_slot(other_slot(), &Step::Run.of(&test_transaction(since)));
         let wakeups = self.machine.take_wakeups().into_iter();
         wakeups.filter(|it| it.1 == LOCK_AVAILABLE_REPLY).map(|it| it.0).collect()
@@ -46,7 +47,7 @@ impl TestHost {
 
     /// Sends a command that conflicts with a lock, then joins the lock queue or renews its entry.
     fn queue_for_lock(&mut self, words: &str) -> Vec<u8> {
-        let refusal = self.apply(Operation::Call { slot: other_slot(), call: &encode(words) });
+        let refusal = self.apply(Operation::Call { slot: other_slot(), args: &encode(words) });
         assert_eq!(refusal.status, Status::WrongSlot, "{words}");
         let call =
             LockOp::QueueUntilUnlocked.encode(&[&[7; 8], &refusal.reply.expect("what it wants")]);
@@ -54,7 +55,7 @@ impl TestHost {
     }
 
     fn try_lock(&mut self, nonce: u64, keys: &[&str]) -> bool {
-        self.call_slot(other_slot(), &lock_call(nonce, keys)) == LOCK_REPLY_PREFIX
+        self.call_slot(other_slot(), &encode_lock_call(nonce, keys)) == ACQUIRE_REPLY_PREFIX
     }
 }
 
@@ -70,7 +71,7 @@ fn lock_covers_only_its_keys_even_absent_ones_across_snapshots() {
     assert_eq!(outcomes, [Err(false), Err(true), Err(false), Ok(())]);
     assert_eq!(host.incr_in_pipeline(9, "c"), ":1");
     for since in [3, 2] {
-        host.run_prepared(since);
+        host.commit_prepared(since);
     }
     assert_eq!([host.in_other_slot("INCR {o}a"), host.in_other_slot("INCR {o}d")], [":2", ":3"]);
 }
@@ -95,7 +96,10 @@ fn release_wakes_a_queued_command_before_any_new_lock() {
     host.prepare_txn(5, "INCR {o}a").unwrap();
     let token = WaitNotice::read(&host.queue_for_lock("DEL {o}a {o}b")).expect("it waits").token;
     assert_eq!((host.prepare_txn(1, "INCR {o}b"), host.try_lock(9, &["{o}b"])), (Err(true), false));
-    assert_eq!((host.run_prepared(5), host.prepare_txn(1, "INCR {o}a")), (vec![token], Err(true)));
+    assert_eq!(
+        (host.commit_prepared(5), host.prepare_txn(1, "INCR {o}a")),
+        (vec![token], Err(true))
+    );
     assert_eq!(host.in_other_slot("DEL {o}a {o}b"), ":1");
     host.call_slot(other_slot(), &LockOp::LeaveQueue.encode(&[&[7; 8]]));
     assert_eq!(host.prepare_txn(1, "INCR {o}a"), Ok(()));

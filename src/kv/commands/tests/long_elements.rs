@@ -100,7 +100,7 @@ fn long_values_survive_dump_and_restore_from_version_4_on() {
 
 #[test]
 fn long_result_is_rejected_without_enough_memory() {
-    let mut host = TestHost::with_limits(Limits { undo_bytes_max: 1 << 10, ..Limits::STANDARD });
+    let mut host = TestHost::with_limits(Limits { undo_headroom_max: 1 << 10, ..Limits::STANDARD });
     host.assert_long_replies("SETBIT {t}b 4294967295 1 => :0");
     let dumped = payload::dump_string(&vec![7; 40 << 20]);
     let restore = call_of([&b"RESTORE"[..], b"{t}c", b"0", &dumped]);

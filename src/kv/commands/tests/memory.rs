@@ -10,7 +10,7 @@ const MIB: usize = 1 << 20;
 /// Returns a host with a list of 6 MiB, and one of 200 short elements.
 fn host_with_list(version: ClusterVersion) -> TestHost {
     let mut host = TestHost::at_version(version);
-    host.machine.set_limits(Limits { undo_bytes_max: 1 << 20, ..Limits::STANDARD });
+    host.machine.set_limits(Limits { undo_headroom_max: 1 << 20, ..Limits::STANDARD });
     for _ in 0..6 {
         host.call(&["RPUSH", "{t}list", &"e".repeat(MIB)]);
     }

@@ -13,13 +13,17 @@ fn peak_mib(work: impl FnOnce()) -> u64 {
     allocation_counter::measure(work).bytes_max >> 20
 }
 
-fn hexpire(count: usize) -> String {
+fn hexpire_command(count: usize) -> String {
     format!("HEXPIRE {{t}}h 600 FIELDS {count}{}", " f".repeat(count))
 }
 
 fn host_with_large_hash_field(version: ClusterVersion) -> TestHost {
     let mut host = TestHost::at_version(version);
-    host.machine.set_limits(Limits { work_max: 8_000_000, undo_bytes_max: 0, ..Limits::STANDARD });
+    host.machine.set_limits(Limits {
+        work_max: 8_000_000,
+        undo_headroom_max: 0,
+        ..Limits::STANDARD
+    });
     host.call(&["HSET", "{t}h", "f", &"v".repeat(MIB / 2)]);
     host
 }
@@ -29,10 +33,11 @@ fn host_with_large_hash_field(version: ClusterVersion) -> TestHost {
 fn a_repeated_hash_field_keeps_its_cluster_version_5_behaviour() {
     let (mut host, mut seen) = (host_with_large_hash_field(ClusterVersion::FIFTH), Vec::new());
     let peak = peak_mib(|| {
-        let status = host.apply_with_free_mib(8, &call_of(exec([encode(&hexpire(60))])));
+        let status =
+            host.apply_with_free_mib(8, &call_of(exec_args([encode(&hexpire_command(60))])));
         seen.push(format!("{status:?} {:?}", host.machine.take_needed_memory_bytes()));
         for count in [300, 60] {
-            let reply = host.send(&hexpire(count));
+            let reply = host.send(&hexpire_command(count));
             seen.push(format!("{reply:.31} {:016x}", host.machine.state_hash()));
             host.check_invariants();
         }
@@ -50,15 +55,18 @@ fn a_repeated_hash_field_keeps_its_cluster_version_5_behaviour() {
 #[test]
 fn a_field_is_not_copied_once_the_work_is_used_up() {
     let (mut host, before) =
-        (host_with_large_hash_field(ClusterVersion::FIFTH), Machine::work_done());
-    assert!(host.send(&hexpire(1_000)).starts_with("-ERR too much work"));
-    assert!(Machine::work_done() - before < 40_000_000, "{}", Machine::work_done() - before);
+        (host_with_large_hash_field(ClusterVersion::FIFTH), Machine::thread_work());
+    assert!(host.send(&hexpire_command(1_000)).starts_with("-ERR too much work"));
+    assert!(Machine::thread_work() - before < 40_000_000, "{}", Machine::thread_work() - before);
 }
 
 #[test]
 fn repeated_hash_field_is_charged_once() {
     let mut host = host_with_large_hash_field(ClusterVersion::NEWEST);
-    assert_eq!(host.apply_with_free_mib(2, &call_of(exec([encode(&hexpire(1_000))]))), Status::Ok);
+    assert_eq!(
+        host.apply_with_free_mib(2, &call_of(exec_args([encode(&hexpire_command(1_000))]))),
+        Status::Ok
+    );
     let token = host.send("VERSION {t}h");
     host.assert_replies("HEXPIRE {t}h 600 FIELDS 3 f none f => *3 :1 :-2 :1");
     assert_ne!(host.send("VERSION {t}h"), token, "the same deadline is a write too");
@@ -73,7 +81,7 @@ fn rollback_restores_repeatedly_overwritten_items() {
         let value = |random: &mut fastrand::Rng| {
             random.alphabetic().to_string().repeat(200 + random.usize(..6) / 5)
         };
-        host.call(&exec([ballast.clone()]));
+        host.call(&exec_args([ballast.clone()]));
         for key in 0..3 {
             host.send(&format!("HSET {{t}}{key} 0 {} 1 {0}", value(&mut random)));
         }
@@ -89,7 +97,7 @@ fn rollback_restores_repeatedly_overwritten_items() {
             })
         };
         let limit = call_of(["GET", &"k".repeat(70_000)]);
-        let call = exec([ballast].into_iter().chain((0..40).map(draw)).chain([limit]));
+        let call = exec_args([ballast].into_iter().chain((0..40).map(draw)).chain([limit]));
         let before = host.machine.content_hash();
         assert!(host.call(&call).starts_with("-EXECABORT"), "seed {seed}");
         assert_eq!(host.machine.tables().recomputed_content_hash(), before, "seed {seed}");
@@ -159,7 +167,7 @@ fn values_that_are_replaced_again_and_again_do_not_pile_up() {
         let rounds = || round.iter().cycle().take(10 * round.len());
         let peak = peak_mib(|| {
             if round.len() == 1 {
-                assert!(host.call(&exec(rounds().cloned())).starts_with("*10 :"));
+                assert!(host.call(&exec_args(rounds().cloned())).starts_with("*10 :"));
             }
             for call in rounds() {
                 let answer = host.apply(call_op(call));

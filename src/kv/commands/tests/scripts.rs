@@ -109,7 +109,7 @@ fn callable_commands_match_the_command_table() {
 }
 
 /// Builds a `run` call that refers to `source` by hash, and includes `included` as the source text.
-fn call_by_hash(run: &str, source: &str, included: &str) -> Vec<u8> {
+fn encode_call_by_hash(run: &str, source: &str, included: &str) -> Vec<u8> {
     let (name, mut call) = (script_sha1(source.as_bytes()), Vec::new());
     sources::write([(&name, included.as_bytes())], &mut call);
     [call, call_of([run.as_bytes(), b"", b"", b"", &name, b"0"])].concat()
@@ -117,7 +117,7 @@ fn call_by_hash(run: &str, source: &str, included: &str) -> Vec<u8> {
 
 /// Runs a script by hash. Returns its reply, or `None` if the source is missing.
 fn run_by_hash(host: &mut TestHost, source: &str, included: &str) -> Option<String> {
-    let answer = host.apply(call_op(&call_by_hash("RUN", source, included)));
+    let answer = host.apply(call_op(&encode_call_by_hash("RUN", source, included)));
     let is_missing = (answer.status, answer.number) == (Status::WindowExceeded, sources::MISSING);
     assert_eq!(is_missing, answer.reply.is_none());
     answer.reply.map(|reply| reply_text(&reply))
@@ -148,7 +148,11 @@ fn a_call_that_misses_its_source_is_put_off_for_good_with_those_behind_it() {
     let (mut host, source) = (TestHost::new(), "return redis.call('del', '{t}n')");
     host.send("SET {t}n 1");
     let delete = call_of(["DEL", "{t}n"]);
-    let calls = [call_by_hash("RUN", source, ""), delete, call_by_hash("RUN", source, source)];
+    let calls = [
+        encode_call_by_hash("RUN", source, ""),
+        delete,
+        encode_call_by_hash("RUN", source, source),
+    ];
     // The repeated frame simulates a late duplicate. Memory is full throughout.
     for (first, calls, status) in [
         (10, &calls[..], Status::WindowExceeded),
@@ -170,7 +174,7 @@ fn a_call_that_misses_its_source_is_put_off_for_good_with_those_behind_it() {
 fn source_cached_by_a_read_is_visible_only_to_reads() {
     let (mut host, source) = (TestHost::new(), "return 7");
     let read = |host: &TestHost, included| {
-        host.machine.run_read(slot(), &call_by_hash("RUN_RO", source, included))
+        host.machine.run_read(slot(), &encode_call_by_hash("RUN_RO", source, included))
     };
     let (hash, seven) = (host.machine.state_hash(), Ok((Status::Ok, b":7\r\n".to_vec())));
     assert_eq!(read(&host, ""), Ok((Status::WindowExceeded, Vec::new())));

@@ -22,7 +22,7 @@ impl TestHost {
 
     pub(super) fn incr_in_pipeline(&mut self, nonce: u64, key: &str) -> String {
         let call = [Step::Within.of_claim(nonce), call_of(["INCR", key])].concat();
-        let answer = self.apply(Operation::Call { slot: locked_key_of(key).slot(), call: &call });
+        let answer = self.apply(Operation::Call { slot: locked_key_of(key).slot(), args: &call });
         self.check_invariants();
         reply_text(&answer.reply.unwrap())
     }

@@ -222,12 +222,12 @@ fn command_uploaded_in_chunks_is_checked_against_acl_permissions() {
         script_call("return 1"),
         call_of(["FLUSHSLOT"]),
         call_of([&b"OPERATIONS"[..], &[1, 0], b"{t}other", b"v", b""]),
-        call_of(exec([set("{t}own"), set("{t}other")])),
+        call_of(exec_args([set("{t}own"), set("{t}other")])),
     ] {
         assert!(host.run_staged(&call, &grants).starts_with(b"-NOPERM"), "{}", call.escape_ascii());
     }
     assert_eq!(host.machine.key_count(), 0);
-    host.run_staged(&call_of(exec([set("{t}own"), set("{t}own2")])), &grants);
+    host.run_staged(&call_of(exec_args([set("{t}own"), set("{t}own2")])), &grants);
     assert_eq!(host.machine.key_count(), 2);
 }
 

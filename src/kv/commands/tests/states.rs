@@ -84,7 +84,7 @@ fn per_group_transactions_match_a_single_group() {
 #[derive(Clone, Copy, Debug)]
 enum InjectedFault {
     /// A lock or migration that blocks access to the slot of the key with this index.
-    BlockedKey(usize, KeyUnavailableReason),
+    UnavailableKey(usize, KeyUnavailableReason),
     LowResourceLimit(ResourceLimit),
 }
 
@@ -212,7 +212,7 @@ fn key_setups_to_test(
     let mut faults = ResourceLimit::random_variants(random).map(LowResourceLimit).to_vec();
     for key in keys.clone() {
         states.extend(MISSING_OR_WRONG_TYPE_KEYS.map(|setup| (with(key, setup), None)));
-        faults.extend(KEY_ACCESS_FAULTS.map(|fault| InjectedFault::BlockedKey(key, fault)));
+        faults.extend(KEY_ACCESS_FAULTS.map(|fault| InjectedFault::UnavailableKey(key, fault)));
     }
     for fault in faults {
         let unusable = MISSING_OR_WRONG_TYPE_KEYS.get(random.usize(..9));
@@ -251,7 +251,7 @@ fn run_with_fault(
         fault.inject(&mut groups);
     }
     groups.advance_clock();
-    let (before, keys_before) = (groups.slot_hashes(), groups.keys());
+    let (before, keys_before) = (groups.slot_hashes(), groups.values_by_key());
     // An exceeded limit or an unserved slot may be reported as an error reply, which counts as a rejection.
     let reply = request.send(&mut groups, route).filter(|reply| {
         reply[0] != b'-' || fault.is_none() || normalize(request, reply) == expected.reply
@@ -259,7 +259,7 @@ fn run_with_fault(
     if reply.is_none() {
         assert!(fault.is_some(), "it is refused without a cause");
         assert_eq!(groups.slot_hashes(), before, "a refusal has changed something");
-    } else if let Some(InjectedFault::BlockedKey(key, access_fault)) = fault {
+    } else if let Some(InjectedFault::UnavailableKey(key, access_fault)) = fault {
         // A multi-key command across groups may succeed anyway, because it may never need the inaccessible key.
         let may_pass = route.crosses_groups() && request.key_count() > 1;
         if matches!(access_fault, KeyUnavailableReason::Locked | KeyUnavailableReason::PipelineLock)
@@ -268,7 +268,7 @@ fn run_with_fault(
             let has_no_keys =
                 request.generated.key_count == 0 && !is_keyspace_wide(request.generated.command);
             assert!(may_pass || has_no_keys, "it has used a key that is locked");
-            let keys = groups.keys();
+            let keys = groups.values_by_key();
             assert_eq!(keys.get(&name), keys_before.get(&name), "a locked key has changed");
         } else {
             assert!(may_pass, "it has used a slot that is out of reach");
@@ -288,7 +288,9 @@ fn run_with_fault(
 impl InjectedFault {
     fn inject(self, groups: &mut TestGroups) {
         match self {
-            Self::BlockedKey(key, access_fault) => groups.make_key_inaccessible(key, access_fault),
+            Self::UnavailableKey(key, access_fault) => {
+                groups.make_key_inaccessible(key, access_fault);
+            }
             Self::LowResourceLimit(limit) => groups.resource_limit = Some(limit),
         }
     }
@@ -297,7 +299,7 @@ impl InjectedFault {
 impl Outcome {
     fn new(request: &Request, reply: &[u8], groups: &TestGroups) -> Self {
         groups.check_quiescent();
-        let mut values_by_key = groups.keys();
+        let mut values_by_key = groups.values_by_key();
         if request.generated.has_random_result() && !request.generated.command.is_read() {
             for value in values_by_key.values_mut() {
                 value.dump.clear();

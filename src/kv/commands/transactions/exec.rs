@@ -64,12 +64,12 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
             Err(Failure::Locked) if space.cross_slot_requests.is_none() => {
                 // Collect the keys of all queued commands, so that the transaction waits for all their locks at once.
                 for args in queued.iter().filter_map(|call| arguments_of(call)) {
-                    named_keys::collect_command_locks(&args, space.key_usage.keys.get_mut());
+                    named_keys::collect_command_locks(&args, space.lock_state.used_keys.get_mut());
                 }
                 return Err(Failure::Locked);
             }
             Err(failure) if failure.is_limit_error() && space.rolls_back_if_over_limit() => {
-                return Err(failure.with_message(transaction_discarded));
+                return Err(failure.into_limit_error(transaction_discarded));
             }
             Err(failure) => {
                 reply.truncate(start);
@@ -78,7 +78,7 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         }
         if space.rolls_back_if_over_limit() {
             atomicity::check_reply_limits(space, reply)
-                .map_err(|it| it.with_message(transaction_discarded))?;
+                .map_err(|it| it.into_limit_error(transaction_discarded))?;
         }
     }
     Ok(())
@@ -97,7 +97,7 @@ fn run_queued(space: &mut Keyspace<'_>, call: &[u8], reply: &mut Reply) -> Outco
             Id::CALL_EXEC | Id::CALL_ONCE | Id::CALL_SESSION | Id::CALL_WATCH | Id::CALL_UNWATCH
         ),
         // Older releases gave this error for any unknown name ending in `WATCH`, and their logs must replay identically.
-        None => call.args[0].ends_with(b"WATCH") && space.has_watch_marks(),
+        None => call.args[0].ends_with(b"WATCH") && space.uses_watch_marks(),
     };
     if is_forbidden {
         return Err(static_error("ERR Command not allowed inside a transaction"));

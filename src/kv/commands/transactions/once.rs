@@ -49,7 +49,7 @@ const TOKEN_SKEW_MAX_MS: u64 = SESSION_TOKEN_TTL_MS;
 const CACHED_REPLIES_MAX: usize = 128;
 
 /// The maximum total size of the replies cached for retries, per `ONCE` session and slot.
-const REPLIES_MAX: usize = 64 << 10;
+const CACHED_REPLY_BYTES_MAX: usize = 64 << 10;
 
 const RECORDS_PER_SLOT_MAX: u64 = 16_384;
 
@@ -118,7 +118,11 @@ pub(crate) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 
 /// Returns the reply from byte `start` on, to store for a retry, or `REPLY_FORGOTTEN` if it is too long to store.
 pub(crate) fn cacheable_reply(reply: &Reply, start: usize) -> Cow<'_, [u8]> {
-    if reply.len() - start > REPLIES_MAX { REPLY_FORGOTTEN.into() } else { reply.bytes_from(start) }
+    if reply.len() - start > CACHED_REPLY_BYTES_MAX {
+        REPLY_FORGOTTEN.into()
+    } else {
+        reply.bytes_from(start)
+    }
 }
 
 /// Caches the reply of a command that ran at the gateway. The sequence must not be a duplicate.
@@ -155,10 +159,10 @@ pub(crate) fn handle_session_command(
 /// Replies with a new token, made unique by the command's group and log position.
 fn open_session(space: &Keyspace<'_>, reply: &mut Reply) {
     const COMMANDS_PER_ENTRY_MAX: u128 = 1 << 24;
-    let (group, position) = (space.log_origin.group, space.log_origin.log_position);
+    let (group, position) = (space.group_position.group, space.group_position.log_position);
     let number =
         u128::from(position.index.0) * COMMANDS_PER_ENTRY_MAX + u128::from(position.within_entry);
-    reply.bulk(format!("{}-{}-{number}", space.now_ms(), group.0).as_bytes());
+    reply.bulk(format!("{}-{}-{number}", space.slot_ms(), group.0).as_bytes());
 }
 
 fn close_session(space: &mut Keyspace<'_>, token: &[u8], reply: &mut Reply) -> Outcome {
@@ -216,7 +220,7 @@ fn token_expiry(space: &Keyspace<'_>, token: &[u8]) -> Outcome<u64> {
     else {
         return Err(INVALID_SESSION);
     };
-    let now = space.now_ms();
+    let now = space.slot_ms();
     if opened > now.saturating_add(TOKEN_SKEW_MAX_MS) {
         let ahead = opened - now;
         return Err(owned_error(format!("ERR invalid session: it begins {ahead} ms from now")));
@@ -251,7 +255,7 @@ struct SessionReplyCache {
 impl SessionReplyCache {
     fn load(space: &Keyspace<'_>, token: &[u8]) -> Self {
         let Some(entry) = space.internal_record(token) else { return Self::default() };
-        Self::decode(entry.value()).expect("a record is as it was written")
+        Self::decode(entry.short_value()).expect("a record is as it was written")
     }
 
     /// Caches a reply, evicting the lowest sequence numbers to stay within the limits.
@@ -259,7 +263,7 @@ impl SessionReplyCache {
         let at = self.replies.partition_point(|it| it.0 < sequence);
         self.replies.insert(at, (sequence, reply.to_vec()));
         let bytes = |record: &Self| record.replies.iter().map(|it| it.1.len()).sum::<usize>();
-        while self.replies.len() > CACHED_REPLIES_MAX || bytes(self) > REPLIES_MAX {
+        while self.replies.len() > CACHED_REPLIES_MAX || bytes(self) > CACHED_REPLY_BYTES_MAX {
             let (lowest, _) = self.replies.remove(0);
             self.sequence_floor = self.sequence_floor.max(lowest);
         }
@@ -306,7 +310,7 @@ mod tests {
         // Number 75 came late but was above `sequence_floor`, so its reply replaced the cached one with the lowest number.
         assert!(record.replies.iter().all(|(sequence, _)| *sequence > record.sequence_floor));
         assert_eq!(SessionReplyCache::decode(&record.encode()), Ok(record.clone()));
-        record.insert(300, &vec![b'x'; REPLIES_MAX]);
+        record.insert(300, &vec![b'x'; CACHED_REPLY_BYTES_MAX]);
         assert_eq!((record.replies.len(), record.sequence_floor), (1, 200));
     }
 }

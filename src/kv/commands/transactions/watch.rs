@@ -14,7 +14,7 @@
 //! expired but are not removed yet, if there are any.
 
 use sunstar_base::scope::database_of;
-use sunstar_store::slots::WatchMark;
+use sunstar_store::slots::WatchMarkId;
 
 use crate::calls::failure::{NOT_AN_INTEGER, wrong_arity};
 use crate::calls::{Args, Keyspace, Outcome, Reply, number};
@@ -36,7 +36,7 @@ pub(crate) fn reply_key_versions(
     reply.array(args.len() - 1);
     for key in &args[1..] {
         let version = key_version(space, key);
-        if space.has_watch_marks() {
+        if space.uses_watch_marks() {
             let token = version.and_then(|_| key_version_token(space, key));
             reply.maybe_bulk(token.as_deref().map(str::as_bytes));
         } else {
@@ -87,7 +87,7 @@ pub(super) fn release_watch(space: &mut Keyspace<'_>, key: &[u8], response: &[u8
 pub(crate) fn is_unchanged(space: &mut Keyspace<'_>, key: &[u8], response: &[u8]) -> Outcome<bool> {
     // A client may have watched a missing key before the upgrade from cluster version 1. Its version token is then
     // compared by the old rules, below.
-    if space.has_watch_marks() && response != LEGACY_ABSENT_KEY_VERSION {
+    if space.uses_watch_marks() && response != LEGACY_ABSENT_KEY_VERSION {
         let token =
             space.in_database(database_of_token(response), |space| key_version_token(space, key));
         return Ok(token.is_some_and(|token| token.as_bytes() == response));
@@ -108,7 +108,7 @@ fn key_version_token(space: &Keyspace<'_>, key: &[u8]) -> Option<String> {
             hidden => format!("{prefix}{version}-{hidden}"),
         });
     }
-    let WatchMark { key_version: version, command_position } = space.watch_mark(key)?;
+    let WatchMarkId { key_version: version, command_position } = space.watch_mark(key)?;
     Some(format!("{prefix}{version}.{command_position}"))
 }
 

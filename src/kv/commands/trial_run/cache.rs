@@ -147,7 +147,7 @@ impl KeyCacheEntry {
 
 impl CachedValues {
     fn memory_bytes(&self) -> usize {
-        self.entries.iter().map(|(_, entry)| to_usize(entry_cost(entry).actual)).sum()
+        self.entries.iter().map(|(_, entry)| to_usize(entry_cost(entry).bytes)).sum()
     }
 }
 

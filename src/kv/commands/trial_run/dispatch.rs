@@ -11,7 +11,7 @@ use super::multi_slot::run_multi_slot;
 use super::participants::{Queries, ReadSource, encode_query, push_query};
 use super::pushed_keys::PushedKeys;
 use super::run::Trial;
-use crate::calls::arguments::split_exec_args;
+use crate::calls::arguments::split_watches_and_calls;
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::{Args, Keyspace, Outcome, Reply};
 use crate::commands::cross::split::{is_nonlocal_sort, per_slot_handler};
@@ -36,7 +36,7 @@ pub(super) fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
         }
         Id::CALL_RUN | Id::CALL_RUN_RO => run_script(space, args, reply),
         Id::CALL_EXEC => run_transaction(space, args, reply),
-        Id::CALL_ONCE => run_once(space, args, reply),
+        Id::CALL_ONCE => run_exactly_once(space, args, reply),
         Id::CALL_PUBLISH | Id::CALL_SPUBLISH => {
             notifications::publish(space, args, reply)?;
             with_trial_run_state(space, |state, _| {
@@ -45,7 +45,7 @@ pub(super) fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
             })
         }
         Id::CALL_KEYSPACE => {
-            let (all, command) = (&args.all[1..], Command::named(args[1]));
+            let (all, command) = (&args.all[1..], Command::for_client(args[1]));
             let command = command.filter(|it| it.arity_ok(all.len())).ok_or(MALFORMED)?;
             let inner = Args { command, all };
             with_trial_run_state(space, |it, space| {
@@ -88,7 +88,7 @@ fn run_key_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         && !is_nonlocal_sort(space, args);
     let split_handler = per_slot_handler(args.id()).filter(|_| !is_one_slot);
     with_trial_run_state(space, |TrialRunState { run, scan_state, pushed_keys, .. }, space| {
-        run.reply_bytes = run.reply_bytes.max(start);
+        run.peak_reply_bytes = run.peak_reply_bytes.max(start);
         scan_state.prefetch_listed_keys(run, &keys)?;
         pushed_keys.track_command_keys(run, args, is_one_slot)?;
         if is_one_slot {
@@ -120,7 +120,7 @@ fn run_key_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 /// Runs `EXEC`. The slots that own the watched keys check them for changes, because the gateway's copies lack the
 /// markers that `WATCH` leaves for keys that do not exist.
 fn run_transaction(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (watched, queued) = split_exec_args(&args.all[1..]).ok_or(MALFORMED)?;
+    let (watched, queued) = split_watches_and_calls(&args.all[1..]).ok_or(MALFORMED)?;
     let mut watched = watched.to_vec();
     let is_unchanged = with_trial_run_state(space, |TrialRunState { run, .. }, _| {
         let (groups, mut queries, mut is_unchanged) = (&mut run.groups, Queries::new(), true);
@@ -150,7 +150,7 @@ fn run_transaction(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 
 /// Runs a command wrapped in the exactly-once `ONCE`, or returns the cached reply if this is a retry. The slot that
 /// decides the transaction checks for a retry again at commit.
-fn run_once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+fn run_exactly_once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let &[_, key, token, sequence, ref call @ ..] = args.all else { return Err(MALFORMED) };
     let remembered = with_trial_run_state(space, |TrialRunState { run, .. }, _| -> Response {
         let queries =

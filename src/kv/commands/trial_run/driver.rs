@@ -36,7 +36,7 @@ const LOCK_FREE_ATTEMPTS: u32 = 2;
 const ATTEMPTS_MAX: u32 = 16;
 
 /// A script is charged at most this much time per round trip. Any excess was spent waiting for a lock or a group.
-const ROUND_TRIP_TIME_MAX: Micros = Micros::from_millis(50);
+const CHARGED_ROUND_TRIP_TIME_MAX: Micros = Micros::from_millis(50);
 
 const TOO_MANY_CONFLICTS: Failure = static_limit_error(
     "TRYAGAIN its keys have changed each time that it ran. Nothing was executed",
@@ -70,7 +70,7 @@ impl TrialRun {
     /// Resumes the suspended transaction with the slots' responses, until it needs more or its time slice ends.
     pub fn resume(&mut self, responses: MessagesBySlot, context: ResumeContext) -> Cue {
         let mut mailbox = self.gateway_link.0.borrow_mut();
-        let round = context.now.since(mailbox.resume_context.now).min(ROUND_TRIP_TIME_MAX);
+        let round = context.now.since(mailbox.resume_context.now).min(CHARGED_ROUND_TRIP_TIME_MAX);
         mailbox.script_running_time =
             mailbox.script_running_time.map(|time| Micros(time.0 + round.0));
         (mailbox.responses, mailbox.resume_context) = (responses, context);
@@ -115,7 +115,7 @@ impl TrialRun {
     }
 
     /// Returns whether the last attempt exceeded a limit.
-    pub fn has_failed(&self) -> bool {
+    pub fn exceeded_limit(&self) -> bool {
         matches!(self.gateway_link.0.borrow().reply, Some(Err(_)))
     }
 
@@ -125,12 +125,12 @@ impl TrialRun {
     }
 
     /// Ends the run, and returns the requests that free the key copies that slots keep for it. Later calls return none.
-    pub fn release_key_copies(&mut self, has_committed: bool) -> MessagesBySlot {
+    pub fn take_release_requests(&mut self, has_committed: bool) -> MessagesBySlot {
         let mut leases = self.gateway_link.key_copy_leases();
         if has_committed {
             leases.forget_freed_by_prepare();
         }
-        leases.release()
+        leases.take_release_requests()
     }
 
     /// Returns the final reply, once the run is done or committed; an error means that it had no effect. Appends the
@@ -190,7 +190,7 @@ fn retry_loop(call: &[u8], config: &TrialRunConfig, link: &GatewayLink) {
 /// several rounds, because a round can send only one request to each slot.
 fn release_scratch_copies(link: &GatewayLink) -> Outcome {
     link.key_copy_leases().forget_freed_by_prepare();
-    let mut left = link.key_copy_leases().release();
+    let mut left = link.key_copy_leases().take_release_requests();
     while !left.is_empty() {
         let mut slots = BTreeSet::new();
         let one_per_slot = left.extract_if(.., |(slot, _)| slots.insert(*slot)).collect();
@@ -243,7 +243,7 @@ impl RunInput<'_> {
         let limits = run.groups.strictest_call_limits;
         let mut space = new_scratch_keyspace(&mut copies, dispatch, free_bytes);
         (space.limits, space.script_sources) = (&limits, self.script_sources.clone());
-        space.log_origin.log_position.index.0 = run.groups.config.nonce;
+        space.group_position.log_position.index.0 = run.groups.config.nonce;
         let (scan_state, pushed_keys, calls_at_commit) =
             (KeyScanState::default(), PushedKeys::default(), Vec::new());
         space.trial_run_state =

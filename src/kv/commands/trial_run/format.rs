@@ -46,10 +46,10 @@ pub(super) type Response = Outcome<Vec<u8>>;
 #[derive(Clone, Copy)]
 pub(super) struct QueryHeader {
     pub(super) execution_context: ExecutionContext,
-    /// The ID of the temporary key copies that the slot keeps for this transaction. `request_count` is the number of
+    /// The ID of the temporary key copies that the slot keeps for this transaction. `earlier_requests` is the number of
     /// earlier requests that used them.
     pub(super) scratch_copy_id: u64,
-    pub(super) request_count: u32,
+    pub(super) earlier_requests: u32,
     /// Whether the group must keep its temporary copies of the transaction's keys for a later request.
     pub(super) keeps_scratch_copy: bool,
     /// Whether the encoded queries were too long for one request, and continue in the next.
@@ -61,7 +61,7 @@ pub(super) struct QueryHeader {
 pub(super) struct QueryResponseHeader {
     pub(super) unix_ms: u64,
     /// The offset from the slot's log time to wall-clock time, in milliseconds.
-    pub(super) log_to_wall_ms: i64,
+    pub(super) wall_offset_ms: i64,
     /// The group's instruction limit per call, and the instructions that the queries have used.
     pub(super) work_max: u64,
     pub(super) work_used: u64,
@@ -138,19 +138,19 @@ impl QueryHeader {
     pub(super) fn encode(self, out: &mut Vec<u8>) {
         self.execution_context.encode(out);
         out.extend(self.scratch_copy_id.to_le_bytes());
-        out.extend(self.request_count.to_le_bytes());
+        out.extend(self.earlier_requests.to_le_bytes());
         out.push(u8::from(self.keeps_scratch_copy) | u8::from(self.has_more) << 1);
     }
 
     pub(super) fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let (execution_context, scratch_copy_id) =
             (ExecutionContext::decode(bytes)?, take_word(bytes)?);
-        let (request_count, [flags]) = (u32::from_le_bytes(take(bytes)?), take(bytes)?);
+        let (earlier_requests, [flags]) = (u32::from_le_bytes(take(bytes)?), take(bytes)?);
         let (keeps_scratch_copy, has_more) = (flags & 1 != 0, flags & 2 != 0);
         Some(Self {
             execution_context,
             scratch_copy_id,
-            request_count,
+            earlier_requests,
             keeps_scratch_copy,
             has_more,
         })
@@ -159,13 +159,13 @@ impl QueryHeader {
 
 impl QueryResponseHeader {
     pub(super) fn encode(self, out: &mut Vec<u8>) {
-        let Self { unix_ms, log_to_wall_ms, work_max, work_used, reply_max } = self;
-        write_u64s([unix_ms, log_to_wall_ms.cast_unsigned(), work_max, work_used, reply_max], out);
+        let Self { unix_ms, wall_offset_ms, work_max, work_used, reply_max } = self;
+        write_u64s([unix_ms, wall_offset_ms.cast_unsigned(), work_max, work_used, reply_max], out);
     }
 
     pub(super) fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let [unix_ms, ahead, work_max, work_used, reply_max] = take_u64s(bytes)?;
-        Some(Self { unix_ms, log_to_wall_ms: ahead.cast_signed(), work_max, work_used, reply_max })
+        Some(Self { unix_ms, wall_offset_ms: ahead.cast_signed(), work_max, work_used, reply_max })
     }
 }
 

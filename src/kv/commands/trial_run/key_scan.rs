@@ -39,7 +39,7 @@ pub(super) struct KeyScanState {
     buffer: VecDeque<(u64, Vec<u8>)>,
     next_cursor: u64,
     /// How many hash table entries the last request that prefetched keys for `SCAN` was to examine.
-    last_scan_count: u64,
+    read_ahead_count: u64,
     /// The keys of the last `SCAN` or `KEYS` reply, starting at the first one not yet fetched.
     listed_keys: VecDeque<Vec<u8>>,
 }
@@ -101,8 +101,8 @@ impl KeyScanState {
         let scan = (Scope::of(database).around(&call_of(&args[2..])), cursor);
         let continues = cursor != 0 && scan == self.last_scan_args_and_cursor;
         if !continues || self.buffer.is_empty() {
-            self.last_scan_count =
-                if continues { (4 * self.last_scan_count).min(SCANNED_KEYS_MAX) } else { count };
+            self.read_ahead_count =
+                if continues { (4 * self.read_ahead_count).min(SCANNED_KEYS_MAX) } else { count };
             self.buffer.clear();
             self.read_ahead(run, database, cursor, &args[2..])?;
         }
@@ -130,7 +130,7 @@ impl KeyScanState {
         options: &[&[u8]],
     ) -> Outcome {
         run.evict_keys(LOCAL_KEY_COPIES_MAX);
-        let count = self.last_scan_count.to_le_bytes();
+        let count = self.read_ahead_count.to_le_bytes();
         let head = [QUERY_LIST_KEYS, &cursor.to_le_bytes(), &count, &[database]];
         let slot = run.groups.slot_receiving_queries_for(scan_page::split_cursor(cursor).0);
         let (mut replies, _) =

@@ -43,13 +43,13 @@ impl KeyCopyLeases {
     }
 
     /// Returns the requests that make the slots discard all the run's temporary key copies, and stops tracking them.
-    pub(super) fn release(&mut self) -> MessagesBySlot {
+    pub(super) fn take_release_requests(&mut self) -> MessagesBySlot {
         let bodies = std::mem::take(&mut self.0).into_iter().map(|(scratch_copy_id, lease)| {
             let mut body = Vec::new();
             QueryHeader {
                 execution_context: ExecutionContext::for_trial_run(0, 0, 0, 0),
                 scratch_copy_id,
-                request_count: 0,
+                earlier_requests: 0,
                 keeps_scratch_copy: false,
                 has_more: false,
             }

@@ -21,7 +21,7 @@ use super::format::{QUERY_RUN_WITHOUT_SLOT_CHECK, Response};
 use super::participants::encode_query;
 use super::run::{Trial, empty_state};
 use super::value_transfer::{ValueLocation, encode_for_destination, remove_source, store_value};
-use crate::calls::arguments::is_arg;
+use crate::calls::arguments::arg_eq;
 use crate::calls::failure::MALFORMED;
 use crate::calls::keyspace::DatabaseKey;
 use crate::calls::{Args, Keyspace, Outcome, Reply, float};
@@ -89,15 +89,17 @@ impl MultiSlotExecutor<'_> {
 
     /// Runs a single-key command on the transaction's view of the key, bypassing this executor's scratch copies.
     fn run_on_key(&mut self, database: u8, all: &[&[u8]]) -> Response {
-        self.run
-            .execute(database, Args { command: Command::by_name(all[0]).ok_or(MALFORMED)?, all })
+        self.run.execute(
+            database,
+            Args { command: Command::by_call_name(all[0]).ok_or(MALFORMED)?, all },
+        )
     }
 
     fn copy_or_rename(&mut self, args: Args<'_>, reply: &mut Reply) -> Outcome {
         let from = DatabaseKey { database: self.database, key: args[1] };
         let options = args[3..].windows(2);
         let named =
-            options.rev().find(|it| is_arg(it[0], "DB")).and_then(|it| database_of(it[1]).ok());
+            options.rev().find(|it| arg_eq(it[0], "DB")).and_then(|it| database_of(it[1]).ok());
         let to = DatabaseKey { database: named.unwrap_or(self.database), key: args[2] };
         for DatabaseKey { database, key } in [from, to] {
             if parse_int(&self.run_on_key(database, &[b"EXISTS", key])?) > 0 {
@@ -112,7 +114,7 @@ impl MultiSlotExecutor<'_> {
             Some(_) => ValueLocation::Remote(from.key, from),
             None => ValueLocation::Local(
                 self.run.local_entry(from.database, from.key),
-                self.run.execution_context(from.key).now_ms(),
+                self.run.execution_context(from.key).slot_time_ms(),
             ),
         };
         let encoded = encode_for_destination(self.run, &source, to.key)?;
@@ -219,7 +221,7 @@ impl MultiSlotExecutor<'_> {
             | Id::ZINTERSTORE => sources.iter().copied().min_by_key(|key| {
                 let remote_size = self.run.remote_key_bytes(key);
                 remote_size
-                    .or_else(|| Some(entry_cost(&self.run.local_entry(self.database, key)?).actual))
+                    .or_else(|| Some(entry_cost(&self.run.local_entry(self.database, key)?).bytes))
             }),
             _ => None,
         }
@@ -227,7 +229,7 @@ impl MultiSlotExecutor<'_> {
 
     fn load_value(&mut self, key: &[u8]) -> Outcome {
         self.run.download_key(key)?;
-        let slot_time_ms = self.run.execution_context(key).now_ms();
+        let slot_time_ms = self.run.execution_context(key).slot_time_ms();
         let lag_ms = self.run.groups.timestamp_ms().wrapping_sub(slot_time_ms);
         if let Some(entry) = self.run.local_entry(self.database, key) {
             self.keyspace().store_copy(key, &entry, entry.expiry(), lag_ms.cast_signed());

@@ -96,7 +96,7 @@ pub(super) struct Participant {
 #[derive(Clone, Copy)]
 struct ClockSample {
     unix_ms: u64,
-    log_to_wall_ms: i64,
+    wall_offset_ms: i64,
     /// The gateway's time before and after the round trip that read the slot's clock.
     round_trip_start_and_end: [Time; 2],
 }
@@ -167,7 +167,7 @@ impl Participants {
         let (unix_ms, ahead) =
             clock.zip(self.timestamp).map_or((0, 0), |(clock, (unix_ms, first))| {
                 let unix_ms = if clock.agrees_with(first) { unix_ms } else { clock.unix_ms };
-                (unix_ms, clock.log_to_wall_ms - offset)
+                (unix_ms, clock.wall_offset_ms - offset)
             });
         // Give each slot its own random seed. All count their writes from 0, so one seed would repeat the same numbers.
         let seed = content_hash::of_words(0, &[self.config.nonce, slot.number().into()]);
@@ -176,7 +176,7 @@ impl Participants {
 
     /// Returns how many milliseconds the last read of `slot` was later than the timestamp chosen for the transaction.
     /// Returns 0 if a retry with a later timestamp would not help, or if locks prevent concurrent writes.
-    pub(super) fn read_after_timestamp_ms(&self, slot: Slot) -> u64 {
+    pub(super) fn timestamp_lag_ms(&self, slot: Slot) -> u64 {
         let is_out_of_retries = self.retry_count >= TIMESTAMP_RETRIES_MAX;
         if self.timestamp.is_none() || self.has_ranges() || is_out_of_retries {
             return 0;
@@ -253,7 +253,7 @@ impl Participants {
     ) -> Outcome<(Vec<Response>, (u64, u32))> {
         let mut all = self.send_queries(ReadSource::KeyCopies, Queries::from([(slot, queries)]))?;
         let QueryBatch { header, replies, .. } = all.pop().expect("one was asked");
-        Ok((replies, (header.scratch_copy_id, header.request_count)))
+        Ok((replies, (header.scratch_copy_id, header.earlier_requests)))
     }
 
     pub(super) fn query(
@@ -295,16 +295,16 @@ impl Participants {
                 meter::charge_bytes(header.work_used, response.len());
                 let limits = &mut self.strictest_call_limits;
                 limits.work_max = limits.work_max.min(header.work_max);
-                limits.long_reply_max = limits.long_reply_max.min(to_usize(header.reply_max));
+                limits.chunked_reply_max = limits.chunked_reply_max.min(to_usize(header.reply_max));
                 let participant = self.participant(exchange.slot);
-                let QueryResponseHeader { unix_ms, log_to_wall_ms, .. } = header;
-                let sample = ClockSample { unix_ms, log_to_wall_ms, round_trip_start_and_end };
+                let QueryResponseHeader { unix_ms, wall_offset_ms, .. } = header;
+                let sample = ClockSample { unix_ms, wall_offset_ms, round_trip_start_and_end };
                 participant.first_clock_sample.get_or_insert(sample);
                 participant.last_response_ms = unix_ms;
-                exchange.header.request_count += 1;
+                exchange.header.earlier_requests += 1;
                 if target == ReadSource::KeyCopies && participant.must_keep_scratch_copy {
                     participant.scratch_id_and_requests =
-                        Some((exchange.header.scratch_copy_id, exchange.header.request_count));
+                        Some((exchange.header.scratch_copy_id, exchange.header.earlier_requests));
                 }
                 exchange.replies.extend(std::iter::from_fn(|| take_response(&mut rest)));
                 if let Some(Err(failure)) = exchange.replies.last().filter(|it| is_limit_error(it))
@@ -324,7 +324,7 @@ impl Participants {
         let execution_context = self.execution_context(slot, 0);
         let fresh = (self.last_scratch_copy_id, 0);
         let (own, is_copy) = (self.participant(slot), target == ReadSource::KeyCopies);
-        let (scratch_copy_id, request_count) =
+        let (scratch_copy_id, earlier_requests) =
             own.scratch_id_and_requests.take_if(|_| is_copy).unwrap_or(fresh);
         if is_copy {
             let (mut first, (bytes, count)) =
@@ -339,7 +339,7 @@ impl Participants {
         let header = QueryHeader {
             execution_context,
             scratch_copy_id,
-            request_count,
+            earlier_requests,
             keeps_scratch_copy: is_copy && own.must_keep_scratch_copy,
             has_more: false,
         };

@@ -12,7 +12,7 @@ use sunstar_txn::Answer;
 use sunstar_txn::dating::ValidityWindow;
 use sunstar_txn::encoding::{slots_of, take, take_argument, take_slot, take_word};
 use sunstar_txn::envelope::CoveredSlots;
-use sunstar_txn::rehearsal::KEYS_CHANGED;
+use sunstar_txn::rehearsal::KEYS_CHANGED_REPLY;
 
 use super::format::{
     CACHE_REPLY_COMMAND, PREPARE_CHUNK_TAG, PREPARE_PLAN_TAG, digest_of_write, key_state_hash,
@@ -66,14 +66,16 @@ pub(crate) fn handle_prepare_request(
 ) -> Outcome {
     let body = arguments_of(body).unwrap_or_default();
     let plans = CommitPlans::decode(space, step, &body).ok_or(MALFORMED)?;
-    let Some(prepared) = participant::begin(space, step, extent, reply)? else { return Ok(()) };
+    let Some(prepared) = participant::begin_prepare(space, step, extent, reply)? else {
+        return Ok(());
+    };
     let [PREPARE_CHUNK_TAG, head, &[flags], part] = body[..] else {
         return prepare_or_commit(space, step, prepared, &plans, None, reply);
     };
     prepared.remove(space);
     participant::store_prepare_record(space, &prepared, 0..0)?;
     let is_staged = append_uploaded_chunk(space, step.transaction.nonce, head, flags, part)?;
-    write_answer(reply, &Answer::Receipt(if is_staged { &[] } else { KEYS_CHANGED }))
+    write_answer(reply, &Answer::Receipt(if is_staged { &[] } else { KEYS_CHANGED_REPLY }))
 }
 
 /// Handles `COMMIT` in the slot that decides a cross-group transaction. Checks that the gateway's tentative run is
@@ -95,7 +97,9 @@ pub(crate) fn commit(
     }
     let closing = std::iter::from_fn(|| take_argument(&mut closing).and_then(arguments_of));
     let actions = PrimarySlotCommitTasks { written_slots, calls_at_commit: closing.collect() };
-    let Some(prepared) = participant::begin(space, step, extent, reply)? else { return Ok(()) };
+    let Some(prepared) = participant::begin_prepare(space, step, extent, reply)? else {
+        return Ok(());
+    };
     prepare_or_commit(space, step, prepared, &plans, Some(actions), reply)
 }
 
@@ -118,7 +122,7 @@ fn prepare_or_commit(
     let (savepoint, before) = (space.state_mut().savepoint(), space.tables().memory());
     let data = space.tables().total_data().bytes;
     let (is_shared, is_final) = (params.is_multi_client, actions.is_some());
-    let (compared, usage) = space.with_key_usage(step.initial_key_usage(&prepared), |space| {
+    let (compared, usage) = space.with_lock_state(step.initial_lock_state(&prepared), |space| {
         space.with_working_memory(bytes, |space| {
             plans.validate(space, &prepared, is_shared, is_final)
         })
@@ -138,7 +142,7 @@ fn prepare_or_commit(
     if actions.is_none() {
         space.roll_back(savepoint);
     }
-    if let Some(refusal) = step.validate(space, &mut prepared, usage, actions.is_none()) {
+    if let Some(refusal) = step.validate_and_lock(space, &mut prepared, usage, actions.is_none()) {
         space.roll_back(start);
         return step.refuse(space, refusal, reply);
     }
@@ -149,7 +153,7 @@ fn prepare_or_commit(
         compared.and(fits)?;
         plans.copy_writes_into_record(&mut prepared);
     }
-    step.begin_answer(&Answer::Receipt(if is_same { &[] } else { KEYS_CHANGED }), reply);
+    step.begin_answer(&Answer::Receipt(if is_same { &[] } else { KEYS_CHANGED_REPLY }), reply);
     step.end_answer(space, &prepared, validity, reply);
     space.adds_data = adds_data;
     participant::store_prepare_record(space, &prepared, before..before + growth)
@@ -338,7 +342,7 @@ impl PrimarySlotCommitTasks<'_> {
                 [b"PUBLISH" | b"SPUBLISH", ..] => space.run_command(call, &mut Reply::default()),
                 _ => Err(MALFORMED),
             }
-            .map_err(|failure| failure.with_message(str::to_owned))?;
+            .map_err(|failure| failure.into_limit_error(str::to_owned))?;
         }
         transfers::remove_uploaded_values(space, step.transaction.nonce);
         primary::record_commit(space, &step.transaction, self.written_slots, reply)

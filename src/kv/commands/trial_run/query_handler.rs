@@ -29,7 +29,7 @@ use crate::calls::failure::{Failure, MALFORMED, unknown_command};
 use crate::calls::memory::to_usize;
 use crate::calls::{Args, Keyspace, Outcome, Reply, atomicity};
 use crate::commands::cross::answers::write_answer;
-use crate::commands::cross::participant::begin;
+use crate::commands::cross::participant::begin_prepare;
 use crate::commands::cross::prepared::LOG2_RNG_DRAWS_PER_REQUEST;
 use crate::commands::cross::transfers;
 use crate::commands::cross::txn_step::TxnStep;
@@ -65,33 +65,34 @@ pub(crate) fn handle_queries(
     };
     let txn_step = TxnStep::new(step_header, space.rules());
     let header = QueryHeader::decode(&mut body).ok_or(MALFORMED)?;
-    if header.request_count == 0 {
+    if header.earlier_requests == 0 {
         // A query numbered 0 starts afresh, so drop the key copies kept for the gateway's earlier queries. Gateways
         // also send one just to free those copies, so do this before a lock check can return early.
         space.state().scratch_copies.borrow_mut().take(header.scratch_copy_id);
     }
-    let Some(mut prepared) = begin(space, &txn_step, CoveredSlots::Slot, reply)? else {
+    let Some(mut prepared) = begin_prepare(space, &txn_step, CoveredSlots::Slot, reply)? else {
         return Ok(());
     };
     let kept = space.state().scratch_copies.borrow_mut().take(header.scratch_copy_id);
     let mut scratch = kept.unwrap_or_default();
     let mut response = Err(STALE_QUERY_ERROR);
-    if scratch.served_request_count == header.request_count
+    if scratch.served_request_count == header.earlier_requests
         && prepared.locked_range_end.is_none() == (extent == CoveredSlots::Slot)
     {
         let locked_range = prepared.locked_range_end.map(|last| space.slot..=last);
         let mut handler =
             QueryHandler { header, scratch_copy: &mut scratch, locked_range, work_used: 0 };
         let usage;
-        (response, usage) = space.with_key_usage(txn_step.initial_key_usage(&prepared), |space| {
-            handler.answer_queries(space, body)
-        });
-        if let Some(refusal) = txn_step.validate(space, &mut prepared, usage, false) {
+        (response, usage) = space
+            .with_lock_state(txn_step.initial_lock_state(&prepared), |space| {
+                handler.answer_queries(space, body)
+            });
+        if let Some(refusal) = txn_step.validate_and_lock(space, &mut prepared, usage, false) {
             // The real keys are locked, but this run's private copies of them are still valid. Keep those for the retry.
             retain_scratch_copy(space, header, scratch);
             return txn_step.refuse(space, refusal, reply);
         }
-    } else if scratch.served_request_count == header.request_count.wrapping_add(1) {
+    } else if scratch.served_request_count == header.earlier_requests.wrapping_add(1) {
         response = Ok(std::mem::take(&mut scratch.last_response));
     }
     write_answer(reply, &Answer::Receipt(&[]))?;
@@ -100,11 +101,11 @@ pub(crate) fn handle_queries(
             reply.push_raw(&response);
             if header.keeps_scratch_copy || header.has_more || scratch.next_chunk_cursor.is_some() {
                 let fragment = if header.has_more { body } else { &[] };
-                let repeats = scratch.served_request_count != header.request_count;
+                let repeats = scratch.served_request_count != header.earlier_requests;
                 scratch.partial_query_bytes.truncate(if header.has_more { usize::MAX } else { 0 });
                 scratch.partial_query_bytes.extend_from_slice(if repeats { &[] } else { fragment });
                 (scratch.served_request_count, scratch.last_response) =
-                    (header.request_count.wrapping_add(1), response);
+                    (header.earlier_requests.wrapping_add(1), response);
                 retain_scratch_copy(space, header, scratch);
             }
             Ok(())
@@ -150,10 +151,10 @@ impl QueryHandler<'_> {
         }
         let header = QueryResponseHeader {
             unix_ms: space.unix_ms(),
-            log_to_wall_ms: space.log_to_wall_ms(),
+            wall_offset_ms: space.wall_offset_ms(),
             work_max: space.limits.work_max,
             work_used: self.work_used,
-            reply_max: space.limits.long_reply_max as u64,
+            reply_max: space.limits.chunked_reply_max as u64,
         };
         let mut body = Vec::new();
         header.encode(&mut body);
@@ -182,7 +183,7 @@ impl QueryHandler<'_> {
                 describe_key(space, key, number(bytes_max)?)
             }
             [QUERY_CHECK_KEY, key] => {
-                check_read_expiry(space, key);
+                record_expiry_use(space, key);
                 describe_key(space, key, 0)
             }
             [QUERY_CHECK_WATCH, key, version] => {
@@ -296,7 +297,7 @@ impl QueryHandler<'_> {
             (self.scratch_copy.next_chunk_cursor.take().unwrap_or_default(), Vec::new());
         let mut entries = self.scratch_slot_tables(space).find_in_dbs(Slot::of_key(key), key);
         let entry = entries.find(|it| it.0 == database).map(|it| it.1);
-        let found = entry.map(|entry| (ValueChunk::new(entry, at), entry_cost(entry).actual));
+        let found = entry.map(|entry| (ValueChunk::new(entry, at), entry_cost(entry).bytes));
         drop(entries);
         if let Some(((part, next), cost)) = found {
             part.write(&mut bytes);
@@ -330,7 +331,7 @@ fn describe_key(space: &Keyspace<'_>, key: &[u8], bytes_max: u64) -> Response {
 
 /// Looks up the expiry of the key and its hash fields only for the side effect: if any expired after the last log
 /// entry's timestamp, the read's reply is held until a newer entry is logged.
-fn check_read_expiry(space: &Keyspace<'_>, key: &[u8]) {
+fn record_expiry_use(space: &Keyspace<'_>, key: &[u8]) {
     let (slot, tables) = (space.slot, space.tables());
     for (_, entry) in tables.find_in_dbs(slot, key).filter(|it| !tables.is_expired(slot, it.1)) {
         entry.collection().map(|collection| space.without_expired_fields(key, collection, None));

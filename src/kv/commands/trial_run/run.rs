@@ -53,7 +53,7 @@ const KEY_INFO_BYTES: usize = 128;
 const WRITE_MEMORY_FACTOR: usize = 3;
 
 /// The limits for commands on a gateway's key copies. Their undo journal gets no extra room beyond the free memory.
-const SCRATCH_TABLE_LIMITS: Limits = Limits { undo_bytes_max: 0, ..Limits::STANDARD };
+const SCRATCH_TABLE_LIMITS: Limits = Limits { undo_headroom_max: 0, ..Limits::STANDARD };
 
 pub(super) struct Trial {
     pub(super) groups: Participants,
@@ -65,7 +65,7 @@ pub(super) struct Trial {
     /// The keys whose cached copies have not yet been validated against their slots.
     unvalidated_cached_keys: Vec<Vec<u8>>,
     /// The peak memory use so far, in bytes, of the reply to the script or transaction.
-    pub(super) reply_bytes: usize,
+    pub(super) peak_reply_bytes: usize,
     /// One bit for each database in which the run has looked for a key.
     used_db_mask: u16,
     /// The net bytes by which this transaction's writes so far will grow the stored keys and values.
@@ -85,7 +85,7 @@ struct KeyInfo {
     /// Each slot has its own expiry clock. This is how far the key's slot is ahead of the queried slot, in milliseconds.
     slot_clock_skew_ms: i64,
     /// How many ms after the transaction's timestamp the key was fetched. Its TTL may have been set in between.
-    read_after_timestamp_ms: u64,
+    timestamp_lag_ms: u64,
     /// Whether a command has used the key, as opposed to it being only prefetched.
     is_used_by_command: bool,
     /// Whether the group that owns the key has a temporary copy of it for this transaction, or is about to be asked to.
@@ -112,7 +112,7 @@ pub(super) fn new_scratch_keyspace(
     let size_limit = SizeLimit::hard(before.saturating_add(budget as u64));
     let limits = &SCRATCH_TABLE_LIMITS;
     let budget = MemoryBudget::new(size_limit, limits, before, 0);
-    let bounds = CallContext { log_origin: GroupLogPosition::default(), limits, budget };
+    let bounds = CallContext { position: GroupLogPosition::default(), limits, budget };
     let mut space = Keyspace::for_write(state, dispatcher, Slot::default(), bounds);
     space.chunk_owner = Some(Owner::default());
     space
@@ -135,7 +135,7 @@ impl Trial {
             key_info_bytes: 0,
             key_prefetch_queue: KeyPrefetchQueue::default(),
             unvalidated_cached_keys: Vec::new(),
-            reply_bytes: 0,
+            peak_reply_bytes: 0,
             used_db_mask: 0,
             data_growth_bytes: 0,
             read_count: 0,
@@ -151,7 +151,7 @@ impl Trial {
     pub(super) fn free_memory_bytes(&self) -> usize {
         let copies = to_usize(self.key_copies.tables.memory());
         let writes = WRITE_MEMORY_FACTOR * self.groups.write_bytes;
-        let used_bytes = copies + self.key_info_bytes + self.reply_bytes + writes;
+        let used_bytes = copies + self.key_info_bytes + self.peak_reply_bytes + writes;
         self.groups.link.report_memory_use(used_bytes)
     }
 
@@ -225,16 +225,16 @@ impl Trial {
         let replies = self.groups.query(target, queries)?.into_iter().flat_map(|(_, it)| it);
         for (key, response) in keys.into_iter().zip(replies) {
             let found = KeySummary::decode(&response?).ok_or(MALFORMED)?;
-            let read_after_timestamp_ms = match found.expiry_free_interval {
+            let timestamp_lag_ms = match found.expiry_free_interval {
                 [_, u64::MAX] => 0,
-                _ => self.groups.read_after_timestamp_ms(self.groups.slot_of(key)),
+                _ => self.groups.timestamp_lag_ms(self.groups.slot_of(key)),
             };
             let info = KeyInfo {
                 state_hash: found.state_hash,
                 slot_key_deletions_hash: found.slot_key_deletions_hash,
                 exists_in_db_mask: found.db_mask,
                 slot_clock_skew_ms: found.slot_clock_skew_ms,
-                read_after_timestamp_ms,
+                timestamp_lag_ms,
                 is_used_by_command: false,
                 has_remote_copy: self.groups.has_ranges(),
                 is_large: !found.has_value_for_each_db(),
@@ -370,8 +370,8 @@ impl Trial {
         // A TTL is computed from the transaction's timestamp, so it may be wrong for a key that was fetched later. In
         // that case, rerun the transaction. `TTL` rounds to seconds, so it tolerates 500 ms.
         self.groups.must_restart_run |= match args.id() {
-            Id::PTTL | Id::HPTTL | Id::HTTL => self.keys[keys[0]].read_after_timestamp_ms > 0,
-            Id::TTL => self.keys[keys[0]].read_after_timestamp_ms >= 500,
+            Id::PTTL | Id::HPTTL | Id::HTTL => self.keys[keys[0]].timestamp_lag_ms > 0,
+            Id::TTL => self.keys[keys[0]].timestamp_lag_ms >= 500,
             _ => false,
         };
         let is_large = keys.iter().any(|key| self.keys[*key].is_large);
@@ -579,7 +579,7 @@ impl Trial {
     fn run_on_key_copies<T>(&mut self, key: &[u8], work: impl FnOnce(&mut Keyspace<'_>) -> T) -> T {
         let (context, free_bytes) = (self.execution_context(key), self.free_memory_bytes());
         let mut space = new_scratch_keyspace(&mut self.key_copies, run_command, free_bytes);
-        context.run_in_context(space.set_slot(key), work)
+        context.run_in_context(space.select_slot_of(key), work)
     }
 
     /// Encodes, by slot, the keys that this run used and their hashes, so that each slot can check that they are
@@ -612,7 +612,7 @@ impl Trial {
             if found.state_hash != info.state_hash
                 || was_missed && found.slot_key_deletions_hash != info.slot_key_deletions_hash
                 || !(found.expiry_free_interval[0]..found.expiry_free_interval[1])
-                    .contains(&self.execution_context(key).now_ms())
+                    .contains(&self.execution_context(key).slot_time_ms())
             {
                 return Ok(false);
             }

@@ -53,11 +53,12 @@ pub(super) fn encode_for_destination(
                 let remaining = entry.as_ref().zip(at);
                 let found = remaining.map(|(it, at)| run_unmetered(|| ValueChunk::new(it, at)));
                 at = found.as_ref().and_then(|it| it.1);
-                (found.map(|it| it.0).zip(entry.as_ref().map(|it| entry_cost(it).actual)), *now_ms)
+                (found.map(|it| it.0).zip(entry.as_ref().map(|it| entry_cost(it).bytes)), *now_ms)
             }
-            ValueLocation::Remote(key, name) => {
-                (run.fetch_value_chunk(key, *name, is_first)?, run.execution_context(key).now_ms())
-            }
+            ValueLocation::Remote(key, name) => (
+                run.fetch_value_chunk(key, *name, is_first)?,
+                run.execution_context(key).slot_time_ms(),
+            ),
         };
         let Some((ValueChunk { expiry, flags, is_last, bytes }, cost)) = part else {
             return Ok(encoded);

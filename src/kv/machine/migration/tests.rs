@@ -229,7 +229,7 @@ fn incremental_round_sends_only_changed_keys() {
     let chunk = round.next_chunk(1 << 20).expect("the changes");
     assert_eq!(round.next_chunk(1 << 20), None);
     let chunk = SlotChunk::parse(&chunk).expect("a piece");
-    assert_eq!((chunk.header.sequence, chunk.header.is_last), (4, true));
+    assert_eq!((chunk.header.sequence, chunk.header.ends_round), (4, true));
     let mut changes: Vec<_> = chunk
         .entry_changes()
         .map(|change| match change {

@@ -73,6 +73,6 @@ impl Batch<'_> {
         operation: Operation<'_>,
     ) -> Answer {
         let command = Command { sequence: Sequence(sequence), operation };
-        self.apply(Position { index: self.log_index, within_entry }, Some(command))
+        self.apply(LogPosition { index: self.log_index, within_entry }, Some(command))
     }
 }

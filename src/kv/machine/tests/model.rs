@@ -6,8 +6,8 @@ use sunstar_base::limits::{LONG_VALUE_MAX, SESSION_WINDOW_MAX};
 use sunstar_base::{Bytes, GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, WallTime};
 
 use crate::{
-    Answer, Command, ImportProgress, Machine, Operation, Position, SESSION_IDLE_MAX, SessionError,
-    SlotCountsByState, SlotState, Status,
+    Answer, Command, ImportProgress, LogPosition, Machine, Operation, SESSION_IDLE_MAX,
+    SessionError, SlotCountsByState, SlotState, Status,
 };
 
 /// An owned version of `Operation`, whose variants have the same fields in the same order.
@@ -99,7 +99,7 @@ pub(super) fn apply_entry(machine: &mut Machine, entry: &Entry) -> Output {
                 let command = owned.operation();
                 command.map(|operation| Command { sequence: *sequence, operation })
             });
-            let position_at = |within_entry| Position { index: entry.index, within_entry };
+            let position_at = |within_entry| LogPosition { index: entry.index, within_entry };
             if *atomic {
                 let commands: Vec<_> = commands.collect();
                 return Output::Answers(batch.apply_atomic(position_at(0), &commands));
@@ -156,7 +156,7 @@ impl ModelSession {
     fn execute_deduplicated(
         &mut self,
         sequence: u64,
-        logged_at: Position,
+        logged_at: LogPosition,
         execute: impl FnOnce() -> (Status, i64),
     ) -> Answer {
         if sequence < self.lowest_sequence {
@@ -175,7 +175,7 @@ impl ModelSession {
     }
 }
 
-fn new_answer(log_position: Position, status: Status) -> Answer {
+fn new_answer(log_position: LogPosition, status: Status) -> Answer {
     Answer { status, number: 0, log_position, is_duplicate: false, reply: None }
 }
 
@@ -206,7 +206,7 @@ impl Model {
         SlotCountsByState { served, frozen, arriving }
     }
 
-    pub(super) fn open_sessions(&self) -> usize {
+    pub(super) fn session_count(&self) -> usize {
         self.sessions.len()
     }
 
@@ -248,7 +248,7 @@ impl Model {
                 state.last_use = self.now;
                 state.lowest_sequence = state.lowest_sequence.max(lowest_sequence.0);
                 state.answers.retain(|&sequence, _| sequence >= state.lowest_sequence);
-                let position_at = |within_entry| Position { index: entry.index, within_entry };
+                let position_at = |within_entry| LogPosition { index: entry.index, within_entry };
                 let answers = if *atomic {
                     self.apply_atomic(&mut state, position_at(0), commands)
                 } else {
@@ -328,7 +328,7 @@ impl Model {
     fn apply_atomic(
         &mut self,
         session: &mut ModelSession,
-        first: Position,
+        first: LogPosition,
         commands: &[(Sequence, OwnedOp)],
     ) -> Vec<Answer> {
         let window = session.lowest_sequence..session.lowest_sequence + SESSION_WINDOW_MAX;
@@ -342,7 +342,7 @@ impl Model {
         };
         let rows = (first.within_entry..).zip(commands).zip(outcomes);
         let answers = rows.map(|((within_entry, (sequence, owned)), outcome)| {
-            let logged_at = Position { within_entry, ..first };
+            let logged_at = LogPosition { within_entry, ..first };
             match owned.operation() {
                 None => new_answer(logged_at, Status::UnknownCommand),
                 Some(_) if !all_known => new_answer(logged_at, Status::Aborted),

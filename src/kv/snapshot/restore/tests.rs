@@ -71,12 +71,12 @@ fn header_record() -> Vec<u8> {
 }
 
 /// Returns the header record, followed by a record that marks all slots as served.
-fn header_records() -> Vec<u8> {
+fn header_and_served_slots() -> Vec<u8> {
     [header_record(), served(0, 16_383)].concat()
 }
 
 fn result_record(sequence: u64, status: u8) -> Vec<u8> {
-    let mut bytes = encode_record(kind::CACHED_RESULT, &[sequence, 0, 5]);
+    let mut bytes = encode_record(kind::RESULT_RECORD, &[sequence, 0, 5]);
     bytes.extend_from_slice(&[0, 0, 0, 0, status]);
     bytes
 }
@@ -89,7 +89,7 @@ fn slot_record(number: u16) -> Vec<u8> {
 fn key_record(key: &[u8]) -> Vec<u8> {
     let length = u8::try_from(key.len()).expect("short");
     let lengths = [length, 0, 0, 0, 0, 0, 0, 0];
-    [&[kind::KEY_ENTRY, 0][..], &lengths, &[1, 0, 0, 0, 0, 0, 0, 0], key].concat()
+    [&[kind::KEY_RECORD, 0][..], &lengths, &[1, 0, 0, 0, 0, 0, 0, 0], key].concat()
 }
 
 /// Encodes an end record with the given counts and a hash of 0.
@@ -104,7 +104,7 @@ fn assert_ok(chunks: &[&[u8]]) {
 
 #[test]
 fn misplaced_records_are_rejected() {
-    let (header, end) = (header_records(), end_record(0, 0));
+    let (header, end) = (header_and_served_slots(), end_record(0, 0));
     let session = encode_record(kind::SESSION_RECORD, &[8, 0, 1]);
     assert_ok(&[&header, &end]);
     let misplaced = |chunks: &[&[u8]], kind| {
@@ -112,17 +112,18 @@ fn misplaced_records_are_rejected() {
     };
     misplaced(&[&session], kind::SESSION_RECORD);
     misplaced(&[&header, &header], kind::HEADER_RECORD);
-    misplaced(&[&header, &result_record(1, 0)], kind::CACHED_RESULT);
-    misplaced(&[&header, &key_record(b"")], kind::KEY_ENTRY);
+    misplaced(&[&header, &result_record(1, 0)], kind::RESULT_RECORD);
+    misplaced(&[&header, &key_record(b"")], kind::KEY_RECORD);
     misplaced(&[&header, &slot_record(0), &session], kind::SESSION_RECORD);
-    misplaced(&[&header, &session, &slot_record(0), &result_record(1, 0)], kind::CACHED_RESULT);
+    misplaced(&[&header, &session, &slot_record(0), &result_record(1, 0)], kind::RESULT_RECORD);
     misplaced(&[&header, &end, &end], kind::END_RECORD);
     assert_eq!(error_of(&[&header, &[15]]), RestoreError::UnknownRecord(15));
 }
 
 #[test]
 fn invalid_content_is_rejected_with_a_specific_error() {
-    let (header, session) = (header_records(), encode_record(kind::SESSION_RECORD, &[8, 0, 10]));
+    let (header, session) =
+        (header_and_served_slots(), encode_record(kind::SESSION_RECORD, &[8, 0, 10]));
     let mut later = header.clone();
     later[1] = 6;
     assert_eq!(error_of(&[&later]), RestoreError::UnsupportedFormat(6));
@@ -181,11 +182,11 @@ fn metadata_must_be_split_canonically() {
 }
 
 fn served(first: u16, last: u16) -> Vec<u8> {
-    [&[kind::SERVED_SLOTS][..], &first.to_le_bytes(), &last.to_le_bytes()].concat()
+    [&[kind::SERVED_SLOTS_RECORD][..], &first.to_le_bytes(), &last.to_le_bytes()].concat()
 }
 
 fn frozen(number: u16, frozen_at: u64) -> Vec<u8> {
-    [&[kind::FROZEN_SLOT][..], &number.to_le_bytes(), &frozen_at.to_le_bytes()].concat()
+    [&[kind::FROZEN_SLOT_RECORD][..], &number.to_le_bytes(), &frozen_at.to_le_bytes()].concat()
 }
 
 fn importing_record(number: u16, flags: u8) -> Vec<u8> {
@@ -194,7 +195,7 @@ fn importing_record(number: u16, flags: u8) -> Vec<u8> {
 
 fn importing_record_at(number: u16, next: u64, flags: u8) -> Vec<u8> {
     let (number, next) = (number.to_le_bytes(), next.to_le_bytes());
-    [&[kind::IMPORTING_SLOT][..], &number, &[0; 8], &next, &[0; 8], &[flags]].concat()
+    [&[kind::IMPORTING_SLOT_RECORD][..], &number, &[0; 8], &next, &[0; 8], &[flags]].concat()
 }
 
 #[test]
@@ -214,9 +215,12 @@ fn each_slot_has_one_state() {
     let error = error_of(&[&header, &importing_record_at(2, u64::MAX, 2)]);
     assert_eq!(error, bad(2), "no piece could follow");
     let misplaced = RestoreError::MisplacedRecord;
-    assert_eq!(error_of(&[&header, &frozen(2, 5), &served(4, 9)]), misplaced(kind::SERVED_SLOTS));
+    assert_eq!(
+        error_of(&[&header, &frozen(2, 5), &served(4, 9)]),
+        misplaced(kind::SERVED_SLOTS_RECORD)
+    );
     let session = encode_record(kind::SESSION_RECORD, &[8, 0, 1]);
-    assert_eq!(error_of(&[&header, &session, &frozen(2, 5)]), misplaced(kind::FROZEN_SLOT));
+    assert_eq!(error_of(&[&header, &session, &frozen(2, 5)]), misplaced(kind::FROZEN_SLOT_RECORD));
     let home = Slot::of_key(b"k").number();
     assert_eq!(error_of(&[&header, &slot_record(home)]), bad(home), "a slot that is not here");
     let key = end_record(0, 1);
@@ -226,7 +230,7 @@ fn each_slot_has_one_state() {
 
 #[test]
 fn older_format_is_rejected_with_its_version() {
-    let mut header = header_records();
+    let mut header = header_and_served_slots();
     header[1] = 1;
     assert_eq!(error_of(&[&header]), RestoreError::UnsupportedFormat(1));
     let text = RestoreError::UnsupportedFormat(1).to_string();

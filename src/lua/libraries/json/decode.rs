@@ -8,16 +8,16 @@ use crate::native::{Error, MeteredHeap, Result};
 use crate::number;
 
 pub(super) fn decode<'a>(
-    meter: &'a MeteredHeap<'a>,
+    heap: &'a MeteredHeap<'a>,
     settings: &Settings,
     text: &'a [u8],
 ) -> Result<Value<'a>> {
     if let [0, _, ..] | [_, 0, ..] = text {
         return Err("JSON parser does not support UTF-16 or UTF-32".into());
     }
-    meter.charge(text.len(), 0)?;
+    heap.charge(text.len(), 0)?;
     let mut parser =
-        Parser { meter, settings, text, offset: 0, token_offset: 0, open_tables: Vec::new() };
+        Parser { heap, settings, text, offset: 0, token_offset: 0, open_tables: Vec::new() };
     let mut token = parser.next_token()?;
     loop {
         let mut step = parser.begin_value(token)?;
@@ -56,7 +56,7 @@ enum PartlyDecodedTable<'a> {
 }
 
 struct Parser<'a, 's> {
-    meter: &'a MeteredHeap<'a>,
+    heap: &'a MeteredHeap<'a>,
     settings: &'s Settings,
     text: &'a [u8],
     offset: usize,
@@ -77,7 +77,7 @@ impl<'a> Parser<'a, '_> {
             let text = format!("Found too many nested data structures ({depth}) at character {at}");
             return Err(text.into());
         }
-        let table = self.meter.new_table()?;
+        let table = self.heap.new_table()?;
         match (bracket, self.next_token()?) {
             (b'[', Token::Punctuation(b']')) | (b'{', Token::Punctuation(b'}')) => {
                 Ok(ParseStep::Complete(Value::Table(table)))
@@ -106,7 +106,7 @@ impl<'a> Parser<'a, '_> {
     ) -> Result<ParseStep<'a>> {
         match parent {
             PartlyDecodedTable::Array(table, index) => {
-                self.meter.set_table_element(table, index, value)?;
+                self.heap.set_table_element(table, index, value)?;
                 if self.read_comma_or_close(b']', "comma or array end")? {
                     return Ok(ParseStep::Complete(Value::Table(table)));
                 }
@@ -114,7 +114,7 @@ impl<'a> Parser<'a, '_> {
                 self.next_token().map(ParseStep::BeginValue)
             }
             PartlyDecodedTable::Object(table, key) => {
-                self.meter.set_table_entry(table, key, value)?;
+                self.heap.set_table_entry(table, key, value)?;
                 if self.read_comma_or_close(b'}', "comma or object end")? {
                     return Ok(ParseStep::Complete(Value::Table(table)));
                 }
@@ -139,7 +139,7 @@ impl<'a> Parser<'a, '_> {
     }
 
     fn next_token(&mut self) -> Result<Token<'a>> {
-        self.meter.charge(5, 0)?;
+        self.heap.charge(5, 0)?;
         while matches!(self.peek(0), b' ' | b'\t' | b'\n' | b'\r') {
             self.offset += 1;
         }
@@ -149,16 +149,16 @@ impl<'a> Parser<'a, '_> {
             EOF => (Token::Punctuation(EOF), 0),
             mark @ (b'{' | b'}' | b'[' | b']' | b',' | b':') => (Token::Punctuation(mark), 1),
             b'"' => match self.parse_string() {
-                Ok(text) => (Token::Scalar(self.meter.new_string(text)?), 1),
+                Ok(text) => (Token::Scalar(self.heap.new_string(text)?), 1),
                 Err(reason) => (Token::Invalid(reason), 0),
             },
             _ if rest.starts_with(b"true") => (Token::Scalar(Value::Boolean(true)), 4),
             _ if rest.starts_with(b"false") => (Token::Scalar(Value::Boolean(false)), 5),
-            _ if rest.starts_with(b"null") => (Token::Scalar(Value::Null), 4),
+            _ if rest.starts_with(b"null") => (Token::Scalar(Value::JsonNull), 4),
             _ => match parse_number(rest, self.settings.decode_invalid_numbers == OnOffSetting::On)
             {
                 Ok((number, size)) => {
-                    self.meter.charge(number::numeral_parsing_cost(size), 0)?;
+                    self.heap.charge(number::numeral_parsing_cost(size), 0)?;
                     (Token::Scalar(Value::Number(number)), size)
                 }
                 Err(reason) => (Token::Invalid(reason), 0),

@@ -8,18 +8,18 @@ use crate::native::{Error, MeteredHeap, Result};
 use crate::number;
 
 pub(super) fn encode<'a>(
-    meter: &'a MeteredHeap<'a>,
+    heap: &'a MeteredHeap<'a>,
     settings: &Settings,
     value: Value<'a>,
 ) -> Result<Value<'a>> {
     let mut encoder =
-        Encoder { meter, settings, out: Vec::with_capacity(128), open_tables: Vec::new() };
+        Encoder { heap, settings, out: Vec::with_capacity(128), open_tables: Vec::new() };
     encoder.write_value(value)?;
     while let Some(open) = encoder.open_tables.last_mut() {
         match open {
             PartlyEncodedTable::Array(table, indices) => match indices.next() {
                 Some(index) => {
-                    let value = meter.get_table_element(*table, index)?;
+                    let value = heap.get_table_element(*table, index)?;
                     encoder.write_member(None, value)?;
                 }
                 None => encoder.close_table(b']'),
@@ -30,7 +30,7 @@ pub(super) fn encode<'a>(
             },
         }
     }
-    meter.new_string(encoder.out)
+    heap.new_string(encoder.out)
 }
 
 /// The remaining elements of a table that is being encoded.
@@ -40,7 +40,7 @@ enum PartlyEncodedTable<'a> {
 }
 
 struct Encoder<'a, 's> {
-    meter: &'a MeteredHeap<'a>,
+    heap: &'a MeteredHeap<'a>,
     settings: &'s Settings,
     out: Vec<u8>,
     open_tables: Vec<PartlyEncodedTable<'a>>,
@@ -63,22 +63,22 @@ impl<'a> Encoder<'a, '_> {
             return self.write_string(text.bytes());
         }
         let unsupported =
-            || serialise_error(key.type_name(), "table key must be a number or string");
+            || cannot_serialise(key.type_name(), "table key must be a number or string");
         let text = self.format_number(number::as_number(key).ok_or_else(unsupported)?)?;
         self.write_string(text.as_bytes())
     }
 
     fn write_value(&mut self, value: Value<'a>) -> Result<()> {
-        let unsupported = || serialise_error(value.type_name(), "type not supported");
+        let unsupported = || cannot_serialise(value.type_name(), "type not supported");
         let text = match value {
             Value::String(text) => return self.write_string(text.bytes()),
             Value::Table(table) => return self.begin_table(table),
-            Value::Nil | Value::Null => "null",
+            Value::Nil | Value::JsonNull => "null",
             Value::Boolean(true) => "true",
             Value::Boolean(false) => "false",
             _ => &self.format_number(number::as_number(value).ok_or_else(unsupported)?)?,
         };
-        self.meter.charge_and_append(&mut self.out, text.as_bytes())
+        self.heap.charge_and_append(&mut self.out, text.as_bytes())
     }
 
     fn begin_table(&mut self, table: Table<'a>) -> Result<()> {
@@ -86,12 +86,12 @@ impl<'a> Encoder<'a, '_> {
         if depth > settings.encode_depth_max {
             return Err(format!("Cannot serialise, excessive nesting ({depth})").into());
         }
-        let entries = self.meter.table_entries(table)?;
+        let entries = self.heap.table_entries(table)?;
         let last = number::max_array_index(&entries).unwrap_or(0);
         let is_sparse = settings.sparse_ratio > 0
             && last > settings.sparse_safe.max(entries.len() * settings.sparse_ratio);
         if is_sparse && settings.sparse_array_as_object == OnOffSetting::Off {
-            return Err(serialise_error("table", "excessively sparse array"));
+            return Err(cannot_serialise("table", "excessively sparse array"));
         }
         if last == 0 || is_sparse {
             self.out.push(b'{');
@@ -112,10 +112,10 @@ impl<'a> Encoder<'a, '_> {
         let precision = self.settings.precision;
         // With reduced precision, integers also take the slow formatting path, so they are charged like fractions.
         let charged_as = if precision < number::SIGNIFICANT_DIGITS { 0.5 } else { number };
-        self.meter.charge(number::format_cost(charged_as), 0)?;
+        self.heap.charge(number::format_cost(charged_as), 0)?;
         match self.settings.encode_invalid_numbers {
             OnOffSetting::Off if !number.is_finite() => {
-                Err(serialise_error("number", "must not be NaN or Inf"))
+                Err(cannot_serialise("number", "must not be NaN or Inf"))
             }
             OnOffSetting::Null if !number.is_finite() => Ok("null".into()),
             _ => Ok(number::format_general(number, precision)),
@@ -123,14 +123,14 @@ impl<'a> Encoder<'a, '_> {
     }
 
     fn write_string(&mut self, text: &[u8]) -> Result<()> {
-        self.meter.charge(10 + text.len() / 2, text.len())?;
+        self.heap.charge(10 + text.len() / 2, text.len())?;
         self.out.push(b'"');
         for &byte in text {
             match byte {
                 b'"' | b'\\' | b'/' => self.out.extend([b'\\', byte]),
                 8..=10 | 12 | 13 => self.out.extend([b'\\', b"btn fr"[usize::from(byte - 8)]]),
                 ..b' ' | 0x7f => {
-                    self.meter.charge(20, 5)?;
+                    self.heap.charge(20, 5)?;
                     self.out.extend(format!("\\u{byte:04x}").bytes());
                 }
                 _ => self.out.push(byte),
@@ -141,6 +141,6 @@ impl<'a> Encoder<'a, '_> {
     }
 }
 
-fn serialise_error(kind: &str, reason: &str) -> Error {
+fn cannot_serialise(kind: &str, reason: &str) -> Error {
     format!("Cannot serialise {kind}: {reason}").into()
 }

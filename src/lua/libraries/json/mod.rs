@@ -11,30 +11,30 @@ use crate::number;
 pub(super) const FUNCTIONS: FunctionTable = &[
     ("encode", |run, args| {
         check_argument(args.values.len() == 1, 0, "expected 1 argument")?;
-        Ok(args.set_result(encode::encode(args.meter, settings(run), args.get(0))?))
+        Ok(args.set_result(encode::encode(args.heap, settings(run), args.get(0))?))
     }),
     ("decode", |run, args| {
         check_argument(args.values.len() == 1, 0, "expected 1 argument")?;
-        Ok(args.set_result(decode::decode(args.meter, settings(run), args.string_at(0)?)?))
+        Ok(args.set_result(decode::decode(args.heap, settings(run), args.string_at(0)?)?))
     }),
     ("encode_sparse_array", configure_sparse_array),
     ("encode_max_depth", |run, args| {
-        single_integer_option(args, &mut settings(run).encode_depth_max, INT_MAX)
+        configure_integer(args, &mut settings(run).encode_depth_max, INT_MAX)
     }),
     ("decode_max_depth", |run, args| {
-        single_integer_option(args, &mut settings(run).decode_depth_max, INT_MAX)
+        configure_integer(args, &mut settings(run).decode_depth_max, INT_MAX)
     }),
     ("encode_number_precision", |run, args| {
-        single_integer_option(args, &mut settings(run).precision, number::SIGNIFICANT_DIGITS)
+        configure_integer(args, &mut settings(run).precision, number::SIGNIFICANT_DIGITS)
     }),
     ("encode_keep_buffer", |run, args| {
-        single_on_off_option(args, &mut settings(run).keep_buffer, false)
+        configure_on_off(args, &mut settings(run).keep_buffer, false)
     }),
     ("encode_invalid_numbers", |run, args| {
-        single_on_off_option(args, &mut settings(run).encode_invalid_numbers, true)
+        configure_on_off(args, &mut settings(run).encode_invalid_numbers, true)
     }),
     ("decode_invalid_numbers", |run, args| {
-        single_on_off_option(args, &mut settings(run).decode_invalid_numbers, false)
+        configure_on_off(args, &mut settings(run).decode_invalid_numbers, false)
     }),
     ("new", new),
 ];
@@ -80,34 +80,34 @@ fn settings<'a>(run: &'a mut LibraryState) -> &'a mut Settings {
     if run.json_settings.is_empty() {
         run.json_settings.push(DEFAULT_SETTINGS);
     }
-    &mut run.json_settings[run.json_instance]
+    &mut run.json_settings[run.json_instance_index]
 }
 
 fn new(run: &mut LibraryState, args: Arguments) -> Result {
-    args.meter.charge(1000, 2048)?;
-    let (table, instance) = (args.meter.new_table()?, run.json_settings.len().max(1));
+    args.heap.charge(1000, 2048)?;
+    let (table, instance) = (args.heap.new_table()?, run.json_settings.len().max(1));
     run.json_settings.resize_with(instance + 1, || DEFAULT_SETTINGS);
     meter::charge_lookup();
-    install_library(args.meter.heap, table, LibraryKind::Json, instance);
+    install_library(args.heap.heap, table, LibraryKind::Json, instance);
     Ok(args.set_result(Value::Table(table)))
 }
 
 fn configure_sparse_array(run: &mut LibraryState, args: Arguments) -> Result {
     check_argument_count(args, 3)?;
     let settings = settings(run);
-    Ok(args.meter.push_results([
+    Ok(args.heap.push_results([
         update_on_off_setting(args, &mut settings.sparse_array_as_object, false)?,
         update_integer_setting(args, 1, &mut settings.sparse_ratio, 0, INT_MAX)?,
         update_integer_setting(args, 2, &mut settings.sparse_safe, 0, INT_MAX)?,
     ]))
 }
 
-fn single_integer_option(args: Arguments, setting: &mut usize, max: usize) -> Result {
+fn configure_integer(args: Arguments, setting: &mut usize, max: usize) -> Result {
     check_argument_count(args, 1)?;
     Ok(args.set_result(update_integer_setting(args, 0, setting, 1, max)?))
 }
 
-fn single_on_off_option(args: Arguments, setting: &mut OnOffSetting, allows_null: bool) -> Result {
+fn configure_on_off(args: Arguments, setting: &mut OnOffSetting, allows_null: bool) -> Result {
     check_argument_count(args, 1)?;
     Ok(args.set_result(update_on_off_setting(args, setting, allows_null)?))
 }
@@ -146,14 +146,14 @@ fn update_on_off_setting<'a>(
             b"on" => OnOffSetting::On,
             b"null" if allows_null => OnOffSetting::Null,
             other => {
-                args.meter.charge_work_from_version_5(2 * other.len())?;
+                args.heap.charge_work_from_version_5(2 * other.len())?;
                 let message = format!("invalid option '{}'", String::from_utf8_lossy(other));
                 return Err(Error::BadArgument(0, message));
             }
         },
     };
     match *setting {
-        OnOffSetting::Null => args.meter.new_string("null"),
+        OnOffSetting::Null => args.heap.new_string("null"),
         setting => Ok(Value::Boolean(setting == OnOffSetting::On)),
     }
 }

@@ -38,7 +38,7 @@ struct SimulatedDataDir {
     /// Whether the directory was formatted by the current process.
     is_new: bool,
     has_seen_rival_cluster: bool,
-    peers: Disk,
+    peering_disk: Disk,
 }
 
 #[derive(Default)]
@@ -77,11 +77,11 @@ fn node_index(address: &str) -> usize {
 
 impl World {
     fn initial_nodes_hash(&self) -> FoundingConfigHash {
-        founders(self.founder_count as u64)
+        config_hash(self.founder_count as u64)
     }
 
     fn start(&mut self, at: usize) {
-        let (founders, count, state) =
+        let (config_hash, count, state) =
             (self.initial_nodes_hash(), self.founder_count, self.initial_state);
         let machine = &mut self.machines[at];
         (machine.time_in_reach_of_cluster, machine.was_out_of_reach) = (Micros(0), false);
@@ -90,11 +90,12 @@ impl World {
             Some(directory) if directory.has_seen_rival_cluster => Down,
             Some(directory) => {
                 let mut settings = settings(directory.cluster, node_id(at), directory.incarnation);
-                let founding = FoundingConfig { founders, groups: None, state };
+                let founding = FoundingConfig { config_hash, group_count: None, state };
                 settings.founding_config = directory.is_founder.then_some(founding);
                 let nodes =
                     if self.original_cluster == Some(directory.cluster) { NODES } else { count };
-                let met = PeerIncarnationTable::parse(&directory.peers.file_contents).unwrap();
+                let met =
+                    PeerIncarnationTable::parse(&directory.peering_disk.file_contents).unwrap();
                 let map = Rc::new(initial_map(1..=nodes as u64, 1));
                 Running(Box::new(Peering::new(self.now, settings, map, met)))
             }
@@ -117,7 +118,7 @@ impl World {
             founded_original_cluster: self.original_cluster.is_none(),
             is_new: true,
             has_seen_rival_cluster: false,
-            peers: Disk::default(),
+            peering_disk: Disk::default(),
         });
         self.start(at);
     }
@@ -175,7 +176,7 @@ impl World {
                 self.format_directory(at, cluster, true);
             }
             Some(StartMode::FirstStart(cluster)) => self.format_directory(at, cluster, true),
-            Some(StartMode::Member(cluster, _)) => {
+            Some(StartMode::Rejoin(cluster, _)) => {
                 self.outcome_counts[0] += 1;
                 self.format_directory(at, cluster, false);
             }
@@ -219,7 +220,7 @@ impl World {
                         (now, WallTime(now.0)),
                         socket,
                         &frame,
-                        &mut directory.peers,
+                        &mut directory.peering_disk,
                     );
                 }
                 (Starting(bootstrap), _, Ok(hello)) => bootstrap.handle_hello(now, hello),
@@ -254,7 +255,7 @@ impl World {
                 let directory = self.machines[from].directory.as_mut().unwrap();
                 assert!(!directory.founded_original_cluster, "the cluster with the data yields");
                 if rival.never_acknowledged_writes && directory.is_new {
-                    let has_met_nobody = directory.peers.file_contents.is_empty();
+                    let has_met_nobody = directory.peering_disk.file_contents.is_empty();
                     assert!(self.founder_count > 1 && has_met_nobody, "it may have data");
                     self.machines[from].directory = None;
                     self.outcome_counts[2] += 1;
@@ -303,7 +304,7 @@ impl World {
         self.run(4_000);
         let cluster = self.clusters()[0].expect("the first node has founded");
         assert_eq!(self.clusters()[..self.founder_count], vec![Some(cluster); self.founder_count]);
-        assert_ne!(cluster, self.initial_nodes_hash().derived_id(1));
+        assert_ne!(cluster, self.initial_nodes_hash().derived_cluster_id(1));
         self.original_cluster = Some(cluster);
         for at in 0..self.founder_count {
             let directory = self.machines[at].directory.as_ref().unwrap();
@@ -331,7 +332,7 @@ impl World {
                 }
             }
             4 if let Some(directory) = &mut self.machines[at].directory => {
-                directory.peers.is_full ^= true;
+                directory.peering_disk.is_full ^= true;
             }
             5 => self.wipe(founder),
             6 => {

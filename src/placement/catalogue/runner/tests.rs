@@ -40,7 +40,7 @@ struct ModelBackupState {
     /// Whether a file is damaged or the backup captured an unfinished restore. Verification detects both.
     is_corrupt: bool,
     /// Whether an injected fault has destroyed files of the backup.
-    is_damaged: bool,
+    has_lost_files: bool,
 }
 
 #[derive(Default)]
@@ -63,7 +63,7 @@ struct World {
     /// The number of requests made so far to the backup store and the shard master.
     request_count: u64,
     /// The `request_count` at which a request fails, and at which a listing omits a file; 0 disables each fault.
-    failing_request: u64,
+    failure_at_request: u64,
     partial_listing_at_request: u64,
     /// The location of a backup whose size lookup always fails.
     unreadable_backup: Option<String>,
@@ -125,7 +125,11 @@ impl World {
         for entry in self.catalogue.backups.iter().filter(|it| it.stage() == BackupStage::Complete)
         {
             let run = &self.backups[&entry.location];
-            assert!(run.is_intact() || run.is_damaged, "seed {}: {entry:?} is {run:?}", self.seed);
+            assert!(
+                run.is_intact() || run.has_lost_files,
+                "seed {}: {entry:?} is {run:?}",
+                self.seed
+            );
         }
     }
 
@@ -217,13 +221,13 @@ impl World {
         present.sort_by_key(|it| std::cmp::Reverse(it.1.id));
         let stored = |(location, run): (&String, &ModelBackupState)| StoredBackup {
             location: location.clone(),
-            identity: run.files.contains(&(0, 0)).then_some((run.id, run.cluster)),
+            id_and_cluster: run.files.contains(&(0, 0)).then_some((run.id, run.cluster)),
         };
         let stored: Vec<_> = present.into_iter().map(stored).collect();
         let (earlier, seed) = (self.interrupted_restore_source.clone(), self.seed);
-        let resumed_backup = earlier.as_ref().map(|it| self.backups[it].id);
+        let resumed_backup_id = earlier.as_ref().map(|it| self.backups[it].id);
         let query =
-            BackupFilter { source: None, target_cluster: Some(OWN_CLUSTER), resumed_backup };
+            BackupFilter { source: None, target_cluster: Some(OWN_CLUSTER), resumed_backup_id };
         let candidates = query.restorable_backups(&stored).unwrap_or_else(|_| {
             self.events.insert("is one of two clusters'".to_owned());
             BackupFilter { source: Some(OWN_CLUSTER), ..query }.restorable_backups(&stored).unwrap()
@@ -247,7 +251,7 @@ impl World {
     fn lose_backup_files(&mut self, is_lost: impl Fn(&String, &(u64, u64)) -> bool) {
         self.file_loss_count += 1;
         for (location, run) in &mut self.backups {
-            run.is_damaged |= run.files.iter().any(|part| is_lost(location, part));
+            run.has_lost_files |= run.files.iter().any(|part| is_lost(location, part));
             run.files.retain(|part| !is_lost(location, part));
         }
     }
@@ -268,7 +272,7 @@ impl MockBackupAccess<'_> {
             self.has_node_crashed = world.rng.u32(..200) == 0;
         }
         if self.has_node_crashed
-            || world.request_count == world.failing_request
+            || world.request_count == world.failure_at_request
             || world.has_faults && world.rng.u32(..100) == 0
         {
             return Err("it fails".to_owned());
@@ -467,7 +471,7 @@ fn a_backup_that_is_gone_does_not_count_as_kept() {
 fn older_backups_are_kept_if_the_newest_is_corrupt() {
     let mut world = world_with_backups(Storage::S3Bucket, 2, &[1, 1]);
     let newest = world.backups.get_mut(&world.catalogue.backups[1].location).unwrap();
-    (newest.is_corrupt, newest.is_damaged) = (true, true);
+    (newest.is_corrupt, newest.has_lost_files) = (true, true);
     world.set_schedule("a", 1, 0);
     assert_eq!(world.run_node(NodeId(1), false).unwrap_err().cause, "it is damaged");
     assert_eq!(world.intact_backup_count(), 1);
@@ -516,7 +520,7 @@ fn no_backup_is_lost_after_a_store_error_or_incomplete_listing() {
                 *(if is_short {
                     &mut world.partial_listing_at_request
                 } else {
-                    &mut world.failing_request
+                    &mut world.failure_at_request
                 }) = at;
                 _ = world.run_node(NodeId(1), true);
                 let case = format!("{storage:?}, keep {keep}, call {call}, short: {is_short}");

@@ -13,7 +13,7 @@ fn large_cluster(nodes: usize, gibibytes: u64) -> World {
 }
 
 fn set_size_limit(world: &mut World, bytes: u64) {
-    world.report(2).group_bytes_max = Some(bytes);
+    world.report_mut(2).group_bytes_max = Some(bytes);
 }
 
 #[test]

@@ -51,12 +51,12 @@ impl World {
             }
         };
         let (before, held, policy) =
-            (self.master.latest().clone(), self.bytes_by_node(), self.master.policy().clone());
+            (self.master.map().clone(), self.bytes_by_node(), self.master.policy().clone());
         if self.apply(&command).is_err() || request.is_forced {
             return Ok(());
         }
         self.assert_none_is_overfilled(&held, &command);
-        let after = self.master.latest();
+        let after = self.master.map();
         let kept: Vec<_> =
             after.all_groups().filter_map(|it| Some((before.group(it.id)?, it))).collect();
         for (old, new) in &kept {
@@ -74,22 +74,22 @@ impl World {
         let (command, memory) =
             (Command::AddNodeIn(node_info(id), zone.to_owned()), mebibytes << 20);
         self.start(id, zone);
-        self.report(id).memory = memory;
+        self.report_mut(id).memory = memory;
         let request = plain_request(command, self.now());
         let result = self.request(&OperatorRequest { new_node_memory: Some(memory), ..request });
-        self.reports.retain(|node, _| self.master.latest().node(*node).is_some());
+        self.reports.retain(|node, _| self.master.map().node(*node).is_some());
         result
     }
 
     /// Lowers `--replicas` to one. The nodes delete the surplus replicas only after `seconds`.
     fn reduce_to_one_replica(&mut self, seconds: u64) {
-        let (before, sizes) = (self.master.latest().clone(), self.group_sizes());
-        self.submit(set_replicas(1)).unwrap();
-        self.leftover_replicas = (Vec::new(), self.now_s + seconds);
+        let (before, sizes) = (self.master.map().clone(), self.group_sizes());
+        self.submit(set_replicas_command(1)).unwrap();
+        self.unmapped_replicas = (Vec::new(), self.now_s + seconds);
         for (&group, &bytes) in &sizes {
-            let [old, new] = [&before, self.master.latest()].map(|it| it.group(group).unwrap());
+            let [old, new] = [&before, self.master.map()].map(|it| it.group(group).unwrap());
             let dropped = old.members.iter().filter(|it| !new.members.contains(it));
-            self.leftover_replicas.0.extend(dropped.map(|&node| (node, group, bytes)));
+            self.unmapped_replicas.0.extend(dropped.map(|&node| (node, group, bytes)));
         }
     }
 
@@ -99,7 +99,7 @@ impl World {
     }
 
     fn owner_count(&self) -> usize {
-        self.master.latest().owning_groups().len()
+        self.master.map().owning_groups().len()
     }
 
     fn fullest_node_percent(&self) -> u64 {
@@ -108,15 +108,15 @@ impl World {
     }
 
     fn members(&self, group: u32) -> Vec<u64> {
-        self.master.latest().group(GroupId(group)).unwrap().members.iter().map(|it| it.0).collect()
+        self.master.map().group(GroupId(group)).unwrap().members.iter().map(|it| it.0).collect()
     }
 }
 
-fn plain_request(command: Command, time: Time) -> OperatorRequest {
-    OperatorRequest { command, time, is_forced: false, new_node_memory: None }
+fn plain_request(command: Command, arrived_at: Time) -> OperatorRequest {
+    OperatorRequest { command, arrived_at, is_forced: false, new_node_memory: None }
 }
 
-fn set_replicas(count: u8) -> Command {
+fn set_replicas_command(count: u8) -> Command {
     let settings = PolicyOverrides { replicas: Some(count), ..PolicyOverrides::default() };
     Command::SetPolicy(PolicyChange { settings, ..PolicyChange::default() })
 }
@@ -224,10 +224,11 @@ fn an_oversized_change_is_rejected_unless_forced() {
         assert!(violation.contains(" would hold 1024.0 MiB of its 1000.0 MiB"), "{violation}");
         _ = world.submit(Command::Arrange(Layout::Pinned));
         assert!(world.owner_count() > 1, "no group has room for all keys");
-        let result =
-            world.submit(Command::Undrain(NodeId(5))).and_then(|()| world.submit(set_replicas(5)));
+        let result = world
+            .submit(Command::Undrain(NodeId(5)))
+            .and_then(|()| world.submit(set_replicas_command(5)));
         assert!(matches!(result, Err(SafetyViolation::TooFull { .. })));
-        let request = plain_request(set_replicas(5), Time(0));
+        let request = plain_request(set_replicas_command(5), Time(0));
         world.request(&OperatorRequest { is_forced: true, ..request }).unwrap();
         assert_eq!(world.fullest_node_percent(), 102);
     }
@@ -260,7 +261,7 @@ fn a_replica_awaiting_deletion_counts_once_if_its_node_gets_it_back() {
     for mebibytes in [&[1_400; 3][..], &[900; 5]] {
         let mut world = World::converged_with_memory(mebibytes);
         world.reduce_to_one_replica(u64::MAX / 2);
-        assert_eq!(world.submit(set_replicas(3)), Ok(()), "{mebibytes:?}");
+        assert_eq!(world.submit(set_replicas_command(3)), Ok(()), "{mebibytes:?}");
     }
 }
 
@@ -268,7 +269,7 @@ fn a_replica_awaiting_deletion_counts_once_if_its_node_gets_it_back() {
 fn a_change_blocked_by_leftover_replicas_waits_or_reports_them() {
     let drain_beside_leftover = |seconds| {
         let mut world = World::converged_with_memory(&[4_096, 4_096, 4_096, 1_400]);
-        world.leftover_replicas = (vec![(NodeId(4), GroupId(9), GIB / 2)], world.now_s + seconds);
+        world.unmapped_replicas = (vec![(NodeId(4), GroupId(9), GIB / 2)], world.now_s + seconds);
         world.drain_node(1)
     };
     assert_eq!(drain_beside_leftover(5), Ok(()));
@@ -297,7 +298,10 @@ fn a_drain_gives_nothing_to_a_node_that_is_away_or_down() {
     let mut world = World::converged_with_memory(&[4_096; 5]);
     world.set_maintenance(4, true);
     world.kill([5]);
-    assert!(matches!(world.drain_node(1), Err(SafetyViolation::Down { node: NodeId(5), .. })));
+    assert!(matches!(
+        world.drain_node(1),
+        Err(SafetyViolation::FewerLiveReplicas { node: NodeId(5), .. })
+    ));
     world.down_since.clear();
     world.drain_node(1).unwrap();
     assert_eq!(world.members(1), [2, 3, 5]);
@@ -306,7 +310,7 @@ fn a_drain_gives_nothing_to_a_node_that_is_away_or_down() {
 
     let mut world = World::new_converged(6, 3);
     world.set_maintenance(2, true);
-    assert!(matches!(world.drain_node(1), Err(SafetyViolation::ZoneLoss { .. })));
+    assert!(matches!(world.drain_node(1), Err(SafetyViolation::WorseZoneSpread { .. })));
     world.set_maintenance(2, false);
     world.kill([1, 2]);
     for id in [1, 2] {
@@ -385,7 +389,7 @@ fn lost_spare_nodes_are_replaced_after_their_groups_are_removed() {
     world.set_replace_after(1);
     world.run(20);
     let up = [1, 2, 3].map(|id| (NodeId(id), sunstar_base::Incarnation(id)));
-    for command in world.master.successors(&quorumless, &up) {
+    for command in world.master.replacement_commands(&quorumless, &up) {
         world.apply(&command).unwrap();
     }
     world.run(4);
@@ -460,7 +464,7 @@ fn apply_random_event(
         2..=4 => world.submit(Command::Drain(id))?,
         5 => world.submit(Command::Undrain(id))?,
         6 => world.set_maintenance(id.0, random.bool()),
-        7 => world.submit(set_replicas([1, 3, 3, 5][random.usize(..4)]))?,
+        7 => world.submit(set_replicas_command([1, 3, 3, 5][random.usize(..4)]))?,
         8 => world.submit(Command::Arrange(
             [Layout::Spread, Layout::Gathered, Layout::Pinned][random.usize(..3)],
         ))?,
@@ -516,7 +520,7 @@ fn random_changes_stay_safe_and_converge() {
         world.down_since.clear();
         world.converge();
         let is_explained = world.waits().contains("is drained, but");
-        assert!(!world.shard_map().has_drained_members() || is_explained, "{}", world.waits());
+        assert!(!world.shard_map().has_draining_members() || is_explained, "{}", world.waits());
     }
     assert!(admitted > 300 && refused.len() >= 4, "{admitted} admitted; refused: {refused:?}");
 }

@@ -29,7 +29,7 @@ fn terms_are_known_from_the_base_to_the_end() {
     let terms: Vec<_> = (9..15).map(|index| log.term_at(Index(index))).collect();
     let expected = [None, Some(1), Some(1), Some(1), Some(3), None];
     assert_eq!(terms, expected.map(|term| term.map(Term)));
-    assert_eq!((log.first_index(), log.last_index()), (Index(11), Index(13)));
+    assert_eq!((log.first_index_in_memory(), log.last_index()), (Index(11), Index(13)));
 }
 
 #[test]
@@ -129,13 +129,13 @@ fn compaction_keeps_the_requested_entries() {
 fn restore_keeps_later_entries_only_if_the_log_matches() {
     let mut matching = log_with_terms(0, &[1, 2, 2]);
     matching.restore(snapshot_at(2, 2));
-    assert_eq!((matching.first_index(), matching.last_index()), (Index(3), Index(3)));
+    assert_eq!((matching.first_index_in_memory(), matching.last_index()), (Index(3), Index(3)));
     let mut conflicting = log_with_terms(0, &[1, 2, 2]);
     conflicting.restore(snapshot_at(2, 3));
     assert_eq!((conflicting.last_index(), conflicting.last_term()), (Index(2), Term(3)));
     let mut beyond = log_with_terms(0, &[1, 2, 2]);
     beyond.restore(snapshot_at(7, 3));
-    assert_eq!((beyond.first_index(), beyond.commit_index()), (Index(8), Index(7)));
+    assert_eq!((beyond.first_index_in_memory(), beyond.commit_index()), (Index(8), Index(7)));
     beyond.check_invariants();
 }
 

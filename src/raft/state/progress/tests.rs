@@ -13,9 +13,9 @@ fn config_with_window(messages: usize, bytes: usize) -> RaftConfig {
 /// Returns the progress of a follower that has acknowledged the leader's whole log of five entries.
 fn replicating_progress() -> Progress {
     let mut progress = Progress::new(NodeId(2), Index(5), Time(0));
-    progress.append_sent(Time(0), Index(5), 0);
+    progress.record_sent_append(Time(0), Index(5), 0);
     progress.count_ack_for_quorum(Index(5));
-    progress.acknowledge(Time(0), Index(5), Index(0));
+    progress.handle_ack(Time(0), Index(5), Index(0));
     progress
 }
 
@@ -23,12 +23,12 @@ fn replicating_progress() -> Progress {
 fn only_one_probe_is_in_flight() {
     let mut progress = Progress::new(NodeId(2), Index(5), Time(0));
     assert!(progress.may_send(&config_with_window(1, 1)));
-    progress.append_sent(Time(0), Index(5), 10);
+    progress.record_sent_append(Time(0), Index(5), 10);
     assert!(!progress.may_send(&config_with_window(1, 1)));
     // The leader resends a probe only if a heartbeat response arrives at least one heartbeat interval after the probe.
-    progress.heartbeat_answered(Time(99), HEARTBEAT);
+    progress.handle_heartbeat_ack(Time(99), HEARTBEAT);
     assert!(!progress.may_send(&config_with_window(1, 1)));
-    progress.heartbeat_answered(Time(100), HEARTBEAT);
+    progress.handle_heartbeat_ack(Time(100), HEARTBEAT);
     assert!(progress.may_send(&config_with_window(1, 1)));
 }
 
@@ -38,9 +38,9 @@ fn stale_and_duplicate_rejections_are_ignored() {
     assert!(progress.handle_rejection(Index(9), Index(4)));
     assert_eq!(progress.next_index, Index(5));
     assert!(!progress.handle_rejection(Index(9), Index(1)), "a duplicate");
-    progress.acknowledge(Time(0), Index(4), Index(0));
+    progress.handle_ack(Time(0), Index(4), Index(0));
     assert!(!progress.handle_rejection(Index(4), Index(1)), "of what is acknowledged");
-    progress.append_sent(Time(0), Index(9), 1);
+    progress.record_sent_append(Time(0), Index(9), 1);
     assert!(progress.handle_rejection(Index(9), Index(0)));
     assert_eq!(progress.next_index, Index(5), "not below what is acknowledged");
     assert!(progress.is_probing());
@@ -49,12 +49,12 @@ fn stale_and_duplicate_rejections_are_ignored() {
 #[test]
 fn the_window_fills_by_count_or_bytes_and_empties_by_acknowledgement() {
     let mut progress = replicating_progress();
-    progress.append_sent(Time(1), Index(6), 40);
-    progress.append_sent(Time(1), Index(7), 40);
+    progress.record_sent_append(Time(1), Index(6), 40);
+    progress.record_sent_append(Time(1), Index(7), 40);
     assert!(progress.may_send(&config_with_window(3, 100)));
     assert!(!progress.may_send(&config_with_window(2, 100)));
     assert!(!progress.may_send(&config_with_window(3, 80)));
-    progress.acknowledge(Time(2), Index(7), Index(0));
+    progress.handle_ack(Time(2), Index(7), Index(0));
     assert!(progress.may_send(&config_with_window(1, 1)));
     progress.check_invariants(Index(7));
 }
@@ -62,18 +62,18 @@ fn the_window_fills_by_count_or_bytes_and_empties_by_acknowledgement() {
 #[test]
 fn stale_acknowledgements_are_ignored() {
     let mut progress = replicating_progress();
-    progress.acknowledge(Time(1), Index(3), Index(0));
+    progress.handle_ack(Time(1), Index(3), Index(0));
     assert_eq!((progress.match_index, progress.next_index), (Index(5), Index(6)));
 }
 
 #[test]
 fn a_heartbeat_response_reveals_lost_appends() {
     let mut progress = replicating_progress();
-    assert_eq!(progress.heartbeat_answered(Time(500), HEARTBEAT), NoProbe, "all is known");
-    progress.append_sent(Time(500), Index(6), 1);
-    assert_eq!(progress.heartbeat_answered(Time(599), HEARTBEAT), NoProbe);
-    assert_eq!(progress.heartbeat_answered(Time(600), HEARTBEAT), Probe);
-    assert_eq!(progress.heartbeat_answered(Time(601), HEARTBEAT), NoProbe, "just asked");
+    assert_eq!(progress.handle_heartbeat_ack(Time(500), HEARTBEAT), NoProbe, "all is known");
+    progress.record_sent_append(Time(500), Index(6), 1);
+    assert_eq!(progress.handle_heartbeat_ack(Time(599), HEARTBEAT), NoProbe);
+    assert_eq!(progress.handle_heartbeat_ack(Time(600), HEARTBEAT), Probe);
+    assert_eq!(progress.handle_heartbeat_ack(Time(601), HEARTBEAT), NoProbe, "just asked");
 }
 
 #[test]
@@ -82,9 +82,9 @@ fn the_snapshot_state_ends_once_appends_can_resume() {
     progress.become_snapshot(Time(0));
     assert!(!progress.may_send(&config_with_window(9, 9)));
     assert!(!progress.handle_rejection(Index(9), Index(2)));
-    progress.acknowledge(Time(0), Index(6), Index(8));
+    progress.handle_ack(Time(0), Index(6), Index(8));
     assert!(progress.awaits_snapshot(), "entry 7 is forgotten");
-    progress.acknowledge(Time(0), Index(8), Index(8));
+    progress.handle_ack(Time(0), Index(8), Index(8));
     assert_eq!((progress.awaits_snapshot(), progress.next_index), (false, Index(9)));
 }
 
@@ -92,9 +92,10 @@ fn the_snapshot_state_ends_once_appends_can_resume() {
 fn a_failed_snapshot_waits_for_a_heartbeat_response() {
     let mut progress = Progress::new(NodeId(2), Index(9), Time(0));
     progress.become_snapshot(Time(0));
-    progress.snapshot_failed(Time(50), LogRange { base_index: Index(7), last_index: Index(9) });
+    progress
+        .handle_snapshot_failed(Time(50), LogRange { base_index: Index(7), last_index: Index(9) });
     assert!(!progress.may_send(&config_with_window(9, 9)));
-    progress.heartbeat_answered(Time(150), HEARTBEAT);
+    progress.handle_heartbeat_ack(Time(150), HEARTBEAT);
     assert!(progress.may_send(&config_with_window(9, 9)));
 }
 
@@ -102,31 +103,31 @@ fn a_failed_snapshot_waits_for_a_heartbeat_response() {
 fn a_follower_is_probed_before_it_is_sent_a_snapshot() {
     let log = LogRange { base_index: Index(7), last_index: Index(9) };
     let mut unknown = Progress::new(NodeId(2), Index(9), Time(0));
-    unknown.reset(log);
+    unknown.reset_to_probe(log);
     assert_eq!(unknown.next_index, Index(10), "nothing is known: as in the beginning");
     let mut behind = replicating_progress();
-    behind.reset(log);
+    behind.reset_to_probe(log);
     assert_eq!(behind.next_index, Index(8), "6 is forgotten, but may be there");
-    behind.reset(LogRange { base_index: Index(2), ..log });
+    behind.reset_to_probe(LogRange { base_index: Index(2), ..log });
     assert_eq!(behind.next_index, Index(6));
 }
 
 #[test]
 fn heartbeats_are_due_after_silence_in_either_direction() {
     let mut progress = replicating_progress();
-    let due = |progress: &Progress| progress.heartbeat_due(HEARTBEAT, None);
+    let due = |progress: &Progress| progress.heartbeat_due_at(HEARTBEAT, None);
     assert_eq!(due(&progress), Time(100));
     progress.last_contact = Time(60);
-    progress.append_sent(Time(70), Index(6), 1);
+    progress.record_sent_append(Time(70), Index(6), 1);
     assert_eq!(due(&progress), Time(160), "an append at 70, an answer at 60");
-    progress.append_sent(Time(400), Index(7), 1);
+    progress.record_sent_append(Time(400), Index(7), 1);
     assert_eq!(due(&progress), Time(160), "silent since 60, whatever is sent");
-    progress.heartbeat_sent(Time(160));
+    progress.record_sent_heartbeat(Time(160));
     assert_eq!(due(&progress), Time(260), "once an interval");
-    assert_eq!(progress.heartbeat_due(HEARTBEAT, Some(1)), Time(260));
+    assert_eq!(progress.heartbeat_due_at(HEARTBEAT, Some(1)), Time(260));
     progress.last_contact = Time(250);
-    progress.append_sent(Time(250), Index(8), 1);
-    assert_eq!(progress.heartbeat_due(HEARTBEAT, Some(1)), Time(260), "a read waits for it");
+    progress.record_sent_append(Time(250), Index(8), 1);
+    assert_eq!(progress.heartbeat_due_at(HEARTBEAT, Some(1)), Time(260), "a read waits for it");
     progress.acked_read_round = 1;
-    assert_eq!(progress.heartbeat_due(HEARTBEAT, Some(1)), Time(350));
+    assert_eq!(progress.heartbeat_due_at(HEARTBEAT, Some(1)), Time(350));
 }

@@ -25,7 +25,7 @@ pub(super) struct LogContents {
     /// The bytes that the entries of all logs take in batches.
     live_entry_bytes: u64,
     /// The size of the largest entry so far, which may have to be rewritten to free its segment.
-    entry_bytes_max: u64,
+    largest_entry_bytes: u64,
     /// The logs whose compaction is delayed until earlier writes are durable. Otherwise a crash could keep the
     /// compaction but lose those writes, and entries that they overwrote would reappear after the snapshot.
     pending_trims: Vec<GroupId>,
@@ -57,8 +57,11 @@ impl LogContents {
                 format!("the log of {log} has records of an unknown kind. Use a later program")
             })?;
             contents.live_entry_bytes += stored_log.entries.iter().map(entry_bytes).sum::<u64>();
-            contents.entry_bytes_max =
-                stored_log.entries.iter().map(entry_bytes).fold(contents.entry_bytes_max, u64::max);
+            contents.largest_entry_bytes = stored_log
+                .entries
+                .iter()
+                .map(entry_bytes)
+                .fold(contents.largest_entry_bytes, u64::max);
             contents.logs.insert(log, CachedLog { stored_log, trim_index: Index::ZERO });
         }
         Ok(contents)
@@ -70,13 +73,13 @@ impl LogContents {
 
     /// Whether a new segment has space for the largest possible write, after the state of every Raft log with which
     /// each segment starts. Logs that `records` would create count too.
-    pub(super) fn fits_in_segment(
+    pub(super) fn has_segment_headroom(
         &self,
         records: &[(GroupId, Record)],
         segment_bytes: u64,
     ) -> bool {
         let mut logs = self.logs.len() as u64;
-        let mut batch_bytes = self.entry_bytes_max.max(segment_bytes / 4);
+        let mut batch_bytes = self.largest_entry_bytes.max(segment_bytes / 4);
         for (log, record) in records {
             match record {
                 Record::Entry(entry) => batch_bytes = batch_bytes.max(entry_bytes(entry)),
@@ -116,7 +119,7 @@ impl LogContents {
         match record {
             Record::HardState(hard_state) => {
                 stored_log.hard_state = hard_state;
-                wal.stage_hard_state(log, encode_hard_state(hard_state));
+                wal.stage_hard_state(log, to_hard_state_record(hard_state));
             }
             Record::Entry(entry) => {
                 assert!(entry.index > *trimmed, "{log}: entry {} is trimmed", entry.index);
@@ -124,14 +127,14 @@ impl LogContents {
                     self.live_entry_bytes -= entry_bytes(&replaced);
                 }
                 self.live_entry_bytes += entry_bytes(&entry);
-                self.entry_bytes_max = self.entry_bytes_max.max(entry_bytes(&entry));
-                wal.stage_entry(log, encode_entry(&entry));
+                self.largest_entry_bytes = self.largest_entry_bytes.max(entry_bytes(&entry));
+                wal.stage_entry(log, to_entry_record(&entry));
                 entries.push(entry);
             }
             Record::Doubt(loss) => {
                 stored_log.doubt = loss;
                 match loss {
-                    Some(loss) => wal.stage_data_loss(log, encode_data_loss(loss)),
+                    Some(loss) => wal.stage_data_loss(log, to_loss_record(loss)),
                     None => wal.stage_loss_repaired(log),
                 }
             }
@@ -167,7 +170,7 @@ impl LogContents {
                     return;
                 }
                 *budget = budget.saturating_sub(entry_bytes(entry));
-                wal.stage_entry_copy(copying.log_id, encode_entry(entry));
+                wal.stage_entry_copy(copying.log_id, to_entry_record(entry));
             }
             self.pending_rewrites.pop_front();
         }
@@ -176,7 +179,7 @@ impl LogContents {
     /// Applies the pending trims, and picks entries to rewrite to free old segments. All staged records must be durable.
     pub(super) fn after_flush(&mut self, wal: &mut Log) {
         assert!(!wal.has_staged() && wal.in_flight() == 0, "records are not durable yet");
-        let (segments, mut trimmed) = (wal.live_segments(), None);
+        let (segments, mut trimmed) = (wal.live_segment_count(), None);
         for log in self.pending_trims.drain(..) {
             let Some(held) = self.logs.get(&log) else { continue };
             wal.trim(log, held.trim_index);
@@ -189,10 +192,10 @@ impl LogContents {
         // A segment can be reused only after a later log write records that it is no longer needed. If no write is due,
         // force one by storing the unchanged hard state again.
         if let Some((log, hard_state)) = trimmed
-            && wal.live_segments() < segments
+            && wal.live_segment_count() < segments
             && !wal.needs_closing_batch()
         {
-            wal.stage_hard_state(log, encode_hard_state(hard_state));
+            wal.stage_hard_state(log, to_hard_state_record(hard_state));
         }
     }
 
@@ -220,11 +223,11 @@ fn entry_bytes(entry: &Entry) -> u64 {
     RECORD_OVERHEAD + entry.payload.len() as u64
 }
 
-fn encode_hard_state(HardState { term, vote }: HardState) -> HardStateRecord {
+fn to_hard_state_record(HardState { term, vote }: HardState) -> HardStateRecord {
     HardStateRecord { term, vote }
 }
 
-pub(super) fn encode_entry(entry: &Entry) -> EntryRecord {
+pub(super) fn to_entry_record(entry: &Entry) -> EntryRecord {
     let &Entry { term, index, timestamp, kind, ref payload } = entry;
     let kind = match kind {
         EntryKind::Command => 0,
@@ -234,7 +237,7 @@ pub(super) fn encode_entry(entry: &Entry) -> EntryRecord {
     EntryRecord { term, index, timestamp, kind, payload: payload.clone() }
 }
 
-fn encode_data_loss(loss: Doubt) -> LossRecord {
+fn to_loss_record(loss: Doubt) -> LossRecord {
     let kind = match loss {
         Doubt::Entries => LossRecord::LOST_ENTRIES,
         Doubt::Votes => LossRecord::LOST_VOTES,
@@ -253,11 +256,11 @@ fn to_stored_log(reset: SnapshotPosition, group: RecoveredGroup) -> Option<Store
         Some(LossRecord::LOST_ALL) => Some(Doubt::Blank),
         Some(_) => return None,
     };
-    let entries = group.entries.into_iter().map(decode_entry).collect::<Option<_>>()?;
+    let entries = group.entries.into_iter().map(entry_from_record).collect::<Option<_>>()?;
     Some(StoredLog { hard_state: HardState { term, vote }, doubt, reset: reset.index, entries })
 }
 
-pub(super) fn decode_entry(record: EntryRecord) -> Option<Entry> {
+pub(super) fn entry_from_record(record: EntryRecord) -> Option<Entry> {
     let EntryRecord { term, index, timestamp, kind, payload } = record;
     let kind = match kind {
         0 => EntryKind::Command,

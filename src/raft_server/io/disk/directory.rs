@@ -41,7 +41,7 @@ impl Directory {
     /// Creates the directory if it is missing, and locks it. No lock file is used, so a failure leaves no trace.
     pub(super) fn lock(path: &Path, timeout: Duration) -> Result<Self, StorageError> {
         let path = std::path::absolute(path).map_err(io_error("find the directory", path))?;
-        create_durably(&path)?;
+        create_dir_durably(&path)?;
         if !path.is_dir() {
             let detail = "it is not a directory. Name a directory for this host";
             return Err(unusable_error(&path, detail));
@@ -99,13 +99,13 @@ impl Directory {
         for entry in fs::read_dir(&self.path).map_err(io_error("list", &self.path))? {
             let entry = entry.map_err(io_error("list", &self.path))?;
             let name = entry.file_name().to_string_lossy().into_owned();
-            let is_data = |name| is_snapshot(name) || parse_segment_name(name).is_some();
+            let is_data = |name| is_snapshot_name(name) || parse_segment_name(name).is_some();
             let is_ours = |name| name == MARKER_FILE_NAME || is_data(name);
             if name.strip_suffix(TEMP_SUFFIX).is_some_and(is_ours) {
                 listing.temp_files.push(entry.path());
             } else if let Some(segment) = parse_segment_name(&name) {
                 listing.segments.push(segment);
-            } else if is_snapshot(&name) {
+            } else if is_snapshot_name(&name) {
                 listing.has_snapshots = true;
             } else if name == MARKER_FILE_NAME {
                 listing.has_marker_file = true;
@@ -203,9 +203,9 @@ pub(super) fn is_out_of_space(error: &StorageError) -> bool {
     matches!(error, StorageError::Io { source, .. } if is_disk_full(source))
 }
 
-fn create_durably(path: &Path) -> Result<(), StorageError> {
+fn create_dir_durably(path: &Path) -> Result<(), StorageError> {
     let Some(parent) = path.parent().filter(|_| !path.exists()) else { return Ok(()) };
-    create_durably(parent)?;
+    create_dir_durably(parent)?;
     match fs::create_dir(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
             Err(io_error("create the directory", path)(error))
@@ -224,7 +224,7 @@ fn parse_segment_name(name: &str) -> Option<SegmentId> {
     (digits == u32::to_string(&number)).then_some(SegmentId(number))
 }
 
-fn is_snapshot(name: &str) -> bool {
+fn is_snapshot_name(name: &str) -> bool {
     let numbers = name.strip_prefix("snapshot-").and_then(|rest| rest.strip_suffix(".snap"));
     numbers.is_some_and(|it| it.split('-').all(|number| number.parse::<u64>().is_ok()))
 }

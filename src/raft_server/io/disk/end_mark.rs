@@ -15,9 +15,9 @@ use crate::parts::StorageError;
 
 /// A handle to the thread that stores the number of the log's last durable batch in the end mark file.
 pub(super) struct EndMarkWriter {
-    batch_sender: mpsc::Sender<BatchNumber>,
-    /// Dropping this sender interrupts the thread's sleep. Sleeping on `batch_sender` would wake it for every write.
-    stop_signal_sender: mpsc::Sender<()>,
+    batch_number_sender: mpsc::Sender<BatchNumber>,
+    /// Dropping this sender interrupts the thread's sleep. Sleeping on `batch_number_sender` would wake it for every write.
+    interrupt_on_drop: mpsc::Sender<()>,
     result_receiver: oneshot::Receiver<Result<(), StorageError>>,
 }
 
@@ -32,18 +32,18 @@ impl EndMarkWriter {
         file: EndMarkFile,
         directory: &Arc<Directory>,
     ) -> Result<Self, StorageError> {
-        let ((batch_sender, queue), (stop_signal_sender, rest)) =
+        let ((batch_number_sender, queue), (interrupt_on_drop, rest)) =
             (mpsc::channel(), mpsc::channel());
         let directory = Arc::downgrade(directory);
         let worker = WorkerThread::start("raft-log-end", ())?;
         let result_receiver =
             worker.queue_job(move |()| file.write_loop(&directory, &queue, &rest));
-        Ok(Self { batch_sender, stop_signal_sender, result_receiver })
+        Ok(Self { batch_number_sender, interrupt_on_drop, result_receiver })
     }
 
     /// Asks the thread to record `end` as the log's last durable batch. Fails if an earlier write of it failed.
     pub(super) fn advance_end_mark(&mut self, end: BatchNumber) -> Result<(), StorageError> {
-        match self.batch_sender.send(end) {
+        match self.batch_number_sender.send(end) {
             Ok(()) => Ok(()),
             Err(_) => self.result_receiver.try_recv().ok().flatten().unwrap_or(Ok(())),
         }
@@ -51,7 +51,7 @@ impl EndMarkWriter {
 
     /// Waits until the number of the log's last durable batch is stored in the end mark file, and the file is closed.
     pub(super) async fn close(self) -> Result<(), StorageError> {
-        drop((self.batch_sender, self.stop_signal_sender));
+        drop((self.batch_number_sender, self.interrupt_on_drop));
         // A closed channel means that `advance_end_mark` has already returned the thread's result.
         self.result_receiver.await.unwrap_or(Ok(()))
     }

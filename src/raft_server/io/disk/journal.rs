@@ -175,7 +175,7 @@ impl Journal {
         reply: &Reply<()>,
     ) -> Result<(), StorageError> {
         let segment_bytes = self.wal.segment_bytes();
-        if !self.contents.fits_in_segment(&records, segment_bytes) {
+        if !self.contents.has_segment_headroom(&records, segment_bytes) {
             let cause = format!(
                 "an entry is too large, or there are too many logs, for segments of {segment_bytes} bytes"
             );
@@ -191,7 +191,7 @@ impl Journal {
         let bytes = self.wal.staged_bytes() as u64;
         let mut budget = (2 * bytes).max(ENTRY_REWRITE_BYTES_MIN.min(segment_bytes / 8));
         for _ in 0..=2 * bytes / segment_bytes {
-            if !self.spares.disk_reserve.is_low(&self.wal) {
+            if !self.spares.disk_reserve.is_critically_low(&self.wal) {
                 self.contents.stage_rewrites(&mut self.wal, &mut budget);
             }
             self.flush(directory, reply).await?;

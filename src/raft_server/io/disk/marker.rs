@@ -53,7 +53,7 @@ impl MarkerFile {
 
     pub(super) fn log_config(&self) -> LogConfig {
         let owner = self.log_owner();
-        LogConfig { owner, segment_bytes: self.segment_bytes, seed: self.segment_salt_seed }
+        LogConfig { owner, segment_bytes: self.segment_bytes, salt_seed: self.segment_salt_seed }
     }
 
     pub(super) fn load(directory: &Directory) -> Result<Self, StorageError> {

@@ -62,7 +62,7 @@ use crate::parts::{Entry, Record, Spill, Storage, StorageError, StoredLog};
 pub struct DiskStorage {
     /// The locked data directory. The log writer and the worker threads hold a reference only during an operation.
     directory: Arc<Directory>,
-    journal: mpsc::UnboundedSender<JournalRequest>,
+    journal_sender: mpsc::UnboundedSender<JournalRequest>,
     snapshots: SnapshotFiles,
     /// Whether the disk is full. Updated by the journal task.
     is_disk_full: Rc<Cell<bool>>,
@@ -87,13 +87,14 @@ impl DiskStorage {
         let files = worker::WorkerThread::start("raft-snapshots", ())?;
         let found = recovery::recover(&files, path, node, options).await?;
         let directory = Arc::clone(&found.directory);
-        let ((journal, requests), (reporter, outcomes)) = (mpsc::unbounded(), mpsc::unbounded());
+        let ((journal_sender, requests), (reporter, outcomes)) =
+            (mpsc::unbounded(), mpsc::unbounded());
         let snapshots =
             SnapshotFiles::new(&directory, files, found.marker_file.log_owner(), reporter);
         let is_disk_full = Rc::default();
         let writer = Journal::open(found, options, Rc::clone(&is_disk_full)).await?;
         spawn(writer.serve(requests, outcomes)).detach();
-        Ok(Self { directory, journal, snapshots, is_disk_full })
+        Ok(Self { directory, journal_sender, snapshots, is_disk_full })
     }
 
     async fn call_journal<T>(
@@ -102,7 +103,7 @@ impl DiskStorage {
     ) -> Result<T, StorageError> {
         let (reply, answer) = oneshot::channel();
         // A failed send drops the reply sender, which is reported as an error below.
-        _ = self.journal.unbounded_send(request(reply));
+        _ = self.journal_sender.unbounded_send(request(reply));
         answer.await.unwrap_or_else(|_| Err(directory::closed_error()))
     }
 }

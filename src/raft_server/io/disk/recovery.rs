@@ -38,7 +38,7 @@ pub(super) async fn recover(
     let (directory, listing, marker) =
         worker.run(move |()| claim_directory(&path, node, options)).await?;
     let directory = Arc::new(directory);
-    let recovered = read_log(worker, &directory, &marker, &listing.segments).await?;
+    let recovered = recover_log(worker, &directory, &marker, &listing.segments).await?;
     let (held, config) = (Arc::clone(&directory), marker.log_config());
     let mark = worker.run(move |()| end_mark::read_end_mark(&held, config)).await?;
     check_tail(&directory, recovered.last_batch(), &mark)?;
@@ -100,7 +100,7 @@ fn check_empty(directory: &Directory, listing: &DirectoryListing) -> Result<(), 
     Err(unusable_error(directory.path(), detail))
 }
 
-async fn read_log(
+async fn recover_log(
     worker: &WorkerThread<()>,
     directory: &Arc<Directory>,
     marker: &MarkerFile,
@@ -109,7 +109,7 @@ async fn read_log(
     let config = marker.log_config();
     let read = |segment, count| {
         let path = directory.segment_path(segment);
-        worker.run(move |()| read_segment(&path, config.segment_bytes, count))
+        worker.run(move |()| read_segment_prefix(&path, config.segment_bytes, count))
     };
     let mut recovery = Recovery::new(config);
     let mut ordered = Vec::new();
@@ -156,7 +156,7 @@ fn check_tail(directory: &Directory, end: BatchNumber, mark: &EndMark) -> Result
 }
 
 /// Reads the first `count` bytes of a segment file. Fails unless the file has `length` bytes.
-fn read_segment(path: &Path, length: u64, count: u64) -> Result<Vec<u8>, StorageError> {
+fn read_segment_prefix(path: &Path, length: u64, count: u64) -> Result<Vec<u8>, StorageError> {
     let file = File::open(path).map_err(io_error("open", path))?;
     let found = file.metadata().map_err(io_error("read", path))?.len();
     if found != length {

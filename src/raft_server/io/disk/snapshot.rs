@@ -94,7 +94,7 @@ impl SnapshotFiles {
         };
         Ok(Some(DiskSnapshotReader {
             worker: self.worker.clone(),
-            header: self.file_header(group),
+            expected_header: self.file_header(group),
             path,
             file: Some(Arc::new(file)),
             decoder: sunstar_wal::SnapshotReader::default(),
@@ -220,7 +220,7 @@ impl fmt::Debug for DiskSnapshotWriter {
 pub struct DiskSnapshotReader {
     worker: WorkerThread<()>,
     /// The expected snapshot header, to be compared with the file's.
-    header: SnapshotHeader,
+    expected_header: SnapshotHeader,
     path: PathBuf,
     /// The open file, shared with the worker thread so that a cancelled read can be retried. `None` only in `drop`.
     file: Option<Arc<File>>,
@@ -237,7 +237,7 @@ impl DiskSnapshotReader {
         let start = self.offset;
         loop {
             let header = self.decoder.header().map_err(|it| to_storage_error(&self.path, it))?;
-            if header.is_some_and(|header| *header != self.header) {
+            if header.is_some_and(|header| *header != self.expected_header) {
                 return Err(damaged_error(&self.path, "it comes from another group or directory"));
             }
             let next = self.decoder.next_chunk().map_err(|it| to_storage_error(&self.path, it))?;

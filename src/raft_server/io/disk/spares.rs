@@ -4,7 +4,7 @@
 //! own writes would wait behind those, so they are written in small slices with pauses between. If the log needs the
 //! file sooner, it gets it with the rest allocated only.
 //!
-//! `sunstar_wal::DiskReserve` decides what happens when the disk has no room.
+//! `sunstar_wal::DiskSpaceTracker` decides what happens when the disk has no room.
 
 use std::fs::{self, File};
 use std::io;
@@ -17,7 +17,7 @@ use std::time::Duration;
 use futures_channel::oneshot;
 use rustix::fs::{FallocateFlags, OFlags, fallocate, fcntl_setfl};
 use rustix::io::Errno;
-use sunstar_wal::{BLOCK, BatchNumber, DiskReserve, Log, SegmentId};
+use sunstar_wal::{BLOCK, BatchNumber, DiskSpaceTracker, Log, SegmentId};
 
 use super::directory::{Directory, io_error, is_out_of_space, temp_path};
 use super::marker::MarkerFile;
@@ -39,7 +39,7 @@ pub(super) struct SpareSegments {
     pending_segment: Option<PendingSegment>,
     /// The segment deletions in flight. Each yields the segments that it could not delete.
     pending_deletions: Vec<oneshot::Receiver<Vec<SegmentId>>>,
-    pub disk_reserve: DiskReserve,
+    pub disk_reserve: DiskSpaceTracker,
     options: Options,
     /// Whether the last segment creation failed and a warning was logged.
     has_warned: bool,
@@ -47,7 +47,7 @@ pub(super) struct SpareSegments {
     /// spare files that stayed unused are deleted.
     segments_until_prune: u64,
     /// The lowest spare segment count since the log last cycled through all its files. That many were never needed.
-    idle_spare_count: u64,
+    unneeded_spare_count: u64,
 }
 
 struct PendingSegment {
@@ -64,11 +64,11 @@ impl SpareSegments {
             worker,
             pending_segment: None,
             pending_deletions: Vec::new(),
-            disk_reserve: DiskReserve::default(),
+            disk_reserve: DiskSpaceTracker::default(),
             options,
             has_warned: false,
             segments_until_prune: 0,
-            idle_spare_count: 0,
+            unneeded_spare_count: 0,
         })
     }
 
@@ -144,11 +144,11 @@ impl SpareSegments {
 
     /// Counts a newly started segment. After each cycle through all files, deletes the spares that stayed unused.
     pub(super) fn on_segment_started(&mut self, wal: &mut Log, directory: &Arc<Directory>) {
-        self.idle_spare_count = self.idle_spare_count.min(spare_count(wal));
+        self.unneeded_spare_count = self.unneeded_spare_count.min(spare_count(wal));
         if self.segments_until_prune == 0 {
-            self.discard_excess_spares(wal, directory, self.idle_spare_count);
-            self.idle_spare_count = spare_count(wal);
-            self.segments_until_prune = spare_count(wal) + wal.live_segments() as u64;
+            self.discard_excess_spares(wal, directory, self.unneeded_spare_count);
+            self.unneeded_spare_count = spare_count(wal);
+            self.segments_until_prune = spare_count(wal) + wal.live_segment_count() as u64;
         }
         self.segments_until_prune -= 1;
     }
@@ -156,7 +156,7 @@ impl SpareSegments {
     /// Deletes surplus spare segments, because the log is idle.
     pub(super) fn on_idle(&mut self, wal: &mut Log, directory: &Arc<Directory>) {
         self.discard_excess_spares(wal, directory, spare_count(wal));
-        self.idle_spare_count = self.idle_spare_count.min(spare_count(wal));
+        self.unneeded_spare_count = self.unneeded_spare_count.min(spare_count(wal));
     }
 
     /// Cancels any segment creation, stores the log's `end`, if given, in the marker file, and waits for that write.

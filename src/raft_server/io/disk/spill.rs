@@ -11,7 +11,7 @@ use sunstar_base::{Bytes, Index, Term, WallTime};
 use sunstar_raft::Entry;
 use sunstar_wal::EntryRecord;
 
-use super::contents::{decode_entry, encode_entry};
+use super::contents::{entry_from_record, to_entry_record};
 use super::directory::{Directory, damaged_error, io_error};
 use super::worker::WorkerThread;
 use crate::parts::{CHUNK_BYTES_MAX, Spill, StorageError};
@@ -31,7 +31,7 @@ pub(super) struct SpillFile {
 struct SpilledEntryBlock {
     first_index: Index,
     offset: u64,
-    bytes: usize,
+    length: usize,
     checksum: u32,
 }
 
@@ -59,13 +59,13 @@ impl SpillFile {
                 encode_spilled_entry(&entry, &mut bytes);
             }
             let (file, checksum) = (self.file(), crc32c(&bytes));
-            let block = SpilledEntryBlock { first_index, offset, bytes: bytes.len(), checksum };
+            let block = SpilledEntryBlock { first_index, offset, length: bytes.len(), checksum };
             // Sync each block. Otherwise the kernel would later flush all blocks at once, which would delay log writes.
             let written = self
                 .worker
                 .run(move |()| file.write_all_at(&bytes, offset).and_then(|()| file.sync_data()));
             written.await.map_err(io_error("write", &self.path))?;
-            offset += block.bytes as u64;
+            offset += block.length as u64;
             self.blocks.push(block);
         }
         Ok(())
@@ -85,7 +85,7 @@ impl Spill for SpillFile {
         let block = self.blocks[self.blocks.partition_point(|it| it.first_index <= from) - 1];
         Box::pin(async move {
             let read = self.worker.run(move |()| {
-                let mut bytes = vec![0; block.bytes];
+                let mut bytes = vec![0; block.length];
                 file.read_exact_at(&mut bytes, block.offset).map(|()| bytes)
             });
             let bytes = read.await.map_err(io_error("read", &self.path))?;
@@ -109,7 +109,7 @@ impl Drop for SpillFile {
 }
 
 fn encode_spilled_entry(entry: &Entry, bytes: &mut Vec<u8>) {
-    let EntryRecord { term, timestamp, kind, payload, .. } = encode_entry(entry);
+    let EntryRecord { term, timestamp, kind, payload, .. } = to_entry_record(entry);
     bytes.put_u64(term.0);
     bytes.put_u64(timestamp.0);
     bytes.push(kind);
@@ -119,5 +119,5 @@ fn encode_spilled_entry(entry: &Entry, bytes: &mut Vec<u8>) {
 fn decode_spilled_entry(index: Index, reader: &mut Reader<'_>) -> Option<Entry> {
     let (term, timestamp) = (Term(reader.u64().ok()?), WallTime(reader.u64().ok()?));
     let (kind, payload) = (reader.u8().ok()?, Bytes::copy_of(reader.read_bytes().ok()?));
-    decode_entry(EntryRecord { term, index, timestamp, kind, payload })
+    entry_from_record(EntryRecord { term, index, timestamp, kind, payload })
 }

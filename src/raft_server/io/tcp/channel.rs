@@ -39,7 +39,7 @@ impl Channel {
         #[cfg(feature = "tls")]
         if let Some(session) = &self.tls_session {
             let (mut session, mut is_open) = (session.borrow_mut(), true);
-            while is_open && !session.has_input() {
+            while is_open && !session.has_plaintext() {
                 is_open = ready!(self.socket.poll_read(context, |it| session.receive(it)))??;
             }
             return Poll::Ready(Ok(session.consume_plaintext(consume)));

@@ -14,11 +14,11 @@ use crate::io::runtime::{SpawnedTask, spawn};
 #[derive(Default)]
 pub(super) struct Connection {
     /// The address that this host dialled, or `None` if the other end did.
-    pub dialled: Option<Address>,
+    pub dialled_address: Option<Address>,
     /// The byte stream. Empty while the dial or the TLS handshake is in flight.
     pub channel: OnceCell<Channel>,
     /// The peer's greeting, once received.
-    pub peer: OnceCell<Greeting>,
+    pub peer_greeting: OnceCell<Greeting>,
     /// The number of one-second sweeps since the socket connected.
     pub age_secs: Cell<u32>,
     /// The number of one-second sweeps since data was last sent or received.
@@ -38,12 +38,12 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(dialled: Option<Address>) -> Self {
-        Self { dialled, ..Self::default() }
+    pub(super) fn new(dialled_address: Option<Address>) -> Self {
+        Self { dialled_address, ..Self::default() }
     }
 
     pub(super) fn peer_address(&self) -> Option<&Address> {
-        self.peer.get().map(|peer| &peer.address)
+        self.peer_greeting.get().map(|peer| &peer.address)
     }
 
     /// Spawns `work` as a task that is cancelled when the connection closes.

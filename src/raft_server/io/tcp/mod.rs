@@ -86,13 +86,13 @@ impl TcpTransport {
     async fn listen(listen: &str, links: ConnectionPool) -> Result<Self, Error> {
         check_port(listen, "IoConfig::listen")?;
         let _watchdog = executor_stall_watchdog();
-        let refused = |error| cannot_listen(listen, &error);
+        let refused = |error| listen_error(listen, &error);
         let ports = ListeningPort::bind_all(listen).await.map_err(refused)?;
         let links = Rc::new(links);
         let mut transport = Self { pool: links.clone(), ports, tasks: Vec::new() };
         for port in &transport.ports {
             let listener = port.listener().map_err(refused)?;
-            transport.tasks.push(spawn(links.clone().listen(listener)));
+            transport.tasks.push(spawn(links.clone().accept_loop(listener)));
         }
         transport.tasks.push(spawn(async move {
             loop {
@@ -161,7 +161,7 @@ fn check_port(address: &str, what: &str) -> Result<(), Error> {
     }
 }
 
-fn cannot_listen(listen: &str, error: &io::Error) -> Error {
+fn listen_error(listen: &str, error: &io::Error) -> Error {
     let is_out_of_files = matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE));
     let remedy = match error.kind() {
         _ if is_out_of_files => "raise the limit of open files (ulimit -n)",

@@ -73,20 +73,24 @@ impl ConnectionPool {
     pub(super) fn send(self: &Rc<Self>, to: &Address, frame: Vec<u8>) {
         if frame.len() > FRAME_BYTES_MAX {
             let error = WireError::TooLarge { bytes: frame.len(), max: FRAME_BYTES_MAX };
-            return self.drop_frame(to, &error.into());
+            return self.report_dropped_frame(to, &error.into());
         }
         let route = self.routes.borrow().get(to).cloned();
-        let connection = route.unwrap_or_else(|| self.find_route(to));
+        let connection = route.unwrap_or_else(|| self.find_or_dial(to));
         if !connection.send_queue.borrow().has_capacity(&frame) {
-            return self.drop_frame(to, &Fault::SendQueueFull);
+            return self.report_dropped_frame(to, &Fault::SendQueueFull);
         }
         connection.send(Packet::frame(frame));
     }
 
     /// Accepts connections until the transport closes.
-    pub(super) async fn listen(self: Rc<Self>, listener: Listener) {
+    pub(super) async fn accept_loop(self: Rc<Self>, listener: Listener) {
         loop {
-            while self.connections_where(|it| it.dialled.is_none() && it.peer.get().is_none()).len()
+            while self
+                .connections_where(|it| {
+                    it.dialled_address.is_none() && it.peer_greeting.get().is_none()
+                })
+                .len()
                 >= PENDING_GREETINGS_MAX
             {
                 sleep(ACCEPT_PAUSE).await;
@@ -113,11 +117,12 @@ impl ConnectionPool {
             self.fault_log.borrow_mut().reset();
         }
         #[cfg(feature = "tls")]
-        self.renew_certificates();
+        self.close_if_certs_renewed();
         for connection in self.connections_where(|it| it.channel.get().is_some()) {
             connection.age_secs.update(|age| age.saturating_add(1));
             connection.idle_secs.update(|idle| idle + 1);
-            if connection.peer.get().is_none() && connection.age_secs.get() > GREETING_TIMEOUT_SECS
+            if connection.peer_greeting.get().is_none()
+                && connection.age_secs.get() > GREETING_TIMEOUT_SECS
             {
                 self.fail_connection(&connection, &Fault::GreetingTimeout);
             } else if connection.idle_secs.get() > IDLE_TIMEOUT_SECS
@@ -138,7 +143,7 @@ impl ConnectionPool {
     }
 
     /// Returns the newest connection to `address`, or opens a new one if there is none.
-    fn find_route(self: &Rc<Self>, to: &Address) -> Rc<Connection> {
+    fn find_or_dial(self: &Rc<Self>, to: &Address) -> Rc<Connection> {
         let known =
             self.connections_where(|it| it.peer_address() == Some(to) && !it.goodbye_sent.get());
         let connection = known.last().cloned().unwrap_or_else(|| self.add(Some(to.clone())));
@@ -166,13 +171,13 @@ impl ConnectionPool {
         #[cfg(not(feature = "tls"))]
         let channel = Channel::plain(socket);
         let channel = connection.attach_channel(channel, &self.greeting);
-        connection.spawn(self.clone().write(connection.clone()));
-        if let Err(fault) = self.read(&connection, channel).await {
+        connection.spawn(self.clone().write_loop(connection.clone()));
+        if let Err(fault) = self.read_loop(&connection, channel).await {
             self.close_failed_connection(&connection, &fault, &remote);
         }
     }
 
-    async fn write(self: Rc<Self>, connection: Rc<Connection>) {
+    async fn write_loop(self: Rc<Self>, connection: Rc<Connection>) {
         // Leave errors to the reading task, which reports them after delivering the peer's last frames.
         _ = poll_fn(|context| connection.poll_write(context)).await;
         if connection.goodbye_received.get() {
@@ -183,7 +188,7 @@ impl ConnectionPool {
     }
 
     /// Delivers incoming frames until the peer sends its closing packet.
-    async fn read(&self, connection: &Rc<Connection>, channel: &Channel) -> Result<(), Fault> {
+    async fn read_loop(&self, connection: &Rc<Connection>, channel: &Channel) -> Result<(), Fault> {
         let (mut decoder, mut items, mut bytes_read) = (Decoder::default(), Vec::new(), 0);
         loop {
             poll_fn(|context| self.inbox.borrow_mut().poll_capacity(context)).await;
@@ -229,14 +234,15 @@ impl ConnectionPool {
         // Close the connections from before the peer's restart, which stay open if it lost power.
         let is_earlier =
             |peer: &Greeting| peer.address == greeting.address && peer.boot_id != greeting.boot_id;
-        for earlier in self.connections_where(|it| it.peer.get().is_some_and(is_earlier)) {
+        for earlier in self.connections_where(|it| it.peer_greeting.get().is_some_and(is_earlier)) {
             self.fail_connection(&earlier, &Fault::PeerRestarted);
         }
-        let address = &connection.peer.get_or_init(|| greeting).address;
-        if connection.dialled.is_some() {
+        let address = &connection.peer_greeting.get_or_init(|| greeting).address;
+        if connection.dialled_address.is_some() {
             return;
         }
-        let rival = self.routes.borrow().get(address).filter(|it| it.dialled.is_some()).cloned();
+        let rival =
+            self.routes.borrow().get(address).filter(|it| it.dialled_address.is_some()).cloned();
         match rival {
             // Both hosts dialled each other. Keep the peer's connection: ours is not established yet, and may never be.
             Some(rival) if rival.channel.get().is_none() => {
@@ -290,7 +296,7 @@ impl ConnectionPool {
         }
     }
 
-    fn drop_frame(&self, to: &Address, fault: &Fault) {
+    fn report_dropped_frame(&self, to: &Address, fault: &Fault) {
         self.log_fault(fault, Some(to), "");
         self.inbox.borrow_mut().push(Arrival::Disconnected(to.clone()));
     }
@@ -333,8 +339,9 @@ impl ConnectionPool {
         let Some(certificates) = &self.certificates else {
             return Ok(Channel::without_tls(socket));
         };
-        let session =
-            certificates.begin_session(connection.dialled.as_ref()).map_err(Fault::Refused)?;
+        let session = certificates
+            .begin_session(connection.dialled_address.as_ref())
+            .map_err(Fault::Refused)?;
         let timeout = async {
             for _ in 0..GREETING_TIMEOUT_SECS {
                 sleep(SWEEP_INTERVAL).await;
@@ -345,14 +352,14 @@ impl ConnectionPool {
     }
 
     /// Closes the connections that use replaced certificates, because their peers' CA may no longer be trusted.
-    fn renew_certificates(&self) {
+    fn close_if_certs_renewed(&self) {
         if self.certificates.as_ref().is_some_and(Certificates::maybe_renew) {
             for connection in self.connections.borrow().iter() {
                 connection.secs_since_cert_renewal.update(|sweeps| sweeps.or(Some(0)));
             }
         }
         for connection in self.connections_where(|it| {
-            it.secs_since_cert_renewal.get().is_some() && it.peer.get().is_some()
+            it.secs_since_cert_renewal.get().is_some() && it.peer_greeting.get().is_some()
         }) {
             connection.secs_since_cert_renewal.update(|sweeps| sweeps.map(|it| it + 1));
             if connection.secs_since_cert_renewal.get() > Some(IDLE_TIMEOUT_SECS) {

@@ -56,7 +56,7 @@ impl Endpoint {
         assert_eq!(self.receive().await, Arrival::Disconnected(peer.clone()));
     }
 
-    fn connections(&self) -> usize {
+    fn connection_count(&self) -> usize {
         self.transport.pool.connections.borrow().len()
     }
 
@@ -112,7 +112,7 @@ fn frames_of_every_size_arrive_in_order_and_answers_use_the_same_connection() {
             assert!(b.receive().await == Arrival::Frame(frame), "a frame differs");
         }
         exchange_frames(&mut b, &mut a).await;
-        assert_eq!((a.connections(), b.connections()), (1, 1));
+        assert_eq!((a.connection_count(), b.connection_count()), (1, 1));
     });
 }
 
@@ -139,7 +139,7 @@ fn hosts_that_dial_at_once_keep_one_connection_and_lose_nothing() {
             b.send(&a.address, b"from b");
             a.expect_frame(b"from b").await;
             b.expect_frame(b"from a").await;
-            wait_until(|| (a.connections(), b.connections()) == (1, 1)).await;
+            wait_until(|| (a.connection_count(), b.connection_count()) == (1, 1)).await;
             exchange_frames(&mut a, &mut b).await;
         }
     });
@@ -153,7 +153,7 @@ fn a_host_is_reached_by_an_alias_and_by_itself() {
         a.send(&alias, b"by alias");
         b.expect_frame(b"by alias").await;
         exchange_frames(&mut b, &mut a).await;
-        assert_eq!((a.connections(), b.connections()), (1, 1));
+        assert_eq!((a.connection_count(), b.connection_count()), (1, 1));
         a.send(&a.address.clone(), b"to itself");
         a.expect_frame(b"to itself").await;
         let address = b.address.clone();
@@ -194,7 +194,7 @@ fn a_refused_dial_is_reported_and_a_restarted_peer_gets_the_next_frame() {
         a.expect_disconnect(&address).await;
         a.send(&address, b"lost");
         a.expect_disconnect(&address).await;
-        assert_eq!(a.connections(), 0, "only a frame causes a dial");
+        assert_eq!(a.connection_count(), 0, "only a frame causes a dial");
         exchange_frames(&mut a, &mut Endpoint::bind(port).await).await;
     });
 }
@@ -238,7 +238,7 @@ fn foreign_clients_and_bad_frames_end_only_their_connection() {
         wait_closed(a.connect_raw(&bytes).await).await;
         a.expect_disconnect(&third.address.into()).await;
         exchange_frames(&mut a, &mut b).await;
-        assert_eq!(a.connections(), 1);
+        assert_eq!(a.connection_count(), 1);
     });
 }
 
@@ -267,7 +267,7 @@ fn an_idle_close_is_silent_and_loses_no_frames() {
         a.sweep_timeouts(IDLE_TIMEOUT_SECS + 1);
         b.send(&a.address, b"crossing");
         a.expect_frame(b"crossing").await;
-        wait_until(|| (a.connections(), b.connections()) == (0, 0)).await;
+        wait_until(|| (a.connection_count(), b.connection_count()) == (0, 0)).await;
         exchange_frames(&mut a, &mut b).await;
     });
 }
@@ -308,7 +308,7 @@ fn a_full_inbox_holds_the_reader_back_until_the_host_takes_frames() {
         let links = b.transport.pool.clone();
         links.inbox.borrow_mut().push(Arrival::Frame(vec![0; QUEUE_BYTES_MAX]));
         a.send(&b.address, b"held back");
-        wait_until(|| a.transport.pool.connections.borrow()[0].peer.get().is_some()).await;
+        wait_until(|| a.transport.pool.connections.borrow()[0].peer_greeting.get().is_some()).await;
         assert!(matches!(b.receive().await, Arrival::Frame(it) if it.len() == QUEUE_BYTES_MAX));
         assert_eq!(future::poll_once(b.receive()).await, None);
         b.expect_frame(b"held back").await;
@@ -328,9 +328,9 @@ fn an_address_that_cannot_be_bound_is_refused_with_a_remedy() {
             let error = TcpTransport::bind(listen, &advertised.into()).await.unwrap_err();
             assert!(error.to_string().contains(remedy), "{error}");
         }
-        let foreign = cannot_listen("db1:7000", &ErrorKind::AddrNotAvailable.into());
+        let foreign = listen_error("db1:7000", &ErrorKind::AddrNotAvailable.into());
         assert!(foreign.to_string().contains("set IoConfig::listen"), "{foreign}");
-        let exhausted = cannot_listen(used, &Errno::MFILE.into());
+        let exhausted = listen_error(used, &Errno::MFILE.into());
         assert!(exhausted.to_string().contains("ulimit -n"), "{exhausted}");
     });
 }

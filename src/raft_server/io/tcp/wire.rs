@@ -61,7 +61,7 @@ pub(super) struct Decoder {
     stage: DecodeStage,
     header: [u8; HEADER_BYTES],
     /// The number of bytes of `header` received so far. A complete header has already been verified.
-    header_bytes: usize,
+    header_filled_bytes: usize,
     body: Vec<u8>,
 }
 
@@ -125,7 +125,7 @@ impl Decoder {
         if self.stage == DecodeStage::Preamble && !self.take_preamble(bytes)? {
             return Ok(None);
         }
-        if self.header_bytes < HEADER_BYTES {
+        if self.header_filled_bytes < HEADER_BYTES {
             if !self.take_header(bytes) {
                 return Ok(None);
             }
@@ -150,7 +150,7 @@ impl Decoder {
         if crc32c(&self.body) != self.header_u32(1) {
             return Err(WireError::BadChecksum);
         }
-        self.header_bytes = 0;
+        self.header_filled_bytes = 0;
         let body = std::mem::take(&mut self.body);
         if std::mem::replace(&mut self.stage, DecodeStage::Frames) == DecodeStage::Frames {
             return Ok(Some(DecodedPacket::Frame(body)));
@@ -161,7 +161,7 @@ impl Decoder {
     /// Parses the magic and version. Fails at the first wrong byte, because a foreign client may send only a few.
     fn take_preamble(&mut self, bytes: &mut &[u8]) -> Result<bool, WireError> {
         let is_complete = self.take_header(bytes);
-        if !MAGIC.starts_with(&self.header[..self.header_bytes.min(MAGIC.len())]) {
+        if !MAGIC.starts_with(&self.header[..self.header_filled_bytes.min(MAGIC.len())]) {
             // A TLS record begins with its type, 21 for an alert and 22 for a handshake.
             return Err(if matches!(self.header[0], 21 | 22) {
                 WireError::UnexpectedTls
@@ -173,16 +173,16 @@ impl Decoder {
             if self.header_u32(2) != VERSION {
                 return Err(WireError::UnknownVersion(self.header_u32(2)));
             }
-            (self.stage, self.header_bytes) = (DecodeStage::Greeting, 0);
+            (self.stage, self.header_filled_bytes) = (DecodeStage::Greeting, 0);
         }
         Ok(is_complete)
     }
 
     fn take_header(&mut self, bytes: &mut &[u8]) -> bool {
-        let part = take_prefix(bytes, HEADER_BYTES - self.header_bytes);
-        self.header[self.header_bytes..][..part.len()].copy_from_slice(part);
-        self.header_bytes += part.len();
-        self.header_bytes == HEADER_BYTES
+        let part = take_prefix(bytes, HEADER_BYTES - self.header_filled_bytes);
+        self.header[self.header_filled_bytes..][..part.len()].copy_from_slice(part);
+        self.header_filled_bytes += part.len();
+        self.header_filled_bytes == HEADER_BYTES
     }
 
     /// Buffers body bytes. Allocates at most twice the bytes received, whatever length the header claims.

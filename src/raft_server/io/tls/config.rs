@@ -51,7 +51,7 @@ impl TlsConfig {
         let node_addresses = address.iter().map(|it| it.as_str().to_owned()).collect();
         let requirements = CertRequirements { node_addresses, ..CertRequirements::default() };
         let tls = NodeTls::load(&self.files, &requirements).map_err(unusable)?;
-        if tls.nonstandard_cert {
+        if tls.is_nonstandard {
             let cause = "a host's certificate needs a subjectAltName, and both serverAuth and clientAuth in any \
                          extendedKeyUsage";
             let path = self.files.certificate.clone();

@@ -36,7 +36,7 @@ struct CertificateWatcher {
     /// The contents of the TLS files just before the current certificates were loaded, to detect changes.
     loaded: FileContents,
     /// The number of consecutive failures to reload the certificates, modulo [`FILE_POLLS_BETWEEN_WARNINGS`].
-    failures: u32,
+    failure_count: u32,
 }
 
 impl Certificates {
@@ -78,13 +78,16 @@ impl CertificateWatcher {
         for warning in &tls.diagnostics().warnings {
             tracing::warn!(host = %address, "{warning}");
         }
-        Ok((Self { config: config.clone(), address: address.clone(), loaded, failures: 0 }, tls))
+        Ok((
+            Self { config: config.clone(), address: address.clone(), loaded, failure_count: 0 },
+            tls,
+        ))
     }
 
     /// Returns new certificates if the files have changed and can be used.
     fn reload_if_changed(&mut self) -> Option<NodeTls> {
         if read_tls_files(&self.config) == self.loaded {
-            self.failures = 0;
+            self.failure_count = 0;
             return None;
         }
         match Self::new(&self.config, &self.address) {
@@ -96,10 +99,10 @@ impl CertificateWatcher {
             Err(error) => {
                 // Warn only on the second failure, because the first may fall between the writes of a certificate and
                 // its key.
-                if self.failures == 1 {
+                if self.failure_count == 1 {
                     tracing::warn!(host = %self.address, "the old certificates stay in use: {error}");
                 }
-                self.failures = (self.failures + 1) % FILE_POLLS_BETWEEN_WARNINGS;
+                self.failure_count = (self.failure_count + 1) % FILE_POLLS_BETWEEN_WARNINGS;
                 None
             }
         }

@@ -13,16 +13,21 @@ const ENCRYPT_BYTES_MAX: usize = 64 << 10;
 pub(crate) struct Session {
     tunnel: Tunnel,
     /// Decrypted bytes that the reader has not taken.
-    input: Vec<u8>,
+    received_plaintext: Vec<u8>,
     /// The TLS records not yet written to the socket.
     unsent_tls: Vec<u8>,
     /// The plaintext that has been encrypted, but not yet reported to the caller as written.
-    pending_plaintext: Vec<u8>,
+    unreported_plaintext: Vec<u8>,
 }
 
 impl Session {
     pub(super) fn new(tunnel: Tunnel) -> Self {
-        Self { tunnel, input: Vec::new(), unsent_tls: Vec::new(), pending_plaintext: Vec::new() }
+        Self {
+            tunnel,
+            received_plaintext: Vec::new(),
+            unsent_tls: Vec::new(),
+            unreported_plaintext: Vec::new(),
+        }
     }
 
     pub(crate) fn is_handshaking(&self) -> bool {
@@ -36,18 +41,18 @@ impl Session {
 
     /// Decrypts TLS records received from the socket. Returns false if the peer has ended the stream.
     pub(crate) fn receive(&mut self, records: &[u8]) -> io::Result<bool> {
-        self.tunnel.decrypt(records, |plain| self.input.extend_from_slice(plain))?;
+        self.tunnel.decrypt(records, |plain| self.received_plaintext.extend_from_slice(plain))?;
         Ok(!records.is_empty() && !self.tunnel.is_ended())
     }
 
-    pub(crate) fn has_input(&self) -> bool {
-        !self.input.is_empty()
+    pub(crate) fn has_plaintext(&self) -> bool {
+        !self.received_plaintext.is_empty()
     }
 
     /// Passes the decrypted bytes to `consume`.
     pub(crate) fn consume_plaintext<T>(&mut self, consume: impl FnOnce(&[u8]) -> T) -> T {
-        let result = consume(&self.input);
-        self.input.clear();
+        let result = consume(&self.received_plaintext);
+        self.received_plaintext.clear();
         result
     }
 
@@ -58,17 +63,17 @@ impl Session {
         slices: &[IoSlice<'_>],
         send: impl FnMut(&[IoSlice<'_>]) -> Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
-        if self.pending_plaintext.is_empty() {
+        if self.unreported_plaintext.is_empty() {
             for slice in slices {
-                let count = slice.len().min(ENCRYPT_BYTES_MAX - self.pending_plaintext.len());
-                self.pending_plaintext.extend_from_slice(&slice[..count]);
+                let count = slice.len().min(ENCRYPT_BYTES_MAX - self.unreported_plaintext.len());
+                self.unreported_plaintext.extend_from_slice(&slice[..count]);
             }
-            let encrypted = self.tunnel.encrypt(&self.pending_plaintext);
-            encrypted.inspect_err(|_| self.pending_plaintext.clear())?;
+            let encrypted = self.tunnel.encrypt(&self.unreported_plaintext);
+            encrypted.inspect_err(|_| self.unreported_plaintext.clear())?;
         }
         ready!(self.poll_flush(send))?;
-        let count = self.pending_plaintext.len();
-        self.pending_plaintext.clear();
+        let count = self.unreported_plaintext.len();
+        self.unreported_plaintext.clear();
         Poll::Ready(Ok(count))
     }
 

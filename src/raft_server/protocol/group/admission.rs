@@ -15,7 +15,7 @@ impl Replica {
             || self.merge.point(lane.log).is_some_and(|it| it.index < lane.raft.commit_index());
         let is_saturated =
             self.merge.admit(lane.log, 0).is_err() && is_ahead() || self.is_sync_overdue(context);
-        context.journal.backpressure_level().max(if is_saturated {
+        context.write_queue.backpressure_level().max(if is_saturated {
             Fitness::Saturated
         } else {
             Fitness::Fit
@@ -24,7 +24,7 @@ impl Replica {
 
     /// Whether this member may propose or forward an entry of this size.
     pub(super) fn can_accept_entry(&self, context: &Context, lane: &Lane, bytes: usize) -> bool {
-        context.journal.has_capacity()
+        context.write_queue.has_capacity()
             && self.merge.admit(lane.log, bytes).is_ok()
             && !self.is_sync_overdue(context)
     }
@@ -40,7 +40,7 @@ impl Replica {
         let is_full = |node: NodeId| context.peers.health(node).is_some_and(|it| it.is_disk_full);
         let with_space =
             voters.iter().filter(|&&node| self.can_reach(context, node) && !is_full(node));
-        context.journal.is_disk_full()
+        context.write_queue.is_disk_full()
             || voters.iter().copied().any(is_full) && 2 * with_space.count() <= voters.len()
     }
 }

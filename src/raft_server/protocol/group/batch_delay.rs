@@ -27,7 +27,7 @@ pub(super) struct BatchDelay {
 impl BatchDelay {
     /// Records that the `commands` of a replication round that started at `began_at` were answered.
     pub(super) fn record_answers(&mut self, now: Time, began_at: Time, commands: usize) {
-        self.stop_awaiting_late_commands(now);
+        self.expire_awaited_commands(now);
         self.replication_round_time.note(now.since(began_at));
         if self.awaited_command_count == 0 {
             self.resubmit_deadline =
@@ -37,7 +37,7 @@ impl BatchDelay {
     }
 
     pub(super) fn record_submit(&mut self, now: Time) {
-        self.stop_awaiting_late_commands(now);
+        self.expire_awaited_commands(now);
         if self.awaited_command_count == 1 {
             self.resubmit_score = (self.resubmit_score + 1).min(2 * RESUBMIT_SCORE_THRESHOLD);
         }
@@ -59,7 +59,7 @@ impl BatchDelay {
         }
     }
 
-    fn stop_awaiting_late_commands(&mut self, now: Time) {
+    fn expire_awaited_commands(&mut self, now: Time) {
         if self.awaited_command_count > 0 && now > self.resubmit_deadline {
             (self.awaited_command_count, self.resubmit_score) =
                 (0, self.resubmit_score.saturating_sub(2));

@@ -29,7 +29,7 @@ use crate::protocol::payload::{PayloadBuf, ProposalId};
 /// The entry size beyond which a batch accepts no more commands.
 const BATCH_TARGET_BYTES: usize = 256 << 10;
 /// The size limit of proposed but unapplied entries. Further batches stay queued.
-const SENT_BYTES_MAX: usize = 16 << 20;
+const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 /// The approximate memory of a pending request, excluding its command.
 pub(super) const REQUEST_OVERHEAD_BYTES: usize = 128;
 
@@ -44,8 +44,8 @@ pub(crate) enum PendingReply {
 
 pub(super) struct CommandQueue {
     proposer_id: u64,
-    batch_count: u64,
-    proposal_count: u64,
+    last_batch_number: u64,
+    last_attempt: u64,
     /// The unsent batches by number, so that a retried batch precedes later ones.
     unsent: BTreeMap<u64, CommandBatch>,
     /// The command batches proposed to Raft, keyed by the proposal's sequence number, which a retry renews.
@@ -56,7 +56,7 @@ pub(super) struct CommandQueue {
     last_pre_snapshot_attempt: u64,
     /// The memory cost of all queued and proposed batches.
     bytes: usize,
-    sent_bytes: usize,
+    in_flight_bytes: usize,
     /// The byte size and command count of the last batch sent, used to preallocate the next one.
     last_batch_size: (usize, usize),
     /// The end of the backoff after a rejected proposal.
@@ -92,14 +92,14 @@ impl CommandQueue {
     pub(super) fn new(proposer_id: u64) -> Self {
         Self {
             proposer_id,
-            batch_count: 0,
-            proposal_count: 0,
+            last_batch_number: 0,
+            last_attempt: 0,
             unsent: BTreeMap::new(),
             sent: BTreeMap::new(),
             committed_unordered_batches: Vec::new(),
             last_pre_snapshot_attempt: 0,
             bytes: 0,
-            sent_bytes: 0,
+            in_flight_bytes: 0,
             last_batch_size: (0, 0),
             backoff_until: Time(0),
             next_expiry_at: NEVER,
@@ -166,11 +166,11 @@ impl CommandQueue {
 
     fn begin_batch(&mut self, context: &Context, payload: PayloadBuf) -> CommandBatch {
         let deadline = context.request_deadline();
-        self.batch_count += 1;
+        self.last_batch_number += 1;
         self.bytes += payload.len();
         self.next_expiry_at = self.next_expiry_at.min(deadline);
         CommandBatch {
-            sequence_number: self.batch_count,
+            sequence_number: self.last_batch_number,
             payload,
             pending_replies: Vec::new(),
             has_order_waiters: false,
@@ -180,19 +180,19 @@ impl CommandQueue {
 
     /// Returns the payload of the next batch, if it may be sent now.
     pub(super) fn next_payload(&self, now: Time) -> Option<&[u8]> {
-        let may_send = now >= self.next_send_at() && self.sent_bytes < SENT_BYTES_MAX;
+        let may_send = now >= self.next_send_at() && self.in_flight_bytes < IN_FLIGHT_BYTES_MAX;
         self.unsent.first_key_value().filter(|_| may_send).map(|(_, batch)| batch.payload.bytes())
     }
 
     /// Dequeues the next batch, to propose it in `lane` and `term`. Returns the attempt number and the entry's payload.
     pub(super) fn take_next_proposal(&mut self, now: Time, lane: u16, term: Term) -> (u64, Bytes) {
         let (_, mut batch) = self.unsent.pop_first().expect("`next_payload` has found one");
-        self.proposal_count += 1;
+        self.last_attempt += 1;
         self.last_batch_size =
             (batch.payload.len().min(BATCH_TARGET_BYTES), batch.pending_replies.len());
-        let ticket = ProposalId { proposer_id: self.proposer_id, attempt: self.proposal_count };
+        let ticket = ProposalId { proposer_id: self.proposer_id, attempt: self.last_attempt };
         let payload = Bytes::copy_of(batch.payload.set_proposal_id(ticket));
-        self.sent_bytes += payload.len();
+        self.in_flight_bytes += payload.len();
         let sent =
             SentBatch { batch, lane, term, sent_at: now, index: None, untracked_by_raft: false };
         self.sent.insert(ticket.attempt, sent);
@@ -240,8 +240,8 @@ impl CommandQueue {
         self.sent.entry(attempt).and_modify(|sent| sent.untracked_by_raft = true);
     }
 
-    pub(super) fn snapshot_installed(&mut self) {
-        self.last_pre_snapshot_attempt = self.proposal_count;
+    pub(super) fn on_snapshot_installed(&mut self) {
+        self.last_pre_snapshot_attempt = self.last_attempt;
     }
 
     /// Fails, with an unknown outcome, the proposals that a snapshot from another member may have applied.
@@ -363,7 +363,7 @@ impl CommandQueue {
 
     fn take_sent(&mut self, attempt: u64) -> Option<CommandBatch> {
         let SentBatch { batch, .. } = self.sent.remove(&attempt)?;
-        self.sent_bytes -= batch.payload.len();
+        self.in_flight_bytes -= batch.payload.len();
         Some(batch)
     }
 

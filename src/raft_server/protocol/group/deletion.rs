@@ -36,7 +36,7 @@ impl Deletion {
                     || founders.voters.contains_key(&context.node());
                 self.keeps_tombstone &=
                     could_found && roster.voters_not_in(founders).next().is_some();
-                work.save_empty_snapshot(context, tombstone);
+                work.save_header_only_snapshot(context, tombstone);
                 return Ok(());
             }
             // Continue if the data is missing or unreadable, because deletion is the way to recover from corruption.
@@ -47,7 +47,7 @@ impl Deletion {
             JobResult::SaveSnapshot(Ok(_)) => {}
             // Deletion must also work on a full disk, so continue without a tombstone.
             JobResult::SaveSnapshot(Err(_))
-                if context.journal.is_disk_full() && !self.keeps_tombstone => {}
+                if context.write_queue.is_disk_full() && !self.keeps_tombstone => {}
             JobResult::LoadGroup(Err(reason)) | JobResult::SaveSnapshot(Err(reason)) => {
                 return Err(reason);
             }
@@ -55,7 +55,7 @@ impl Deletion {
             _ => unreachable!("a deletion has no other jobs"),
         }
         work.stage_raft_log_removal(context, LANES_MAX);
-        work.flush_log(context);
+        work.request_log_flush(context);
         Ok(())
     }
 

@@ -28,8 +28,8 @@ impl Replica {
             let mut unapplied_entries =
                 self.commands_after(applied_command_count, &mut log_time)?;
             unapplied_entries.retain(|_| export.includes_unapplied);
-            let front =
-                ExportPreamble { applied_command_count, log_time, unapplied_entries }.into_parts();
+            let front = ExportPreamble { applied_command_count, log_time, unapplied_entries }
+                .into_encoded_chunks();
             let records = self.machine.snapshot(context.new_snapshot_id());
             let job = |wanted| Job::Export(export, front, records, wanted);
             work.start_io_job(context, job);

@@ -21,7 +21,7 @@ impl Lane {
     }
 
     /// Allows or forbids Raft to start an election.
-    pub(super) fn update_campaign_bar(&mut self) {
+    pub(super) fn update_may_campaign(&mut self) {
         let awaits_founders = self.raft.term() == Term::ZERO && !self.unready_founders.is_empty();
         self.raft.bar(self.is_stopping || awaits_founders);
     }
@@ -31,13 +31,13 @@ impl Lane {
     /// A member that lost its disk after another of the group's logs had started does so too, because it cannot be
     /// repaired until a leader is elected. The message is an unsolicited response, which Raft itself ignores.
     pub(super) fn announce_ready_to_vote(&mut self, context: &Context) {
-        if self.next_ready_to_vote_announcement() <= context.now {
+        if self.ready_announcement_deadline() <= context.now {
             self.announce_ready_to_vote_at = context.now + Micros(2 * context.heartbeat_interval.0);
             self.raft.tell_certain(&mut self.output);
         }
     }
 
-    pub(super) fn next_ready_to_vote_announcement(&self) -> Time {
+    pub(super) fn ready_announcement_deadline(&self) -> Time {
         let is_ready = self.raft.term() == Term::ZERO && self.raft.doubt() != Some(Doubt::Blank);
         if is_ready { self.announce_ready_to_vote_at } else { NEVER }
     }

@@ -70,7 +70,7 @@ impl Importer {
                 let roster = self.header.founding_record.first_roster();
                 let body_kind = SnapshotBodyKind::Tombstone;
                 let tombstone = SnapshotHeader { roster, body_kind, ..self.header.clone() };
-                work.save_empty_snapshot(context, tombstone);
+                work.save_header_only_snapshot(context, tombstone);
             }
             Some(SnapshotBodyKind::Tombstone) => self.write_logs(context, work, &import.preamble),
             Some(_) => return Err(Reason::Config(ConfigError::Stored(work.id))),
@@ -80,7 +80,7 @@ impl Importer {
 
     fn write_logs(&self, context: &mut Context, work: &mut Backlog, preamble: &ExportPreamble) {
         for log in self.header.founding_record.raft_log_ids(work.id) {
-            context.journal.stage_log_reset(log, SNAPSHOT_TERM, SNAPSHOT_INDEX, None);
+            context.write_queue.stage_log_reset(log, SNAPSHOT_TERM, SNAPSHOT_INDEX, None);
         }
         let (mut index, mut timestamp) = (SNAPSHOT_INDEX, preamble.log_time);
         for (time, payload) in &preamble.unapplied_entries {
@@ -89,9 +89,9 @@ impl Importer {
             (index, timestamp) = (index.next(), time.max(WallTime(timestamp.0.saturating_add(1))));
             let entry =
                 Entry { term: SNAPSHOT_TERM, index, timestamp, kind: EntryKind::Command, payload };
-            context.journal.stage(work.id, Record::Entry(entry));
+            context.write_queue.stage(work.id, Record::Entry(entry));
         }
-        work.flush_log(context);
+        work.request_log_flush(context);
     }
 
     pub(super) fn start_snapshot_import(&mut self, context: &mut Context, work: &mut Backlog) {

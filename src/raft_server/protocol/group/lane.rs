@@ -27,9 +27,9 @@ pub(super) struct Lane {
     /// This log's Raft configuration, counting only the entries already merged with those of the group's other logs.
     pub config_at_last_merged_entry: Configuration,
     /// An upper bound on the index of the last membership or leader change, ignoring entries still in `output`.
-    pub last_member_change: Index,
+    pub last_change_index: Index,
     /// The last term in which this server knew the lane's leader. Used to count leader changes.
-    pub last_leader_term: Term,
+    pub known_leader_term: Term,
     pub leader_changes: u64,
     /// The earliest time at which this leader may transfer leadership to a better node.
     pub leader_transfer_at: Time,
@@ -68,7 +68,7 @@ impl Lane {
         let SnapshotMeta { index, term, .. } = snapshot;
         let record =
             if entries.is_empty() { Record::Reset { index, term } } else { Record::Trim(index) };
-        context.journal.stage(log, record);
+        context.write_queue.stage(log, record);
         let config = RaftConfig {
             incarnation: Some(PLACEHOLDER_INCARNATION),
             seed: context.random.u64(..),
@@ -85,8 +85,8 @@ impl Lane {
         let (committed_term, config_at_last_merged_entry) =
             (snapshot.term, snapshot.configuration.clone());
         let founders = header.founding_record.config.members.voters.keys().copied();
-        let last_member_change = entries.iter().rfind(|entry| is_membership_change(entry));
-        let last_member_change = last_member_change.map_or(Index::ZERO, |entry| entry.index);
+        let last_change_index = entries.iter().rfind(|entry| is_membership_change(entry));
+        let last_change_index = last_change_index.map_or(Index::ZERO, |entry| entry.index);
         let stored = Stored { hard_state, snapshot, entries, doubt };
         Ok(Self {
             number,
@@ -96,8 +96,8 @@ impl Lane {
             spilled_entries: SpilledEntries::default(),
             committed_term,
             config_at_last_merged_entry,
-            last_member_change,
-            last_leader_term: Term::ZERO,
+            last_change_index,
+            known_leader_term: Term::ZERO,
             leader_changes: 0,
             leader_transfer_at: context.now,
             timestamp_advance_reminder: None,
@@ -113,15 +113,15 @@ impl Lane {
         if let Input::Message(message) = &input {
             self.mark_founder_ready(message);
         }
-        self.update_campaign_bar();
+        self.update_may_campaign();
         self.raft.step(context.now, input, &mut self.output);
-        if self.raft.term() > self.last_leader_term && self.raft.leader().is_some() {
-            self.last_leader_term = self.raft.term();
+        if self.raft.term() > self.known_leader_term && self.raft.leader().is_some() {
+            self.known_leader_term = self.raft.term();
             self.leader_changes += 1;
         }
         // The input may have started the first term, and so allowed this member to campaign. Check that now: while
         // campaigning is forbidden, Raft sets no timer that would trigger a later check.
-        self.update_campaign_bar();
+        self.update_may_campaign();
     }
 
     pub(super) fn is_leader(&self) -> bool {

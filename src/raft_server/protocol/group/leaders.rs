@@ -67,8 +67,8 @@ impl Replica {
                 && is_eligible(node)
                 && self.lanes.iter().all(|lane| lane.raft.configuration().is_incoming(node))
         };
-        if context.journal.is_disk_full()
-            || context.journal.is_disk_slow()
+        if context.write_queue.is_disk_full()
+            || context.write_queue.is_disk_slow()
             || self.is_sync_overdue(context)
         {
             // With its disk stalled, this server cannot vote for a successor. If the others cannot elect one without
@@ -77,7 +77,7 @@ impl Replica {
             let can_elect =
                 2 * voters.iter().filter(|&&node| may_lead(node)).count() > voters.len();
             let successor = lane.raft.successor(may_lead);
-            return successor.filter(|_| can_elect || !context.journal.is_disk_slow());
+            return successor.filter(|_| can_elect || !context.write_queue.is_disk_slow());
         }
         let preferred = lane.raft.config().preferred_leader.filter(|&node| may_lead(node));
         if self.lanes.len() == 1 {
@@ -99,7 +99,7 @@ impl Replica {
     pub(super) fn begin_stop(&mut self) {
         for lane in &mut self.lanes {
             lane.is_stopping = true;
-            lane.update_campaign_bar();
+            lane.update_may_campaign();
         }
     }
 

@@ -29,7 +29,7 @@ use crate::protocol::payload::PayloadBuf;
 use crate::protocol::roster::{MembershipChange, Roster, raft_config};
 
 /// The interval between Raft ticks on a server that was removed from its group, in election timeouts.
-const REMOVED_SERVER_TICK_FACTOR: u64 = 60;
+const REMOVED_TICK_ELECTION_TIMEOUTS: u64 = 60;
 
 impl Replica {
     pub(super) fn apply_change(
@@ -42,7 +42,7 @@ impl Replica {
             |node| self.lanes.iter().any(|lane| lane.config_at_last_merged_entry.is_member(node));
         self.membership_state.was_ever_member |= self.roster.has_member(context.node());
         let result = self.roster.apply(&change, self.founding_record.config.lanes, is_in_a_lane);
-        self.roster_changed(context);
+        self.on_roster_changed(context);
         let deadline = match change {
             MembershipChange::SetLeader(lane, _) if result.is_ok() => {
                 self.lanes[usize::from(lane)].leader_transfer_at = context.now;
@@ -65,7 +65,7 @@ impl Replica {
         self.machine.members_changed(&seen, self.applied_count)
     }
 
-    pub(super) fn roster_changed(&mut self, context: &mut Context) {
+    pub(super) fn on_roster_changed(&mut self, context: &mut Context) {
         self.membership_state.request_recheck();
         let peer_info = &mut self.membership_state.group_info_from_peer;
         peer_info.take_if(|info| info.roster.version < self.roster.version);
@@ -107,7 +107,7 @@ impl Replica {
     pub(super) fn reconcile_members(&mut self, context: &mut Context, work: &mut Backlog) {
         let own = context.node();
         if !self.membership_state.has_converged {
-            self.membership_state.has_converged = self.change_members(context);
+            self.membership_state.has_converged = self.advance_membership(context);
             self.membership_state.was_ever_member |= self.roster.has_member(own);
             // Being absent from the membership does not prove removal, because a later log entry may add this host again.
             let votes = self.lanes.iter().any(|lane| lane.raft.configuration().is_voter(own));
@@ -140,7 +140,7 @@ impl Replica {
     }
 
     /// Proposes the next membership change in each of the group's logs that this node leads. Returns whether all are done.
-    fn change_members(&mut self, context: &Context) -> bool {
+    fn advance_membership(&mut self, context: &Context) -> bool {
         let time = self.log_time(context);
         let merged: Vec<_> =
             self.lanes.iter().map(|lane| &lane.config_at_last_merged_entry).collect();
@@ -221,7 +221,7 @@ impl Replica {
         let description = GroupInfo {
             founding_record: self.founding_record.clone(),
             roster: roster.clone(),
-            may_have_voted: !(is_founder && self.lanes.iter().all(is_untouched)),
+            may_have_held_election: !(is_founder && self.lanes.iter().all(is_untouched)),
             has_converged: self.has_membership_converged() && self.is_membership_current(),
         };
         context.outbox.reply(sender, self.id, &HostMsg::GroupInfo(Box::new(description)));
@@ -284,7 +284,7 @@ impl Replica {
             self.lanes[at].step_raft(context, Input::Tick);
             if self.membership_state.is_removed {
                 self.lanes[at].earliest_tick_at =
-                    context.after_election_timeouts(REMOVED_SERVER_TICK_FACTOR);
+                    context.after_election_timeouts(REMOVED_TICK_ELECTION_TIMEOUTS);
             }
         }
     }
@@ -294,7 +294,7 @@ impl Replica {
         let known = (self.newest_roster().version, known_complete);
         if (info.roster.version, info.has_converged) > known {
             self.membership_state.group_info_from_peer = Some(info);
-            self.roster_changed(context);
+            self.on_roster_changed(context);
         }
     }
 

@@ -120,7 +120,7 @@ impl Group {
         keeps_tombstone: bool,
         done: Callback<()>,
     ) -> Self {
-        Self::start_offline(context, id, Stage::Deleting(Deletion { keeps_tombstone }), done)
+        Self::start_admin(context, id, Stage::Deleting(Deletion { keeps_tombstone }), done)
     }
 
     pub(super) fn salvage(
@@ -129,7 +129,7 @@ impl Group {
         machine: Rc<dyn Machine>,
         done: Callback<()>,
     ) -> Self {
-        Self::start_offline(context, id, Stage::Salvaging(machine), done)
+        Self::start_admin(context, id, Stage::Salvaging(machine), done)
     }
 
     pub(super) fn import(
@@ -138,11 +138,11 @@ impl Group {
         importing: Importer,
         done: Callback<()>,
     ) -> Self {
-        Self::start_offline(context, id, Stage::Importing(Box::new(importing)), done)
+        Self::start_admin(context, id, Stage::Importing(Box::new(importing)), done)
     }
 
     /// Starts deleting, importing or salvaging a stopped group, beginning with loading its stored data.
-    fn start_offline(context: &mut Context, id: GroupId, stage: Stage, done: Callback<()>) -> Self {
+    fn start_admin(context: &mut Context, id: GroupId, stage: Stage, done: Callback<()>) -> Self {
         let machine =
             if let Stage::Salvaging(machine) = &stage { Some(machine.clone()) } else { None };
         let mut group = Self::new(context, id, stage, Rc::default());
@@ -324,7 +324,7 @@ impl Group {
                 replica.on_log_written(context, lane, messages, last_entry);
             }
             (Stage::Initializing { initial_state, .. }, ReportLogFlushed) => {
-                self.backlog.save_empty_snapshot(context, initial_state.header.clone());
+                self.backlog.save_header_only_snapshot(context, initial_state.header.clone());
             }
             (Stage::Deleting(deletion), ReportLogFlushed) => {
                 let result = deletion.after_logs_removed(context, &mut self.backlog);
@@ -393,7 +393,7 @@ impl Group {
                 return Err(Reason::Config(ConfigError::LanesDiffer { founded, asked }));
             }
             let mut replica = Replica::new(context, machine, snapshot, logs)?;
-            replica.address_hints = discovery.bootstrap().addresses();
+            replica.address_hints = discovery.bootstrap().contact_addresses();
             Stage::Running(Box::new(replica))
         } else {
             // With no log, an on-disk state machine must be empty. Otherwise it would take the new group's first
@@ -428,12 +428,13 @@ impl Group {
     }
 
     fn advance_stage(&mut self, context: &mut Context) -> Time {
-        if matches!(&self.stage, Stage::Running(replica) if replica.apply_state.has_backlog()) {
+        if matches!(&self.stage, Stage::Running(replica) if replica.apply_state.is_out_of_budget())
+        {
             let deadline = context.after_election_timeouts(1);
             self.backlog.commands.extend_committed_deadlines(context.now, deadline);
         }
         let timeout = match &self.stage {
-            Stage::Running(_) if context.journal.is_disk_full() => Reason::DiskFull,
+            Stage::Running(_) if context.write_queue.is_disk_full() => Reason::DiskFull,
             Stage::Running(replica) if !replica.awaits_founders() => Reason::TimedOut,
             Stage::Discovering { discovery, .. } => discovery
                 .members_at_deletion(context)
@@ -492,9 +493,9 @@ impl Group {
     ) {
         let loss = Some(initial.possible_data_loss);
         for log in initial.header.founding_record.raft_log_ids(self.backlog.id) {
-            context.journal.stage_log_reset(log, Term::ZERO, Index::ZERO, loss);
+            context.write_queue.stage_log_reset(log, Term::ZERO, Index::ZERO, loss);
         }
-        self.backlog.flush_log(context);
+        self.backlog.request_log_flush(context);
         self.stage = Stage::Initializing { machine, initial_state: Box::new(initial) };
     }
 
@@ -509,12 +510,12 @@ impl Group {
         if let Stage::Running(replica) = &self.stage {
             replica.announce_stop(context);
         }
-        self.close(&reason);
-        self.backlog.flush_log(context);
+        self.cancel_work(&reason);
+        self.backlog.request_log_flush(context);
     }
 
     /// Fails all pending requests, and cancels the jobs.
-    fn close(&mut self, reason: &Reason) {
+    fn cancel_work(&mut self, reason: &Reason) {
         self.backlog.job_cancel_guard = Rc::default();
         self.backlog.commands.fail_all(reason);
         self.backlog.reads.fail_all(reason);
@@ -543,7 +544,7 @@ impl Group {
 
     /// Stops the group immediately, because the host is stopping.
     pub(super) fn abort(mut self, reason: &Reason) {
-        self.close(reason);
+        self.cancel_work(reason);
         self.notify_stopped();
     }
 

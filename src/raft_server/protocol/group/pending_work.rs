@@ -46,20 +46,24 @@ impl Backlog {
     }
 
     /// Starts a job that stores a snapshot with only a header and no state machine data.
-    pub(super) fn save_empty_snapshot(&mut self, context: &mut Context, header: SnapshotHeader) {
+    pub(super) fn save_header_only_snapshot(
+        &mut self,
+        context: &mut Context,
+        header: SnapshotHeader,
+    ) {
         let records = Box::new(std::iter::empty());
         self.start_io_job(context, |wanted| Job::SaveSnapshot(Box::new(header), records, wanted));
     }
 
     pub(super) fn stage_raft_log_removal(&self, context: &mut Context, lanes: u16) {
         for lane in 0..lanes {
-            context.journal.stage(self.id.with_lane(lane), Record::Remove);
+            context.write_queue.stage(self.id.with_lane(lane), Record::Remove);
         }
     }
 
-    pub(super) fn flush_log(&mut self, context: &mut Context) {
+    pub(super) fn request_log_flush(&mut self, context: &mut Context) {
         self.io_in_flight += 1;
-        context.journal.when_durable(self.id, PostWriteAction::ReportLogFlushed);
+        context.write_queue.when_durable(self.id, PostWriteAction::ReportLogFlushed);
     }
 
     pub(super) fn is_idle(&self) -> bool {

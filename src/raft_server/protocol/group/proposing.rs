@@ -32,7 +32,7 @@ impl Replica {
             return;
         }
         let led_here = self.lanes.iter().position(Lane::takes_proposals);
-        let Some(at) = led_here.or_else(|| self.lane_to_forward(context)) else {
+        let Some(at) = led_here.or_else(|| self.forwarding_lane(context)) else {
             for lane in self.lanes.iter_mut().filter(|lane| lane.raft.leader().is_none()) {
                 // Issue a dummy read, which fails but makes Raft ask who leads. An idle leader sends nothing unprompted.
                 _ = lane.raft.read(context.now, 0, &mut lane.output);
@@ -42,7 +42,7 @@ impl Replica {
         while let Some(buffer) = commands.next_payload(context.now)
             && self.can_accept_entry(context, &self.lanes[at], buffer.len())
         {
-            let may_propose = Payload::decode_request(buffer).map(|(change, expected)| {
+            let may_propose = Payload::decode_expecting(buffer).map(|(change, expected)| {
                 self.may_propose_change(context, &change, expected.as_ref())
             });
             let at = match may_propose {
@@ -65,7 +65,7 @@ impl Replica {
 
     /// Chooses which of the group's Raft logs (lanes) gets the requests of this server, which leads none. Such servers
     /// are spread over the logs round-robin by ID.
-    fn lane_to_forward(&self, context: &Context) -> Option<usize> {
+    fn forwarding_lane(&self, context: &Context) -> Option<usize> {
         let count = self.lanes.len();
         let leads = |node| self.lanes.iter().any(|lane| lane.raft.leader() == Some(node));
         let members = self.roster.members.all();
@@ -107,7 +107,7 @@ impl Replica {
         expected: Option<&Members>,
     ) -> Result<bool, MembershipDenial> {
         let has_pending = |lane: &Lane| {
-            let last_change = lane.last_member_change.min(lane.raft.last_index());
+            let last_change = lane.last_change_index.min(lane.raft.last_index());
             self.merge.point(lane.log).is_some_and(|point| point.index < last_change)
                 || lane.output.entries.iter().any(is_membership_change)
         };
@@ -132,7 +132,7 @@ impl Replica {
     /// Appends a forwarded proposal, or rejects it so that its sender retries.
     pub(super) fn on_forwarded(&mut self, context: &mut Context, at: usize, proposal: Forwarded) {
         let payload = proposal.payload();
-        let validated = Payload::decode_request(payload)
+        let validated = Payload::decode_expecting(payload)
             .map(|(change, expected)| self.validate_change(&change, expected.as_ref()));
         let is_taken = match validated.unwrap_or_else(|| Ok(!self.lacks_disk_space(context))) {
             Ok(is_due) => is_due && self.can_accept_entry(context, &self.lanes[at], payload.len()),

@@ -313,14 +313,14 @@ impl Replica {
     }
 
     fn flush_lane_output(&mut self, context: &mut Context, at: usize) {
-        let Lane { number, log, raft, output, last_member_change, .. } = &mut self.lanes[at];
+        let Lane { number, log, raft, output, last_change_index, .. } = &mut self.lanes[at];
         let (lane, log, unique_id) = (*number, *log, self.founding_record.unique_id);
         for message in output.messages.drain(..) {
             let (to, body) = (message.to, GroupMsg::Raft { lane, message });
             context.outbox.send(to, self.id, &HostMsg::Group { unique_id, body });
         }
         if let Some(hard_state) = output.hard_state.take() {
-            context.journal.stage(log, Record::HardState(hard_state));
+            context.write_queue.stage(log, Record::HardState(hard_state));
         }
         let last_entry = output.entries.last().map(|entry| (entry.term, entry.index));
         for entry in output.entries.drain(..) {
@@ -329,23 +329,23 @@ impl Replica {
                 // overwrite one.
                 self.membership_state.request_recheck();
             }
-            if is_membership_change(&entry) || entry.index < *last_member_change {
-                *last_member_change = entry.index;
+            if is_membership_change(&entry) || entry.index < *last_change_index {
+                *last_change_index = entry.index;
             }
             learn_addresses(context, &entry);
-            context.journal.stage(log, Record::Entry(entry));
+            context.write_queue.stage(log, Record::Entry(entry));
         }
         if std::mem::take(&mut output.doubt_ended) {
-            context.journal.stage(log, Record::Doubt(None));
+            context.write_queue.stage(log, Record::Doubt(None));
         }
         if let Some(loss) = raft.take_noticed_loss() {
             tracing::warn!(%log, "the storage lacks entries that were acknowledged: the leader repairs it");
-            context.journal.stage(log, Record::Doubt(Some(loss)));
+            context.write_queue.stage(log, Record::Doubt(Some(loss)));
         }
         let messages = std::mem::take(&mut output.messages_after_durable);
         if last_entry.is_some() || !messages.is_empty() {
             let action = PostWriteAction::LanePersisted { lane, messages, last_entry };
-            context.journal.when_durable(self.id, action);
+            context.write_queue.when_durable(self.id, action);
         }
     }
 
@@ -425,7 +425,7 @@ impl Replica {
     }
 
     pub(super) fn deadline(&self, context: &Context, work: &Backlog) -> Time {
-        if self.apply_state.has_backlog() {
+        if self.apply_state.is_out_of_budget() {
             return context.now;
         }
         // Unless they are backing off, queued requests wait for a leader or for free capacity. Both events wake the
@@ -437,7 +437,7 @@ impl Replica {
         };
         let lane_deadline = |lane: &Lane| {
             self.next_tick_at(lane)
-                .min(lane.next_ready_to_vote_announcement())
+                .min(lane.ready_announcement_deadline())
                 .min(lane.timestamp_advance_reminder.map_or(NEVER, |it| it.1))
         };
         [

@@ -164,8 +164,8 @@ impl GroupDiscovery {
             let record = description.founding_record.clone();
             // An initial voter with empty storage may have lost its disk. So if the group may have held elections, it
             // must assume that it has voted before, and that the membership may have changed since.
-            let has_voted =
-                description.may_have_voted && record.config.members.voters.contains_key(&own);
+            let has_voted = description.may_have_held_election
+                && record.config.members.voters.contains_key(&own);
             let doubt = if has_voted { Doubt::Votes } else { Doubt::Blank };
             return Some(InitialReplicaState::new(group, record, doubt, Some(description)));
         }

@@ -146,8 +146,8 @@ impl Replica {
                 let meta = snapshot_meta(&self.founding_record, &header.cut.lanes[&lane.log]);
                 lane.config_at_last_merged_entry = meta.configuration;
             }
-            self.roster_changed(context);
-            work.commands.snapshot_installed();
+            self.on_roster_changed(context);
+            work.commands.on_snapshot_installed();
         }
         let previous = std::mem::replace(&mut self.snapshots.stored_snapshot, snapshot).header.cut;
         self.snapshots.is_unreadable = false;
@@ -180,7 +180,7 @@ impl Replica {
         // the log and rewriting them would lose them.
         lane.output.entries.clear();
         let record = if follows { Record::Trim(index) } else { Record::Reset { index, term } };
-        context.journal.stage(lane.log, record);
+        context.write_queue.stage(lane.log, record);
         self.membership_state.request_recheck();
         true
     }
@@ -207,7 +207,7 @@ impl Replica {
         let trailing = retained_tail_start(lane, snapshot.index, log_bytes_per_group(context) / 4)
             .min(last_freed);
         let keep_from = fetching.into_iter().chain(lagging).fold(trailing, Index::min).next();
-        context.journal.stage(lane.log, Record::Trim(snapshot.index));
+        context.write_queue.stage(lane.log, Record::Trim(snapshot.index));
         self.lanes[at].step_raft(context, Input::Compacted { snapshot, keep_from });
         if is_on_disk && fetching.is_some() {
             self.spill_entries_to_disk(context, work, at, trailing);

@@ -31,7 +31,7 @@ impl Replica {
         let is_enough = bytes >= SPILL_BYTES_MIN;
         if is_enough
             && lane.spilled_entries.range_in_flight.is_none()
-            && !context.journal.is_disk_full()
+            && !context.write_queue.is_disk_full()
         {
             work.start_io_job(context, |_| Job::SpillEntries(at, entries().cloned().collect()));
             lane.spilled_entries.range_in_flight =
@@ -58,7 +58,7 @@ impl Replica {
     pub(super) fn prune_spilled_entries(&mut self, context: &Context) {
         for at in 0..self.lanes.len() {
             while let Some((run, _)) = self.lanes[at].spilled_entries.stored_ranges.front()
-                && (context.journal.is_disk_full()
+                && (context.write_queue.is_disk_full()
                     || self
                         .retention_index(context, &self.lanes[at])
                         .is_none_or(|kept| *run.indexes.end() <= kept))

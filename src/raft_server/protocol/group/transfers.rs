@@ -134,7 +134,7 @@ impl Replica {
                 chunk_pipe,
                 chunk_sender: Some(theirs),
                 chunks_sent: 0,
-                last_chunk: Vec::new(),
+                latest_chunk: Vec::new(),
                 is_next_chunk_requested: false,
                 expires_at: context.after_election_timeouts(IDLE_ELECTION_TIMEOUTS_MAX),
             };
@@ -152,7 +152,7 @@ impl Replica {
         if is_reading || context.outbox.is_in_flight(from, chunk_key) {
             self.send(context, from, GroupMsg::ChunkPending { transfer_id });
         } else if sending.chunks_sent.checked_sub(1) == Some(sequence) {
-            self.send_last_chunk(context, from);
+            self.send_latest_chunk(context, from);
         }
     }
 
@@ -190,13 +190,13 @@ impl Replica {
         let outgoing = self.snapshots.outgoing.iter_mut();
         for (&node, sending) in outgoing.filter(|it| it.1.is_next_chunk_requested) {
             if let Some(chunk) = sending.chunk_pipe.pop() {
-                (sending.chunks_sent, sending.last_chunk, sending.is_next_chunk_requested) =
+                (sending.chunks_sent, sending.latest_chunk, sending.is_next_chunk_requested) =
                     (sending.chunks_sent + 1, chunk, false);
                 served.push(node);
             }
         }
         for node in served {
-            self.send_last_chunk(context, node);
+            self.send_latest_chunk(context, node);
         }
         self.fetch_next_chunk(context);
     }
@@ -223,11 +223,11 @@ impl Replica {
         }
     }
 
-    fn send_last_chunk(&self, context: &mut Context, to: NodeId) {
-        let OutgoingSnapshot { transfer_id, chunks_sent, ref last_chunk, .. } =
+    fn send_latest_chunk(&self, context: &mut Context, to: NodeId) {
+        let OutgoingSnapshot { transfer_id, chunks_sent, ref latest_chunk, .. } =
             self.snapshots.outgoing[&to];
         let sequence = chunks_sent - 1;
-        let chunk = GroupMsg::SnapshotChunk { transfer_id, sequence, bytes: last_chunk };
+        let chunk = GroupMsg::SnapshotChunk { transfer_id, sequence, bytes: latest_chunk };
         self.send(context, to, chunk);
     }
 

@@ -1,7 +1,7 @@
 use sunstar_base::{
     ClusterId, CoreId, GroupId, Incarnation, Index, Micros, PeerCore, Sequence, SlotSet, WallTime,
 };
-use sunstar_kv::{Command, Machine, Operation, Position};
+use sunstar_kv::{Command, LogPosition, Machine, Operation};
 use sunstar_raft::Configuration;
 use sunstar_wal as wal;
 use sunstar_wire::peer::PeerBatchBuilder;
@@ -17,7 +17,7 @@ const LEADER: NodeId = NodeId(2);
 const TERM: Term = Term(3);
 const TRANSFER_ID: u64 = 7;
 /// The most bytes restored in one event-loop turn. A chunk may exceed its nominal size by one record.
-const TURN_BYTES_MAX: u64 = (BYTES_PER_TURN + CHUNK_BYTES + (1 << 10)) as u64;
+const TURN_BYTES_MAX: u64 = (RESTORE_BYTES_PER_TURN + CHUNK_BYTES + (1 << 10)) as u64;
 
 fn config() -> ReactorConfig {
     ReactorConfig {
@@ -103,7 +103,7 @@ impl Follower {
     }
 
     fn waits_to_be_installed(&self, group: GroupId) -> bool {
-        self.snapshot_receiver(group).state_bytes > 0
+        self.snapshot_receiver(group).finished_state_bytes > 0
     }
 }
 
@@ -117,7 +117,7 @@ fn snapshot_chunks(group: GroupId) -> Vec<(u64, Vec<u8>, bool)> {
         let operation = Operation::Put { key: key.as_bytes(), value: &[1; 60] };
         let command = Command { sequence: Sequence(number), operation };
         let mut batch = machine.begin_batch(session, Sequence(number)).expect("open");
-        batch.apply(Position { index: Index(9), within_entry: 0 }, Some(command));
+        batch.apply(LogPosition { index: Index(9), within_entry: 0 }, Some(command));
     }
     let (cluster, core) = (ClusterId(1), CoreId(0));
     let identity = wal::LogOwner { cluster, node: LEADER, incarnation: Incarnation(2), core };
@@ -139,7 +139,11 @@ fn snapshot_chunks(group: GroupId) -> Vec<(u64, Vec<u8>, bool)> {
 fn each_turn_restores_one_chunk_and_schedules_the_next() {
     let (mut follower, chunks) = (Follower::new(), snapshot_chunks(GROUP_1));
     let bytes: u64 = chunks.iter().map(|chunk| chunk.1.len() as u64).sum();
-    assert!(chunks.len() > 6 && bytes > 6 * BYTES_PER_TURN as u64, "{} pieces", chunks.len());
+    assert!(
+        chunks.len() > 6 && bytes > 6 * RESTORE_BYTES_PER_TURN as u64,
+        "{} pieces",
+        chunks.len()
+    );
     follower.receive_chunks(GROUP_1, &chunks);
     let mut turns = 0;
     while !follower.waits_to_be_installed(GROUP_1) {
@@ -157,7 +161,7 @@ fn each_turn_restores_one_chunk_and_schedules_the_next() {
     assert!(turns > 5, "{turns} turns");
     assert_eq!(follower.restored_bytes(GROUP_1), bytes);
     let receiver = follower.snapshot_receiver(GROUP_1);
-    assert_eq!(receiver.memory_bytes(), receiver.state_bytes);
+    assert_eq!(receiver.memory_bytes(), receiver.finished_state_bytes);
 }
 
 #[test]

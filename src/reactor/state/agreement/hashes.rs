@@ -87,7 +87,7 @@ pub(crate) enum HashComparison {
     Diverged {
         majority_hash: u64,
         /// The members with another hash, ascending.
-        members: Vec<NodeId>,
+        diverged_members: Vec<NodeId>,
     },
     NoMajority,
 }
@@ -95,7 +95,7 @@ pub(crate) enum HashComparison {
 impl StateHashes {
     /// Returns the index at which the leader requests state hashes, and the members that have not answered; `None` if
     /// there is nothing to compare.
-    pub(crate) fn poll(
+    pub(crate) fn next_request(
         &mut self,
         term: Term,
         last: Index,
@@ -190,8 +190,8 @@ impl StateHashes {
             return None;
         }
         self.diverged_members.clone_from(&request.quarantined_members);
-        if let HashComparison::Diverged { members, .. } = &comparison {
-            self.diverged_members.extend(members);
+        if let HashComparison::Diverged { diverged_members, .. } = &comparison {
+            self.diverged_members.extend(diverged_members);
         }
         if comparison == request.comparison_result {
             return None;
@@ -250,8 +250,8 @@ fn compare_hashes(hashes: &VecMap<NodeId, u64>, configuration: &Configuration) -
     match support.into_iter().find(|(_, count)| count * 2 > voters) {
         Some((majority_hash, _)) => {
             let wrong = hashes.iter().filter(|(_, hash)| **hash != majority_hash);
-            let members = wrong.map(|(node, _)| *node).collect();
-            HashComparison::Diverged { majority_hash, members }
+            let diverged_members = wrong.map(|(node, _)| *node).collect();
+            HashComparison::Diverged { majority_hash, diverged_members }
         }
         None => HashComparison::NoMajority,
     }

@@ -71,8 +71,8 @@ impl CommandExecutor {
     ) {
         let answer = Answer { status: Status::Ok, number, index: Index::ZERO, position: 0 };
         self.builder.push(answer, Some(value));
-        let head = context.reply_head(waiting.request, Outcome::Ok);
-        replies.send_values(waiting.origin, &head, &mut self.builder);
+        let head = context.reply_head(waiting.request_id, Outcome::Ok);
+        replies.send_read_reply(waiting.origin, &head, &mut self.builder);
     }
 
     /// Replies to a request with an `outcome` that has no answers, such as a refusal.
@@ -84,7 +84,7 @@ impl CommandExecutor {
         context: ReplyContext,
         replies: &mut Replies,
     ) {
-        let head = context.reply_head(waiting.request, outcome);
+        let head = context.reply_head(waiting.request_id, outcome);
         replies.send_refusal(waiting.origin, &head, detail, &mut self.builder);
     }
 
@@ -97,7 +97,7 @@ impl CommandExecutor {
         context: ReplyContext,
         replies: &mut Replies,
     ) {
-        let head = context.reply_head(waiting.request, outcome);
+        let head = context.reply_head(waiting.request_id, outcome);
         self.builder.set_redirects(elsewhere);
         replies.send(waiting.origin, &head, &mut self.builder);
     }
@@ -111,6 +111,6 @@ pub(crate) struct SlotLocator<'a> {
 }
 
 /// The number in a `WrongSlot` answer: the group to ask instead, or 0 if that is not known.
-fn redirect_target(locator: SlotLocator<'_>, group: GroupId, slot: Option<Slot>) -> i64 {
+fn redirect_group_number(locator: SlotLocator<'_>, group: GroupId, slot: Option<Slot>) -> i64 {
     slot.map_or(0, |slot| locator.slots.redirect_target(group, slot, locator.map).0.into())
 }

@@ -100,7 +100,7 @@ impl BatchTimer {
     }
 
     /// Ends the batching delay if its deadline has passed. Returns whether requests are still delayed.
-    pub(crate) fn update_delay(&mut self, now: Time) -> bool {
+    pub(crate) fn poll_is_delaying(&mut self, now: Time) -> bool {
         self.hold_requests_until.take_if(|due| *due <= now);
         self.hold_requests_until.is_some()
     }

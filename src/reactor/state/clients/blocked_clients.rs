@@ -38,7 +38,7 @@ struct ClientRoutes {
 pub(crate) struct BlockedClientRoute {
     origin: ClientOrigin,
     pub slot: Slot,
-    pub id: Vec<u8>,
+    pub waiter_id: Vec<u8>,
     renewed_at: WallTime,
 }
 
@@ -53,12 +53,14 @@ impl BlockedClients {
         operation: kv::Operation<'_>,
         now: WallTime,
     ) -> bool {
-        let kv::Operation::Call { slot, call } = operation else { return false };
-        let Some(id) = waiter_id_of(call) else { return false };
+        let kv::Operation::Call { slot, args } = operation else { return false };
+        let Some(id) = waiter_id_of(args) else { return false };
         let ClientRoutes { by_wakeup_token, swept_at } =
             self.routes_by_group.entry(group).or_default();
-        by_wakeup_token
-            .insert(token, BlockedClientRoute { origin, slot, id: id.to_vec(), renewed_at: now });
+        by_wakeup_token.insert(
+            token,
+            BlockedClientRoute { origin, slot, waiter_id: id.to_vec(), renewed_at: now },
+        );
         if now.0.abs_diff(swept_at.0) > ROUTE_TTL.0 {
             by_wakeup_token.retain(|_, route| now.0.abs_diff(route.renewed_at.0) <= ROUTE_TTL.0);
             *swept_at = now;
@@ -80,7 +82,7 @@ impl BlockedClients {
     }
 
     /// Removes and returns the cores that got writes from `connection`, and so must be notified when it closes.
-    pub(crate) fn take_forwarded(&mut self, connection: ConnectionId) -> BTreeSet<CoreId> {
+    pub(crate) fn take_forwarded_cores(&mut self, connection: ConnectionId) -> BTreeSet<CoreId> {
         self.cores_by_connection.remove(&connection).unwrap_or_default()
     }
 

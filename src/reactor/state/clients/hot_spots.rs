@@ -13,8 +13,8 @@ pub(crate) const KEY_PREFIX_BYTES_MAX: usize = 128;
 #[derive(Debug, Default)]
 pub(crate) struct HotSpots {
     /// Commands by slot; empty until the first sample.
-    slots: Vec<u32>,
-    keys: Vec<HotKeyCandidate>,
+    commands_by_slot: Vec<u32>,
+    key_candidates: Vec<HotKeyCandidate>,
 }
 
 /// The majority-vote candidate for the hottest key in one bucket of slots (Boyer and Moore, "MJRTY", 1981).
@@ -33,12 +33,13 @@ impl HotSpots {
     /// Records a sample that stands for `commands` commands. `key` is empty if the command names
     /// none.
     pub(super) fn record(&mut self, slot: Slot, key: &[u8], commands: u32) {
-        if self.slots.is_empty() {
-            (self.slots, self.keys) =
+        if self.commands_by_slot.is_empty() {
+            (self.commands_by_slot, self.key_candidates) =
                 (vec![0; SLOT_COUNT.into()], vec![HotKeyCandidate::default(); HOT_KEY_CANDIDATES]);
         }
-        self.slots[slot.position()] = self.slots[slot.position()].saturating_add(commands);
-        let known = &mut self.keys[slot.position() % HOT_KEY_CANDIDATES];
+        self.commands_by_slot[slot.position()] =
+            self.commands_by_slot[slot.position()].saturating_add(commands);
+        let known = &mut self.key_candidates[slot.position() % HOT_KEY_CANDIDATES];
         let key = &key[..key.len().min(KEY_PREFIX_BYTES_MAX)];
         if known.slot != slot || known.key != key {
             if key.is_empty() || known.hits_minus_other_keys > commands {
@@ -55,13 +56,13 @@ impl HotSpots {
     }
 
     /// The estimated number of commands on `slot`.
-    pub(crate) fn get(&self, slot: Slot) -> u32 {
-        self.slots.get(slot.position()).copied().unwrap_or(0)
+    pub(crate) fn command_count(&self, slot: Slot) -> u32 {
+        self.commands_by_slot.get(slot.position()).copied().unwrap_or(0)
     }
 
     /// Returns the keys that were sampled more than once, each with its slot and estimated command count.
     pub(crate) fn hot_keys(&self) -> impl Iterator<Item = (Slot, &[u8], u32)> {
-        let hot = self.keys.iter().filter(|it| it.samples > 1 && !it.key.is_empty());
+        let hot = self.key_candidates.iter().filter(|it| it.samples > 1 && !it.key.is_empty());
         hot.map(|it| (it.slot, &it.key[..], it.command_count))
     }
 }

@@ -1,7 +1,7 @@
 //! How a core's commands are distributed over slots, which decides whether more groups would serve them faster.
 
 use sunstar_base::Slot;
-use sunstar_kv::first_key;
+use sunstar_kv::first_key_in_slot;
 use sunstar_wire::client::{FLAG_BY_SLOT, Operations};
 
 use super::hot_spots::HotSpots;
@@ -50,7 +50,7 @@ impl SlotLocalityStats {
             } else {
                 let call =
                     Some(operation.value).filter(|call| call.len() <= SAMPLED_COMMAND_BYTES_MAX);
-                let key = call.and_then(|call| first_key(call, slot));
+                let key = call.and_then(|call| first_key_in_slot(call, slot));
                 hot_spots.record(slot, &key.unwrap_or_default(), self.commands_since_sample as u32);
             }
         }

@@ -36,7 +36,7 @@ pub(crate) struct PendingRequests {
     /// Whether this replica reports all key changes for `CLIENT TRACKING`, as last announced; `None` if not yet announced.
     pub reports_key_changes: Option<bool>,
     /// Commands not yet in the log.
-    pub queue: ProposalQueue,
+    pub unproposed: ProposalQueue,
     /// Proposed entries whose outcome is awaited here.
     pub proposed_entries: PendingProposals<Vec<Waiter>>,
     pub reads: PendingReads,
@@ -44,8 +44,8 @@ pub(crate) struct PendingRequests {
 }
 
 impl PendingRequests {
-    pub(crate) fn has_commands(&self) -> bool {
-        !self.queue.is_empty()
+    pub(crate) fn has_queued_commands(&self) -> bool {
+        !self.unproposed.is_empty()
     }
 
     /// Whether a read-index round needs to start, or a confirmed one waits for its index to be applied.
@@ -71,15 +71,15 @@ impl PendingRequests {
     }
 
     pub(crate) fn command_bytes(&self) -> usize {
-        self.queue.bytes()
+        self.unproposed.bytes()
     }
 
     /// The connections that await an answer.
-    pub(crate) fn origins(&self) -> BTreeSet<ClientOrigin> {
+    pub(crate) fn waiting_clients(&self) -> BTreeSet<ClientOrigin> {
         let proposed = self.proposed_entries.waiters().flatten();
         let started = self.long_command.waiters().iter().chain(proposed);
-        let all = started.chain(self.queue.waiters()).chain(self.reads.waiters());
-        all.filter(|waiting| waiting.request != 0).map(|waiting| waiting.origin).collect()
+        let all = started.chain(self.unproposed.waiters()).chain(self.reads.waiters());
+        all.filter(|waiting| waiting.request_id != 0).map(|waiting| waiting.origin).collect()
     }
 }
 

@@ -35,7 +35,7 @@ struct MultiBufferProposal {
 }
 
 impl MultiBufferProposal {
-    fn should_append(&self, length: usize) -> bool {
+    fn can_share_buffer(&self, length: usize) -> bool {
         length < LARGE_FRAME && !self.proposal.payload.is_empty()
     }
 
@@ -101,7 +101,7 @@ impl ProposalQueue {
     /// Queues an encoded request that needs no reply. A queue must not mix such requests with ones that need a reply.
     pub(crate) fn push_without_waiter(&mut self, frame: &[u8], entry_max: usize) {
         let parts = self.proposal_for(frame.len(), entry_max);
-        if parts.should_append(frame.len()) {
+        if parts.can_share_buffer(frame.len()) {
             parts.proposal.payload.extend_from_slice(frame);
         } else {
             parts.start_payload_buffer(payload_of(frame));
@@ -111,7 +111,7 @@ impl ProposalQueue {
     /// Queues requests by taking over their buffer, which comes from another core or from another queue's proposal.
     pub(crate) fn push_owned(&mut self, waiting: &[Waiter], frames: AlignedBuf, entry_max: usize) {
         let parts = self.proposal_for(frames.len(), entry_max);
-        if parts.should_append(frames.len()) {
+        if parts.can_share_buffer(frames.len()) {
             parts.proposal.payload.extend_from_slice(&frames);
         } else {
             parts.start_payload_buffer(frames);
@@ -172,7 +172,7 @@ mod tests {
         for range in [0..6, 6..8, 8..9] {
             let proposal = queue.pop().expect("a proposal");
             assert!(proposal.payload[..] == frames[range.clone()].concat(), "frames {range:?}");
-            assert!(proposal.waiters.iter().map(|it| it.request).eq(range.map(|it| it as u64)));
+            assert!(proposal.waiters.iter().map(|it| it.request_id).eq(range.map(|it| it as u64)));
         }
         assert_eq!((queue.is_empty(), queue.bytes()), (true, 0));
     }

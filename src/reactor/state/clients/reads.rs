@@ -194,7 +194,7 @@ mod tests {
     fn taking_all_pending_reads_skips_those_already_answered() {
         let (mut reads, waiters) = (PendingReads::default(), [1, 2].map(pending_request).to_vec());
         reads.put_back(ReadRound { waiters, answered_count: 1, ..ReadRound::default() });
-        assert!(matches!(reads.take_all()[..], [Waiter { request: 2, .. }]));
+        assert!(matches!(reads.take_all()[..], [Waiter { request_id: 2, .. }]));
     }
 
     /// Raft may still confirm a round after its reads were rejected.
@@ -213,6 +213,6 @@ mod tests {
         assert!(!is_confirmed, "it saw what was committed before the second read came");
         reads.confirm(second, Index(9));
         let round = reads.pop_confirmed(WallTime(0), |_, index| index <= Index(9));
-        assert_eq!(round.expect("confirmed").waiters[0].request, 2);
+        assert_eq!(round.expect("confirmed").waiters[0].request_id, 2);
     }
 }

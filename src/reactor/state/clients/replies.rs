@@ -12,7 +12,7 @@ use crate::effects::{CloseConnection, CoreMessage, CoreSend, Effects, RepliesFor
 use crate::messages::requests::{ClientOrigin, Waiter};
 
 /// The approximate limit on the bytes of values returned to readers in one event-loop turn.
-const ANSWER_BYTES_MAX: usize = 16 << 20;
+const READ_BYTES_PER_TURN_MAX: usize = 16 << 20;
 
 /// The buffered replies of the current event-loop turn.
 #[derive(Debug, Default)]
@@ -56,7 +56,7 @@ impl Replies {
     }
 
     /// Like `send`, for replies to reads. Also counts their size against the limit per event-loop turn.
-    pub(super) fn send_values(
+    pub(super) fn send_read_reply(
         &mut self,
         origin: ClientOrigin,
         head: &ReplyHead,
@@ -82,22 +82,26 @@ impl Replies {
         }
     }
 
-    pub(crate) fn send_shard_map(&mut self, Waiter { origin, request }: Waiter, view: ClusterView) {
+    pub(crate) fn send_shard_map(
+        &mut self,
+        Waiter { origin, request_id }: Waiter,
+        view: ClusterView,
+    ) {
         let buffer = self.buffer_for_client(origin);
         if is_local_connection(origin.connection) {
             buffer.gateway_replies.push(LocalReply::Map(view));
         } else {
-            view.encode(request, &mut buffer.frames);
+            view.encode(request_id, &mut buffer.frames);
         }
     }
 
     /// Whether the replies of this event-loop turn have reached the limit on bytes of values.
-    pub(crate) fn is_full(&self) -> bool {
-        self.value_bytes >= ANSWER_BYTES_MAX
+    pub(crate) fn is_read_budget_spent(&self) -> bool {
+        self.value_bytes >= READ_BYTES_PER_TURN_MAX
     }
 
     /// Closes a connection of this core after its replies.
-    pub(crate) fn close(&mut self, connection: ConnectionId, reason: String) {
+    pub(crate) fn close_connection(&mut self, connection: ConnectionId, reason: String) {
         self.connections_to_close.push(CloseConnection { connection, reason });
     }
 

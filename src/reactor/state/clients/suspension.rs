@@ -20,7 +20,7 @@ pub(crate) struct LongCommandScheduler {
     /// The groups whose waiting clients are due a notice that the group is busy.
     pub groups_due_busy_notice: Vec<GroupId>,
     /// The map epoch and the cached result of `slot_owning_group_count`.
-    slot_owners_cache: (u64, usize),
+    owning_group_count_cache: (u64, usize),
 }
 
 #[derive(Default)]
@@ -52,12 +52,12 @@ pub(crate) enum SuspendedWork {
 impl LongCommandScheduler {
     /// Returns how many of this node's groups own slots, and so may each buffer a large reply. Cached per shard map.
     pub(crate) fn slot_owning_group_count(&mut self, node: NodeId, map: &ShardMap) -> usize {
-        if self.slot_owners_cache.0 != map.epoch {
+        if self.owning_group_count_cache.0 != map.epoch {
             let owners = map.owning_groups().into_iter().filter_map(|group| map.group(group));
-            self.slot_owners_cache =
+            self.owning_group_count_cache =
                 (map.epoch, owners.filter(|it| it.members.contains(&node)).count());
         }
-        self.slot_owners_cache.1
+        self.owning_group_count_cache.1
     }
 
     /// Returns whether a group's suspended command may continue now. Only one heavy command runs at a time.

@@ -15,7 +15,7 @@ pub(crate) struct ApplyBackpressure {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MemoryStall {
     /// The size in bytes to which the stalled entries may grow the state machine.
-    pub bytes_max: u64,
+    pub size_limit: u64,
     /// When to next check this memory stall, in order to report it and try to resolve it.
     pub next_check_at: Time,
     /// Whether applying has been blocked for an election timeout. Shorter waits, for other cores' memory, are normal.

@@ -71,14 +71,14 @@ pub(crate) fn divide_memory(
         |sum: UsageBytes, stats: &CoreMemoryReport| sum.combine(stats.usage, u64::saturating_add);
     let total = reports.iter().fold(UsageBytes::default(), add);
     let in_use = |CoreMemoryReport { usage, .. }: &CoreMemoryReport| CoreMemoryShare {
-        bytes: usage.total,
+        bytes: usage.claimed,
         state_bytes_max: usage.state_bytes,
         other_cores_usage: total.combine(*usage, u64::saturating_sub),
         ..CoreMemoryShare::default()
     };
     let mut shares: Vec<_> = reports.iter().map(in_use).collect();
     let (mut free, mut spare) =
-        (memory.saturating_sub(total.total), overdrawn.saturating_sub(total.state_bytes));
+        (memory.saturating_sub(total.claimed), overdrawn.saturating_sub(total.state_bytes));
     let (mut is_contended, mut is_outranked) = (false, false);
     for (share, CoreMemoryReport { missing_memory: demand, .. }) in shares.iter_mut().zip(reports) {
         share.must_yield_to_other_core = is_outranked;
@@ -98,7 +98,7 @@ pub(crate) fn divide_memory(
         share.bytes += take_up_to(&mut free, free_share);
         share.state_bytes_max += take_up_to(&mut spare, spare_share);
         share.must_release_unused_memory = is_contended;
-        if total.total > memory {
+        if total.claimed > memory {
             share.bytes = 0;
         }
     }
@@ -140,8 +140,8 @@ mod tests {
     use super::*;
     use crate::messages::memory::MissingMemory;
 
-    fn report(total: u64, needed_bytes: u64, wanted_bytes: u64) -> CoreMemoryReport {
-        let usage = UsageBytes { state_bytes: total, total, ..UsageBytes::default() };
+    fn report(claimed: u64, needed_bytes: u64, wanted_bytes: u64) -> CoreMemoryReport {
+        let usage = UsageBytes { state_bytes: claimed, claimed, ..UsageBytes::default() };
         let missing_memory = MissingMemory { needed_bytes, wanted_bytes, ..Default::default() };
         CoreMemoryReport { usage, missing_memory }
     }
@@ -176,7 +176,7 @@ mod tests {
             assert_eq!(shares.iter().map(|it| it.bytes).sum::<u64>(), 1_000);
             assert_eq!(shares.iter().map(|it| it.bytes_for_status).sum::<u64>(), 1_000);
             assert_eq!(shares.iter().map(|it| it.state_bytes_max).sum::<u64>(), 1_250);
-            assert!(shares.iter().zip(&reports).all(|(it, told)| it.bytes >= told.usage.total));
+            assert!(shares.iter().zip(&reports).all(|(it, told)| it.bytes >= told.usage.claimed));
         }
     }
 }

@@ -22,7 +22,7 @@ pub(crate) struct CowImageMemoryCost {
     pub purpose: CowImagePurpose,
     /// The bytes retained only by the copy-on-write image: currently, and in the worst case.
     pub bytes: u64,
-    pub bytes_max: u64,
+    pub worst_case_bytes: u64,
     /// Whether this in-memory snapshot is kept even when it exceeds its memory budget, by pausing writes.
     pub is_undroppable: bool,
 }

@@ -75,14 +75,14 @@ pub(crate) struct ReplicaMemoryState {
     /// that until the upgrade entry has been replayed.
     pub log_has_size_limits: bool,
     /// The replica's entry in `CoreMemory::recheck_timers`.
-    pub timer: Option<Time>,
+    pub recheck_at: Option<Time>,
 }
 
 impl ReplicaMemoryState {
     /// Sets the timer that rechecks this replica's memory needs to `at` or earlier. `group` is the replica's group.
     pub(crate) fn schedule_check(&mut self, memory: &mut CoreMemory, group: GroupId, at: Time) {
-        if self.timer.is_none_or(|alarm| at < alarm) {
-            if let Some(later) = self.timer.replace(at) {
+        if self.recheck_at.is_none_or(|alarm| at < alarm) {
+            if let Some(later) = self.recheck_at.replace(at) {
                 memory.recheck_timers.remove(&(later, group));
             }
             memory.recheck_timers.insert((at, group));
@@ -107,7 +107,7 @@ pub(crate) struct MemoryUsage {
     /// Log entries in memory, applied or not.
     pub log_entry_bytes: u64,
     /// The bytes of client frames and control commands that are not yet in an entry.
-    pub command_bytes: u64,
+    pub queued_bytes: u64,
     /// Frames of reads that are not yet answered.
     pub pending_read_bytes: u64,
     /// The bytes of a snapshot being received, or of the state restored from it.
@@ -128,7 +128,7 @@ impl MemoryUsage {
         );
         replace(&mut self.reserved_bytes, before.reserved_bytes, after.reserved_bytes);
         replace(&mut self.log_entry_bytes, before.log_entry_bytes, after.log_entry_bytes);
-        replace(&mut self.command_bytes, before.command_bytes, after.command_bytes);
+        replace(&mut self.queued_bytes, before.queued_bytes, after.queued_bytes);
         replace(&mut self.pending_read_bytes, before.pending_read_bytes, after.pending_read_bytes);
         replace(
             &mut self.incoming_snapshot_bytes,

@@ -23,9 +23,9 @@ pub(crate) struct MemoryPressure {
     /// How much each group must evict, as decided by core 0. Kept here until forwarded to the groups' leaders.
     pub quotas: Vec<EvictionQuota>,
     /// The bytes of otherwise evictable keys that commands were using at the last check, and when that figure expires.
-    pub in_use_bytes: (u64, Time),
+    pub busy_key_bytes: (u64, Time),
     /// The core's count of evicted keys at the last eviction check, and when that count last rose.
-    pub evicted_keys: (u64, Option<Time>),
+    pub last_eviction_count: (u64, Option<Time>),
     /// The state of polling all cores for data sizes and eviction candidates. Used on core 0 only.
     pub node_eviction_poll: NodeEvictionPoll,
 }
@@ -45,7 +45,7 @@ pub(crate) struct EvictionPoll {
 #[derive(Debug, Default)]
 pub(crate) struct NodeEvictionPoll {
     /// The largest amount of missing memory reported so far, which the next eviction round must free.
-    pub shortfall: Option<MemoryShortfall>,
+    pub next_shortfall: Option<MemoryShortfall>,
     /// The memory shortfall for which the current eviction poll must evict keys.
     pub current_shortfall: Option<MemoryShortfall>,
     /// The number of cores that have yet to send their eviction reports; 0 between polls.
@@ -64,7 +64,7 @@ impl MemoryPressure {
     }
 
     #[inline]
-    pub(crate) fn evictable_keys(&self) -> Evictable {
+    pub(crate) fn evictable_key_kind(&self) -> Evictable {
         Evictable::from_eviction_policy(self.eviction_config.map(|rule| rule.policy))
     }
 

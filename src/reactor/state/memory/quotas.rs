@@ -13,7 +13,7 @@ const EVICTION_STEP_DIVISOR: u64 = 4;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct EvictionLimits {
     /// The most bytes of data that the node may hold.
-    pub limit: u64,
+    pub data_bytes_max: u64,
     /// The bytes that must remain free after a waiting command has received its memory.
     pub keep_free_bytes: u64,
     /// `maxmemory-samples`: victims come from the coldest `1 / samples` of the keys, as in Redis.
@@ -30,7 +30,8 @@ pub(crate) fn compute_eviction_quotas(
         reports.iter().map(|it| field(it)).fold(0, u64::saturating_add)
     };
     let (data, evictable) = (sum(|it| it.data_bytes), sum(|it| it.evictable_bytes));
-    let excess = data.saturating_sub(sum(|it| it.unconfirmed_bytes)).saturating_sub(limits.limit);
+    let excess =
+        data.saturating_sub(sum(|it| it.unconfirmed_bytes)).saturating_sub(limits.data_bytes_max);
     let freeable = evictable.saturating_sub(sum(|it| it.in_use_bytes));
     let missing =
         shortfall.map_or(0, |it| it.bytes.saturating_sub(it.node_data_bytes.saturating_sub(data)));
@@ -84,11 +85,11 @@ mod tests {
 
     fn eviction_bytes_by_group(
         reports: &[EvictionReport],
-        limit: u64,
+        data_bytes_max: u64,
         shortfall: Option<MemoryShortfall>,
     ) -> Vec<(u32, u64)> {
         let reports: Vec<_> = reports.iter().collect();
-        let limits = EvictionLimits { limit, keep_free_bytes: 10, samples: 5 };
+        let limits = EvictionLimits { data_bytes_max, keep_free_bytes: 10, samples: 5 };
         let quotas = compute_eviction_quotas(&reports, limits, shortfall);
         quotas.iter().map(|it| (it.group.0, it.bytes)).collect()
     }

@@ -11,7 +11,7 @@ pub(crate) struct Reservations {
     /// Memory reservations that were reduced, but keep their old size while log entries in flight may rely on it.
     pub expiring_former_sizes: Vec<ExpiringReservation>,
     /// The largest size in `by_node` and `expiring_former_sizes`.
-    pub bytes: u64,
+    pub largest_bytes: u64,
 }
 
 #[derive(Debug, Default)]
@@ -63,9 +63,9 @@ impl Reservations {
         self.by_node.iter().map(|it| it.bytes).max().unwrap_or(0)
     }
 
-    pub(crate) fn update_bytes(&mut self) {
+    pub(crate) fn update_largest(&mut self) {
         let expiring = self.expiring_former_sizes.iter().map(|it| it.bytes);
-        self.bytes = expiring.fold(self.largest_active_bytes(), u64::max);
+        self.largest_bytes = expiring.fold(self.largest_active_bytes(), u64::max);
     }
 }
 

@@ -17,9 +17,9 @@ pub(crate) struct MemoryReserver {
     pub raft_config_index: Option<Index>,
     pub offers: MemberMemoryOffers,
     /// The last memory request, and the times at which it was first and last sent.
-    pub request: ReserveRequest,
+    pub last_request: ReserveRequest,
     pub first_asked_at: Time,
-    pub asked_at: Time,
+    pub last_asked_at: Time,
     /// Whether some member has not answered the last memory request yet.
     pub awaits_member_replies: bool,
     /// Whether the last memory request is for a command that ran out of memory.
@@ -107,7 +107,7 @@ impl MemoryReserver {
 
     /// Returns the group size in bytes at which to reserve more memory: when half of the reserved growth is used.
     pub(crate) fn refill_threshold(&self) -> u64 {
-        self.size_limit - self.size_limit.saturating_sub(self.request.size) / 2
+        self.size_limit - self.size_limit.saturating_sub(self.last_request.size) / 2
     }
 
     /// Forgets the state size that an out-of-memory command needed (`oom_size`), once `size` has reached it or the
@@ -131,11 +131,12 @@ impl MemoryReserver {
     /// Sets the group's memory limit (`size_limit`) from what its members have reserved, and ends the reservation
     /// request once all have answered. Records a refusal if a member is out of memory.
     pub(crate) fn finish_if_members_answered(&mut self, now: Time, other_states_bytes: u64) {
-        let all_answered = || self.offers.pending_members(self.request.number).next().is_none();
+        let all_answered =
+            || self.offers.pending_members(self.last_request.number).next().is_none();
         if self.awaits_member_replies && all_answered() {
             self.awaits_member_replies = false;
             self.got_less_than_requested =
-                self.offers.smallest_offer(self.reserved_size) < self.request.desired;
+                self.offers.smallest_offer(self.reserved_size) < self.last_request.desired;
             let status = self.offers.smallest_offer_status();
             self.awaits_eviction = status == Some(ReservationStatus::Evicting);
             let is_refused = self.awaits_eviction || status == Some(ReservationStatus::Exhausted);
@@ -174,7 +175,7 @@ impl MemoryReserver {
     pub(crate) fn reencode_size_limit_frame(&mut self) {
         self.update_fast_path_threshold();
         self.size_limit_frame =
-            AlignedBuf::copy_of(&self.encode_frame(self.size_limit, self.rejects_excess(), None));
+            AlignedBuf::copy_of(&self.encode_limit(self.size_limit, self.rejects_excess(), None));
     }
 
     /// Whether commands that would grow the state beyond `size_limit` fail instead of waiting. They do if a member is
@@ -184,7 +185,7 @@ impl MemoryReserver {
     }
 
     /// Encodes the frame that says how large a log entry may make the group's state. Empty in older cluster versions.
-    pub(crate) fn encode_frame(
+    pub(crate) fn encode_limit(
         &self,
         bytes_max: u64,
         is_final: bool,

@@ -24,9 +24,9 @@ pub(crate) struct LaneSender {
     pub timestamp_to_catch_up_to: WallTime,
     pub clock: HybridClock,
     /// The read-index rounds requested from this lane that have not started yet.
-    pub pending_reads: Vec<u64>,
+    pub queued_rounds: Vec<u64>,
     /// Read rounds that have ended, each with its read index or `None` if it failed, until the state machine is told.
-    pub finished_reads: Vec<(u64, Option<Index>)>,
+    pub finished_read_rounds: Vec<(u64, Option<Index>)>,
     /// This Raft log's role and progress, as last reported to the core that runs its group's state machine.
     pub last_report: Option<LaneReport>,
     /// When this Raft log (lane) asked the state machine, which all the group's logs share, to take a snapshot.
@@ -54,8 +54,8 @@ impl LaneSender {
             state_includes_up_to: Index::ZERO,
             timestamp_to_catch_up_to: WallTime(0),
             clock: HybridClock::new(CLOCK_AHEAD_MAX),
-            pending_reads: Vec::new(),
-            finished_reads: Vec::new(),
+            queued_rounds: Vec::new(),
+            finished_read_rounds: Vec::new(),
             last_report: None,
             snapshot_requested_at: None,
             is_apply_backlogged: false,

@@ -63,11 +63,11 @@ impl MultiLeaderState {
 
     /// If this replica is a multi-leader group's extra Raft log, takes the read-index results from `output`, to forward
     /// them to the group's state machine. Returns false for any other replica.
-    pub(crate) fn take_reads(&mut self, output: &mut raft::Output) -> bool {
+    pub(crate) fn take_read_indexes(&mut self, output: &mut raft::Output) -> bool {
         let Some(sender) = &mut self.sender else { return false };
         let failed = output.reads_failed.drain(..).map(|round| (round, None));
         let read = output.reads.drain(..).map(|read| (read.context, Some(read.index)));
-        sender.finished_reads.extend(read.chain(failed));
+        sender.finished_read_rounds.extend(read.chain(failed));
         true
     }
 

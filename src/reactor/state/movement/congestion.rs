@@ -40,7 +40,7 @@ pub(super) struct CongestionWindow {
     /// For each slot, the bytes in flight and when they were sent; `None` while sending waits for its writes to stop.
     chunks_in_flight: BTreeMap<Slot, (u64, Option<Time>)>,
     /// The sum of the bytes in `chunks_in_flight`.
-    in_flight: u64,
+    bytes_in_flight: u64,
     /// The congestion window: the bytes that may be in flight. Beyond it, chunks are sent only at the minimum rate.
     size: u64,
     /// When the window was last halved. Chunks that were in flight then do not halve it again.
@@ -54,10 +54,10 @@ pub(super) struct CongestionWindow {
 impl CongestionWindow {
     /// Returns the time until which no slot chunk may be sent, unless an acknowledgement arrives first.
     pub(super) fn blocked_until(&self, now: Time) -> Option<Time> {
-        if self.in_flight >= self.size.max(MIN_RATE_WINDOW_BYTES) {
+        if self.bytes_in_flight >= self.size.max(MIN_RATE_WINDOW_BYTES) {
             return Some(now + RATE_BURST_TIME_MAX);
         }
-        (self.in_flight >= self.size && now < self.next_send_at).then_some(self.next_send_at)
+        (self.bytes_in_flight >= self.size && now < self.next_send_at).then_some(self.next_send_at)
     }
 
     /// Lets the next chunk go at once, instead of at the slow pace that applies while the congestion window is full.
@@ -71,12 +71,12 @@ impl CongestionWindow {
         if self.chunks_in_flight.contains_key(&slot) {
             return;
         }
-        if self.in_flight >= self.size {
+        if self.bytes_in_flight >= self.size {
             let saved_since = Time(now.0.saturating_sub(RATE_BURST_TIME_MAX.0));
             self.next_send_at = self.next_send_at.max(saved_since)
                 + Micros(bytes * 1_000_000 / BYTES_PER_SECOND_MIN);
         }
-        self.in_flight += bytes;
+        self.bytes_in_flight += bytes;
         self.chunks_in_flight.insert(slot, (bytes, None));
     }
 
@@ -105,14 +105,14 @@ impl CongestionWindow {
         self.chunks_in_flight.retain(|slot, (_, at)| {
             moves(slot) && at.is_none_or(|at| now < at + CHUNK_LOSS_TIMEOUT)
         });
-        self.in_flight = self.chunks_in_flight.values().map(|chunk| chunk.0).sum();
+        self.bytes_in_flight = self.chunks_in_flight.values().map(|chunk| chunk.0).sum();
     }
 
     /// Stops counting a slot's chunk in flight. Returns its bytes and when it was sent.
     fn remove_in_flight(&mut self, slot: Slot) -> Option<(u64, Time)> {
         let &(bytes, Some(sent_at)) = self.chunks_in_flight.get(&slot)? else { return None };
         self.chunks_in_flight.remove(&slot);
-        self.in_flight -= bytes;
+        self.bytes_in_flight -= bytes;
         Some((bytes, sent_at))
     }
 }

@@ -42,7 +42,7 @@ impl MigrationState {
             offers.offer_slots_to_new_owners(view, map, &self.exporter, now, &mut effects);
         }
         if view.slots.epoch() < newest && (skips_maps || view.slots.are_slot_moves_finished()) {
-            self.advance(view, map, now, &mut effects);
+            self.advance_map_epoch(view, map, now, &mut effects);
         }
         self.reporter.send(view, now, &mut effects);
         effects
@@ -99,7 +99,7 @@ impl MigrationState {
                 send_handover_results(view, group, epoch, &slots, &mut effects);
             }
             Message::Taken { epoch, slots } => {
-                self.exporter.handle_slots_taken(view, epoch, &slots, now, &mut effects);
+                self.exporter.drop_handed_over_slots(view, epoch, &slots, now, &mut effects);
             }
             Message::Refused { epoch, slots } => {
                 SlotExporter::unfreeze_refused_slots(view, epoch, &slots, &mut effects);
@@ -116,7 +116,7 @@ impl MigrationState {
     }
 
     /// Tries to advance the group to a later shard map epoch, retrying with backoff.
-    fn advance(
+    fn advance_map_epoch(
         &mut self,
         view: MigrationInputs<'_>,
         map: &ShardMap,

@@ -31,7 +31,7 @@ use super::congestion::{CongestionWindow, MoveConcurrencyLimiter};
 use super::effects::MigrationEffects;
 use super::export_queue::ExportQueue;
 use super::fetch::IMPORT_RECHECK_DELAY;
-use super::frozen::FrozenSlots;
+use super::frozen::HandoverQueries;
 use super::import_budget::INITIAL_RESERVATION_MAX;
 use super::slot_moves::SlotMove;
 use super::state::{slots_of, to_slot_ranges};
@@ -60,9 +60,9 @@ pub(crate) struct SlotExporter {
     queue: ExportQueue,
     /// The shard map epoch in which the slots in `queue` were requested.
     queued_in_map_epoch: u64,
-    frozen_slots: FrozenSlots,
+    handover_queries: HandoverQueries,
     /// The slots whose exports were once dropped for using too much memory.
-    aborted_slots: BTreeSet<Slot>,
+    once_dropped_slots: BTreeSet<Slot>,
 }
 
 /// The export of one slot, for one import attempt at the destination group.
@@ -106,7 +106,7 @@ struct CopyRound {
     image: SlotExport,
     /// The position before the last chunk sent, which may be requested again.
     resend_chunk_cursor: SlotChunkProducer,
-    next_chunk: SlotChunkProducer,
+    next_chunk_cursor: SlotChunkProducer,
     bytes: u64,
     /// The number of copy rounds so far, including this one.
     number: u32,
@@ -149,7 +149,7 @@ impl SlotExporter {
         let oldest_first: BTreeSet<_> =
             waiting.map(|(slot, it)| (it.last_chunk_sent_at, *slot)).collect();
         for (_, slot) in oldest_first {
-            self.on_pull(view, slot, now, effects);
+            self.send_requested_chunk(view, slot, now, effects);
         }
         if let Some(oldest) = self.exports.values().map(|export| export.last_requested_at).min() {
             effects.schedule_step(oldest + EXPORT_TTL);
@@ -159,9 +159,9 @@ impl SlotExporter {
             let moving = view.machine.migrating_slots();
             let slots =
                 to_slot_ranges(moving.filter_map(|(it, _)| Some((it, view.slots.target_of(it)?))));
-            return self.handle_slots_taken(view, view.slots.epoch(), &slots, now, effects);
+            return self.drop_handed_over_slots(view, view.slots.epoch(), &slots, now, effects);
         }
-        self.frozen_slots.send_due_handover_queries(view, now, effects);
+        self.handover_queries.send_due_handover_queries(view, now, effects);
     }
 
     /// Handles a request of the destination group's leader for a chunk.
@@ -200,7 +200,11 @@ impl SlotExporter {
         match self.exports.get_mut(&slot) {
             Some(export) if export.import_id > import_id => return,
             Some(export) => {
-                if export.round.as_ref().is_some_and(|round| round.next_chunk.sequence() == next) {
+                if export
+                    .round
+                    .as_ref()
+                    .is_some_and(|round| round.next_chunk_cursor.next_sequence() == next)
+                {
                     self.send_window.record_ack(now, slot, destination.group);
                 }
                 (export.requested_chunk, export.reserved_bytes, export.last_requested_at) =
@@ -221,7 +225,7 @@ impl SlotExporter {
             }
         }
         effects.schedule_step(now + EXPORT_TTL);
-        self.on_pull(view, slot, now, effects);
+        self.send_requested_chunk(view, slot, now, effects);
     }
 
     pub(crate) fn has_exports(&self) -> bool {
@@ -245,8 +249,8 @@ impl SlotExporter {
                 group: machine.group(),
                 purpose: CowImagePurpose::Move(slot),
                 bytes: export.retained_bytes,
-                bytes_max: 2 * round.image.bytes(),
-                is_undroppable: self.aborted_slots.contains(&slot)
+                worst_case_bytes: 2 * round.image.bytes(),
+                is_undroppable: self.once_dropped_slots.contains(&slot)
                     && now.since(export.last_chunk_sent_at) < IDLE_TIMEOUT,
             });
         }
@@ -255,11 +259,11 @@ impl SlotExporter {
     /// Drops an export that holds too much memory.
     pub(crate) fn drop_export(&mut self, slot: Slot) {
         self.exports.remove(&slot);
-        self.aborted_slots.insert(slot);
+        self.once_dropped_slots.insert(slot);
     }
 
     /// Proposes to drop frozen slots that their new owner now serves.
-    pub(super) fn handle_slots_taken(
+    pub(super) fn drop_handed_over_slots(
         &mut self,
         view: MigrationInputs<'_>,
         epoch: u64,
@@ -289,7 +293,7 @@ impl SlotExporter {
         }
     }
 
-    fn on_pull(
+    fn send_requested_chunk(
         &mut self,
         view: MigrationInputs<'_>,
         slot: Slot,
@@ -307,8 +311,8 @@ impl SlotExporter {
             return effects.schedule_step(until);
         }
         let round = export.round.as_ref();
-        let is_new =
-            round.is_none_or(|it| export.requested_chunk == Some(it.next_chunk.sequence()));
+        let is_new = round
+            .is_none_or(|it| export.requested_chunk == Some(it.next_chunk_cursor.next_sequence()));
         match export.next_response(view, slot) {
             ExportStep::Chunk(mut bytes) => {
                 if is_new {
@@ -444,17 +448,19 @@ impl OutgoingSlotExport {
         let Some(wanted) = self.requested_chunk else { return ExportStep::NothingToSend };
         let MigrationResources { chunk_bytes, .. } = view.resources;
         if let Some(round) = &mut self.round {
-            let last_sent = round.resend_chunk_cursor.sequence();
+            let last_sent = round.resend_chunk_cursor.next_sequence();
             match wanted {
                 _ if wanted == last_sent => {
                     let resent = round.resend_chunk_cursor.clone().next_chunk(chunk_bytes);
                     return ExportStep::Chunk(resent.expect("it was sent before"));
                 }
                 _ if wanted < last_sent => return ExportStep::NothingToSend,
-                _ if wanted > round.next_chunk.sequence() => return ExportStep::UnknownCopyRound,
+                _ if wanted > round.next_chunk_cursor.next_sequence() => {
+                    return ExportStep::UnknownCopyRound;
+                }
                 _ => {}
             }
-            if let Some(chunk) = round.advance(chunk_bytes) {
+            if let Some(chunk) = round.next_chunk(chunk_bytes) {
                 return ExportStep::Chunk(chunk);
             }
         } else if wanted > 0 {
@@ -474,17 +480,18 @@ impl OutgoingSlotExport {
             return first;
         }
         self.needed_capacity = None;
-        let next_chunk = match &self.round {
+        let next_chunk_cursor = match &self.round {
             None => image.all_chunks(self.import_id),
             Some(round) => {
                 let skips_round = is_planted(PlantedBug::SkipsLastRound);
                 let base = if skips_round { &image } else { &round.image };
-                image.changes_since(base, self.import_id, round.next_chunk.sequence())
+                image.changes_since(base, self.import_id, round.next_chunk_cursor.next_sequence())
             }
         };
-        let resend_chunk_cursor = next_chunk.clone();
-        let mut round = CopyRound { image, resend_chunk_cursor, next_chunk, bytes: 0, number };
-        let chunk = round.advance(chunk_bytes).expect("every round has a piece");
+        let resend_chunk_cursor = next_chunk_cursor.clone();
+        let mut round =
+            CopyRound { image, resend_chunk_cursor, next_chunk_cursor, bytes: 0, number };
+        let chunk = round.next_chunk(chunk_bytes).expect("every round has a piece");
         self.round = Some(round);
         ExportStep::Chunk(chunk)
     }
@@ -520,9 +527,9 @@ impl OutgoingSlotExport {
 }
 
 impl CopyRound {
-    fn advance(&mut self, chunk_bytes: usize) -> Option<Vec<u8>> {
-        let before = self.next_chunk.clone();
-        let chunk = self.next_chunk.next_chunk(chunk_bytes)?;
+    fn next_chunk(&mut self, chunk_bytes: usize) -> Option<Vec<u8>> {
+        let before = self.next_chunk_cursor.clone();
+        let chunk = self.next_chunk_cursor.next_chunk(chunk_bytes)?;
         self.resend_chunk_cursor = before;
         self.bytes += chunk.len() as u64;
         Some(chunk)

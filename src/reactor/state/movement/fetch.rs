@@ -49,7 +49,7 @@ pub(super) struct IncomingSlotFetch {
     /// How often the requested chunk was logged but rejected by the state machine.
     rejections: u32,
     /// The bytes still to be received, according to the source group.
-    expected_bytes: u64,
+    remaining_bytes: u64,
     reserved_bytes: u64,
     /// The bytes by which the last reservation for the slot fell short.
     reservation_shortfall_bytes: u64,
@@ -113,7 +113,7 @@ impl IncomingSlotFetch {
 
     /// Reserves from `budget` the capacity that the rest of the slot needs. Returns whether all of it is reserved.
     fn try_reserve(&mut self, budget: &mut ImportBudget) -> bool {
-        let wanted = self.expected_bytes.max(budget.initial_bytes_per_slot());
+        let wanted = self.remaining_bytes.max(budget.initial_bytes_per_slot());
         if self.reserved_bytes < wanted && budget.reserve(wanted - self.reserved_bytes) {
             self.reserved_bytes = wanted;
         }
@@ -125,7 +125,7 @@ impl IncomingSlotFetch {
     /// reserved, in which case the chunk must be requested again at once.
     pub(super) fn try_reserve_bytes(&mut self, bytes: u64, budget: &mut ImportBudget) -> bool {
         let known = self.reserved_bytes >= bytes;
-        (self.expected_bytes, self.is_queued_at_source) = (bytes, false);
+        (self.remaining_bytes, self.is_queued_at_source) = (bytes, false);
         let newly_reserved = !known && self.try_reserve(budget);
         if newly_reserved {
             self.requested_chunk = None;
@@ -140,9 +140,9 @@ impl IncomingSlotFetch {
         }
         (self.is_chunk_received, self.is_queued_at_source) = (true, false);
         // The source may send more than it announced. The copy continues as long as more capacity can be reserved.
-        let unforeseen = bytes.saturating_sub(self.expected_bytes);
-        self.expected_bytes = self.expected_bytes.saturating_sub(bytes);
-        let needed = self.expected_bytes.max(INITIAL_RESERVATION_MAX);
+        let unforeseen = bytes.saturating_sub(self.remaining_bytes);
+        self.remaining_bytes = self.remaining_bytes.saturating_sub(bytes);
+        let needed = self.remaining_bytes.max(INITIAL_RESERVATION_MAX);
         let kept = self.reserved_bytes.min(needed).saturating_sub(unforeseen);
         (self.reserved_bytes, self.unapplied_bytes) = (kept, self.reserved_bytes - kept);
         true
@@ -158,7 +158,7 @@ impl IncomingSlotFetch {
         now: Time,
         effects: &mut MigrationEffects,
     ) -> FetchStep {
-        let was_denied = self.reserved_bytes < self.expected_bytes && !self.is_chunk_received;
+        let was_denied = self.reserved_bytes < self.remaining_bytes && !self.is_chunk_received;
         if self.try_reserve(budget) && was_denied {
             // Memory for the slot is now reserved. Ask again at once, as the source sends nothing until it learns that.
             self.requested_chunk = None;

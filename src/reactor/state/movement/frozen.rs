@@ -21,7 +21,7 @@ const TRIES_BEFORE_LEADER_LOOKUP: u32 = 3;
 
 /// Pending queries that ask whether a migration's destination now serves its slots, by destination and map epoch.
 #[derive(Debug, Default)]
-pub(super) struct FrozenSlots(VecMap<(GroupId, u64), HandoverQuery>);
+pub(super) struct HandoverQueries(VecMap<(GroupId, u64), HandoverQuery>);
 
 #[derive(Clone, Copy, Debug)]
 struct HandoverQuery {
@@ -32,7 +32,7 @@ struct HandoverQuery {
     due_at: Time,
 }
 
-impl FrozenSlots {
+impl HandoverQueries {
     /// Sends the due queries that ask destination groups whether they have taken over the frozen slots.
     pub(super) fn send_due_handover_queries(
         &mut self,

@@ -77,7 +77,7 @@ impl SlotImporter {
         now: Time,
         effects: &mut MigrationEffects,
     ) {
-        self.report_finished(view, effects);
+        self.report_finished_imports(view, effects);
         self.start_fetches(view);
         let has_waiting = view.slots.arriving_slots().len() > self.fetches.len();
         let mut budget = view.resources.import_budget;
@@ -211,7 +211,11 @@ impl SlotImporter {
         }
     }
 
-    fn report_finished(&mut self, view: MigrationInputs<'_>, effects: &mut MigrationEffects) {
+    fn report_finished_imports(
+        &mut self,
+        view: MigrationInputs<'_>,
+        effects: &mut MigrationEffects,
+    ) {
         let mut ended: VecMap<(GroupId, u64), Vec<(Slot, GroupId)>> = VecMap::new();
         self.fetches.retain(|&slot, fetch| {
             let arrives = view.slots.arriving_slots().contains(&slot);
@@ -245,7 +249,7 @@ impl SlotImporter {
     fn start_fetches(&mut self, view: MigrationInputs<'_>) {
         let with_room =
             self.fetches.values().filter(|fetch| fetch.total_reserved_bytes() > 0).count()
-                + view.resources.import_budget.available_imports();
+                + view.resources.import_budget.startable_import_count();
         let wanted = self.concurrency_limiter.concurrent_slots_max(FETCHES_MAX);
         let slots_max = wanted.min(with_room).max(*FETCHES_MAX.start());
         let arriving = view.slots.arriving_slots();

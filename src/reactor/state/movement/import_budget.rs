@@ -23,7 +23,7 @@ const INITIAL_RESERVATION_MIN: u64 = 256;
 /// The bytes of memory and log space that can still be reserved for incoming slots.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ImportBudget {
-    memory_bytes: u64,
+    free_memory_bytes: u64,
     free_log_bytes: u64,
     /// The most log space, in bytes, that a single incoming slot may reserve.
     log_bytes_per_slot: u64,
@@ -32,14 +32,14 @@ pub(crate) struct ImportBudget {
 }
 
 impl ImportBudget {
-    /// Creates the budget for importing slots. `memory_bytes` is the memory that is reserved on every member but still
+    /// Creates the budget for importing slots. `free_memory_bytes` is the memory that is reserved on every member but still
     /// unused. `segment` is the size of a log segment, of which imports may reserve a fraction; 0 allows them none.
-    pub(crate) fn new(memory_bytes: u64, segment: u64) -> Self {
+    pub(crate) fn new(free_memory_bytes: u64, segment: u64) -> Self {
         let free_log_bytes = segment / IMPORT_LOG_SPACE_DIVISOR;
         let log_bytes_per_slot = free_log_bytes / LOG_SPACE_PER_SLOT_DIVISOR;
         let initial_bytes_per_slot = (free_log_bytes / TARGET_CONCURRENT_IMPORTS)
             .clamp(INITIAL_RESERVATION_MIN, INITIAL_RESERVATION_MAX);
-        Self { memory_bytes, free_log_bytes, log_bytes_per_slot, initial_bytes_per_slot }
+        Self { free_memory_bytes, free_log_bytes, log_bytes_per_slot, initial_bytes_per_slot }
     }
 
     pub(super) const fn initial_bytes_per_slot(&self) -> u64 {
@@ -47,7 +47,7 @@ impl ImportBudget {
     }
 
     /// Returns how many more imports can start while leaving enough log space for one large slot.
-    pub(super) fn available_imports(&self) -> usize {
+    pub(super) fn startable_import_count(&self) -> usize {
         let slots = self.free_log_bytes.saturating_sub(self.log_bytes_per_slot)
             / self.initial_bytes_per_slot.max(1);
         usize::try_from(slots).unwrap_or(usize::MAX)
@@ -56,10 +56,11 @@ impl ImportBudget {
     /// Reserves `bytes` for a slot, if they are available. Returns whether it did.
     pub(super) fn reserve(&mut self, bytes: u64) -> bool {
         let log = bytes.min(self.log_bytes_per_slot);
-        let fits =
-            self.memory_bytes >= bytes && self.free_log_bytes >= log && self.free_log_bytes > 0;
+        let fits = self.free_memory_bytes >= bytes
+            && self.free_log_bytes >= log
+            && self.free_log_bytes > 0;
         if fits {
-            self.memory_bytes -= bytes;
+            self.free_memory_bytes -= bytes;
             self.free_log_bytes -= log;
         }
         fits
@@ -86,7 +87,7 @@ mod tests {
         assert!(budget.reserve(500), "it takes half of the log's at most");
         budget.deduct_log_space(400);
         let initial = ImportBudget::new(1_000, 800);
-        assert_eq!(budget, ImportBudget { memory_bytes: 500, free_log_bytes: 0, ..initial });
+        assert_eq!(budget, ImportBudget { free_memory_bytes: 500, free_log_bytes: 0, ..initial });
         assert!(!ImportBudget::new(1_000, 0).reserve(1), "the disk is full");
     }
 }

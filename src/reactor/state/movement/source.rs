@@ -17,7 +17,7 @@ pub(super) struct SourceGroup {
     unanswered_probes: u32,
     next_probe_at: Time,
     /// The longest response time of a recent chunk request.
-    answer_time: Micros,
+    peak_latency: Micros,
 }
 
 impl SourceGroup {
@@ -26,12 +26,12 @@ impl SourceGroup {
     }
 
     pub(super) fn record_latency(&mut self, took: Micros) {
-        self.answer_time = took.max(Micros(self.answer_time.0 - self.answer_time.0 / 8));
+        self.peak_latency = took.max(Micros(self.peak_latency.0 - self.peak_latency.0 / 8));
     }
 
     /// Returns the timeout of a chunk request that has been retried `repeats` times.
     pub(super) fn timeout(&self, repeats: u32) -> Micros {
-        Backoff { first: RETRY_BACKOFF.first.max(Micros(2 * self.answer_time.0)), ..RETRY_BACKOFF }
+        Backoff { first: RETRY_BACKOFF.first.max(Micros(2 * self.peak_latency.0)), ..RETRY_BACKOFF }
             .after(repeats)
     }
 

@@ -45,9 +45,9 @@ pub(crate) struct Snapshots {
     /// Whether the previous chunk of `write_job` is on disk, so that the next one is due.
     pub is_chunk_due: bool,
     /// Until when the rate limit delays the next chunk of the snapshot being written.
-    resume_at: Option<Time>,
+    throttled_until: Option<Time>,
     /// The earliest time of the next snapshot, after the disk had no room for the last one.
-    paused_until: Option<Time>,
+    retry_at: Option<Time>,
     /// Received states that wait for their turn to be written.
     pub pending_installs: VecDeque<(GroupId, SnapshotMeta, PendingInstall)>,
     /// The round-robin queue of groups that have received snapshot chunks to load. No group is listed twice.
@@ -55,7 +55,7 @@ pub(crate) struct Snapshots {
     /// Snapshots on their way to followers.
     pub outgoing: OutgoingSnapshots,
     /// Groups whose snapshot files are to be removed.
-    groups_to_remove: Vec<GroupId>,
+    pending_file_removals: Vec<GroupId>,
     /// Snapshots finished since start, for the status.
     finished_count: u64,
 }
@@ -66,7 +66,7 @@ impl Snapshots {
         if !self.restore_queue.is_empty() {
             return Some(Time(0));
         }
-        self.outgoing.deadline().into_iter().chain(self.paused_until).chain(self.resume_at).min()
+        self.outgoing.deadline().into_iter().chain(self.retry_at).chain(self.throttled_until).min()
     }
 
     /// Passes the states that finished transfers held to `garbage`, to be freed.
@@ -78,11 +78,11 @@ impl Snapshots {
 
     /// Queues the removal of the snapshot files of `groups`.
     pub(crate) fn remove(&mut self, groups: &[GroupId]) {
-        self.groups_to_remove.extend_from_slice(groups);
+        self.pending_file_removals.extend_from_slice(groups);
     }
 
     pub(crate) fn drain_into_effects(&mut self, effects: &mut Effects) {
-        effects.snapshot_removals.append(&mut self.groups_to_remove);
+        effects.snapshot_removals.append(&mut self.pending_file_removals);
     }
 
     pub(crate) fn finished_count(&self) -> u64 {
@@ -97,8 +97,8 @@ impl Snapshots {
 
     /// Whether a snapshot write may start: none is running, and the backoff after a full disk is over.
     pub(crate) fn can_start_write(&mut self, now: Time) -> bool {
-        self.paused_until.take_if(|until| *until <= now);
-        self.write_job.is_none() && self.paused_until.is_none()
+        self.retry_at.take_if(|until| *until <= now);
+        self.write_job.is_none() && self.retry_at.is_none()
     }
 
     /// The most bytes of state that the snapshots being written or sent may hold, if all of it is
@@ -129,8 +129,8 @@ impl Snapshots {
             costs.push(CowImageMemoryCost {
                 group: job.group,
                 purpose: CowImagePurpose::Disk,
-                bytes: job.snapshot_stream.measure(state(job.group), pages),
-                bytes_max: job.snapshot_stream.retained_bytes_max(),
+                bytes: job.snapshot_stream.measure_retained_bytes(state(job.group), pages),
+                worst_case_bytes: job.snapshot_stream.retained_bytes_max(),
                 is_undroppable: true,
             });
         }
@@ -144,11 +144,12 @@ impl Snapshots {
     /// Returns whether the rate limit delays writing the snapshot's next chunk. `logged`: the bytes written to the log
     /// since startup. There is no limit if `is_urgent`, or if a leader's snapshot is waiting to be written next.
     pub(crate) fn throttle_next_chunk(&mut self, now: Time, logged: u64, is_urgent: bool) -> bool {
-        self.resume_at = self.write_job.as_mut().filter(|_| self.is_chunk_due).and_then(|job| {
-            job.throttle.take_if(|_| is_urgent || !self.pending_installs.is_empty());
-            Some(job.throttle?.next_write_at(job.offset, logged)).filter(|&due| now < due)
-        });
-        self.resume_at.is_some()
+        self.throttled_until =
+            self.write_job.as_mut().filter(|_| self.is_chunk_due).and_then(|job| {
+                job.throttle.take_if(|_| is_urgent || !self.pending_installs.is_empty());
+                Some(job.throttle?.next_write_at(job.offset, logged)).filter(|&due| now < due)
+            });
+        self.throttled_until.is_some()
     }
 
     /// Issues the disk write for the current snapshot's next chunk, if the previous chunk's write has completed.
@@ -176,7 +177,7 @@ impl Snapshots {
     pub(crate) fn chunk_failed(&mut self, now: Time, number: u64) -> Option<WriteJob> {
         let job = self.write_job.take_if(|job| job.snapshot_id == number)?;
         self.is_chunk_due = false;
-        self.paused_until = Some(now + SNAPSHOT_RETRY_AFTER);
+        self.retry_at = Some(now + SNAPSHOT_RETRY_AFTER);
         Some(job)
     }
 }

@@ -35,7 +35,7 @@ type TransferKey = (GroupId, NodeId);
 const TRANSFERS_MAX: usize = 8;
 
 /// The approximate snapshot bytes sent per event-loop turn: a fraction of a millisecond of work.
-const BYTES_PER_TURN: usize = CHUNK_BYTES;
+const SEND_BYTES_PER_TURN: usize = CHUNK_BYTES;
 
 /// How many bytes one node may leave unacknowledged. Beyond that it is sent only one chunk of each transfer.
 const SEND_WINDOW_BYTES: RangeInclusive<u64> = 32 << 10..=4 * CHUNK_BYTES as u64;
@@ -63,9 +63,9 @@ struct UnackedChunk {
     offset: u64,
     bytes: Vec<u8>,
     is_last: bool,
-    /// When the chunk was first sent. `in_flight_bytes` were then in flight to the same node, this chunk included.
+    /// When the chunk was first sent. `in_flight_bytes_at_send` were then in flight to the same node, this chunk included.
     sent_at: Time,
-    in_flight_bytes: u64,
+    in_flight_bytes_at_send: u64,
 }
 
 impl UnackedChunk {
@@ -94,9 +94,9 @@ struct Transfer {
     next_chunk_offset: u64,
     is_stream_done: bool,
     /// The chunks that the follower is not known to have, in order, without gaps up to `next_chunk_offset`.
-    chunks: VecDeque<UnackedChunk>,
-    /// How many of `chunks`, from the first on, are in flight as far as is known.
-    sent_count: usize,
+    unacked_chunks: VecDeque<UnackedChunk>,
+    /// How many of `unacked_chunks`, from the first on, are in flight as far as is known.
+    in_flight_count: usize,
     /// The offset of the last gap that the follower reported and that was resent. Every chunk after a lost one brings
     /// the same report, so it is resent only once.
     last_resent_offset: Option<u64>,
@@ -107,7 +107,7 @@ struct Transfer {
 impl Transfer {
     /// The offset below which the follower has acknowledged everything. Never falls.
     fn acked_offset(&self) -> u64 {
-        self.chunks.front().map_or(self.next_chunk_offset, |chunk| chunk.offset)
+        self.unacked_chunks.front().map_or(self.next_chunk_offset, |chunk| chunk.offset)
     }
 
     /// Returns the snapshot bytes that were read for sending, and that the follower has not acknowledged.
@@ -116,25 +116,26 @@ impl Transfer {
     }
 
     fn has_chunk_to_send(&self, link: LinkWindow) -> bool {
-        let may_send = link.unacked_bytes < link.window_bytes || self.chunks.is_empty();
-        self.sent_count < self.chunks.len() || !self.is_stream_done && may_send
+        let may_send = link.unacked_bytes < link.window_bytes || self.unacked_chunks.is_empty();
+        self.in_flight_count < self.unacked_chunks.len() || !self.is_stream_done && may_send
     }
 
     fn next_chunk(&mut self, now: Time, link: LinkWindow) -> Option<&UnackedChunk> {
         if !self.has_chunk_to_send(link) {
             return None;
         }
-        if self.sent_count == self.chunks.len() {
+        if self.in_flight_count == self.unacked_chunks.len() {
             let (bytes, is_last) = self.stream.next_chunk_within(link.chunk_bytes_max);
-            let in_flight_bytes = link.unacked_bytes + bytes.len() as u64;
+            let in_flight_bytes_at_send = link.unacked_bytes + bytes.len() as u64;
             let offset = self.next_chunk_offset;
-            let chunk = UnackedChunk { offset, bytes, is_last, sent_at: now, in_flight_bytes };
+            let chunk =
+                UnackedChunk { offset, bytes, is_last, sent_at: now, in_flight_bytes_at_send };
             self.next_chunk_offset = chunk.end();
             self.is_stream_done = is_last;
-            self.chunks.push_back(chunk);
+            self.unacked_chunks.push_back(chunk);
         }
-        self.sent_count += 1;
-        self.chunks.get(self.sent_count - 1)
+        self.in_flight_count += 1;
+        self.unacked_chunks.get(self.in_flight_count - 1)
     }
 
     /// Handles the follower's acknowledgement that it has exactly the bytes below `next_offset`.
@@ -150,14 +151,15 @@ impl Transfer {
         if next_offset == self.acked_offset() {
             self.resend_missing_chunks(next_offset);
         }
-        while let Some(chunk) = self.chunks.pop_front_if(|chunk| chunk.end() <= next_offset) {
+        while let Some(chunk) = self.unacked_chunks.pop_front_if(|chunk| chunk.end() <= next_offset)
+        {
             // Ignore the last chunk's round trip, because its acknowledgement also waits for the follower's disk.
             if !chunk.is_last {
-                window.acknowledged(now, chunk.sent_at, chunk.in_flight_bytes);
+                window.acknowledged(now, chunk.sent_at, chunk.in_flight_bytes_at_send);
             }
-            self.sent_count = self.sent_count.saturating_sub(1);
+            self.in_flight_count = self.in_flight_count.saturating_sub(1);
         }
-        let finished = self.is_stream_done && self.chunks.is_empty();
+        let finished = self.is_stream_done && self.unacked_chunks.is_empty();
         if finished { TransferProgress::Finished } else { TransferProgress::Continues }
     }
 
@@ -165,7 +167,7 @@ impl Transfer {
     fn resend_missing_chunks(&mut self, next_offset: u64) {
         if self.last_resent_offset != Some(next_offset) {
             self.last_resent_offset = Some(next_offset);
-            self.sent_count = 0;
+            self.in_flight_count = 0;
         }
     }
 }
@@ -218,18 +220,19 @@ impl OutgoingSnapshots {
         costs: &mut Vec<CowImageMemoryCost>,
     ) {
         for (key @ &(group, to), Transfer { stream, acked_at, .. }) in &mut self.in_flight {
-            let (bytes, bytes_max) =
-                (stream.measure(state(group), pages), stream.retained_bytes_max());
+            let (bytes, worst_case_bytes) =
+                (stream.measure_retained_bytes(state(group), pages), stream.retained_bytes_max());
             let is_undroppable =
                 self.aborted_transfers.contains(key) && now.since(*acked_at) < IDLE_TIMEOUT;
             let purpose = CowImagePurpose::Member(to);
-            let cost = CowImageMemoryCost { group, purpose, bytes, bytes_max, is_undroppable };
+            let cost =
+                CowImageMemoryCost { group, purpose, bytes, worst_case_bytes, is_undroppable };
             costs.push(cost);
         }
     }
 
     pub(crate) fn abort_to_free_memory(&mut self, key: TransferKey) {
-        self.end_transfer(|other, _| *other == key);
+        self.end_matching(|other, _| *other == key);
         self.aborted_transfers.insert(key);
     }
 
@@ -255,8 +258,8 @@ impl OutgoingSnapshots {
             stream,
             next_chunk_offset: 0,
             is_stream_done: false,
-            chunks: VecDeque::new(),
-            sent_count: 0,
+            unacked_chunks: VecDeque::new(),
+            in_flight_count: 0,
             last_resent_offset: None,
             acked_at: now,
         };
@@ -266,9 +269,9 @@ impl OutgoingSnapshots {
         self.timeout_check_at.get_or_insert(now + RESEND_AFTER);
     }
 
-    /// Sends chunks round-robin across the transfers, as far as the windows and `BYTES_PER_TURN` allow.
+    /// Sends chunks round-robin across the transfers, as far as the windows and `SEND_BYTES_PER_TURN` allow.
     pub(crate) fn send(&mut self, now: Time, peers: &mut Peers) {
-        let mut left = BYTES_PER_TURN;
+        let mut left = SEND_BYTES_PER_TURN;
         self.has_unsent_chunks = false;
         while let Some(key) = self.next_to_send(peers) {
             if left == 0 {
@@ -338,27 +341,27 @@ impl OutgoingSnapshots {
             self.aborted_transfers.remove(&key);
         }
         if progress != TransferProgress::Continues {
-            self.end_transfer(|other, _| *other == key);
+            self.end_matching(|other, _| *other == key);
         }
         progress
     }
 
     /// Marks the chunks in flight to `node` for resending, after its link was reset.
-    pub(crate) fn reset(&mut self, node: NodeId) {
+    pub(crate) fn handle_link_reset(&mut self, node: NodeId) {
         for (_, transfer) in self.in_flight.iter_mut().filter(|((_, to), _)| *to == node) {
-            transfer.sent_count = 0;
+            transfer.in_flight_count = 0;
         }
     }
 
     /// Ends `group`'s snapshot transfers from other terms. `leads_in` is the current term if this node leads, else `None`.
     pub(crate) fn end_stale_transfers(&mut self, group: GroupId, leads_in: Option<Term>) {
         if !self.is_empty() {
-            self.end_transfer(|key, transfer| key.0 == group && Some(transfer.term) != leads_in);
+            self.end_matching(|key, transfer| key.0 == group && Some(transfer.term) != leads_in);
         }
     }
 
     /// Ends the transfers that `ends` selects, and returns their groups and followers.
-    fn end_transfer(&mut self, ends: impl Fn(&TransferKey, &Transfer) -> bool) -> Vec<TransferKey> {
+    fn end_matching(&mut self, ends: impl Fn(&TransferKey, &Transfer) -> bool) -> Vec<TransferKey> {
         let ended = self.in_flight.take_if(|key, transfer| ends(key, transfer)).into_iter();
         let (keys, streams): (_, Vec<_>) = ended.map(|(key, ended)| (key, ended.stream)).unzip();
         self.ended_streams.extend(streams);
@@ -377,11 +380,11 @@ impl OutgoingSnapshots {
             return Vec::new();
         }
         let silent = |transfer: &Transfer| now.since(transfer.acked_at);
-        let lost = self.end_transfer(|_, transfer| silent(transfer) >= TRANSFER_TIMEOUT);
+        let lost = self.end_matching(|_, transfer| silent(transfer) >= TRANSFER_TIMEOUT);
         for transfer in self.in_flight.values_mut() {
             // Resend with exponential backoff. Otherwise a slow link would fill up with duplicates.
             if (silent(transfer).0 / RESEND_AFTER.0).is_power_of_two() {
-                transfer.sent_count = 0;
+                transfer.in_flight_count = 0;
             }
         }
         self.timeout_check_at = (!self.is_empty()).then(|| now + RESEND_AFTER);

@@ -11,7 +11,7 @@ use crate::messages::chunk::SnapshotChunk;
 /// A snapshot being received from a leader. The transfer ends with that leader's term.
 #[derive(Default)]
 pub(crate) struct SnapshotReceiver {
-    pub sender: TransferId,
+    pub transfer_id: TransferId,
     /// The index and term of the last entry that the sender says the snapshot covers.
     pub last_entry: (Index, Term),
     /// Chunks that arrived and are yet to be restored, in order, without gaps.
@@ -25,7 +25,7 @@ pub(crate) struct SnapshotReceiver {
     /// Whether the snapshot's last chunk has arrived.
     pub has_last_chunk: bool,
     /// The bytes of the restored state while it waits to be installed.
-    pub state_bytes: u64,
+    pub finished_state_bytes: u64,
 }
 
 /// Identifies one transfer. A leader is one process throughout its term, and numbers its transfers
@@ -47,13 +47,13 @@ pub(crate) enum ChunkResult {
 }
 
 impl SnapshotReceiver {
-    pub(crate) fn new(sender: TransferId, last_entry: (Index, Term)) -> Self {
-        Self { sender, last_entry, ..Self::default() }
+    pub(crate) fn new(transfer_id: TransferId, last_entry: (Index, Term)) -> Self {
+        Self { transfer_id, last_entry, ..Self::default() }
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {
         let arrived: usize = self.queued_chunks.iter().map(Vec::len).sum();
-        arrived as u64 + self.loader.restored_state_bytes() + self.state_bytes
+        arrived as u64 + self.loader.restored_state_bytes() + self.finished_state_bytes
     }
 
     /// Queues a chunk if it is the next one, and if the snapshot stays within `bytes_max` bytes.
@@ -87,7 +87,7 @@ impl SnapshotReceiver {
 
     /// Passes the partly restored state to `garbage`, to be freed.
     pub(crate) fn discard(self, garbage: &mut GarbageQueue) {
-        if let Some(restore) = self.loader.into_restore() {
+        if let Some(restore) = self.loader.into_restorer() {
             garbage.add_partial_restore(restore);
         }
     }

@@ -77,7 +77,11 @@ impl SnapshotStream {
 
     /// Returns the bytes that the snapshot retains because the live `state` has overwritten them. If `state` is given,
     /// first measures `pages` again.
-    pub(super) fn measure(&mut self, state: Option<&Machine>, pages: &Range<usize>) -> u64 {
+    pub(super) fn measure_retained_bytes(
+        &mut self,
+        state: Option<&Machine>,
+        pages: &Range<usize>,
+    ) -> u64 {
         if let Some(machine) = state {
             self.contents.measure_overwritten_bytes(machine, pages.clone());
         }
@@ -220,7 +224,7 @@ impl Loader {
     }
 
     /// The partly restored state, to be freed.
-    pub(super) fn into_restore(self) -> Option<kv::Restorer> {
+    pub(super) fn into_restorer(self) -> Option<kv::Restorer> {
         self.restorer
     }
 

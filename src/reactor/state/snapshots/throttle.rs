@@ -16,13 +16,14 @@ const BYTES_PER_US_MIN: u64 = 32;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SnapshotThrottle {
     pub started_at: Time,
-    pub logged_bytes: u64,
+    pub logged_bytes_at_start: u64,
 }
 
 impl SnapshotThrottle {
     /// Returns when the chunk at `offset` may be written, given that `logged` bytes have been logged so far.
     pub(super) fn next_write_at(self, offset: u64, logged: u64) -> Time {
-        let is_earned = offset <= SNAPSHOT_BYTES_PER_LOG_BYTE * (logged - self.logged_bytes);
+        let is_earned =
+            offset <= SNAPSHOT_BYTES_PER_LOG_BYTE * (logged - self.logged_bytes_at_start);
         self.started_at + Micros(if is_earned { 0 } else { offset / BYTES_PER_US_MIN })
     }
 }

@@ -34,7 +34,7 @@ pub(crate) struct LogRetention {
     /// Whether a lagging follower was added whose entries the log has not yet been told to retain.
     pub has_new_laggard: bool,
     /// The indices of the replicas with log entries whose payloads were not loaded at startup (`storage::loading`).
-    pub replicas_with_disk_payloads: Vec<usize>,
+    pub replicas_with_unloaded_payloads: Vec<usize>,
     /// Whether a read of the payloads that recovery left on disk is in flight.
     pub is_reading_entry_payloads: bool,
     /// The error from reading the payloads that recovery left on disk, until it is reported to the driver.
@@ -45,7 +45,11 @@ impl LogRetention {
     /// Queues reads of the entries that Raft wants for followers and no longer has in memory.
     pub(crate) fn queue_reads_for_followers(&mut self, group: GroupId, output: &mut raft::Output) {
         for raft::EntriesRequest { to, from, .. } in output.entries_wanted.drain(..) {
-            self.log_read_queue.enqueue(ReadPurpose::Entries { group, first_index: from, to });
+            self.log_read_queue.enqueue(ReadPurpose::FollowerEntries {
+                group,
+                first_index: from,
+                to,
+            });
             if !self.lagging_followers.contains_key(&(group, to)) {
                 self.retain_for_follower(group, to, from);
             }
@@ -95,5 +99,5 @@ pub(crate) struct SegmentRewrite {
     /// Whether a read of the segment waits or is in flight.
     pub is_reading: bool,
     /// The entries read from the old segment that are not yet queued for writing at the head of the log.
-    pub entries: Vec<(GroupId, EntryRecord)>,
+    pub entries_to_copy: Vec<(GroupId, EntryRecord)>,
 }

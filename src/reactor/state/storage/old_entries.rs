@@ -11,7 +11,7 @@ use crate::effects::LogRead;
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ReadPurpose {
     /// Entries of a group from the index `first_index` on, for the follower `to`.
-    Entries { group: GroupId, first_index: Index, to: NodeId },
+    FollowerEntries { group: GroupId, first_index: Index, to: NodeId },
     /// Live entries to copy out of the oldest segment so that it can be freed, starting at this batch.
     SegmentRewrite(BatchNumber),
     /// Entry payloads that recovery has left on disk. These reads bypass the queue.

@@ -54,7 +54,7 @@ pub(crate) enum DeferredAction {
 #[derive(Debug)]
 pub(crate) struct Persistence {
     log: wal::Log,
-    in_flight_max: usize,
+    writes_in_flight_max: usize,
     /// The actions to run once the log records that are now queued for writing are durable.
     staged_actions: Vec<DeferredAction>,
     /// For each batch of log records being written, oldest first: the actions to run once it is durable.
@@ -65,14 +65,14 @@ pub(crate) struct Persistence {
     write_delayed_until: Time,
     /// When an idle log writes one more batch, if needed, so that recovery can tell that the earlier ones were durable.
     durability_marker_due_at: Option<Time>,
-    disk_reserve: wal::DiskReserve,
-    removals: Vec<wal::SegmentId>,
+    disk_reserve: wal::DiskSpaceTracker,
+    segments_to_remove: Vec<wal::SegmentId>,
     /// Whether the next event-loop turn must write a batch that records which segments were released.
     has_unlogged_segment_release: bool,
     scratch_writes: Vec<wal::SegmentWrite>,
     segments_to_create: Vec<wal::SegmentId>,
     /// Batches and bytes issued since start, for the status.
-    batches: u64,
+    written_batches: u64,
     written_bytes: u64,
     /// Statistics on log writes that waited for a new segment file since startup, for the status report.
     segment_wait_stats: SegmentWaitStats,
@@ -80,24 +80,24 @@ pub(crate) struct Persistence {
 }
 
 impl Persistence {
-    pub(crate) fn new(log: wal::Log, in_flight_max: usize) -> Self {
-        assert!(in_flight_max > 0, "without a write in flight nothing is ever durable");
+    pub(crate) fn new(log: wal::Log, writes_in_flight_max: usize) -> Self {
+        assert!(writes_in_flight_max > 0, "without a write in flight nothing is ever durable");
         let newest_batch = log.durable_batch();
         Self {
             log,
-            in_flight_max,
+            writes_in_flight_max,
             staged_actions: Vec::new(),
             issued_actions: VecDeque::new(),
             newest_batch,
             delayable_entry_bytes: 0,
             write_delayed_until: Time(0),
             durability_marker_due_at: None,
-            disk_reserve: wal::DiskReserve::default(),
-            removals: Vec::new(),
+            disk_reserve: wal::DiskSpaceTracker::default(),
+            segments_to_remove: Vec::new(),
             has_unlogged_segment_release: false,
             scratch_writes: Vec::new(),
             segments_to_create: Vec::new(),
-            batches: 0,
+            written_batches: 0,
             written_bytes: 0,
             segment_wait_stats: SegmentWaitStats::default(),
             segment_awaited_by_log: None,
@@ -114,7 +114,7 @@ impl Persistence {
 
     /// Whether log records queued now could be written to disk in this event-loop iteration.
     pub(crate) fn can_write(&self) -> bool {
-        self.log.in_flight() < self.in_flight_max
+        self.log.in_flight() < self.writes_in_flight_max
             && self.log.staged_bytes() == self.delayable_entry_bytes
     }
 
@@ -125,7 +125,7 @@ impl Persistence {
 
     /// Whether the disk is full and half of the log's reserved space is used. The rest is kept for terms and votes.
     pub(crate) fn is_disk_reserve_low(&self) -> bool {
-        self.disk_reserve.is_low(&self.log)
+        self.disk_reserve.is_critically_low(&self.log)
     }
 
     /// Stages the records that a Raft step wants durable, and the actions that wait for them.
@@ -170,11 +170,11 @@ impl Persistence {
             self.delayable_entry_bytes = 0;
         }
         while self.delayable_entry_bytes == 0
-            && self.log.in_flight() < self.in_flight_max
+            && self.log.in_flight() < self.writes_in_flight_max
             && let Some(batch) = self.log.seal_batch(&mut self.scratch_writes)
         {
             self.newest_batch = batch;
-            self.batches += 1;
+            self.written_batches += 1;
             self.durability_marker_due_at = Some(now + DURABILITY_MARKER_DELAY);
         }
         if self.durability_marker_due_at.is_some_and(|at| at <= now) {
@@ -184,11 +184,11 @@ impl Persistence {
             && let Some(batch) = self.log.seal_release_batch(&mut self.scratch_writes)
         {
             self.newest_batch = batch;
-            self.batches += 1;
+            self.written_batches += 1;
         }
         self.attach_actions_to_batch();
         self.emit_log_writes(effects);
-        effects.segment_removals.append(&mut self.removals);
+        effects.segment_removals.append(&mut self.segments_to_remove);
         self.request_new_log_segments(now, effects);
         self.prioritize_awaited_segment(now, effects);
     }
@@ -216,33 +216,38 @@ impl Persistence {
     /// Removes spare segments to make room for a snapshot of about `bytes`, which has failed and
     /// will be tried again.
     pub(crate) fn free_disk_for_snapshot(&mut self, bytes: u64) {
-        self.disk_reserve.yield_to_snapshot(&mut self.log, bytes, &mut self.removals);
+        self.disk_reserve.yield_to_snapshot(&mut self.log, bytes, &mut self.segments_to_remove);
     }
 
     /// Records that a snapshot is durable, so that the log may create its spare segments again.
     pub(crate) fn snapshot_completed(&mut self) {
         self.disk_reserve.snapshot_completed();
-        self.removals.extend(self.log.discard_idle_spare());
+        self.segments_to_remove.extend(self.log.discard_idle_spare());
     }
 
     /// Removes spare segments while the log has more than `files_max` files, except the few that every log keeps.
     pub(crate) fn remove_spare_segments(&mut self, files_max: u64) {
-        self.removals.extend(std::iter::from_fn(|| self.log.discard_excess_spare(files_max)));
+        self.segments_to_remove
+            .extend(std::iter::from_fn(|| self.log.discard_excess_spare(files_max)));
         // A freed segment becomes a deletable spare only after the next log write, so force one if the log is idle.
         self.has_unlogged_segment_release = self.log.has_excess_released_segments(files_max);
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        if self.has_unlogged_segment_release || !self.removals.is_empty() {
+        if self.has_unlogged_segment_release || !self.segments_to_remove.is_empty() {
             return Some(Time(0));
         }
         let retry_at = self.disk_reserve.segment_retry_at();
-        self.durability_marker_due_at.into_iter().chain(retry_at).chain(self.write_due()).min()
+        self.durability_marker_due_at
+            .into_iter()
+            .chain(retry_at)
+            .chain(self.delayed_write_deadline())
+            .min()
     }
 
     /// Returns the deadline for writing the entries that local leaders have held back. They go to disk sooner if a
     /// local follower's entries cause a write.
-    pub(crate) fn write_due(&self) -> Option<Time> {
+    pub(crate) fn delayed_write_deadline(&self) -> Option<Time> {
         (self.delayable_entry_bytes > 0).then_some(self.write_delayed_until)
     }
 
@@ -274,7 +279,7 @@ impl Persistence {
             && let Some(batch) = self.log.seal_closing_batch(&mut self.scratch_writes)
         {
             self.newest_batch = batch;
-            self.batches += 1;
+            self.written_batches += 1;
         }
     }
 
@@ -341,7 +346,7 @@ impl Persistence {
 
     /// Returns the log batches and bytes written since startup, and statistics on waits for new segment files.
     pub(crate) fn write_stats(&self) -> (u64, u64, SegmentWaitStats) {
-        (self.batches, self.written_bytes, self.segment_wait_stats)
+        (self.written_batches, self.written_bytes, self.segment_wait_stats)
     }
 }
 

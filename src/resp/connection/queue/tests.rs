@@ -42,12 +42,16 @@ fn queue_of_writes<'a>(keys: impl IntoIterator<Item = &'a str>) -> CommandQueue 
 #[test]
 fn the_window_is_twice_the_commands_that_ran() {
     let mut queue = queue_of_writes(["a"; 500]);
-    assert_eq!(queue.send_window().len(), 500);
+    assert_eq!(queue.sendable_commands().len(), 500);
     for (tried, stopped, window) in [(500, 480, 40), (40, 0, 80), (0, 0, 80), (80, 80, WINDOW_MIN)]
     {
         queue.record_attempt_counts(tried, stopped);
         assert!(queue.end_send_round(&three_group_view()).is_empty());
-        assert_eq!(queue.send_window().len(), window, "after {stopped} of {tried} were stopped");
+        assert_eq!(
+            queue.sendable_commands().len(),
+            window,
+            "after {stopped} of {tried} were stopped"
+        );
     }
 }
 

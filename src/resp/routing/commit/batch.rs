@@ -16,7 +16,7 @@ use crate::plan::{CommitBatchingInfo, ScriptSources, StepId};
 use crate::protocol::{CallResult, ErrorClass, Refusal, Rope, UNANSWERED_WRITE_FAILURE};
 
 /// The most bytes that the calls of one batch may have together.
-const CALL_BYTES_MAX: usize = 512 << 10;
+const BATCH_BYTES_MAX: usize = 512 << 10;
 
 /// The size limit of a shared commit, in keys. A script counts as several, because a conflict reruns all scripts.
 const BATCH_WEIGHT_MAX: usize = 1_024;
@@ -46,7 +46,7 @@ pub(crate) struct BatchMember {
     pub(super) has_key_conflict: bool,
     /// The size limit, in transactions, of any batch that this transaction joins. It is lowered for the retry after a
     /// batch fails, if later pipelined commands wait for this one.
-    pub(super) members_max: usize,
+    pub(super) batch_len_max: usize,
 }
 
 #[derive(Debug, Default)]
@@ -111,7 +111,7 @@ impl BatchMember {
 
 impl TxnBatch {
     /// An empty batch that has not begun.
-    pub(super) fn open(pool_state: Option<PooledBatchState>) -> TxnBatchHandle {
+    pub(super) fn new_open(pool_state: Option<PooledBatchState>) -> TxnBatchHandle {
         let admission = BatchAdmission::AnyTxnMayJoin;
         Rc::new(RefCell::new(Self { admission, pool_state, ..Self::default() }))
     }
@@ -132,8 +132,8 @@ impl TxnBatch {
             && !(member.has_key_conflict
                 && self.pool_state.as_ref().is_some_and(|it| it.groups_needed_by_all != it.groups))
             && !(method.may_rehearse() && (self.has_watch_or_once || info.has_watch_or_once))
-            && self.members.len() < member.members_max.min(self.members[0].members_max)
-            && self.bytes + member.encoded_txn.len() <= CALL_BYTES_MAX
+            && self.members.len() < member.batch_len_max.min(self.members[0].batch_len_max)
+            && self.bytes + member.encoded_txn.len() <= BATCH_BYTES_MAX
             && self.weight + member.weight() <= BATCH_WEIGHT_MAX
             && primaries.is_none_or(|(own, other)| own == other)
     }
@@ -209,7 +209,7 @@ impl TxnBatch {
                 Some(replies) => return replies.iter().map(|it| Ok(bytes.slice_ref(it))).collect(),
                 None => UNANSWERED_WRITE_FAILURE,
             },
-            Err(error) if error.code() == ErrorClass::Uncertain => UNANSWERED_WRITE_FAILURE,
+            Err(error) if error.error_class() == ErrorClass::Uncertain => UNANSWERED_WRITE_FAILURE,
             Err(_) => Refusal::BatchFailed.into(),
         };
         vec![Err(error); count]

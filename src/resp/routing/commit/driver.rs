@@ -119,7 +119,7 @@ impl CommitDriver {
         // Prepare responses are kept, so charge them to the memory budget. The exception is a transaction that the
         // gateway runs itself on copies of the keys: it keeps no responses, and counts its own memory.
         if is_receipt && self.trial_run.is_none() {
-            outcome = outcome.and_then(|it| steps.count_reply_bytes(it, &mut self.reply_bytes));
+            outcome = outcome.and_then(|it| steps.charge_reply_bytes(it, &mut self.reply_bytes));
         }
         if let Some(probes) = &mut self.size_checks {
             outcome = outcome.and_then(|answer| probes.rewrite_response(slot, answer));
@@ -196,7 +196,7 @@ impl CommitDriver {
 fn failure_to_txn_error(failure: Failure) -> Cause<Failure> {
     if failure == UNANSWERED_WRITE_FAILURE {
         Cause::Uncertain(failure)
-    } else if failure.is_unknown_call() || failure.code() == ErrorClass::Malformed {
+    } else if failure.is_unknown_call() || failure.error_class() == ErrorClass::Malformed {
         Cause::TooOld
     } else {
         Cause::Refused(failure)
@@ -241,11 +241,11 @@ impl Host<Rope> for CoordinatorEnv<'_, '_> {
     }
 
     fn send(&mut self, pause: Micros, slot: Slot, call: Rope) {
-        self.steps.send_after_delay(pause, StepId { slot, tag: 0 }, call, false);
+        self.steps.queue_after_delay(pause, StepId { slot, tag: 0 }, call, false);
     }
 
     fn read(&mut self, pause: Micros, slot: Slot, call: Rope) {
-        self.steps.send_after_delay(pause, StepId { slot, tag: 0 }, call, true);
+        self.steps.queue_after_delay(pause, StepId { slot, tag: 0 }, call, true);
     }
 
     fn range_starts(&self) -> Vec<Slot> {
@@ -287,13 +287,13 @@ impl Host<Rope> for CoordinatorEnv<'_, '_> {
         *charge = self.txn_context.memory_budget_handle.new_charge(trial.memory_bytes());
         self.txn_context.charge_key_cache_memory();
         if matches!(next, Cue::Done) {
-            self.txn_context.update_cross_group_totals(|it| it.reads += 1);
+            self.txn_context.update_cross_group_totals(|it| it.lock_free_reads += 1);
         }
         next
     }
 
     fn has_rehearsal_failed(&self) -> bool {
-        self.trial_run.as_ref().is_some_and(|(it, _)| it.has_failed())
+        self.trial_run.as_ref().is_some_and(|(it, _)| it.exceeded_limit())
     }
 
     fn receipts_max(&self) -> Option<usize> {
@@ -305,7 +305,7 @@ impl Host<Rope> for CoordinatorEnv<'_, '_> {
 
     fn end_rehearsal(&mut self, has_committed: bool) -> MessagesBySlot {
         let Some((trial, _)) = self.trial_run.as_mut() else { return MessagesBySlot::default() };
-        trial.release_key_copies(has_committed)
+        trial.take_release_requests(has_committed)
     }
 
     fn seems_down(&self, slot: Slot) -> bool {

@@ -63,7 +63,7 @@ pub(crate) struct CommitProgressEvents {
     /// The keys and client pipelines whose next transactions may start, as their last commit has released its locks.
     pub(crate) unlocked_keys_and_pipelines: RefCell<Vec<KeyOrPipeline>>,
     /// Set when a batch being committed has reopened to new transactions, or has stopped delaying unrelated ones.
-    pub(crate) has_open_batch: Cell<bool>,
+    pub(crate) has_reopened_batch: Cell<bool>,
 }
 
 impl TxnCommitBatcher {
@@ -85,9 +85,10 @@ impl TxnCommitBatcher {
             let whole_slot = |&slot| KeyLock::of_whole_slot(slot, LockMode::Exclusive);
             keys.extend(work.slots.iter().map(whole_slot));
         }
-        let keys = keys.into_iter().map(|key| KeyOrPipeline::Key(key.exclusive()));
-        let pipeline =
-            work.is_pipelined.then_some(KeyOrPipeline::ClientPipeline(pending_command.connection));
+        let keys = keys.into_iter().map(|key| KeyOrPipeline::Key(key.to_exclusive()));
+        let pipeline = work
+            .shares_pipeline_commit
+            .then_some(KeyOrPipeline::ClientPipeline(pending_command.connection));
         let used_keys_and_pipelines = keys.chain(pipeline).collect();
         let may_pool = work.commit_method == Method::Drafted
             && work.primary_slot.is_none()
@@ -109,7 +110,7 @@ impl TxnCommitBatcher {
             used_keys_and_pipelines,
             groups,
             has_key_conflict: false,
-            members_max: usize::MAX,
+            batch_len_max: usize::MAX,
         });
         self.has_new_or_overdue_txns = true;
     }
@@ -123,7 +124,7 @@ impl TxnCommitBatcher {
     }
 
     #[inline]
-    pub(crate) fn needs_batching(&self) -> bool {
+    pub(crate) fn has_work(&self) -> bool {
         self.has_new_or_overdue_txns
             || !(self.batch_by_key_or_pipeline.is_empty()
                 && self.suspended_batches_by_client.is_empty())
@@ -199,21 +200,21 @@ impl TxnCommitBatcher {
         }
         let ordered = members.extract_if(.., |(it, _)| counts[&it.pending_command.connection] > 1);
         let sizes = (0_usize..).map(|at| 1 << at.max(1).ilog2());
-        let limit = |((it, _), members_max)| BatchMember { members_max, groups: None, ..it };
+        let limit = |((it, _), batch_len_max)| BatchMember { batch_len_max, groups: None, ..it };
         self.unbatched_txns.splice(..0, ordered.zip(sizes).map(limit));
     }
 
     /// Groups the queued transactions that can start into new batches. None overtakes a transaction that must still wait.
     pub(crate) fn take_batches(&mut self, now: Time) -> Vec<TxnBatchHandle> {
         self.has_new_or_overdue_txns = false;
-        self.commit_events.has_open_batch.set(false);
+        self.commit_events.has_reopened_batch.set(false);
         for resource in self.commit_events.unlocked_keys_and_pipelines.take() {
             let count =
                 self.locks_of_decided_commits.remove(&resource).expect("its batch has ended");
             self.locks_of_decided_commits.extend((count > 1).then_some((resource, count - 1)));
         }
         let (mut batches, mut wanted) = (Vec::new(), Set::default());
-        self.batch_pool.count_in_flight_batches();
+        self.batch_pool.recount_in_flight();
         for mut member in std::mem::take(&mut self.unbatched_txns) {
             let suspended = &self.suspended_batches_by_client;
             if !suspended.is_empty() && suspended.contains_key(&member.pending_command.connection) {
@@ -237,7 +238,7 @@ impl TxnCommitBatcher {
             if found.as_ref().is_none_or(fits)
                 && !is_early
                 && !needs.iter().any(|resource| wanted.contains(resource))
-                && let Some(batch) = found.or_else(|| self.find_batch(now, &member))
+                && let Some(batch) = found.or_else(|| self.find_or_open_batch(now, &member))
             {
                 batches.extend(batch.borrow().members.is_empty().then(|| batch.clone()));
                 self.batch_by_key_or_pipeline.extend(needs.iter().map(|&it| (it, batch.clone())));
@@ -260,10 +261,10 @@ impl TxnCommitBatcher {
     }
 
     /// Returns an existing or new batch for a transaction that shares no key with any batch; `None` if it must wait.
-    fn find_batch(&mut self, now: Time, member: &BatchMember) -> Option<TxnBatchHandle> {
+    fn find_or_open_batch(&mut self, now: Time, member: &BatchMember) -> Option<TxnBatchHandle> {
         match &member.groups {
-            Some(groups) => self.batch_pool.find_batch(now, member, groups),
-            None => Some(TxnBatch::open(None)),
+            Some(groups) => self.batch_pool.find_or_open_batch(now, member, groups),
+            None => Some(TxnBatch::new_open(None)),
         }
     }
 
@@ -282,7 +283,7 @@ impl TxnCommitBatcher {
 
 impl CommitProgressEvents {
     fn has_batch_events(&self) -> bool {
-        self.has_open_batch.get()
+        self.has_reopened_batch.get()
             || !self.decided_batches.borrow().is_empty()
             || !self.stalled_batches.borrow().is_empty()
     }

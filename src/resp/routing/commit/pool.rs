@@ -35,12 +35,12 @@ const BATCH_DURATION_SAMPLE_MAX: Micros = Micros::from_millis(500);
 #[derive(Debug)]
 pub(super) struct TxnBatchPool {
     /// The batches being committed, oldest first, except those that take unusually long. A decided batch loses its
-    /// `pool_state`, and stays here until the next `count_in_flight_batches`.
+    /// `pool_state`, and stays here until the next `recount_in_flight`.
     batches: VecDeque<TxnBatchHandle>,
     /// For each group, a batch that has not begun to commit and in which every transaction uses that group.
-    unstarted: Map<GroupId, TxnBatchHandle>,
+    unstarted_by_group: Map<GroupId, TxnBatchHandle>,
     /// For each group, the number of its batches that count against `BATCHES_PER_GROUP_MAX`.
-    in_flight: Map<GroupId, usize>,
+    in_flight_by_group: Map<GroupId, usize>,
     batch_weight_max: usize,
     /// A moving average of the time from a batch's start to its decision.
     mean_duration: Micros,
@@ -48,35 +48,35 @@ pub(super) struct TxnBatchPool {
 
 impl Default for TxnBatchPool {
     fn default() -> Self {
-        let (batches, unstarted, in_flight, mean_duration) = Default::default();
+        let (batches, unstarted_by_group, in_flight_by_group, mean_duration) = Default::default();
         let batch_weight_max = POOLED_BATCH_WEIGHT_MAX;
-        Self { batches, unstarted, in_flight, batch_weight_max, mean_duration }
+        Self { batches, unstarted_by_group, in_flight_by_group, batch_weight_max, mean_duration }
     }
 }
 
 impl TxnBatchPool {
-    /// Counts the batches in flight. Call it before a series of [`Self::find_batch`].
-    pub(super) fn count_in_flight_batches(&mut self) {
-        self.unstarted.clear();
-        self.in_flight.clear();
+    /// Counts the batches in flight. Call it before a series of [`Self::find_or_open_batch`].
+    pub(super) fn recount_in_flight(&mut self) {
+        self.unstarted_by_group.clear();
+        self.in_flight_by_group.clear();
         self.batches.retain(|batch| {
             let Some(pool) = &batch.borrow().pool_state else { return false };
             for &group in pool.groups.iter().filter(|_| pool.counts_as_in_flight) {
-                *self.in_flight.entry(group).or_default() += 1;
+                *self.in_flight_by_group.entry(group).or_default() += 1;
             }
             true
         });
     }
 
     /// Returns the batch, perhaps a new one, for a transaction that needs these groups; `None` if it must wait.
-    pub(super) fn find_batch(
+    pub(super) fn find_or_open_batch(
         &mut self,
         now: Time,
         member: &BatchMember,
         groups: &[GroupId],
     ) -> Option<TxnBatchHandle> {
         for group in groups {
-            let Some(shared) = self.unstarted.get(group).cloned() else { continue };
+            let Some(shared) = self.unstarted_by_group.get(group).cloned() else { continue };
             let mut batch = shared.borrow_mut();
             let pool = batch.pool_state.as_ref();
             let is_alike =
@@ -91,21 +91,22 @@ impl TxnBatchPool {
             if fits {
                 let is_unused = |group: &mut GroupId| groups.binary_search(group).is_err();
                 for lost in pool.groups_needed_by_all.extract_if(.., is_unused) {
-                    self.unstarted.remove(&lost);
+                    self.unstarted_by_group.remove(&lost);
                 }
                 pool.has_unrelated_txns = true;
                 self.add_groups(pool, groups);
                 return Some(shared.clone());
             }
             for closed in &pool.groups_needed_by_all {
-                self.unstarted.remove(closed);
+                self.unstarted_by_group.remove(closed);
             }
             pool.counts_as_in_flight = false;
             for &used in &pool.groups {
-                self.in_flight.entry(used).and_modify(|count| *count -= 1);
+                self.in_flight_by_group.entry(used).and_modify(|count| *count -= 1);
             }
         }
-        let ahead: usize = groups.iter().filter_map(|group| self.in_flight.get(group)).sum();
+        let ahead: usize =
+            groups.iter().filter_map(|group| self.in_flight_by_group.get(group)).sum();
         // Wait while the groups have too many commits in flight, but only for one mean commit duration. Otherwise
         // transactions on less busy groups, which keep starting, could starve this one.
         let is_busy = ahead > BATCHES_PER_GROUP_MAX * groups.len();
@@ -121,8 +122,8 @@ impl TxnBatchPool {
             ..PooledBatchState::default()
         };
         self.add_groups(&mut pool, groups);
-        let batch = TxnBatch::open(Some(pool));
-        self.unstarted.extend(groups.iter().map(|&group| (group, batch.clone())));
+        let batch = TxnBatch::new_open(Some(pool));
+        self.unstarted_by_group.extend(groups.iter().map(|&group| (group, batch.clone())));
         self.batches.push_back(batch.clone());
         Some(batch)
     }
@@ -131,7 +132,7 @@ impl TxnBatchPool {
         for &group in groups {
             if let Err(at) = pool.groups.binary_search(&group) {
                 pool.groups.insert(at, group);
-                *self.in_flight.entry(group).or_default() += 1;
+                *self.in_flight_by_group.entry(group).or_default() += 1;
             }
         }
     }

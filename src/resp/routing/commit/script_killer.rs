@@ -28,7 +28,7 @@ pub(crate) struct ScriptKiller {
     /// When the last kill request arrived, and how long a script must have run to be killed.
     kill_request: Cell<Option<(Time, Micros)>>,
     /// When a script running at this gateway was last killed, or stopped at its limit.
-    stopped_at: Cell<Option<Time>>,
+    script_stopped_at: Cell<Option<Time>>,
 }
 
 impl ScriptKiller {
@@ -50,7 +50,7 @@ impl ScriptKiller {
     }
 
     pub(crate) fn stopped_a_script_since(&self, since: Time) -> bool {
-        self.stopped_at.get().is_some_and(|at| at >= since)
+        self.script_stopped_at.get().is_some_and(|at| at >= since)
     }
 
     /// Aborts a paused script that runs at the gateway, if a recent `SCRIPT KILL` applies to it. Returns whether it did.
@@ -78,7 +78,7 @@ impl ScriptKiller {
         let error = reply.as_ref().and_then(|it| it.as_ref().err());
         let signal = error.and_then(|it| Signal::read(it.as_bytes()));
         if !is_shared && (is_killed || signal == Some(Signal::ScriptExceeded)) {
-            self.stopped_at.set(Some(now));
+            self.script_stopped_at.set(Some(now));
         }
         reply
     }

@@ -93,11 +93,11 @@ impl SlotRangeRequests {
         };
         let (scope, args) = Scope::default().enter(&call);
         let name = if let [b"KEYSPACE", name, ..] = args { name } else { args[0] };
-        let Some(command) = Command::named(name) else {
+        let Some(command) = Command::for_client(name) else {
             return self.push(request, TransactionRequest);
         };
         let per_key = |reads: &[&[&str]]| {
-            let keys = command.keys.iter().flat_map(|it| it.find(args.len(), |at| args[at]));
+            let keys = command.keys.iter().flat_map(|it| it.positions(args.len(), |at| args[at]));
             let probes = keys.flat_map(|at| {
                 reads.iter().map(move |read| [call_of(*read), call_of([args[at]])].concat())
             });

@@ -37,8 +37,8 @@ impl ClosedLoopClients {
     /// Records that a client's pipeline was sent under a shared lock. If the client usually sends again at once, the
     /// next lock is delayed to include its next pipeline, at most until `until`.
     pub(super) fn record_pipeline_sent(&mut self, state: &mut Connection, until: Time) {
-        if state.batch.pacing.is_closed_loop() {
-            state.batch.pacing.phase_while_awaited = Some(ClientPhase::Running);
+        if state.batch.closed_loop.is_closed_loop() {
+            state.batch.closed_loop.phase_while_awaited = Some(ClientPhase::Running);
             self.next_pipeline_deadlines.insert(state.id, until);
         }
     }
@@ -50,11 +50,11 @@ impl ClosedLoopClients {
         state: &mut Connection,
         deadline: Option<Time>,
     ) -> bool {
-        let was_awaited = state.batch.pacing.phase_while_awaited.take().is_some();
+        let was_awaited = state.batch.closed_loop.phase_while_awaited.take().is_some();
         // Do not wait for input from a client that is paused or disconnected.
-        match deadline.filter(|_| was_awaited && !state.input.is_paused && !state.is_closed) {
+        match deadline.filter(|_| was_awaited && !state.input.is_paused && !state.is_disconnected) {
             Some(deadline) => {
-                state.batch.pacing.phase_while_awaited = Some(ClientPhase::AwaitingInput);
+                state.batch.closed_loop.phase_while_awaited = Some(ClientPhase::AwaitingInput);
                 self.next_pipeline_deadlines.insert(state.id, deadline);
             }
             None => self.remove(state.id),
@@ -71,7 +71,7 @@ impl ClosedLoopClients {
         let late = self.next_pipeline_deadlines.extract_if(.., |_, until| *until <= cx.now);
         for (connection, _) in late {
             if let Some(state) = cx.connections.get_mut(connection) {
-                state.batch.pacing.phase_while_awaited = None;
+                state.batch.closed_loop.phase_while_awaited = None;
                 cx.outbox.runnable.push_back(connection);
             }
         }

@@ -11,7 +11,7 @@ use sunstar_base::{ConnectionId, GroupId, Micros, Slot, Time};
 use sunstar_client::Outcome;
 use sunstar_kv::KeyLock;
 use sunstar_txn::Step as Kind;
-use sunstar_txn::locks::{ANY_OWNER, LOCK_REPLY_PREFIX, LockOp};
+use sunstar_txn::locks::{ACQUIRE_REPLY_PREFIX, ANY_OWNER, LockOp};
 
 use super::wakeup_keys::{may_wake_waiter, repeated_wakeup_keys};
 use crate::connection::{CommandQueue, Pending, QueueReason, ReplyShape, SequencerRequest};
@@ -43,7 +43,7 @@ pub(super) struct PipelineLock {
     deadline: Time,
     /// The connections that share the lock, each with one index into `group_locks` per command.
     pub(super) connections: Vec<(ConnectionId, Vec<usize>)>,
-    keys: usize,
+    key_count: usize,
     call_bytes: usize,
     group_locks: Vec<GroupLock>,
 }
@@ -69,7 +69,7 @@ struct GroupLock {
     /// The keys that the group refused to lock; `None` until it has answered the lock request.
     refused_keys: Option<Vec<KeyLock>>,
     /// The number of commands in flight under this group's lock.
-    in_flight: usize,
+    in_flight_commands: usize,
     /// Whether the release must wait for the commands' outcomes, because it could otherwise overtake one of them.
     must_await_command_replies: bool,
     is_released: bool,
@@ -91,7 +91,8 @@ impl PipelineLock {
         count: usize,
     ) -> bool {
         let commands = queue.iter().take(count);
-        let keys = self.keys + commands.clone().map(|it| queue.keys_of(it).len()).sum::<usize>();
+        let keys =
+            self.key_count + commands.clone().map(|it| queue.locks_of(it).len()).sum::<usize>();
         let is_full =
             keys > KeyLock::LOCKS_PER_RECORD_MAX || self.call_bytes >= COMMAND_BYTES_PER_LOCK_MAX;
         if is_full && !self.connections.is_empty() {
@@ -104,16 +105,16 @@ impl PipelineLock {
                 locks.push(GroupLock { group, lock_record_slot, ..Default::default() });
                 locks.len() - 1
             });
-            locks[at].keys.extend_from_slice(queue.keys_of(command));
+            locks[at].keys.extend_from_slice(queue.locks_of(command));
             if may_wake_waiter(command.pending.command) {
-                locks[at].wakeup_keys.extend_from_slice(queue.keys_of(command));
+                locks[at].wakeup_keys.extend_from_slice(queue.locks_of(command));
             }
             self.call_bytes += queue.encoded_command(command).len();
             at
         });
         let parts = parts.collect();
         self.connections.push((connection, parts));
-        self.keys = keys;
+        self.key_count = keys;
         true
     }
 
@@ -166,7 +167,7 @@ impl PipelineLock {
             let part = &mut self.group_locks[at as usize];
             part.group = applied.place.group;
             part.refused_keys =
-                applied.value.strip_prefix(LOCK_REPLY_PREFIX).and_then(KeyLock::decode_list);
+                applied.value.strip_prefix(ACQUIRE_REPLY_PREFIX).and_then(KeyLock::decode_list);
             let latency = now.since(self.started_at);
             let grace = Micros(LOCK_GRANT_BASE_TIMEOUT.0 + LOCK_GRANT_LATENCY_FACTOR * latency.0);
             self.deadline = self.deadline.min(now + grace);
@@ -193,7 +194,7 @@ impl PipelineLock {
 
     /// Returns until when the core delays its next lock request, so that this lock can release its keys first. Without
     /// that deadline, a slow group would stall pipelines that do not use that group.
-    pub(super) fn release_wait_deadline(&self) -> Option<Time> {
+    pub(super) fn next_lock_deadline(&self) -> Option<Time> {
         let has_answer = self.group_locks.iter().any(|part| part.refused_keys.is_some());
         let until =
             if has_answer { self.deadline } else { self.started_at + LOCK_GRANT_BASE_TIMEOUT };
@@ -224,17 +225,22 @@ impl PipelineLock {
             let (part, is_logged) = (&mut self.group_locks[at], is_written(command.slot));
             let is_granted = part.refused_keys.as_ref().is_some_and(|refused| {
                 refused.is_empty()
-                    || queue.keys_of(command).iter().all(|key| key.conflict_with(refused).is_none())
+                    || queue
+                        .locks_of(command)
+                        .iter()
+                        .all(|key| key.conflict_with(refused).is_none())
                     || is_planted(PlantedBug::ClaimsIgnored)
             });
-            let must_skip_log =
-                matches!(command.queue_reason, QueueReason::Locked { may_read_via_log: false });
+            let must_skip_log = matches!(
+                command.queue_reason,
+                QueueReason::AwaitsLocks { may_read_via_log: false }
+            );
             if !is_granted || is_logged && must_skip_log {
                 break;
             }
             part.must_await_command_replies |=
                 !is_logged || cx.calls.client.group_of(command.slot) != Some(part.group);
-            part.in_flight += 1;
+            part.in_flight_commands += 1;
             count += 1;
         }
         parts.truncate(count);
@@ -243,14 +249,14 @@ impl PipelineLock {
     /// Records that a command finished in the group `group_locks[part]`. Returns whether to unlock its keys now.
     pub(super) fn end_command(&mut self, part: usize) -> bool {
         let part = &mut self.group_locks[part];
-        part.in_flight -= 1;
-        part.in_flight == 0 && !part.is_released
+        part.in_flight_commands -= 1;
+        part.in_flight_commands == 0 && !part.is_released
     }
 
     /// Releases the lock in each group, unless that could overtake a command in flight. Returns whether all are released.
     pub(super) fn release(&mut self, cx: &mut Context) -> bool {
         for part in self.group_locks.iter_mut().filter(|_| self.phase == LockPhase::Running) {
-            let may_release = !part.must_await_command_replies || part.in_flight == 0;
+            let may_release = !part.must_await_command_replies || part.in_flight_commands == 0;
             if may_release && !std::mem::replace(&mut part.is_released, true) {
                 cx.fire_and_forget(part.lock_record_slot, &Kind::Release.of_claim(self.lock_id));
             }

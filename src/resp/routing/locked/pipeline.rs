@@ -17,7 +17,7 @@ use crate::protocol::{CallResult, Failure};
 
 /// A pipeline with at most this many runs of same-slot commands is sent one run after another, which is hardly slower
 /// than locking its keys to send it all at once.
-const UNLOCKED_SLOT_BATCHES_MAX: usize = 3;
+const LOCK_FREE_SLOT_RUNS_MAX: usize = 3;
 
 pub(super) type CommandResults = Vec<(Pending, CallResult)>;
 
@@ -42,7 +42,7 @@ pub(super) struct Pipeline {
     /// The number of consecutive lock requests that were granted for only a few of the pipeline's commands.
     lock_refusals: u8,
     /// After even queueing for locks has failed: how many more single-slot batches to send before locking again.
-    unlocked_slot_batches_left: usize,
+    lock_free_slot_runs_left: usize,
     /// A group does not support optimistic reads yet, because it adopts a cluster version slightly after the gateway.
     has_old_version_group: bool,
     /// For each pipelined command sent in the current round, what is needed to reply to its client.
@@ -50,7 +50,7 @@ pub(super) struct Pipeline {
     /// The ID of the lock on the in-flight commands' keys and, for each command, which of the lock's groups runs it.
     lock_id_and_groups: Option<(u64, Vec<usize>)>,
     /// How many reads this round sent without locks, and how many proved consistent. The others stay queued.
-    reads_sent: usize,
+    sent_read_count: usize,
     validated_read_count: usize,
     /// The reads that were optimistically sent without locks, and whose replies may still turn out to be usable.
     pending_reads: VecDeque<OptimisticRead>,
@@ -86,24 +86,24 @@ impl Pipeline {
         cx: &Context,
         queue: &mut CommandQueue,
     ) -> SendStrategy {
-        let window = commands_before_outage(cx, queue.send_window());
+        let window = commands_before_outage(cx, queue.sendable_commands());
         let mut runs = window.chunk_by(|a, b| a.slot == b.slot && a.is_read() == b.is_read());
         let first = runs.next().map_or(0, <[_]>::len);
         let reads = window.iter().take_while(|it| it.is_read()).count();
         // Send the leading reads separately and lock-free, if they fill the send window or are numerous.
         let is_worth_round =
-            reads == window.len() || reads >= WINDOW_MIN || self.unlocked_slot_batches_left > 0;
+            reads == window.len() || reads >= WINDOW_MIN || self.lock_free_slot_runs_left > 0;
         if self.has_old_version_group {
             SendStrategy::OneSlot(first)
         } else if reads > first && is_worth_round {
             SendStrategy::OptimisticReads(reads)
-        } else if self.unlocked_slot_batches_left == 0
+        } else if self.lock_free_slot_runs_left == 0
             && cx.rules.has_locked_batches()
-            && runs.nth(UNLOCKED_SLOT_BATCHES_MAX - 1).is_some()
+            && runs.nth(LOCK_FREE_SLOT_RUNS_MAX - 1).is_some()
         {
             SendStrategy::LockKeysFirst(window.len())
         } else {
-            self.unlocked_slot_batches_left = self.unlocked_slot_batches_left.saturating_sub(1);
+            self.lock_free_slot_runs_left = self.lock_free_slot_runs_left.saturating_sub(1);
             SendStrategy::OneSlot(first)
         }
     }
@@ -130,7 +130,7 @@ impl Pipeline {
     ) {
         let head = Kind::Age.head();
         queue.begin_send_round(cx.now);
-        (self.reads_sent, self.in_flight) = (count, count);
+        (self.sent_read_count, self.in_flight) = (count, count);
         for (at, command) in queue.iter().take(count).enumerate() {
             let group = cx.topology.group_of(command.slot);
             let commit_index_before_send = (group, known(group));
@@ -154,9 +154,9 @@ impl Pipeline {
     ) {
         let (head, count) = (Kind::Within.of_claim(nonce), parts.len());
         queue.record_attempt_counts(requested, requested - count);
-        let is_refused = count < requested && count <= UNLOCKED_SLOT_BATCHES_MAX;
+        let is_refused = count < requested && count <= LOCK_FREE_SLOT_RUNS_MAX;
         let gives_up = is_refused && self.must_queue_for_locks();
-        self.unlocked_slot_batches_left = if gives_up { UNLOCKED_SLOT_BATCHES_MAX + 1 } else { 0 };
+        self.lock_free_slot_runs_left = if gives_up { LOCK_FREE_SLOT_RUNS_MAX + 1 } else { 0 };
         self.lock_refusals = if is_refused && !gives_up { self.lock_refusals + 1 } else { 0 };
         self.lock_id_and_groups = Some((nonce, parts));
         self.send_commands(cx, queue, &head, count, |it| it.is_read() && !is_written(it.slot));
@@ -184,7 +184,7 @@ impl Pipeline {
 
     /// Records the keyspace hits and misses of a read sent without locks. If another group than expected answered, the
     /// commit index noted for validating the read belongs to the wrong log, and is cleared.
-    pub(super) fn record_applied(&mut self, at: usize, applied: &Applied<'_>) {
+    pub(super) fn record_read_lookups(&mut self, at: usize, applied: &Applied<'_>) {
         let Some(read) = self.pending_reads.get_mut(at - self.validated_read_count) else { return };
         read.hits_and_misses = applied.number;
         if read.commit_index_before_send.0 != applied.place.group {
@@ -244,12 +244,12 @@ impl Pipeline {
     ) {
         // Adjust how many commands are sent at once to the share of failed lock-free reads. Ignore a pipeline's first
         // reads, which may fail only because the gateway knew outdated log indexes.
-        if self.reads_sent > 0 && self.has_progressed {
-            let failed = self.reads_sent - self.validated_read_count;
-            queue.record_attempt_counts(self.reads_sent, failed);
+        if self.sent_read_count > 0 && self.has_progressed {
+            let failed = self.sent_read_count - self.validated_read_count;
+            queue.record_attempt_counts(self.sent_read_count, failed);
         }
         self.has_progressed |= self.validated_read_count + self.sent_commands.len() > 0;
-        (self.reads_sent, self.validated_read_count, self.lock_id_and_groups) = (0, 0, None);
+        (self.sent_read_count, self.validated_read_count, self.lock_id_and_groups) = (0, 0, None);
         self.sent_commands.clear();
         let hit = queue.end_send_round(&cx.topology).into_iter();
         replies.extend(hit.map(|(it, rejection)| (it.pending, Err(Failure::Rejected(rejection)))));

@@ -17,7 +17,7 @@ use crate::routing::commit::TxnContext;
 
 /// Once this many commands per group are queued, their keys are locked without waiting to batch more pipelines. The
 /// groups can then execute them while the gateway collects the next batch.
-const QUEUED_COMMANDS_BEFORE_LOCK: usize = 256;
+const LOCK_THRESHOLD_PER_GROUP: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct PipelineSequencer {
@@ -92,7 +92,7 @@ impl PipelineSequencer {
         let pipeline = self.pipelines.get_mut(&sent.connection).expect("it is in flight");
         if call == SequencerRequest::OptimisticRead(at) {
             if let Outcome::Applied(applied) = outcome {
-                pipeline.record_applied(at, applied);
+                pipeline.record_read_lookups(at, applied);
             }
             return Some(sent);
         }
@@ -106,7 +106,8 @@ impl PipelineSequencer {
         self.end_command(connections, sent.connection);
         if is_last && let Some(state) = connections.get_mut(sent.connection) {
             let has_ended = !self.pipelines.contains_key(&state.id);
-            let deadline = has_ended.then(|| state.batch.pacing.record_batch_end(now, sent.start));
+            let deadline =
+                has_ended.then(|| state.batch.closed_loop.record_batch_end(now, sent.start));
             self.has_work |= self.closed_loop_clients.record_commands_answered(state, deadline);
         }
         let failure = match outcome {
@@ -175,7 +176,7 @@ impl PipelineSequencer {
         for is_queued in [true, false] {
             self.maybe_lock(cx, shared, is_queued);
         }
-        let frees = self.locks.values().filter_map(PipelineLock::release_wait_deadline);
+        let frees = self.locks.values().filter_map(PipelineLock::next_lock_deadline);
         let frees = frees.filter(|&at| at > cx.now && !self.lock_waiters.is_empty());
         let timeouts = self.locks.values().filter_map(PipelineLock::deadline);
         self.deadline = timeouts.chain(frees).chain(self.closed_loop_clients.deadline()).min();
@@ -207,7 +208,7 @@ impl PipelineSequencer {
     fn maybe_lock(&mut self, cx: &mut Context, shared: &TxnContext, is_queued: bool) {
         let blocks_next = |it: &PipelineLock| {
             it.lock_queue_ticket.is_some() == is_queued
-                && it.release_wait_deadline().is_some_and(|at| cx.now < at)
+                && it.next_lock_deadline().is_some_and(|at| cx.now < at)
         };
         let is_selected =
             |id: ConnectionId| self.pipelines[&id].must_queue_for_locks() == is_queued;
@@ -232,10 +233,10 @@ impl PipelineSequencer {
     /// Whether to wait before locking keys, so that one lock also covers pipelines that clients are about to send.
     fn awaits_more_pipelines(&self, cx: &Context) -> bool {
         let is_closed_loop =
-            |id| cx.connections.get(id).is_some_and(|it| it.batch.pacing.is_closed_loop());
+            |id| cx.connections.get(id).is_some_and(|it| it.batch.closed_loop.is_closed_loop());
         !self.closed_loop_clients.is_empty()
             && self.lock_waiters.iter().map(|it| it.1).sum::<usize>()
-                < QUEUED_COMMANDS_BEFORE_LOCK * self.group_count_of_last_lock
+                < LOCK_THRESHOLD_PER_GROUP * self.group_count_of_last_lock
             && self.lock_waiters.iter().all(|it| is_closed_loop(it.0))
     }
 

@@ -32,10 +32,11 @@ impl Router {
         wait.phase = WaitPhase::CheckingKeys;
         let calls =
             command.element_check_reads(wait.last_stream_ids.as_deref().unwrap_or_default());
-        let job = KeyReadinessCheck { has_waited: wait.has_waited, ..KeyReadinessCheck::default() };
+        let job =
+            KeyReadinessCheck { has_waited: wait.has_blocked, ..KeyReadinessCheck::default() };
         self.begin_multi_step_command(cx, state, AccessMode::Exclusive, job, |steps| {
             for ((key, call), tag) in command.keys.iter().zip(calls).zip(0..) {
-                steps.send(StepId { slot: Slot::of_key(key), tag }, call, true);
+                steps.queue_call(StepId { slot: Slot::of_key(key), tag }, call, true);
             }
         });
         Verdict::Wait
@@ -64,7 +65,7 @@ impl Router {
 
     /// Runs the blocking command without waiting, now that its key at `position` has an element. A pop still prefers an
     /// earlier non-empty key. If `serves` is set, it also pops for other clients that are blocked on the key.
-    pub(super) fn try_keys(
+    pub(super) fn try_ready_key(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
@@ -83,7 +84,7 @@ impl Router {
         }
         let keys = &command.keys
             [if self.policy.is_atomic(state.mode()) { 0 } else { position }..=position];
-        let (call, phase) = (command.pop_from(keys).into(), Executing { has_all_keys: false });
+        let (call, phase) = (command.encode_pop(keys).into(), Executing { has_all_keys: false });
         let slots: Vec<_> = keys.iter().map(|key| Slot::of_key(key)).collect();
         if let ([slot], None) = (&slots[..], command.exactly_once_args) {
             cross_group_wait_mut(state).phase = phase;
@@ -170,7 +171,7 @@ impl MultiStepJob for KeyReadinessCheck {
         match outcome {
             Ok(reply) if [b":0\r\n", TIMEOUT_REPLY].contains(&&reply[..]) => {}
             Err(error) if error.is_outage() => self.outage_error = Some(error),
-            Err(error) if self.has_waited && error.code() == ErrorClass::WrongType => {}
+            Err(error) if self.has_waited && error.error_class() == ErrorClass::WrongType => {}
             _ => {
                 let first = self.first_ready_key_index.unwrap_or(step.tag);
                 self.first_ready_key_index = Some(first.min(step.tag));

@@ -86,7 +86,7 @@ impl<'a> BlockingCommand<'a> {
     }
 
     /// Returns the call that pops from these of the command's keys, with the minimum timeout.
-    pub(super) fn pop_from(&self, keys: &[&[u8]]) -> Vec<u8> {
+    pub(super) fn encode_pop(&self, keys: &[&[u8]]) -> Vec<u8> {
         if !matches!(self.command.id, Id::BLMPOP | Id::BZMPOP) {
             return self.encode_call([keys, &[TIMEOUT_MIN]].concat());
         }
@@ -106,14 +106,14 @@ impl<'a> BlockingCommand<'a> {
             _ if self.is_move() => {
                 self.scope.around(&call_of([b"BLPOP", self.keys[0], TIMEOUT_MIN]))
             }
-            _ => self.pop_from(&positions.iter().map(|&at| self.keys[at]).collect::<Vec<_>>()),
+            _ => self.encode_pop(&positions.iter().map(|&at| self.keys[at]).collect::<Vec<_>>()),
         }
     }
 
     /// Builds a transaction that resolves each `$` of an `XREAD` by reading that stream's last entry. Separate reads
     /// could see half of another transaction. If some streams have explicit IDs, the `XREAD` itself is appended, so
     /// that it returns at once if they already have entries.
-    pub(super) fn read_last_stream_entries_txn(&self) -> Option<OwnedCommand> {
+    pub(super) fn last_stream_entries_txn(&self) -> Option<OwnedCommand> {
         let (mut calls, mut work) =
             (Vec::new(), OwnedCommand { traits: Traits::TRANSACTION, ..OwnedCommand::default() });
         let streams = self.keys.iter().zip(self.stream_ids());
@@ -123,7 +123,7 @@ impl<'a> BlockingCommand<'a> {
             work.slots.push(Slot::of_key(key));
             work.key_count_per_call.push(1);
         }
-        if !calls.is_empty() && self.has_stream_ids() {
+        if !calls.is_empty() && self.has_explicit_stream_ids() {
             push_argument(&mut calls, &self.encode_with_all_keys(&[]));
             work.slots.extend(self.keys.iter().map(|key| Slot::of_key(key)));
             work.key_count_per_call.push(self.keys.len());
@@ -131,7 +131,7 @@ impl<'a> BlockingCommand<'a> {
         (!calls.is_empty()).then(|| OwnedCommand { calls: calls.into(), ..work })
     }
 
-    /// Parses the reply to [`Self::read_last_stream_entries_txn`]: each stream's last ID, and the stream read's reply if it found
+    /// Parses the reply to [`Self::last_stream_entries_txn`]: each stream's last ID, and the stream read's reply if it found
     /// entries. `WRONGTYPE` is ignored until a later attempt, which may have to report another error first.
     pub(super) fn parse_last_stream_ids<'r>(
         &self,
@@ -142,7 +142,7 @@ impl<'a> BlockingCommand<'a> {
             line.map_or(&b"0-0"[..], <[u8]>::trim_ascii_end).to_vec()
         };
         let mut replies = elements_of(reply)?;
-        let own = replies.pop_if(|_| self.has_stream_ids());
+        let own = replies.pop_if(|_| self.has_explicit_stream_ids());
         let own = own.filter(|it| *it != TIMEOUT_REPLY && it[0] != b'-');
         Some((replies.into_iter().map(id_in).collect(), own))
     }
@@ -159,11 +159,11 @@ impl<'a> BlockingCommand<'a> {
     }
 
     /// Whether the reply to [`Self::source_keys_exist_command`] shows that a key to pop from exists, so a last try may succeed.
-    pub(super) fn source_exists(&self, reply: &[u8]) -> bool {
+    pub(super) fn parse_source_exists(&self, reply: &[u8]) -> bool {
         if self.is_move() { reply == b"+list\r\n" } else { reply != b":0\r\n" }
     }
 
-    fn has_stream_ids(&self) -> bool {
+    fn has_explicit_stream_ids(&self) -> bool {
         self.stream_ids().any(|id| id != b"$")
     }
 

@@ -28,7 +28,7 @@ impl Router {
         match command.timeout {
             // A command with further arguments reports a bad timeout only when run, as Redis may check those first.
             Err(error) if command.has_only_keys_and_timeout() => return state.fail(error),
-            _ if command.args.size() > SHORT_COMMAND_MAX => {
+            _ if command.args.encoded_size() > SHORT_COMMAND_MAX => {
                 let error = "ERR the keys to wait for exceed 256 KiB";
                 return cx.reject(state, state.command().container(), error);
             }
@@ -46,7 +46,7 @@ impl Router {
                 on_outage(cx, state, command)
             }
             (SharedPop(position), Some(Err(_))) => {
-                self.try_keys(cx, state, command, position, false)
+                self.try_ready_key(cx, state, command, position, false)
             }
             (_, Some(Err(error))) => state.fail(&error.to_string()),
             (ResolvingStreamIds, Some(Ok(reply))) => {
@@ -65,7 +65,7 @@ impl Router {
                 wait.last_stream_ids = Some(ids);
                 self.start_watchers(cx, state, command)
             }
-            (ConfirmingEmpty, Some(Ok(reply))) if !command.source_exists(&reply) => {
+            (ConfirmingEmpty, Some(Ok(reply))) if !command.parse_source_exists(&reply) => {
                 reply_cancelled(state, CancelReason::Timeout)
             }
             (ConfirmingEmpty, Some(Ok(_))) => self.run_final_attempt(cx, state, command),
@@ -74,12 +74,12 @@ impl Router {
                 reply_cancelled(state, CancelReason::Timeout)
             }
             (CheckingKeys, Some(Ok(found))) if let Ok(position) = found[..].try_into() => {
-                self.try_keys(cx, state, command, u32::from_le_bytes(position) as usize, false)
+                self.try_ready_key(cx, state, command, u32::from_le_bytes(position) as usize, false)
             }
             (CheckingKeys | Executing { has_all_keys: true }, _) => {
                 self.start_watchers(cx, state, command)
             }
-            _ if wait.has_waited && cx.rules.has_watchers() => {
+            _ if wait.has_blocked && cx.rules.has_watchers() => {
                 self.start_watchers(cx, state, command)
             }
             _ => self.begin_wait(cx, state, command),
@@ -109,7 +109,7 @@ impl Router {
         // Pop from the same key as last time without checking it first, so that busy clients' pops can share a commit.
         // A check would have to wait until the other pops unlock the key.
         match command.keys.iter().position(|key| Some(Slot::of_key(key)) == last) {
-            Some(position @ 1..) => self.try_keys(cx, state, command, position, false),
+            Some(position @ 1..) => self.try_ready_key(cx, state, command, position, false),
             _ => self.check_keys_for_elements(cx, state, command),
         }
     }
@@ -140,16 +140,18 @@ impl Router {
         wait.deadline = Time(cx.now.0.saturating_add(left.unwrap_or_default().0));
         watchers::create_watchers(cx, wait, command);
         if wait.last_stream_ids.is_none()
-            && let Some(work) = command.read_last_stream_entries_txn()
+            && let Some(work) = command.last_stream_entries_txn()
         {
             // Register the watchers before reading the last stream IDs, so that no entry added later is missed.
             watchers::renew_watchers(cx, connection, wait);
             return self.try_blocking_command(cx, state, WaitPhase::ResolvingStreamIds, work);
         }
-        (wait.phase, wait.has_waited) = (WaitPhase::WatchingKeys, true);
+        (wait.phase, wait.has_blocked) = (WaitPhase::WatchingKeys, true);
         let is_active = |it: &KeyWatcher| !it.was_sent_after_timeout || it.request_ticket.is_some();
         match (watchers::take_wakeup(cx, wait, command), left) {
-            (Ready(position, serves), _) => self.try_keys(cx, state, command, position, serves),
+            (Ready(position, serves), _) => {
+                self.try_ready_key(cx, state, command, position, serves)
+            }
             (ReservedForOther(position), Some(_)) => {
                 self.queue_for_shared_pop(cx, state, command, position)
             }
@@ -171,7 +173,7 @@ impl Router {
                     && is_atomic
                     && let Some(work) = command.source_keys_exist_command() =>
             {
-                watchers::cancel_all(cx, wait);
+                watchers::cancel_watchers(cx, wait);
                 self.try_blocking_command(cx, state, WaitPhase::ConfirmingEmpty, work)
             }
             (_, None) => reply_cancelled(state, CancelReason::Timeout),
@@ -183,7 +185,7 @@ impl Router {
 /// Keeps a client blocked while a group is unavailable, because job queue workers exit on errors that they do not know.
 /// Releases the keys that were set aside for the client.
 fn on_outage(cx: &mut Context, state: &mut Connection, command: &BlockingCommand<'_>) -> Verdict {
-    watchers::cancel_all(cx, cross_group_wait_mut(state));
+    watchers::cancel_watchers(cx, cross_group_wait_mut(state));
     state.is_closing |= state.input.has_ended;
     let left = time_left(cx, cross_group_wait_mut(state), command, OUTAGE_WAIT_MAX);
     if left.is_some() { back_off(cx, state) } else { state.fail(NO_MAJORITY) }

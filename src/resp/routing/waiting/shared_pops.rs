@@ -56,7 +56,7 @@ impl Router {
         let seat = JoinTxnRequest { waiter_slot_and_id, keys_before_ready_key }.encode();
         let is_move = command.is_move();
         let call =
-            if is_move { command.encode_with_all_keys(&[]) } else { command.pop_from(&[key]) };
+            if is_move { command.encode_with_all_keys(&[]) } else { command.encode_pop(&[key]) };
         keep_waiting(wait_in_key_queue(cx, state, command.command, Slot::of_key(key), seat, call))
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{ConnectionId, Slot, decimal};
 use sunstar_txn::guests::{
-    FIRST_IN_QUEUE_REPLY_PREFIX, SHARES_TXN_ID_SUFFIX, TXN_INVITATION_PREFIX,
+    CAN_SHARE_TXN_SUFFIX, FIRST_IN_QUEUE_REPLY_PREFIX, TXN_INVITATION_PREFIX,
 };
 use sunstar_txn::locks::{KEY_READY_REPLY_PREFIX, LockOp, WAIT_REPLY_PREFIX};
 
@@ -50,7 +50,7 @@ pub(super) fn create_watchers(
     if is_unchanged && !wait.key_watchers.is_empty() {
         return;
     }
-    cancel_all(cx, wait);
+    cancel_watchers(cx, wait);
 
     add_watcher_per_key_set(wait, command, 0..usable, |slot| cx.topology.group_of(slot).0);
     if let Some([key, ..]) = command.exactly_once_args.filter(|_| usable > 0) {
@@ -64,7 +64,7 @@ pub(super) fn take_wakeup(
     command: &BlockingCommand<'_>,
 ) -> Wakeup {
     let is_final = |error: &Failure| {
-        matches!(error.code(), ErrorClass::NonRetryableErr | ErrorClass::Malformed)
+        matches!(error.error_class(), ErrorClass::NonRetryableErr | ErrorClass::Malformed)
             && !error.is_unknown_call()
     };
     let (mut wakeup, mut ready, mut joinable) = (Wakeup::Nothing, None, None);
@@ -157,7 +157,7 @@ pub(crate) fn handle_watcher_outcome(
             watcher.outcome = Some(outcome);
             cx.outbox.runnable.push_back(connection);
             let blocked = state.blocking.single_group.as_mut();
-            if let Some(queued) = blocked.filter(|it| it.key_queue_join_request.is_some()) {
+            if let Some(queued) = blocked.filter(|it| it.shared_pop_request.is_some()) {
                 queued.cancel_reason.get_or_insert(CancelReason::Timeout);
                 cx.calls.client.hurry(queued.request_ticket as u64, true);
             }
@@ -173,11 +173,11 @@ fn is_any_node_down(cx: &Context) -> bool {
 /// Removes a blocked client from every group's wait queue, once it has its reply or has disconnected.
 pub(crate) fn end_cross_group_wait(cx: &mut Context, wait: Option<Box<CrossGroupWait>>) {
     if let Some(mut wait) = wait {
-        cancel_all(cx, &mut wait);
+        cancel_watchers(cx, &mut wait);
     }
 }
 
-pub(super) fn cancel_all(cx: &mut Context, wait: &mut CrossGroupWait) {
+pub(super) fn cancel_watchers(cx: &mut Context, wait: &mut CrossGroupWait) {
     wait.key_watchers.drain(..).for_each(|watcher| cancel_watcher(cx, &watcher));
 }
 
@@ -213,7 +213,7 @@ fn add_watcher(
 ) {
     wait.created_watcher_count += 1;
     let name = wait.id_and_start_time.as_ref().map_or("", |(name, _)| name);
-    let suffix = if wait.may_share_pops { SHARES_TXN_ID_SUFFIX } else { "" };
+    let suffix = if wait.may_share_pops { CAN_SHARE_TXN_SUFFIX } else { "" };
     let id = format!("{name}/{}{suffix}", wait.created_watcher_count);
     let command =
         command.watcher_call(&key_positions, wait.last_stream_ids.as_deref().unwrap_or_default());

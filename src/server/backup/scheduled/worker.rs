@@ -40,7 +40,7 @@ fn serve(node: u32) -> io::Result<()> {
     // Make the OOM killer choose this process before the node.
     _ = fs::write("/proc/self/oom_score_adj", "1000");
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
-    report_panics(socket.try_clone()?);
+    exit_on_panic(socket.try_clone()?);
     let mut written = None;
     while let Ok(request) = receive_frame(&socket) {
         let (operation, location): (StoreOperation, String) = serde_json::from_slice(&request)?;
@@ -53,7 +53,7 @@ fn serve(node: u32) -> io::Result<()> {
 }
 
 /// Makes a panic exit without a core dump, which would contain keys and the store's credentials.
-fn report_panics(socket: UnixStream) {
+fn exit_on_panic(socket: UnixStream) {
     panic::set_hook(Box::new(move |panic| {
         let cause = panic.payload_as_str().unwrap_or("it panicked").replace('\n', " ");
         _ = send_reply(&socket, &WorkerReply::Panicked(cause));

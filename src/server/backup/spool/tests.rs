@@ -5,7 +5,7 @@ use std::io::Cursor;
 
 use sunstar_base::call::call_of;
 use sunstar_base::{ClusterVersion, GroupId, Sequence, SlotSet, Term, WallTime};
-use sunstar_kv::{BackupView, Command, Machine, Operation, Position};
+use sunstar_kv::{BackupView, Command, LogPosition, Machine, Operation};
 use sunstar_rdb::{Item, Reader, Type, Value, Writer};
 
 use super::*;
@@ -26,9 +26,9 @@ fn run_command(machine: &mut Machine, line: &str) {
         (call_of(line.split(' ').map(word)), machine.applied().0.next(), Sequence(1));
     machine.begin_entry(index, Term(1), WallTime(1_000_000));
     let session = machine.open_session(0).unwrap();
-    let command = Command { sequence, operation: Operation::Call { slot: slot(), call: &call } };
+    let command = Command { sequence, operation: Operation::Call { slot: slot(), args: &call } };
     let mut batch = machine.begin_batch(session, sequence).unwrap();
-    let reply = batch.apply(Position { index, within_entry: 0 }, Some(command)).reply.unwrap();
+    let reply = batch.apply(LogPosition { index, within_entry: 0 }, Some(command)).reply.unwrap();
     assert_ne!(reply[0], b'-', "{line}: {}", reply.escape_ascii());
 }
 
@@ -106,12 +106,16 @@ fn assert_matches_rebuild(spool: &mut SpoolFile) -> SlotContent {
     }
     let (mut totals, mut disputed) = (Vec::new(), Vec::new());
     let visited = spool.stream_slots(|_, round| {
-        totals.extend((round.digest() != 0).then(|| (round.key_count(), round.digest())));
-        let written = round.write(&mut found, CLOCK_OFFSET_MS, |key| disputed.push(key.to_vec()));
+        totals.extend(
+            (round.restorable_digest() != 0)
+                .then(|| (round.key_count(), round.restorable_digest())),
+        );
+        let written =
+            round.write_rdb(&mut found, CLOCK_OFFSET_MS, |key| disputed.push(key.to_vec()));
         with_tmpdir_hint(written)
     });
     assert!(visited.is_ok());
-    assert_eq!(totals, [(content.key_count(), content.digest())]);
+    assert_eq!(totals, [(content.key_count(), content.restorable_digest())]);
     assert_eq!(disputed, [b"{a}stream"]);
     let (expected, found) = (rdb_keys(expected), rdb_keys(found));
     assert_eq!([expected.len(), found.len()], [content.key_count(); 2]);

@@ -80,14 +80,14 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
     report.skipped.flush()?;
     // Store function libraries first, so that the target's keys are untouched if it rejects a library.
     registry.update_target_libraries(&mut target, &mut report.skipped)?;
-    report.library_count = registry.stored_library_count();
+    report.library_count = registry.target_library_count();
     report.skipped.check_skips_allowed()?;
     if options.dry_run {
         return Ok(());
     }
     report.may_have_written_keys = true;
     if options.flush {
-        target.clear(&SlotSet::full(), database_filter.selected())?;
+        target.clear(&SlotSet::full(), database_filter.databases())?;
     }
     let expected = target.count_keys(database_filter).map(|before| before + report.imported_keys);
     for source in &sources {
@@ -194,7 +194,7 @@ impl FileSource {
                     Some(replay) => replay.keep_if_not_replayed(item),
                     None => Some(item),
                 };
-                item.map_or(Ok(()), |item| visit(selection.select_item(item)?))
+                item.map_or(Ok(()), |item| visit(selection.action_for_item(item)?))
             })?;
             if info.commands_offset.is_some() && !part.may_have_commands() {
                 return Err(part.error(source_files::UNEXPECTED_COMMANDS_ERROR));

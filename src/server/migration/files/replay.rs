@@ -66,14 +66,18 @@ impl AofReplay {
     }
 
     /// Second pass: loads a snapshot key or library into the replay's state machine if the AOF's commands need it.
-    pub(super) fn load(&mut self, item: Item, skipped: &mut SkipLog) -> Result<(), Failure> {
+    pub(super) fn load_if_needed(
+        &mut self,
+        item: Item,
+        skipped: &mut SkipLog,
+    ) -> Result<(), Failure> {
         match item {
             Item::Library(code) => self.libraries.add(code),
             Item::Key(Record { database, key: Some(key), value, expiry_ms })
                 if let Some(database) = ALL_DATABASES.find(database)
-                    && self.holds_key(&key) =>
+                    && self.is_key_replayed(&key) =>
             {
-                match IMPORT_ALL.select_key(database, key, value, expiry_ms) {
+                match IMPORT_ALL.action_for_key(database, key, value, expiry_ms) {
                     Ok(write) => self.store_key(&write, skipped)?,
                     Err(skip) => self.set_skip_marker(database, skip, expiry_ms, skipped)?,
                 }
@@ -142,7 +146,7 @@ impl AofReplay {
         if let Item::Key(Record { database, key, .. }) = &mut item
             && let Some(first) = ALL_DATABASES.find(*database)
         {
-            let is_held = key.as_ref().is_some_and(|key| self.holds_key(key));
+            let is_held = key.as_ref().is_some_and(|key| self.is_key_replayed(key));
             *database = self.database_map[usize::from(first)].filter(|_| !is_held)?.into();
         }
         Some(item)
@@ -163,11 +167,11 @@ impl AofReplay {
                 let name = record.key.unwrap_or_default();
                 return visit(ImportAction::Skip(SkippedItem { reason, name }));
             }
-            visit(selection.select_item(Item::Key(record))?)
+            visit(selection.action_for_item(Item::Key(record))?)
         })
     }
 
-    fn holds_key(&self, key: &[u8]) -> bool {
+    fn is_key_replayed(&self, key: &[u8]) -> bool {
         self.needs_all_snapshot_keys
             || self.aof_key_hashes.contains(&self.aof_key_hashes.hasher().hash_one(key))
     }

@@ -8,7 +8,7 @@ use sunstar_base::{
 };
 use sunstar_cli::failure::Failure;
 use sunstar_client::Reply;
-use sunstar_kv::{self as kv, Command, Limits, Operation, Position, SlotContent, Status};
+use sunstar_kv::{self as kv, Command, Limits, LogPosition, Operation, SlotContent, Status};
 use sunstar_rdb::{Record, Value};
 
 use crate::target::parse_slot;
@@ -95,12 +95,12 @@ impl ReplayMachine {
         let (index, sequence) =
             (Index(self.commands_executed + 1), Sequence(self.commands_executed));
         self.state_machine.begin_entry(index, Term(1), WallTime(0));
-        let operation = Operation::Call { slot, call: &scope.around(call) };
+        let operation = Operation::Call { slot, args: &scope.around(call) };
         let mut batch =
             self.state_machine.begin_batch(self.session, sequence).expect("no time passes");
         batch.set_chunk_owner(Some(Owner::default()));
-        let answer =
-            batch.apply(Position { index, within_entry: 0 }, Some(Command { sequence, operation }));
+        let answer = batch
+            .apply(LogPosition { index, within_entry: 0 }, Some(Command { sequence, operation }));
         self.state_machine.free_dropped_keys(usize::MAX);
         let reply = answer.reply.as_deref().unwrap_or_default();
         // Drop a large reply, such as a popped element, or it would stay buffered in the state machine.

@@ -87,7 +87,7 @@ impl SourceFiles {
             return Ok(None);
         }
         if let Some(part) = self.snapshot() {
-            part.read_snapshot("loading", progress, |item| replay.load(item, skipped))?;
+            part.read_snapshot("loading", progress, |item| replay.load_if_needed(item, skipped))?;
         }
         for (part, range) in self.files.iter().zip(&ranges) {
             replay.begin_file();

@@ -32,11 +32,11 @@ fn replay_log(base: &[Item], log: &str) -> String {
     let (mut replay, mut skipped) = (AofReplay::new(NOW_MS), SkipLog::new(None, true).unwrap());
     log.split("; ").for_each(|line| replay.record_command_keys(split_words(line)));
     for item in base {
-        replay.load(item.clone(), &mut skipped).unwrap();
+        replay.load_if_needed(item.clone(), &mut skipped).unwrap();
     }
     log.split("; ").for_each(|line| replay.run_command(split_words(line), &mut skipped).unwrap());
     let untouched = base.iter().filter_map(|item| replay.keep_if_not_replayed(item.clone()));
-    let selected = untouched.map(|item| IMPORT_ALL.select_item(item).unwrap());
+    let selected = untouched.map(|item| IMPORT_ALL.action_for_item(item).unwrap());
     let mut found: Vec<_> = selected.map(describe_action).collect();
     let keep = |selected| {
         found.push(describe_action(selected));

@@ -54,19 +54,19 @@ pub(super) fn translate_command(mut words: Argv, now_ms: i64) -> Vec<Argv> {
 
 /// Returns the command table entry for the command `words`, if the group that owns its keys executes it unchanged.
 pub(super) fn command_spec(words: &Argv) -> Option<&'static Command> {
-    Command::by_name(&words[0])
+    Command::by_call_name(&words[0])
         .filter(|command| command.id.is_keyed())
         .map(|it| it.resolve_subcommand(words.get(1).map(Vec::as_slice)))
 }
 
 /// Returns a command's keys. For a command unknown to Sunstar, assumes that the first argument is the key.
 pub(super) fn command_keys(words: &Argv) -> Vec<KeyAccess<'_>> {
-    let Some(command) = command_spec(words).or_else(|| Command::named(&words[0])) else {
+    let Some(command) = command_spec(words).or_else(|| Command::for_client(&words[0])) else {
         let key = words.get(1).map(|name| KeyAccess { name, is_written: true, is_read: true });
         return key.into_iter().collect();
     };
     let runs = command.keys.iter().flat_map(|keys| {
-        keys.find(words.len(), |at| &words[at]).map(|at| KeyAccess {
+        keys.positions(words.len(), |at| &words[at]).map(|at| KeyAccess {
             name: &words[at],
             is_written: !keys.access.contains(Access::RO),
             is_read: !keys.access.contains(Access::OW | Access::UPDATE),

@@ -61,7 +61,7 @@ impl PendingChanges {
         let number = |text| decimal::read(text).ok_or_else(unsupported);
         let database = |text| number(text).map(i64::cast_unsigned);
         let here = self.current_db;
-        match (Command::named(words[0]).map(|it| it.id), &words[1..]) {
+        match (Command::for_client(words[0]).map(|it| it.id), &words[1..]) {
             (
                 Some(Id::PING | Id::MULTI | Id::EXEC | Id::PUBLISH | Id::SPUBLISH | Id::SCRIPT),
                 _,
@@ -99,7 +99,7 @@ impl PendingChanges {
                 self.database_filter.find(here).into_iter().for_each(|it| self.record_flushdb(it));
             }
             (Some(Id::FLUSHALL), _) => {
-                self.database_filter.selected().for_each(|it| self.record_flushdb(it));
+                self.database_filter.databases().for_each(|it| self.record_flushdb(it));
             }
             (Some(Id::SWAPDB), &[one, other])
                 if [database(one)?, database(other)?].map(|it| self.database_filter.find(it))

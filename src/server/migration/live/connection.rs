@@ -85,7 +85,7 @@ impl Connection {
 
     pub(super) fn try_call(&mut self, command: &[impl AsRef<[u8]>]) -> LiveResult<Reply> {
         self.queue(command);
-        self.send()?;
+        self.flush()?;
         self.receive()
     }
 
@@ -97,7 +97,7 @@ impl Connection {
         }
     }
 
-    pub(super) fn send(&mut self) -> LiveResult<()> {
+    pub(super) fn flush(&mut self) -> LiveResult<()> {
         self.reply_reader.input.get_mut().write_all(&self.send_buffer)?;
         self.send_buffer.clear();
         Ok(self.reply_reader.input.get_mut().flush()?)

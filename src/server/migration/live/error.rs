@@ -7,7 +7,7 @@ use sunstar_cli::failure::Failure;
 use sunstar_client::Reply;
 
 use super::endpoint::Endpoint;
-use super::error_code::ErrorCode;
+use super::error_code::ErrorCategory;
 
 pub(super) type LiveResult<T> = Result<T, LiveError>;
 
@@ -45,13 +45,13 @@ impl LiveError {
         let Reply::Error(error) = reply else {
             return Self::Permanent(format!("its reply to {command} is not what Redis sends"));
         };
-        match ErrorCode::from_message(error) {
-            ErrorCode::Unavailable => Self::Transient(error.clone()),
-            ErrorCode::NoPrimary => Self::PrimaryLost(format!(
+        match ErrorCategory::from_message(error) {
+            ErrorCategory::Unavailable => Self::Transient(error.clone()),
+            ErrorCategory::NoPrimary => Self::PrimaryLost(format!(
                 "{error} (if its primary is gone for good, import what it holds with --scan --once --flush)"
             )),
-            ErrorCode::Redirected => Self::resharded(),
-            ErrorCode::NeedsPassword => {
+            ErrorCategory::Redirected => Self::resharded(),
+            ErrorCategory::NeedsPassword => {
                 Self::permanent("it needs a password: put it in REDISCLI_AUTH or in the URL")
             }
             _ => Self::Permanent(format!(
@@ -64,7 +64,7 @@ impl LiveError {
     pub(super) fn into_failure(self, endpoint: &Endpoint) -> Failure {
         let names_flush = matches!(self, Self::PrimaryLost(_) | Self::SourceChanged(_));
         let failure = match self {
-            Self::Transient(cause) | Self::PrimaryLost(cause) => Failure::unreachable(format!(
+            Self::Transient(cause) | Self::PrimaryLost(cause) => Failure::no_response(format!(
                 "Redis at {endpoint}: {cause}; check that it runs, its address, and whether it uses TLS (rediss://)"
             )),
             Self::Permanent(cause) | Self::SourceChanged(cause) => {
@@ -78,8 +78,8 @@ impl LiveError {
 
 /// Whether a reply says that the command is denied, renamed or switched off.
 pub(super) fn is_command_denied(reply: &Reply) -> bool {
-    ErrorCode::from_reply(reply)
-        .is_some_and(|code| code == ErrorCode::Denied || code.has_err_prefix())
+    ErrorCategory::from_reply(reply)
+        .is_some_and(|code| code == ErrorCategory::Denied || code.has_err_prefix())
 }
 
 impl From<io::Error> for LiveError {

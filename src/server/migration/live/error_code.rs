@@ -4,7 +4,7 @@ use sunstar_client::Reply;
 
 /// The category of a Redis error, determined by its code, or by its wording for two kinds of `ERR`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ErrorCode {
+pub(super) enum ErrorCategory {
     /// The server is temporarily unable to serve requests.
     Unavailable,
     /// A replica has lost its primary.
@@ -24,7 +24,7 @@ pub(super) enum ErrorCode {
     Other,
 }
 
-impl ErrorCode {
+impl ErrorCategory {
     pub(super) fn from_message(error: &str) -> Self {
         match error.split(' ').next().unwrap_or_default() {
             "LOADING" | "BUSY" | "CLUSTERDOWN" | "MASTERDOWN" => Self::Unavailable,
@@ -57,14 +57,17 @@ mod tests {
     #[test]
     fn errors_of_redis_are_told_apart() {
         for (error, code) in [
-            ("BUSY Redis is busy running a script", ErrorCode::Unavailable),
-            ("BUSYKEY Target key name already exists.", ErrorCode::Other),
-            ("NOPERM User u has no permissions to run the 'dump' command", ErrorCode::Denied),
-            ("ERR unknown command 'DUMP', with args beginning with: ", ErrorCode::UnknownCommand),
-            ("ERR This instance has cluster support disabled", ErrorCode::ClusterDisabled),
-            ("ERR The command has no key arguments", ErrorCode::GenericErr),
+            ("BUSY Redis is busy running a script", ErrorCategory::Unavailable),
+            ("BUSYKEY Target key name already exists.", ErrorCategory::Other),
+            ("NOPERM User u has no permissions to run the 'dump' command", ErrorCategory::Denied),
+            (
+                "ERR unknown command 'DUMP', with args beginning with: ",
+                ErrorCategory::UnknownCommand,
+            ),
+            ("ERR This instance has cluster support disabled", ErrorCategory::ClusterDisabled),
+            ("ERR The command has no key arguments", ErrorCategory::GenericErr),
         ] {
-            assert_eq!(ErrorCode::from_message(error), code, "{error}");
+            assert_eq!(ErrorCategory::from_message(error), code, "{error}");
             assert_eq!(code.has_err_prefix(), error.starts_with("ERR "), "{error}");
         }
     }

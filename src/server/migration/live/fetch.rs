@@ -10,7 +10,7 @@ use sunstar_rdb::{TypeName, Value, payload};
 use super::changes::KeyState;
 use super::connection::{Connection, DUMP_BYTES_MAX};
 use super::error::{LiveError, LiveResult, is_command_denied};
-use super::error_code::ErrorCode;
+use super::error_code::ErrorCategory;
 use crate::report::unix_time_ms;
 use crate::target::BATCH_BYTES_MAX;
 
@@ -48,8 +48,8 @@ impl KeyFetcher {
             .map(|it| [it, PERMISSION_PROBE_KEY]);
         for command in on_key.into_iter().chain(selects.then_some(["SELECT", "0"])) {
             let reply = self.source.try_call(&command)?;
-            let code = ErrorCode::from_reply(&reply);
-            if matches!(code, Some(ErrorCode::Denied | ErrorCode::UnknownCommand)) {
+            let code = ErrorCategory::from_reply(&reply);
+            if matches!(code, Some(ErrorCategory::Denied | ErrorCategory::UnknownCommand)) {
                 return Err(LiveError::bad_reply(command[0], &reply));
             }
         }
@@ -76,7 +76,7 @@ impl KeyFetcher {
         for last in 0..keys.len() {
             bytes += self.queue_reads(keys[last], probes[last]);
             if bytes >= BATCH_BYTES_MAX || last + 1 == keys.len() {
-                self.source.send()?;
+                self.source.flush()?;
                 let asked_ms = unix_time_ms();
                 for at in first..=last {
                     visit(keys[at], self.receive_key_state(probes[at], asked_ms)?)?;
@@ -91,7 +91,7 @@ impl KeyFetcher {
         for key in keys {
             self.source.queue(&[b"STRLEN", *key]);
         }
-        self.source.send()?;
+        self.source.flush()?;
         let probe = |_| match self.source.receive()? {
             Reply::Integer(length) => match usize::try_from(length) {
                 Ok(length @ ..=LONG_VALUE_MAX) => Ok(KeyInfo::String(length)),
@@ -111,7 +111,7 @@ impl KeyFetcher {
         for (key, _) in &others {
             self.source.queue(&[b"TYPE", **key]);
         }
-        self.source.send()?;
+        self.source.flush()?;
         for (_, probe) in others {
             if matches!(self.source.receive()?, Reply::Simple(name) if is_collection(&name)) {
                 *probe = KeyInfo::Collection;
@@ -142,10 +142,10 @@ impl KeyFetcher {
     fn receive_key_state(&mut self, probe: KeyInfo, asked_ms: i64) -> LiveResult<KeyState> {
         let value = match probe {
             KeyInfo::String(_) => {
-                return self.receive_string().and_then(|it| self.read_expiry(it, asked_ms));
+                return self.receive_string().and_then(|it| self.receive_expiry(it, asked_ms));
             }
             KeyInfo::Collection => {
-                return self.receive_collection().and_then(|it| self.read_expiry(it, asked_ms));
+                return self.receive_collection().and_then(|it| self.receive_expiry(it, asked_ms));
             }
             KeyInfo::TooLarge => Value::TooLarge,
             KeyInfo::OtherType => match self.source.receive()? {
@@ -174,7 +174,7 @@ impl KeyFetcher {
         match self.source.receive_dump()? {
             Reply::Bulk(bytes) if bytes.len() > DUMP_BYTES_MAX => Ok(Some(Value::TooLarge)),
             Reply::Bulk(bytes) => {
-                payload::read_value(&bytes).map(Some).map_err(LiveError::permanent)
+                payload::read_dump(&bytes).map(Some).map_err(LiveError::permanent)
             }
             Reply::Null => Ok(None),
             reply => Err(LiveError::bad_reply("DUMP", &reply)),
@@ -182,7 +182,7 @@ impl KeyFetcher {
     }
 
     /// Reads the reply with a key's expiry, and combines it with `value` into the key's state.
-    fn read_expiry(&mut self, value: Option<Value>, asked_ms: i64) -> LiveResult<KeyState> {
+    fn receive_expiry(&mut self, value: Option<Value>, asked_ms: i64) -> LiveResult<KeyState> {
         let expiry_ms = match self.source.receive()? {
             Reply::Integer(-2) => return Ok(KeyState::Absent),
             Reply::Integer(-1) => None,
@@ -199,7 +199,7 @@ impl KeyFetcher {
 }
 
 fn is_wrong_type(reply: &Reply) -> bool {
-    ErrorCode::from_reply(reply) == Some(ErrorCode::WrongType)
+    ErrorCategory::from_reply(reply) == Some(ErrorCategory::WrongType)
 }
 
 fn is_collection(name: &str) -> bool {

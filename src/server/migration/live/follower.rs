@@ -21,7 +21,7 @@ use super::connection::{Connection, IDLE_TIMEOUT};
 use super::cutover::{CutoverMonitor, PhaseOnceCaughtUp, manual_cutover_hint};
 use super::error::{LiveError, LiveResult};
 use super::fetch::KeyFetcher;
-use super::key_positions::KeyPositions;
+use super::key_positions::KeyPositionCache;
 use super::replication::{ReplicationLink, StreamPosition, read_items, tmpdir_error};
 use super::topology::{Role, Shard, Topology, info_field};
 use crate::libraries::Libraries;
@@ -222,7 +222,7 @@ impl Follower<'_> {
         if self.source_id.get_or_insert_with(|| replication_id.clone()) != replication_id {
             return Err(source_replaced_error());
         }
-        if link.has_snapshot {
+        if link.is_full_resync {
             *changes = PendingChanges::new(self.import_job.filter.database_filter);
             self.copy_snapshot(&mut link)?;
             changes.current_db = link.initial_database;
@@ -249,9 +249,9 @@ impl Follower<'_> {
         };
         let databases = self.import_job.filter.database_filter;
         self.status.keys_expected =
-            databases.selected().filter_map(keys_in).fold(0, u64::saturating_add);
+            databases.databases().filter_map(keys_in).fold(0, u64::saturating_add);
         if !self.import_job.may_write.load(Ordering::Relaxed) {
-            let selects = databases.selected().any(|it| it != 0 && keys_in(it).is_some());
+            let selects = databases.databases().any(|it| it != 0 && keys_in(it).is_some());
             fetcher.check_permissions(selects)?;
         }
         Ok(cutover)
@@ -291,7 +291,7 @@ impl Follower<'_> {
     }
 
     /// Records the start of a full copy of the source. Fails with `message` if there have been too many in a row.
-    fn begin_copy(&mut self, message: &str) -> LiveResult<()> {
+    fn record_copy_start(&mut self, message: &str) -> LiveResult<()> {
         self.full_sync_count += 1;
         if self.full_sync_count > FULL_SYNCS_MAX {
             return Err(LiveError::SourceChanged(message.to_owned()));
@@ -300,7 +300,7 @@ impl Follower<'_> {
     }
 
     fn copy_snapshot(&mut self, link: &mut ReplicationLink) -> LiveResult<()> {
-        self.begin_copy(
+        self.record_copy_start(
             "it keeps dropping the import before it has caught up: raise its \
              client-output-buffer-limit for replicas, and import again with --flush",
         )?;
@@ -310,7 +310,7 @@ impl Follower<'_> {
         self.send_event(FollowerEvent::SnapshotStarted);
         if self.import_job.may_write.load(Ordering::Relaxed) {
             self.target
-                .clear(&self.shard.slots, self.import_job.filter.database_filter.selected())?;
+                .clear(&self.shard.slots, self.import_job.filter.database_filter.databases())?;
             link.read_snapshot(io::sink(), |item| {
                 self.handle_snapshot_item(item, CheckOrWriteMode::CheckAndWrite)
             })?;
@@ -318,7 +318,7 @@ impl Follower<'_> {
         } else {
             let snapshot = self.spool_and_validate(link)?;
             self.target
-                .clear(&self.shard.slots, self.import_job.filter.database_filter.selected())?;
+                .clear(&self.shard.slots, self.import_job.filter.database_filter.databases())?;
             self.status.keys = 0;
             read_items(snapshot, |item| {
                 self.send_keepalive(link);
@@ -371,7 +371,7 @@ impl Follower<'_> {
             self.progress_reported_at = self.idle_since;
             self.enter_phase(pass.phase());
         }
-        let skip = match self.import_job.filter.select_item(item)? {
+        let skip = match self.import_job.filter.action_for_item(item)? {
             ImportAction::Write(write) if self.owns_key(&write.key) => {
                 self.status.keys += 1;
                 return if pass == CheckOrWriteMode::Checking {
@@ -404,7 +404,7 @@ impl Follower<'_> {
         changes: &mut PendingChanges,
         cutover: &mut CutoverMonitor,
     ) -> LiveResult<()> {
-        let (mut fetcher, mut positions) = (self.open_fetcher()?, KeyPositions::default());
+        let (mut fetcher, mut positions) = (self.open_fetcher()?, KeyPositionCache::default());
         while !self.import_job.should_stop.load(Ordering::Relaxed) {
             let goal = self.phase_once_caught_up(cutover, &mut fetcher.source)?;
             let (end, started) = (self.fetch_source_offset(&mut fetcher.source)?, self.clock.now());
@@ -427,13 +427,13 @@ impl Follower<'_> {
                 // Keep the import's phase despite the lag: expiry advances the replication offset even with writes stopped.
                 self.enter_phase(self.status.phase.clamp(ImportPhase::CatchingUp, goal.into()));
             }
-            self.update_phase(goal, started);
+            self.record_catch_up(goal, started);
         }
         Ok(())
     }
 
     /// Updates the import's phase once the source's writes up to the time `started` have reached the target.
-    fn update_phase(&mut self, goal: PhaseOnceCaughtUp, started: Time) {
+    fn record_catch_up(&mut self, goal: PhaseOnceCaughtUp, started: Time) {
         self.idle_since = self.clock.now();
         if goal > PhaseOnceCaughtUp::Following
             || self.idle_since.since(started) < CAUGHT_UP_LAG.into()
@@ -507,7 +507,7 @@ impl Follower<'_> {
     /// Writes a key's new state. An unimportable key is deleted, or the target would keep its old value.
     fn write_key(&mut self, database: u8, key: &[u8], state: KeyState) -> LiveResult<()> {
         if let KeyState::Present { value, expiry_ms } = state {
-            match self.import_job.filter.select_key(database, key.to_vec(), value, expiry_ms) {
+            match self.import_job.filter.action_for_key(database, key.to_vec(), value, expiry_ms) {
                 Ok(write) => return Ok(self.target.push(write)?),
                 Err(skip) => self
                     .send_event(FollowerEvent::ItemSkipped(skip, SkipOrigin::WriteAfterSnapshot)),
@@ -530,7 +530,7 @@ impl Follower<'_> {
     /// Fails if the source's identity, role or slots have changed. Returns its `INFO replication`.
     fn verify_source(&mut self, source: &mut Connection) -> LiveResult<String> {
         let info = source.info("replication")?;
-        self.import_job.topology.verify(source)?;
+        self.import_job.topology.check_unchanged(source)?;
         let is_same = if self.uses_scan {
             // Identify the source by `run_id`, as the replication ID of a server without replicas changes when one
             // connects.

@@ -6,13 +6,13 @@ use sunstar_commands::{Access, KeySpec};
 
 use super::connection::{Connection, into_strings};
 use super::error::{LiveError, LiveResult};
-use super::error_code::ErrorCode;
+use super::error_code::ErrorCategory;
 
 /// A cache of key positions by command name. An entry is `None` if the positions depend on the arguments.
 #[derive(Default)]
-pub(super) struct KeyPositions(Map<Vec<u8>, Option<KeySpec>>);
+pub(super) struct KeyPositionCache(Map<Vec<u8>, Option<KeySpec>>);
 
-impl KeyPositions {
+impl KeyPositionCache {
     pub(super) fn keys(
         &mut self,
         source: &mut Connection,
@@ -24,13 +24,13 @@ impl KeyPositions {
             self.0.insert(name.clone(), fixed_key_positions(&info));
         }
         if let Some(keys) = self.0[name] {
-            let positions = keys.find(command.len(), |at| &command[at]);
+            let positions = keys.positions(command.len(), |at| &command[at]);
             return Ok(positions.map(|at| command[at].clone()).collect());
         }
         let mut query = vec![&b"COMMAND"[..], b"GETKEYS"];
         query.extend(command.iter().map(Vec::as_slice));
         match source.try_call(&query)? {
-            Reply::Error(error) if !ErrorCode::from_message(&error).has_err_prefix() => {
+            Reply::Error(error) if !ErrorCategory::from_message(&error).has_err_prefix() => {
                 Err(LiveError::bad_reply("COMMAND", &Reply::Error(error)))
             }
             reply => Ok(into_strings(reply).unwrap_or_default()),

@@ -115,7 +115,7 @@ fn supervise_followers(
         if phase == ImportPhase::AwaitingWriteApproval || phase >= ImportPhase::CatchingUp {
             report.skipped.check_skips_allowed()?;
             registry.update_target_libraries(target, &mut report.skipped)?;
-            report.library_count = registry.stored_library_count();
+            report.library_count = registry.target_library_count();
             report.skipped.check_skips_allowed()?;
         }
         if phase == ImportPhase::AwaitingWriteApproval {

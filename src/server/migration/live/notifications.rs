@@ -44,7 +44,7 @@ impl Subscription {
     /// Subscribes again, to use the reply as a marker: it arrives after all earlier events, and needs no other permission.
     pub(super) fn send_barrier(&mut self) -> LiveResult<()> {
         self.0.queue(&SUBSCRIBE_COMMAND);
-        self.0.send()
+        self.0.flush()
     }
 
     /// Returns the next notification, if one starts to arrive within `timeout`.
@@ -88,7 +88,7 @@ const MAYBE_EVENTLESS_COMMANDS: &str =
     "debug replicaof slaveof xack xackdel xautoclaim xclaim xnack xreadgroup";
 
 /// Redis commands that Sunstar lacks, but that never change a key without emitting a keyspace event.
-const KEYSPACE_EVENT_SAFE_COMMANDS: &str =
+const NEVER_EVENTLESS_COMMANDS: &str =
     "bgrewriteaof bgsave module psync replconf save sync waitaof";
 
 /// A sample of the source's settings and command counts, used to detect writes that keyspace events missed.
@@ -98,7 +98,7 @@ pub(super) struct MissedEventDetector {
     /// The call count of each command, from `INFO commandstats`. Empty if that is denied.
     call_counts: BTreeMap<String, u64>,
     /// The source's count of configuration changes, just before and just after `notify-keyspace-events` was read.
-    config_change_counts: [i128; 2],
+    config_counts_around_read: [i128; 2],
 }
 
 impl MissedEventDetector {
@@ -108,8 +108,8 @@ impl MissedEventDetector {
             .count_config_changes(source.config_get_count);
         let classes = source.config_get(EVENTS_SETTING)?.remove(EVENTS_SETTING.as_bytes());
         let now = Self::new(classes, &source.info("commandstats")?);
-        let config_change_counts = [before, now.count_config_changes(source.config_get_count)];
-        Ok(Self { config_change_counts, ..now })
+        let config_counts_around_read = [before, now.count_config_changes(source.config_get_count)];
+        Ok(Self { config_counts_around_read, ..now })
     }
 
     /// Counts configuration changes. Before Redis 7, all `CONFIG` calls count, except the import's `own_calls`.
@@ -126,7 +126,7 @@ impl MissedEventDetector {
             Some((name.to_owned(), numbers.split(',').next()?.parse().ok()?))
         };
         let call_counts = statistics.lines().filter_map(calls).collect();
-        Self { event_classes, call_counts, config_change_counts: [0; 2] }
+        Self { event_classes, call_counts, config_counts_around_read: [0; 2] }
     }
 
     /// Returns whether keyspace events are known to have missed a change since the sample `earlier`.
@@ -145,7 +145,7 @@ impl MissedEventDetector {
         }
         // Events may be lost if they were turned off and on again. That takes two `CONFIG SET`s, so allow a single one,
         // such as the one that blocks writes.
-        if self.config_change_counts[1] - earlier.config_change_counts[0] > 1 {
+        if self.config_counts_around_read[1] - earlier.config_counts_around_read[0] > 1 {
             return Some(
                 "has run CONFIG several times, which may have paused its events".to_owned(),
             );
@@ -153,8 +153,8 @@ impl MissedEventDetector {
         let is_known = |name: &str| {
             let command = name.split('|').next().unwrap_or_default();
             let is_in = |list: &str| list.split(' ').any(|it| it == command);
-            Command::named(command.as_bytes()).is_some() && !is_in(MAYBE_EVENTLESS_COMMANDS)
-                || is_in(KEYSPACE_EVENT_SAFE_COMMANDS)
+            Command::for_client(command.as_bytes()).is_some() && !is_in(MAYBE_EVENTLESS_COMMANDS)
+                || is_in(NEVER_EVENTLESS_COMMANDS)
         };
         let grown =
             self.call_counts.iter().filter(|&(name, &count)| count > earlier.call_count(name));

@@ -32,8 +32,9 @@ pub fn parse_redis_replies(bytes: &[u8], arguments: usize) -> Vec<(Reply, u64, V
     let mut replies = ReplyReader { input: bytes, bytes_read: 0 };
     let next = || {
         let reply = replies.read_value(super::connection::REPLY_DEPTH_MAX, VALUE_MAX).ok()?;
-        let keys =
-            fixed_key_positions(&reply).into_iter().flat_map(|keys| keys.find(arguments, |_| b""));
+        let keys = fixed_key_positions(&reply)
+            .into_iter()
+            .flat_map(|keys| keys.positions(arguments, |_| b""));
         let keys = keys.collect();
         Some((reply, replies.bytes_read, keys))
     };

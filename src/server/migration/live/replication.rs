@@ -24,7 +24,7 @@ pub(super) struct ReplicationLink {
     /// The stream position after the last command returned, or else the snapshot's position.
     pub(super) position: StreamPosition,
     /// Whether the primary sends a snapshot before the replication stream.
-    pub(super) has_snapshot: bool,
+    pub(super) is_full_resync: bool,
     /// The Redis database that is selected at the start of the replication stream, right after the snapshot.
     pub(super) initial_database: u64,
 }
@@ -56,7 +56,7 @@ impl ReplicationLink {
         }
         let unexpected = || LiveError::bad_reply("PSYNC", &reply);
         let Reply::Simple(line) = &reply else { return Err(unexpected()) };
-        let (history, offset, has_snapshot) =
+        let (history, offset, is_full_resync) =
             match (&line.split(' ').collect::<Vec<_>>()[..], resume) {
                 (&["FULLRESYNC", history, offset], _) => {
                     (history, offset.parse().map_err(|_| unexpected())?, true)
@@ -65,7 +65,7 @@ impl ReplicationLink {
                 _ => return Err(unexpected()),
             };
         let position = StreamPosition { replication_id: history.to_owned(), offset };
-        Ok(Some(Self { connection, position, has_snapshot, initial_database: 0 }))
+        Ok(Some(Self { connection, position, is_full_resync, initial_database: 0 }))
     }
 
     /// Reads the snapshot, which is either length-prefixed or delimited by a marker. Also writes its bytes to `copy_writer`.
@@ -116,7 +116,7 @@ impl ReplicationLink {
     /// always 0: the target cannot be promoted, so neither `WAIT` nor `FAILOVER` may count on it.
     pub(super) fn keep_alive(&mut self) -> LiveResult<()> {
         self.connection.queue(&["REPLCONF", "ACK", "0"]);
-        self.connection.send()
+        self.connection.flush()
     }
 }
 

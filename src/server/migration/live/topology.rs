@@ -8,7 +8,7 @@ use sunstar_client::Reply;
 use super::connection::Connection;
 use super::endpoint::Endpoint;
 use super::error::{LiveError, LiveResult};
-use super::error_code::ErrorCode;
+use super::error_code::ErrorCategory;
 
 pub(super) struct Topology {
     /// The source's shards, which together cover every slot.
@@ -60,7 +60,7 @@ impl Topology {
             Role::Unknown if is_standalone(&mut connection)? => false,
             Role::Unknown => {
                 let reply = connection.try_call(&["CLUSTER", "NODES"])?;
-                ErrorCode::from_reply(&reply) != Some(ErrorCode::ClusterDisabled)
+                ErrorCategory::from_reply(&reply) != Some(ErrorCategory::ClusterDisabled)
             }
             _ => info_field(&info, "cluster_enabled") == Some("1"),
         };
@@ -74,7 +74,7 @@ impl Topology {
     }
 
     /// Fails if the connected node reports different primaries or slots, or a slot in migration.
-    pub(super) fn verify(&self, connection: &mut Connection) -> LiveResult<()> {
+    pub(super) fn check_unchanged(&self, connection: &mut Connection) -> LiveResult<()> {
         let Some(expected) = &self.slot_owners else { return Ok(()) };
         let nodes = connection.call_for_text(&["CLUSTER", "NODES"])?;
         if parse_slot_owners(&nodes) == *expected { Ok(()) } else { Err(LiveError::resharded()) }

@@ -13,7 +13,7 @@ fn write_snapshot(writer: &mut Writer, snapshot: u64, index: u64) {
 }
 
 fn snapshot_indexes(disk: &Disk) -> Vec<u64> {
-    let found = snapshots_in(&disk.cores()[0].volume);
+    let found = snapshots_in(&disk.all_core_files()[0].volume);
     found.into_iter().map(|(_, index)| index.0).collect()
 }
 
@@ -32,17 +32,18 @@ fn a_snapshot_is_durable_once_complete_and_renamed() {
         for _ in 0..moments {
             writer.now = writer.now + Micros(500);
             while let Some((_, it)) = writer.disk.poll(writer.now) {
-                assert_eq!(it, DiskOutput::SnapshotWritten(2));
+                assert_eq!(it, DiskCompletion::SnapshotWritten(2));
                 done += 1;
             }
         }
         writer.disk.lose_power();
-        writer.disk.cores_mut()[0].sync_for_recovery();
+        writer.disk.all_core_files_mut()[0].sync_for_recovery();
         let found = snapshot_indexes(&writer.disk);
         let newest = *found.last().expect("one of them");
         assert!(newest == 7 || done < 2, "{seed}: {found:?} after {done} pieces");
-        let file = writer.disk.cores()[0].volume.open(FileName::Snapshot(GROUP, Index(newest)));
-        let file = writer.disk.cores()[0].volume.file(file.expect("listed"));
+        let file =
+            writer.disk.all_core_files()[0].volume.open(FileName::Snapshot(GROUP, Index(newest)));
+        let file = writer.disk.all_core_files()[0].volume.file(file.expect("listed"));
         assert_eq!(file.read_all().expect("readable"), [1; 10_000], "{seed}");
         *outcomes.entry((done, found)).or_insert(0) += 1;
     }
@@ -63,17 +64,17 @@ fn a_corrupt_snapshot_can_be_repaired() {
         }
     };
     let contents = |writer: &Writer| {
-        let volume = &writer.disk.cores()[0].volume;
+        let volume = &writer.disk.all_core_files()[0].volume;
         volume.open(bad.file).map(|file| volume.file(file).read_all().expect("readable"))
     };
     store_snapshot(&mut writer, 1, 5);
     assert!(writer.disk.flip_bit(bad));
     assert_ne!(contents(&writer), Some(vec![1; 10_000]));
-    writer.disk.repair_snapshots();
+    writer.disk.undo_snapshot_damage();
     assert_eq!(contents(&writer), Some(vec![1; 10_000]));
     assert!(writer.disk.flip_bit(bad));
     store_snapshot(&mut writer, 2, 7);
-    writer.disk.repair_snapshots();
+    writer.disk.undo_snapshot_damage();
     assert_eq!(contents(&writer), None, "a newer one took its place");
     // A later file that reuses the corrupt file's ID must be left unchanged.
     for count in 1..12 {
@@ -84,7 +85,7 @@ fn a_corrupt_snapshot_can_be_repaired() {
         writer.disk.wipe_core(CORE);
         (0..count).for_each(|earlier| store_snapshot(&mut writer, earlier, 1));
         store_snapshot(&mut writer, count, 5);
-        writer.disk.repair_snapshots();
+        writer.disk.undo_snapshot_damage();
         assert!(contents(&writer) == Some(vec![1; 10_000]), "the file after {count} others");
     }
 }
@@ -95,7 +96,7 @@ fn snapshots_fail_on_a_full_disk_and_can_be_removed() {
     writer.disk.set_full(true);
     write_snapshot(&mut writer, 1, 5);
     writer.now = writer.now + LONG_WAIT;
-    assert_eq!(writer.disk.poll(writer.now), Some((CORE, DiskOutput::SnapshotFailed(1))));
+    assert_eq!(writer.disk.poll(writer.now), Some((CORE, DiskCompletion::SnapshotFailed(1))));
     assert_eq!(snapshot_indexes(&writer.disk), [0; 0]);
     let mut writer = writer_with_durable_log(2, 1);
     write_snapshot(&mut writer, 1, 5);
@@ -105,8 +106,8 @@ fn snapshots_fail_on_a_full_disk_and_can_be_removed() {
         writer.now = due;
         done.extend(writer.disk.poll(due).map(|(_, done)| done));
     }
-    let written = DiskOutput::SnapshotWritten(1);
-    assert_eq!(done, [written.clone(), written, DiskOutput::SnapshotsRemoved(GROUP)]);
+    let written = DiskCompletion::SnapshotWritten(1);
+    assert_eq!(done, [written.clone(), written, DiskCompletion::SnapshotsRemoved(GROUP)]);
     writer.disk.lose_power();
     assert_eq!(snapshot_indexes(&writer.disk), [0; 0]);
 }

@@ -7,7 +7,7 @@ use self::BankOperation::{
     MoveListElement, Persist, ReadAccounts, ReadCounter, RewriteMarkerKeys, ScanForMovingKey,
     SetExpiring, SingleSlotWrite, Transfer,
 };
-use self::CommandEncoding::{Native, RedisCommand, Script};
+use self::CommandForm::{Native, RedisCommand, Script};
 use super::BANK_CLIENTS;
 
 /// The branches of the bank-transfer workload. Each is one slot that holds an account, a list and a set.
@@ -82,8 +82,8 @@ pub(super) enum BankOperation {
     MoveListElement(usize, usize),
     RewriteMarkerKeys,
     SingleSlotWrite,
-    IncrementCounter(CommandEncoding),
-    ReadCounter(CommandEncoding),
+    IncrementCounter(CommandForm),
+    ReadCounter(CommandForm),
     /// Moves a key between the slots of the given bank branch and the next one: forward if `true`, else back.
     MoveKey(usize, bool),
     FindMovingKey(usize),
@@ -98,7 +98,7 @@ pub(super) enum BankOperation {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum CommandEncoding {
+pub(super) enum CommandForm {
     /// A command that the gateway translates to a native operation.
     Native,
     RedisCommand,

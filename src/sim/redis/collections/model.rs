@@ -50,7 +50,7 @@ impl CollectionModel {
             }
             choice if choice < 12 || self.len() == 0 => add.to_owned() + &" new".repeat(width),
             12 if random.bool() => "DEL".to_owned(),
-            13 => return self.read_all(),
+            13 => return self.read_all_command(),
             _ => others[random.usize(..others.len())].to_owned(),
         };
         let at = random.usize(..self.len().max(1));
@@ -68,7 +68,7 @@ impl CollectionModel {
         words.join(" ")
     }
 
-    pub(super) fn read_all(&self) -> String {
+    pub(super) fn read_all_command(&self) -> String {
         let key = self.key;
         match &key[..1] {
             "h" => format!("HGETALL {key}"),

@@ -12,7 +12,7 @@ type TimeSpan = Range<Time>;
 
 /// The pushes and pops of one queue. Elements are distinct numbers, and serve as their own scores in a sorted set.
 #[derive(Debug, Default)]
-pub(super) struct Queue {
+pub(super) struct QueueHistory {
     pub(super) pushes: BTreeMap<u64, TimeSpan>,
     /// All answered pops, each with its element, if it got one.
     pub(super) pops: Vec<(Option<u64>, TimeSpan)>,
@@ -20,7 +20,7 @@ pub(super) struct Queue {
     pub(super) unanswered_pops: usize,
 }
 
-impl Queue {
+impl QueueHistory {
     /// Checks that every element was popped once and in order. The queue must have been emptied.
     pub(super) fn check(&self, is_list: bool) -> Result<(), Violation> {
         let mut popped = BTreeMap::new();
@@ -64,7 +64,7 @@ mod tests {
         let span = |at| Time(at)..Time(at);
         let pops = pops.iter().zip(2..).map(|(&it, at)| ((it > 0).then_some(it), span(at)));
         let pushes = [(2, span(0)), (1, span(1))].into();
-        let queue = Queue { pushes, pops: pops.collect(), unanswered_pops: 0 };
+        let queue = QueueHistory { pushes, pops: pops.collect(), unanswered_pops: 0 };
         queue.check(is_list).map_or_else(|(what, _)| what, |()| "right")
     }
 

@@ -144,11 +144,11 @@ impl Collection<'_> {
     /// Returns a stream's size in bytes with all entries expanded, as for RDB. Does not count against the work limit.
     pub fn unpacked_size(&self) -> usize {
         let Some(items) = self.stream_tree().filter(|_| self.kind == Kind::Stream) else {
-            return self.size();
+            return self.data_bytes();
         };
         let mut names = FieldNameResolver::new(self);
         let packed = items.items(0..items.len()).inspect(|_| meter::tick(4));
-        packed.filter(|it| is_packed(it.name)).fold(self.size(), |sum, item| {
+        packed.filter(|it| is_packed(it.name)).fold(self.data_bytes(), |sum, item| {
             let strings = names.fields(item.value).pairs().flatten().inspect(|_| meter::tick(1));
             sum + ID_BYTES + EntryFields::unpacked_size_of(strings) - item.size()
         })

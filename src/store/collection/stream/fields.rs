@@ -68,7 +68,10 @@ impl<'a> EntryFields<'a> {
         let Self { mut bytes, mut names } = *self;
         std::iter::from_fn(move || {
             let Some((left, names)) = &mut names else {
-                return Some([take_argument(&mut bytes)?, take_argument(&mut bytes)?]);
+                return Some([
+                    take_unpacked_string(&mut bytes)?,
+                    take_unpacked_string(&mut bytes)?,
+                ]);
             };
             *left = left.checked_sub(1)?;
             Some([take_string(names), if *left == 0 { bytes } else { take_string(&mut bytes) }])
@@ -117,7 +120,7 @@ fn take_field_count(names: &mut &[u8]) -> usize {
 }
 
 #[inline]
-fn take_argument<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+fn take_unpacked_string<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (length, rest) = bytes.split_first_chunk::<LENGTH_BYTES>()?;
     *bytes = rest;
     bytes.split_off(..u32::from_le_bytes(*length) as usize)

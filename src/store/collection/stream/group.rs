@@ -25,8 +25,8 @@ pub struct StreamGroup {
     /// The serial number of the newest delivery, which orders those of one millisecond. Increases.
     pub(super) last_delivery_serial: u64,
     pub(super) table_layout: PendingTableLayout,
-    /// How many pending entries were ever inserted, wrapping on overflow. Kept only in the `IndexedByTime` layout.
-    pub(super) inserted_rows: u64,
+    /// How many pending entries were ever inserted, wrapping on overflow. Kept only in the `WithAgeSummary` layout.
+    pub(super) inserted_row_count: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,10 +34,10 @@ pub(super) enum PendingTableLayout {
     /// Pending entries are indexed by ID and by consumer. Cluster version 5 creates this layout.
     NoTimeIndex = 0,
     /// Pending entries are indexed by ID, by consumer and by delivery time. The time index is built on first use.
-    SortedByTime = 1,
+    WithTimeTable = 1,
     /// The layout from cluster version 6 on. Pending entries are indexed by ID and by consumer, and each index block
     /// records its oldest delivery time, to speed up searches by time. Acknowledged entries are removed in batches.
-    IndexedByTime = 2,
+    WithAgeSummary = 2,
 }
 
 /// A consumer's number in its group.
@@ -87,10 +87,10 @@ impl Collection<'_> {
         (last_id, entries_read): (StreamId, Option<u64>),
         rules: Rules,
     ) -> StreamGroup {
-        use PendingTableLayout::{IndexedByTime, NoTimeIndex};
+        use PendingTableLayout::{NoTimeIndex, WithAgeSummary};
         let number = group_number_of(self.at(self.len() - 1)).saturating_add(1);
         let is_searchable = rules.searches_pending_entries();
-        let table_layout = if is_searchable { IndexedByTime } else { NoTimeIndex };
+        let table_layout = if is_searchable { WithAgeSummary } else { NoTimeIndex };
         let group =
             StreamGroup { last_id, entries_read, number, table_layout, ..StreamGroup::decode(&[]) };
         if group.has_time_index() && last_id == StreamId::ZERO {
@@ -106,19 +106,20 @@ impl Collection<'_> {
 
     /// Writes a modified consumer group's record back to the stream.
     pub fn put_group(&mut self, name: &[u8], group: &StreamGroup) {
-        let StreamGroup { number, last_consumer_id, inserted_rows, .. } = *group;
+        let StreamGroup { number, last_consumer_id, inserted_row_count, .. } = *group;
         let serial = group.last_delivery_serial;
         let ([ms, sequence], read) =
             (group.last_id.parts(), encode_optional_u64(group.entries_read));
         let layout = group.table_layout as u64;
-        let numbers = [number, ms, sequence, read, last_consumer_id, serial, layout, inserted_rows];
+        let numbers =
+            [number, ms, sequence, read, last_consumer_id, serial, layout, inserted_row_count];
         let count = 7 + usize::from(group.has_time_index());
         GROUP_DIRECTORY.put_varints(self, name, &numbers[..count]);
     }
 
     /// Removes a group with its consumers and pending entries.
     pub fn remove_group(&mut self, name: &[u8], group: &StreamGroup) {
-        let [first, last] = [RecordType::ConsumerNameIndex, RecordType::LastAgeSummaryLevel]
+        let [first, last] = [RecordType::ConsumersByName, RecordType::LastAgeSummaryLevel]
             .map(|it| group.section(it).rank_range(self));
         self.remove_range(first.start..last.end);
         GROUP_DIRECTORY.remove(self, name);
@@ -132,7 +133,7 @@ impl StreamGroup {
 
     /// Returns the group's consumer called `name`.
     pub fn consumer(&self, stream: &Collection<'_>, name: &[u8]) -> Option<Consumer> {
-        self.section(RecordType::ConsumerNameIndex).get(stream, name).map(Consumer::decode)
+        self.section(RecordType::ConsumersByName).get(stream, name).map(Consumer::decode)
     }
 
     /// Returns the group's consumers, sorted by name.
@@ -140,18 +141,18 @@ impl StreamGroup {
         &self,
         stream: &'a Collection<'a>,
     ) -> impl Iterator<Item = (&'a [u8], Consumer)> + use<'a> {
-        let records = self.section(RecordType::ConsumerNameIndex).records_from(stream, &[]);
+        let records = self.section(RecordType::ConsumersByName).records_from(stream, &[]);
         records.map(|it| (it.name, Consumer::decode(it.value)))
     }
 
     /// Returns the number of consumers in the group.
     pub fn consumer_count(&self, stream: &Collection<'_>) -> usize {
-        self.section(RecordType::ConsumerNameIndex).rank_range(stream).len()
+        self.section(RecordType::ConsumersByName).rank_range(stream).len()
     }
 
     /// Returns a consumer's name, which is empty for [`ConsumerId::UNOWNED`].
     pub fn consumer_name<'a>(&self, stream: &'a Collection<'_>, id: ConsumerId) -> &'a [u8] {
-        self.section(RecordType::ConsumerNames).get(stream, &id.key()).unwrap_or_default()
+        self.section(RecordType::ConsumerNamesById).get(stream, &id.key()).unwrap_or_default()
     }
 
     /// Adds a consumer, whose name must not exist in the group yet.
@@ -163,7 +164,7 @@ impl StreamGroup {
     ) -> Consumer {
         self.last_consumer_id = self.last_consumer_id.saturating_add(1);
         let consumer = Consumer { id: ConsumerId(self.last_consumer_id), seen_ms, active_ms: None };
-        self.section(RecordType::ConsumerNames).put(stream, &consumer.id.key(), name);
+        self.section(RecordType::ConsumerNamesById).put(stream, &consumer.id.key(), name);
         self.put_consumer(stream, name, &consumer);
         consumer
     }
@@ -171,21 +172,21 @@ impl StreamGroup {
     /// Writes a modified consumer's record back to the stream.
     pub fn put_consumer(&self, stream: &mut Collection<'_>, name: &[u8], consumer: &Consumer) {
         let numbers = [consumer.id.0, consumer.seen_ms, encode_optional_u64(consumer.active_ms)];
-        self.section(RecordType::ConsumerNameIndex).put_varints(stream, name, &numbers);
+        self.section(RecordType::ConsumersByName).put_varints(stream, name, &numbers);
     }
 
     /// Removes a consumer that has no pending entries.
     pub fn remove_consumer(&self, stream: &mut Collection<'_>, name: &[u8], id: ConsumerId) {
         // Flush deferred acknowledgements first, or they would later recreate the consumer's count record.
         self.flush_acks(stream);
-        self.section(RecordType::ConsumerNameIndex).remove(stream, name);
-        self.section(RecordType::ConsumerNames).remove(stream, &id.key());
+        self.section(RecordType::ConsumersByName).remove(stream, name);
+        self.section(RecordType::ConsumerNamesById).remove(stream, &id.key());
         self.section(RecordType::PendingCounts).remove(stream, &id.key());
     }
 
     /// Returns whether the group's pending entries can be searched by delivery time.
     pub const fn has_time_index(&self) -> bool {
-        matches!(self.table_layout, PendingTableLayout::IndexedByTime)
+        matches!(self.table_layout, PendingTableLayout::WithAgeSummary)
     }
 
     pub(super) const fn section(&self, topic: RecordType) -> MetadataSection {
@@ -193,12 +194,12 @@ impl StreamGroup {
     }
 
     pub(super) fn decode(value: &[u8]) -> Self {
-        let [number, ms, sequence, read, last_consumer_id, serial, layout, inserted_rows] =
+        let [number, ms, sequence, read, last_consumer_id, serial, layout, inserted_row_count] =
             decode_varints(value);
         let table_layout = match layout {
             0 => PendingTableLayout::NoTimeIndex,
-            1 => PendingTableLayout::SortedByTime,
-            _ => PendingTableLayout::IndexedByTime,
+            1 => PendingTableLayout::WithTimeTable,
+            _ => PendingTableLayout::WithAgeSummary,
         };
         Self {
             last_id: StreamId::new(ms, sequence),
@@ -207,7 +208,7 @@ impl StreamGroup {
             last_consumer_id,
             last_delivery_serial: serial,
             table_layout,
-            inserted_rows,
+            inserted_row_count,
         }
     }
 }

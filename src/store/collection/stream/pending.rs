@@ -10,7 +10,7 @@ use self::PendingUpdate::{Keep, Remove, SetDelivery};
 use super::deferred_acks::{DEFERRED_ACKS_MAX, DeferredAcks};
 use super::group::{ConsumerId, PendingTableLayout, StreamGroup};
 use super::records::{RecordType, decode_varints};
-use super::rows::{AgeSummary, DeliveryAge, RowTable};
+use super::rows::{AgeSummary, DeliveryStamp, RowTable};
 use super::summaries::AgeSummaryTable;
 use crate::collection::value::Collection;
 
@@ -85,14 +85,14 @@ impl StreamGroup {
         match (owner, time_ms.filter(|_| self.has_time_index())) {
             (None, None) => Box::new(self.pending_from_id(stream, first)),
             (Some(owner), None) => {
-                Box::new(self.pending_ids(stream, owner, first).filter_map(with_delivery))
+                Box::new(self.pending_ids_of(stream, owner, first).filter_map(with_delivery))
             }
             (None, Some(time_ms)) => Box::new(self.deliveries_in(
                 stream,
                 self.pending_by_id_table().pending_rows_idle_since(stream, [ms, sequence], time_ms),
             )),
             (Some(owner), Some(time_ms)) => {
-                let table = self.consumer_table_with_time();
+                let table = self.by_consumer_table_with_time();
                 let rows = table.pending_rows_idle_since(stream, [owner.0, ms, sequence], time_ms);
                 let own_rows = rows.take_while(move |row| row[0] == owner.0);
                 let ids = own_rows.map(|row| StreamId::new(row[1], row[2]));
@@ -111,7 +111,7 @@ impl StreamGroup {
     }
 
     /// Returns the IDs of one consumer's pending entries, starting at `first`.
-    pub fn pending_ids<'a>(
+    pub fn pending_ids_of<'a>(
         &self,
         stream: &'a Collection<'a>,
         owner: ConsumerId,
@@ -138,8 +138,8 @@ impl StreamGroup {
         owners.map(move |it| (it, self.pending_count_of(stream, it))).filter(|it| it.1 > 0)
     }
 
-    /// Returns whether [`Self::pending_by_age`] can be called without first calling [`Self::sort_by_time`].
-    pub const fn is_sorted_by_time(&self) -> bool {
+    /// Returns whether [`Self::pending_by_age`] can be called without first calling [`Self::build_time_table`].
+    pub const fn can_list_by_age(&self) -> bool {
         !matches!(self.table_layout, PendingTableLayout::NoTimeIndex)
     }
 
@@ -148,7 +148,7 @@ impl StreamGroup {
         &self,
         stream: &'a Collection<'a>,
     ) -> Box<dyn Iterator<Item = (StreamId, u64)> + 'a> {
-        assert!(self.is_sorted_by_time(), "the caller has had it sorted");
+        assert!(self.can_list_by_age(), "the caller has had it sorted");
         if !self.has_time_index() {
             let rows = self.pending_by_time_table().rows_from(stream, [0; 4]);
             return Box::new(rows.map(|[time_ms, _, ms, seq]| (StreamId::new(ms, seq), time_ms)));
@@ -158,7 +158,7 @@ impl StreamGroup {
         };
         let rows = self.pending_by_id_table().rows_by_age(stream, first.parts());
         let acknowledged = self.deferred_acks(stream);
-        let dated = rows.map(|row| (entry_id_of_row(&row), delivery_age(&row)[0]));
+        let dated = rows.map(|row| (entry_id_of_row(&row), delivery_stamp(&row)[0]));
         Box::new(dated.filter(move |it| !acknowledged.contains(it.0)))
     }
 
@@ -172,7 +172,7 @@ impl StreamGroup {
     pub fn pending_count(&self, stream: &Collection<'_>) -> u64 {
         if self.has_time_index() {
             let acknowledged = self.deferred_acks(stream);
-            let rows = self.inserted_rows.wrapping_sub(acknowledged.removed_row_count);
+            let rows = self.inserted_row_count.wrapping_sub(acknowledged.removed_row_count);
             return rows.saturating_sub(acknowledged.count() as u64);
         }
         let counts = self.section(RecordType::PendingCounts).records_from(stream, &[]);
@@ -183,7 +183,7 @@ impl StreamGroup {
     pub(super) fn unowned_ids(&self, stream: &Collection<'_>) -> Vec<StreamId> {
         let table = self.pending_by_id_table();
         let serial = |id: StreamId| table.rows_from(stream, id.parts()).next().map(|it| it[5]);
-        let ids = self.pending_ids(stream, ConsumerId::UNOWNED, StreamId::ZERO);
+        let ids = self.pending_ids_of(stream, ConsumerId::UNOWNED, StreamId::ZERO);
         let ordered: std::collections::BTreeSet<_> = ids.map(|id| (serial(id), id)).collect();
         ordered.into_iter().map(|it| it.1).collect()
     }
@@ -205,9 +205,9 @@ impl StreamGroup {
         key: [u64; 3],
     ) -> Box<dyn Iterator<Item = [u64; 3]> + 'a> {
         if !self.has_time_index() {
-            return Box::new(self.consumer_table().rows_from(stream, key));
+            return Box::new(self.by_consumer_table().rows_from(stream, key));
         }
-        let rows = self.consumer_table_with_time().rows_from(stream, key);
+        let rows = self.by_consumer_table_with_time().rows_from(stream, key);
         Box::new(rows.map(|it| [it[0], it[1], it[2]]))
     }
 
@@ -225,16 +225,16 @@ impl StreamGroup {
 
     fn pending_by_id_table(&self) -> RowTable<2, 6> {
         let section = self.section(RecordType::AgeSummary);
-        let ages = AgeSummary { section, delivery_age_of_row: delivery_age };
+        let ages = AgeSummary { section, stamp_of_row: delivery_stamp };
         let age_summary = self.has_time_index().then_some(ages);
         RowTable { section: self.section(RecordType::PendingById), age_summary }
     }
 
-    const fn consumer_table(&self) -> RowTable<3, 3> {
+    const fn by_consumer_table(&self) -> RowTable<3, 3> {
         RowTable::without_age_summary(self.section(RecordType::PendingByConsumer))
     }
 
-    fn consumer_table_with_time(&self) -> RowTable<3, 5> {
+    fn by_consumer_table_with_time(&self) -> RowTable<3, 5> {
         AgeSummaryTable::in_section(self.section(RecordType::PendingByConsumerWithTime))
     }
 
@@ -301,22 +301,22 @@ impl StreamGroup {
         let [first, last] = [RecordType::PendingById, RecordType::PendingByTime]
             .map(|it| self.section(it).rank_range(stream));
         stream.remove_range(first.start..last.end);
-        (self.table_layout, self.inserted_rows) =
-            (PendingTableLayout::IndexedByTime, rows.len() as u64);
+        (self.table_layout, self.inserted_row_count) =
+            (PendingTableLayout::WithAgeSummary, rows.len() as u64);
         let mut by_id = rows.iter().map(|&row| (row, true)).collect();
         apply_changes(stream, self.pending_by_id_table(), &mut by_id);
         let mut owned =
             rows.into_iter().map(|row| (consumer_index_row_with_time(row), true)).collect();
-        apply_changes(stream, self.consumer_table_with_time(), &mut owned);
+        apply_changes(stream, self.by_consumer_table_with_time(), &mut owned);
     }
 
     /// Builds the index of pending entries by delivery time, if the group's layout needs one. It is lazy because few
     /// groups use it.
-    pub fn sort_by_time(&mut self, stream: &mut Collection<'_>) {
-        if self.is_sorted_by_time() {
+    pub fn build_time_table(&mut self, stream: &mut Collection<'_>) {
+        if self.can_list_by_age() {
             return;
         }
-        self.table_layout = PendingTableLayout::SortedByTime;
+        self.table_layout = PendingTableLayout::WithTimeTable;
         let mut next = Some(StreamId::ZERO);
         while let Some(first) = next {
             let rows =
@@ -371,18 +371,19 @@ impl StreamGroup {
                 cursor.set_or_remove_row(stream, new);
                 removed.extend(new.is_none().then_some(id));
                 if self.has_time_index() {
-                    self.inserted_rows = self.inserted_rows.wrapping_add(old.is_none().into());
+                    self.inserted_row_count =
+                        self.inserted_row_count.wrapping_add(old.is_none().into());
                     push_row_change(&mut dated, [old, new], consumer_index_row_with_time);
                 } else {
                     push_row_change(&mut owned, [old, new], consumer_index_row);
                 }
-                if self.table_layout == PendingTableLayout::SortedByTime {
+                if self.table_layout == PendingTableLayout::WithTimeTable {
                     push_row_change(&mut timed, [old, new], time_index_row);
                 }
             }
             cursor.write_back_block(stream);
-            apply_changes(stream, self.consumer_table(), &mut owned);
-            apply_changes(stream, self.consumer_table_with_time(), &mut dated);
+            apply_changes(stream, self.by_consumer_table(), &mut owned);
+            apply_changes(stream, self.by_consumer_table_with_time(), &mut dated);
             apply_changes(stream, self.pending_by_time_table(), &mut timed);
             self.update_pending_counts(stream, &owned);
             self.update_pending_counts(stream, &dated);
@@ -467,7 +468,7 @@ const fn entry_id_of_row(&[ms, sequence, ..]: &PendingRow) -> StreamId {
 
 /// Returns a pending entry's delivery time and serial number. An entry without a consumer has time 0, even if restored
 /// data says otherwise.
-const fn delivery_age(row: &PendingRow) -> DeliveryAge {
+const fn delivery_stamp(row: &PendingRow) -> DeliveryStamp {
     let [_, _, owner, time_ms, _, serial] = *row;
     [if owner == ConsumerId::UNOWNED.0 { 0 } else { time_ms }, serial]
 }

@@ -19,7 +19,7 @@ const RECORD_NAME_PREFIX_BYTES: usize = TYPE_OFFSET + 1;
 
 /// The stream's records that list its consumer groups by name. They use group number 0, which no group has.
 pub(super) const GROUP_DIRECTORY: MetadataSection =
-    MetadataSection::new(0, RecordType::ConsumerNameIndex);
+    MetadataSection::new(0, RecordType::ConsumersByName);
 
 /// The sections of a stream's metadata that hold its deduplicated field names and the progress of `XTRIM ACKED`.
 pub(super) const FIELD_NAME_PAGES_SECTION: MetadataSection =
@@ -33,9 +33,9 @@ pub(super) const TRIM_CANDIDATES_SECTION: MetadataSection =
 #[derive(Clone, Copy)]
 pub(super) enum RecordType {
     /// The records that map consumer names to consumers.
-    ConsumerNameIndex = 0,
+    ConsumersByName = 0,
     /// Consumer names by consumer ID.
-    ConsumerNames = 1,
+    ConsumerNamesById = 1,
     PendingCounts = 2,
     /// Pending entries by ID, by consumer and by the time of their delivery.
     PendingById = 3,

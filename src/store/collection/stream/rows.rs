@@ -38,13 +38,13 @@ pub(super) struct RowTable<const K: usize, const N: usize> {
 }
 
 /// The time and serial number of a delivery. Lower values are older.
-pub(super) type DeliveryAge = [u64; 2];
+pub(super) type DeliveryStamp = [u64; 2];
 
 /// An index of the oldest delivery time in each block of rows: where it is stored, and how to read a row's time.
 #[derive(Clone, Copy)]
 pub(super) struct AgeSummary<const N: usize> {
     pub(super) section: MetadataSection,
-    pub(super) delivery_age_of_row: fn(&[u64; N]) -> DeliveryAge,
+    pub(super) stamp_of_row: fn(&[u64; N]) -> DeliveryStamp,
 }
 
 /// A cursor for updating rows. While the keys ascend, each block is read and written only once.
@@ -60,13 +60,13 @@ struct RowBlock<const K: usize, const N: usize> {
     /// The block's encoded base row, followed by its rows as deltas from the base. Empty if there are no rows.
     bytes: Vec<u8>,
     /// The offset of the first row in `bytes`.
-    offset: usize,
+    first_row_offset: usize,
     /// The key last sought, at most `upper_key_bound`, and where its row is in `bytes`. The range is empty if it has no row.
     cursor_key: [u64; K],
-    row_range: Range<usize>,
+    cursor_byte_range: Range<usize>,
     is_changed: bool,
     /// Whether the earliest delivery time among this block's pending entries may have changed, and must be reindexed.
-    age_stale: bool,
+    is_summary_stale: bool,
 }
 
 impl<const K: usize, const N: usize> RowTable<K, N> {
@@ -115,18 +115,18 @@ impl<const K: usize, const N: usize> RowTable<K, N> {
             |at: usize| name.as_chunks().0.get(at).map_or(MAX_KEY, |it| u64::from_be_bytes(*it));
         let (upper_key_bound, mut rows) = (std::array::from_fn(word), value);
         let delta_base_row = std::array::from_fn(|_| take_varint(&mut rows));
-        let (offset, mut bytes) =
+        let (first_row_offset, mut bytes) =
             (value.len() - rows.len(), Vec::with_capacity(2 * N * BLOCK_SPLIT_BYTES_PER_COLUMN));
         bytes.extend_from_slice(value);
         RowBlock {
             upper_key_bound,
             delta_base_row,
             bytes,
-            offset,
+            first_row_offset,
             cursor_key: key,
-            row_range: offset..offset,
+            cursor_byte_range: first_row_offset..first_row_offset,
             is_changed: false,
-            age_stale: false,
+            is_summary_stale: false,
         }
     }
 
@@ -142,7 +142,7 @@ impl<const K: usize, const N: usize> RowTable<K, N> {
     /// Splits a full block. An appended row starts a new block, so that queue workloads produce full blocks.
     fn split_block(self, stream: &mut Collection<'_>, block: &RowBlock<K, N>) {
         let rows: Vec<[u64; N]> = decode_block_rows(&block.bytes).collect();
-        let is_at_end = block.row_range.end == block.bytes.len();
+        let is_at_end = block.cursor_byte_range.end == block.bytes.len();
         let (left, right) =
             rows.split_at(if is_at_end { rows.len().saturating_sub(1) } else { rows.len() / 2 });
         if let Some(last) = left.last() {
@@ -168,15 +168,14 @@ impl<const K: usize, const N: usize> RowCursor<K, N> {
     pub(super) fn set_or_remove_row(&mut self, stream: &mut Collection<'_>, row: Option<[u64; N]>) {
         let (table, block) = (self.table, self.block.as_mut().expect("a key was sought"));
         let is_indexed = table.age_summary.is_some();
-        if is_indexed && !block.age_stale && block.upper_key_bound != [MAX_KEY; K] {
+        if is_indexed && !block.is_summary_stale && block.upper_key_bound != [MAX_KEY; K] {
             // The block's oldest delivery time must be recomputed unless this inserts a row that is not the oldest. New
             // rows are usually the newest, so comparing with one existing row is usually enough to show that.
-            let first =
-                take_row(&mut &block.bytes[block.offset..]).filter(|_| block.row_range.is_empty());
+            let first = take_row(&mut &block.bytes[block.first_row_offset..])
+                .filter(|_| block.cursor_byte_range.is_empty());
             let ages = first.map(|it| decode_row(it, &block.delta_base_row)).zip(row);
-            block.age_stale = ages.is_none_or(|(first, new)| {
-                table.delivery_age_of_row(&new) < table.delivery_age_of_row(&first)
-            });
+            block.is_summary_stale = ages
+                .is_none_or(|(first, new)| table.stamp_of_row(&new) < table.stamp_of_row(&first));
         }
         block.set_or_remove_row(row);
         let is_full = row.is_some() && block.bytes.len() > N * BLOCK_SPLIT_BYTES_PER_COLUMN;
@@ -189,7 +188,7 @@ impl<const K: usize, const N: usize> RowCursor<K, N> {
     pub(super) fn write_back_block(&mut self, stream: &mut Collection<'_>) {
         if let Some(block) = self.block.take().filter(|it| it.is_changed) {
             self.table.store_block(stream, block.upper_key_bound, &block.bytes);
-            if block.age_stale {
+            if block.is_summary_stale {
                 let rows = decode_block_rows(&block.bytes);
                 self.table.update_summary(stream, block.upper_key_bound, rows);
             }
@@ -199,7 +198,7 @@ impl<const K: usize, const N: usize> RowCursor<K, N> {
 
 impl<const K: usize, const N: usize> RowBlock<K, N> {
     fn seek(&mut self, key: [u64; K]) -> Option<[u64; N]> {
-        let (mut at, end) = (self.row_range.start, self.bytes.len());
+        let (mut at, end) = (self.cursor_byte_range.start, self.bytes.len());
         let mut rest = &self.bytes[at..];
         let found = loop {
             let Some(row) = take_row(&mut rest) else { break None };
@@ -209,34 +208,35 @@ impl<const K: usize, const N: usize> RowBlock<K, N> {
                 Ordering::Greater => break None,
             }
         };
-        meter::charge(ROW_CPU_COST + (at - self.row_range.start) as u64 / 4);
-        (self.cursor_key, self.row_range) = (key, at..at + found.map_or(0, |row| 1 + row.len()));
+        meter::charge(ROW_CPU_COST + (at - self.cursor_byte_range.start) as u64 / 4);
+        (self.cursor_key, self.cursor_byte_range) =
+            (key, at..at + found.map_or(0, |row| 1 + row.len()));
         found.map(|row| decode_row(row, &self.delta_base_row))
     }
 
     fn set_or_remove_row(&mut self, row: Option<[u64; N]>) {
         meter::charge(ROW_CPU_COST);
         self.is_changed = true;
-        let at = self.row_range.start;
-        self.bytes.drain(self.row_range.clone());
+        let at = self.cursor_byte_range.start;
+        self.bytes.drain(self.cursor_byte_range.clone());
         let end = self.bytes.len();
         match row {
-            None if end == self.offset => {
+            None if end == self.first_row_offset => {
                 self.bytes.clear();
-                (self.offset, self.row_range) = (0, 0..0);
+                (self.first_row_offset, self.cursor_byte_range) = (0, 0..0);
             }
-            None => self.row_range = at..at,
-            Some(row) if end == self.offset => {
+            None => self.cursor_byte_range = at..at,
+            Some(row) if end == self.first_row_offset => {
                 self.bytes.clear();
                 push_base_row(&mut self.bytes, &row);
-                (self.delta_base_row, self.offset) = (row, self.bytes.len());
+                (self.delta_base_row, self.first_row_offset) = (row, self.bytes.len());
                 push_row(&mut self.bytes, &row, &row);
-                self.row_range = self.offset..self.bytes.len();
+                self.cursor_byte_range = self.first_row_offset..self.bytes.len();
             }
             Some(row) => {
                 push_row(&mut self.bytes, &row, &self.delta_base_row);
-                self.row_range = at..at + self.bytes.len() - end;
-                self.bytes[at..].rotate_right(self.row_range.len());
+                self.cursor_byte_range = at..at + self.bytes.len() - end;
+                self.bytes[at..].rotate_right(self.cursor_byte_range.len());
             }
         }
     }

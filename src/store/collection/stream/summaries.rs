@@ -13,7 +13,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 
 use super::records::MetadataSection;
-use super::rows::{AgeSummary, DeliveryAge, MAX_KEY, RowTable};
+use super::rows::{AgeSummary, DeliveryStamp, MAX_KEY, RowTable};
 use crate::collection::value::Collection;
 
 /// An index for finding long-idle pending entries without a full scan. It has one row per block of the indexed table:
@@ -26,8 +26,7 @@ impl AgeSummaryTable {
     /// Creates one level of the multi-level index that finds the longest-idle pending entries. Each row ends with the
     /// time and serial number of a block's oldest delivery. The level above summarizes this one in the same way.
     pub(super) fn in_section(section: MetadataSection) -> Self {
-        let summarize =
-            |section| AgeSummary { section, delivery_age_of_row: |row| [row[3], row[4]] };
+        let summarize = |section| AgeSummary { section, stamp_of_row: |row| [row[3], row[4]] };
         Self { section, age_summary: section.summary_section().map(summarize) }
     }
 }
@@ -51,7 +50,7 @@ impl<const K: usize, const N: usize> RowTable<K, N> {
         });
         let rows = bounds.flat_map(move |bound| self.rows_in_block(stream, bound));
         let rows = rows.filter(move |row| row[..K] >= key[..]);
-        Box::new(rows.filter(move |row| self.delivery_age_of_row(row)[0] <= time_ms))
+        Box::new(rows.filter(move |row| self.stamp_of_row(row)[0] <= time_ms))
     }
 
     /// Returns the rows from `key` on, ordered by delivery time, oldest first.
@@ -69,7 +68,7 @@ impl<const K: usize, const N: usize> RowTable<K, N> {
             loop {
                 if let Some(bound) = next.take().filter(|&bound| seen.insert(bound)) {
                     let rows = self.rows_in_block(stream, bound).filter(|row| row[..K] >= key[..]);
-                    heap.extend(rows.map(|row| Reverse((self.delivery_age_of_row(&row), row))));
+                    heap.extend(rows.map(|row| Reverse((self.stamp_of_row(&row), row))));
                 }
                 let oldest = heap.peek().map(|Reverse((age, _))| *age);
                 match closed.next_if(|row| oldest.is_none_or(|age| [row[3], row[4]] < age)) {
@@ -92,7 +91,7 @@ impl<const K: usize, const N: usize> RowTable<K, N> {
         };
         let key @ [first, second, third] = zero_pad_key(bound);
         let mut cursor = AgeSummaryTable::in_section(ages.section).cursor();
-        let oldest = rows.map(|row| <(u64, u64)>::from((ages.delivery_age_of_row)(&row))).min();
+        let oldest = rows.map(|row| <(u64, u64)>::from((ages.stamp_of_row)(&row))).min();
         let row = oldest.map(|(time_ms, serial)| [first, second, third, time_ms, serial]);
         if cursor.seek(stream, key) != row {
             cursor.set_or_remove_row(stream, row);
@@ -100,8 +99,8 @@ impl<const K: usize, const N: usize> RowTable<K, N> {
         cursor.write_back_block(stream);
     }
 
-    pub(super) fn delivery_age_of_row(&self, row: &[u64; N]) -> DeliveryAge {
-        self.age_summary.map_or([0; 2], |it| (it.delivery_age_of_row)(row))
+    pub(super) fn stamp_of_row(&self, row: &[u64; N]) -> DeliveryStamp {
+        self.age_summary.map_or([0; 2], |it| (it.stamp_of_row)(row))
     }
 
     /// Returns the index that holds the oldest delivery of each of this table's blocks; `None` if absent or empty.

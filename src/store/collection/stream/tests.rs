@@ -67,7 +67,7 @@ fn compare_pending(
     let later = || model.range(first..).map(|(&id, it)| (id, it.0));
     assert!(group.pending_from_id(stream, first).eq(later()));
     let own_ids = later().filter(|it| it.1.owner == owner).map(|it| it.0);
-    assert!(group.pending_ids(stream, owner, first).eq(own_ids));
+    assert!(group.pending_ids_of(stream, owner, first).eq(own_ids));
     assert_eq!(group.pending_count(stream), model.len() as u64);
     assert_eq!(group.last_pending(stream), model.keys().next_back().copied());
     let count = |owner| model.values().filter(|it| it.0.owner == owner).count() as u64;
@@ -80,7 +80,7 @@ fn compare_pending(
         let own_ids = later().filter(|it| owner.is_none_or(|owner| it.1.owner == owner));
         assert!(found.filter(is_old).eq(own_ids.filter(is_old)));
     }
-    if group.is_sorted_by_time() {
+    if group.can_list_by_age() {
         let rows = model.iter().map(|(&id, (it, serial))| ((it.time_ms, serial), (id, it.time_ms)));
         let by_time: BTreeMap<_, _> = rows.collect();
         assert!(group.pending_by_age(stream).eq(by_time.into_values()));
@@ -113,7 +113,7 @@ fn all_orders_of_pending_entries_agree_with_a_map() {
                 assert_eq!(group.acknowledge(&mut stream, ids), count);
             }
             match round {
-                30 => group.sort_by_time(&mut stream),
+                30 => group.build_time_table(&mut stream),
                 90 if seed == 0 => group.add_time_index_if_small(&mut stream),
                 _ => {}
             }
@@ -138,7 +138,7 @@ fn a_pending_entry_of_a_queue_takes_under_25_bytes_and_leaves_nothing() {
                 Delivery { owner: ConsumerId(number % 10), time_ms: (1 << 40) + number, count: 1 };
             group.update_pending(&mut stream, batch, &mut |_, _, _| SetDelivery(delivery));
         }
-        assert!(stream.memory_cost().actual < 25 * 10_000, "{:?}", stream.memory_cost());
+        assert!(stream.memory_cost().bytes < 25 * 10_000, "{:?}", stream.memory_cost());
         assert_eq!(group.acknowledge(&mut stream, &ids), 10_000);
         assert_eq!(stream.len(), 1 + records, "the group, ten counts and the acknowledgements");
     }
@@ -214,7 +214,7 @@ fn field_names_are_shared_and_unique_names_cost_little() {
             let strings = [name.as_bytes(), b"57", b"temperature", b"21.5", b"humidity", b"55"];
             stream.add_entry(StreamId((1 << 104) + number * step), &strings, rules);
         }
-        stream.memory_cost().actual / 10_000
+        stream.memory_cost().bytes / 10_000
     };
     for step in [1, 1 << 64] {
         for sets in [1, 12] {
@@ -250,7 +250,7 @@ fn malformed_records_and_entries_cause_no_panic() {
         let ((mut stream, mut group), random) =
             (stream_with_group(rules), &mut Rng::with_seed(seed));
         let topics = [
-            RecordType::ConsumerNameIndex,
+            RecordType::ConsumersByName,
             RecordType::PendingCounts,
             RecordType::PendingById,
             RecordType::PendingByConsumer,
@@ -268,7 +268,7 @@ fn malformed_records_and_entries_cause_no_panic() {
             stream.convert_to_large().put(Item { order, name, value: &value });
         }
         stream.mark_untrimmable(&[], StreamId::MAX);
-        group.sort_by_time(&mut stream);
+        group.build_time_table(&mut stream);
         let ids = random_ids(random);
         group.update_pending(&mut stream, &ids, &mut |_, _, _| random_update(random, 3));
         for id in random_ids(random) {
@@ -299,7 +299,7 @@ fn a_short_trim_is_charged_and_undone_like_single_removals() {
             (0..count / step).for_each(|_| large.remove_range(1..end));
             let log = large.take_undo_log().unwrap();
             let work = sunstar_meter::thread_total_work() - start;
-            let effect = (work, log.bytes(), large.hash(), large.size());
+            let effect = (work, log.bytes(), large.hash(), large.data_bytes());
             assert_eq!(large.recomputed_hash(), large.hash());
             large.undo(*log);
             assert_eq!([large.hash(), large.recomputed_hash()], [whole; 2]);

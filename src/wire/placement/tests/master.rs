@@ -81,7 +81,7 @@ fn the_bytes_never_change() {
     };
     let all = [
         encode_master(&master),
-        encode_map(master.latest()),
+        encode_map(master.map()),
         sample_commands().iter().flat_map(encode_command).collect(),
         sample_answers().iter().filter(is_released).flat_map(encode_answer).collect(),
     ];
@@ -96,7 +96,7 @@ fn a_master_is_read_as_it_was_written() {
     let read = decode_master(&bytes).expect("of our own encoding");
     assert_eq!(read, master);
     assert_eq!(encode_master(&read), bytes, "what is equal has equal bytes");
-    for epoch in 1..=master.latest().epoch {
+    for epoch in 1..=master.map().epoch {
         let map = read.map_at(epoch).expect("remembered");
         assert_eq!(Some(&map), master.map_at(epoch).as_ref());
         assert_eq!(decode_map(&encode_map(&map)), Ok(map));
@@ -115,11 +115,11 @@ fn commands_and_answers_are_read_as_they_were_written() {
 
 #[test]
 fn invalid_maps_are_rejected_with_their_cause() {
-    let mut wrong = sample_shard_master().latest().to_parts();
+    let mut wrong = sample_shard_master().map().to_parts();
     wrong.slot_ranges[0].2 = META;
     let refused = decode_map(&encode_map_parts(&wrong));
     assert_eq!(refused, Err(MapBytesError::InvalidContent(PlacementError::BadOwner(0))));
-    let refused = decode_map(&encode_map(&sample_shard_master().latest().clone())[8..]);
+    let refused = decode_map(&encode_map(&sample_shard_master().map().clone())[8..]);
     assert!(matches!(refused, Err(MapBytesError::Wire(_))), "{refused:?}");
 }
 
@@ -138,7 +138,7 @@ fn any_decoded_state_is_usable() {
         let Ok(master) = decode_master(&corrupt) else { continue };
         accepted += 1;
         let oldest = master.map_history().next().map_or(1, |change| change.epoch - 1);
-        for epoch in oldest..=master.latest().epoch {
+        for epoch in oldest..=master.map().epoch {
             assert_eq!(master.map_at(epoch).map(|map| map.epoch), Some(epoch));
         }
     }
@@ -161,7 +161,7 @@ fn the_largest_state_fits_where_it_is_kept() {
     let groups = u32::try_from(HISTORY_ITEMS_MAX / changes).expect("few") - 1;
     let old_groups: Vec<_> = (1..=groups).map(old_group).collect();
     let change = |epoch| Change {
-        layout: Layout::Widened,
+        old_layout: Layout::Widened,
         author: Some("a".repeat(AUTHOR_MAX)),
         epoch,
         at: WallTime(1),
@@ -217,7 +217,7 @@ fn layouts_are_read_back_in_commands_maps_and_the_history() {
 #[test]
 fn an_amendment_is_read_back_with_its_command() {
     let members = vec![NodeId(1), NodeId(5)];
-    let placed = AmendedGroup { group: GroupId(4), members, leader: NodeId(5) };
+    let placed = AmendedGroup { group: GroupId(4), members, preferred_leader: NodeId(5) };
     let amendment = MapAmendment {
         changed_groups: vec![placed],
         moved_slots: vec![(0, 99, GroupId(4)), (16_383, 16_383, GroupId(1))],

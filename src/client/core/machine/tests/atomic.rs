@@ -27,7 +27,7 @@ fn a_batch_has_a_frame_of_its_own_and_answers_in_order() {
     submit_cas_append(&mut world, 1, b"x", None);
     world.submit(5, Command::Put { key: b"{tag}k", value: b"w" });
     submit_cas_append(&mut world, 6, b"y", Some(b"1"));
-    world.run_until(10);
+    world.await_outcomes(10);
     assert_eq!(world.cluster.write_frames, 4);
     let numbers = [(1, 0), (2, 1), (3, 1), (4, 1), (6, 0), (7, 2), (8, 2), (9, 2)];
     for (ticket, number) in numbers {
@@ -39,7 +39,7 @@ fn a_batch_has_a_frame_of_its_own_and_answers_in_order() {
 fn a_batch_that_fails_changes_nothing() {
     let mut world = World::new(1, 1, Options::default());
     submit_cas_append(&mut world, 0, b"x", None);
-    world.run_until(4);
+    world.await_outcomes(4);
     submit_cas_append(&mut world, 10, b"y", Some(b"2"));
     submit_cas_append(&mut world, 20, b"y", None);
     let [a, .., sum] = KEYS;
@@ -49,7 +49,7 @@ fn a_batch_that_fails_changes_nothing() {
         Command::Increment { key: a, delta: 1 },
     ];
     world.core.submit_multi(world.now, 30, &commands).expect("within the limits");
-    world.run_until(4 + 4 + 4 + 3);
+    world.await_outcomes(4 + 4 + 4 + 3);
     let aborted = Rejected(Rejection::Aborted);
     for first in [10, 20] {
         assert_eq!(world.applied_result(first), (Effect::CompareFailed, 0, &b""[..]));
@@ -126,9 +126,9 @@ fn run_chaos_batches(seed: u64) -> World {
         let expected = (!stored.is_empty()).then_some(stored.as_bytes());
         let record = format!("<{first}>");
         submit_cas_append(&mut world, first, record.as_bytes(), expected);
-        world.run_until((first + 4).saturating_sub(12));
+        world.await_outcomes((first + 4).saturating_sub(12));
     }
-    world.run_until(400);
+    world.await_outcomes(400);
     world.deliver_to_servers();
     world
 }

@@ -5,11 +5,11 @@ use super::*;
 const ELECTION_TIME: Micros = Micros::from_millis(1_300);
 
 /// Stops the leader, and lets a write and a read wait for it until the third node is elected.
-fn elect_successor(world: &mut World) {
+fn fail_over_leader(world: &mut World) {
     world.cluster.stopped = Some(NodeId(1));
     world.submit(100, Command::Append { key: b"k", value: b"y" });
     world.submit(101, Command::Get { key: b"other" });
-    world.wait(ELECTION_TIME);
+    world.run_for(ELECTION_TIME);
     world.cluster.set_leader(GroupId(1), NodeId(3));
 }
 
@@ -22,13 +22,13 @@ fn assert_answered(world: &World) {
 fn a_client_finds_the_successor_whether_it_was_connected_or_not() {
     for earlier in [0, 1] {
         let mut world = World::new(1, 1, Options::default());
-        world.wait(ELECTION_TIME);
+        world.run_for(ELECTION_TIME);
         world.append_serially(earlier);
-        elect_successor(&mut world);
+        fail_over_leader(&mut world);
         world.cluster.serving_follower = Some(NodeId(2));
-        world.wait(Micros::from_millis(50));
+        world.run_for(Micros::from_millis(50));
         assert_answered(&world);
-        world.wait(Micros::from_secs(3));
+        world.run_for(Micros::from_secs(3));
         assert_eq!(world.core.shared.links.len(), 1, "the inquiry has ended");
     }
 }
@@ -38,9 +38,9 @@ fn a_gateway_follows_its_nodes_hint_without_probing() {
     let mut world = World::with_gateway(4, 0, Options::default());
     world.append_serially(1);
     world.report_leader(1);
-    elect_successor(&mut world);
+    fail_over_leader(&mut world);
     world.report_leader(3);
-    world.wait(Micros::from_millis(15));
+    world.run_for(Micros::from_millis(15));
     assert_answered(&world);
     assert_eq!(world.cluster.read_frames, 1);
 }
@@ -51,7 +51,7 @@ fn a_gateway_keeps_the_leader_despite_a_wrong_hint() {
     world.append_serially(1);
     world.report_leader(2);
     world.append_serially(1);
-    world.wait(Micros::from_secs(3));
+    world.run_for(Micros::from_secs(3));
     world.report_leader(2);
     assert_eq!(world.append_serially(10), [10, 0, 0]);
 }
@@ -86,6 +86,6 @@ fn ordered_reads_are_answered_by_one_node() {
     world.cluster.serving_follower = Some(NodeId(1));
     let late = world.cluster.receive(old_link, &delayed);
     world.core.handle_bytes(old_link, &late, world.now);
-    world.run_until(3);
+    world.await_outcomes(3);
     assert_eq!([world.applied_result(1).2, world.applied_result(2).2], [b"x", b"x"]);
 }

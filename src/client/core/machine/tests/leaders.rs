@@ -53,7 +53,7 @@ fn writes_that_would_fit_one_frame_are_divided_unless_they_are_ordered() {
         for ticket in 10..34 {
             world.submit(ticket, Command::Put { key: b"k", value: &[0; 4096] });
         }
-        world.run_until(34);
+        world.await_outcomes(34);
         let mut writes = world.take_write_counts();
         writes.sort_unstable();
         assert_eq!(writes, expected);
@@ -67,7 +67,7 @@ fn ordered_writes_keep_their_order_over_all_leaders() {
     for byte in 10..70 {
         world.submit(byte.into(), Command::Append { key: b"list", value: &[byte] });
     }
-    world.run_until(70);
+    world.await_outcomes(70);
     assert_eq!(world.take_write_counts(), [20, 20, 20]);
     assert!(world.cluster.store[&b"list"[..]].iter().copied().eq(10..70));
 }
@@ -128,7 +128,7 @@ fn the_session_survives_losing_the_nearest_leader() {
     for connection in links {
         world.deliver(Event::Closed(connection));
     }
-    world.run_until(11);
+    world.await_outcomes(11);
     assert!(!target_nodes(&world).contains(&2));
     assert_eq!(world.cluster.store[&b"k"[..]].len(), 11);
     assert_eq!(world.cluster.session_count(), 1);
@@ -149,7 +149,7 @@ fn reads_follow_a_new_leader_unless_it_cannot_be_reached() {
             world.execute(ticket, Command::Get { key: b"k" });
             let elapsed = world.now.since(started_at);
             assert!(elapsed < Micros::from_millis(200), "read {ticket} has waited");
-            world.wait(Micros::from_millis(200));
+            world.run_for(Micros::from_millis(200));
         }
         assert_eq!(target_nodes(&world), [expected_node]);
     }

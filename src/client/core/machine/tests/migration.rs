@@ -21,7 +21,7 @@ fn connected_world(groups: u32, options: Options) -> World {
 
 fn append_all(world: &mut World, round: u64) {
     world.submit_appends(round * 50, 0..50, b"x");
-    world.run_until((round + 1) * 50);
+    world.await_outcomes((round + 1) * 50);
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn only_commands_for_a_migrating_slot_wait() {
         world.submit(ticket + 100, Command::Get { key: &key(ticket) });
     }
     let (started_at, frames) = (world.now, world.cluster.write_frames);
-    world.run_until(50 + 50);
+    world.await_outcomes(50 + 50);
     assert!(world.now.since(started_at) < Micros::from_millis(20), "reads waited for the slot");
     world.run_while(|world| world.now.since(started_at) < Micros::from_secs(1));
     let frames_sent = world.cluster.write_frames - frames;
@@ -83,7 +83,7 @@ fn only_commands_for_a_migrating_slot_wait() {
     assert!(is_paced, "pauses of 1 to 5 ms: {frames_sent} frames in a second");
     world.cluster.arrive(slot);
     let arrived = world.now;
-    world.run_until(50 + 50 + 50);
+    world.await_outcomes(50 + 50 + 50);
     assert!(world.now.since(arrived) < Micros::from_millis(20), "nobody waits for long");
     assert_eq!(world.cluster.store[&b"held"[..]], b"50");
 }
@@ -99,12 +99,12 @@ fn a_stuck_migration_rejects_commands_by_their_deadline() {
     let started_at = world.now;
     for ticket in 1..400 {
         world.submit(ticket, APPEND);
-        world.wait(Micros::from_millis(10));
+        world.run_for(Micros::from_millis(10));
         let age = world.now.since(started_at).0;
         let late = (age.saturating_sub(operation_timeout.0) / 10_000).saturating_sub(60);
         assert!(world.outcomes.len() as u64 > late, "{} after {age}", world.outcomes.len());
     }
-    world.run_until(400);
+    world.await_outcomes(400);
     let moving = |ticket: &u64| world.outcomes[ticket] == Rejected(Rejection::SlotMoving);
     let certain = (1..400).filter(moving).count();
     assert_eq!(certain, 399, "all are told that it did not happen");
@@ -126,9 +126,9 @@ fn increments_happen_once_while_slots_move_and_replies_are_lost() {
             counts[number] += 1;
             let key = key(number as u64);
             world.submit(ticket, Command::Increment { key: &key, delta: 1 });
-            world.run_until((ticket + 1).saturating_sub(30));
+            world.await_outcomes((ticket + 1).saturating_sub(30));
         }
-        world.run_until(1_000);
+        world.await_outcomes(1_000);
         for (number, count) in (0..).zip(counts) {
             let stored = &world.cluster.store[&key(number)];
             assert_eq!(stored, count.to_string().as_bytes(), "seed {seed}, key {number}");
@@ -148,7 +148,7 @@ fn a_group_that_is_gone_leaves_no_channel() {
     append_all(&mut world, 1);
     assert_eq!(world.core.channel_by_group.keys().collect::<Vec<_>>(), [&GroupId(2)]);
     assert_eq!(world.core.free_channel_indexes.len(), 2);
-    world.wait(IDLE_TIMEOUT);
+    world.run_for(IDLE_TIMEOUT);
     assert_eq!(world.core.shared.links.len(), 1, "connections that nobody uses are closed");
 }
 
@@ -161,7 +161,7 @@ fn an_unanswered_write_to_a_removed_group_is_unknown() {
     world.run_while(|world| world.replies_since_loss == 1 || world.cluster.write_frames < 6);
     world.network_faults = NetFaults::default();
     world.cluster.merge_into(GroupId(2));
-    world.run_until(100);
+    world.await_outcomes(100);
     assert_eq!(world.core.free_channel_indexes.len(), 2, "in the end their channels are gone");
     for number in 0..50 {
         let done = world.cluster.store[&key(number)].contains(&b'y');
@@ -186,7 +186,7 @@ fn slots_that_left_a_dead_group_are_found() {
     world.cluster.merge_into(GroupId(1));
     for ticket in [50, 51] {
         world.submit(ticket, Command::Get { key });
-        world.wait(Micros::from_secs(1));
+        world.run_for(Micros::from_secs(1));
     }
     assert_eq!(world.outcomes[&50], Rejected(Rejection::TimedOut));
     assert_eq!(world.applied_result(51).2, b"x");
@@ -203,6 +203,6 @@ fn a_group_whose_former_nodes_are_switched_off_is_found() {
     world.submit(50, Command::Get { key: &key(0) });
     world.perform_actions();
     world.network_faults.request_lost = 0;
-    world.run_until(51);
+    world.await_outcomes(51);
     assert_eq!(world.applied_result(50).2, b"x");
 }

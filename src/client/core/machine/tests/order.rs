@@ -2,7 +2,7 @@
 
 use super::*;
 
-const BATCHES: u64 = 12;
+const BATCH_COUNT: u64 = 12;
 const BATCH_SIZE: u64 = 6;
 
 /// Checks the order within overlapping pipelined batches of several frames each. `midway` runs halfway.
@@ -11,17 +11,17 @@ fn check_order(faults: Faults, midway: fn(&mut World)) {
         let options = Options { in_order: true, frame_commands_max: 4, ..Options::default() };
         let mut world = World::new(3, seed, options);
         world.cluster.faults = faults;
-        for batch in 0..BATCHES {
+        for batch in 0..BATCH_COUNT {
             let key = format!("{{{}}}{batch}", batch % 2);
             for ticket in batch * BATCH_SIZE..(batch + 1) * BATCH_SIZE {
                 world.submit(ticket, Command::Increment { key: key.as_bytes(), delta: 1 });
             }
-            if batch == BATCHES / 2 {
+            if batch == BATCH_COUNT / 2 {
                 midway(&mut world);
             }
-            world.wait(Micros::from_millis(4));
+            world.run_for(Micros::from_millis(4));
         }
-        world.run_until(BATCHES * BATCH_SIZE);
+        world.await_outcomes(BATCH_COUNT * BATCH_SIZE);
         for (ticket, outcome) in &world.outcomes {
             let OwnedOutcome::Applied { number, .. } = outcome else {
                 panic!("seed {seed}: {outcome:?}")
@@ -55,7 +55,7 @@ fn a_write_whose_reply_is_left_out_is_not_sent_again() {
     for ticket in 0..40 {
         world.submit(ticket, Command::Increment { key: b"visits", delta: 1 });
     }
-    world.run_until(40);
+    world.await_outcomes(40);
     let is_unknown = |outcome: &OwnedOutcome| *outcome == Unknown(Doubt::Forgotten);
     assert!(world.outcomes.values().any(is_unknown));
     for (ticket, outcome) in world.outcomes.iter().filter(|(_, outcome)| !is_unknown(outcome)) {

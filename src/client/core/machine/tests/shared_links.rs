@@ -7,7 +7,7 @@ use crate::core::link::{IDLE_TIMEOUT, LinkPhase, LinkPurpose};
 
 /// Enough groups for each node to lead four, on two cores.
 const GROUP_COUNT: u32 = 12;
-const KEYS: u64 = 200;
+const KEY_COUNT: u64 = 200;
 
 fn two_core_world(options: Options) -> World {
     let mut world = World::new(GROUP_COUNT, 1, options);
@@ -24,8 +24,8 @@ fn connected_world(options: Options) -> World {
 
 /// Appends to every key in every group, and waits for the outcomes.
 fn append_all(world: &mut World, round: u64) {
-    world.submit_appends(round * KEYS, 0..KEYS, b"x");
-    world.run_until((round + 1) * KEYS);
+    world.submit_appends(round * KEY_COUNT, 0..KEY_COUNT, b"x");
+    world.await_outcomes((round + 1) * KEY_COUNT);
 }
 
 fn ready_links(world: &World) -> Vec<ConnectionId> {
@@ -45,7 +45,7 @@ fn groups_led_on_one_core_share_a_connection() {
     for round in 0..5 {
         append_all(&mut world, round);
     }
-    world.assert_value_lengths(0..KEYS, 5);
+    world.assert_value_lengths(0..KEY_COUNT, 5);
     assert_eq!(world.cluster.session_count(), 12, "each group was asked");
     assert_eq!(world.core.counters().connections, 1 + 3 * 2, "for the map, and for each core");
     assert_eq!(world.cluster.forwarded, 0, "frames go where their groups are");
@@ -55,9 +55,9 @@ fn groups_led_on_one_core_share_a_connection() {
 fn frames_for_many_groups_are_sent_together() {
     let mut world = connected_world(Options::default());
     let frames = world.core.counters().frames_sent;
-    for number in 0..KEYS {
-        world.submit(KEYS + number, Command::Append { key: &key(number), value: b"x" });
-        world.submit(2 * KEYS + number, Command::Get { key: &key(number) });
+    for number in 0..KEY_COUNT {
+        world.submit(KEY_COUNT + number, Command::Append { key: &key(number), value: b"x" });
+        world.submit(2 * KEY_COUNT + number, Command::Get { key: &key(number) });
     }
     let mut sends = BTreeSet::new();
     while let Some(action) = world.core.poll_action() {
@@ -75,7 +75,7 @@ fn the_number_of_cores_is_learnt_from_the_node_if_no_map_says_it() {
     let mut world = two_core_world(Options::default());
     world.cluster.smp_unsaid = true;
     append_all(&mut world, 0);
-    world.assert_value_lengths(0..KEYS, 1);
+    world.assert_value_lengths(0..KEY_COUNT, 1);
     assert_eq!(world.cluster.forwarded, 0);
     assert_eq!(world.core.counters().connections, 1 + 3 * 2);
 }
@@ -89,7 +89,7 @@ fn a_nodes_own_core_count_overrides_the_map() {
     }
     append_all(&mut world, 1);
     append_all(&mut world, 2);
-    world.assert_value_lengths(0..KEYS, 3);
+    world.assert_value_lengths(0..KEY_COUNT, 3);
     assert_eq!(world.cluster.forwarded, 0);
 }
 
@@ -97,7 +97,7 @@ fn a_nodes_own_core_count_overrides_the_map() {
 fn a_lost_connection_fails_over_every_group_on_it() {
     let mut world = connected_world(Options::default());
     move_first_nodes_groups(&mut world, NodeId(2));
-    world.submit_appends(KEYS, 0..KEYS, b"x");
+    world.submit_appends(KEY_COUNT, 0..KEY_COUNT, b"x");
     world.perform_actions();
     // The first node dies while all of its requests are in flight.
     world.network_faults.connect_refused = 100;
@@ -107,8 +107,8 @@ fn a_lost_connection_fails_over_every_group_on_it() {
             world.deliver(Event::Closed(connection));
         }
     }
-    world.run_until(2 * KEYS);
-    world.assert_value_lengths(0..KEYS, 2);
+    world.await_outcomes(2 * KEY_COUNT);
+    world.assert_value_lengths(0..KEY_COUNT, 2);
     let counters = world.core.counters();
     assert_eq!(counters.connections_lost, 2, "of the first node's two cores");
     assert_eq!(counters.connections, 1 + 3 * 2, "the others' connections serve these groups too");
@@ -124,7 +124,7 @@ fn one_groups_leader_change_keeps_the_shared_connection() {
         world.cluster.set_leader(GroupId(2), leader);
         append_all(&mut world, round);
     }
-    world.assert_value_lengths(0..KEYS, 10);
+    world.assert_value_lengths(0..KEY_COUNT, 10);
     assert_eq!(ready_links(&world), before);
     assert_eq!(world.core.counters().connections, 1 + 3 * 2);
     assert_eq!(world.core.counters().connections_lost, 0);
@@ -136,11 +136,11 @@ fn a_connection_that_nobody_uses_is_closed_after_a_while() {
     move_first_nodes_groups(&mut world, NodeId(2));
     append_all(&mut world, 1);
     assert_eq!(ready_links(&world).len(), 3 * 2, "it may be needed again");
-    world.wait(IDLE_TIMEOUT);
+    world.run_for(IDLE_TIMEOUT);
     assert_eq!(ready_links(&world).len(), 2 * 2);
     move_first_nodes_groups(&mut world, NodeId(1));
     append_all(&mut world, 2);
-    world.assert_value_lengths(0..KEYS, 3);
+    world.assert_value_lengths(0..KEY_COUNT, 3);
     assert_eq!(ready_links(&world).len(), 3 * 2);
     assert_eq!(world.core.counters().connections_lost, 0, "none of them failed");
 }
@@ -156,7 +156,7 @@ fn a_silent_group_does_not_affect_other_groups() {
     let started_at = world.now;
     world.cluster.mute.insert(GroupId(1));
     let (silent, healthy): (Vec<_>, Vec<_>) =
-        (0..KEYS).map(key).partition(|key| Slot::of_key(key).number() < SLOT_COUNT / 12);
+        (0..KEY_COUNT).map(key).partition(|key| Slot::of_key(key).number() < SLOT_COUNT / 12);
     assert!(!silent.is_empty());
     for (ticket, key) in (1_000..).zip(&silent) {
         world.submit(ticket, Command::Append { key, value: b"y" });
@@ -167,7 +167,7 @@ fn a_silent_group_does_not_affect_other_groups() {
             world.submit(ticket, Command::Append { key, value: b"y" });
             ticket += 1;
         }
-        world.wait(Micros::from_millis(50));
+        world.run_for(Micros::from_millis(50));
     }
     let applied = |ticket: u64| matches!(world.outcomes[&ticket], OwnedOutcome::Applied { .. });
     assert!((2_000..ticket).all(applied), "nobody waits for the silent group");
@@ -178,7 +178,7 @@ fn a_silent_group_does_not_affect_other_groups() {
     assert_eq!(ready_links(&world), before);
     world.cluster.mute.clear();
     world.submit(ticket, Command::Append { key: &silent[0], value: b"z" });
-    world.run_until(world.outcomes.len() as u64 + 1);
+    world.await_outcomes(world.outcomes.len() as u64 + 1);
     assert!(world.cluster.store[&silent[0]].ends_with(b"z"));
 }
 
@@ -190,7 +190,7 @@ fn a_silent_connection_is_given_up_for_every_group_on_it() {
     let before = ready_links(&world);
     world.blackholed.extend(&before);
     append_all(&mut world, 1);
-    world.assert_value_lengths(0..KEYS, 2);
+    world.assert_value_lengths(0..KEY_COUNT, 2);
     assert_eq!(world.core.counters().connections_lost, before.len() as u64);
     assert_eq!(world.core.counters().connections, 1 + 2 * 3 * 2);
 }
@@ -209,7 +209,7 @@ fn gateways_use_two_connections_per_node_and_distinct_relay_cores() {
             (world.cluster.smp, world.cluster.smp_unsaid) = (16, hide_smp);
             limit_connection_count(&mut world, core);
             append_all(&mut world, 0);
-            world.assert_value_lengths(0..KEYS, 1);
+            world.assert_value_lengths(0..KEY_COUNT, 1);
             assert_eq!(world.core.counters().connections, 1 + 3 * 2);
             let links = world.core.shared.links.values();
             relaying.extend(links.filter_map(|link| match link.purpose {
@@ -240,7 +240,7 @@ fn enabling_the_connection_limit_closes_surplus_connections() {
     assert_eq!(ready_links(&world).len(), 3 * 4);
     limit_connection_count(&mut world, 0);
     append_all(&mut world, 1);
-    world.wait(IDLE_TIMEOUT);
-    world.assert_value_lengths(0..KEYS, 2);
+    world.run_for(IDLE_TIMEOUT);
+    world.assert_value_lengths(0..KEY_COUNT, 2);
     assert_eq!(ready_links(&world).len(), 3 * 2);
 }

@@ -14,10 +14,10 @@ use crate::calls::{Args, Keyspace, Outcome, Reply};
 
 pub(super) use self::options::parse_fields;
 
-const HDEL: EventType = (b'h', "hdel");
-const HEXPIRE: EventType = (b'h', "hexpire");
-const HPERSIST: EventType = (b'h', "hpersist");
-const HSET: EventType = (b'h', "hset");
+const HDEL_EVENT: EventType = (b'h', "hdel");
+const HEXPIRE_EVENT: EventType = (b'h', "hexpire");
+const HPERSIST_EVENT: EventType = (b'h', "hpersist");
+const HSET_EVENT: EventType = (b'h', "hset");
 
 /// The per-field reply codes of the hash TTL commands.
 const REPLY_NO_FIELD: i64 = -2;
@@ -28,7 +28,7 @@ const REPLY_FIELD_DELETED: i64 = 2;
 
 /// Handles `HEXPIRE`, `HPEXPIRE`, `HEXPIREAT` and `HPEXPIREAT`.
 pub(super) fn expire(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    space.collection(args[1], Hash)?;
+    space.collection_or_empty(args[1], Hash)?;
     let ExpireArgs { deadline, conditions, fields } = ExpireArgs::parse(space, args)?;
     let (ttl_change, rules) = (TtlChange::from_deadline(deadline, space), space.rules());
     reply.array(fields.len());
@@ -70,7 +70,7 @@ pub(super) fn httl(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
             None => REPLY_NO_FIELD,
             Some(HashField { deadline: 0, .. }) => REPLY_NO_TTL,
             Some(HashField { deadline, .. }) => {
-                let base_ms = if is_relative { space.now() } else { -space.log_to_wall_ms() };
+                let base_ms = if is_relative { space.now() } else { -space.wall_offset_ms() };
                 let millis =
                     deadline.cast_signed().saturating_sub(base_ms).saturating_add(unit - 1);
                 if is_relative {
@@ -84,7 +84,7 @@ pub(super) fn httl(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 }
 
 pub(super) fn hgetex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    space.collection(args[1], Hash)?;
+    space.collection_or_empty(args[1], Hash)?;
     let FieldOptions { ttl_change, field_args, .. } = FieldOptions::parse(space, args)?;
     let (ttl_change, rules) = (ttl_change.unwrap_or(TtlChange::Keep), space.rules());
     reply.array(field_args.len());
@@ -99,10 +99,10 @@ pub(super) fn hgetex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
 }
 
 pub(super) fn hsetex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let FieldOptions { ttl_change, field_args, key_exists, must_fields_exist } =
+    let FieldOptions { ttl_change, field_args, must_key_exist, must_fields_exist } =
         FieldOptions::parse(space, args)?;
-    let (hash, pairs) = (space.collection(args[1], Hash)?, field_args.as_chunks().0);
-    let is_allowed = key_exists.is_none_or(|exists| exists != hash.is_empty())
+    let (hash, pairs) = (space.collection_or_empty(args[1], Hash)?, field_args.as_chunks().0);
+    let is_allowed = must_key_exist.is_none_or(|exists| exists != hash.is_empty())
         && must_fields_exist
             .is_none_or(|exist| pairs.iter().all(|[it, _]| hash.contains(it) == exist));
     reply.integer(is_allowed.into());
@@ -121,7 +121,7 @@ pub(super) fn hsetex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
         }
     })?;
     space.handler_keyspace_events = match ttl_change {
-        Some(TtlChange::ExpireAt(_)) => &[HSET, HEXPIRE],
+        Some(TtlChange::ExpireAt(_)) => &[HSET_EVENT, HEXPIRE_EVENT],
         // The fields are removed in a second edit, so that `WATCH` and keyspace events see the key created and deleted.
         Some(TtlChange::Expired) => {
             space.modify_collection(args[1], Hash, |hash| {
@@ -129,9 +129,9 @@ pub(super) fn hsetex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
                     _ = hash.remove(field);
                 }
             })?;
-            &[HSET, HDEL]
+            &[HSET_EVENT, HDEL_EVENT]
         }
-        _ => &[HSET],
+        _ => &[HSET_EVENT],
     };
     Ok(())
 }
@@ -145,9 +145,9 @@ fn edit_ttls(
 ) -> Outcome {
     space.handler_keyspace_events = match ttl_change {
         TtlChange::Keep => &[],
-        TtlChange::Persist => &[HPERSIST],
-        TtlChange::ExpireAt(_) => &[HEXPIRE],
-        TtlChange::Expired => &[HDEL],
+        TtlChange::Persist => &[HPERSIST_EVENT],
+        TtlChange::ExpireAt(_) => &[HEXPIRE_EVENT],
+        TtlChange::Expired => &[HDEL_EVENT],
     };
     space.modify_collection(key, Hash, edit)?
 }

@@ -4,7 +4,7 @@
 use sunstar_commands::Id;
 use sunstar_txn::envelope::CallArgs;
 
-use crate::calls::arguments::{is_arg, parse_at_least, parse_int};
+use crate::calls::arguments::{arg_eq, parse_at_least, parse_int};
 use crate::calls::failure::{Failure, SYNTAX, invalid_expiry, owned_error, static_error};
 use crate::calls::{Args, Keyspace, Outcome};
 use crate::commands::keys::expiry::{ExpireConditions, ExpiryFormat};
@@ -42,14 +42,14 @@ pub(super) struct FieldOptions<'a> {
     /// The arguments that name the hash fields. For `HSETEX`, each field is followed by its value.
     pub(super) field_args: CallArgs<'a>,
     /// Whether the key must exist (Valkey's `XX`) or must not (`NX`).
-    pub(super) key_exists: Option<bool>,
+    pub(super) must_key_exist: Option<bool>,
     /// Whether all fields must exist (`FXX`) or none may (`FNX`).
     pub(super) must_fields_exist: Option<bool>,
 }
 
 /// Returns the fields of `command key FIELDS numfields field…`.
 pub(crate) fn parse_fields(args: CallArgs<'_>) -> Outcome<CallArgs<'_>> {
-    if !is_arg(args[2], "FIELDS") {
+    if !arg_eq(args[2], "FIELDS") {
         return Err(MISSING_FIELDS_ERROR);
     }
     let count = parse_at_least(1, args[3], "ERR Number of fields must be a positive integer")?;
@@ -69,7 +69,7 @@ impl<'a> ExpireArgs<'a> {
         let [label, count, rest @ ..] = &args.all[3 + usize::from(before.is_some())..] else {
             unreachable!("the arity is checked")
         };
-        if !is_arg(label, "FIELDS") {
+        if !arg_eq(label, "FIELDS") {
             return Err(MISSING_FIELDS_ERROR);
         }
         let count = parse_at_least(1, count, "ERR Parameter `numFields` should be greater than 0")?;
@@ -101,14 +101,14 @@ impl<'a> FieldOptions<'a> {
                     ));
                 }
                 (b"FNX" | b"FXX", true) => options.must_fields_exist = Some(name == b"FXX"),
-                (b"NX" | b"XX", true) if options.key_exists.is_some() => return Err(SYNTAX),
-                (b"NX" | b"XX", true) => options.key_exists = Some(name == b"XX"),
-                (b"KEEPTTL", true) => *options.ensure_ttl_unset(sets)? = Some(TtlChange::Keep),
-                (b"PERSIST", false) => *options.ensure_ttl_unset(sets)? = Some(TtlChange::Persist),
+                (b"NX" | b"XX", true) if options.must_key_exist.is_some() => return Err(SYNTAX),
+                (b"NX" | b"XX", true) => options.must_key_exist = Some(name == b"XX"),
+                (b"KEEPTTL", true) => *options.vacant_ttl_change(sets)? = Some(TtlChange::Keep),
+                (b"PERSIST", false) => *options.vacant_ttl_change(sets)? = Some(TtlChange::Persist),
                 _ => {
                     let form =
                         ExpiryFormat::from_option(&name).ok_or_else(|| unknown_argument(word))?;
-                    let ttl_change = options.ensure_ttl_unset(sets)?;
+                    let ttl_change = options.vacant_ttl_change(sets)?;
                     let time =
                         words.split_off_first().ok_or(static_error("ERR missing expire time"))?;
                     let deadline = parse_time(space, form, time, args[0])?;
@@ -123,7 +123,7 @@ impl<'a> FieldOptions<'a> {
     }
 
     /// Returns `ttl_change` for the caller to fill in. Fails if the command has already given a TTL option.
-    const fn ensure_ttl_unset(&mut self, sets: bool) -> Outcome<&mut Option<TtlChange>> {
+    const fn vacant_ttl_change(&mut self, sets: bool) -> Outcome<&mut Option<TtlChange>> {
         match self.ttl_change {
             None => Ok(&mut self.ttl_change),
             Some(_) if sets => Err(static_error(
@@ -151,7 +151,7 @@ fn parse_time(space: &Keyspace<'_>, form: ExpiryFormat, text: &[u8], name: &[u8]
     }
     let deadline = form.to_deadline(number, space);
     let deadline = deadline
-        .filter(|deadline| deadline.saturating_add(space.log_to_wall_ms()) <= EXPIRY_MS_MAX);
+        .filter(|deadline| deadline.saturating_add(space.wall_offset_ms()) <= EXPIRY_MS_MAX);
     deadline.ok_or_else(|| invalid_expiry(name))
 }
 

@@ -33,7 +33,7 @@ pub(crate) fn lock_available_keys(
     }
     granted.dedup();
     if !granted.is_empty() {
-        let expiry = space.now_ms() + LEASE_MS;
+        let expiry = space.slot_ms() + LEASE_MS;
         space.put_internal_record(&slot_lock_record_name(nonce, &granted), &[], expiry);
     }
     write_answer(reply, &Answer::Claimed(refused))

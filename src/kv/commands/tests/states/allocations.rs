@@ -42,22 +42,22 @@ const EXECUTION_PATHS: [ExecutionPath; 3] = [
 
 #[test]
 fn repeated_arguments_use_bounded_memory() {
-    for_each_command(CommandForm::Plain, repeat_arguments, |row| {
+    for_each_command(CommandForm::Plain, check_repeated_arguments, |row| {
         !row.keys.is_empty() && (row.synopsis.contains("...") || row.name.contains("rand"))
     });
 }
 
 #[test]
 fn repeated_commands_in_multi_use_bounded_memory() {
-    for_each_command(CommandForm::Multi, repeat_command, |row| !row.keys.is_empty());
+    for_each_command(CommandForm::Multi, check_repeated_command, |row| !row.keys.is_empty());
 }
 
 #[test]
 fn repeated_commands_in_a_script_use_bounded_memory() {
-    for_each_command(CommandForm::Script, repeat_command, |row| !row.keys.is_empty());
+    for_each_command(CommandForm::Script, check_repeated_command, |row| !row.keys.is_empty());
 }
 
-fn repeat_arguments(template: &Request, random: &mut Rng) {
+fn check_repeated_arguments(template: &Request, random: &mut Rng) {
     for draw in 0..SAMPLES_PER_COMMAND {
         let request = valid_request(template, REPEAT_COUNT, random);
         // Also test cluster version 5, whose logs must stay replayable. It does the work again for each repeated argument.
@@ -68,7 +68,7 @@ fn repeat_arguments(template: &Request, random: &mut Rng) {
     }
 }
 
-fn repeat_command(template: &Request, random: &mut Rng) {
+fn check_repeated_command(template: &Request, random: &mut Rng) {
     let mut request = valid_request(template, 2, random);
     request.repeat_count = REPEAT_COUNT;
     let path = EXECUTION_PATHS[random.usize(..EXECUTION_PATHS.len())];

@@ -25,7 +25,7 @@ fn check_all_key_faults(request: &Request, random: &mut Rng) {
     for fault in key_setups_to_test(request, random).into_iter().filter_map(|state| state.1) {
         for step in ["RENEW", "CANCEL", "RETURN"] {
             for is_early in [false, true] {
-                check(request, random.usize(..request.key_count()), fault, is_early, step);
+                check_wait(request, random.usize(..request.key_count()), fault, is_early, step);
             }
         }
     }
@@ -46,7 +46,7 @@ fn set_up_groups(request: &Request) -> TestGroups {
 }
 
 /// Blocks a client, pushes to `key`, and sends `step`. The fault begins before the push if `is_early`, otherwise after.
-fn check(request: &Request, key: usize, fault: InjectedFault, is_early: bool, step: &str) {
+fn check_wait(request: &Request, key: usize, fault: InjectedFault, is_early: bool, step: &str) {
     let _named = PrintOnPanic((key, fault, is_early, step));
     let [mut groups, mut undisturbed] = [(); 2].map(|()| set_up_groups(request));
     let call = request.encode_call(&groups, 0);

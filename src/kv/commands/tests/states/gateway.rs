@@ -42,7 +42,7 @@ pub(super) enum Route {
     /// One group has all the keys, and receives the command as a plain read, write or blocking call.
     OneGroup,
     /// The command is sent whole to one group's Raft log (as `LOCAL`), in the hope that the group has all its keys.
-    Local,
+    Optimistic,
     UnderPipelineLock,
     /// Each key is in a separate group. The primary slot is that of the key with the given index.
     CrossGroup(usize),
@@ -89,7 +89,7 @@ impl Request {
 
     /// Returns all routes that apply to the request, with `Route::OneGroup` first.
     pub(super) fn routes(&self) -> Vec<Route> {
-        let mut routes = vec![Route::OneGroup, Route::Local, Route::TxnLockingSlotRanges];
+        let mut routes = vec![Route::OneGroup, Route::Optimistic, Route::TxnLockingSlotRanges];
         if !is_keyspace_wide(self.generated.command) {
             let count = self.key_count();
             routes.push(Route::CrossGroup(KEYS_MAX));
@@ -138,12 +138,12 @@ impl Request {
             Route::OneGroup if self.form == CommandForm::Plain && command.is_read() => {
                 groups.read(slot, &call)
             }
-            // An exactly-once (`ONCE`) command with several keys must use `Route::Local`. Sent directly, it would store
+            // An exactly-once (`ONCE`) command with several keys must use `Route::Optimistic`. Sent directly, it would store
             // the error for a key in another group as its result.
             Route::OneGroup if self.form != CommandForm::ExactlyOnce || self.key_count() == 1 => {
                 groups.write(slot, &call)
             }
-            Route::OneGroup | Route::Local => {
+            Route::OneGroup | Route::Optimistic => {
                 let answer = groups.write(slot, &[Step::Local.head(), call].concat())?;
                 match Answer::read(&answer) {
                     Some(Answer::Committed(_, reply)) => Some(reply.to_vec()),

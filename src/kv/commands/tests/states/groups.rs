@@ -11,11 +11,11 @@ use sunstar_base::{ClusterVersion, GroupId, Sequence, SessionId, Slot, SlotSet, 
 use sunstar_generator::{Fixture, KEYS_MAX};
 use sunstar_rdb::payload;
 use sunstar_store::table::Entry;
-use sunstar_txn::locks::LOCK_REPLY_PREFIX;
+use sunstar_txn::locks::ACQUIRE_REPLY_PREFIX;
 use sunstar_txn::{Answer, Step, Transaction};
 
-use self::KeyUnavailableReason::{Locked, Migrating, MigratingIn, PipelineLock, RangeLock};
-use crate::commands::tests::locks::lock_call;
+use self::KeyUnavailableReason::{Locked, MigratingIn, MigratingOut, PipelineLock, RangeLock};
+use crate::commands::tests::locks::encode_lock_call;
 use crate::state::transactions::unfinished_txns;
 use crate::{Limits, Machine, Operation, SizeLimit, SlotState, Status};
 
@@ -45,12 +45,12 @@ pub(super) enum KeyUnavailableReason {
     Locked,
     RangeLock,
     PipelineLock,
-    Migrating,
+    MigratingOut,
     MigratingIn,
 }
 
 pub(super) const KEY_ACCESS_FAULTS: [KeyUnavailableReason; 5] =
-    [Locked, RangeLock, PipelineLock, Migrating, MigratingIn];
+    [Locked, RangeLock, PipelineLock, MigratingOut, MigratingIn];
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ResourceLimit {
@@ -74,7 +74,7 @@ pub(super) type ValuesByKey = BTreeMap<(String, u8), DumpedValue>;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct DumpedValue {
-    elements: usize,
+    element_count: usize,
     expiry: u64,
     pub(super) dump: String,
 }
@@ -155,7 +155,7 @@ impl TestGroups {
             Locked => {}
             RangeLock => hold.extend(call_of([slot.number().to_le_bytes()])),
             PipelineLock => return assert!(self.try_pipeline_lock(RIVAL, key)),
-            Migrating => return assert!(self.begin_entry(slot).freeze_slot(slot).is_ok()),
+            MigratingOut => return assert!(self.begin_entry(slot).freeze_slot(slot).is_ok()),
             MigratingIn => return self.reimport_slot(slot),
         }
         let answer = self.write(slot, &hold).expect("served");
@@ -179,8 +179,8 @@ impl TestGroups {
     }
 
     pub(super) fn try_pipeline_lock(&mut self, nonce: u64, key: usize) -> bool {
-        self.write(SLOTS[key], &lock_call(nonce, &[KEYS[key]])).as_deref()
-            == Some(LOCK_REPLY_PREFIX)
+        self.write(SLOTS[key], &encode_lock_call(nonce, &[KEYS[key]])).as_deref()
+            == Some(ACQUIRE_REPLY_PREFIX)
     }
 
     /// Applies a final step of a transaction or pipeline, and asserts that it succeeds even with full memory.
@@ -193,7 +193,7 @@ impl TestGroups {
     }
 
     /// Applies a call in its own log entry. Returns the reply, or `None` if the status is not `Ok`.
-    pub(super) fn write(&mut self, slot: Slot, call: &[u8]) -> Option<Vec<u8>> {
+    pub(super) fn write(&mut self, slot: Slot, args: &[u8]) -> Option<Vec<u8>> {
         let (session, limit) = (self.machines[self.machine_index(slot)].1, self.resource_limit);
         let machine = self.begin_entry(slot);
         let sequence = Sequence(machine.applied().0.0);
@@ -202,7 +202,7 @@ impl TestGroups {
         if let Some(ResourceLimit::StringBytes(bytes)) = limit {
             batch.limit_string_length(bytes);
         }
-        let answer = batch.apply_op(0, sequence.0, Operation::Call { slot, call });
+        let answer = batch.apply_op(0, sequence.0, Operation::Call { slot, args });
         (answer.status == Status::Ok).then(|| answer.reply.expect("it has one").to_vec())
     }
 
@@ -218,14 +218,14 @@ impl TestGroups {
         SLOTS.map(|slot| self.live_keys(slot).map(Entry::content_hash).fold(0, u64::wrapping_add))
     }
 
-    pub(super) fn keys(&self) -> ValuesByKey {
+    pub(super) fn values_by_key(&self) -> ValuesByKey {
         let mut keys = ValuesByKey::new();
         for &slot in &*SLOTS {
             for entry in self.live_keys(slot).filter(|entry| !entry.is_internal_record()) {
                 let order = self.machine(slot).tables().database_map(slot);
                 let database = (0..DATABASES)
                     .find(|&it| entry.is_user_key_in_database(order.stored_number(it)));
-                let (elements, dump) = match entry.collection() {
+                let (element_count, dump) = match entry.collection() {
                     // Compare `DUMP` payloads, because a stream's internal records depend on its history.
                     Some(all) => {
                         let copy = all.to_rdb();
@@ -235,7 +235,7 @@ impl TestGroups {
                 };
                 let dump = dump.escape_ascii().to_string();
                 let name = (entry.key().escape_ascii().to_string(), database.unwrap());
-                keys.insert(name, DumpedValue { elements, expiry: entry.expiry(), dump });
+                keys.insert(name, DumpedValue { element_count, expiry: entry.expiry(), dump });
             }
         }
         keys
@@ -258,7 +258,10 @@ impl TestGroups {
 
     /// Returns the existing keys among `KEYS`, from which test commands take their keys.
     pub(super) fn existing_test_keys(&self) -> ValuesByKey {
-        self.keys().into_iter().filter(|((name, _), _)| KEYS.contains(&name.as_str())).collect()
+        self.values_by_key()
+            .into_iter()
+            .filter(|((name, _), _)| KEYS.contains(&name.as_str()))
+            .collect()
     }
 
     /// Asserts that no locks remain and that rollbacks were complete. Hashes are recomputed, as a rollback restores them.
@@ -291,13 +294,13 @@ impl TestGroups {
         let (position, mut limits) = (self.machine_index(slot), Limits::STANDARD);
         let machine = &mut self.machines[position].0;
         // Advance the clock after `begin_entry`, so that the call sees expired keys that have not been removed.
-        machine.begin_next_entry(machine.clock());
+        machine.begin_next_entry(machine.expiry_clock());
         machine.advance_clock(WallTime(self.now_ms * 1_000));
         let full = SizeLimit::hard(1);
         match self.resource_limit {
             Some(ResourceLimit::FullMemory) => machine.set_size_limit(full),
             Some(ResourceLimit::MemoryFullWithoutReserve) => {
-                (limits.memory_reserve_min, limits.undo_bytes_max) = (0, 0);
+                (limits.memory_reserve_min, limits.undo_headroom_max) = (0, 0);
                 machine.set_size_limit(full);
             }
             Some(ResourceLimit::MemoryGrowthPerLogEntry(bytes)) => {
@@ -306,9 +309,9 @@ impl TestGroups {
                 machine.set_size_limit(SizeLimit { bytes_max, is_hard: false });
             }
             Some(ResourceLimit::Instructions(instructions)) => limits.work_max = instructions,
-            Some(ResourceLimit::ReplyBytes(bytes)) => limits.long_reply_max = bytes,
+            Some(ResourceLimit::ReplyBytes(bytes)) => limits.chunked_reply_max = bytes,
             Some(ResourceLimit::MemoryAndWork { memory_limit_bytes, instructions }) => {
-                (limits.undo_bytes_max, limits.work_max) = (memory_limit_bytes, instructions);
+                (limits.undo_headroom_max, limits.work_max) = (memory_limit_bytes, instructions);
                 // These tests do not fetch chunked replies, so all replies stay inline.
                 limits.inline_reply_bytes_max = usize::MAX;
                 machine.set_size_limit(SizeLimit::hard(machine.bytes() + memory_limit_bytes));

@@ -18,7 +18,7 @@ struct TestGateway {
     trial_run: Option<TrialRun>,
     last_nonce: u64,
     /// The slots in the primary slot's group; all others form a second group. If empty, each slot is its own group.
-    primary_group: Vec<Slot>,
+    primary_group_slots: Vec<Slot>,
 }
 
 /// Runs `call` at the gateway on copies of its keys, then commits. Returns the reply, or `None` if it hit a limit.
@@ -34,8 +34,8 @@ pub(super) fn try_in_groups_then_gateway(
     is_colocated: bool,
 ) -> Option<Vec<u8>> {
     let slots: Vec<_> = SLOTS.iter().rev().copied().collect();
-    let primary_group = slots[..if is_colocated { slots.len() } else { 1 }].to_vec();
-    let gateway = TestGateway { primary_group, ..TestGateway::default() };
+    let primary_group_slots = slots[..if is_colocated { slots.len() } else { 1 }].to_vec();
+    let gateway = TestGateway { primary_group_slots, ..TestGateway::default() };
     run_coordinator(groups, gateway, Method::Delegated, &slots, call)
 }
 
@@ -77,7 +77,7 @@ impl Host<Vec<u8>> for TestGateway {
     }
 
     fn group_of(&self, slot: Slot) -> u32 {
-        match &self.primary_group[..] {
+        match &self.primary_group_slots[..] {
             [] => slot.number().into(),
             slots => slots.contains(&slot).into(),
         }
@@ -127,6 +127,9 @@ impl Host<Vec<u8>> for TestGateway {
     }
 
     fn end_rehearsal(&mut self, has_committed: bool) -> MessagesBySlot {
-        self.trial_run.as_mut().map(|it| it.release_key_copies(has_committed)).unwrap_or_default()
+        self.trial_run
+            .as_mut()
+            .map(|it| it.take_release_requests(has_committed))
+            .unwrap_or_default()
     }
 }

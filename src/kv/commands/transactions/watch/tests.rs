@@ -36,7 +36,7 @@ impl TestGroup {
         self.last_command_sequence += 1;
         let (sequence, call) = (Sequence(self.last_command_sequence), call_of(args));
         let mut batch = self.machine.begin_batch(self.session, sequence).expect("open");
-        let operation = Operation::Call { slot: slot_of_test_keys(), call: &call };
+        let operation = Operation::Call { slot: slot_of_test_keys(), args: &call };
         let answer = batch.apply_op(self.position_in_entry, self.last_command_sequence, operation);
         self.position_in_entry += 1;
         assert_eq!(answer.status, Status::Ok);
@@ -224,7 +224,7 @@ impl WatchSimulation {
         self.groups.iter_mut().for_each(|group| group.begin_entry(self.now));
         for _ in 0..self.rng.u8(..5) {
             if self.watchers.is_empty() || self.rng.bool() {
-                self.command();
+                self.run_random_command();
                 continue;
             }
             let at = self.rng.usize(..self.watchers.len());
@@ -238,7 +238,7 @@ impl WatchSimulation {
         }
     }
 
-    fn command(&mut self) {
+    fn run_random_command(&mut self) {
         let (key, other, number) =
             (self.random_key(), self.random_key(), self.rng.u8(1..24).to_string());
         let (key, other, number) = (&key[..], &other[..], &number[..]);
@@ -322,7 +322,7 @@ impl WatchSimulation {
         }
         let frozen = source.machine.freeze_slot(slot_of_test_keys()).expect("served");
         let last = source.machine.export_slot(slot_of_test_keys()).expect("frozen");
-        let mut chunks = last.changes_since(&first, import_id, chunks.sequence());
+        let mut chunks = last.changes_since(&first, import_id, chunks.next_sequence());
         target.machine.import_slot_chunks(&mut chunks, 50);
         target.begin_entry(self.now);
         target.machine.serve_imported_slot(slot_of_test_keys(), import_id).expect("it has arrived");

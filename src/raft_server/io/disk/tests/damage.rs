@@ -18,16 +18,16 @@ async fn intact_files() -> Files {
     files
 }
 
-async fn assert_refused(intact: &Files, file: &str, damage: impl FnOnce(&mut Files)) {
+async fn assert_damage_refused(intact: &Files, file: &str, damage: impl FnOnce(&mut Files)) {
     let mut damaged = intact.clone();
     damage(&mut damaged);
-    let directory = restore_files(&damaged);
-    assert_damaged(try_open(directory.path()).await, file);
+    let directory = temp_dir_with_files(&damaged);
+    assert_damaged_error(try_open(directory.path()).await, file);
     assert!(read_files(directory.path()) == damaged, "damage to {file} has changed the directory");
 }
 
 async fn assert_change_refused(intact: &Files, file: &str, change: impl FnOnce(&mut Vec<u8>)) {
-    assert_refused(intact, file, |files| change(files.get_mut(file).expect("a file"))).await;
+    assert_damage_refused(intact, file, |files| change(files.get_mut(file).expect("a file"))).await;
 }
 
 const SEGMENT_FILES: [&str; 3] = ["segment-0.log", "segment-1.log", "segment-2.log"];
@@ -55,7 +55,7 @@ fn detects_a_missing_truncated_or_blank_segment() {
     run(async {
         let intact = intact_files().await;
         for file in SEGMENT_FILES {
-            assert_refused(&intact, file, |files| _ = files.remove(file)).await;
+            assert_damage_refused(&intact, file, |files| _ = files.remove(file)).await;
             for length in [0, 100, 60 << 10, 68 << 10] {
                 assert_change_refused(&intact, file, |bytes| bytes.resize(length, 0)).await;
             }
@@ -63,7 +63,7 @@ fn detects_a_missing_truncated_or_blank_segment() {
         }
         assert_change_refused(&intact, "segment-2.log", |bytes| bytes.fill(0)).await;
         let lose_all = |files: &mut Files| files.retain(|name, _| !name.starts_with("segment"));
-        assert_refused(&intact, "segment-0.log", lose_all).await;
+        assert_damage_refused(&intact, "segment-0.log", lose_all).await;
     });
 }
 
@@ -74,7 +74,7 @@ fn detects_a_missing_newest_segment_after_a_crash() {
         write(&storage, GROUP, (1..=5).map(|index| entry(1, index, 15_000))).await;
         drop(storage);
         fs::remove_file(path.join("segment-1.log")).unwrap();
-        assert_damaged(try_open(path).await, "segment-1.log");
+        assert_damaged_error(try_open(path).await, "segment-1.log");
     });
 }
 
@@ -91,7 +91,7 @@ fn rejects_a_segment_of_another_directory() {
 fn detects_a_missing_truncated_or_changed_marker() {
     run(async {
         let (intact, file) = (intact_files().await, "raft-host");
-        assert_refused(&intact, file, |files| _ = files.remove(file)).await;
+        assert_damage_refused(&intact, file, |files| _ = files.remove(file)).await;
         for at in (0..intact[file].len()).step_by(3) {
             assert_change_refused(&intact, file, |bytes| bytes[at] ^= 1).await;
             assert_change_refused(&intact, file, |bytes| bytes.truncate(at)).await;
@@ -106,7 +106,7 @@ fn a_missing_or_damaged_end_mark_is_rewritten() {
         let mark = intact.remove("log-end").unwrap();
         for damaged in [None, Some(&mark[..20]), Some(&[7; 8192][..])] {
             intact.extend(damaged.map(|bytes| ("log-end".to_owned(), bytes.to_vec())));
-            let directory = restore_files(&intact);
+            let directory = temp_dir_with_files(&intact);
             close_storage(open_storage(directory.path()).await).await;
             let rewritten = &read_files(directory.path())["log-end"];
             assert_eq!(rewritten.len(), mark.len());

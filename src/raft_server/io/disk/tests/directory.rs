@@ -50,7 +50,7 @@ fn a_storage_that_is_dropped_with_its_executor_frees_the_directory() {
 fn a_directory_with_other_files_is_refused_and_left_alone() {
     for (name, cause) in [("superblock", "Sunstar server"), ("notes.tmp", "\"notes.tmp\"")] {
         let foreign = Files::from([(name.to_owned(), vec![1])]);
-        let directory = restore_files(&foreign);
+        let directory = temp_dir_with_files(&foreign);
         run(assert_unusable(directory.path(), NODE, cause));
         assert_eq!(read_files(directory.path()), foreign);
     }
@@ -88,7 +88,7 @@ fn the_marker_format_is_stable_and_later_versions_are_rejected() {
             checksum"#]]
         .assert_eq(&lines.collect::<Vec<_>>().join("\n"));
         *marker = edit_marker_file_text(marker, "sunstar-raft-host 1", "sunstar-raft-host 2");
-        assert_unusable(restore_files(&files).path(), NODE, "format version 2").await;
+        assert_unusable(temp_dir_with_files(&files).path(), NODE, "format version 2").await;
     });
 }
 
@@ -108,7 +108,7 @@ fn a_first_start_can_be_interrupted_at_each_step() {
         ];
         for files in steps {
             let files = files.iter().map(|&(name, bytes)| (name.to_owned(), bytes.to_vec()));
-            let directory = restore_files(&files.collect());
+            let directory = temp_dir_with_files(&files.collect());
             close_storage(open_storage(directory.path()).await).await;
             let files = read_files(directory.path());
             assert!(files.keys().eq(["log-end", "raft-host", "segment-0.log"]));
@@ -116,7 +116,7 @@ fn a_first_start_can_be_interrupted_at_each_step() {
             write(&storage, GROUP, [LOG_RESET_RECORD]).await;
             close_storage(storage).await;
             fs::remove_file(directory.path().join("segment-0.log")).unwrap();
-            assert_damaged(try_open(directory.path()).await, "segment-0.log");
+            assert_damaged_error(try_open(directory.path()).await, "segment-0.log");
         }
     });
 }

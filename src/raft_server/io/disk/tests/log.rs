@@ -62,7 +62,7 @@ fn a_torn_write_leaves_a_prefix_of_its_records() {
         for cut in (16 << 10..written.len()).step_by(1536) {
             let mut torn = versions[0].clone();
             torn.get_mut("segment-0.log").unwrap()[..cut].copy_from_slice(&written[..cut]);
-            let torn = restore_files(&torn);
+            let torn = temp_dir_with_files(&torn);
             let storage = open_storage(torn.path()).await;
             let found = read_log(&storage, GROUP).await;
             let count =
@@ -186,7 +186,7 @@ fn an_idle_log_writes_its_closing_batch() {
         let last = batch_offsets(&bytes)[1];
         bytes[last + 1024..][..512].fill(0);
         fs::write(&path, bytes).unwrap();
-        assert_damaged(try_open(directory.path()).await, "segment-0.log");
+        assert_damaged_error(try_open(directory.path()).await, "segment-0.log");
     });
 }
 
@@ -223,7 +223,7 @@ fn the_segment_is_open_for_durable_writes() {
             let storage = DiskStorage::open_with(directory.path(), NODE, options).await.unwrap();
             write(&storage, GROUP, [LOG_RESET_RECORD]).await;
             let segment = directory.path().join("segment-0.log");
-            let [descriptor] = &open_descriptors(&segment)[..] else { panic!("one is open") };
+            let [descriptor] = &list_descriptors(&segment)[..] else { panic!("one is open") };
             let info = fs::read_to_string(format!("/proc/self/fdinfo/{descriptor}")).unwrap();
             let flags = info.lines().find_map(|line| line.strip_prefix("flags:")).unwrap();
             let flags = i32::from_str_radix(flags.trim(), 8).unwrap();

@@ -141,7 +141,7 @@ fn read_files(path: &Path) -> Files {
     file_names(path).into_iter().map(file).collect()
 }
 
-fn restore_files(files: &Files) -> TempDir {
+fn temp_dir_with_files(files: &Files) -> TempDir {
     let directory = temp_dir();
     for (name, bytes) in files {
         fs::write(directory.path().join(name), bytes).expect("a file");
@@ -155,7 +155,7 @@ fn batch_offsets(segment: &[u8]) -> Vec<usize> {
 }
 
 #[track_caller]
-fn assert_damaged<T>(result: Result<T, StorageError>, file: &str) {
+fn assert_damaged_error<T>(result: Result<T, StorageError>, file: &str) {
     match result {
         Err(StorageError::Damaged { what, .. }) if what.ends_with(file) => {}
         other => panic!("{file} should be damaged: {:?}", other.map(drop)),
@@ -163,7 +163,7 @@ fn assert_damaged<T>(result: Result<T, StorageError>, file: &str) {
 }
 
 /// This process's descriptors of `path` and of the files in it.
-fn open_descriptors(path: &Path) -> Vec<String> {
+fn list_descriptors(path: &Path) -> Vec<String> {
     let (table, path) = (Path::new("/proc/self/fd"), path.canonicalize().expect("it exists"));
     let mut names = file_names(table);
     names.retain(|name| fs::read_link(table.join(name)).is_ok_and(|it| it.starts_with(&path)));

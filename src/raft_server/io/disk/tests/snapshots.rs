@@ -53,7 +53,7 @@ fn a_dropped_writer_keeps_the_old_snapshot_and_leaks_nothing() {
         let chunks: Vec<_> = early.into_iter().chain(read_all(reader).await.0).collect();
         assert_eq!(chunks, old);
         close_storage(storage).await;
-        assert_eq!(open_descriptors(directory), [""; 0]);
+        assert_eq!(list_descriptors(directory), [""; 0]);
         let files = read_files(directory).into_keys().filter(|it| it.starts_with("snapshot"));
         assert!(files.eq([SNAPSHOT_FILE]));
     });
@@ -89,7 +89,7 @@ fn no_damaged_byte_is_returned() {
             fs::write(&path, &bytes).unwrap();
             let (found, end) = read_all(storage.open_snapshot(GROUP).await.unwrap().unwrap()).await;
             assert!(chunks.starts_with(&found), "{found:?}");
-            assert_damaged(end, SNAPSHOT_FILE);
+            assert_damaged_error(end, SNAPSHOT_FILE);
             assert_eq!(fs::read(&path).unwrap(), bytes);
         }
         close_storage(storage).await;

@@ -65,7 +65,7 @@ fn frames_cross_on_both_back_ends_when_both_hosts_dial_at_once() {
             b.send(&a.address, b"from b");
             a.expect_frame(b"from b").await;
             b.expect_frame(b"from a").await;
-            wait_until(|| (a.connections(), b.connections()) == (1, 1)).await;
+            wait_until(|| (a.connection_count(), b.connection_count()) == (1, 1)).await;
             // The frames are larger than a socket accepts in one write.
             (0..6).for_each(|_| a.send(&b.address, &large));
             for _ in 0..6 {
@@ -144,7 +144,7 @@ fn renewal_reconnects_without_loss_and_rejects_a_dropped_ca() {
         exchange_frames(&mut a, &mut dropped).await;
         fs::copy(&new.file, &trusted).unwrap();
         fs::copy(new.issue("a", LOOPBACK), &own).unwrap();
-        wait_until(|| a.connections() + dropped.connections() == 0).await;
+        wait_until(|| a.connection_count() + dropped.connection_count() == 0).await;
         exchange_frames(&mut a, &mut kept).await;
         expect_refusal(&mut a, &mut dropped).await;
     });

@@ -16,7 +16,7 @@ pub(crate) struct ApplyState {
     /// The bytes that may still be applied in this event-loop turn. At 0, ready entries wait for the next turn.
     pub budget_bytes: usize,
     /// Whether the previous event-loop turn used up its budget for applying entries.
-    pub is_budget_exhausted: bool,
+    pub last_turn_spent_budget: bool,
     pub partly_applied_entry: Option<PartlyAppliedEntry>,
 }
 
@@ -32,7 +32,7 @@ pub(crate) struct PartlyAppliedEntry {
 impl ApplyState {
     pub(crate) fn refill_budget(&mut self, context: &Context) {
         if self.budget_turn != context.turn_count {
-            (self.budget_turn, self.is_budget_exhausted, self.budget_bytes) =
+            (self.budget_turn, self.last_turn_spent_budget, self.budget_bytes) =
                 (context.turn_count, self.budget_bytes == 0, APPLY_BYTES_PER_TURN);
         }
     }
@@ -40,12 +40,12 @@ impl ApplyState {
     /// Applies nothing more in this event-loop iteration, so that callers of `enqueue` get to run before their commands
     /// execute. It never pauses twice in a row, so applying cannot starve.
     pub(crate) fn yield_to_callers(&mut self) {
-        if !self.is_budget_exhausted {
+        if !self.last_turn_spent_budget {
             self.budget_bytes = 0;
         }
     }
 
-    pub(crate) fn has_backlog(&self) -> bool {
+    pub(crate) fn is_out_of_budget(&self) -> bool {
         self.budget_bytes == 0
     }
 

@@ -80,7 +80,7 @@ impl SnapshotState {
     pub(crate) fn is_due(&self, context: &Context) -> bool {
         let threshold = log_bytes_per_group(context).max(self.stored_snapshot.bytes);
         // Lower the threshold on a full disk, because only a snapshot can free log space.
-        let is_disk_full = context.journal.is_disk_full();
+        let is_disk_full = context.write_queue.is_disk_full();
         let least = if is_disk_full { threshold.min(SNAPSHOT_LOG_GROWTH_MIN) } else { threshold };
         self.is_unreadable
             || self.log_bytes_since_snapshot >= least

@@ -36,7 +36,7 @@ pub(crate) struct OutgoingSnapshot {
     pub chunk_sender: Option<SnapshotChunkPipe>,
     /// The number of chunks sent. The last one is kept for retransmission.
     pub chunks_sent: u64,
-    pub last_chunk: Vec<u8>,
+    pub latest_chunk: Vec<u8>,
     pub is_next_chunk_requested: bool,
     pub expires_at: Time,
 }
@@ -59,7 +59,7 @@ impl IncomingSnapshot {
 impl OutgoingSnapshot {
     /// Whether the snapshot's final, empty chunk has been sent.
     pub(crate) fn is_complete(&self) -> bool {
-        self.chunks_sent > 0 && self.last_chunk.is_empty()
+        self.chunks_sent > 0 && self.latest_chunk.is_empty()
     }
 
     pub(crate) fn deadline(&self) -> Time {

@@ -12,7 +12,7 @@ fn configuration() -> Configuration {
 /// Returns the state of a leader that has requested the hashes at `INDEX`.
 fn leader_awaiting_hashes() -> StateHashes {
     let mut checker = StateHashes::default();
-    assert_eq!(checker.poll(TERM, INDEX, &FOLLOWERS), Some((INDEX, FOLLOWERS.to_vec())));
+    assert_eq!(checker.next_request(TERM, INDEX, &FOLLOWERS), Some((INDEX, FOLLOWERS.to_vec())));
     checker
 }
 
@@ -34,9 +34,9 @@ fn equal_hashes_report_no_difference() {
     let mut checker = leader_awaiting_hashes();
     assert_eq!(record_hashes(&mut checker, &[(1, Some(7)), (2, Some(7)), (3, Some(7))]), None);
     assert_eq!((checker.agreed_index(), checker.last_mismatch()), (INDEX, None));
-    assert_eq!(checker.poll(TERM, INDEX, &FOLLOWERS), None, "nothing new");
+    assert_eq!(checker.next_request(TERM, INDEX, &FOLLOWERS), None, "nothing new");
     let next = INDEX.next();
-    assert_eq!(checker.poll(TERM, next, &FOLLOWERS), Some((next, FOLLOWERS.to_vec())));
+    assert_eq!(checker.next_request(TERM, next, &FOLLOWERS), Some((next, FOLLOWERS.to_vec())));
 }
 
 #[test]
@@ -48,8 +48,8 @@ fn the_majority_identifies_the_diverged_member() {
         for node in 1..=3 {
             results.extend(record_hashes(&mut checker, &[hash(node)]));
         }
-        let members = vec![NodeId(wrong)];
-        assert_eq!(results, [HashComparison::Diverged { majority_hash: 7, members }]);
+        let diverged_members = vec![NodeId(wrong)];
+        assert_eq!(results, [HashComparison::Diverged { majority_hash: 7, diverged_members }]);
         assert!(checker.has_diverged(NodeId(wrong)));
         let difference = checker.last_mismatch().expect("found");
         assert_eq!((difference.index, difference.hashes.len()), (INDEX, 3));
@@ -72,15 +72,15 @@ fn without_a_majority_no_member_is_blamed() {
     assert_eq!(add_hash(&mut checker, LEADER, 7), None);
     assert_eq!(add_hash(&mut checker, NodeId(2), 8), Some(HashComparison::NoMajority));
     assert!(!checker.has_diverged(LEADER) && !checker.has_diverged(NodeId(2)));
-    let diverged = HashComparison::Diverged { majority_hash: 7, members: vec![NodeId(2)] };
+    let diverged = HashComparison::Diverged { majority_hash: 7, diverged_members: vec![NodeId(2)] };
     assert_eq!(add_hash(&mut checker, NodeId(3), 7), Some(diverged), "it came up");
 }
 
 #[test]
 fn a_learner_is_checked_but_does_not_count_towards_a_majority() {
     let mut checker = StateHashes::default();
-    let members = [NodeId(2), NodeId(4), NodeId(5)];
-    checker.poll(TERM, INDEX, &members);
+    let diverged_members = [NodeId(2), NodeId(4), NodeId(5)];
+    checker.next_request(TERM, INDEX, &diverged_members);
     let (voters, learners) = (vec![LEADER, NodeId(2)], vec![NodeId(4), NodeId(5)]);
     let configuration = Configuration { voters, learners, ..Configuration::default() };
     let mut add_hash =
@@ -88,8 +88,11 @@ fn a_learner_is_checked_but_does_not_count_towards_a_majority() {
     assert_eq!(add_hash(4, 8), None);
     assert_eq!(add_hash(5, 8), None);
     assert_eq!(add_hash(1, 7), None, "three of four have answered, and no voter disagrees");
-    let members = vec![NodeId(4), NodeId(5)];
-    assert_eq!(add_hash(2, 7), Some(HashComparison::Diverged { majority_hash: 7, members }));
+    let diverged_members = vec![NodeId(4), NodeId(5)];
+    assert_eq!(
+        add_hash(2, 7),
+        Some(HashComparison::Diverged { majority_hash: 7, diverged_members })
+    );
 }
 
 #[test]
@@ -106,12 +109,15 @@ fn a_hash_request_is_retried_and_then_abandoned() {
     record_hashes(&mut checker, &[(1, Some(7)), (2, Some(7))]);
     for _ in 1..REQUEST_SENDS_MAX {
         let later = INDEX.next();
-        assert_eq!(checker.poll(TERM, later, &FOLLOWERS), Some((INDEX, vec![NodeId(3)])));
+        assert_eq!(checker.next_request(TERM, later, &FOLLOWERS), Some((INDEX, vec![NodeId(3)])));
     }
     let later = INDEX.next();
-    assert_eq!(checker.poll(TERM, later, &FOLLOWERS), Some((later, FOLLOWERS.to_vec())));
+    assert_eq!(checker.next_request(TERM, later, &FOLLOWERS), Some((later, FOLLOWERS.to_vec())));
     let next_term = Term(4);
-    assert_eq!(checker.poll(next_term, later, &FOLLOWERS), Some((later, FOLLOWERS.to_vec())));
+    assert_eq!(
+        checker.next_request(next_term, later, &FOLLOWERS),
+        Some((later, FOLLOWERS.to_vec()))
+    );
 }
 
 #[test]

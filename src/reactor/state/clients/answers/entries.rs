@@ -6,7 +6,7 @@
 use sunstar_base::stage::{owner_of, string_max_of};
 use sunstar_base::{GroupId, WallTime};
 use sunstar_kv::{
-    self as kv, Machine, Position, SessionError, SuspendedTask, TaskProgress, TimeSliceResult,
+    self as kv, LogPosition, Machine, SessionError, SuspendedTask, TaskProgress, TimeSliceResult,
 };
 use sunstar_raft as raft;
 use sunstar_wire::client::{
@@ -16,7 +16,7 @@ use sunstar_wire::client::{
 use sunstar_wire::frame::{self, Frame, FrameKind};
 use sunstar_wire::movement::Order;
 
-use super::{CommandExecutor, ReplyContext, SlotLocator, redirect_target};
+use super::{CommandExecutor, ReplyContext, SlotLocator, redirect_group_number};
 use crate::convert;
 use crate::messages::requests::{ClientOrigin, Waiter};
 use crate::state::clients::blocked_clients::{self, SUSPEND_REQUEST_SESSION_ID};
@@ -59,7 +59,7 @@ struct FramePositionInEntry {
 
 /// The result of a task that has executed a frame of writes.
 struct BatchResult {
-    result: Result<(), SessionError>,
+    session_result: Result<(), SessionError>,
     /// The commands' answers; empty if no client awaits them here.
     command_answers: Vec<kv::Answer>,
     /// The number of retried commands that were answered from the session's cached results, and not executed again.
@@ -153,7 +153,7 @@ impl CommandExecutor {
                     }
                 };
                 if let Some(waiter) = waiters.get(at.index_in_log_entry as usize) {
-                    let head = ReplyHead { request: waiter.request, ..head };
+                    let head = ReplyHead { request: waiter.request_id, ..head };
                     replies.send(waiter.origin, &head, &mut self.builder);
                 }
                 at.index_in_log_entry += 1;
@@ -226,7 +226,7 @@ impl CommandExecutor {
             let slot_locator = SlotLocator { slots, map };
             origin.map(|origin| ReplyRecipient { origin, group, slot_locator, time })
         };
-        let first = Position { index: entry.index, within_entry: at.commands_before };
+        let first = LogPosition { index: entry.index, within_entry: at.commands_before };
         let skipped = || self.skipped_commands.in_log_entry(entry_id(*group, entry));
         let progress = match task {
             Some(task) => task.resume(machine),
@@ -235,20 +235,21 @@ impl CommandExecutor {
                 && skipped().next().is_none() =>
             {
                 let recipient = recipient(machine);
-                let result = execute_writes(machine, batch, &[], first, &[], |command, answer| {
-                    self.counters.deduplicated += u64::from(answer.is_duplicate);
-                    if let Some(recipient) = &recipient {
-                        self.push_write_result(recipient, command, &answer);
-                    }
-                });
-                return TimeSliceResult::Done(result);
+                let session_result =
+                    execute_writes(machine, batch, &[], first, &[], |command, answer| {
+                        self.counters.deduplicated += u64::from(answer.is_duplicate);
+                        if let Some(recipient) = &recipient {
+                            self.push_write_result(recipient, command, &answer);
+                        }
+                    });
+                return TimeSliceResult::Done(session_result);
             }
             None => {
                 let skipped = skipped().collect();
                 start_frame_execution(machine, entry, at.offset, first, skipped, origin.is_some())
             }
         };
-        let BatchResult { result, command_answers, deduplicated_count } = match progress {
+        let BatchResult { session_result, command_answers, deduplicated_count } = match progress {
             TimeSliceResult::Done(executed) => executed,
             TimeSliceResult::Suspended(task) => return TimeSliceResult::Suspended(task),
         };
@@ -263,7 +264,7 @@ impl CommandExecutor {
                 self.push_write_result(&recipient, command, answer);
             }
         }
-        TimeSliceResult::Done(result)
+        TimeSliceResult::Done(session_result)
     }
 
     #[inline]
@@ -280,7 +281,7 @@ impl CommandExecutor {
             kv::Status::WrongSlot if answer.number == 1 => row.number = group.0.into(),
             kv::Status::WrongSlot => {
                 let slot = command.map(|it| it.operation.slot());
-                row.number = redirect_target(slot_locator, group, slot);
+                row.number = redirect_group_number(slot_locator, group, slot);
             }
             kv::Status::MemoryFull => self.new_oom_rejections += usize::from(!answer.is_duplicate),
             _ => {
@@ -322,7 +323,7 @@ fn start_frame_execution(
     machine: &mut Machine,
     entry: &raft::Entry,
     offset: usize,
-    first: Position,
+    first: LogPosition,
     skipped: Vec<LoggedCommandId>,
     is_awaited: bool,
 ) -> TaskProgress<BatchResult> {
@@ -336,13 +337,14 @@ fn start_frame_execution(
         let mut deduplicated_count = 0;
         let call = batch.operations().find(|it| it.kind == OperationKind::Call);
         let terms = call.map(|call| call.expected).unwrap_or_default();
-        let result = execute_writes(machine, &batch, terms, first, &skipped, |_, answer| {
-            deduplicated_count += u64::from(answer.is_duplicate);
-            if is_awaited {
-                command_answers.push(answer);
-            }
-        });
-        BatchResult { result, command_answers, deduplicated_count }
+        let session_result =
+            execute_writes(machine, &batch, terms, first, &skipped, |_, answer| {
+                deduplicated_count += u64::from(answer.is_duplicate);
+                if is_awaited {
+                    command_answers.push(answer);
+                }
+            });
+        BatchResult { session_result, command_answers, deduplicated_count }
     })
 }
 
@@ -353,7 +355,7 @@ fn execute_writes<'b>(
     machine: &mut Machine,
     batch: &WriteBatch<'b>,
     terms: &[u8],
-    first: Position,
+    first: LogPosition,
     skipped: &[LoggedCommandId],
     mut on_answer: impl FnMut(Option<kv::Command<'b>>, kv::Answer),
 ) -> Result<(), SessionError> {
@@ -361,7 +363,7 @@ fn execute_writes<'b>(
         blocked_clients::suspend_blocked(machine, batch);
     }
     let has = |flag| {
-        move |at: Position| batch.has_flag((at.within_entry - first.within_entry) as usize, flag)
+        move |at: LogPosition| batch.has_flag((at.within_entry - first.within_entry) as usize, flag)
     };
     let (follows, may_overtake) = (has(FLAG_ORDERED), has(FLAG_MAY_PASS_LOCK_WAITERS));
     let mut session = machine.begin_batch(batch.session, batch.lowest_awaited)?;
@@ -398,13 +400,13 @@ fn execute_writes<'b>(
 fn execute_unskipped_commands<'b>(
     session: &mut kv::Batch<'_>,
     batch: &WriteBatch<'b>,
-    first: Position,
+    first: LogPosition,
     skipped: &[LoggedCommandId],
     mut on_answer: impl FnMut(Option<kv::Command<'b>>, kv::Answer),
 ) {
     for (operation, within_entry) in batch.operations().zip(first.within_entry..) {
         let (at, command) =
-            (Position { within_entry, ..first }, convert::to_kv_command(&operation));
+            (LogPosition { within_entry, ..first }, convert::to_kv_command(&operation));
         let id = skipped.iter().find(|id| id.position == within_entry);
         if let Some(id) = id {
             tracing::warn!(group = %id.entry.group, %id, "a command is skipped, as --skip-commands says");

@@ -11,7 +11,7 @@ use sunstar_wire::client::{
 };
 use sunstar_wire::frame::{self, Frame};
 
-use super::{CommandExecutor, ReplyContext, SlotLocator, redirect_target};
+use super::{CommandExecutor, ReplyContext, SlotLocator, redirect_group_number};
 use crate::convert;
 use crate::state::clients::reads::ReadRound;
 use crate::state::clients::replies::Replies;
@@ -58,7 +58,7 @@ impl CommandExecutor {
     ) -> ReadRoundProgress {
         let is_resumed = rest.is_some();
         while let Some(waiting) = round.waiters.get(round.answered_count) {
-            if rest.is_none() && (is_resumed || replies.is_full()) {
+            if rest.is_none() && (is_resumed || replies.is_read_budget_spent()) {
                 return ReadRoundProgress::Partial;
             }
             let frame =
@@ -79,11 +79,11 @@ impl CommandExecutor {
                     Some(slot) if machine.slot_state(slot) == kv::SlotState::Served => {
                         context.group.0.into()
                     }
-                    slot => redirect_target(locator, context.group, slot),
+                    slot => redirect_group_number(locator, context.group, slot),
                 }
             });
-            let head = context.reply_head(waiting.request, Outcome::Ok);
-            replies.send_values(waiting.origin, &head, &mut self.builder);
+            let head = context.reply_head(waiting.request_id, Outcome::Ok);
+            replies.send_read_reply(waiting.origin, &head, &mut self.builder);
             round.answered_count += 1;
             round.answered_requests_end_offset += frame.bytes.len();
         }
@@ -150,14 +150,14 @@ fn execute_reads(machine: &Machine, batch: &ReadBatch<'_>, builder: &mut ReplyBu
         if matches!(builder.last_status(), Some(Status::ReplyFull | Status::ValueTooLarge)) {
             builder.push(answer(Status::ReplyFull, 0, applied), None);
         } else if operation.kind == OperationKind::Call {
-            answer_call(machine, &operation, builder);
+            execute_read_call(machine, &operation, builder);
         } else {
             execute_gets(machine, std::iter::once(operation), builder);
         }
     }
 }
 
-fn answer_call(machine: &Machine, operation: &Operation<'_>, builder: &mut ReplyBuilder) {
+fn execute_read_call(machine: &Machine, operation: &Operation<'_>, builder: &mut ReplyBuilder) {
     let (applied, ..) = machine.applied();
     let owner = owner_of(operation.expected);
     match operation.slot().map(|slot| machine.execute_read(owner, slot, operation.value)) {

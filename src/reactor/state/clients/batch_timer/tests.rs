@@ -20,12 +20,12 @@ fn release_times(cpu_wait: Micros, offset: u64, requests: &[Request]) -> Vec<u64
     timer.set_cpu_wait(cpu_wait);
     for (k, &(now, connection, length)) in requests.iter().enumerate() {
         if let Some(due) = timer.hold_requests_until().filter(|due| due.0 < now) {
-            assert!(!timer.update_delay(due));
+            assert!(!timer.poll_is_delaying(due));
             released.resize(k, due.0);
         }
         let origin = ClientOrigin { core: None, connection: ConnectionId(connection) };
         timer.add(Time(now), WallTime(now + offset), origin, length);
-        if !timer.update_delay(Time(now)) {
+        if !timer.poll_is_delaying(Time(now)) {
             released.resize(k + 1, now);
         }
     }

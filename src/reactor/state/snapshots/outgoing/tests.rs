@@ -1,12 +1,12 @@
 use sunstar_base::{ClusterId, CoreId, Incarnation, Index, Sequence, SlotSet, Term, WallTime};
-use sunstar_kv::{Command, Machine, Operation, Position};
+use sunstar_kv::{Command, LogPosition, Machine, Operation};
 use sunstar_raft::Configuration;
 use sunstar_wal as wal;
 
 use super::*;
 
 const GROUP: GroupId = GroupId(1);
-const FOLLOWER: (GroupId, NodeId) = (GROUP, NodeId(2));
+const TRANSFER_KEY: (GroupId, NodeId) = (GROUP, NodeId(2));
 const TERM: Term = Term(3);
 const TIMEOUT: Micros = Micros::from_secs(1);
 
@@ -20,7 +20,7 @@ fn stream(keys: u64) -> SnapshotStream {
         let operation = Operation::Put { key: &key.to_le_bytes(), value: &value };
         let command = Command { sequence: Sequence(key), operation };
         let mut batch = machine.begin_batch(session, Sequence(key)).expect("open");
-        batch.apply(Position { index: Index(5), within_entry: 0 }, Some(command));
+        batch.apply(LogPosition { index: Index(5), within_entry: 0 }, Some(command));
     }
     let (cluster, node, core) = (ClusterId(1), NodeId(1), CoreId(0));
     let identity = wal::LogOwner { cluster, node, incarnation: Incarnation(1), core };
@@ -29,15 +29,15 @@ fn stream(keys: u64) -> SnapshotStream {
 
 fn with_transfer(keys: u64) -> OutgoingSnapshots {
     let mut outgoing = OutgoingSnapshots::default();
-    outgoing.start(Time(0), FOLLOWER, 1, TERM, stream(keys), TIMEOUT);
+    outgoing.start(Time(0), TRANSFER_KEY, 1, TERM, stream(keys), TIMEOUT);
     outgoing
 }
 
 /// Sends all chunks that the window allows. Returns each chunk's offset, its end, and whether it is the last.
 fn send_chunks(outgoing: &mut OutgoingSnapshots) -> Vec<(u64, u64, bool)> {
     let next = || {
-        let link = outgoing.link_to(FOLLOWER.1);
-        let transfer = outgoing.in_flight.get_mut(&FOLLOWER).expect("under way");
+        let link = outgoing.link_to(TRANSFER_KEY.1);
+        let transfer = outgoing.in_flight.get_mut(&TRANSFER_KEY).expect("under way");
         let chunk = transfer.next_chunk(Time(0), link)?;
         Some((chunk.offset, chunk.end(), chunk.is_last))
     };
@@ -45,7 +45,7 @@ fn send_chunks(outgoing: &mut OutgoingSnapshots) -> Vec<(u64, u64, bool)> {
 }
 
 fn ack(outgoing: &mut OutgoingSnapshots, next_offset: u64, now: Time) -> TransferProgress {
-    outgoing.handle_ack(now, FOLLOWER, ChunkAck { transfer_id: 1, next_offset, failed: false })
+    outgoing.handle_ack(now, TRANSFER_KEY, ChunkAck { transfer_id: 1, next_offset, failed: false })
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn pieces_follow_each_other_within_the_window_to_the_end() {
             assert_eq!(offset, next);
             (next, ended) = (end, last);
         }
-        let transfer = &outgoing.in_flight[&FOLLOWER];
+        let transfer = &outgoing.in_flight[&TRANSFER_KEY];
         let in_flight = next - transfer.acked_offset();
         assert!(in_flight < SEND_WINDOW_BYTES.end() + 2 * CHUNK_BYTES as u64, "{in_flight}");
         if ack(&mut outgoing, next, Time(1)) == TransferProgress::Finished {
@@ -75,9 +75,9 @@ fn a_link_reset_resends_only_the_chunks_in_flight() {
     let first = send_chunks(&mut outgoing);
     ack(&mut outgoing, first[1].1, Time(1));
     send_chunks(&mut outgoing);
-    outgoing.reset(NodeId(3));
+    outgoing.handle_link_reset(NodeId(3));
     assert_eq!(send_chunks(&mut outgoing), [], "another node's link");
-    outgoing.reset(NodeId(2));
+    outgoing.handle_link_reset(NodeId(2));
     assert_eq!(send_chunks(&mut outgoing)[0], first[2]);
 }
 
@@ -95,7 +95,7 @@ fn a_reported_gap_is_resent_once() {
     // A delayed older acknowledgement does not lower the acknowledged offset.
     ack(&mut outgoing, first[1].1, Time(3));
     assert_eq!(ack(&mut outgoing, first[0].1, Time(3)), TransferProgress::Continues);
-    assert_eq!(outgoing.in_flight[&FOLLOWER].acked_offset(), first[1].1);
+    assert_eq!(outgoing.in_flight[&TRANSFER_KEY].acked_offset(), first[1].1);
 }
 
 #[test]
@@ -113,12 +113,12 @@ fn acknowledgements_of_other_transfers_are_ignored() {
     let mut outgoing = with_transfer(1);
     send_chunks(&mut outgoing);
     let failed = ChunkAck { transfer_id: 9, next_offset: 0, failed: true };
-    assert_eq!(outgoing.handle_ack(Time(1), FOLLOWER, failed), TransferProgress::Continues);
+    assert_eq!(outgoing.handle_ack(Time(1), TRANSFER_KEY, failed), TransferProgress::Continues);
     let more_than_there_is = ChunkAck { transfer_id: 1, next_offset: u64::MAX, failed: false };
-    let progress = outgoing.handle_ack(Time(1), FOLLOWER, more_than_there_is);
+    let progress = outgoing.handle_ack(Time(1), TRANSFER_KEY, more_than_there_is);
     assert_eq!(progress, TransferProgress::Continues);
     assert!(outgoing.contains(GROUP, NodeId(2)));
-    assert_eq!(outgoing.in_flight[&FOLLOWER].acked_at, Time(0));
+    assert_eq!(outgoing.in_flight[&TRANSFER_KEY].acked_at, Time(0));
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn held_state_is_bounded_except_for_a_single_transfer() {
     let max = RetainedBytesMax(bytes_max);
     let mut outgoing = OutgoingSnapshots::default();
     assert!(!outgoing.is_full(5 * bytes_max, max), "one state of any size can be sent");
-    outgoing.start(Time(0), FOLLOWER, 1, TERM, stream(1), TIMEOUT);
+    outgoing.start(Time(0), TRANSFER_KEY, 1, TERM, stream(1), TIMEOUT);
     let frozen = outgoing.retained_bytes_max();
     assert!(frozen > 0 && frozen < bytes_max, "a key and what it costs: {frozen}");
     assert!(!outgoing.is_full(bytes_max - frozen, max));

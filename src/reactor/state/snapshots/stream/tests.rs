@@ -4,7 +4,7 @@ use sunstar_base::{
     Bytes, ClusterId, ClusterVersion, CoreId, Incarnation, Index, NodeId, Sequence, SlotSet, Term,
     WallTime,
 };
-use sunstar_kv::{Command, Operation, Position};
+use sunstar_kv::{Command, LogPosition, Operation};
 
 use super::*;
 use crate::state::movement::state::GroupSlots;
@@ -40,7 +40,7 @@ fn sample_machine(version: ClusterVersion) -> Machine {
     ];
     for (within_entry, operation) in (0..).zip(operations) {
         let sequence = Sequence(3 + 2 * u64::from(within_entry));
-        let at = Position { index: Index(0x42), within_entry };
+        let at = LogPosition { index: Index(0x42), within_entry };
         batch.apply(at, Some(Command { sequence, operation }));
     }
     machine.set_host_metadata(encoded_slot_state());

@@ -17,7 +17,7 @@ impl TestLog {
     /// Creates a log that has just written a follower's entry, at time 1,000.
     fn with_follower_entry_written() -> Self {
         let owner = wal::LogOwner::default();
-        let log = wal::Log::new(wal::LogConfig { owner, segment_bytes: 1 << 20, seed: 1 });
+        let log = wal::Log::new(wal::LogConfig { owner, segment_bytes: 1 << 20, salt_seed: 1 });
         let mut bench =
             Self { persistence: Persistence::new(log, 4), last_indices: Default::default() };
         bench.run_turn(0);
@@ -65,7 +65,7 @@ fn leader_entries_share_the_write_of_a_follower_entry() {
     bench.stage_next_entry(FOLLOWED_GROUP, StagingRole::Follower(Time(1_300)));
     assert_eq!(bench.run_turn(1_300), [LED_GROUP, LED_GROUP, FOLLOWED_GROUP]);
     assert_eq!(bench.persistence.write_stats().0, before + 1);
-    assert_eq!(bench.persistence.write_due(), None);
+    assert_eq!(bench.persistence.delayed_write_deadline(), None);
 }
 
 #[test]

@@ -17,7 +17,7 @@ use crate::live::changes::{KeyState, PendingChanges};
 use crate::live::connection::{Connection, IDLE_TIMEOUT, into_strings};
 use crate::live::cutover::{CutoverMonitor, PhaseOnceCaughtUp};
 use crate::live::error::{LiveError, LiveResult, is_command_denied};
-use crate::live::error_code::ErrorCode;
+use crate::live::error_code::ErrorCategory;
 use crate::live::fetch::KeyFetcher;
 use crate::live::flush_detector::FlushDetector;
 use crate::live::notifications::{MissedEventDetector, Notification, Subscription};
@@ -39,7 +39,7 @@ struct ScanState {
 }
 
 /// Tracks the import's phase, and whether keyspace events may have been missed, since the last full copy began.
-struct FullCopyState {
+struct SinceFullCopy {
     lowest_phase: PhaseOnceCaughtUp,
     /// The phase that the import reached the last time that it caught up with the source.
     phase_at_last_catch_up: PhaseOnceCaughtUp,
@@ -58,16 +58,16 @@ impl Follower<'_> {
         let mut scan =
             ScanState { fetcher, keyspace_subscription: None, pending_changes, flush_detector };
         if self.import_job.options.dry_run {
-            self.read_all_databases(&mut scan, CheckOrWriteMode::Checking)?;
+            self.scan_all_databases(&mut scan, CheckOrWriteMode::Checking)?;
             self.enter_phase(ImportPhase::Finished);
             return Ok(());
         }
         if !self.import_job.may_write.load(Ordering::Relaxed) {
-            self.read_all_databases(&mut scan, CheckOrWriteMode::Checking)?;
+            self.scan_all_databases(&mut scan, CheckOrWriteMode::Checking)?;
             self.await_write_approval(|_| {})?;
         }
         scan.keyspace_subscription = Subscription::open(&self.shard.primary)?;
-        let mut copied: Option<FullCopyState> = None;
+        let mut copied: Option<SinceFullCopy> = None;
         for round in (0..).take_while(|_| !self.import_job.should_stop.load(Ordering::Relaxed)) {
             let goal = self.phase_once_caught_up(cutover, &mut scan.fetcher.source)?;
             self.verify_source(&mut scan.fetcher.source)?;
@@ -95,7 +95,7 @@ impl Follower<'_> {
             });
             let Some((reached, latest)) = reached.zip(copied.as_mut()) else {
                 self.copy_by_scan(&mut scan, gap.filter(|_| goal == PhaseOnceCaughtUp::Following))?;
-                copied = Some(FullCopyState {
+                copied = Some(SinceFullCopy {
                     lowest_phase: goal,
                     phase_at_last_catch_up: goal,
                     missed_event_detector: detector,
@@ -120,7 +120,7 @@ impl Follower<'_> {
                 self.recopy_maybe_flushed_dbs(&mut scan)?;
             }
             self.catch_up(&mut scan, reached)?;
-            self.update_phase(reached, started);
+            self.record_catch_up(reached, started);
             std::thread::sleep(BATCH_INTERVAL);
         }
         Ok(())
@@ -152,16 +152,16 @@ impl Follower<'_> {
     }
 
     fn copy_by_scan(&mut self, scan: &mut ScanState, gap: Option<&str>) -> LiveResult<()> {
-        self.begin_copy(
+        self.record_copy_start(
             "it is flushed, or drops the import's subscription, before each copy is complete: raise its \
              client-output-buffer-limit for pubsub, and import again with --flush",
         )?;
         self.warn_of_missed_events(gap);
         eprintln!("Redis at {}: copying all keys with SCAN", self.shard.primary);
-        self.target.clear(&self.shard.slots, self.import_job.filter.database_filter.selected())?;
+        self.target.clear(&self.shard.slots, self.import_job.filter.database_filter.databases())?;
         scan.flush_detector = FlushDetector::default();
         self.sample_keys(scan)?;
-        self.read_all_databases(scan, CheckOrWriteMode::CheckAndWrite)
+        self.scan_all_databases(scan, CheckOrWriteMode::CheckAndWrite)
     }
 
     /// Samples each database's keys to detect a flush. Uses the first `SCAN` step, whose keys mostly stay the same.
@@ -184,7 +184,7 @@ impl Follower<'_> {
             );
             self.enter_phase(ImportPhase::Copying);
             self.target.clear(&self.shard.slots, [database])?;
-            self.read_database(scan, database.into(), CheckOrWriteMode::Writing)?;
+            self.scan_database(scan, database.into(), CheckOrWriteMode::Writing)?;
         }
         // Reset the progress counter to its earlier value, because the recopied keys had already been counted.
         self.status.keys = keys;
@@ -232,7 +232,7 @@ impl Follower<'_> {
         Ok(has_barrier)
     }
 
-    fn read_all_databases(
+    fn scan_all_databases(
         &mut self,
         scan: &mut ScanState,
         pass: CheckOrWriteMode,
@@ -241,13 +241,13 @@ impl Follower<'_> {
         self.send_event(FollowerEvent::SnapshotStarted);
         self.enter_phase(pass.phase());
         for database in list_databases(&mut scan.fetcher)? {
-            self.read_database(scan, database, pass)?;
+            self.scan_database(scan, database, pass)?;
         }
         self.read_libraries(&mut scan.fetcher.source, SkipOrigin::RdbSnapshot(self.shard_index))
     }
 
     /// Scans one database. Applies keyspace events between steps, or they would pile up in the source.
-    fn read_database(
+    fn scan_database(
         &mut self,
         scan: &mut ScanState,
         database: u64,
@@ -258,7 +258,7 @@ impl Follower<'_> {
             scan.fetcher.select_database(database)?;
             let keys;
             (cursor, keys) = scan_step(&mut scan.fetcher.source, &cursor)?;
-            self.read_keys(&mut scan.fetcher, database, &keys, pass)?;
+            self.import_keys(&mut scan.fetcher, database, &keys, pass)?;
             self.target.flush()?;
             self.idle_since = self.clock.now();
             self.apply_events(scan, EVENT_POLL_TIMEOUT)?;
@@ -268,7 +268,7 @@ impl Follower<'_> {
         }
     }
 
-    fn read_keys(
+    fn import_keys(
         &mut self,
         fetcher: &mut KeyFetcher,
         database: u64,
@@ -306,7 +306,7 @@ impl Follower<'_> {
             Reply::Error(error) if is_command_denied(&Reply::Error(error.clone())) => {
                 let has_any = match info_field(&source.info("memory")?, "number_of_libraries") {
                     Some(count) => count != "0",
-                    None => ErrorCode::from_message(&error) == ErrorCode::Denied,
+                    None => ErrorCategory::from_message(&error) == ErrorCategory::Denied,
                 };
                 if has_any && !std::mem::replace(&mut self.function_list_denied, true) {
                     let reason =
