@@ -25,6 +25,7 @@ pub(crate) fn restore(image: &File, original: &File) -> io::Result<()> {
     let (mut ours, mut wanted) = (vec![0; PIECE], vec![0; PIECE]);
     for piece in used_pieces(&[image, original])? {
         let at = piece * PIECE as u64;
+        assert!(at < length, "the image has data at {at}, beyond the end of its original");
         let size = usize::try_from(length - at).map_or(PIECE, |rest| rest.min(PIECE));
         image.read_exact_at(&mut ours[..size], at)?;
         original.read_exact_at(&mut wanted[..size], at)?;
