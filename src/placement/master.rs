@@ -51,7 +51,7 @@ pub struct MasterParts {
     pub next_group: GroupId,
     /// The cluster's user table; see [`Master::users`].
     pub users: UserTable,
-    /// The groups declared lost by an unfinished quorum recovery; see [`Master::lost_groups`].
+    /// The groups declared lost by an unfinished quorum recovery.
     pub lost_groups: Option<Vec<GroupId>>,
     /// The placement policy; see [`Master::policy`].
     pub policy: Policy,

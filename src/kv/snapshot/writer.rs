@@ -10,7 +10,7 @@ use sunstar_base::call::push_argument;
 use sunstar_base::limits::KEY_MAX;
 use sunstar_base::{GroupId, Index, Slot, Term, WallTime};
 use sunstar_store::collection::{ValueDiffCursor, ValueFormat};
-use sunstar_store::indexes::{SlotClockOffsets, hash_slot_clock_offset};
+use sunstar_store::indexes::{SlotClockOffsets, hash_of_clock_offset};
 use sunstar_store::slots::{
     ImportProgress, Ownership, PAGE_COUNT, PAGE_SLOTS, Pages, SlotPage, SlotState,
     SnapshotRetainedMemory, hash_slot_state,
@@ -237,7 +237,7 @@ impl Snapshot {
             return NextRecord::Session(0);
         };
         self.written_hash_sum =
-            self.written_hash_sum.wrapping_add(hash_slot_clock_offset(slot, offset));
+            self.written_hash_sum.wrapping_add(hash_of_clock_offset(slot, offset));
         encode(out, kind::CLOCK_OFFSET_RECORD, &[slot.number()], &[offset.cast_unsigned()]);
         Slot::new(slot.number() + 1).map_or(NextRecord::Session(0), NextRecord::ClockOffset)
     }

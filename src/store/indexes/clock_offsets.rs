@@ -46,8 +46,8 @@ impl SlotClockOffsets {
     }
 
     pub(crate) fn set(&mut self, slot: Slot, offset: i64) {
-        let old = hash_slot_clock_offset(slot, self.get(slot));
-        self.hash = self.hash.wrapping_sub(old).wrapping_add(hash_slot_clock_offset(slot, offset));
+        let old = hash_of_clock_offset(slot, self.get(slot));
+        self.hash = self.hash.wrapping_sub(old).wrapping_add(hash_of_clock_offset(slot, offset));
         if offset == 0 {
             self.by_slot.remove(&slot);
         } else {
@@ -73,14 +73,13 @@ impl SlotClockOffsets {
 
     /// Recomputes the hash from every offset.
     pub fn recomputed_hash(&self) -> u64 {
-        let hashes =
-            self.by_slot.iter().map(|(&slot, &offset)| hash_slot_clock_offset(slot, offset));
+        let hashes = self.by_slot.iter().map(|(&slot, &offset)| hash_of_clock_offset(slot, offset));
         hashes.fold(0, u64::wrapping_add)
     }
 }
 
 /// Hashes one slot's clock offset. The hash of all slots' offsets is the sum of these.
-pub fn hash_slot_clock_offset(slot: Slot, offset: i64) -> u64 {
+pub fn hash_of_clock_offset(slot: Slot, offset: i64) -> u64 {
     let words = [slot.number().into(), offset.cast_unsigned()];
     if offset == 0 { 0 } else { content_hash::of_words(OFFSET_HASH_SEED, &words) }
 }

@@ -11,7 +11,7 @@ mod prepared;
 mod slot_locks;
 
 pub(crate) use self::by_slot::SlotArray;
-pub use self::clock_offsets::{SlotClockOffsets, hash_slot_clock_offset};
+pub use self::clock_offsets::{SlotClockOffsets, hash_of_clock_offset};
 pub use self::databases::{DATABASE_MAP_RECORD, DatabaseMap, DatabaseSize};
 pub(crate) use self::databases::{DatabaseSizes, DatabaseStats};
 pub(crate) use self::expiries::{ExpiryIndex, SlotExpiries};

@@ -209,7 +209,7 @@ impl CommandQueue {
     pub(super) fn fail_denied(&mut self, ticket: ProposalId, reason: &Reason) {
         let is_own = ticket.proposer_id == self.proposer_id;
         let batch = if is_own { self.take_sent(ticket.attempt) } else { None };
-        for reply in batch.into_iter().flat_map(|batch| self.release_batch(batch)) {
+        for reply in batch.into_iter().flat_map(|batch| self.free_batch(batch)) {
             reply.fail(Error::Rejected(reason.clone()));
         }
     }
@@ -292,7 +292,7 @@ impl CommandQueue {
             self.batch_delay.record_answers(now, sent.sent_at, sent.batch.pending_replies.len());
         }
         let batch = self.take_sent(attempt);
-        batch.map_or_else(Vec::new, |batch| self.release_batch(batch))
+        batch.map_or_else(Vec::new, |batch| self.free_batch(batch))
     }
 
     /// Extends the deadlines of committed batches to `until`, because they only wait for a busy state machine.
@@ -333,7 +333,7 @@ impl CommandQueue {
 
     fn fail_queued(&mut self, predicate: impl Fn(&CommandBatch) -> bool, reason: &Reason) {
         for (_, batch) in self.unsent.extract_if(.., |_, it| predicate(it)).collect::<Vec<_>>() {
-            for reply in self.release_batch(batch) {
+            for reply in self.free_batch(batch) {
                 reply.fail(Error::Rejected(reason.clone()));
             }
         }
@@ -347,7 +347,7 @@ impl CommandQueue {
 
     fn fail_as_unknown(&mut self, attempt: u64, reason: &Reason) {
         let batch = self.take_sent(attempt).expect("the attempt is under way");
-        for reply in self.release_batch(batch) {
+        for reply in self.free_batch(batch) {
             reply.fail(Error::Unknown(reason.clone()));
         }
     }
@@ -367,7 +367,7 @@ impl CommandQueue {
         Some(batch)
     }
 
-    fn release_batch(&mut self, batch: CommandBatch) -> Vec<PendingReply> {
+    fn free_batch(&mut self, batch: CommandBatch) -> Vec<PendingReply> {
         self.bytes -= batch.memory_cost();
         batch.pending_replies
     }
