@@ -169,7 +169,7 @@ impl ConnectionPool {
             Err(fault) => return self.close_failed_connection(&connection, &fault, &remote),
         };
         #[cfg(not(feature = "tls"))]
-        let channel = Channel::plain(socket);
+        let channel = Channel::without_tls(socket);
         let channel = connection.attach_channel(channel, &self.greeting);
         connection.spawn(self.clone().write_loop(connection.clone()));
         if let Err(fault) = self.read_loop(&connection, channel).await {
