@@ -69,7 +69,9 @@ fn clippy(context: &Context) -> Result<()> {
     programs::component(context, "clippy", "clippy")?;
     // The package of unit tests has no source of its own.
     let all = ["--workspace", "--all-targets", "--exclude=sunstar-test-units"];
-    for selection in [&all[..], &["--package=sunstar", "--no-default-features"]] {
+    // Within the workspace the Raft server always has TLS, which its users need not enable.
+    let without_tls = ["--package=sunstar-raft-server"];
+    for selection in [&all[..], &["--package=sunstar", "--no-default-features"], &without_tls] {
         let cargo = builds::cargo_for_lints(context);
         cargo.arg("clippy").args(selection).args(["--", "-D", "warnings"]).run()?;
     }
