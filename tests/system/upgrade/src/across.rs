@@ -182,7 +182,9 @@ pub(crate) fn receive(connection: &mut Connection, commands: &[Vec<&str>]) -> Op
     let replies: Vec<_> =
         commands.iter().map(|_| connection.receive().ok()).collect::<Option<_>>()?;
     if let Some(Reply::Error(error)) = replies.iter().find(|it| matches!(it, Reply::Error(_))) {
-        assert!(PASSING.iter().any(|it| error.starts_with(it)), "{commands:?}: {error}");
+        // A node that begins to stop between `MULTI` and `EXEC` wraps its refusal.
+        let cause = error.trim_start_matches("EXECABORT Transaction discarded because of: ");
+        assert!(PASSING.iter().any(|it| cause.starts_with(it)), "{commands:?}: {error}");
     }
     Some(replies)
 }
