@@ -65,7 +65,7 @@ struct RegisterVersion {
     writer_start: u64,
     /// The end time and index of the first transaction to end among this value's writer and readers.
     earliest_txn_end: (u64, usize),
-    /// Of the transactions that wrote or read this value, the one that started last: its start time and index.
+    /// The start time and index of the last transaction to start among those that wrote or read this value.
     latest_txn_start: (u64, usize),
 }
 

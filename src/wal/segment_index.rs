@@ -322,8 +322,8 @@ impl SegmentIndex {
         1 + self.segments.iter().skip(1).take_while(|segment| segment.preamble_damaged).count()
     }
 
-    /// Of the oldest segments, which are freed together, returns the first that a group still needs, or the very oldest
-    /// if none is needed. Never returns the segment being written.
+    /// Returns the first segment that a group still needs among the oldest ones, which are freed together, or the very
+    /// oldest if none is needed. Never returns the segment being written.
     pub(super) fn oldest_needed_segment(&self) -> Option<&Segment> {
         self.oldest_needed_position().map(|at| &self.segments[at])
     }
