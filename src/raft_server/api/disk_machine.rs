@@ -89,6 +89,18 @@ pub trait DiskStateMachine: Sized + 'static {
     fn members_changed(&mut self, _change: &MemberChange) -> Result<(), BoxError> {
         Ok(())
     }
+
+    /// The number of rows in the session table, if there is one. Only `Sessions` implements it.
+    #[doc(hidden)]
+    fn session_table_rows(&self) -> Option<u64> {
+        None
+    }
+
+    /// Adds a row from an in-memory machine's snapshot to the next commit. Only `Sessions` implements it.
+    #[doc(hidden)]
+    fn restore_session_table_row(&mut self, _key: &[u8], _value: &[u8]) -> Result<(), BoxError> {
+        Err("it has no session table: wrap it by Sessions::open".into())
+    }
 }
 
 /// Reads the records of a snapshot.

@@ -48,6 +48,12 @@ pub trait StateMachine: 'static {
     /// Called for each membership change, at the same position among the commands on every member. It may change the
     /// state, under the rules of [`apply`](Self::apply). The Raft configuration changes afterwards.
     fn members_changed(&mut self, _change: &MemberChange) {}
+
+    /// The number of rows in the session table. Only `Sessions` implements it.
+    #[doc(hidden)]
+    fn session_table_rows(&self) -> u64 {
+        0
+    }
 }
 
 /// A state that a server can replicate: any [`StateMachine`], or a disk machine in [`OnDisk`](crate::OnDisk).
@@ -74,7 +80,7 @@ pub struct MemberChange {
     pub old: Members,
     /// The members after the change.
     pub new: Members,
-    /// The membership version. Increases with each change, possibly with gaps.
+    /// The membership version. Increases with each change, possibly with gaps, and across an export and import.
     pub version: u64,
 }
 

@@ -98,7 +98,7 @@ impl<S: Storage> JobWorker<'_, S> {
                 wanted.check_cancelled()?;
                 Ok(reader.read().await?.inspect(|chunk| bytes += chunk.len() as u64))
             };
-            let mut sink = machine.begin_restore(id);
+            let mut sink = machine.begin_restore(id, header.disk_session_rows());
             self.pacer.unpack_records(get, &mut *sink, header.command_count).await?;
             sink.install();
             if machine.stored().is_some() {
@@ -137,11 +137,25 @@ impl<S: Storage> JobWorker<'_, S> {
         id: SnapshotId,
         pipe: SnapshotChunkPipe,
     ) -> Result<(StoredSnapshot, Box<dyn RecordSink>), Reason> {
-        let is_in_memory = machine.stored().is_none();
-        let mut copy = if is_in_memory { Some(self.begin_snapshot(&header).await?) } else { None };
+        let next_chunk = async || poll_fn(|context| pipe.poll_pop(context)).await;
+        let (is_on_disk, first) = (machine.stored().is_some(), next_chunk().await?);
+        let mut copy = if !is_on_disk {
+            Some(self.begin_snapshot(&header).await?)
+        } else if header.has_sessions_from_memory(&first) {
+            // The machine stores the records and the sessions in two steps. After a crash in between, a start repeats
+            // both from this copy, which is committed before the first.
+            let body_kind = SnapshotBodyKind::LoadingToDisk;
+            Some(self.begin_snapshot(&SnapshotHeader { body_kind, ..header.clone() }).await?)
+        } else {
+            None
+        };
+        let mut first = Some(first);
         let get = async || {
-            let chunk = poll_fn(|context| pipe.poll_pop(context)).await?;
+            let chunk = if let Some(first) = first.take() { first } else { next_chunk().await? };
             if chunk.is_empty() {
+                if let Some((writer, _)) = copy.take_if(|_| is_on_disk) {
+                    writer.commit().await?;
+                }
                 return Ok(None);
             }
             if let Some((writer, bytes)) = &mut copy {
@@ -150,7 +164,7 @@ impl<S: Storage> JobWorker<'_, S> {
             }
             Ok(Some(chunk))
         };
-        let mut sink = machine.begin_restore(id);
+        let mut sink = machine.begin_restore(id, header.disk_session_rows());
         // Restore before committing, so that an unreadable snapshot never replaces a readable one.
         self.pacer.unpack_records(get, &mut *sink, header.applied_command_count()).await?;
         let Some((writer, bytes)) = copy else {
@@ -248,8 +262,10 @@ impl<S: Storage> JobWorker<'_, S> {
 fn needs_restore(header: &SnapshotHeader, stored: Option<u64>) -> Result<bool, Reason> {
     let is_in_machine = header.body_kind == SnapshotBodyKind::KeptByOnDiskMachine;
     let has_records = !is_in_machine && header.cut.index > Index::ZERO;
+    let is_loading = header.body_kind == SnapshotBodyKind::LoadingToDisk;
     match stored {
-        None if is_in_machine => Err(Reason::Machine(
+        Some(_) if is_loading => Ok(true),
+        None if is_in_machine || is_loading => Err(Reason::Machine(
             "the group's state is in a machine on disk: use start_on_disk".to_owned(),
         )),
         None => Ok(true),

@@ -16,6 +16,7 @@ use crate::api::machine::{BoxError, MemberChange, Position};
 use crate::parts::StorageError;
 use crate::protocol::machine::{Machine, MaybeAsync, RecordSink, RecordSource};
 use crate::protocol::output::OutputSender;
+use crate::protocol::session_record::SessionRecord;
 
 type MachineFuture<T> = Pin<Box<dyn Future<Output = Result<T, BoxError>>>>;
 
@@ -54,9 +55,22 @@ struct SnapshotStream<D, T> {
     stream: Option<T>,
 }
 
+/// A snapshot that is to replace an on-disk state machine's state.
+struct RestoreSink<D: DiskStateMachine> {
+    snapshot: SnapshotStream<D, D::Writer>,
+    /// Whether the records may be those of an in-memory machine with sessions, which the writer cannot read.
+    translates_sessions: bool,
+    /// The keys and values of that machine's session table, which are added once the rest is loaded.
+    session_rows: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
 impl<D: DiskStateMachine> Machine for Rc<DiskAdapter<D>> {
     fn stored(&self) -> Option<u64> {
         Some(self.applied_count.get())
+    }
+
+    fn disk_session_rows(&self) -> Option<u64> {
+        self.machine.borrow().session_table_rows()
     }
 
     fn apply(
@@ -118,15 +132,13 @@ impl<D: DiskStateMachine> Machine for Rc<DiskAdapter<D>> {
         })
     }
 
-    fn begin_restore(&self, id: SnapshotId) -> Box<dyn RecordSink> {
+    fn begin_restore(&self, id: SnapshotId, disk_session_rows: Option<u64>) -> Box<dyn RecordSink> {
         let opening: MachineFuture<_> = Box::pin(self.machine.borrow_mut().0.receive_snapshot(id));
         let machine_adapter = self.clone();
-        Box::new(SnapshotStream {
-            machine_adapter,
-            id,
-            opening_future: Some(opening),
-            stream: None,
-        })
+        let snapshot =
+            SnapshotStream { machine_adapter, id, opening_future: Some(opening), stream: None };
+        let translates_sessions = self.disk_session_rows().is_some() && disk_session_rows.is_none();
+        Box::new(RestoreSink { snapshot, translates_sessions, session_rows: Vec::new() })
     }
 }
 
@@ -174,28 +186,53 @@ impl<D: DiskStateMachine> RecordSource for SnapshotStream<D, D::Reader> {
     }
 }
 
-impl<D: DiskStateMachine> RecordSink for SnapshotStream<D, D::Writer> {
-    fn write<'a>(&'a mut self, record: &'a [u8]) -> MaybeAsync<'a, ()> {
-        MaybeAsync::Pending(Box::pin(async {
-            self.opened_stream().await?.write(record).await.map_err(transient_error("write"))
+impl<D: DiskStateMachine> RestoreSink<D> {
+    async fn load(&mut self, commands: u64) -> Result<D, BoxError> {
+        let SnapshotStream { machine_adapter, id, stream, .. } = &mut self.snapshot;
+        let writer = stream.take().expect("it is open");
+        let loading: MachineFuture<_> =
+            Box::pin(machine_adapter.machine.borrow_mut().0.load_snapshot(*id, writer, commands));
+        let mut machine = loading.await?;
+        if !self.session_rows.is_empty() {
+            for (key, value) in self.session_rows.drain(..) {
+                machine.restore_session_table_row(&key, &value)?;
+            }
+            machine.commit(commands)?;
+            machine.sync().await?;
+        }
+        Ok(machine)
+    }
+}
+
+impl<D: DiskStateMachine> RecordSink for RestoreSink<D> {
+    fn write<'a>(&'a mut self, mut record: &'a [u8]) -> MaybeAsync<'a, ()> {
+        if self.translates_sessions {
+            match SessionRecord::decode(record) {
+                SessionRecord::Own(own) => record = own,
+                SessionRecord::Row { key, value } => {
+                    self.session_rows.push((key.to_vec(), value.to_vec()));
+                    return MaybeAsync::Done(Ok(()));
+                }
+            }
+        }
+        MaybeAsync::Pending(Box::pin(async move {
+            let writer = self.snapshot.opened_stream().await?;
+            writer.write(record).await.map_err(transient_error("write"))
         }))
     }
 
     fn finish(&mut self, commands: u64) -> MaybeAsync<'_, ()> {
         MaybeAsync::Pending(Box::pin(async move {
-            self.opened_stream().await?;
-            let (writer, state) =
-                (self.stream.take().expect("it is open"), &self.machine_adapter.machine);
-            let loading: MachineFuture<_> =
-                Box::pin(state.borrow_mut().0.load_snapshot(self.id, writer, commands));
-            state.replace(OnDisk(loading.await.map_err(fatal_error)?));
-            self.machine_adapter.applied_count.set(commands);
+            self.snapshot.opened_stream().await?;
+            let machine = self.load(commands).await.map_err(fatal_error)?;
+            self.snapshot.machine_adapter.machine.replace(OnDisk(machine));
+            self.snapshot.machine_adapter.applied_count.set(commands);
             Ok(())
         }))
     }
 
     fn close(&mut self) -> MaybeAsync<'_, ()> {
-        MaybeAsync::Pending(Box::pin(self.close_and_drop_snapshot()))
+        MaybeAsync::Pending(Box::pin(self.snapshot.close_and_drop_snapshot()))
     }
 
     fn install(self: Box<Self>) {}

@@ -34,11 +34,17 @@ struct MemoryAdapter<M, F> {
 /// A new state machine that is being restored from a snapshot, to replace the current one.
 struct RestoreSink<M> {
     new: M,
+    /// The rows that the session table must have in the end, if an on-disk machine took the snapshot.
+    disk_session_rows: Option<u64>,
     machine: Rc<RefCell<M>>,
 }
 
 impl<M: StateMachine, F: Fn() -> M> Machine for MemoryAdapter<M, F> {
     fn stored(&self) -> Option<u64> {
+        None
+    }
+
+    fn disk_session_rows(&self) -> Option<u64> {
         None
     }
 
@@ -76,9 +82,9 @@ impl<M: StateMachine, F: Fn() -> M> Machine for MemoryAdapter<M, F> {
         self.checkpoint()
     }
 
-    fn begin_restore(&self, _: SnapshotId) -> Box<dyn RecordSink> {
+    fn begin_restore(&self, _: SnapshotId, disk_session_rows: Option<u64>) -> Box<dyn RecordSink> {
         let new = (self.create_empty_machine)();
-        Box::new(RestoreSink { new, machine: self.machine.clone() })
+        Box::new(RestoreSink { new, disk_session_rows, machine: self.machine.clone() })
     }
 }
 
@@ -89,6 +95,11 @@ impl<M: StateMachine> RecordSink for RestoreSink<M> {
     }
 
     fn finish(&mut self, _: u64) -> MaybeAsync<'_, ()> {
+        if self.disk_session_rows.is_some_and(|rows| rows != self.new.session_table_rows()) {
+            let cause =
+                "it has sessions in the format of a machine on disk. Move this member to disk too";
+            return MaybeAsync::Done(Err(Reason::Restore(cause.to_owned())));
+        }
         MaybeAsync::Done(Ok(()))
     }
 

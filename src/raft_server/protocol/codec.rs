@@ -120,6 +120,11 @@ impl<'a> Reader<'a> {
         self.read_array().map(u32::from_le_bytes)
     }
 
+    /// Reads a last field that earlier releases neither write nor read.
+    pub(crate) fn trailing_u64(&mut self) -> Result<Option<u64>, Malformed> {
+        if self.is_empty() { Ok(None) } else { self.u64().map(Some) }
+    }
+
     pub(crate) fn u64(&mut self) -> Result<u64, Malformed> {
         self.read_array().map(u64::from_le_bytes)
     }

@@ -6,6 +6,7 @@ use sunstar_base::{GroupId, WallTime};
 
 use super::codec::{Malformed, PutFields, Reader, length_u32};
 use super::payload::Payload;
+use super::roster::IMPORTED_ROSTER_VERSION;
 use crate::api::config::InitialConfig;
 
 /// The start of a group's exported state, before the state machine's own records.
@@ -13,6 +14,10 @@ pub(crate) struct ExportPreamble {
     /// The number of commands applied to the exported state.
     pub applied_command_count: u64,
     pub log_time: WallTime,
+    /// The membership version of the exported group.
+    pub roster_version: u64,
+    /// The number of session rows among the records, if an on-disk machine with sessions wrote them.
+    pub disk_session_rows: Option<u64>,
     /// The timestamps and payloads of logged entries that are not yet applied to the exported state.
     pub unapplied_entries: Vec<(WallTime, Vec<u8>)>,
 }
@@ -32,6 +37,10 @@ impl ExportPreamble {
         head.put_u64(self.applied_command_count);
         head.put_u64(self.log_time.0);
         head.put_u32(length_u32(self.unapplied_entries.len()));
+        head.put_u64(self.roster_version);
+        if let Some(rows) = self.disk_session_rows {
+            head.put_u64(rows);
+        }
         let unapplied = self.unapplied_entries.into_iter();
         let entries =
             unapplied.map(|(time, payload)| [&time.0.to_le_bytes(), &payload[..]].concat());
@@ -42,7 +51,17 @@ impl ExportPreamble {
     pub(crate) fn decode_header(part: &[u8]) -> Result<(Self, u32), Malformed> {
         let mut reader = Reader(part);
         let (applied_command_count, log_time) = (reader.u64()?, WallTime(reader.u64()?));
-        Ok((Self { applied_command_count, log_time, unapplied_entries: Vec::new() }, reader.u32()?))
+        let (unapplied_entries, entry_count) = (Vec::new(), reader.u32()?);
+        // An export without a version may come from a group that was itself imported.
+        let roster_version = reader.trailing_u64()?.unwrap_or(IMPORTED_ROSTER_VERSION);
+        let preamble = Self {
+            applied_command_count,
+            log_time,
+            roster_version,
+            disk_session_rows: reader.trailing_u64()?,
+            unapplied_entries,
+        };
+        Ok((preamble, entry_count))
     }
 
     pub(crate) fn push_entry(&mut self, part: &[u8]) -> Result<(), Malformed> {

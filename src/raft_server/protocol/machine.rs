@@ -12,6 +12,8 @@ use crate::api::machine::{BoxError, MemberChange, Position};
 pub(crate) trait Machine {
     /// Returns how many commands an on-disk machine has applied, and so skips on replay. `None` for an in-memory machine.
     fn stored(&self) -> Option<u64>;
+    /// Returns the number of rows in the session table, if this is an on-disk machine with sessions.
+    fn disk_session_rows(&self) -> Option<u64>;
     fn apply(
         &self,
         command: &[u8],
@@ -27,7 +29,8 @@ pub(crate) trait Machine {
     fn checkpoint(&self) -> Box<dyn RecordSource>;
     /// Returns a source of snapshot records for the whole state.
     fn snapshot(&self, id: SnapshotId) -> Box<dyn RecordSource>;
-    fn begin_restore(&self, id: SnapshotId) -> Box<dyn RecordSink>;
+    /// Begins to restore a snapshot, whose header has `disk_session_rows`.
+    fn begin_restore(&self, id: SnapshotId, disk_session_rows: Option<u64>) -> Box<dyn RecordSink>;
 }
 
 pub(crate) trait RecordSource {

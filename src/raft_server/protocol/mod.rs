@@ -24,6 +24,7 @@ mod payload;
 mod peers;
 pub(crate) mod reassembly;
 pub(crate) mod roster;
+pub(crate) mod session_record;
 pub(crate) mod snapshot;
 #[cfg(test)]
 mod tests;

@@ -19,8 +19,10 @@ use crate::api::validation::check_member;
 /// one ID for all disks is safe for this purpose.
 pub(super) const PLACEHOLDER_INCARNATION: Incarnation = Incarnation(1);
 
-/// The membership version at which an imported group starts. It is so high that it marks the group as imported.
+/// The lowest membership version of an imported group. It is so high that it marks the group as imported.
 pub(super) const IMPORTED_ROSTER_VERSION: u64 = 1 << 48;
+/// An imported group starts at a multiple of this version, which tells its first roster from later ones.
+const IMPORT_VERSION_STEP: u64 = 1 << 32;
 
 /// The immutable settings that were fixed when the group was created.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,6 +103,12 @@ pub(super) fn raft_config(voters: &[NodeId], members: &BTreeSet<NodeId>) -> Conf
     }
 }
 
+/// Returns the first membership version of a group that imports a state. The state machine may remember `exported`.
+pub(super) fn version_after_import(exported: u64) -> u64 {
+    let step = exported / IMPORT_VERSION_STEP + 1;
+    step.saturating_mul(IMPORT_VERSION_STEP).max(IMPORTED_ROSTER_VERSION)
+}
+
 impl Roster {
     pub(super) fn has_member(&self, node: NodeId) -> bool {
         self.members.address(node).is_some()
@@ -113,6 +121,10 @@ impl Roster {
 
     pub(super) fn is_from_imported_state(&self) -> bool {
         self.version >= IMPORTED_ROSTER_VERSION
+    }
+
+    pub(super) fn is_first_after_import(&self) -> bool {
+        self.is_from_imported_state() && self.version.is_multiple_of(IMPORT_VERSION_STEP)
     }
 
     /// Returns the addresses of the voters that `founders` does not list as voters at the same address.

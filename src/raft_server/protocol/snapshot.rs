@@ -10,6 +10,7 @@ use sunstar_raft::Configuration;
 
 use super::codec::{Malformed, PutFields, Reader, VERSION, length_u32};
 use super::roster::{FoundingRecord, Roster};
+use super::session_record::SessionRecord;
 use crate::api::error::Reason;
 use crate::parts::CHUNK_BYTES_MAX;
 
@@ -34,9 +35,15 @@ pub(crate) struct SnapshotHeader {
 /// The kind of data that follows a snapshot header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SnapshotBodyKind {
-    /// The body holds the state machine's records. They include `commands_beyond_header` commands beyond the header's position,
-    /// because an on-disk state machine can be ahead after a restart.
-    Records { commands_beyond_header: u64 },
+    /// The body holds the state machine's records.
+    Records {
+        /// The commands in the records beyond the header's position. An on-disk machine can be ahead after a restart.
+        commands_beyond_header: u64,
+        /// The number of session rows among the records, if an on-disk machine with sessions wrote them.
+        disk_session_rows: Option<u64>,
+    },
+    /// An in-memory member's records, which this host's on-disk machine may have loaded only in part.
+    LoadingToDisk,
     /// No records, because an on-disk machine stores the state itself.
     KeptByOnDiskMachine,
     /// An empty snapshot that marks the group as absent from this host, whatever its logs contain (`group::deletion`).
@@ -45,7 +52,8 @@ pub(crate) enum SnapshotBodyKind {
 
 impl SnapshotBodyKind {
     /// A snapshot body with the state at exactly the header's log position: the only kind in format version 1.
-    pub(crate) const PLAIN: Self = Self::Records { commands_beyond_header: 0 };
+    pub(crate) const PLAIN: Self =
+        Self::Records { commands_beyond_header: 0, disk_session_rows: None };
 }
 
 /// A snapshot that is durable.
@@ -70,19 +78,39 @@ impl SnapshotHeader {
         out.put_bytes(&self.cut.encode());
         let (kind, commands_beyond_header) = match self.body_kind {
             SnapshotBodyKind::PLAIN => return out,
-            SnapshotBodyKind::Records { commands_beyond_header } => (0, commands_beyond_header),
+            SnapshotBodyKind::Records { commands_beyond_header, .. } => (0, commands_beyond_header),
             SnapshotBodyKind::KeptByOnDiskMachine => (1, 0),
             SnapshotBodyKind::Tombstone => (2, 0),
+            SnapshotBodyKind::LoadingToDisk => (3, 0),
         };
         out[0] = VERSION_WITH_BODY_KIND;
         out.push(kind);
         out.put_u64(commands_beyond_header);
+        if let Some(rows) = self.disk_session_rows() {
+            out.put_u64(rows);
+        }
         out
+    }
+
+    pub(crate) fn disk_session_rows(&self) -> Option<u64> {
+        let SnapshotBodyKind::Records { disk_session_rows, .. } = self.body_kind else {
+            return None;
+        };
+        disk_session_rows
+    }
+
+    /// Whether the snapshot has the session table of an in-memory machine, given its first chunk of records.
+    pub(crate) fn has_sessions_from_memory(&self, first_chunk: &[u8]) -> bool {
+        let first = first_chunk.get(FRAGMENT_HEADER_BYTES..).map(SessionRecord::decode);
+        self.body_kind == SnapshotBodyKind::PLAIN
+            && matches!(first, Some(SessionRecord::Row { .. }))
     }
 
     /// Returns the number of commands applied to the state in the snapshot's records.
     pub(crate) fn applied_command_count(&self) -> u64 {
-        let SnapshotBodyKind::Records { commands_beyond_header } = self.body_kind else { return 0 };
+        let SnapshotBodyKind::Records { commands_beyond_header, .. } = self.body_kind else {
+            return 0;
+        };
         self.command_count.saturating_add(commands_beyond_header)
     }
 
@@ -105,9 +133,13 @@ impl SnapshotHeader {
         let cut = Cut::decode(reader.read_bytes()?).ok().filter(fits);
         let body_kind =
             match if version == VERSION { (0, 0) } else { (reader.u8()?, reader.u64()?) } {
-                (0, commands_beyond_header) => SnapshotBodyKind::Records { commands_beyond_header },
+                (0, commands_beyond_header) => SnapshotBodyKind::Records {
+                    commands_beyond_header,
+                    disk_session_rows: reader.trailing_u64()?,
+                },
                 (1, _) => SnapshotBodyKind::KeptByOnDiskMachine,
                 (2, _) => SnapshotBodyKind::Tombstone,
+                (3, _) => SnapshotBodyKind::LoadingToDisk,
                 _ => return Err(Malformed::Invalid("kind of contents")),
             };
         let cut = cut.ok_or(Malformed::Invalid("cut"))?;

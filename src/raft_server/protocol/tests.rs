@@ -173,7 +173,9 @@ fn later_encodings_are_stable() {
         lines += &hex_dump(&bytes);
     }
     for body_kind in [
-        SnapshotBodyKind::Records { commands_beyond_header: 7 },
+        SnapshotBodyKind::Records { commands_beyond_header: 7, disk_session_rows: None },
+        SnapshotBodyKind::Records { commands_beyond_header: 0, disk_session_rows: Some(5) },
+        SnapshotBodyKind::LoadingToDisk,
         SnapshotBodyKind::KeptByOnDiskMachine,
         SnapshotBodyKind::Tombstone,
     ] {
@@ -193,6 +195,8 @@ fn later_encodings_are_stable() {
         00006100000000
         0f0500000018000000ef0000000000000007000000000000000800000000000000
         000700000000000000
+        0000000000000000000500000000000000
+        030000000000000000
         010000000000000000
         020000000000000000
         0200000000000000000000000000000000050200000000000000010000000100000000000000010000006100000000

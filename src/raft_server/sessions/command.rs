@@ -7,9 +7,7 @@ use std::str::FromStr;
 use sunstar_base::Micros;
 
 use crate::protocol::codec::{Malformed, PutFields, Reader};
-
-/// The prefix that distinguishes session commands and records from the wrapped machine's. It is invalid UTF-8.
-pub(super) const SESSION_PREFIX: &[u8] = b"\xFFsession";
+use crate::protocol::session_record::SESSION_PREFIX;
 
 /// The size limit of a session's request window, counted from its oldest unanswered request.
 pub(super) const PENDING_REQUESTS_MAX: u64 = 4096;

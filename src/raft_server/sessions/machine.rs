@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::ops::Deref;
 
-use super::command::{SESSION_PREFIX, SessionReply};
+use super::command::SessionReply;
 use super::output::SessionOutput;
 use super::table::SessionTable;
 use crate::api::disk_machine::{DiskStateMachine, SnapshotId};
 use crate::api::machine::{BoxError, MemberChange, Position, StateMachine};
-use crate::protocol::codec::{PutFields, Reader};
+use crate::protocol::session_record::{SESSION_PREFIX, SessionRecord, encode_row};
 
 /// A state machine with sessions. Queries use it as the wrapped machine, and its servers have
 /// [`submit_once`](crate::Server::submit_once).
@@ -101,12 +101,9 @@ impl<M: StateMachine<Output: SessionOutput>> StateMachine for Sessions<M> {
     }
 
     fn restore(&mut self, record: &[u8]) -> Result<(), BoxError> {
-        let Some(mut row) = record.strip_prefix(SESSION_PREFIX).map(Reader) else {
-            return self.machine.restore(record);
-        };
-        match row.read_bytes()? {
-            [] => self.machine.restore(row.0),
-            key => Ok(self.table.restore_row(key, row.0)?),
+        match SessionRecord::decode(record) {
+            SessionRecord::Row { key, value } => Ok(self.table.restore_row(key, value)?),
+            SessionRecord::Own(record) => self.machine.restore(record),
         }
     }
 
@@ -117,15 +114,10 @@ impl<M: StateMachine<Output: SessionOutput>> StateMachine for Sessions<M> {
     fn members_changed(&mut self, change: &MemberChange) {
         self.machine.members_changed(change);
     }
-}
 
-/// Encodes a row of the session table as a snapshot record. An empty `key` is an escape: `value` is then one of the
-/// user's own records, which happens to start with `SESSION_PREFIX`.
-fn encode_row(key: &[u8], value: &[u8]) -> Vec<u8> {
-    let mut record = SESSION_PREFIX.to_vec();
-    record.put_bytes(key);
-    record.extend_from_slice(value);
-    record
+    fn session_table_rows(&self) -> u64 {
+        self.table.row_count()
+    }
 }
 
 impl<D: SessionStore<Output: SessionOutput>> DiskStateMachine for Sessions<D> {
@@ -193,5 +185,13 @@ impl<D: SessionStore<Output: SessionOutput>> DiskStateMachine for Sessions<D> {
 
     fn members_changed(&mut self, change: &MemberChange) -> Result<(), BoxError> {
         self.machine.members_changed(change)
+    }
+
+    fn session_table_rows(&self) -> Option<u64> {
+        Some(self.table.row_count())
+    }
+
+    fn restore_session_table_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), BoxError> {
+        Ok(self.table.restore_row(key, value)?)
     }
 }

@@ -8,11 +8,12 @@ use std::rc::Rc;
 use sunstar_base::Micros;
 
 use super::command::{
-    Command, PENDING_REQUESTS_MAX, RequestId, SESSION_PREFIX, Session, SessionError, SessionReply,
+    Command, PENDING_REQUESTS_MAX, RequestId, Session, SessionError, SessionReply,
 };
 use super::output::SessionOutput;
 use crate::api::machine::Position;
 use crate::protocol::codec::{Malformed, Reader};
+use crate::protocol::session_record::SESSION_PREFIX;
 
 /// The table's size limit, beyond which the least recently used sessions are evicted.
 const TABLE_BYTES_MAX: usize = 64 << 20;
@@ -164,6 +165,10 @@ impl SessionTable {
         if let Some(changed) = &mut self.dirty_rows {
             changed.insert(key);
         }
+    }
+
+    pub(super) fn row_count(&self) -> u64 {
+        (self.sessions.len() + self.cached_outputs.len()) as u64
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = RowKey> {

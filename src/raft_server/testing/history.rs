@@ -45,6 +45,10 @@ impl Machine for RecordingMachine {
         self.machine.stored()
     }
 
+    fn disk_session_rows(&self) -> Option<u64> {
+        self.machine.disk_session_rows()
+    }
+
     fn apply(
         &self,
         command: &[u8],
@@ -77,7 +81,7 @@ impl Machine for RecordingMachine {
         self.machine.snapshot(id)
     }
 
-    fn begin_restore(&self, id: SnapshotId) -> Box<dyn RecordSink> {
-        self.machine.begin_restore(id)
+    fn begin_restore(&self, id: SnapshotId, disk_session_rows: Option<u64>) -> Box<dyn RecordSink> {
+        self.machine.begin_restore(id, disk_session_rows)
     }
 }

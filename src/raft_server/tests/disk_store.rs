@@ -14,7 +14,7 @@ pub(super) type DiskCluster = Cluster<OnDisk<Sessions<DiskStore>>>;
 pub(super) struct CommittedState {
     pub store: Store,
     rows: BTreeMap<Vec<u8>, Vec<u8>>,
-    applied_count: u64,
+    pub applied_count: u64,
 }
 
 /// The simulated storage that survives a state machine's crashes.
@@ -108,10 +108,12 @@ impl DiskStateMachine for DiskStore {
     }
 
     fn sync(&mut self) -> impl Future<Output = Result<(), BoxError>> + 'static {
-        let (work, applied) = (self.simulate_io("sync"), self.committed.applied_count);
+        let (work, synced) = (self.simulate_io("sync"), self.committed.clone());
         async move {
             work.await.map(|device| {
-                device.committed_states.borrow_mut().retain(|it| it.applied_count >= applied);
+                let is_kept =
+                    |it: &CommittedState| it.applied_count > synced.applied_count || *it == synced;
+                device.committed_states.borrow_mut().retain(is_kept);
             })
         }
     }

@@ -267,3 +267,45 @@ fn an_invalid_change_is_rejected() {
         assert_eq!(status(cluster, N1).await.members, cluster.members([N1]));
     });
 }
+
+#[test]
+fn a_returning_voter_forms_a_majority_with_one_that_was_added_meanwhile() {
+    for restarts in [false, true] {
+        run_without_final_check(3, async |cluster| {
+            fill_and_settle(cluster).await;
+            cluster.crash(N3);
+            let (new, server) = (cluster.add_host(), cluster.server(N2).await);
+            server.change_members(cluster.members([N2, N3, new])).await.unwrap();
+            cluster.crash(N1);
+            fill_log(cluster, new).await;
+            cluster.crash(N2);
+            cluster.sleep(60 * SECOND).await;
+            if restarts {
+                cluster.restart(new);
+            }
+            cluster.restart(N3);
+            cluster.server(N3).await.read_barrier().await.unwrap();
+            assert_eq!(cluster.server(N3).await.submit("f").await.unwrap(), 1200);
+        });
+    }
+}
+
+#[test]
+fn another_voter_may_stop_as_soon_as_a_wiped_one_is_serving() {
+    for is_founder in [true, false] {
+        run_without_final_check(3, async |cluster| {
+            let wiped = if is_founder { N3 } else { cluster.add_host() };
+            let members = cluster.members([N1, N2, wiped]);
+            cluster.server(N1).await.change_members(members).await.unwrap();
+            fill_and_settle(cluster).await;
+            cluster.wipe(wiped);
+            cluster.restart(wiped);
+            while status(cluster, wiped).await.phase != Phase::Serving {
+                cluster.sleep(MILLISECOND).await;
+            }
+            cluster.crash(N1);
+            assert_eq!(status(cluster, wiped).await.applied, 60);
+            assert_eq!(cluster.server(wiped).await.submit("f").await.unwrap(), 600);
+        });
+    }
+}

@@ -17,6 +17,7 @@ mod founding;
 mod hosts;
 mod lasting_faults;
 mod members;
+mod migration;
 mod monitoring;
 mod moves;
 mod on_disk;

@@ -3,7 +3,7 @@
 use super::disk_store::{DiskStore, disk_cluster};
 use super::*;
 use crate::sessions::Sessions;
-use crate::{ExportMode, Members};
+use crate::{ExportMode, MemberChange, Members};
 
 const NEW_GROUP: GroupId = GroupId(7);
 
@@ -211,5 +211,47 @@ fn an_export_that_nobody_reads_keeps_no_host_from_stopping() {
         cluster.sleep(SECOND).await;
         host.stop().await.unwrap();
         assert_rejected!(export.await, Reason::Stopped);
+    });
+}
+
+/// Remembers the last membership version, and asserts that the next is higher.
+#[derive(Default)]
+struct LastVersion(u64);
+
+impl StateMachine for LastVersion {
+    type Output = ();
+
+    fn apply(&mut self, _: &[u8], _: Position) {}
+
+    fn snapshot(&self) -> impl Iterator<Item = Vec<u8>> + 'static {
+        std::iter::once(self.0.to_le_bytes().to_vec())
+    }
+
+    fn restore(&mut self, record: &[u8]) -> Result<(), BoxError> {
+        self.0 = u64::from_le_bytes(record.try_into()?);
+        Ok(())
+    }
+
+    fn members_changed(&mut self, change: &MemberChange) {
+        assert!(change.version > self.0, "{} follows {}", change.version, self.0);
+        self.0 = change.version;
+    }
+}
+
+#[test]
+fn membership_versions_rise_through_repeated_imports() {
+    let cluster = Cluster::new(1, 1, LastVersion::default);
+    cluster.block_on(async {
+        let mut server = cluster.server(N1).await;
+        for (group, founders) in (1..).zip([&[N1][..], &[N1], &[N1], &[N1, N2]]) {
+            server.add_learner(N2, cluster.address(N2)).await.unwrap();
+            let mut bytes = Vec::new();
+            server.handle().export_async(ExportMode::Current, &mut bytes).await.unwrap();
+            let config = GroupConfig::new(GroupId(group), cluster.members(founders.to_vec()));
+            server.host().handle().import_async(config.clone(), &bytes[..]).await.unwrap();
+            server = server.host().start(config, LastVersion::default).await.unwrap();
+        }
+        // The last group still waits for its second founder.
+        assert_rejected!(server.read_barrier().await, Reason::NotFound);
     });
 }

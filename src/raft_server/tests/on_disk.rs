@@ -241,3 +241,61 @@ fn migration_to_disk_works_and_a_foreign_machine_is_rejected() {
         assert!(expect_rejection(start(device).await).to_string().contains("has no log"));
     });
 }
+
+/// Restarts a member on a machine with other data and `count` commands.
+async fn restart_with_foreign_machine(cluster: &DiskCluster, node: NodeId, count: u64) {
+    let device = disk_of(cluster, node).await;
+    cluster.crash(node);
+    for state in device.committed_states.borrow_mut().iter_mut() {
+        (state.store, state.applied_count) = (Store::default(), count);
+    }
+    cluster.restart(node);
+}
+
+#[test]
+fn a_machine_with_more_commands_than_its_group_stops_whatever_is_called() {
+    for call in ["nothing", "read", "submit"] {
+        run_on_disk_clusters(async |cluster| {
+            cluster.partition(&[N1]);
+            restart_with_foreign_machine(cluster, N1, 61).await;
+            let server = cluster.server(N1).await;
+            cluster.heal();
+            let result = match call {
+                "read" => server.read_barrier().await,
+                "submit" => server.submit("fx").await.map(drop),
+                _ => server.stopped().await,
+            };
+            assert_rejected!(result, Reason::Machine(text) if text.contains("has only 60"));
+            assert_eq!(list_length(cluster, N2).await, 600);
+        });
+    }
+}
+
+#[test]
+fn a_foreign_machine_is_not_sent_to_a_member_that_lags() {
+    run_on_disk_clusters(async |cluster| {
+        cluster.crash(N3);
+        fill_log(cluster, N1).await;
+        cluster.crash(N2);
+        restart_with_foreign_machine(cluster, N1, 500).await;
+        cluster.restart(N3);
+        cluster.sleep(20 * SECOND).await;
+        assert_eq!(metrics(cluster, N3).await.snapshots_installed, 0);
+        cluster.restart(N2);
+        assert_rejected!(cluster.stopped(N1).await, Reason::Machine(_));
+        assert_eq!(list_length(cluster, N3).await, 1200);
+    });
+}
+
+#[test]
+fn a_sole_member_whose_machine_is_ahead_can_only_be_salvaged() {
+    let cluster = disk_cluster(ClusterConfig::new(1, 1));
+    cluster.block_on(async {
+        fill_log(&cluster, N1).await;
+        restart_with_foreign_machine(&cluster, N1, 61).await;
+        cluster.sleep(20 * SECOND).await;
+        let server = cluster.server(N1).await;
+        server.handle().export_async(crate::ExportMode::Salvage, Vec::new()).await.unwrap();
+        assert_rejected!(server.submit("fx").await, Reason::Machine(_));
+    });
+}

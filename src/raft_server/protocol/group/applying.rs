@@ -43,9 +43,13 @@ impl Replica {
         }
         self.machine.commit()?;
         if !self.apply_state.is_mid_entry() {
-            work.reads.answer_ready_reads(|lane, index| {
+            let is_applied = |lane, index| {
                 matches!(self.merge.read_index(self.id.with_lane(lane), index), Ok(Some(_)))
-            });
+            };
+            if self.is_machine_unconfirmed() && work.reads.has_ready_read(is_applied) {
+                return Err(self.foreign_machine_error());
+            }
+            work.reads.answer_ready_reads(is_applied);
         }
         Ok(())
     }

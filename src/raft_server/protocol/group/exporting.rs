@@ -1,6 +1,7 @@
 //! Starts the requested exports of a group's state.
 
 use sunstar_base::{Index, WallTime};
+use sunstar_raft::Entry;
 
 use super::lane::Lane;
 use super::pending_work::Backlog;
@@ -28,8 +29,14 @@ impl Replica {
             let mut unapplied_entries =
                 self.commands_after(applied_command_count, &mut log_time)?;
             unapplied_entries.retain(|_| export.includes_unapplied);
-            let front = ExportPreamble { applied_command_count, log_time, unapplied_entries }
-                .into_encoded_chunks();
+            let preamble = ExportPreamble {
+                applied_command_count,
+                log_time,
+                roster_version: header.roster.version,
+                disk_session_rows: header.disk_session_rows(),
+                unapplied_entries,
+            };
+            let front = preamble.into_encoded_chunks();
             let records = self.machine.snapshot(context.new_snapshot_id());
             let job = |wanted| Job::Export(export, front, records, wanted);
             work.start_io_job(context, job);
@@ -44,14 +51,8 @@ impl Replica {
         count: u64,
         time: &mut WallTime,
     ) -> Result<Vec<(WallTime, Vec<u8>)>, Reason> {
-        let unapplied = |Lane { log, raft, .. }: &Lane| {
-            let applied = self.merge.point(*log).expect("every lane takes part").index;
-            (applied.next().0..)
-                .map_while(|index| raft.entry(Index(index)).cloned())
-                .collect::<Vec<_>>()
-        };
         let (mut index, mut entries) = (self.applied_count, Vec::new());
-        for entry in merge_entries(self.lanes.iter().flat_map(unapplied)) {
+        for entry in self.unapplied_entries() {
             let Payload::Commands(commands) = Payload::decode(&entry.payload)? else { continue };
             let mut payload = PayloadBuf::for_commands();
             for command in commands {
@@ -65,5 +66,16 @@ impl Replica {
             entries.extend((index > count).then(|| (entry.timestamp, payload.bytes().to_vec())));
         }
         Ok(entries)
+    }
+
+    /// Returns the logged commands and membership changes that are not applied yet, in their merged order.
+    pub(super) fn unapplied_entries(&self) -> Vec<Entry> {
+        let unapplied = |Lane { log, raft, .. }: &Lane| {
+            let applied = self.merge.point(*log).expect("every lane takes part").index;
+            (applied.next().0..)
+                .map_while(|index| raft.entry(Index(index)).cloned())
+                .collect::<Vec<_>>()
+        };
+        merge_entries(self.lanes.iter().flat_map(unapplied))
     }
 }

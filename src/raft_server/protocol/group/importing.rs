@@ -19,7 +19,7 @@ use crate::parts::Record;
 use crate::protocol::context::Context;
 use crate::protocol::export::{ExportPreamble, ImportRequest};
 use crate::protocol::jobs::{Job, JobResult};
-use crate::protocol::roster::{FoundingRecord, IMPORTED_ROSTER_VERSION, Roster};
+use crate::protocol::roster::{FoundingRecord, Roster, version_after_import};
 use crate::protocol::snapshot::{SnapshotBodyKind, SnapshotHeader};
 
 const SNAPSHOT_INDEX: Index = Index(1);
@@ -39,7 +39,8 @@ impl Importer {
         let config = InitialConfig { members: alone, lanes };
         let founding_record = FoundingRecord { unique_id: context.random.u64(..), config };
         let initial = founding_record.first_roster();
-        let roster = Roster { version: IMPORTED_ROSTER_VERSION, members, ..initial };
+        let version = version_after_import(import.preamble.roster_version);
+        let roster = Roster { version, members, ..initial };
         let ExportPreamble { applied_command_count: command_count, log_time, .. } = import.preamble;
         let mut cut =
             Cut { index: SNAPSHOT_INDEX, ..Cut::first(founding_record.raft_log_ids(import.group)) };
@@ -47,7 +48,8 @@ impl Importer {
         for point in cut.lanes.values_mut() {
             *point = Point { index, term, timestamp: log_time, ..Point::default() };
         }
-        let body_kind = SnapshotBodyKind::PLAIN;
+        let disk_session_rows = import.preamble.disk_session_rows;
+        let body_kind = SnapshotBodyKind::Records { commands_beyond_header: 0, disk_session_rows };
         let header = SnapshotHeader { founding_record, roster, command_count, cut, body_kind };
         Ok(Self { header, request: Some(import) })
     }

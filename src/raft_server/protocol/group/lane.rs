@@ -124,6 +124,16 @@ impl Lane {
         self.update_may_campaign();
     }
 
+    /// Frees the stored entries up to the last one of a durable snapshot. All entries must have been staged.
+    pub(super) fn trim_stored_log(&self, context: &mut Context, index: Index, term: Term) {
+        // A storage does not remember a trim. If no entry is left to show where the log begins, a reset must, or an
+        // older snapshot would pass for the whole state.
+        if self.raft.last_index() == index {
+            context.write_queue.stage(self.log, Record::Reset { index, term });
+        }
+        context.write_queue.stage(self.log, Record::Trim(index));
+    }
+
     pub(super) fn is_leader(&self) -> bool {
         self.raft.role() == RoleKind::Leader
     }

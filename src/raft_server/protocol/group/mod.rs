@@ -17,6 +17,7 @@ mod importing;
 mod lane;
 mod leaders;
 mod log_retention;
+mod machine_check;
 mod membership;
 mod pending_work;
 mod proposing;

@@ -14,7 +14,7 @@ use crate::protocol::context::Context;
 use crate::protocol::frame::{GroupMsg, MembershipDenial};
 use crate::protocol::panics::catch_panic;
 use crate::protocol::payload::{Payload, ProposalId};
-use crate::protocol::roster::{IMPORTED_ROSTER_VERSION, MembershipChange};
+use crate::protocol::roster::MembershipChange;
 
 const VETO_MESSAGE_CHARS_MAX: usize = 4096;
 
@@ -40,6 +40,7 @@ impl Replica {
             return;
         };
         while let Some(buffer) = commands.next_payload(context.now)
+            && !self.is_machine_unconfirmed()
             && self.can_accept_entry(context, &self.lanes[at], buffer.len())
         {
             let may_propose = Payload::decode_expecting(buffer).map(|(change, expected)| {
@@ -76,7 +77,7 @@ impl Replica {
 
     /// Whether an imported group is still waiting for its initial members to join (see `importing`).
     pub(super) fn awaits_founders(&self) -> bool {
-        self.newest_roster().version == IMPORTED_ROSTER_VERSION && !self.has_membership_converged()
+        self.newest_roster().is_first_after_import() && !self.has_membership_converged()
     }
 
     /// Whether a membership or leader change may be proposed now. Such changes go to the first of the group's Raft logs.

@@ -89,6 +89,10 @@ impl PendingReads {
         }
     }
 
+    pub(super) fn has_ready_read(&self, is_applied: impl Fn(u16, Index) -> bool) -> bool {
+        self.awaiting_apply.front().is_some_and(|it| is_applied(it.0, it.1))
+    }
+
     /// Answers the pending reads whose read index has been applied, according to `is_applied`.
     pub(super) fn answer_ready_reads(&mut self, is_applied: impl Fn(u16, Index) -> bool) {
         while let Some((.., readers)) =

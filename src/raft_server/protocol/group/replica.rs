@@ -44,6 +44,8 @@ pub(super) struct Replica {
     pub machine: Rc<dyn Machine>,
     /// The number of commands applied.
     pub applied_count: u64,
+    /// The commands that an on-disk machine had at the start (see `machine_check`). 0 once a snapshot has replaced it.
+    pub machine_count_at_start: u64,
     pub membership_state: MembershipState,
     pub snapshots: SnapshotState,
     /// The live peers that report not running this group. The lanes treat them as down.
@@ -78,6 +80,7 @@ impl Replica {
             roster: header.roster.clone(),
             lanes,
             merge: Merge::new(MERGE_CONFIG, header.cut.clone()),
+            machine_count_at_start: machine.stored().unwrap_or(0),
             machine,
             applied_count: header.command_count,
             membership_state: MembershipState::new(context),
@@ -280,6 +283,7 @@ impl Replica {
         }
         self.log_time(context);
         self.apply_state.refill_budget(context);
+        self.request_machine_check(context, work);
         loop {
             self.dispatch_queued(context, work);
             self.drain_output(context, work);

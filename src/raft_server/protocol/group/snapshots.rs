@@ -55,7 +55,8 @@ impl Replica {
             (self.founding_record.clone(), self.roster.clone(), self.applied_count);
         let commands_beyond_header =
             self.machine.stored().map_or(0, |stored| stored - command_count);
-        let body_kind = SnapshotBodyKind::Records { commands_beyond_header };
+        let disk_session_rows = self.machine.disk_session_rows();
+        let body_kind = SnapshotBodyKind::Records { commands_beyond_header, disk_session_rows };
         SnapshotHeader { founding_record, roster, command_count, cut: self.merge.cut(), body_kind }
     }
 
@@ -138,6 +139,7 @@ impl Replica {
         {
             tracing::info!(node = %context.node(), group = %self.id, bytes = snapshot.bytes, "installed a snapshot");
             machine.install();
+            self.machine_count_at_start = 0;
             self.snapshots.counts.installed += 1;
             self.apply_state.abandon_entry(&Reason::SnapshotInstalled);
             (self.applied_count, self.roster) = (header.command_count, header.roster.clone());
@@ -179,8 +181,11 @@ impl Replica {
         // Do not write the entries after the snapshot again. They are already on disk, and a crash between resetting
         // the log and rewriting them would lose them.
         lane.output.entries.clear();
-        let record = if follows { Record::Trim(index) } else { Record::Reset { index, term } };
-        context.write_queue.stage(lane.log, record);
+        if follows {
+            lane.trim_stored_log(context, index, term);
+        } else {
+            context.write_queue.stage(lane.log, Record::Reset { index, term });
+        }
         self.membership_state.request_recheck();
         true
     }
@@ -207,7 +212,7 @@ impl Replica {
         let trailing = retained_tail_start(lane, snapshot.index, log_bytes_per_group(context) / 4)
             .min(last_freed);
         let keep_from = fetching.into_iter().chain(lagging).fold(trailing, Index::min).next();
-        context.write_queue.stage(lane.log, Record::Trim(snapshot.index));
+        lane.trim_stored_log(context, snapshot.index, snapshot.term);
         self.lanes[at].step_raft(context, Input::Compacted { snapshot, keep_from });
         if is_on_disk && fetching.is_some() {
             self.spill_entries_to_disk(context, work, at, trailing);

@@ -103,7 +103,7 @@ impl Replica {
             && header.cut.index > self.merge.index();
         // The snapshot's data may include commands beyond its log position. Only an on-disk state machine can use such
         // a snapshot, because it skips those commands when the log is replayed.
-        let is_usable = matches!(header.body_kind, SnapshotBodyKind::Records { commands_beyond_header } if commands_beyond_header == 0 || self.machine.stored().is_some());
+        let is_usable = matches!(header.body_kind, SnapshotBodyKind::Records { commands_beyond_header, .. } if commands_beyond_header == 0 || self.machine.stored().is_some());
         if !is_newer || !is_usable || !context.transfers.may_receive() {
             self.snapshots.write_state = Idle;
             return Ok(());
@@ -205,7 +205,8 @@ impl Replica {
     fn start_snapshot_send_jobs(&mut self, context: &mut Context, work: &mut Backlog) {
         let is_on_disk = self.machine.stored().is_some();
         while context.transfers.may_send()
-            && (!is_on_disk || self.can_snapshot())
+            && self.snapshots.outgoing.values().any(|it| it.chunk_sender.is_some())
+            && (!is_on_disk || self.can_snapshot() && self.may_share_machine(context))
             && let Some((pipe, cut)) = self
                 .snapshots
                 .outgoing

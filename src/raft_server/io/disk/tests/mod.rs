@@ -4,6 +4,7 @@ mod damage;
 mod directory;
 mod full;
 mod log;
+mod lost_files;
 mod model;
 mod snapshots;
 
