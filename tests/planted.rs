@@ -56,6 +56,7 @@ const FIRST_LOOKS: &[(&str, &[&str])] = &[
     ("DropsBeforeTaken", &["birth::"]),
     ("ExpiresByOwnClock", &["clocks::"]),
     ("ReadBeforeApplied", &["storm::"]),
+    ("MissingSnapshotIgnored", &["lost_files::"]),
     ("LostSnapshotIgnored", &["rot::", "--skip", "every_"]),
     ("AnyIncarnationCounts", &["replacement::"]),
     ("UsersTrustedAlone", &["users::"]),

@@ -77,6 +77,10 @@ impl rights::AclPatterns for Selector {
             Need::Channels(pattern) => Some(self.channels.contains(pattern, KeyAccess::ALL)),
         }
     }
+
+    fn may_mark_restores(&self) -> bool {
+        self.permits(CommandRequest::for_admin())
+    }
 }
 
 impl Selector {

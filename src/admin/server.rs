@@ -16,6 +16,7 @@ use std::time::Duration;
 use futures_lite::{AsyncRead, AsyncWrite, future};
 use glommio::{LocalExecutorBuilder, Placement};
 use hyper::body::Incoming;
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, StatusCode};
@@ -32,7 +33,7 @@ use super::poller::EventFdExecutor;
 use super::query::{Query, QuerySender};
 use super::routes::RequestTarget;
 use super::threads;
-use super::timeout::{POLL_INTERVAL, with_timeout};
+use super::timeout::{Deadline, POLL_INTERVAL, with_timeout};
 use super::transport::Transport;
 
 const LOG_TARGET: &str = "sunstar_io::admin::server";
@@ -42,7 +43,9 @@ pub const EXECUTOR_MEMLOCK: u64 = 512 << 10;
 const CONNECTIONS_MAX: usize = 64;
 /// How long a connection may take to begin its first request.
 const FIRST_REQUEST_TIMEOUT: Micros = Micros::from_secs(5);
-/// How long a connection may live.
+/// How long after the start of a request its connection is closed, unless another request has begun.
+const REQUEST_TIMEOUT: Micros = Micros::from_secs(30);
+/// The age at which a connection's next response is its last, so that other clients get a turn.
 const CONNECTION_LIFETIME: Micros = Micros::from_secs(30);
 /// The executor's time slice, effectively infinite. If a slice ends before the first task has run, the executor parks
 /// for ever although tasks are runnable. No task here runs for long.
@@ -62,6 +65,7 @@ pub struct Server {
 struct ConnectionContext {
     cluster: ClusterId,
     address: SocketAddr,
+    end_of_life: Deadline,
     tls: Option<NodeTls>,
     accepts_plaintext: bool,
     hosts: HostNames,
@@ -115,6 +119,7 @@ impl Server {
         let visit = ConnectionContext {
             cluster: self.cluster,
             address,
+            end_of_life: Deadline::after(CONNECTION_LIFETIME),
             tls,
             accepts_plaintext,
             hosts,
@@ -184,13 +189,15 @@ async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Co
     };
     let lacks_tls = transport.is_plain() && !accepts_plaintext;
     let has_request = &Cell::new(false);
+    let (deadline, end_of_life) = (&Deadline::after(REQUEST_TIMEOUT), &visit.end_of_life);
     let service = service_fn(|request: Request<Incoming>| async move {
         has_request.set(true);
+        deadline.restart(REQUEST_TIMEOUT);
         let is_probe =
             RequestTarget::new(request.method(), request.uri().path()).permission(&[]).is_none();
         let handle =
             |request| handle_request(request, *address, query_sender, hosts, update_host_stats);
-        Ok::<_, Infallible>(match (lacks_tls, is_probe) {
+        let mut response = match (lacks_tls, is_probe) {
             (false, _) => {
                 let response = match cluster_header::check_cluster(request.headers(), *cluster) {
                     Some(rejection) => rejection,
@@ -207,11 +214,15 @@ async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Co
                 StatusCode::BAD_REQUEST,
                 "DENIED this port requires TLS: use https, or give `sunstar` --cacert\n",
             ),
-        })
+        };
+        if end_of_life.has_passed() {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        Ok::<_, Infallible>(response)
     });
     // Allow half-closed connections: shell scripts that use `nc` stop sending before they read the response.
     let served = http1::Builder::new().half_close(true).serve_connection(transport, service);
-    match with_timeout(CONNECTION_LIFETIME, served).await {
+    match deadline.run(served).await {
         Some(Err(error)) if is_hang_up(&error, has_request.get()) => {
             tracing::debug!(target: LOG_TARGET, %address, reason = %error, "administration connection closed");
         }
@@ -252,6 +263,23 @@ mod tests {
         let stream = listener.accept().unwrap().0;
         server.serve(stream.try_clone().unwrap(), HostNames::new([].into_iter()), None, true);
         assert!(stream.nodelay().unwrap());
+    }
+
+    #[test]
+    fn an_old_connection_ends_with_an_answer_that_says_so() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut server =
+            Server::start(ClusterId(7), QuerySender::new(drop), |host| host, false).unwrap();
+        let (detour, accepted) = flume::unbounded();
+        let executor = std::mem::replace(&mut server.connections, detour);
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        client.write_all(b"GET /livez HTTP/1.1\r\n\r\n").unwrap();
+        server.serve(listener.accept().unwrap().0, HostNames::new([].into_iter()), None, true);
+        let (stream, visit) = accepted.recv().unwrap();
+        visit.end_of_life.restart(Micros(0));
+        executor.send((stream, visit)).unwrap();
+        let answer = io::read_to_string(client).unwrap();
+        assert!(answer.contains("200 OK") && answer.contains("connection: close"), "{answer}");
     }
 
     #[test]

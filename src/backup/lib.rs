@@ -31,4 +31,4 @@ pub use files::{
     parse_file_number,
 };
 pub use io::{BackupError, BackupIo, FETCH_BYTES_MAX, Progress, ReplicaId, Request, Response};
-pub use restore_marker::RESTORE_MARKER;
+pub use sunstar_kv::RESTORE_MARKER;

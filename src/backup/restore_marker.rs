@@ -1,11 +1,8 @@
 //! The marker key that exists while a restore is unfinished. A backup taken meanwhile has incomplete data.
 
 use sunstar_base::Slot;
-use sunstar_kv::SlotChunkError;
+use sunstar_kv::{RESTORE_MARKER, SlotChunkError};
 use sunstar_store::transfer::{EntryChange, SlotChunk};
-
-/// The key that marks an unfinished restore. Its value starts with the ID of the backup being restored.
-pub const RESTORE_MARKER: &[u8] = b"sunstar:restoring";
 
 /// Tracks whether `RESTORE_MARKER` exists in a backup, without rebuilding its slot.
 #[derive(Clone, Debug, Default)]

@@ -176,6 +176,19 @@ fn a_restored_slot_keeps_expiry_times_and_once_results() {
 }
 
 #[test]
+fn scripts_of_older_cluster_versions_may_still_write_the_restore_marker() {
+    let grants = call_of([&b"app"[..], &call_of(["+set", "~*"])]);
+    let source = b"return redis.call('set', 'sunstar:restoring', 'x')";
+    let call = call_of([&b"RUN"[..], b"", &grants, b"", source, b"0"]);
+    for (version, database) in [(ClusterVersion::SEVENTH, Some(0)), (ClusterVersion::EIGHTH, None)]
+    {
+        let mut machine = new_machine(version);
+        let reply = execute_encoded(&mut machine, 1_000, &call);
+        assert_eq!(machine.restore_marker_database(), database, "{reply}");
+    }
+}
+
+#[test]
 fn a_backup_file_reports_an_unfinished_restore() {
     let (slot, mut chain) = (Slot::of_key(crate::RESTORE_MARKER), Verifier::default());
     let mut writer = BackupWriter::new(Verifier::default());

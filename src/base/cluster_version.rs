@@ -32,8 +32,11 @@ impl ClusterVersion {
     /// Version 7 gives each command independent random numbers, and never waits for groups without slots.
     pub const SEVENTH: Self = Self(7);
 
+    /// Version 8. `schema/README.md` lists its differences from version 7.
+    pub const EIGHTH: Self = Self(8);
+
     /// The highest version that this build supports.
-    pub const NEWEST: Self = Self::SEVENTH;
+    pub const NEWEST: Self = Self::EIGHTH;
 }
 
 impl Default for ClusterVersion {

@@ -307,6 +307,14 @@ rules! {
             /// the expanded size.
             credits_unpacked_streams,
         }
+        EIGHTH {
+            /// Whether a script is charged the same for a NaN of either sign, which differs between architectures.
+            ignores_sign_of_nan,
+            /// Whether a script's `KEYS` may hold data that is longer than any key.
+            takes_long_script_keys,
+            /// Whether only an administrator can mark a restore as unfinished, or remove that mark.
+            guards_restore_marker,
+        }
     }
 }
 

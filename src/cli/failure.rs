@@ -48,7 +48,7 @@ impl Failure {
 
     /// Prints the message to standard error and returns the exit code.
     pub fn report(&self) -> ExitCode {
-        eprintln!("sunstar: {}", self.text);
+        crate::errln!("sunstar: {}", self.text);
         ExitCode::from(self.exit_code)
     }
 }

@@ -3,6 +3,7 @@
 pub mod access;
 pub mod byte_size;
 pub mod failure;
+pub mod output;
 pub mod ports;
 pub mod seconds;
 pub mod suggestions;

@@ -3,10 +3,14 @@
 
 use std::cell::Cell;
 
+use sunstar_base::Rules;
 use sunstar_base::call::{arguments_of, call_of, push_argument};
 use sunstar_base::glob::{self, Budget};
 
 use crate::rights::{self, AclPatterns, Denial, KeyAccess, Need};
+
+/// The name that stands for the right to administer in a selector's list of commands.
+pub const ADMIN_GRANT: &str = "@admin";
 
 /// A user's name and ACL selectors.
 #[derive(Debug)]
@@ -22,14 +26,15 @@ struct AclSelector<'a> {
     rules: Vec<&'a [u8]>,
     /// The pattern matching steps performed since the last `take_steps`.
     match_steps: Cell<u64>,
+    version_rules: Rules,
 }
 
 impl<'a> Grants<'a> {
     /// Decodes a user's name and the selectors that follow it. Malformed bytes grant nothing.
-    pub fn read(bytes: &'a [u8]) -> Self {
+    pub fn read(bytes: &'a [u8], version_rules: Rules) -> Self {
         let mut parts = arguments_of(bytes).unwrap_or_default().into_iter();
         let user = parts.next().unwrap_or_default();
-        let selector = |rules| AclSelector { rules, match_steps: Cell::new(0) };
+        let selector = |rules| AclSelector { rules, match_steps: Cell::new(0), version_rules };
         Self { user, selectors: parts.filter_map(arguments_of).map(selector).collect() }
     }
 
@@ -91,5 +96,9 @@ impl AclPatterns for AclSelector<'_> {
             _ => false,
         };
         Some(self.rules[1..].iter().any(grants))
+    }
+
+    fn may_mark_restores(&self) -> bool {
+        !self.version_rules.guards_restore_marker() || self.permits(ADMIN_GRANT.as_bytes())
     }
 }

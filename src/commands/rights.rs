@@ -7,6 +7,10 @@ use sunstar_base::glob::Budget;
 
 use crate::{Access, ChannelArgs, Command, Id};
 
+/// The key that marks an unfinished restore. It stops backups and exports, so only an administrator may write it. Its
+/// value starts with the ID of the backup being restored.
+pub const RESTORE_MARKER: &[u8] = b"sunstar:restoring";
+
 /// A key or channel permission that a command requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Need<'a> {
@@ -44,6 +48,9 @@ pub enum Denial<'a> {
 pub trait AclPatterns {
     /// Returns whether the ACL patterns permit the key or channel access `need`; `None` if matching exceeds `budget`.
     fn meet(&self, need: Need<'_>, budget: &mut Budget) -> Option<bool>;
+
+    /// Whether the selector may write [`RESTORE_MARKER`], provided that its patterns match that key.
+    fn may_mark_restores(&self) -> bool;
 }
 
 /// Checks that one ACL selector grants all key and channel permissions in `needs`. `selectors` are those that permit
@@ -57,17 +64,25 @@ pub fn check<'a, 's, P: AclPatterns + 's>(
 ) -> Result<(), Denial<'a>> {
     let (mut nearest, mut budget) = (Denial::Command, Budget::default());
     for selector in selectors {
-        let mut check_need = |(position, need)| match selector.meet(need, &mut budget) {
-            Some(true) => None,
-            Some(false) => Some(Denial::Unmet(position, need)),
-            None => Some(Denial::Undecided(need)),
-        };
+        let mut check_need =
+            |(position, need): (_, Need<'a>)| match selector.meet(need, &mut budget) {
+                Some(true) if !need.writes_restore_marker() || selector.may_mark_restores() => None,
+                Some(_) => Some(Denial::Unmet(position, need)),
+                None => Some(Denial::Undecided(need)),
+            };
         let Some(denial) = needs.clone().enumerate().find_map(&mut check_need) else {
             return Ok(());
         };
         nearest = nearest.max(denial);
     }
     Err(nearest)
+}
+
+impl Need<'_> {
+    #[inline]
+    fn writes_restore_marker(self) -> bool {
+        matches!(self, Self::Key(key, access) if access.write && key == RESTORE_MARKER)
+    }
 }
 
 impl Command {

@@ -31,6 +31,8 @@ pub struct NodeConfig {
     pub client_addr: SocketAddr,
     /// The listen address for other nodes.
     pub peer_addr: SocketAddr,
+    /// The addresses at which this node is reached, if its settings overrule the shard map.
+    pub advertised: Option<NodeInfo>,
     /// The listen address of the administration port, if enabled.
     pub admin_addr: Option<SocketAddr>,
     /// The number of cores. Each is one thread with one reactor.
@@ -202,6 +204,7 @@ impl Default for NodeConfig {
             data_dir: PathBuf::new(),
             client_addr: any_port,
             peer_addr: any_port,
+            advertised: None,
             admin_addr: None,
             smp: 2,
             cpuset: Vec::new(),
@@ -237,6 +240,11 @@ impl Default for NodeConfig {
 }
 
 impl NodeConfig {
+    /// Returns the addresses at which this node is reached.
+    pub(super) fn own_info(&self) -> Option<&NodeInfo> {
+        self.advertised.as_ref().or_else(|| self.shard_map.node(self.node))
+    }
+
     /// Whether a cluster founded by this node keeps its slots in few groups. It does if a listener acts as a standalone
     /// Redis, whose clients may combine any keys in one command.
     pub(super) fn keeps_slots_in_few_groups(&self) -> bool {

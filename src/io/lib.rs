@@ -36,8 +36,8 @@ pub use data_dir::{
 pub use disk::{parse_segment_name, parse_snapshot_name, read_end_mark};
 pub use node::{CheckStatus, DiskProfile, Finding, check_machine, memory_fs_name};
 pub use node::{
-    OfflineNode, PreflightError, RecoverQuorumError, RunError, on_sighup, reset_default_user, run,
-    run_preflight, run_skipping_commands,
+    OfflineNode, PreflightError, RecoverQuorumError, RunError, install_handlers, on_sighup,
+    reset_default_user, run, run_preflight, run_skipping_commands,
 };
 pub use rdb_export::Exporter;
 pub use reloader::{Reloader, SettingsSource};
@@ -50,6 +50,7 @@ pub use sunstar_admin::{
 pub use sunstar_peering::{FoundingConfig, FoundingConfigHash, InitialState, PossibleLaneCounts};
 pub use sunstar_reactor::{LoggedCommandId, ParseCommandIdError};
 pub use sunstar_resp::validate_setting;
+pub use system::MessageLog;
 pub use system::allocator::Allocator;
 
 // The request and response types of the administration port.

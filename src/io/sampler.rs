@@ -22,7 +22,7 @@ use sunstar_reactor::{AdminOutcome, MasterRequest, PlacementView};
 
 use crate::config::NodeConfig;
 use crate::data_dir::RecoveryProgress;
-use crate::system::{Clock, cpus, process, threads};
+use crate::system::{Clock, MessageLog, cpus, process, threads};
 
 const SAMPLING_PERIOD: Duration = Duration::from_micros(SAMPLE_INTERVAL.0);
 const RECOVERY_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -176,13 +176,14 @@ impl SamplerThread {
     }
 }
 
-/// Returns `host` with current CPU time, resident memory and descriptor limit. Does not block.
+/// Returns `host` with current CPU time, resident memory, descriptor limit and dropped log lines. Does not block.
 pub(super) fn with_process_usage(host: HostStats) -> HostStats {
     let usage = process::resource_usage();
     HostStats {
         cpu_time: Micros(usage.cpu_user.0 + usage.cpu_system.0),
         resident_bytes: usage.resident_bytes,
         descriptors_max: getrlimit(Resource::Nofile).current,
+        dropped_log_lines: MessageLog::dropped_lines(),
         ..host
     }
 }

@@ -59,6 +59,7 @@ mod snapshot;
 mod state;
 
 pub use planted::PLANTED_BUGS;
+pub use sunstar_commands::rights::RESTORE_MARKER;
 pub use sunstar_meter::TimeSliceResult;
 pub use sunstar_store::effects::PubSubEvent;
 #[doc(hidden)]

@@ -14,7 +14,7 @@ use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::slot_runs;
 use sunstar_cli::access::AccessFlags;
 use sunstar_cli::seconds::parse_duration;
-use sunstar_cli::{byte_size, ports};
+use sunstar_cli::{byte_size, errln, outln, ports};
 use sunstar_client::{Access, Options};
 
 use super::data_types::{DataType, DataTypeWorkload};
@@ -249,10 +249,10 @@ pub fn run(program: &str, matches: &ArgMatches) -> ExitCode {
     let cause = format!("the workload {} does not use it here", arguments.workload().name());
     warn_of_ignored_flags(program, matches, &arguments.unused_options(), &cause);
     match run_benchmark(&arguments) {
-        Ok(true) => ExitCode::SUCCESS,
+        Ok(true) => sunstar_cli::output::exit_code(ExitCode::SUCCESS),
         Ok(false) => ExitCode::from(1),
         Err(message) => {
-            eprintln!("{program}: {message}");
+            errln!("{program}: {message}");
             ExitCode::from(2)
         }
     }
@@ -261,7 +261,7 @@ pub fn run(program: &str, matches: &ArgMatches) -> ExitCode {
 /// Warns that each option in `ids` given on the command line has no effect, for the reason `cause`.
 pub fn warn_of_ignored_flags(program: &str, matches: &ArgMatches, ids: &[&str], cause: &str) {
     for id in ids.iter().filter(|id| matches.value_source(id) == Some(ValueSource::CommandLine)) {
-        eprintln!("{program}: warning: --{} has no effect: {cause}", id.replace('_', "-"));
+        errln!("{program}: warning: --{} has no effect: {cause}", id.replace('_', "-"));
     }
 }
 
@@ -276,7 +276,7 @@ fn run_benchmark(arguments: &Arguments) -> Result<bool, String> {
         return measure_sweep(arguments, &options, type_workload, rates);
     }
     let mut on_progress = |progress| {
-        eprintln!("{progress}");
+        errln!("{progress}");
         true
     };
     let report = super::run_with_data_type(&options, type_workload, &mut on_progress)
@@ -295,13 +295,13 @@ fn measure_sweep(
     rates: &[u64],
 ) -> Result<bool, String> {
     if rates.is_empty() {
-        eprintln!("A closed loop finds the highest rate first.");
+        errln!("A closed loop finds the highest rate first.");
     }
     let title =
         format!("Workload {}, protocol {}", arguments.workload().name(), options.protocol.name());
     let mut on_results = |points: &[FixedRateRunResult]| {
         if points.len() == 1 && arguments.output == OutputFormat::Text {
-            println!("{TABLE_HEADER}");
+            outln!("{TABLE_HEADER}");
         }
         arguments.output.print(&points[points.len() - 1]);
         arguments.svg.iter().try_for_each(|path| write_file(path, &chart::draw(&title, points)))
@@ -315,7 +315,7 @@ fn measure_sweep(
     };
     let points = sweep_rates(options, rates, &mut run, &mut on_results)?;
     if let Some(failure) = points.iter().find_map(|point| point.report.first_failure.as_ref()) {
-        eprintln!("first failure: {failure}");
+        errln!("first failure: {failure}");
     }
     Ok(points.iter().all(|point| point.report.all_succeeded()))
 }
@@ -323,8 +323,8 @@ fn measure_sweep(
 impl OutputFormat {
     fn print(self, result: &(impl Display + Serialize)) {
         match self {
-            Self::Text => println!("{result}"),
-            Self::Json => println!("{}", serde_json::to_string(result).expect("numbers and text")),
+            Self::Text => outln!("{result}"),
+            Self::Json => outln!("{}", serde_json::to_string(result).expect("numbers and text")),
         }
     }
 }

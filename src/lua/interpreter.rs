@@ -108,7 +108,12 @@ impl Interpreter {
                 let instructions = self.limits.library_load_work_max;
                 // This runs outside the replicated log, so the newest metering rules apply.
                 let cost_model = CostModel { collects_garbage, meters_all_bytes: true };
-                let terms = ScriptBudget { instructions, memory, meters_all_bytes: true };
+                let terms = ScriptBudget {
+                    instructions,
+                    memory,
+                    meters_all_bytes: true,
+                    ignores_sign_of_nan: true,
+                };
                 let run = &mut LibraryState::new(cost_model, &mut self.buffers, None, 0);
                 let globals = self.environment;
                 self.state.begin_gc_generation();
@@ -132,7 +137,8 @@ impl Interpreter {
             (self.limits.collects_garbage, host.meters_all_bytes());
         let cost_model = CostModel { collects_garbage, meters_all_bytes };
         let memory = self.memory_max(invocation);
-        let budget = ScriptBudget { instructions: invocation.work_max, memory, meters_all_bytes };
+        let (instructions, ignores_sign_of_nan) = (invocation.work_max, host.ignores_sign_of_nan());
+        let budget = ScriptBudget { instructions, memory, meters_all_bytes, ignores_sign_of_nan };
         let (state, globals) = (&mut self.state, self.environment);
         let run =
             &mut LibraryState::new(cost_model, &mut self.buffers, Some(host), invocation.seed);
@@ -196,7 +202,12 @@ impl Interpreter {
         }
         // Compiled scripts are cached across cluster versions, so always count compilation work as the oldest one does.
         let (instructions, memory) = (self.limits.compile_work_max, self.limits.memory_max);
-        let budget = ScriptBudget { instructions, memory, meters_all_bytes: false };
+        let budget = ScriptBudget {
+            instructions,
+            memory,
+            meters_all_bytes: false,
+            ignores_sign_of_nan: false,
+        };
         let RunOutcome { heap, exit_status, value, .. } =
             self.state.compile(budget, shebang::strip_shebang(source), name);
         match (exit_status, value) {

@@ -63,6 +63,11 @@ pub trait Host {
         None
     }
 
+    /// Returns whether looking up a NaN in a table costs the same whatever its bits: from cluster version 8 on.
+    fn ignores_sign_of_nan(&self) -> bool {
+        false
+    }
+
     /// Returns whether the script pays for all bytes that Lua and its libraries handle: from cluster version 5 on.
     fn meters_all_bytes(&self) -> bool {
         false

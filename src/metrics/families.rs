@@ -77,6 +77,8 @@ const NODE_METRICS: &[MetricFamily] = &[
     .help("Free space on the data directory's file system"),
     gauge("sunstar_backup_age_seconds", Node(backup_age))
         .help("Age of the newest cut of any backup that the cluster knows of"),
+    counter("sunstar_log_lines_dropped", Node(|it| it.host.dropped_log_lines.into()))
+        .help("Log lines dropped because standard error was closed, full or not read"),
     counter("process_cpu_seconds", Node(|it| it.host.cpu_time.into()))
         .help("User and system CPU time"),
     gauge("process_resident_memory_bytes", Node(|it| it.host.resident_bytes.into()))

@@ -125,6 +125,8 @@ pub struct CoreMetrics {
     pub redis_commands: sunstar_resp::GatewayTotals,
     /// The gateway's counters for cross-group transactions and reads.
     pub txn_stats: sunstar_resp::CrossGroupTotals,
+    /// Why the core's gateway fails `PING`, if it does.
+    pub gateway_outage: Option<String>,
     /// Connected Redis clients.
     pub redis_clients: usize,
     /// The nodes that are up but do not answer this core's gateway at their client address.
@@ -133,6 +135,8 @@ pub struct CoreMetrics {
     pub led_groups: Vec<GroupMembers>,
     /// The slots still migrating into or out of the groups that the core leads.
     pub migrating_slots: Vec<SlotRun>,
+    /// A database in which a group that the core leads holds the key that marks an unfinished restore.
+    pub restore_marker_database: Option<u8>,
     /// Data sizes and command counts by slot. Filled only when the metrics sampling thread requests the report.
     pub slot_usage: CoreUsage,
 }

@@ -38,6 +38,8 @@ pub struct HostStats {
     pub disk_space: Option<DiskSpace>,
     /// The size of a log segment.
     pub segment_bytes: u64,
+    /// How many lines of the log of messages were not written to standard error.
+    pub dropped_log_lines: u64,
 }
 
 /// A file system's space, in bytes.

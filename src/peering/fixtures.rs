@@ -21,6 +21,7 @@ pub(crate) fn settings(cluster: ClusterId, node: NodeId, incarnation: Incarnatio
         core: CoreId(0),
         core_count: 1,
         election_timeout: Micros::from_secs(1),
+        peer_address: None,
         resp_addresses: None,
         plain_resp_addresses: None,
         encode_map: |_| vec![7],

@@ -1,7 +1,7 @@
 //! Validates client and peer handshakes, as pure functions of their messages.
 
 use sunstar_base::{ClusterId, CoreId, NodeId};
-use sunstar_placement::ShardMap;
+use sunstar_placement::{NodeInfo, ShardMap};
 use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION};
 use sunstar_wire::handshake::{ClientHello, PeerHello, PeerHelloReply, PeerPurpose};
 
@@ -36,8 +36,8 @@ pub(super) enum Refusal {
     )]
     UnknownNode { node: NodeId, epoch: u64 },
     #[error(
-        "{node} has the map of epoch {epoch}, from before its caller joined. If no node of that map is left, empty the \
-         data directory of {node}, and let it in with `sunstar ctl member replace {node}`"
+        "{node} has the map of epoch {epoch}, from before its caller joined or moved, and fetches a newer one. If \
+         this lasts, check that {node} reaches the caller's peer address"
     )]
     OutdatedMap { node: NodeId, epoch: u64 },
     #[error("core {wanted} of {smp} was meant")]
@@ -67,12 +67,10 @@ impl LocalNode<'_> {
         if hello.wanted_node != self.node {
             return Err(Refusal::WrongNode { wanted: hello.wanted_node, actual: self.node });
         }
-        self.check_peer_id(hello.node).map_err(|refusal| match refusal {
-            Refusal::UnknownNode { epoch, .. } if hello.epoch > epoch => {
-                Refusal::OutdatedMap { node: self.node, epoch }
-            }
-            refusal => refusal,
-        })?;
+        if self.has_missed_arrival(hello) {
+            return Err(Refusal::OutdatedMap { node: self.node, epoch: self.shard_map.epoch });
+        }
+        self.check_peer_id(hello.node)?;
         if hello.wanted_core.0 >= self.smp {
             return Err(Refusal::NoSuchCore { wanted: hello.wanted_core, smp: self.smp });
         }
@@ -80,6 +78,15 @@ impl LocalNode<'_> {
             return Err(Refusal::WrongDetectorCore(hello.wanted_core));
         }
         Ok(())
+    }
+
+    /// Whether the sender of `hello` has a newer map, and this node's map lacks it or lists it at another address.
+    pub(super) fn has_missed_arrival(&self, hello: &PeerHello) -> bool {
+        let has_moved =
+            |listed: &NodeInfo| hello.address.as_ref().is_some_and(|it| *it != listed.peer_address);
+        hello.epoch > self.shard_map.epoch
+            && hello.node != self.node
+            && self.shard_map.node(hello.node).is_none_or(has_moved)
     }
 
     /// Checks a handshake reply, including that it comes from the node that was dialled.

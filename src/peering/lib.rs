@@ -8,6 +8,7 @@
 //! | `handshake.rs` | whether a handshake is acceptable |
 //! | `machine/hello.rs` | what handshake messages hold, and how they are answered |
 //! | `machine/rivals.rs` | whether a founder yields to another cluster |
+//! | `machine/stale_maps.rs` | how a node is reached that the map lacks, or lists at a former address |
 //! | `clone_detector.rs` | whether two processes run as one node |
 //! | `machine/links.rs` | when the one-way links between cores are made, and what waits for them |
 //! | `machine/detection.rs`, `detector.rs` | when a node is up or down |

@@ -9,6 +9,7 @@ mod dormancy;
 mod hello;
 mod links;
 mod rivals;
+mod stale_maps;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +26,7 @@ use self::SocketRole::{AwaitingHandshakeReply, InboundDetector, OutboundEstablis
 use self::digests::{PONG_BODY_MAX, StatusDigests};
 use self::dormancy::OnDemandMonitoring;
 use self::links::Link;
+use self::stale_maps::MapCorrections;
 use crate::bootstrap::FoundingConfig;
 use crate::clock_offset::ClockOffset;
 use crate::clone_detector::CloneDetector;
@@ -51,11 +53,13 @@ pub struct Settings {
     pub core_count: u16,
     /// The election timeout, from which the failure detector's timeout is derived.
     pub election_timeout: Micros,
+    /// Where other nodes reach this one, if its settings overrule the map.
+    pub peer_address: Option<String>,
     /// Where Redis clients reach the node, separated by commas.
     pub resp_addresses: Option<String>,
     /// The comma-separated addresses of the Redis listeners that serve every key without redirects.
     pub plain_resp_addresses: Option<String>,
-    /// Encodes the map that is sent to a removed node, or in reply to a bootstrap inquiry.
+    /// Encodes the map that is sent to a node with an older one, or in reply to a bootstrap inquiry.
     pub encode_map: fn(&ShardMap) -> Vec<u8>,
 }
 
@@ -93,6 +97,7 @@ pub struct PeerNodeStatus {
 pub struct Peering<S> {
     settings: Settings,
     map: Rc<ShardMap>,
+    map_corrections: MapCorrections,
     /// The other nodes of the map.
     nodes: BTreeMap<NodeId, PeerNodeStatus>,
     /// The role of every open connection with another node.
@@ -161,6 +166,7 @@ impl<S: Copy + Ord> Peering<S> {
         let mut peering = Self {
             settings,
             map: map.clone(),
+            map_corrections: MapCorrections::default(),
             nodes: BTreeMap::new(),
             socket_roles: VecMap::new(),
             handshake_deadlines: HandshakeDeadlines::default(),
@@ -223,11 +229,14 @@ impl<S: Copy + Ord> Peering<S> {
             AwaitingHandshakeReply(DialPurpose::Detector(node)) => {
                 self.finish_detector_handshake(now, socket, node, frame, store)
             }
+            AwaitingHandshakeReply(DialPurpose::MapQuery(node)) => {
+                Err(self.finish_map_query(node, frame))
+            }
             InboundDetector(node) => self.handle_ping(now, wall, socket, node, frame, store),
             OutboundEstablished(DialPurpose::Detector(node)) => {
                 self.handle_pong(now, wall, node, frame)
             }
-            OutboundEstablished(DialPurpose::Link(_)) | SocketRole::InboundLink(_) => {
+            OutboundEstablished(_) | SocketRole::InboundLink(_) => {
                 Err(PeerCloseReason::UnexpectedFrame)
             }
         };
@@ -285,7 +294,7 @@ impl<S: Copy + Ord> Peering<S> {
     /// Returns the longest frame body that [`Self::handle_frame`] accepts on `socket`.
     pub fn frame_body_bytes_max(&self, socket: S) -> usize {
         match self.socket_roles.get(&socket) {
-            // A handshake rejection may carry a whole shard map.
+            // A handshake reply may carry a whole shard map.
             Some(AwaitingHandshakeReply(_)) => PEER_FRAME_BODY_MAX,
             Some(InboundDetector(_)) => PING_BODY_MAX,
             Some(OutboundEstablished(DialPurpose::Detector(_))) => PONG_BODY_MAX,
@@ -306,6 +315,7 @@ impl<S: Copy + Ord> Peering<S> {
     fn forget_node(&mut self, now: Time, node: NodeId) {
         self.detectors.remove(&node);
         self.digests.forget(node);
+        self.map_corrections.forget_addresses(node);
         self.links.retain(|peer, _| peer.node != node);
         let other_end = |role: SocketRole| {
             role.inbound_node().or(role.purpose().map(|dial| dial.target().node))
@@ -320,6 +330,7 @@ impl<S: Copy + Ord> Peering<S> {
         match dial {
             DialPurpose::Link(peer) => self.link_socket_closed(now, peer),
             DialPurpose::Detector(node) => self.detector_socket_closed(now, node),
+            DialPurpose::MapQuery(node) => _ = self.map_corrections.queried_nodes.remove(&node),
         }
     }
 

@@ -20,7 +20,7 @@ pub enum Output<S> {
     NodeDown(NodeId),
     /// For the reactor: a link is new, and what was sent before may be lost.
     LinkReset(PeerCore),
-    /// For the reactor: the epoch and bytes of a map from which this node was removed.
+    /// For the reactor: the epoch and bytes of a newer map, from which this node may have been removed.
     MapReceived(u64, Vec<u8>),
     /// Stop serving at once: this node's cluster may have been founded by mistake, after a lost disk.
     RivalClusterFound(RivalCluster),
@@ -54,6 +54,8 @@ pub enum DialPurpose {
     Link(PeerCore),
     /// A connection that carries the failure detector's pings to the given node.
     Detector(NodeId),
+    /// A connection that only fetches the given node's newer map.
+    MapQuery(NodeId),
 }
 
 impl DialPurpose {
@@ -61,7 +63,7 @@ impl DialPurpose {
     pub const fn target(self) -> PeerCore {
         match self {
             Self::Link(peer) => peer,
-            Self::Detector(node) => PeerCore { node, core: CoreId(0) },
+            Self::Detector(node) | Self::MapQuery(node) => PeerCore { node, core: CoreId(0) },
         }
     }
 }
@@ -96,6 +98,8 @@ pub enum PeerEvent {
     Up(ReachedNode, [Option<String>; 2]),
     /// A node is down.
     Down(NodeId),
+    /// The node is to be dialled at this address, or with `None` at the one in the map.
+    DialAt(NodeId, Option<String>),
     /// The node was admitted with a new incarnation (data directory ID), which replaces its earlier one.
     IncarnationReplaced(NodeId),
     /// The failure detector has stopped monitoring this node.

@@ -46,6 +46,7 @@ pub use catalogue::{
     BACKUPS_MAX, BackupCandidates, BackupCatalogue, BackupEntry, BackupFailure, BackupFilter,
     BackupIo, BackupName, BackupRunner, BackupStage, BackupStatus, CatalogueChange,
     RESTORING_ERROR, Schedule, StoredBackup, format_duration, has_query_or_fragment,
+    without_credentials,
 };
 pub use command::{ChangeReason, Command, Refusal};
 pub use error::PlacementError;

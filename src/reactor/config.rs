@@ -125,27 +125,29 @@ pub enum RecoverError {
         /// The group whose log has the entry.
         group: GroupId,
     },
-    /// The node's shard map file is missing: its log holds a group that only a later map lists.
+    /// The node's shard map file is missing or outdated: its log holds a group that only a later map lists.
     #[error(
-        "the log holds {group}, which only a later shard map names, and the file `map` is missing from the data \
-         directory. Nothing was deleted. Put it back, or save another node's answer to `GET /map` there"
+        "the log holds {group}, which only a later shard map names: the file `map` is missing from the data \
+         directory, or is an older copy. Nothing was deleted. Put it back, or save another node's answer to \
+         `GET /map` there"
     )]
     MapLost {
         /// The group that is missing from the map.
         group: GroupId,
     },
-    /// Entries are missing between the snapshot and the log.
+    /// The snapshot that a replica rests on is missing, or an older one is in its place.
     #[error(
-        "the log of {group} begins at index {first}, but its newest snapshot ends at {snapshot}: \
-         entries are missing; restore the snapshot file or replace this node"
+        "the snapshot of {group} is missing: no file holds all its entries up to {index}. Nothing was deleted. Put \
+         the group's newest snapshot back. If that is lost, create an empty file `{}-{}.snap` in its place: the \
+         node then discards its replica, and fetches it from the group's other members",
+        group.0,
+        index.0
     )]
-    LogGap {
-        /// The group whose entries are missing.
+    SnapshotMissing {
+        /// The group whose snapshot is missing.
         group: GroupId,
-        /// The log's first index.
-        first: Index,
-        /// The last entry that the snapshot covers.
-        snapshot: Index,
+        /// The last entry that the snapshot is known to have covered.
+        index: Index,
     },
 }
 

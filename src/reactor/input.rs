@@ -3,6 +3,7 @@
 use sunstar_base::{
     ClusterVersion, ConnectionId, CoreId, GroupId, Incarnation, NodeId, PeerCore, Time, UserTable,
 };
+use sunstar_placement::NodeInfo;
 use sunstar_wal::{SegmentId, WriteId};
 use sunstar_wire::pubsub::ToBroker;
 
@@ -125,8 +126,8 @@ pub enum Input<'a> {
         /// The map's epoch.
         epoch: u64,
     },
-    /// A peer rejected this node as removed from the cluster, and sent its shard map. On core 0 only.
-    RemovalNotice {
+    /// A handshake or `--join` brought a newer shard map, which may no longer list this node. On core 0 only.
+    MapFromHandshake {
         /// The map's epoch.
         epoch: u64,
         /// The map, encoded.
@@ -177,6 +178,8 @@ pub enum Input<'a> {
         /// The highest version that the cluster may activate.
         version_max: ClusterVersion,
     },
+    /// The addresses at which this node is reached. The shard map is corrected if it has others. On core 0 only.
+    Advertise(&'a NodeInfo),
     /// The nodes of the preferred leader zone. A group whose preferred leader is down hands over to one of them.
     LeaderZone {
         /// The zone's nodes; empty if any zone may lead.

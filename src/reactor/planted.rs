@@ -17,6 +17,8 @@ sunstar_base::planted_bugs! {
     QuarantinedServes,
     /// A damaged snapshot is treated as if no snapshot existed.
     LostSnapshotIgnored,
+    /// A replica whose snapshot file is missing starts with what its log still holds.
+    MissingSnapshotIgnored,
     /// Responses count even if a member sends them from a data directory (incarnation) that has been replaced.
     AnyIncarnationCounts,
     /// A replica with a blank disk wrongly assumes that it never voted.

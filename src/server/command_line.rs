@@ -1,12 +1,14 @@
 //! Assembles the command line. Each subcommand is defined in the module that implements it.
 
 use std::ffi::OsString;
+use std::process::ExitCode;
 use std::sync::LazyLock;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Args, Command};
 use sunstar_cli::access::AccessFlags;
 use sunstar_cli::command_with_subcommands;
+use sunstar_cli::failure::Failure;
 
 use super::config::{self, sources, synonyms};
 use super::node::{check, recover_password, recover_quorum, start};
@@ -30,10 +32,18 @@ static LONG_VERSION: LazyLock<String> = LazyLock::new(|| {
     format!("{version}\nwire protocol: {PROTOCOL_VERSION}\ncluster versions: {first} to {newest}")
 });
 
-/// Parses this process's arguments. Exits if they are invalid or ask for help.
-pub(crate) fn parse_args() -> ArgMatches {
-    let matches = command().try_get_matches();
-    matches.unwrap_or_else(|error| with_flag_suggestion(error, std::env::args_os()).exit())
+/// Parses this process's arguments. If they are invalid or ask for help, prints the answer and returns the exit code.
+pub(crate) fn parse_args() -> Result<ArgMatches, ExitCode> {
+    command().try_get_matches().map_err(|error| {
+        let error = with_flag_suggestion(error, std::env::args_os());
+        match error.print() {
+            _ if error.use_stderr() => ExitCode::from(2),
+            Err(cause) if cause.kind() != std::io::ErrorKind::BrokenPipe => {
+                Failure::general(format!("standard output: {cause}")).report()
+            }
+            _ => ExitCode::SUCCESS,
+        }
+    })
 }
 
 /// Makes an unknown-flag error suggest the setting for which that flag is a synonym, if the subcommand has it.

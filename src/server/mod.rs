@@ -27,10 +27,14 @@ mod node;
 pub mod parsers;
 
 use std::process::ExitCode;
+use std::sync::Arc;
 
-use clap::FromArgMatches;
+use clap::{ArgMatches, FromArgMatches};
+use signal_hook::consts::{SIGINT, SIGTERM, SIGXFSZ};
+use signal_hook::flag;
 use sunstar_cli::access::AccessFlags;
 use sunstar_cli::failure::Failure;
+use sunstar_cli::{outln, output};
 use {sunstar_backup_driver as backup, sunstar_ctl as ctl, sunstar_migration as migration};
 
 pub use self::config::settings::{SETTINGS, Setting};
@@ -38,10 +42,15 @@ use crate::load;
 
 /// Parses the command line and runs the subcommand.
 pub fn main() -> ExitCode {
+    // With a handler, a write beyond the limit on file sizes fails like any other, instead of ending the process.
+    flag::register(SIGXFSZ, Arc::default()).expect("the signal can be caught");
     if let Some(code) = backup::maybe_run_worker() {
         return code;
     }
-    let all = command_line::parse_args();
+    let all = match command_line::parse_args() {
+        Ok(all) => all,
+        Err(code) => return code,
+    };
     let file = config::sources::config_path(&all);
     let (name, matches) = all.subcommand().expect("a command is required");
     if all.contains_id("config")
@@ -56,9 +65,16 @@ pub fn main() -> ExitCode {
             Err(cause) => return Failure::usage(cause).report(),
         }
     }
+    // Process 1 of a container gets only the signals that it handles.
+    if std::process::id() == 1 && !handles_stop_signals(name, matches) {
+        for signal in [SIGINT, SIGTERM] {
+            flag::register_conditional_shutdown(signal, 128 + signal, Arc::new(true.into()))
+                .expect("the signal can be caught");
+        }
+    }
     let export_rdb = backup::export_rdb_for_sync_command;
     let done = match (name, matches.subcommand()) {
-        ("start", _) => node::start::run(file, matches, export_rdb, backup::BACKEND_FACTORY),
+        ("start", _) => Ok(node::start::run(file, matches, export_rdb, backup::BACKEND_FACTORY)),
         ("dev", _) => dev::run(matches),
         ("put" | "append" | "get" | "delete", _) => Ok(keys::run(name, matches)),
         ("import", _) => migration::import(matches),
@@ -79,10 +95,18 @@ pub fn main() -> ExitCode {
         ("version", _) => Ok(print_version()),
         _ => unreachable!("every command is matched above"),
     };
-    done.unwrap_or_else(|failure| failure.report())
+    output::exit_code(done.unwrap_or_else(|failure| failure.report()))
+}
+
+/// Returns whether a subcommand stops in order at SIGINT and SIGTERM.
+fn handles_stop_signals(name: &str, matches: &ArgMatches) -> bool {
+    match (name, matches.subcommand()) {
+        ("ctl", Some(("backup", matches))) => matches.get_flag("follow"),
+        _ => matches!(name, "start" | "dev"),
+    }
 }
 
 fn print_version() -> ExitCode {
-    println!("sunstar {}", *command_line::VERSION);
+    outln!("sunstar {}", *command_line::VERSION);
     ExitCode::SUCCESS
 }

@@ -21,6 +21,7 @@
 mod contents;
 mod damage;
 mod end_mark;
+mod lost_files;
 mod map;
 mod reshard;
 mod segments;

@@ -92,8 +92,8 @@ impl SimulatedProcess {
             io.env.pipeline_order_last_off_at = now;
         }
         if let Core { transport: Some(transport), reactor, .. } = self.core(core) {
-            let version = reactor.cluster_version().max(reactor.expected_cluster_version(now));
-            transport.gateway.set_cluster_version(version);
+            let awaited = reactor.awaited_version(now);
+            transport.gateway.follow_cluster_version(reactor.cluster_version(), awaited);
             match reactor.supports_atomic_commit(now) {
                 Some(true) => transport.gateway.enable_cross_group_txns(),
                 Some(false) => transport.gateway.disable_cross_group_txns(),

@@ -8,14 +8,18 @@
 //!
 //! - no acknowledged write is lost, and no client is answered by another cluster or by a group that restarted empty
 //!   (`clients`);
-//! - no member stops, and after each scenario every member is ready, has caught up and serves all keys (`health`).
+//! - no member stops, and after each scenario every member is ready, has caught up and serves all keys (`health`);
+//! - any member may stop once all are ready, and one that passes its health checks serves (`claims`).
 //!
 //! Deliberately absent: the admin port. `operator` gives the reactors the requests that `ctl` and `--join` would send.
 
+mod claims;
 mod clients;
 mod health;
 mod hosts;
+mod lost_files;
 mod operator;
+mod readdressing;
 mod scenarios;
 
 use std::collections::BTreeMap;
@@ -88,6 +92,7 @@ struct LifecycleRun<'a, 'b> {
     disk_copies: Vec<(NodeInstance, UnmountedDisk)>,
     /// A scheduled crash and restart of a member, which interrupts an operator's procedure.
     pending_crash: Option<(Time, NodeInstance)>,
+    next_round_at: Time,
     next_report_at: Time,
     clients: Clients,
     last_request_id: u64,
@@ -149,6 +154,7 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
             disk_copies: Vec::new(),
             clients: Clients::default(),
             pending_crash: None,
+            next_round_at: Time(0),
             next_report_at: Time(0),
             last_request_id: 0,
             scenario_log: Vec::new(),
@@ -176,6 +182,11 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
         self.clusters[cluster].members.clone()
     }
 
+    /// Returns the other members of the cluster of `node`, the oldest first.
+    fn members_except(&self, node: NodeInstance) -> Vec<NodeInstance> {
+        self.members(node.cluster).into_iter().filter(|it| *it != node).collect()
+    }
+
     fn is_member(&self, node: NodeInstance) -> bool {
         self.clusters[node.cluster].members.contains(&node)
     }
@@ -186,12 +197,22 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
     }
 
     fn run_for_millis(&mut self, millis: u64) -> Result<(), Failure> {
-        (0..Micros::from_millis(millis).0 / ROUND_INTERVAL.0).try_for_each(|_| self.run_round())
+        self.run_for(Micros::from_millis(millis))
     }
 
     /// Repeats `attempt` until it succeeds. On timeout, fails with `message` and the last error.
     fn retry_until_ok<T>(
         &mut self,
+        message: &str,
+        attempt: impl FnMut(&mut Self) -> Result<T, String>,
+    ) -> Result<T, Failure> {
+        self.poll_until_ok(Micros::from_millis(200), message, attempt)
+    }
+
+    /// Like `retry_until_ok`, with `interval` between two attempts.
+    fn poll_until_ok<T>(
+        &mut self,
+        interval: Micros,
         message: &str,
         mut attempt: impl FnMut(&mut Self) -> Result<T, String>,
     ) -> Result<T, Failure> {
@@ -199,7 +220,7 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
         loop {
             match attempt(self) {
                 Ok(value) => return Ok(value),
-                Err(_) if self.world.now() < deadline => self.run_for_millis(200)?,
+                Err(_) if self.world.now() < deadline => self.run_for(interval)?,
                 Err(obstacle) => {
                     let detail = format!("{obstacle}\n{}", self.describe_nodes());
                     return Err(lifecycle_failure(&self.world, message, detail));
@@ -208,8 +229,15 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
         }
     }
 
-    fn run_round(&mut self) -> Result<(), Failure> {
-        let end = self.world.now() + ROUND_INTERVAL;
+    fn run_for(&mut self, span: Micros) -> Result<(), Failure> {
+        let end = self.world.now() + span;
+        while self.next_round_at <= end {
+            self.run_round()?;
+        }
+        self.run_world_until(end)
+    }
+
+    fn run_world_until(&mut self, end: Time) -> Result<(), Failure> {
         self.world.set_timer(MAIN_LOOP_TIMER_ID, end);
         while self.world.now() < end {
             let event = self.world.step();
@@ -220,6 +248,13 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
                 self.clients.handle_client_event(event, &mut self.world)?;
             }
         }
+        Ok(())
+    }
+
+    fn run_round(&mut self) -> Result<(), Failure> {
+        let end = self.next_round_at;
+        self.next_round_at = end + ROUND_INTERVAL;
+        self.run_world_until(end)?;
         (self.monitor.on_update)(RunProgressUpdate::Elapsed(Micros(end.0)));
         if let Some((_, node)) = self.pending_crash.take_if(|(at, _)| *at <= end)
             && self.is_member(node)

@@ -4,14 +4,14 @@ use std::rc::Rc;
 
 use sunstar_base::{ClusterId, CoreId, Incarnation, Micros, NodeId, Time};
 use sunstar_peering::{FoundingConfig, IncarnationRecord, Peering};
-use sunstar_placement::ShardMap;
+use sunstar_placement::{NodeInfo, ShardMap};
 use sunstar_reactor::map_bytes::encode_map;
 use sunstar_reactor::{AdminAnswer, Input, OfflineCore, Reactor, ReactorConfig, RecoverError};
 use sunstar_wal::Superblock;
 
 use super::bootstrapper::Bootstrapper;
 use super::clock::NodeClock;
-use super::cluster_spec::ClusterSpec;
+use super::cluster_spec::{ClusterSpec, node_info};
 use super::disk::{
     Disk, DiskCompletion, DiskContents, DiskSpeed, OpenError, OpenSettings, PowerLossDamage,
     RecoveredDisk,
@@ -142,6 +142,7 @@ impl Node {
             let transport =
                 env.gateway_config.map(|it| it.create_gateway(&config, self.id, map.clone(), now));
             let mut reactor = Reactor::new(now, config, recovered)?;
+            reactor.set_has_random_cluster_id(peering.has_random_cluster_id());
             reactor.set_execution_limits(spec.limits);
             reactor.record_cpu_wait(spec.cpu_wait);
             reactor.step(now, Input::SetFullMeshNodeLimit { nodes_max: spec.full_mesh_nodes_max });
@@ -151,6 +152,9 @@ impl Node {
             }
             if spec.has_auto_repair {
                 reactor.step(now, Input::SuperviseAtBootstrap { auto_balance: false });
+            }
+            if let Some(advertised) = self.new_addresses(&map).filter(|_| core == CoreId(0)) {
+                reactor.step(now, Input::Advertise(&advertised));
             }
             let traffic_meter = spec.hardware.map(TrafficMeter::new);
             started.push(Core { traffic_meter, ..Core::new(reactor, peering, transport) });
@@ -171,6 +175,12 @@ impl Node {
         env.trace.log(env.now, || format!("{} starts", self.id));
         env.schedule_in(Micros(1), Event::Tick { node: self.id, process_id });
         Ok(())
+    }
+
+    /// Returns this machine's addresses, if `map` lists its node at others.
+    fn new_addresses(&self, map: &ShardMap) -> Option<NodeInfo> {
+        let own = NodeInfo { id: self.identity.node_id, ..node_info(self.id) };
+        (*map.node(own.id)? != own).then_some(own)
     }
 
     /// Opens the data of each core of a stopped node, as `recover-quorum` does.
@@ -465,6 +475,7 @@ fn peering_settings(machine: &Node, config: &ReactorConfig) -> sunstar_peering::
         core,
         core_count,
         election_timeout,
+        peer_address: machine.new_addresses(&config.shard_map).map(|it| it.peer_address),
         resp_addresses,
         plain_resp_addresses: None,
         founding_config: machine.identity.founding_settings,

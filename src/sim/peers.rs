@@ -57,7 +57,7 @@ impl SimulatedProcess {
                 Output::NodeDown(node) => self.core(core).step(now, Input::NodeDown { node }),
                 Output::LinkReset(peer) => self.core(core).step(now, Input::PeerLinkReset { peer }),
                 Output::MapReceived(epoch, bytes) => {
-                    self.core(core).step(now, Input::RemovalNotice { epoch, bytes: &bytes });
+                    self.core(core).step(now, Input::MapFromHandshake { epoch, bytes: &bytes });
                 }
                 Output::RivalClusterFound(rival) => self.rival_cluster = Some(rival),
             }

@@ -347,7 +347,7 @@ impl BatchChain {
                 loss.resume_after_index < Index(u64::MAX) && self.is_all_damage_reported(group)
             }
             (Record::Reset(_) | Record::GroupRetired, _) => true,
-            (Record::HardState(_) | Record::RepeatedReset(_) | Record::LossRepaired, _) => false,
+            (Record::HardState(..) | Record::RepeatedReset(_) | Record::LossRepaired, _) => false,
         };
         if closes {
             self.gaps_by_group.remove(&group);
@@ -385,7 +385,7 @@ impl BatchChain {
                 append_entry(&mut group.entries, entry);
             }
             Record::EntryCopy(entry) => copies.add_intact_copy(entry),
-            Record::HardState(state) => {
+            Record::HardState(state, _) => {
                 group.hard_state = Some(state);
                 group.votes_lost &= !durable;
             }
@@ -433,6 +433,9 @@ impl BatchChain {
         for (group, last) in std::mem::take(&mut self.last_released_indices) {
             let entries = &mut self.recovered_groups.entry(group).or_default().entries;
             entries.drain(..entries.partition_point(|entry| entry.index <= last));
+        }
+        for (group, recovered) in &mut self.recovered_groups {
+            recovered.replica = self.segment_index.groups.get(group).and_then(|it| it.replica);
         }
         std::mem::take(&mut self.recovered_groups)
     }

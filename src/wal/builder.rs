@@ -114,10 +114,10 @@ impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> Iterator for LogBuilder<I> {
 /// Returns the log records that, when replayed, reproduce the recovered group state `found`.
 fn records_for_recovered_group(found: RecoveredGroup) -> impl Iterator<Item = Record> {
     let kind = found.loss_kind();
-    let RecoveredGroup { hard_state, last_reset, is_retired, entries, .. } = found;
+    let RecoveredGroup { hard_state, replica, last_reset, is_retired, entries, .. } = found;
     let loss = kind.map(|kind| LossRecord { kind, resume_after_index: Index(u64::MAX) });
     let loss = loss.map(|loss| Record::DataLoss(loss, DamageId::NONE));
-    let state = hard_state.map(Record::HardState).into_iter();
+    let state = hard_state.map(|it| Record::HardState(it, replica)).into_iter();
     let reset = last_reset.map(Record::RepeatedReset).into_iter();
     let is_retired = is_retired.then_some(Record::GroupRetired).into_iter();
     let entries = entries.into_iter().map(Record::Entry);

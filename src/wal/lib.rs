@@ -87,7 +87,7 @@ pub use map_file::{MapFileError, ShardMapFile};
 pub use payload_budget::PayloadBudget;
 pub use planted::PLANTED_BUGS;
 pub use read_span::SegmentReadRange;
-pub use record::{EntryRecord, HardStateRecord, LossRecord, SnapshotPosition};
+pub use record::{EntryRecord, HardStateRecord, LossRecord, ReplicaRecord, SnapshotPosition};
 pub use recovery::{LogState, RecoveredGroup, RecoveredLog, Recovery};
 pub use reserve::DiskSpaceTracker;
 pub use segment_index::GroupPinningOldestSegment;

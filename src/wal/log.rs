@@ -15,7 +15,7 @@ use super::segment_index::{GroupPinningOldestSegment, SegmentIndex};
 use super::window::InFlightWrites;
 use super::{
     BATCH_BYTES_MAX, BLOCK, BatchNumber, EntryRecord, HardStateRecord, LogConfig, LogState,
-    LossRecord, SegmentId, SnapshotPosition, WriteId,
+    LossRecord, ReplicaRecord, SegmentId, SnapshotPosition, WriteId,
 };
 
 /// A write to perform durably.
@@ -119,7 +119,17 @@ impl Log {
 
     /// Stages a group's hard state.
     pub fn stage_hard_state(&mut self, group: GroupId, record: HardStateRecord) {
-        self.stage_record(group, Record::HardState(record));
+        self.stage_record(group, Record::HardState(record, None));
+    }
+
+    /// Stages what a group's replica needs of other files, with its current hard state. Every new segment repeats it.
+    pub fn stage_replica(&mut self, group: GroupId, state: HardStateRecord, record: ReplicaRecord) {
+        self.stage_record(group, Record::HardState(state, Some(record)));
+    }
+
+    /// Returns the group's `ReplicaRecord`, without regard to staged records.
+    pub fn replica_record(&self, group: GroupId) -> Option<ReplicaRecord> {
+        self.segment_index.groups.get(&group)?.replica
     }
 
     /// Stages an entry. If its index is already in the log, it replaces that entry and all later ones.

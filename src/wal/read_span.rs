@@ -143,7 +143,7 @@ impl BatchEntries {
                     entries.insert(entry.index, entry);
                 }
                 Record::Reset(_) | Record::GroupRetired => entries.clear(),
-                Record::HardState(_)
+                Record::HardState(..)
                 | Record::RepeatedReset(_)
                 | Record::DataLoss(..)
                 | Record::LossRepaired => {}

@@ -1,5 +1,7 @@
 //! The per-group records of a log: entries, hard states and resets.
 
+use std::num::NonZeroU32;
+
 use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 
 use super::damage::DamageId;
@@ -35,6 +37,22 @@ pub struct HardStateRecord {
     pub term: Term,
     /// The candidate that this replica voted for in `term`.
     pub vote: Option<NodeId>,
+}
+
+/// What a replica needs of the files beside the log, so that a missing or outdated one is noticed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplicaRecord {
+    /// The epoch of the first shard map that lists the group. An older map cannot have removed it.
+    pub born_epoch: NonZeroU32,
+    /// The last entry that the replica's snapshot covers; 0 if it has no snapshot.
+    pub snapshot_index: Index,
+}
+
+impl ReplicaRecord {
+    /// Returns the record of a replica that keeps nothing beyond entry `last`, and so gives up a later snapshot.
+    pub(super) fn truncated(self, last: Index) -> Self {
+        if self.snapshot_index > last { Self { snapshot_index: Index::ZERO, ..self } } else { self }
+    }
 }
 
 /// The last entry that an installed snapshot covers: the group's log restarts after it.
@@ -83,7 +101,8 @@ pub(super) enum Record {
     Entry(EntryRecord),
     /// An existing entry, rewritten so that its old segment can be released. Does not change the log's contents.
     EntryCopy(EntryRecord),
-    HardState(HardStateRecord),
+    /// Term and vote. A new `ReplicaRecord` shares the row, in fields that earlier releases do not read.
+    HardState(HardStateRecord, Option<ReplicaRecord>),
     /// Drops all of the group's entries. Its log restarts after the given snapshot position.
     Reset(SnapshotPosition),
     /// A copy of an earlier `Reset` record at the start of a segment. It drops entries only if the original is lost.
@@ -123,7 +142,7 @@ impl GroupRecord {
             }
             Record::Entry(entry) => (KIND_ENTRY, entry.term, entry.index.0),
             Record::EntryCopy(entry) => (KIND_ENTRY_COPY, entry.term, entry.index.0),
-            Record::HardState(state) => {
+            Record::HardState(state, _) => {
                 (KIND_HARD_STATE, state.term, state.vote.map_or(0, |vote| vote.0))
             }
             Record::Reset(mark) => (KIND_RESET, mark.term, mark.index.0),
@@ -137,6 +156,10 @@ impl GroupRecord {
         bytes[AT_KIND] = kind;
         put_at(&mut bytes, AT_TERM, &term.0.to_le_bytes());
         put_at(&mut bytes, AT_INDEX, &index.to_le_bytes());
+        if let Record::HardState(_, Some(replica)) = &self.record {
+            put_at(&mut bytes, AT_TIMESTAMP, &replica.snapshot_index.0.to_le_bytes());
+            put_at(&mut bytes, AT_BORN_EPOCH, &replica.born_epoch.get().to_le_bytes());
+        }
         if let Record::DataLoss(doubt, loss) = &self.record {
             bytes[AT_ENTRY_KIND] = doubt.kind;
             put_at(&mut bytes, AT_TIMESTAMP, &loss.0.to_le_bytes());
@@ -185,10 +208,10 @@ impl RecordDescriptor<'_> {
         let record = match self.0[AT_KIND] {
             KIND_ENTRY | KIND_POST_V1_ENTRY => Record::Entry(self.entry(payload)),
             KIND_ENTRY_COPY | KIND_POST_V1_ENTRY_COPY => Record::EntryCopy(self.entry(payload)),
-            KIND_HARD_STATE => Record::HardState(HardStateRecord {
-                term: self.term(),
-                vote: (self.index().0 != 0).then(|| NodeId(self.index().0)),
-            }),
+            KIND_HARD_STATE => {
+                let vote = (self.index().0 != 0).then(|| NodeId(self.index().0));
+                Record::HardState(HardStateRecord { term: self.term(), vote }, self.replica())
+            }
             KIND_RESET => Record::Reset(self.snapshot_position()),
             KIND_REPEATED_RESET => Record::RepeatedReset(self.snapshot_position()),
             KIND_GROUP_RETIRED => Record::GroupRetired,
@@ -201,6 +224,11 @@ impl RecordDescriptor<'_> {
             _ => return None,
         };
         Some(GroupRecord { group: self.group(), record })
+    }
+
+    fn replica(self) -> Option<ReplicaRecord> {
+        let born_epoch = NonZeroU32::new(u32_at(self.0, AT_BORN_EPOCH))?;
+        Some(ReplicaRecord { born_epoch, snapshot_index: Index(u64_at(self.0, AT_TIMESTAMP)) })
     }
 
     fn entry(self, payload: &[u8]) -> EntryRecord {
@@ -259,7 +287,8 @@ const AT_TERM: usize = 8;
 const AT_INDEX: usize = 16;
 const AT_TIMESTAMP: usize = 24;
 const AT_PAYLOAD_LENGTH: usize = 32;
-const _: () = assert!(AT_PAYLOAD_LENGTH + size_of::<u32>() <= DESCRIPTOR_BYTES);
+const AT_BORN_EPOCH: usize = 36;
+const _: () = assert!(AT_BORN_EPOCH + size_of::<u32>() <= DESCRIPTOR_BYTES);
 
 const KIND_ENTRY: u8 = 1;
 const KIND_HARD_STATE: u8 = 2;

@@ -14,7 +14,7 @@ use super::segment::SegmentHeader;
 use super::segment_index::SegmentIndex;
 use super::{
     BLOCK, BatchNumber, EndMark, EntryRecord, HardStateRecord, LogConfig, LogError, LossRecord,
-    PayloadBudget, SegmentId, SnapshotPosition,
+    PayloadBudget, ReplicaRecord, SegmentId, SnapshotPosition,
 };
 
 /// Reads a core's log after a restart.
@@ -79,6 +79,8 @@ pub struct RecoveredLog {
 pub struct RecoveredGroup {
     /// The last hard state.
     pub hard_state: Option<HardStateRecord>,
+    /// What the replica needs of other files; `None` if the log's writer did not record that.
+    pub replica: Option<ReplicaRecord>,
     /// The last log reset, if any. A snapshot that covers this position must exist.
     pub last_reset: Option<SnapshotPosition>,
     /// The logged record of possible data loss, if one is in effect.
@@ -144,6 +146,17 @@ impl RecoveredGroup {
     #[must_use]
     pub fn with_votes_lost(here: bool) -> Self {
         Self { votes_lost: true, is_retired: !here, ..Self::default() }
+    }
+
+    /// Returns the index that the group's snapshot must reach, unless the one that was found and the log together hold
+    /// all that the replica had. `found` is that snapshot's index, or 0 if there is none.
+    pub fn missing_snapshot(&self, found: Index) -> Option<Index> {
+        let reset = self.last_reset.map(|mark| mark.index);
+        let before_first = self.entries.first().map(|entry| entry.index.previous());
+        let start = reset.max(before_first).unwrap_or_default();
+        let end = self.entries.last().map_or(found, |entry| entry.index.max(found));
+        let recorded = self.replica.map_or(Index::ZERO, |it| it.snapshot_index);
+        (!self.is_retired && (start > found || recorded > end)).then(|| recorded.max(start))
     }
 
     /// Returns the kind of `LossRecord` that covers both logged and newly found data loss, if any.

@@ -13,7 +13,7 @@ use super::locations::{EntryLocations, EntryRun};
 use super::planted::{PlantedBug, is_planted};
 use super::read_span::{BatchExtents, Extent, SegmentReadRange};
 use super::record::{GroupRecord, Record};
-use super::{BatchNumber, HardStateRecord, LossRecord, SegmentId, SnapshotPosition};
+use super::{BatchNumber, HardStateRecord, LossRecord, ReplicaRecord, SegmentId, SnapshotPosition};
 
 /// The in-memory index of a log: its segments, per-group state and entry locations.
 #[derive(Debug, Default)]
@@ -61,6 +61,8 @@ struct SegmentPin {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct GroupLogState {
     pub(super) hard_state: Option<HardStateRecord>,
+    /// What the replica needs of other files, as last logged. `None` unless `hard_state` is set.
+    pub(super) replica: Option<ReplicaRecord>,
     /// The snapshot position at which the group's log was last reset.
     pub(super) last_reset: Option<SnapshotPosition>,
     /// Whether the group has left this node, so that only its hard state still matters.
@@ -171,7 +173,10 @@ impl SegmentIndex {
             Record::EntryCopy(entry) => {
                 self.record_entry_copy(group, batch, entry.index, written.encoded_len());
             }
-            Record::HardState(state) => group_state.hard_state = Some(*state),
+            Record::HardState(state, replica) => {
+                group_state.hard_state = Some(*state);
+                group_state.replica = replica.or(group_state.replica);
+            }
             Record::RepeatedReset(mark) if group_state.was_reset_to_snapshot(*mark) => {
                 return Ok(false);
             }
@@ -192,6 +197,7 @@ impl SegmentIndex {
             Record::GroupRetired => {
                 *group_state = GroupLogState {
                     hard_state: group_state.hard_state,
+                    replica: group_state.replica.map(|it| it.truncated(Index::ZERO)),
                     data_loss: LossRecord::for_retired_group(group_state.data_loss),
                     is_retired: true,
                     ..GroupLogState::default()
@@ -200,8 +206,10 @@ impl SegmentIndex {
             }
             Record::DataLoss(data_loss, _) => {
                 group_state.data_loss = Some(*data_loss);
-                group_state.last_reset.take_if(|mark| mark.index > data_loss.resume_after_index);
-                self.truncate_after(group, data_loss.resume_after_index);
+                let last = data_loss.resume_after_index;
+                group_state.last_reset.take_if(|mark| mark.index > last);
+                group_state.replica = group_state.replica.map(|it| it.truncated(last));
+                self.truncate_after(group, last);
             }
             Record::LossRepaired => group_state.data_loss = None,
         }
@@ -534,7 +542,7 @@ impl SegmentIndex {
             let retired = state.is_retired.then_some(Record::GroupRetired);
             let hard_state =
                 state.hard_state.filter(|_| !is_planted(PlantedBug::PreambleWithoutVotes));
-            let hard_state = hard_state.map(Record::HardState);
+            let hard_state = hard_state.map(|it| Record::HardState(it, state.replica));
             let loss_record = |loss| {
                 let loss = LossRecord { resume_after_index: Index(u64::MAX), ..loss };
                 Record::DataLoss(loss, DamageId::NONE)

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use sunstar_base::call::push_argument as push_blob;
-use sunstar_base::checksum::crc32c;
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::settings::{ClusterSettings, KEYSPACE_EVENTS, SPREAD_EVENTS};
 use sunstar_base::{CoreId, GroupId, Micros};
@@ -62,34 +61,6 @@ impl KeyspaceEventsConfig {
     }
 }
 
-/// A summary of a core's subscriptions: one bit for all patterns, and one for each hash of a channel's name.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ChannelFilter(pub [u8; ChannelFilter::BYTES]);
-
-impl ChannelFilter {
-    /// The filter's size. With a hundred subscribed channels, one in forty other messages is a false positive.
-    pub const BYTES: usize = 512;
-    /// Matches no message.
-    pub const NONE: Self = Self([0; Self::BYTES]);
-    /// Matches every message.
-    pub const ALL: Self = Self([u8::MAX; Self::BYTES]);
-
-    /// Returns the filter bit that represents a subscription.
-    pub fn subscription_bit_index(kind: Kind, name: &[u8]) -> usize {
-        if kind == Kind::Pattern { 0 } else { 1 + crc32c(name) as usize % (8 * Self::BYTES - 1) }
-    }
-
-    /// Sets a bit.
-    pub const fn insert(&mut self, bit: usize) {
-        self.0[bit / 8] |= 1 << (bit % 8);
-    }
-
-    /// Whether a bit is set.
-    pub const fn has_bit(&self, bit: usize) -> bool {
-        self.0[bit / 8] >> (bit % 8) & 1 == 1
-    }
-}
-
 /// One request to a gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Request<'a> {
@@ -110,8 +81,8 @@ pub enum Request<'a> {
     Chunk(BatchId, u32, &'a [u8]),
     /// Execute a forwarded command, such as `CLIENT KILL`. The fields are its sender's client ID and its RESP bytes.
     Command(u64, &'a [u8]),
-    /// For the brokers of one node: from now on, this core needs only the messages that match this filter.
-    SetChannelFilter(CoreId, &'a [u8; ChannelFilter::BYTES]),
+    /// For the brokers of one node: whether this core needs published messages from now on.
+    SetListening(CoreId, bool),
 }
 
 /// Encoded requests, known to be well-formed.
@@ -231,10 +202,10 @@ impl Batch {
                 out.extend(caller.to_le_bytes());
                 push_blob(out, command);
             }
-            Request::SetChannelFilter(core, interest) => {
+            Request::SetListening(core, is_listening) => {
                 out.push(8);
                 out.extend(core.0.to_le_bytes());
-                push_blob(out, interest);
+                out.push(is_listening.into());
             }
         }
         self.count += 1;
@@ -388,9 +359,7 @@ fn read_request<'a>(fields: &mut FieldReader<'a>) -> Result<Request<'a>, WireErr
         7 => Request::Command(fields.u64()?, fields.blob()?),
         8 => {
             let core = CoreId(u16::from_le_bytes([fields.u8()?, fields.u8()?]));
-            let filter =
-                fields.blob()?.try_into().map_err(|_| unknown_tag("form of request", 8))?;
-            Request::SetChannelFilter(core, filter)
+            Request::SetListening(core, fields.u8()? != 0)
         }
         tag => return Err(unknown_tag("request", tag)),
     })
@@ -418,7 +387,7 @@ mod tests {
             Request::BeginLongMessage(SAMPLE_BATCH_ID, Kind::Channel, b"news", 5 << 20),
             Request::Chunk(SAMPLE_BATCH_ID, 1 << 20, b"bytes"),
             Request::Command(5, b"command"),
-            Request::SetChannelFilter(CoreId(300), &ChannelFilter::ALL.0),
+            Request::SetListening(CoreId(300), true),
         ] {
             assert!(Batch::from(request).requests().eq([request]));
             let packet = Packet::Batch(SAMPLE_BATCH_ID, request.into());

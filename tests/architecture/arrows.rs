@@ -69,8 +69,8 @@ const RESTRICTIONS: &[Restriction] = &[
             "tokio::time",
         ],
         harmless: &[],
-        allowed: &["client/drivers/tokio"],
-        reason: "tokio is optional, and only one driver of the client runs on it",
+        allowed: &["client/drivers/tokio", "server/backup/store_retry.rs"],
+        reason: "tokio is optional: only one driver of the client and the object stores run on it",
     },
     Restriction {
         prefixes: &["async", "await"],
@@ -177,10 +177,9 @@ pub(crate) fn violations(file: &SourceFile) -> Vec<String> {
     let outward = named.iter().filter(|path| !is_nested || path.segments[0] != "crate");
     let arrows = outward.filter_map(|path| against_arrows(top, below?, path));
     let in_tests = file.path.ends_with("/tests.rs") || file.path.contains("/tests/");
-    let restricted = named
-        .iter()
-        .filter(|path| !path.in_tests && !in_tests)
-        .filter_map(|path| against_restrictions(file, path));
+    let restricted = named.iter().filter(|path| !path.in_tests && !in_tests).filter_map(|path| {
+        against_restrictions(file, path).or_else(|| panicking_print(file, path))
+    });
     arrows.chain(restricted).map(|(line, rule)| format!("{}:{line}: {rule}", file.path)).collect()
 }
 
@@ -214,6 +213,15 @@ fn against_restrictions(file: &SourceFile, path: &Named) -> Option<(usize, Strin
     let places = if allowed.is_empty() { "nobody" } else { &allowed };
     let rule = format!("`{}`: {}; may: {places}", path.text(), restriction.reason);
     Some((path.line, rule))
+}
+
+/// Finds a use of the standard library's printing macros, which panic if the output is closed or full.
+fn panicking_print(file: &SourceFile, path: &Named) -> Option<(usize, String)> {
+    let name = path.segments.last()?.as_str();
+    let prints = ["print", "println", "eprint", "eprintln"].contains(&name)
+        && file.text.lines().nth(path.line - 1)?.contains(&format!("{name}!"))
+        && !is_within(file, "raft_server/testing");
+    prints.then(|| (path.line, format!("`{name}!` may panic: use a macro of src/cli/output.rs")))
 }
 
 fn begins_with(path: &Named, prefix: &str) -> bool {

@@ -98,6 +98,8 @@ fn a_planted_violation_is_caught_wherever_it_hides() {
         ("src/server/ctl.rs", "use crate::{base::Term, resp::Gateway};"),
         ("src/server/ctl.rs", "fn f() { crate::reactor::turn() }"),
         ("src/server/mod.rs", "use super::raft;"),
+        ("src/server/mod.rs", "fn f() { print!() }"),
+        ("src/io/lib.rs", "fn f() { std::eprintln!() }"),
         ("src/server/ctl.rs", "use super::super::sim::World;"),
         ("src/server/ctl.rs", "mod inner { use super::super::super::{base::Term, raft::Raft}; }"),
         ("src/server/ctl.rs", "mod tests { use crate::raft::Raft; }"),

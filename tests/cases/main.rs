@@ -8,6 +8,7 @@
 //!   `replacement::a_replacement_may_have_another_number_of_cores`.
 
 mod clocks;
+mod output;
 mod redis;
 mod starts;
 

@@ -22,7 +22,7 @@ fn cores_are_changed_node_by_node_under_load() {
                 cluster.await_leaders();
                 let status = cluster.node(position).status().expect("it runs");
                 assert_eq!(status.cores.len(), smp);
-                assert!(cluster.node(position).log().contains("the groups are at home"));
+                cluster.node(position).await_log("the groups are at home");
             }
         }
         progress.await_more("with the cores of the beginning", 10);

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use sunstar::base::ClusterVersion;
 use sunstar_test_appends::{append_during, assert_all_found};
 use sunstar_testbed::{Node, Shape, wait_until};
 
@@ -33,6 +34,18 @@ fn it_takes_all_nodes_once_and_then_any_majority() {
     cluster.node(2).start();
     cluster.node(1).start();
     wait_until("two of three serve", || cluster.all()[1..].iter().all(Node::is_ready));
+}
+
+#[test]
+fn a_spare_that_never_starts_keeps_no_cluster_at_its_first_version() {
+    let mut cluster = testbed().prepare(Shape { nodes: 4, smp: 1 });
+    for position in 0..3 {
+        cluster.node(position).config_mut().set("groups", "1");
+        cluster.node(position).start();
+    }
+    wait_until("three of four are ready", || cluster.all()[..3].iter().all(Node::is_ready));
+    let status = cluster.all()[0].json("/status");
+    assert_eq!(status["cores"][0]["groups"][1]["version"], ClusterVersion::NEWEST.0);
 }
 
 /// Here `localhost` is usually `::1` and `127.0.0.1`, and they listen at one of these.

@@ -47,7 +47,8 @@ fn a_key_is_written_read_and_deleted() {
     let cluster = testbed().start(ONE);
     let node = &cluster.all()[0];
     let hint = format!("`sunstar put greeting hello --target {}`", node.config().client);
-    assert!(node.log().contains(&hint) && node.log().contains("--resp-plain-addr"));
+    node.await_log(&hint);
+    assert!(node.log().contains("--resp-plain-addr"));
 
     assert_eq!(done(&mut typed(node.config().client.port(), b"put k hello")), b"OK\n");
     assert_eq!(done(&mut at(&cluster, b"append k -1")), b"7\n");

@@ -67,6 +67,7 @@ fn a_node_uses_a_saved_profile_and_ignores_a_damaged_one() {
     for (content, in_flight) in [(profile.to_string(), 1), ("{".to_owned(), 4)] {
         fs::write(&path, content).unwrap();
         cluster.start_all();
+        cluster.node(0).await_log("writes_in_flight=");
         let log = cluster.node(0).log_since_start();
         let in_flight = if log.contains("has no direct I/O") { 1 } else { in_flight };
         assert!(log.contains(&format!("writes_in_flight={in_flight}")), "{log}");
@@ -92,7 +93,8 @@ fn a_first_node_tells_systemd_that_it_started_while_it_awaits_its_peers() {
     node.start();
     await_message("\nEXTEND_TIMEOUT_USEC=");
     await_message("READY=1\n");
-    assert!(node.log().contains("recovered") && !node.is_ready());
+    node.await_log("recovered");
+    assert!(!node.is_ready());
     assert!(node.terminate().success());
     await_message("STOPPING=1\n");
 }

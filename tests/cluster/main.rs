@@ -26,6 +26,7 @@ mod leaving;
 mod lifecycle;
 mod load;
 mod long_values;
+mod lost_files;
 mod machine;
 mod manual;
 mod membership;

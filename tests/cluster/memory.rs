@@ -98,7 +98,7 @@ fn many_connections_hold_no_more_than_one_bound() {
     let core = &cluster.node(0).status().expect("it runs").cores[0];
     assert_eq!(core.client_buffers_max, 32 << 20);
     assert!(core.client_buffers_bytes > core.client_buffers_max / 4, "it was not tried: {core:?}");
-    assert!(cluster.node(0).log().contains("more than any other"), "the log names who was closed");
+    cluster.node(0).await_log("more than any other");
     let grown = cluster.node(0).process().resident_bytes().saturating_sub(before);
     // The bound allows for buffers that grow by doubling, one event-loop turn's replies, and freed memory
     // that the allocator retains (`io/memory.rs`). Up to about 170 MiB was observed.

@@ -111,7 +111,7 @@ fn a_node_that_was_removed_while_it_stood_still_learns_of_it() {
     wait_until("it knows", || status().is_ok_and(|it| it["removed"] == true));
     let (code, reasons) = cluster.node(0).get("/readyz");
     assert!(code == 503 && reasons.contains("n1 was removed"), "{reasons}");
-    assert!(cluster.node(0).log().contains("was removed from the cluster"));
+    cluster.node(0).await_log("was removed from the cluster");
     // n1 is named first, and answers.
     assert_eq!(node_ids(&cluster.ctl().done(&["nodes"])), [2, 3, 4]);
     cluster.ctl().done(&["join", "--groups", "1", "--wait"]);

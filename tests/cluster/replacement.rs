@@ -64,7 +64,7 @@ fn a_wiped_node_is_refused_until_it_is_replaced_and_then_votes_again() {
             assert_eq!(await_refusal(cluster, 2, 2), refused, "by everyone, as the same");
             let why = "sunstar ctl member replace n2";
             wait_until("the wiped node logs the remedy", || cluster.all()[1].log().contains(why));
-            assert!(cluster.all()[0].log().contains(why), "and so do the others");
+            wait_until("and so do the others", || cluster.all()[0].log().contains(why));
             progress.await_more("without it", 10);
             let unknown = replace(cluster, 0, "n2", &["--incarnation=00000000000000aa"]);
             assert_eq!(said(&unknown)["reason"], "invalid", "no such one is there");

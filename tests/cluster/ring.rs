@@ -57,6 +57,7 @@ fn where_io_uring_is_refused_a_node_runs_on_epoll_and_says_so_unless_it_demands_
         cluster.start_all();
         connect(&cluster).put(b"key", b"value").unwrap();
     });
+    cluster.node(0).await_log("running on epoll");
     assert_eq!(cluster.node(0).log().matches("running on epoll").count(), 1);
     let shown = cluster.ctl().command(&["status"]).output().unwrap();
     assert!(String::from_utf8_lossy(&shown.stdout).contains("n1 runs on epoll"), "{shown:?}");

@@ -24,7 +24,7 @@ fn a_damaged_log_is_repaired_under_load() {
         damage_a_batch(cluster.node(victim).config());
         cluster.node(victim).start();
         wait_until("it is repaired", || is_certain(cluster.node(victim)));
-        assert!(cluster.node(victim).log().contains("the log is damaged"));
+        cluster.node(victim).await_log("the log is damaged");
         progress.await_more("after that", 20);
         // The damaged batch is still on disk, but the lost entries have been restored.
         cluster.node(victim).restart();
@@ -49,7 +49,7 @@ fn a_log_that_has_lost_its_end_elects_nobody_and_is_repaired() {
 
     cluster.nodes()[1..].iter_mut().for_each(Node::start);
     wait_until("it doubts", || doubts_all(cluster.node(2)));
-    assert!(cluster.node(2).log().contains("the log is damaged"));
+    cluster.node(2).await_log("the log is damaged");
     cluster.node(0).start();
     wait_until("it is repaired", || is_certain(cluster.node(2)));
     assert_eq!(client_of(cluster.node(2)).get(b"late").expect("a read").value.unwrap(), LATE);
@@ -70,7 +70,8 @@ fn a_single_node_that_has_lost_its_logs_end_waits_until_the_loss_is_accepted() {
 
     node.start();
     wait_until("it doubts", || doubts_all(node));
-    assert!(!node.is_ready() && node.log().contains("sunstar recover-quorum --group g0,g1"));
+    assert!(!node.is_ready());
+    node.await_log("sunstar recover-quorum --group g0,g1");
     node.kill();
     let consent = ["--group=all", "--voters=n1", "--i-understand-that-data-may-be-lost"];
     let (status, said) = node.config().run("recover-quorum", &consent);

@@ -6,7 +6,8 @@ use sunstar::wire::client::{OperationKind, Outcome};
 use sunstar_testbed::extent;
 
 use super::client::{Client, key_of, reply_of};
-use super::cluster::Cluster;
+use super::cluster::{Cluster, G1, N1};
+use super::governance::{add_node, view};
 
 const GROUPS: u32 = 4;
 const SEGMENT_BYTES: usize = 4 << 20;
@@ -108,4 +109,27 @@ fn nobody_waits_for_an_election_while_a_node_is_drained() {
         let most = longest.iter().max().copied();
         assert!(most < Some(ELECTION_TIMEOUT), "seed {seed}, {delay_max}: {longest:?} rounds");
     }
+}
+
+#[test]
+fn a_node_that_nobody_can_replace_is_drained_only_if_it_has_no_vote() {
+    let mut cluster = Cluster::new(1, 2, SEGMENT_BYTES, 1).once_led(2);
+    cluster.run_rounds(STEADY);
+    let node = NodeId(2);
+    cluster.governed(N1, &add_node(node.0));
+    cluster.run_rounds(STEADY);
+    cluster.step(N1, Input::SuperviseAtBootstrap { auto_balance: false });
+    cluster.governed(N1, &PlacementOperation::Drain { node });
+    cluster.governed(N1, &PlacementOperation::RemoveNode { node });
+    cluster.run_until(STEADY, |it| view(it, 1).has_converged());
+    assert_eq!(cluster.map_of(N1).nodes.len(), 1);
+
+    let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, 1).once_led(1);
+    cluster.run_rounds(STEADY);
+    cluster.crash(node);
+    cluster.run_rounds(STEADY);
+    let leader = cluster.await_leader(STEADY, GroupId(0));
+    cluster.step(leader, Input::SuperviseAtBootstrap { auto_balance: false });
+    assert!(matches!(cluster.govern(leader, &PlacementOperation::Drain { node }), Some(Err(_))));
+    assert_eq!(cluster.mapped_members(N1, G1).len(), 3);
 }

@@ -448,3 +448,22 @@ fn who_comes_to_lead_the_meta_group_learns_how_far_the_groups_are() {
         cluster.run_until(1_000, all_known);
     }
 }
+
+#[test]
+fn a_node_corrects_its_addresses_in_the_map_once_after_its_start() {
+    for nodes in [1, 3] {
+        let (mut cluster, id) = (Cluster::new(nodes, 1, 1 << 20, 1).once_led(1), NodeId(nodes));
+        cluster.run_rounds(1_000);
+        let mut moved = cluster.map_of(id).node(id).expect("a founder").clone();
+        (moved.peer_address, moved.client_address) = ("new:1".to_owned(), "new:2".to_owned());
+        cluster.restart(id);
+        cluster.step(id, Input::Advertise(&moved));
+        cluster.run_until(4_000, |it| it.map_of(NodeId(1)).node(id) == Some(&moved));
+        cluster.run_rounds(1_000);
+        assert_eq!(cluster.admin_answers, []);
+
+        cluster.governed(id, &add_node(nodes));
+        cluster.run_rounds(1_000);
+        assert_ne!(cluster.map_of(id).node(id), Some(&moved), "an operator's change stays");
+    }
+}

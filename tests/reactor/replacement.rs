@@ -67,6 +67,22 @@ fn it_is_replaced_twice_and_each_time_becomes_a_voter_again() {
     }
 }
 
+#[test]
+fn its_vote_is_reported_as_lacking_until_another_node_may_stop() {
+    let lacks_vote = |it: &Cluster| it.reactor(N2).status(false).groups_lacking_vote.contains(&G1);
+    for stopped in [N1, N3] {
+        let (mut cluster, mut client, key) = three_nodes(25).with_client();
+        client.append_times(&mut cluster, &key, 300, &[b'x'; 1_000]);
+        cluster.restart_wiped(N2);
+        replace_in(&mut cluster, G1, N3, N2);
+        let_in(&mut cluster, N2);
+        cluster.run_until(5_000, |it| !lacks_vote(it));
+        cluster.crash(stopped);
+        client.append_times(&mut cluster, &key, 1, b"!");
+        assert_eq!(client.get(&mut cluster, &key).map(|value| value.len()), Some(300_001));
+    }
+}
+
 /// n1 and the old n2 acknowledged what n3 never got. n1 is down; n3 and the new n2 are a majority by
 /// count, and must not become one.
 #[test]

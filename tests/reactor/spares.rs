@@ -148,3 +148,17 @@ fn an_upgrade_from_version_5_ends_once_lost_spares_are_removed() {
     cluster.run_rounds(31_000);
     assert_eq!(groups(&cluster), [1, 3]);
 }
+
+#[test]
+fn a_group_whose_voters_are_lost_gets_no_slots_although_the_map_names_live_members() {
+    let mut cluster = cluster(ClusterVersion::NEWEST, G2);
+    lose_spares(&mut cluster);
+    drain_spares(&mut cluster);
+    let leader = cluster.await_leader(LONG, GroupId(0));
+    cluster.step(leader, Input::SuperviseAtBootstrap { auto_balance: false });
+    let operation = PlacementOperation::Leave { groups: vec![G1] };
+    cluster.step(leader, Input::Placement { ticket: 7, operation });
+    cluster.run_until(10 * LONG, |it| !it.admin_answers.is_empty());
+    let answer = format!("{:?}", cluster.admin_answers);
+    assert!(answer.contains("g2 would get slots, and has no majority"), "{answer}");
+}

@@ -6,6 +6,7 @@ use sunstar::wire::client::OperationKind;
 
 use super::client::Client;
 use super::cluster::{Cluster, G1};
+use super::front_door::Door;
 
 const ROUNDS: usize = 5_000;
 
@@ -38,6 +39,16 @@ fn started_by_an_older_program(seed: u64) -> Cluster {
     cluster.older = (1..=3).map(NodeId).collect();
     cluster.restart_blank();
     cluster.led_within(ROUNDS, 1)
+}
+
+#[test]
+fn a_group_runs_no_transaction_before_it_has_the_version_of_its_gateway() {
+    for nodes in [1, 3] {
+        let cluster = Cluster::new(nodes, 2, 8 << 20, 7);
+        let (mut door, client) = Door::before(cluster, true, ClusterVersion::NEWEST).with_client();
+        let replies = door.say(client, "MULTI\nINCR {k}count\nRPUSH {k}list 1\nEXEC");
+        assert_eq!(replies, "+OK +QUEUED +QUEUED *2 :1 :1");
+    }
 }
 
 #[test]

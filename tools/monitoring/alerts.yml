@@ -234,7 +234,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "After its start, the node applies its log and what it has missed"
+          summary: "The node applies its log and what it has missed, or does not vote yet"
           description: "Wait, and restart no other node meanwhile. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarVersionChanging
         expr: sunstar_health_problems{rule="version_changing"} > 0
@@ -243,7 +243,7 @@ groups:
           severity: notice
         annotations:
           summary: "A new cluster is adopting its version"
-          description: "Wait a moment. The status page of {{ $labels.instance }} has the details."
+          description: "Wait a moment, and start all initial nodes. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarCommitStalled
         expr: sunstar_health_problems{rule="commit_stalled"} > 0
         for: 30s
@@ -348,6 +348,14 @@ groups:
         annotations:
           summary: "A group has slots in transit"
           description: "Follow the progress with `sunstar ctl shards`. The status page of {{ $labels.instance }} has the details."
+      - alert: SunstarRestoreUnfinished
+        expr: sunstar_health_problems{rule="restore_unfinished"} > 0
+        for: 30m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A restore is running or was interrupted, so keys may be missing, and backups and exports are refused"
+          description: "Let `sunstar ctl restore` finish, or run it again. To keep the data as it is, delete the key `sunstar:restoring` as an administrator. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarZoneIndispensable
         expr: sunstar_health_problems{rule="zone_indispensable"} > 0
         for: 30m

@@ -101,7 +101,7 @@ pub enum Rejection {
     )]
     SlotMoving,
     /// A read, or a write that was definitely not accepted, timed out.
-    #[error("no answer in time")]
+    #[error("no answer in time: has a node, its disk or the network stalled?")]
     TimedOut,
     /// The servers are overloaded.
     #[error("the servers are overloaded")]

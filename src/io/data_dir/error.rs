@@ -76,7 +76,7 @@ pub enum DataDirError {
     #[error(
         "the data directory `{}` belongs to cluster {found:016x}, not to {expected:016x}: check \
          --data-dir, --cluster-name, --groups and --initial-nodes (they name the cluster and must \
-         stay as they were at the first start)",
+         stay as they were at the first start; --join-as gives a node new addresses)",
         path.display()
     )]
     BelongsToOtherCluster {

@@ -13,7 +13,7 @@ use sunstar_wal::{BLOCK, Superblock};
 
 use super::error::{DataDirError, io_error};
 use super::files::{create_directory, read_if_exists, replace_file, sync_directory};
-use super::layout::{DirLayout, has_log_data};
+use super::layout::{DirLayout, create_core_dir, has_log_data};
 use super::rival::check_no_rival_cluster;
 use crate::config::NodeConfig;
 
@@ -234,7 +234,7 @@ fn verify_identity(config: &NodeConfig, found: &Superblock) -> Result<(), DataDi
 fn format_data_dir(config: &NodeConfig) -> Result<Superblock, DataDirError> {
     let layout = DirLayout::new(&config.data_dir, 0);
     for core in 0..config.core_count() {
-        create_directory(&layout.core_dir(core))?;
+        create_core_dir(&layout.core_dir(core))?;
     }
     sync_directory(&config.data_dir)?;
     let superblock = Superblock {

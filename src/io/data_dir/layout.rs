@@ -14,9 +14,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use sunstar_base::collections::ColdSort;
+use sunstar_wal::EndMark;
 
 use super::error::{DataDirError, io_error};
-use super::files::sync_directory;
+use super::files::{create_directory, replace_file, sync_directory};
 
 /// One numbered generation of the per-core directories in a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,7 +109,16 @@ pub fn layout_root(data_dir: &Path, layout: u32) -> PathBuf {
     DirLayout::new(data_dir, layout).root()
 }
 
-/// Returns whether `data_dir` holds log data: a non-empty core directory of any generation.
+/// Creates a core's directory with an empty end mark, which tells a log that has not begun from one that is lost.
+///
+/// # Errors
+/// If the file system fails.
+pub(super) fn create_core_dir(path: &Path) -> Result<(), DataDirError> {
+    create_directory(path)?;
+    replace_file(path, EndMark::FILE_NAME, &[])
+}
+
+/// Returns whether `data_dir` holds log data: a core directory of any generation with more than an end mark.
 ///
 /// # Errors
 /// If the file system fails.
@@ -116,7 +126,11 @@ pub(crate) fn has_log_data(data_dir: &Path) -> Result<bool, DataDirError> {
     for path in list_subdirs(data_dir)? {
         let has_log = match dir_kind(&path) {
             Some(DirKind::Core) => {
-                fs::read_dir(&path).map_err(io_error("list", &path))?.next().is_some()
+                let is_mark =
+                    |it: fs::DirEntry| it.path().with_extension("").ends_with(EndMark::FILE_NAME);
+                fs::read_dir(&path)
+                    .map_err(io_error("list", &path))?
+                    .any(|it| !it.is_ok_and(is_mark))
             }
             Some(DirKind::Layout) => has_log_data(&path)?,
             Some(DirKind::Obsolete) | None => false,
@@ -207,6 +221,7 @@ mod tests {
     fn a_log_is_found_in_any_layout() {
         for (paths, expected) in [
             (&["core-0", "layout-1/core-0"][..], false),
+            (&["core-0/log-end", "core-1/log-end.tmp"], false),
             (&["core-0/segment-0.log"], true),
             (&["core-0", "layout-1/core-1/1-1.snap"], true),
             (&["core-0.old/segment-0.log"], false),

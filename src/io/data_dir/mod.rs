@@ -35,7 +35,7 @@ pub(super) use identity::{DataDir, LockedDir, random_nonzero};
 pub use layout::layout_root;
 pub use map_file::StoredMap;
 pub(super) use map_file::{load_map, newer_map, write_map};
-pub(super) use offline_log::{create_segment, write_durably};
+pub(super) use offline_log::{create_segment, remove_snapshots, write_durably};
 pub(super) use peers_file::PeersFile;
 pub(super) use progress::RecoveryProgress;
 pub(super) use recover::{RecoveredFiles, recover_core_files};

@@ -5,11 +5,12 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use sunstar_base::GroupId;
 use sunstar_wal::SegmentId;
 
 use super::error::{DataDirError, io_error};
 use super::files::sync_directory;
-use crate::disk::segment_name;
+use crate::disk::{parse_snapshot_name, segment_name};
 
 const ZERO_CHUNK_BYTES: usize = 1 << 20;
 
@@ -37,6 +38,21 @@ fn write_zeroes(path: &Path, length: u64) -> io::Result<()> {
         file.write_all_at(&zeroes[..ZERO_CHUNK_BYTES.min(rest)], offset)?;
     }
     file.sync_all()
+}
+
+/// Removes the snapshot files of `group`.
+///
+/// # Errors
+/// If the file system fails.
+pub(crate) fn remove_snapshots(directory: &Path, group: GroupId) -> Result<(), DataDirError> {
+    for entry in fs::read_dir(directory).map_err(io_error("list", directory))? {
+        let entry = entry.map_err(io_error("list", directory))?;
+        if entry.file_name().to_str().and_then(parse_snapshot_name).is_some_and(|it| it.0 == group)
+        {
+            fs::remove_file(entry.path()).map_err(io_error("remove", &entry.path()))?;
+        }
+    }
+    sync_directory(directory)
 }
 
 /// Writes into a segment.

@@ -29,7 +29,7 @@ use sunstar_wal::{BuildStep, LogBuilder, LogConfig, PayloadBudget, RecoveredGrou
 use super::error::{DataDirError, LoadError, RecoverFilesError, io_error};
 use super::files::{create_directory, sync_directory};
 use super::identity::{DataDir, random_nonzero};
-use super::layout::DirLayout;
+use super::layout::{DirLayout, create_core_dir};
 use super::offline_log::{create_segment, write_durably};
 use super::progress::RecoveryProgress;
 use super::recover::{list_core_dir, read_log};
@@ -193,7 +193,7 @@ impl NewCoreDir {
     }
 
     fn write(&self, progress: &RecoveryProgress) -> Result<(), DataDirError> {
-        create_directory(&self.directory)?;
+        create_core_dir(&self.directory)?;
         for step in self.log_rewrite_steps() {
             match step {
                 BuildStep::CreateSegment(segment) => {

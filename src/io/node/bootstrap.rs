@@ -155,7 +155,7 @@ pub(super) fn dial_founder(
         wanted_node: founder.id,
         purpose: PeerPurpose::FailureDetector,
         epoch: map.epoch,
-        address: map.node(config.node).map(|me| me.peer_address.clone()),
+        address: config.own_info().map(|me| me.peer_address.clone()),
         ..PeerHello::default()
     };
     let dial = move || {

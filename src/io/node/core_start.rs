@@ -7,7 +7,9 @@ use std::sync::Arc;
 use sunstar_base::limits::FIRST_NODES_MAX;
 use sunstar_base::{CoreId, Time, UserTable};
 use sunstar_peering::PeerIncarnationTable;
+use sunstar_placement::ShardMap;
 use sunstar_raft::Lease;
+use sunstar_reactor::map_bytes::encode_map;
 use sunstar_reactor::{Input, LoggedCommandId, Reactor, ReactorConfig};
 use sunstar_wal::{SegmentId, Superblock};
 
@@ -37,6 +39,8 @@ pub(super) struct CoreStartup {
     /// The maximum number of log writes in flight.
     pub(super) write_queue_depth: usize,
     pub(super) mesh: CoreMesh,
+    /// For core 0: a map that is newer than the stored one.
+    pub(super) fetched_map: Option<ShardMap>,
     pub(super) users: UserTable,
     pub(super) skipped_commands: Vec<LoggedCommandId>,
     pub(super) listeners: Listeners,
@@ -134,6 +138,13 @@ impl CoreStartup {
         }
         reactor.step(node.clock.now(), Input::SuperviseAtBootstrap { auto_balance });
         reactor.step(node.clock.now(), Input::UsersLoaded { table: &self.users });
+        if let Some(advertised) = node.config.advertised.as_ref().filter(|_| core == CoreId(0)) {
+            reactor.step(node.clock.now(), Input::Advertise(advertised));
+        }
+        if let Some(map) = &self.fetched_map {
+            let bytes = &encode_map(map);
+            reactor.step(node.clock.now(), Input::MapFromHandshake { epoch: map.epoch, bytes });
+        }
         let replay = reactor.replay_progress();
         let state =
             if replay.unapplied == 0 { "recovered" } else { "loaded: the log is applied next" };

@@ -4,7 +4,6 @@
 //! sender of SIGTERM must not wait forever. Acknowledged writes are durable, so the process may exit at any time.
 
 use std::io;
-use std::process;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -12,7 +11,7 @@ use std::time::Duration;
 use sunstar_base::{Micros, Time};
 
 use crate::ring::{SHUTDOWN_TIME_MAX, StateSharedByCores};
-use crate::system::threads;
+use crate::system::{exit, threads};
 
 const WATCHDOG_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -41,7 +40,7 @@ fn exit_on_stop_timeout(node: &StateSharedByCores, since: Time) {
     let progress = &node.startup_reporter.progress;
     if progress.no_core_loaded() {
         tracing::info!("stopped before any core had recovered");
-        process::exit(0);
+        exit(0);
     }
     let waited = node.clock.now().since(since);
     if waited < stop_timeout(node.config.election_timeout) {
@@ -49,10 +48,10 @@ fn exit_on_stop_timeout(node: &StateSharedByCores, since: Time) {
     }
     if !progress.is_loaded() {
         tracing::info!("stopped while cores recovered");
-        process::exit(0);
+        exit(0);
     }
     tracing::error!(waited_ms = waited.0 / 1_000, "bug: a core does not stop: the process ends");
-    process::exit(EXIT_STUCK);
+    exit(EXIT_STUCK);
 }
 
 /// Returns the shutdown timeout, which covers leadership transfer and draining requests.

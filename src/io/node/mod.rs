@@ -30,6 +30,7 @@ use self::preflight::{bind, check_settings, check_system};
 pub use self::quorum_recovery::{OfflineNode, RecoverQuorumError};
 pub use self::signals::on_sighup;
 use sunstar_base::CoreId;
+use sunstar_placement::ShardMap;
 use sunstar_reactor::LoggedCommandId;
 
 use super::config::NodeConfig;
@@ -39,7 +40,7 @@ use super::data_dir::{
 };
 use super::ring::{CoreWaker, Listeners, StateSharedByCores, connect_cores};
 use super::starting::{Ports, StartupReporter};
-use super::system::{Clock, is_disk_full};
+use super::system::Clock;
 
 /// Checks that a node could start with `config`. The only side effect is creating the data directory.
 ///
@@ -53,6 +54,15 @@ pub fn run_preflight(config: &NodeConfig) -> Result<(), PreflightError> {
     check_disk(&config.data_dir)?;
     DataDir::check(config)?;
     bind(config).map(drop)
+}
+
+/// Installs the handlers of crashes, SIGTERM and SIGINT, for a caller that has work to do before [`run`].
+///
+/// # Errors
+/// If a thread or a signal handler cannot be set up.
+pub fn install_handlers() -> io::Result<()> {
+    crash::install_crash_hooks();
+    signals::exit_on_signal()
 }
 
 /// Runs a node until SIGTERM or SIGINT: formats its data directory at the first start, recovers,
@@ -75,7 +85,7 @@ pub fn run_skipping_commands(
     config: NodeConfig,
     skipped: &[LoggedCommandId],
 ) -> Result<(), RunError> {
-    crash::install_crash_hooks();
+    install_handlers()?;
     serve(config, skipped, |node| {
         signals::watch_stop_signals(node).map(|handle| move || handle.close())
     })
@@ -106,14 +116,12 @@ fn serve<F: FnOnce()>(
         security: config.security.clone(),
     };
     let reporter = StartupReporter::spawn(config.node, config.smp, clock, ports)?;
-    let mut early_signals = None;
     if let Some(founding) = bootstrap::discovery_settings(&config, &locked)? {
-        early_signals = Some(signals::exit_on_signal()?);
         let peer_port = listeners.peer.as_ref().expect("no core has taken it");
         config = bootstrap::discover_cluster(config, founding, peer_port, &reporter, clock)?;
     }
     let data_dir = locked.open_or_format(&config)?;
-    let config = config_with_newest_shard_map(config)?;
+    let mut fetched_map = choose_shard_map(&mut config)?;
     reporter.report_loading(config.shard_map.nodes.len());
     bootstrap::dial_founder(&config, data_dir.superblock().incarnation, reporter.progress.clone())?;
     let mut incarnations = PeersFile(&config.data_dir).read()?;
@@ -126,7 +134,6 @@ fn serve<F: FnOnce()>(
     let node = Arc::new(StateSharedByCores::new(config, &data_dir, clock, reporter, wakers));
     log_startup(&node, &listeners);
     let finished = started(node.clone())?;
-    early_signals.inspect(signal_hook::iterator::Handle::close);
     let write_queue_depth =
         write_path.write_depth(|| disk_profile::log_write_depth(&node.config.data_dir));
     let mut cores = Vec::new();
@@ -137,6 +144,7 @@ fn serve<F: FnOnce()>(
             directory: data_dir.layout().core_dir(id.0),
             write_queue_depth,
             mesh,
+            fetched_map: fetched_map.take(),
             users: users.clone(),
             skipped_commands: skipped.clone(),
             listeners: listeners.for_next_core()?,
@@ -159,29 +167,32 @@ fn serve<F: FnOnce()>(
     result
 }
 
-/// Returns `config` with the newer of its map and the stored one. Stores the map that a joining node received, since
-/// the node has no other way to find its cluster after a restart.
-fn config_with_newest_shard_map(config: NodeConfig) -> Result<NodeConfig, DataDirError> {
-    let directory = &config.data_dir;
+/// Sets the map that the cores recover with, which is the stored one if possible. Returns the map that `--join` has
+/// fetched, if the running cores are to adopt it.
+///
+/// Recovery suspects a loss if the log lacks a group that its map has this node found. So a group that was added while
+/// the node was away must come later, like any new one.
+fn choose_shard_map(config: &mut NodeConfig) -> Result<Option<ShardMap>, DataDirError> {
+    let (directory, node) = (&config.data_dir, config.node);
     let stored = load_map(directory, config.cluster)?;
-    let is_stored = stored.as_ref().is_some_and(|stored| stored.epoch >= config.shard_map.epoch);
-    let mut shard_map = newer_map(stored.clone(), &config.shard_map);
-    if config.initial_groups == 0 && !is_stored {
-        let written =
-            StoredMap { cluster: config.cluster, map: shard_map.clone() }.write(directory);
-        match (written, stored) {
-            // The disk is full, so keep the old map: cores may only use a persisted one. Peers resend the new map.
-            (Err(DataDirError::Io { source, .. }), Some(stored)) if is_disk_full(&source) => {
-                shard_map = stored;
-            }
-            (written, _) => written?,
-        }
+    let newest = newer_map(stored.clone(), &config.shard_map);
+    if newest.node(node).is_none() {
+        return Err(DataDirError::NodeRemoved {
+            path: directory.clone(),
+            node,
+            epoch: newest.epoch,
+        });
     }
-    if shard_map.node(config.node).is_none() {
-        let (path, node, epoch) = (directory.clone(), config.node, shard_map.epoch);
-        return Err(DataDirError::NodeRemoved { path, node, epoch });
+    let stored = stored.filter(|stored| stored.node(node).is_some());
+    if stored.is_none() && config.initial_groups == 0 {
+        // A node that joins has no other way to find its cluster after a restart.
+        StoredMap { cluster: config.cluster, map: newest.clone() }.write(directory)?;
     }
-    Ok(NodeConfig { shard_map, ..config })
+    config.shard_map = stored.unwrap_or_else(|| newest.clone());
+    if config.advertised.is_none() && config.shard_map.node(node) != newest.node(node) {
+        config.advertised = newest.node(node).cloned();
+    }
+    Ok((newest.epoch > config.shard_map.epoch).then_some(newest))
 }
 
 fn log_startup(node: &StateSharedByCores, listeners: &Listeners) {
@@ -202,7 +213,7 @@ fn log_startup(node: &StateSharedByCores, listeners: &Listeners) {
         formatted = node.is_first_start,
         "starting"
     );
-    let own_info = node.config.shard_map.node(node.config.node);
+    let own_info = node.config.own_info();
     if let Some(own_info) = own_info.filter(|_| listeners.resp.is_empty()) {
         let client = &own_info.client_address;
         tracing::info!(

@@ -13,7 +13,7 @@ use super::error::RunError;
 use crate::config::NodeConfig;
 use crate::data_dir::{
     DataDir, DataDirError, RecoveryProgress, create_segment, load_map, newer_map,
-    recover_core_files, write_durably,
+    recover_core_files, remove_snapshots, write_durably,
 };
 use crate::system::Clock;
 
@@ -73,7 +73,7 @@ impl OfflineNode {
     pub fn surviving_replicas(&self) -> Result<Vec<SurvivingReplica>, RecoverQuorumError> {
         let mut survivors = Vec::new();
         for core in (0..self.config.core_count()).map(CoreId) {
-            survivors.extend(self.recover(core)?.surviving_replicas());
+            survivors.extend(self.recover(core)?.0.surviving_replicas());
         }
         survivors.cold_sort_by_key(|survivor| survivor.group);
         Ok(survivors)
@@ -92,7 +92,7 @@ impl OfflineNode {
         forcing: &VoterOverride,
     ) -> Result<SurvivingReplica, RecoverQuorumError> {
         let core = ShardMap::core_of_group(group, self.config.core_count());
-        let mut offline = self.recover(core)?;
+        let (mut offline, snapshots_lost) = self.recover(core)?;
         let forced = offline.force_voters(group, forcing);
         let forced = forced.map_err(|source| RecoverQuorumError::ForceVoters { group, source })?;
         let directory = self.data_dir.layout().core_dir(core.0);
@@ -109,10 +109,15 @@ impl OfflineNode {
                 offline.write_completed(write.write_id);
             }
         }
+        if snapshots_lost.contains(&group) {
+            // The damaged file would put the replica in doubt again at the next start.
+            remove_snapshots(&directory, group)?;
+        }
         Ok(forced)
     }
 
-    fn recover(&self, core: CoreId) -> Result<OfflineCore, RunError> {
+    /// Recovers a core. Also returns the groups whose snapshot is damaged.
+    fn recover(&self, core: CoreId) -> Result<(OfflineCore, Vec<GroupId>), RunError> {
         let superblock = self.data_dir.superblock();
         let directory = self.data_dir.layout().core_dir(core.0);
         let progress = RecoveryProgress::default();
@@ -120,7 +125,8 @@ impl OfflineNode {
             .map_err(|source| RunError::RecoverFiles { core, source })?;
         let config = reactor_config(&self.config, &superblock, &self.clock, core);
         let recovered = found.restore_snapshots(core, &progress)?;
-        let offline = OfflineCore::recover(config, recovered);
+        let snapshots_lost = recovered.snapshots_lost.clone();
+        let offline = OfflineCore::recover(config, recovered).map(|it| (it, snapshots_lost));
         offline.map_err(|source| RunError::RecoverCore { core, directory, source })
     }
 }

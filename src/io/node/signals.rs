@@ -3,17 +3,20 @@
 
 use std::io;
 use std::process;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::{Handle, Signals};
 
 use super::last_resort;
 use crate::ring::StateSharedByCores;
-use crate::system::{service_manager, threads};
+use crate::system::{exit, service_manager, threads};
 
 /// The exit code of a process that was interrupted twice.
 const EXIT_INTERRUPTED: i32 = 130;
+
+/// The handler of stop signals that is in force until a node's cores take over.
+static EARLY_HANDLER: OnceLock<Handle> = OnceLock::new();
 
 /// Handles SIGTERM and SIGINT until the returned handle is closed.
 ///
@@ -21,6 +24,7 @@ const EXIT_INTERRUPTED: i32 = 130;
 /// If the thread or the signal handler cannot be set up.
 pub(super) fn watch_stop_signals(node: Arc<StateSharedByCores>) -> io::Result<Handle> {
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
+    EARLY_HANDLER.get().inspect(|early| early.close());
     let handle = signals.handle();
     threads::spawn("signals", move || {
         for signal in signals.forever() {
@@ -38,20 +42,24 @@ pub(super) fn watch_stop_signals(node: Arc<StateSharedByCores>) -> io::Result<Ha
     Ok(handle)
 }
 
-/// Exits on the first signal, until the returned handle is closed. Used while the node has no data or clients.
+/// Exits on the first signal, until [`watch_stop_signals`] is called. The signals' default action would not do: process 1
+/// of a container gets only the signals that it handles.
 ///
 /// # Errors
 /// If the thread or the signal handler cannot be set up.
-pub(super) fn exit_on_signal() -> io::Result<Handle> {
+pub(super) fn exit_on_signal() -> io::Result<()> {
+    if EARLY_HANDLER.get().is_some() {
+        return Ok(());
+    }
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
-    let handle = signals.handle();
+    _ = EARLY_HANDLER.set(signals.handle());
     threads::spawn("signals", move || {
         if let Some(signal) = signals.forever().next() {
             tracing::info!(signal, "stopped before any core had begun");
-            process::exit(0);
+            exit(0);
         }
     })?;
-    Ok(handle)
+    Ok(())
 }
 
 /// Calls `reload` at every SIGHUP from now on. Otherwise that signal would end the process, and waiting clients would

@@ -115,7 +115,7 @@ impl Core {
         node: Arc<StateSharedByCores>,
         parts: CoreParts,
     ) -> io::Result<Self> {
-        let CoreParts { reactor, mut ring, mesh, disk, listeners, peer_incarnations } = parts;
+        let CoreParts { mut reactor, mut ring, mesh, disk, listeners, peer_incarnations } = parts;
         let (config, notifier) = (&node.config, node.notifier(id));
         let map = Rc::new(config.shard_map.clone());
         let resp = config.resp.as_ref();
@@ -127,10 +127,13 @@ impl Core {
             core: id,
             core_count: config.core_count(),
             election_timeout: config.election_timeout,
+            peer_address: config.advertised.as_ref().map(|it| it.peer_address.clone()),
             resp_addresses: resp.and_then(RespConfig::advertised_addresses),
             plain_resp_addresses: resp.and_then(RespConfig::sentinel_addresses),
             encode_map,
         };
+        let peering = Peering::new(node.clock.now(), settings, map.clone(), peer_incarnations);
+        reactor.set_has_random_cluster_id(peering.has_random_cluster_id());
         mesh.register_ring(&ring)?;
         let mut read_buffer = AlignedBuf::new();
         read_buffer.resize(SOCKET_READ_BYTES);
@@ -148,12 +151,11 @@ impl Core {
             reactor,
             reactor_has_input: true,
             next_reactor_timer_at: Time(0),
-            gateway: resp
-                .map(|it| Box::new(RespListener::new(&node, it, id.0, map.clone(), &auth))),
+            gateway: resp.map(|it| Box::new(RespListener::new(&node, it, id.0, map, &auth))),
             abandoned_txn_detector: AbandonedTxnDetector::default(),
             rdb_downloads: Vec::new(),
             memory_purge_policy: MemoryPurgePolicy::default(),
-            peering: Peering::new(node.clock.now(), settings, map, peer_incarnations),
+            peering,
             batcher: RequestBatcher::new(),
             stop_progress: StopProgress::default(),
             map_writer: (id == CoreId(0))

@@ -71,9 +71,8 @@ impl Core {
             return Ok(());
         };
         // Skip the check unless the frame is a known node's handshake; `Peering` rejects other frames.
-        let named =
-            PeerHello::parse(frame).ok().and_then(|hello| self.peering.map().node(hello.node));
-        let checked = named.map_or(Ok(()), |node| tunnel.check_name(&node.peer_address));
+        let named = PeerHello::parse(frame).ok().and_then(|it| self.peering.address_to_verify(&it));
+        let checked = named.map_or(Ok(()), |address| tunnel.check_name(address));
         checked.inspect_err(|_| self.auth.handshakes.failure_count += 1).map_err(CloseReason::Tls)
     }
 

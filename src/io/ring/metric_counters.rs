@@ -86,10 +86,12 @@ impl Core {
             native_commands: self.metrics.request_tracker.command_stats().clone(),
             redis_commands: gateway.map(Gateway::totals).unwrap_or_default(),
             txn_stats: gateway.map(Gateway::cross_group_totals).unwrap_or_default(),
+            gateway_outage: gateway.and_then(Gateway::outage),
             redis_clients: gateway.map_or(0, Gateway::client_count),
             unresponsive_nodes: self.metrics.dial_tracker.failing(self.now, up_since),
             led_groups: self.reactor.groups_led().collect(),
             migrating_slots: self.reactor.slots_in_transit().collect(),
+            restore_marker_database: self.reactor.restore_marker_database(),
             ..CoreMetrics::default()
         }
     }

@@ -48,7 +48,7 @@ impl Core {
                 Output::NodeDown(node) => self.step(Input::NodeDown { node }),
                 Output::LinkReset(peer) => self.step(Input::PeerLinkReset { peer }),
                 Output::MapReceived(epoch, bytes) => {
-                    self.step(Input::RemovalNotice { epoch, bytes: &bytes });
+                    self.step(Input::MapFromHandshake { epoch, bytes: &bytes });
                 }
                 Output::RivalClusterFound(rival) => self.handle_rival_cluster(rival),
             }
@@ -67,7 +67,7 @@ impl Core {
         let error = record_rival_cluster(&self.node.config.data_dir, cluster, caller);
         tracing::error!("{error}");
         // Exit immediately, because a graceful shutdown would keep acknowledging writes.
-        std::process::exit(1);
+        crate::system::exit(1);
     }
 
     /// Sends bytes to another node's core, queueing them until the link is up. Drops them if the link's buffer is full.

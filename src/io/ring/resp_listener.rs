@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use sunstar_base::{GroupId, Micros, NodeId, Time};
+use sunstar_base::{ClusterVersion, GroupId, Micros, NodeId, Time};
 use sunstar_peering::Peering;
 use sunstar_placement::ShardMap;
 use sunstar_reactor::Reactor;
@@ -55,7 +55,7 @@ impl RespListener {
         auth: &AuthState,
     ) -> Self {
         let config = &node.config;
-        let own_info = config.shard_map.node(config.node);
+        let own_info = config.own_info();
         let wall_offset = node.clock.wall_offset_at_start();
         let settings = Settings {
             core,
@@ -86,6 +86,10 @@ impl RespListener {
         for listener in &resp.proxy_listeners {
             transport.gateway.add_plain_listener(listener.addr);
         }
+        // Clients wait until the first tick brings the version.
+        transport
+            .gateway
+            .follow_cluster_version(ClusterVersion::default(), Some(ClusterVersion::NEWEST));
         transport.gateway.set_acl(&auth.acl);
         transport.gateway.set_size_limits(resp.argument_bytes_max, resp.command_bytes_max);
         match resp.cross_group {
@@ -136,13 +140,7 @@ impl RespListener {
             let stats = node_stats(node);
             gateway.update_topology(TopologyView { stats, ..gateway.topology().clone() });
         }
-        let mut version = reactor.cluster_version();
-        // A new cluster starts at version 1 and then upgrades. Until the active version has cross-group transactions,
-        // give the gateway the expected version, so that clients do not hit the old restrictions.
-        if !version.rules().has_holds() {
-            version = version.max(reactor.expected_cluster_version(now));
-        }
-        gateway.set_cluster_version(version);
+        gateway.follow_cluster_version(reactor.cluster_version(), reactor.awaited_version(now));
         match reactor.supports_atomic_commit(now).filter(|_| self.is_cross_group_atomic) {
             Some(true) => gateway.enable_cross_group_txns(),
             Some(false) => gateway.disable_cross_group_txns(),

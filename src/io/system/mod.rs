@@ -9,6 +9,7 @@ mod epoll;
 mod failure;
 pub(super) mod fatal_signals;
 mod file_io_threads;
+mod message_log;
 mod notifier;
 mod operations;
 pub(super) mod process;
@@ -23,7 +24,8 @@ mod worker;
 
 pub(super) use block_memory::AlignedBuffer;
 pub(super) use clock::{Clock, is_clock_synchronized};
-pub(super) use failure::{die, is_disk_full};
+pub(super) use failure::{die, exit, is_disk_full};
+pub use message_log::MessageLog;
 pub(super) use notifier::{EventFdNotifier, WakingSender};
 pub(super) use operations::{Completion, FileIo, Interest, WaitParams};
 pub(super) use ring::Ring;

@@ -22,7 +22,11 @@ pub(crate) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
         return Err(wrong_arity(name));
     }
     space.adds_data |= adds_data(space, command);
-    if let Err(failure) = args.keys().try_for_each(|key| space.check_key(key)) {
+    // A script may get data among its keys. Its commands check the length of those that they use.
+    let takes_data =
+        command.has(Flags::NO_MANDATORY_KEYS) && space.rules().takes_long_script_keys();
+    let check = |key| if takes_data { space.check_key_slot(key) } else { space.check_key(key) };
+    if let Err(failure) = args.keys().try_for_each(check) {
         return match args.id() {
             _ if space.cross_slot_requests.is_none() => Err(failure),
             Id::CALL_RUN | Id::CALL_RUN_RO => handler(space, args, reply),

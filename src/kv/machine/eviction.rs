@@ -6,6 +6,7 @@ use sunstar_base::call::push_argument;
 use sunstar_base::eviction::Eviction;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::{Slot, Term, WallTime};
+use sunstar_commands::rights::RESTORE_MARKER;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::slots::{EvictionGoal, UserDataSize, Victim};
 use sunstar_store::table::{Location, Name};
@@ -86,13 +87,13 @@ impl Machine {
     pub fn sample_eviction_ranks(&self, count: usize, now: WallTime) -> Vec<(u64, u64)> {
         self.tables_unless_suspended().map_or_else(Vec::new, |tables| {
             let now_ms = now.0 / 1_000;
-            tables.sample_eviction_ranks(count, now_ms, &|slot, key| self.is_unlocked(slot, key))
+            tables.sample_eviction_ranks(count, now_ms, &|slot, key| self.may_evict(slot, key))
         })
     }
 
     /// Chooses keys to evict, by the eviction policy. `now`: the log time.
     pub fn choose_victims(&self, goal: EvictionGoal, now: WallTime) -> EvictionList {
-        let is_open = |slot, key: &[u8]| self.is_unlocked(slot, key);
+        let is_open = |slot, key: &[u8]| self.may_evict(slot, key);
         let chosen = self.tables().choose_victims(goal, now.0 / 1_000, &is_open);
         let is_full = chosen.len() >= goal.keys_max / 2;
         let mut victims = EvictionList { is_full, ..EvictionList::default() };
@@ -108,9 +109,12 @@ impl Machine {
         victims
     }
 
-    fn is_unlocked(&self, slot: Slot, key: &[u8]) -> bool {
+    /// Spares locked keys, and the marker without which an unfinished restore would pass for a complete one.
+    fn may_evict(&self, slot: Slot, key: &[u8]) -> bool {
         let at = || Location { slot, hash: Name::of_user_key(key).hash() };
-        !self.tables().has_locks() || is_unlocked(self.tables(), at(), key, LockMode::Exclusive)
+        key != RESTORE_MARKER
+            && (!self.tables().has_locks()
+                || is_unlocked(self.tables(), at(), key, LockMode::Exclusive))
     }
 
     /// Removes the keys in [`EvictionList::encoded_keys`] in a log entry, except keys that have changed, are locked or are

@@ -10,12 +10,15 @@ mod sizes;
 mod summary;
 pub(crate) mod time_slices;
 
+use std::cell::Cell;
+
 use sunstar_base::limits::DATABASES;
 use sunstar_base::stage::Owner;
 use sunstar_base::{
     Bytes, ClusterVersion, GroupId, Index, Rules, SessionId, SessionOwner, Slot, SlotSet, Term,
     WallTime,
 };
+use sunstar_commands::rights::RESTORE_MARKER;
 use sunstar_store::encoding::content_hash;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::slots::{
@@ -72,6 +75,8 @@ pub struct Machine {
     /// The keys and sessions. `None` while a suspended long command has taken them; only then is `cached_summary` set.
     dataset: Option<Box<Dataset>>,
     cached_summary: Option<MachineSummary>,
+    /// The last result of `restore_marker_database`. It is not in `cached_summary`, which is built for every request.
+    last_seen_restore_marker: Cell<Option<u8>>,
     pending_notifications: PendingNotifications,
     limits: Limits,
     /// Opaque replicated bytes that belong to the state machine's host.
@@ -118,6 +123,7 @@ impl Machine {
             last_completed_entry: (AppliedEntry::default(), 0),
             dataset: Some(Box::new(Dataset { sessions, state })),
             cached_summary: None,
+            last_seen_restore_marker: Cell::new(None),
             pending_notifications: PendingNotifications::default(),
             limits: Limits::default(),
             metadata,
@@ -532,6 +538,18 @@ impl Machine {
     /// Returns the tables of keys, or `None` while a suspended long-running command holds them.
     pub(crate) fn tables_unless_suspended(&self) -> Option<&SlotTables> {
         self.dataset.as_ref().map(|content| &content.state.tables)
+    }
+
+    /// Returns a database in which this group holds the key that marks an unfinished restore. While a command is
+    /// suspended, repeats the last result.
+    pub fn restore_marker_database(&self) -> Option<u8> {
+        if let Some(tables) = self.tables_unless_suspended() {
+            let slot = Slot::of_key(RESTORE_MARKER);
+            let found =
+                tables.find_in_dbs(slot, RESTORE_MARKER).next().filter(|_| tables.owns(slot));
+            self.last_seen_restore_marker.set(found.map(|(database, _)| database));
+        }
+        self.last_seen_restore_marker.get()
     }
 
     /// Returns each slot's ownership state. Commands never change it, so it is available while one is suspended.

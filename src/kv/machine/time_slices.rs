@@ -83,8 +83,14 @@ impl Machine {
         self.pending_notifications.key_changes.extend(changes);
         let (metadata, pending_notifications) =
             (self.metadata.clone(), PendingNotifications::default());
-        let mut worker =
-            Self { dataset, metadata, pending_notifications, cached_summary: None, ..*self };
+        let mut worker = Self {
+            dataset,
+            metadata,
+            pending_notifications,
+            cached_summary: None,
+            last_seen_restore_marker: self.last_seen_restore_marker.clone(),
+            ..*self
+        };
         (self.applied, self.cached_summary) =
             (applied, Some(MachineSummary { slot_ownership, size_stats, data_size, state_hash }));
         let progress = Task::start(move || {
@@ -118,7 +124,10 @@ impl Machine {
 impl<T> SuspendedTask<T> {
     /// Resumes the task for the rest of the time slice. `machine` must be the one that started it.
     pub fn resume(self, machine: &mut Machine) -> TaskProgress<T> {
-        machine.handle_task_progress(self.0.resume())
+        let progress = machine.handle_task_progress(self.0.resume());
+        // Look for the marker between long commands, since health checks may always find one running.
+        machine.restore_marker_database();
+        progress
     }
 
     /// Returns the instructions that the suspended call has taken so far.

@@ -78,6 +78,7 @@ pub(super) struct RunLimits {
     pub(super) instructions: i64,
     pub(super) memory: usize,
     pub(super) meters_all_bytes: c_int,
+    pub(super) ignores_sign_of_nan: c_int,
 }
 
 #[repr(C)]

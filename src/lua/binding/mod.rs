@@ -45,6 +45,7 @@ pub(crate) struct ScriptBudget {
     pub(crate) instructions: usize,
     pub(crate) memory: usize,
     pub(crate) meters_all_bytes: bool,
+    pub(crate) ignores_sign_of_nan: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -214,9 +215,13 @@ impl Drop for State {
 }
 
 impl From<ScriptBudget> for ffi::RunLimits {
-    fn from(ScriptBudget { instructions, memory, meters_all_bytes }: ScriptBudget) -> Self {
-        let work = number::to_i64(number::count_to_f64(instructions));
-        Self { instructions: work, memory, meters_all_bytes: meters_all_bytes.into() }
+    fn from(budget: ScriptBudget) -> Self {
+        Self {
+            instructions: number::to_i64(number::count_to_f64(budget.instructions)),
+            memory: budget.memory,
+            meters_all_bytes: budget.meters_all_bytes.into(),
+            ignores_sign_of_nan: budget.ignores_sign_of_nan.into(),
+        }
     }
 }
 

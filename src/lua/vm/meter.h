@@ -33,6 +33,7 @@ static _Thread_local struct Meter {
   int has_script;       /* A script is running, or a native that it called. */
   int is_on;            /* Off while Rust runs: it must not be unwound, and nothing that it holds may be collected. */
   int meters_all_bytes; /* The rule of that name holds for this run. */
+  int ignores_sign_of_nan; /* The rule of that name holds for this run. */
   lua_State *running;   /* The coroutine with the innermost protected call. */
   uint64_t serial;      /* The last identity given to an object. */
   uint64_t serial_base; /* Its value when this run began. */

@@ -161,7 +161,7 @@ static int call_native(lua_State *L) {
 
 struct Terms {
   int64_t work, memory;
-  int meters_all_bytes;
+  int meters_all_bytes, ignores_sign_of_nan;
 };
 
 struct Outcome {
@@ -172,6 +172,7 @@ struct Outcome {
 
 static void begin(const struct Terms *terms) {
   meter.meters_all_bytes = terms->meters_all_bytes;
+  meter.ignores_sign_of_nan = terms->ignores_sign_of_nan;
   meter.work = terms->work;
   meter.memory_max = meter.live_max = terms->memory;
   meter.memory = 0;

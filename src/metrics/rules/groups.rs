@@ -23,7 +23,7 @@ pub(super) const RULES: &[Rule] = &[
         grace_s: 4,
         alert_after: Some("5m"),
         description: "A new cluster is adopting its version",
-        remedy: "Wait a moment.",
+        remedy: "Wait a moment, and start all initial nodes.",
         check: Check::Readiness(check_initial_version),
     },
     Rule {
@@ -213,7 +213,7 @@ pub const CATCHING_UP: Rule = Rule {
     severity: Warning,
     grace_s: 2,
     alert_after: Some("15m"),
-    description: "After its start, the node applies its log and what it has missed",
+    description: "The node applies its log and what it has missed, or does not vote yet",
     remedy: "Wait, and restart no other node meanwhile.",
     check: Check::Readiness(check_catching_up),
 };
@@ -295,7 +295,8 @@ fn missing_leaders(report: &NodeReport) -> Violations {
     vec![(node.to_string(), message)]
 }
 
-/// Reports replicas that are still applying their log. Leaderless ones are covered by other rules.
+/// Reports replicas that are still applying their log, or else those that do not vote. Leaderless ones are covered by
+/// other rules.
 fn check_catching_up(report: &NodeReport) -> Violations {
     let behind = report.replicas().filter(|it| it.catching_up > 0 && it.unready_reason().is_none());
     let (groups, entries): (Vec<_>, Vec<_>) = behind.map(|it| (it.group, it.catching_up)).unzip();
@@ -304,7 +305,20 @@ fn check_catching_up(report: &NodeReport) -> Violations {
         let groups = join_truncated(&groups);
         format!("{node} is recovering: {entries} log entries left to apply in {groups}")
     };
-    Vec::from_iter(violation_for(node, (entries > 0).then(message)))
+    Vec::from_iter(violation_for(
+        node,
+        (entries > 0).then(message).or_else(|| missing_votes(report)),
+    ))
+}
+
+fn missing_votes(report: &NodeReport) -> Option<String> {
+    let groups = report.cores.iter().flat_map(|core| &core.status.groups_lacking_vote);
+    let mut groups: Vec<_> = groups.copied().collect();
+    groups.cold_sort();
+    let is_cause = !groups.is_empty()
+        && missing_leaders(report).is_empty()
+        && leaderless_replicas(report, true).is_empty();
+    is_cause.then(|| format!("{} does not vote in {} yet", report.node, join_truncated(&groups)))
 }
 
 /// Reports the groups of a new cluster that have not reached its cluster version yet, which makes the node unready.
@@ -312,9 +326,15 @@ fn check_catching_up(report: &NodeReport) -> Violations {
 fn check_initial_version(report: &NodeReport) -> Violations {
     let is_new = report.epoch == FIRST_EPOCH && report.replicas().all(|it| it.keys == 0);
     let version = report.version_at_hand;
+    let down: Vec<_> = report.peers.iter().filter(|it| !it.up).map(|it| it.node).collect();
+    let obstacle = if down.is_empty() {
+        String::new()
+    } else {
+        format!(", and waits for {}", join_truncated(&down))
+    };
     let check = |it: &GroupStatus| {
         let waits = is_new && it.leader.is_some() && it.group.lane() == 0 && it.version < version.0;
-        let message = || format!("group {} is changing to version {version}", it.group);
+        let message = || format!("group {} is changing to version {version}{obstacle}", it.group);
         violation_for(it.group, waits.then(message))
     };
     report.replicas().filter_map(check).collect()

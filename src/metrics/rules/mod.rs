@@ -26,6 +26,7 @@ pub(crate) use self::nodes::{
 pub use self::nodes::{
     DRAINED_NODE_DOWN, NODE_DOWN, NODE_REFUSED, NODE_REMOVED, drained_node_down_message,
 };
+pub use self::supervision::RESTORE_UNFINISHED;
 use crate::digest::Problem;
 use crate::monitor::LISTED_ITEMS_MAX;
 use crate::report::{CoreReport, NodeReport, PeerReport};
@@ -195,13 +196,18 @@ pub(crate) fn decides_readiness(name: &str) -> bool {
 }
 
 impl NodeReport {
-    /// Returns the reasons why the node is not ready; empty if it is ready.
+    /// Returns the reasons why the node is not ready; empty if it is ready. A node that fails the health checks of Redis
+    /// clients is never ready, but the rules name the cause better.
     pub fn unready_reasons(&self) -> Vec<String> {
         let apply = |rule: &Rule| match rule.check {
             Check::Readiness(check) => check(self),
             _ => Vec::new(),
         };
-        all_rules().flat_map(apply).map(|(_, message)| message).collect()
+        let mut reasons: Vec<_> = all_rules().flat_map(apply).map(|(_, message)| message).collect();
+        if reasons.is_empty() {
+            reasons.extend(self.cores.iter().find_map(|core| core.meters.gateway_outage.clone()));
+        }
+        reasons
     }
 }
 
@@ -230,10 +236,7 @@ impl Rule {
             Check::Readiness(check) => self.to_findings(check(report)),
             Check::WholeCluster(check) => self.to_findings(check(input)),
             Check::Node(check) => self.to_findings(violation_for(node, check(input))),
-            Check::PerCore(check) => self.to_findings(report.cores.iter().filter_map(|core| {
-                let (message, core) = (check(input, core)?, core.status.core.0);
-                Some((format!("{node}/c{core}"), format!("core {core} of {node} {message}")))
-            })),
+            Check::PerCore(check) => self.to_findings(per_core(report, |it| check(input, it))),
             Check::PerPeer(check) => self.to_findings(
                 report.peers.iter().filter_map(|it| violation_for(it.node, check(input, it))),
             ),
@@ -303,6 +306,15 @@ impl ReplicaHealthFields<'_> {
     ) -> Option<(String, String)> {
         check(self).map(|message| (format!("{}/{node}", self.group), format!("{node}: {message}")))
     }
+}
+
+/// Applies `check` to each core, and prefixes its messages with the core and the node.
+fn per_core(report: &NodeReport, check: impl Fn(&CoreReport) -> Option<String>) -> Violations {
+    let violation = |core: &CoreReport| {
+        let (message, node, core) = (check(core)?, report.node, core.status.core.0);
+        Some((format!("{node}/c{core}"), format!("core {core} of {node} {message}")))
+    };
+    report.cores.iter().filter_map(violation).collect()
 }
 
 fn led_groups(report: &NodeReport) -> impl Iterator<Item = LedGroup<'_>> {

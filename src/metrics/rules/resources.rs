@@ -1,7 +1,7 @@
 //! Rules about a node's disk, memory, CPUs and file descriptors.
 
 use super::Severity::{Critical, Warning};
-use super::{Check, Rule, RuleInput, violation_for};
+use super::{Check, Rule, RuleInput, per_core, violation_for};
 use crate::sample::DiskSpace;
 
 const DISK_FULL_MESSAGE: &str =
@@ -42,9 +42,11 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("30s"),
         description: "A log write has been in flight for 5 seconds",
         remedy: "Check the device and the kernel log.",
-        check: Check::PerCore(|_, core| {
-            let seconds = core.meters.oldest_write_age.0 / 1_000_000;
-            (seconds >= 5).then(|| format!("has waited {seconds} s for a log write"))
+        check: Check::Readiness(|report| {
+            per_core(report, |core| {
+                let seconds = core.meters.oldest_write_age.0 / 1_000_000;
+                (seconds >= 5).then(|| format!("has waited {seconds} s for a log write"))
+            })
         }),
     },
     Rule {

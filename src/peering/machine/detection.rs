@@ -49,6 +49,9 @@ impl<S: Copy + Ord> Peering<S> {
                 self.drop_links(now, node);
                 self.outputs.push_back(Output::NodeDown(node));
             }
+            PeerEvent::DialAt(node, address) => {
+                self.map_corrections.set_dialled_address(node, address);
+            }
             PeerEvent::MonitoringStopped(node) => {
                 if let Some(peer) = self.nodes.get_mut(&node) {
                     (peer.is_unmonitored, peer.clock_offset, peer.round_trip) = (true, None, None);
@@ -196,9 +199,10 @@ impl<S: Copy + Ord> Peering<S> {
     pub(super) fn detector_socket_closed(&mut self, now: Time, node: NodeId) {
         let Some(detector) = self.detectors.get_mut(&node) else { return };
         // A node also counts as up without a connection while it is unmonitored or being redialled.
-        if detector.mark_down(now)
-            || self.nodes.get(&node).is_some_and(|peer| peer.up || peer.is_unmonitored)
-        {
+        let was_up = detector.mark_down(now)
+            || self.nodes.get(&node).is_some_and(|peer| peer.up || peer.is_unmonitored);
+        self.choose_next_address(now, node, was_up);
+        if was_up {
             tracing::info!(%node, "node down");
             let pings = SocketRole::InboundDetector(node);
             self.close_if(now, |role| role == pings, || PeerCloseReason::NodeDown);

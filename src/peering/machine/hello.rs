@@ -8,7 +8,7 @@ use sunstar_wire::handshake::{
 };
 
 use super::{Peering, Settings, SocketRole};
-use crate::handshake::LocalNode;
+use crate::handshake::{LocalNode, Refusal};
 use crate::output::PeerCloseReason::{InquiryAnswered, NodeRemoved, Refused};
 use crate::output::{DialPurpose, InboundLink, Output, PeerCloseReason};
 use crate::registry::IncarnationFile;
@@ -48,11 +48,13 @@ impl<S: Copy + Ord> Peering<S> {
                 detector.mark_connecting(now, socket);
                 PeerPurpose::FailureDetector
             }
+            DialPurpose::MapQuery(_) => PeerPurpose::FailureDetector,
             _ => return self.outputs.push_back(Output::Close(socket, NodeRemoved)),
         };
         self.socket_roles.insert(socket, SocketRole::AwaitingHandshakeReply(dial));
         self.handshake_deadlines.start_handshake(now, socket);
         let Settings { cluster, node, incarnation, core, core_count: smp, .. } = self.settings;
+        let listed_address = self.map.node(node).map(|me| &me.peer_address);
         let hello = PeerHello {
             protocol: PROTOCOL_VERSION,
             cluster,
@@ -64,7 +66,7 @@ impl<S: Copy + Ord> Peering<S> {
             wanted_node: dial.target().node,
             wanted_core: dial.target().core,
             epoch: self.map.epoch,
-            address: self.map.node(node).map(|me| me.peer_address.clone()),
+            address: self.settings.peer_address.as_ref().or(listed_address).cloned(),
         };
         self.send(socket, |bytes| hello.encode(bytes));
     }
@@ -83,13 +85,15 @@ impl<S: Copy + Ord> Peering<S> {
             DialPurpose::Detector(node) => {
                 self.detectors.get_mut(&node).expect("a detector outlives its socket").reconnect();
             }
+            // The node's next call causes another query.
+            DialPurpose::MapQuery(_) => return self.outgoing_closed(now, dial),
         }
         self.dial(now, dial);
     }
 
     pub(super) fn dial(&mut self, now: Time, dial: DialPurpose) {
-        match self.map.node(dial.target().node) {
-            Some(node) => self.outputs.push_back(Output::Dial(dial, node.peer_address.clone())),
+        match self.address_to_dial(dial.target().node).cloned() {
+            Some(address) => self.outputs.push_back(Output::Dial(dial, address)),
             None => self.outgoing_closed(now, dial),
         }
     }
@@ -106,8 +110,11 @@ impl<S: Copy + Ord> Peering<S> {
         self.check_hello_for_rival(&hello);
         let refusal = self.admit_peer(now, &hello, store).err();
         let is_inquiry = hello.cluster == ClusterId(0);
-        let gets_map =
-            if is_inquiry { self.map.node(hello.node).is_some() } else { self.was_removed(&hello) };
+        let gets_map = match refusal {
+            None => hello.purpose == PeerPurpose::FailureDetector && hello.epoch < self.map.epoch,
+            Some(_) if is_inquiry => self.map.node(hello.node).is_some(),
+            Some(_) => self.was_removed(&hello),
+        };
         let Settings { cluster, node, incarnation, core_count: smp, .. } = self.settings;
         let reply = PeerHelloReply {
             protocol: PROTOCOL_VERSION,
@@ -128,6 +135,7 @@ impl<S: Copy + Ord> Peering<S> {
         }
         if hello.purpose == PeerPurpose::FailureDetector {
             self.socket_roles.insert(socket, SocketRole::InboundDetector(hello.node));
+            self.record_announced_address(&hello);
             return Ok(None);
         }
         self.socket_roles.remove(&socket);
@@ -158,7 +166,12 @@ impl<S: Copy + Ord> Peering<S> {
         hello: &PeerHello,
         store: &mut dyn IncarnationFile,
     ) -> Result<(), String> {
-        self.local_node().check_peer(hello).map_err(|refusal| refusal.to_string())?;
+        if let Err(refusal) = self.local_node().check_peer(hello) {
+            if matches!(refusal, Refusal::OutdatedMap { .. }) {
+                self.query_map(hello);
+            }
+            return Err(refusal.to_string());
+        }
         // Resume monitoring the node, because it may have restarted, possibly with another disk.
         self.mark_used(now, hello.node);
         let admitted = self.incarnation_store.admit(now, hello.node, hello.incarnation, store);

@@ -55,6 +55,12 @@ impl<S: Copy + Ord> Peering<S> {
         }
     }
 
+    /// Whether this node took part in founding its cluster, and the founder drew a random ID.
+    pub fn has_random_cluster_id(&self) -> bool {
+        let config = self.settings.founding_config;
+        config.is_some_and(|it| it.config_hash.is_random_cluster_id(self.settings.cluster))
+    }
+
     fn is_rival_cluster(&self, node: NodeId, cluster: ClusterId) -> bool {
         let config = self.settings.founding_config;
         let Some(FoundingConfig { config_hash, state, .. }) = config else { return false };
@@ -68,7 +74,7 @@ impl<S: Copy + Ord> Peering<S> {
         (!is_intended || is_planted(PlantedBug::StrangerStopsCluster))
             && self.incarnations().known(node).is_none()
             && config_hash.initial_group_count(cluster).is_some()
-            && config_hash.is_random_cluster_id(self.settings.cluster)
+            && self.has_random_cluster_id()
     }
 
     fn stop_for_rival_cluster(&mut self, cluster: ClusterId, peer: NodeId) {

@@ -2,6 +2,7 @@
 
 use sunstar_base::AlignedBuf;
 use sunstar_wire::frame::trusted_frames;
+use sunstar_wire::handshake::PeerHello;
 
 use super::links::QUEUED_BYTES_MAX;
 use super::*;
@@ -35,6 +36,10 @@ fn new_node(id: u64, incarnation: u64) -> Peering<u32> {
     Peering::new(START, settings, test_map(&[1, 2], 1), PeerIncarnationTable::default())
 }
 
+fn listen_address(node: &Peering<u32>) -> String {
+    node.settings.peer_address.clone().unwrap_or_else(|| node.settings.node.to_string())
+}
+
 impl NodePair {
     fn connected() -> Self {
         let (nodes, events) = ([new_node(1, 1), new_node(2, 1)], Vec::new());
@@ -63,6 +68,9 @@ impl NodePair {
             matches!(other.socket_roles.get(&socket), Some(SocketRole::InboundLink(_)))
         };
         match output {
+            Output::Dial(dial, address) if address != listen_address(other) => {
+                self.nodes[from].handle_dial(now, dial, None);
+            }
             Output::Dial(dial, _) => {
                 self.sockets += 1;
                 other.handle_accept(now, self.sockets);
@@ -155,6 +163,61 @@ fn a_removed_node_learns_the_map_from_its_refusal() {
     let mut pair = NodePair::connected();
     pair.nodes[0].adopt_shard_map(pair.now, test_map(&[1], 2));
     assert_eq!(pair.run(1_000), ["epoch 2", "n1 down", "n2 down"]);
+}
+
+/// Returns a pair in which n1 has lost n2, its only peer, and is called by n4, which joined in epoch 5.
+fn pair_with_newcomer(cluster: ClusterId, incarnations: &str) -> NodePair {
+    let mut pair = NodePair::connected();
+    let settings = settings(cluster, NodeId(4), Incarnation(1));
+    let incarnations = PeerIncarnationTable::parse(incarnations).unwrap();
+    pair.nodes[1] = Peering::new(pair.now, settings, test_map(&[1, 4], 5), incarnations);
+    pair
+}
+
+#[test]
+fn a_node_that_reaches_no_shard_master_takes_the_map_of_a_newer_member() {
+    let mut pair = pair_with_newcomer(ClusterId(7), "");
+    assert_eq!(pair.run(500), [""; 0], "n2 still seems to be up");
+    assert_eq!(pair.run(4_000), ["epoch 5", "n2 down"]);
+    pair.nodes[0].adopt_shard_map(pair.now, test_map(&[1, 4], 5));
+    assert_eq!(pair.run(2_000), ["n1 up", "n4 up"]);
+}
+
+#[test]
+fn no_map_is_taken_from_another_cluster_or_a_retired_node() {
+    assert_eq!(pair_with_newcomer(ClusterId(8), "").run(5_000), ["n2 down"]);
+    // Before cluster version 6, clusters with the same settings have the same ID.
+    let another_n1 = format!("n1 {} 0", Incarnation(9));
+    assert_eq!(pair_with_newcomer(ClusterId(7), &another_n1).run(5_000), ["n2 down"]);
+
+    let mut pair = NodePair::connected();
+    pair.nodes[0].adopt_shard_map(pair.now, test_map(&[1, 3], 2));
+    pair.nodes[1].adopt_shard_map(pair.now, test_map(&[1, 2], 5));
+    assert_eq!(pair.run(5_000), ["n1 down", "n2 down"]);
+}
+
+#[test]
+fn a_node_that_has_moved_is_reached_before_the_map_says_so() {
+    let mut pair = NodePair::connected();
+    for address in [Some("new"), Some("newer"), None] {
+        pair.nodes[1] = new_node(2, 1);
+        pair.nodes[1].settings.peer_address = address.map(str::to_owned);
+        assert!(pair.run(5_000).contains(&"n2 up".to_owned()), "{address:?}");
+        pair.nodes[0].route(pair.now, N2, vec![0]);
+        assert_eq!(pair.run(10), ["link to n2"]);
+    }
+}
+
+#[test]
+fn a_copy_at_another_address_does_not_displace_a_running_node() {
+    let mut pair = NodePair::connected();
+    let copy =
+        PeerHello { node: N2.node, address: Some("copy".to_owned()), ..PeerHello::default() };
+    let node = &mut pair.nodes[0];
+    node.record_announced_address(&copy);
+    node.close_if(pair.now, |_| true, || PeerCloseReason::NodeDown);
+    assert_eq!(node.address_to_dial(N2.node).unwrap(), "n2");
+    assert_eq!(node.address_to_verify(&copy), Some("n2"));
 }
 
 /// Returns a pair in which n1 has stopped monitoring n2, while n2 still monitors n1.

@@ -233,6 +233,10 @@ impl Schedule {
 
     fn validate(&self) -> Result<(), String> {
         check_backup_root(&self.to)?;
+        if super::without_credentials(&self.to) != self.to {
+            let cause = "stores ignore a password in a URL, and status pages would show it";
+            return Err(format!("{cause}: give credentials in the nodes' environment"));
+        }
         if self.to.len() > SCHEDULE_LOCATION_BYTES_MAX || self.to.ends_with(char::is_whitespace) {
             return Err(format!(
                 "a schedule's location has at most {SCHEDULE_LOCATION_BYTES_MAX} bytes, and ends in no space"

@@ -81,6 +81,15 @@ pub fn has_query_or_fragment(location: &str) -> bool {
     location.contains("://") && location.contains(['?', '#'])
 }
 
+/// Returns a URL without its user and password, query and fragment, which may all hold secrets. A path is unchanged.
+pub fn without_credentials(location: &str) -> String {
+    let Some((scheme, rest)) = location.split_once("://") else { return location.to_owned() };
+    // A password may contain `/`, as keys of S3 do. Azure's `container@account` has no `:`.
+    let has_password = rest.split('/').next().is_some_and(|it| it.contains(':'));
+    let rest = rest.rsplit_once('@').filter(|_| has_password).map_or(rest, |it| it.1);
+    format!("{scheme}://{}", rest.split(['?', '#']).next().unwrap_or_default())
+}
+
 /// Whether `root` is on a node's file system, where an empty directory may be an unmounted share.
 pub(super) fn is_file_system_path(root: &str) -> bool {
     root.starts_with('/') || root.starts_with("file:")

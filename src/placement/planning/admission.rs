@@ -8,7 +8,7 @@ use sunstar_base::{ClusterVersion, GroupId, NodeId, SLOT_COUNT};
 use super::capacity::{CapacityStats, MemoryUtilization};
 use super::evacuation;
 use super::replica_placer::{PlacementOptions, improve_placement};
-use super::safety_check::{Initiator, SafetyViolation, check_safety};
+use super::safety_check::{Initiator, SafetyViolation, check_safety, quorumless_recipient};
 use crate::balance::assign_evenly;
 use crate::draft::MapDraft;
 use crate::{Action, Command, GroupInfo, Layout, MapAmendment, Master, PlacementStep};
@@ -94,21 +94,29 @@ fn amend_to_match_map(master: &Master, command: Command, after: &MapDraft) -> Co
     }
 }
 
-/// If the proposed shard map `plain` assigns slots to groups that have lost their quorum, returns a copy that spreads
-/// the slots evenly over only those of its slot owners that still have a quorum.
+/// If the proposed shard map `plain` gives slots to a group without a majority, returns a copy in which its owners
+/// without a majority keep the slots that they have, and its other owners share the rest evenly.
 fn avoid_quorumless_groups(
     stats: &CapacityStats,
     master: &Master,
     plain: &MapDraft,
 ) -> Option<MapDraft> {
+    quorumless_recipient(stats, master.map(), &plain.map)?;
     let (quorumless, others): (Vec<_>, Vec<_>) =
         plain.map.owning_groups().into_iter().partition(|it| stats.quorumless_groups.contains(it));
-    (!quorumless.is_empty() && !others.is_empty()).then(|| {
-        let mut draft = plain.clone();
-        draft.map.slot_owners_mut().copy_from_slice(master.map().owners());
-        assign_evenly(draft.map.slot_owners_mut(), &others);
-        draft
-    })
+    if others.is_empty() {
+        return None;
+    }
+    let is_shared = |owner: &GroupId| quorumless.binary_search(owner).is_err();
+    let mut shared: Vec<_> = master.map().owners().iter().copied().filter(is_shared).collect();
+    assign_evenly(&mut shared, &others);
+    let mut draft = plain.clone();
+    let owners = draft.map.slot_owners_mut();
+    owners.copy_from_slice(master.map().owners());
+    for (owner, new) in owners.iter_mut().filter(|it| is_shared(it)).zip(shared) {
+        *owner = new;
+    }
+    Some(draft)
 }
 
 /// Returns the command to log for an automatic step, unless the step fails the safety check.

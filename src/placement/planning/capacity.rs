@@ -33,7 +33,7 @@ pub(super) struct CapacityStats {
     /// The sizes of each node's replicas that are not in the map: learners, and replicas awaiting deletion.
     pub(super) unmapped_replica_bytes: BTreeMap<NodeId, BTreeMap<GroupId, u64>>,
     pub(super) down_nodes: BTreeSet<NodeId>,
-    /// The groups that own no slots and have no majority. Slots that they were given would be unavailable.
+    /// The groups that have no majority. Slots that they were given would be unavailable.
     pub(super) quorumless_groups: BTreeSet<GroupId>,
 }
 

@@ -80,7 +80,9 @@ impl<'a> RebuildPlan<'a> {
             for &from in gone.iter().filter(|node| group.members.contains(node)) {
                 let cause = if input.policy.pinned.contains(&group.id) {
                     "it is pinned"
-                } else if input.stats.quorumless_groups.contains(&group.id) {
+                } else if input.stats.quorumless_groups.contains(&group.id)
+                    && !input.slot_counts.contains_key(&group.id)
+                {
                     NO_MAJORITY_REASON
                 } else if !input.has_majority(group) {
                     "it has no majority; start its members, or see `sunstar recover-quorum`"

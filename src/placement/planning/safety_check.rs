@@ -127,8 +127,8 @@ pub(super) fn check_safety(
     if let Some((old, _)) = handovers.iter().find(|it| has_new_members(it) && is_silent(it.0)) {
         return Err(SafetyViolation::UnknownSize(old.id));
     }
-    if let Some((_, new)) = handovers.iter().find(|it| stats.quorumless_groups.contains(&it.1.id)) {
-        return Err(SafetyViolation::NoMajority(new.id));
+    if let Some(group) = quorumless_recipient(stats, before, &after.map) {
+        return Err(SafetyViolation::NoMajority(group));
     }
     for group in meta_and_data_groups(&after.map) {
         let former = group_members(before, group.id);
@@ -145,6 +145,16 @@ pub(super) fn check_safety(
         meta_and_data_groups(&after.map).filter_map(|new| Some((before.group(new.id)?, new)));
     let mut pairs = kept.chain(handovers.into_iter().filter(|_| initiator == Initiator::Automatic));
     pairs.try_for_each(|(old, new)| check_fault_tolerance(stats, after, old, new))
+}
+
+/// Returns a group that would get slots although it has no majority.
+pub(super) fn quorumless_recipient(
+    stats: &CapacityStats,
+    before: &ShardMap,
+    after: &ShardMap,
+) -> Option<GroupId> {
+    let moved = before.owners().iter().zip(after.owners()).filter(|(old, new)| old != new);
+    moved.map(|(_, &new)| new).find(|group| stats.quorumless_groups.contains(group))
 }
 
 /// Whether any node would receive slots that it does not hold yet.

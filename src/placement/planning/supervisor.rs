@@ -77,6 +77,8 @@ pub struct OperatorRequest {
     pub is_forced: bool,
     /// The `--memory` of the node that the command adds, if declared.
     pub new_node_memory: Option<u64>,
+    /// The groups whose actual voters have no majority. The map may already name other members for them.
+    pub quorumless_groups: BTreeSet<GroupId>,
 }
 
 /// Whether a placement change that an operator asked for ([`OperatorRequest`]) is accepted, refused or postponed.
@@ -213,7 +215,8 @@ impl Supervisor {
             self.declared_memory.remove(&node.id);
             self.declared_memory.extend(request.new_node_memory.map(|memory| (node.id, memory)));
         }
-        let stats = self.capacity_stats(now, map, down.clone());
+        let mut stats = self.capacity_stats(now, map, down.clone());
+        stats.quorumless_groups.extend(&request.quorumless_groups);
         let SafetyCheckedCommand { command, resulting_map, safety_check_result } =
             adjust_command(&stats, view, request.command.clone(), Initiator::Operator);
         let goes_by_sizes = needs_slot_copying(map, &resulting_map.map)
@@ -361,11 +364,9 @@ impl Supervisor {
                 it.state.replicas.iter().filter(|it| !group_members(map, it.0).contains(node));
             (*node, others.copied().collect())
         });
-        let owners = map.slot_counts();
         let quorumless = map.groups.iter().filter(|it| {
             let lost = it.members.iter().filter(|node| down_nodes.contains(node)).count();
-            !owners.contains_key(&it.id)
-                && (2 * lost >= it.members.len() || self.quorumless_groups.contains(&it.id))
+            2 * lost >= it.members.len() || self.quorumless_groups.contains(&it.id)
         });
         CapacityStats {
             quorumless_groups: quorumless.map(|it| it.id).collect(),

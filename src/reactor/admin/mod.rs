@@ -17,7 +17,7 @@ mod requests;
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, NodeId};
 
-use crate::effects::{AdminAnswer, Effects};
+use crate::effects::{AdminAnswer, AdminOutcome, Effects};
 
 /// The sender of an administrator's request.
 #[derive(Clone, Copy, Debug)]
@@ -61,6 +61,13 @@ impl AdminRequests {
     pub(crate) fn new(seed: u64) -> Self {
         let last_ticket = u64::from(fastrand::Rng::with_seed(seed).u32(..)) << 31;
         Self { last_ticket, ..Self::default() }
+    }
+
+    /// Removes an answer to a request that the reactor has made itself.
+    pub(crate) fn take_answer(&mut self, ticket: u64) -> Option<AdminOutcome> {
+        self.unanswered_tickets.retain(|it| *it != ticket);
+        let at = self.answers.iter().position(|it| it.ticket == ticket)?;
+        Some(self.answers.remove(at).answer)
     }
 
     pub(crate) fn drain_into_effects(&mut self, effects: &mut Effects) {

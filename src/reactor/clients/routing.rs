@@ -17,6 +17,7 @@ use crate::backups::Backups;
 use crate::core::Core;
 use crate::effects::CoreMessage;
 use crate::host::Host;
+use crate::master::versions::expected_cluster_version;
 use crate::merging::turn::{admit_commands, lane_for_requests};
 use crate::messages::location::GroupLocation;
 use crate::messages::requests::{ClientOrigin, Waiter};
@@ -150,7 +151,7 @@ fn admit_write(
         replica.reject_with_redirects(&mut host.core, waiting, frame, Outcome::DiskFull);
     } else if is_overloaded
         || replica.requests.unproposed.is_full(length)
-        || needs_newer_version(replica, frame)
+        || needs_newer_version(&host.core, replica, frame, now)
     {
         replica.refuse_waiters(&mut host.core, &[waiting], Outcome::Overloaded);
     } else {
@@ -160,17 +161,22 @@ fn admit_write(
     None
 }
 
-/// Whether the frame uses a feature (`FLAG_ORDERED` or script hashes) that its group's version lacks. A gateway uses
-/// these only once the cluster has upgraded, so the group will follow soon; the client retries until then.
+/// Whether the frame must wait for its group's next version; the client retries until then.
+///
+/// Any call waits while that version is expected, because a transaction would run without the commands that the group
+/// lacks. `FLAG_ORDERED` and script hashes show that a gateway knows of the upgrade already.
 #[inline]
-fn needs_newer_version(replica: &Replica, frame: &Frame<'_>) -> bool {
+fn needs_newer_version(core: &Core, replica: &Replica, frame: &Frame<'_>, now: Time) -> bool {
     let version = replica.machine.cluster_version();
     if version.rules().stops_chains() {
         return false;
     }
+    let is_behind = version < expected_cluster_version(core, now);
+    let names_script =
+        |call: &[u8]| !version.rules().keeps_scripts() && sources::split(call).is_some();
     let is_new = |it: Operation<'_>| {
-        let names_script = it.kind == OperationKind::Call && sources::split(it.value).is_some();
-        it.flags & FLAG_ORDERED != 0 || names_script && !version.rules().keeps_scripts()
+        it.flags & FLAG_ORDERED != 0
+            || it.kind == OperationKind::Call && (is_behind || names_script(it.value))
     };
     match parse_request(frame) {
         Ok(Request::Write(batch)) => batch.operations().any(is_new),
@@ -198,10 +204,10 @@ fn route_read(host: &mut Host, now: Time, waiting: Waiter, group: GroupId, frame
         return host.replicas[i].refuse_waiters(&mut host.core, &[waiting], Outcome::NotLeader);
     }
     let is_full = is_overloaded || replica.requests.reads.is_full(length);
-    if is_full || needs_newer_version(replica, frame) {
+    if is_full || needs_newer_version(&host.core, &host.replicas[i], frame, now) {
         return host.replicas[i].refuse_waiters(&mut host.core, &[waiting], Outcome::Overloaded);
     }
-    replica.requests.reads.push(waiting, frame.bytes);
+    host.replicas[i].requests.reads.push(waiting, frame.bytes);
     if host.core.config.lease.is_none() {
         host.core.batch_timer.add(now, host.core.config.clock(now), waiting.origin, length);
     }

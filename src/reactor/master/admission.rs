@@ -12,9 +12,10 @@ use sunstar_wire::movement::Order;
 use self::AdmissionDecision::{Admitted, Deferred};
 use super::ShardMasterService;
 use super::checks::{PlacementChecks, master_busy_refusal};
+use super::failed_join::withdraw_if_voteless;
 use super::leader::{ProposedRequest, QueuedRequest, build_supervisor_view};
-use super::stranded::down_nodes;
-use crate::admin::AdminRequests;
+use super::stranded::{down_nodes, groups_without_majority};
+use crate::admin::{AdminCaller, AdminRequests};
 use crate::convert::map::encode_command_with_author;
 use crate::host::Host;
 use crate::messages::admin::{GroupError, GroupRefusal, new_refusal};
@@ -82,6 +83,9 @@ impl ShardMasterService {
         let deposed =
             || new_refusal(GroupError::NoLeader, "another node took over; nothing was done here");
         let result = leader.ok_or_else(deposed).and_then(|i| {
+            if let PlacementOperation::Drain { node } = first.request.operation {
+                withdraw_if_voteless(host, now, i, node);
+            }
             match self.decide_admission(host, now, i, &mut first)? {
                 Admitted(command) => {
                     let author = first.author.as_deref();
@@ -115,6 +119,12 @@ impl ShardMasterService {
         let command = self.validated_command(host, i, operation)?;
         let master = replica.shard_master.master.as_deref().expect("it has passed the checks");
         let map = master.map();
+        // A node that was removed while it corrected its addresses must not add itself again.
+        if let AdminCaller::OtherNode(sender, _) = waiting.request.caller
+            && map.node(sender).is_none()
+        {
+            return Err(convert_master_refusal(&Refusal::UnknownNode(sender)));
+        }
         let down: BTreeSet<NodeId> = down_nodes(&host.core, map).collect();
         if waiting.needs_node_reports
             && !self.leader.supervisor.all_nodes_reported_since(now, waiting.arrived_at, map, &down)
@@ -129,8 +139,13 @@ impl ShardMasterService {
         let new_node_memory =
             if let PlacementOperation::AddNode { memory, .. } = *operation { memory } else { None };
         let (arrived_at, is_forced) = (waiting.arrived_at, waiting.is_forced);
-        let request =
-            sunstar_placement::OperatorRequest { command, arrived_at, is_forced, new_node_memory };
+        let request = sunstar_placement::OperatorRequest {
+            command,
+            arrived_at,
+            is_forced,
+            new_node_memory,
+            quorumless_groups: groups_without_majority(&host.core, map),
+        };
         let settled = &self.leader.groups_matching_map(map);
         let view = build_supervisor_view(host, i, master, settled);
         match self.leader.supervisor.admit_request(now, view, &down, &request) {

@@ -17,8 +17,10 @@
 mod admission;
 mod arranging;
 mod checks;
+mod failed_join;
 mod leader;
 pub(crate) mod map;
+pub(crate) mod own_address;
 mod reconciler;
 mod reconciling;
 mod requests;

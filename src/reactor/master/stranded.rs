@@ -170,6 +170,11 @@ impl MasterLeader {
     }
 }
 
+/// Returns the data groups that lack a reachable majority now, whether they own slots or not.
+pub(super) fn groups_without_majority(core: &Core, map: &ShardMap) -> BTreeSet<GroupId> {
+    map.groups.iter().filter(|it| lacks_majority(core, map, it)).map(|it| it.id).collect()
+}
+
 /// Whether a group or one of its lanes lacks a reachable majority of its current or planned voters.
 fn lacks_majority(core: &Core, map: &ShardMap, info: &GroupInfo) -> bool {
     let lacks_quorum = |voters: &[NodeId]| {

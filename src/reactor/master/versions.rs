@@ -13,9 +13,12 @@
 //!     └─ each group's leader logs Raise v: later entries follow the rules of v
 //! ```
 //! Each peer batch carries the sender's highest supported version and the version in force. An upgrade waits for nodes
-//! that are down. Until `Raise` is in a log, everything on the disk is as the older program wrote it, so a downgrade is
+//! that are down, except a new cluster's first one. Until `Raise` is in a log, everything on the disk is as the older program wrote it, so a downgrade is
 //! possible. From there on that program can neither start on the disk (the entry lies in a record of a kind that it
 //! refuses by name) nor accept the entry or a later snapshot from a leader.
+//!
+//! A new cluster begins at version 1, which lacks most commands. So while an early version is about to be left
+//! ([`expected_cluster_version`]), gateways delay their clients and groups admit no calls.
 
 use sunstar_base::{ClusterVersion, Micros, NodeId, Time};
 use sunstar_placement::{FIRST_EPOCH, META, ShardMap};
@@ -94,7 +97,12 @@ impl ShardMasterService {
         if target > current {
             return Some(Order::Raise { epoch: map.epoch, version: target });
         }
-        let version = common_version(&host.core, map);
+        let version = if is_forming(&host.core) {
+            // No absent node can run the release of version 1, and clients wait for this upgrade.
+            common_version_of(&host.core, map, |node| host.core.peers.is_up(node))
+        } else {
+            common_version(&host.core, map)
+        };
         // The cluster's first version upgrade waits until every group has created its slots. Later upgrades do not
         // wait, so that an unresponsive group cannot block them.
         let wanted = version > current
@@ -122,20 +130,40 @@ pub(crate) fn cap_version(host: &mut Host, newest: ClusterVersion) {
     }
 }
 
-/// Returns the version that groups have or are about to upgrade to. A new cluster starts at version 1, which its first
-/// clients should not see.
+/// Returns the version that groups have or are about to upgrade to.
 pub(crate) fn expected_cluster_version(core: &Core, now: Time) -> ClusterVersion {
     let (peers, map) = (&core.peers, &core.map);
+    let is_unknown = !knows_of_upgrade(core) && !peers.is_version_confirmed;
     let last_up_at = map.nodes.iter().filter_map(|node| peers.up_since(node.id)).max();
-    if last_up_at.is_none_or(|at| now < at + UPGRADE_TIME_MAX) {
-        common_version(core, map)
+    if is_unknown || is_forming(core) {
+        peers.common_version_max()
+    } else if last_up_at.is_none_or(|at| now < at + UPGRADE_TIME_MAX) {
+        common_version(core, map).max(core.target_cluster_version())
     } else {
-        ClusterVersion::FIRST
+        core.target_cluster_version()
     }
 }
 
+/// Whether the cluster is at version 1 only because every cluster begins there.
+fn is_forming(core: &Core) -> bool {
+    core.peers.excludes_first_release && !knows_of_upgrade(core)
+}
+
+fn knows_of_upgrade(core: &Core) -> bool {
+    core.cluster_version().rules().stores_cluster_version()
+}
+
 pub(super) fn common_version(core: &Core, map: &ShardMap) -> ClusterVersion {
-    let others = map.nodes.iter().filter(|node| node.id != core.config.node);
+    common_version_of(core, map, |_| true)
+}
+
+/// Returns the newest version that this node supports, and each other node that `counts`.
+fn common_version_of(
+    core: &Core,
+    map: &ShardMap,
+    counts: impl Fn(NodeId) -> bool,
+) -> ClusterVersion {
+    let others = map.nodes.iter().filter(|node| node.id != core.config.node && counts(node.id));
     let known = others.map(|node| core.peers.assumed_version(node.id));
     known.fold(core.peers.cluster_versions.newest_supported, ClusterVersion::min)
 }

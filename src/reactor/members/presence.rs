@@ -19,7 +19,7 @@
 //! - A replica's earlier instance must not be mixed up with the next. It comes back only when the log durably records
 //!   that it left, and its snapshot files are gone. Until then it ignores messages, as if it were down.
 
-use sunstar_base::{GroupId, Micros, NodeId, Time};
+use sunstar_base::{GroupId, Index, Micros, NodeId, Time};
 use sunstar_raft::{HardState, RoleKind};
 use sunstar_wal::SnapshotPosition;
 use sunstar_wire::peer::{PeerBody, PeerMessage};
@@ -83,6 +83,7 @@ impl MembershipChecks {
         };
         tracing::info!(%group, core = %host.core.config.core, "a replica begins, empty");
         host.core.persistence.log_mut().stage_reset(group, SnapshotPosition::default());
+        host.core.record_replica(&host.replicas[i], Index::ZERO);
         host.replicas[i].membership.presence = Presence::NonMember { last_contact_at: now };
         host.replicas[i].membership.last_presence_inputs = None;
         host.replicas[i].report_applied_index_to_raft(&host.core, now);
@@ -216,6 +217,7 @@ pub(crate) fn bootstrap_groups(host: &mut Host, now: Time) {
         if let Some(record) = loss {
             host.core.persistence.log_mut().stage_data_loss(info.id, record);
         }
+        host.core.record_replica(&replica, Index::ZERO);
         replica.update_from_shard_map(&map);
         let i = host.add_replica(replica);
         for node in host.core.peers.up_nodes() {

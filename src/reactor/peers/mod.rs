@@ -58,6 +58,8 @@ pub(crate) struct Peers {
     pub users_version: u64,
     /// Whether the active cluster version is confirmed, not just read from snapshots at startup (`master/versions`).
     pub is_version_confirmed: bool,
+    /// Whether the cluster is known to have a random ID, which the release of version 1 rejects.
+    pub excludes_first_release: bool,
     /// The nodes of the preferred leader zone, which may include this one; empty if any zone may lead.
     pub leader_zone_nodes: Vec<NodeId>,
     /// What is known of the clocks of nodes that are up.

@@ -6,9 +6,7 @@ use std::rc::Rc;
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, Micros, NodeId, PeerCore, Time};
-use sunstar_wire::pubsub::{
-    Batch, BatchId, ChannelFilter, KeyspaceEventsConfig, Kind, Packet, PubSubReply, Request,
-};
+use sunstar_wire::pubsub::{Batch, BatchId, KeyspaceEventsConfig, Packet, PubSubReply, Request};
 
 use super::stream::{QueuedBatch, RESEND_AFTER, SendQueue};
 
@@ -66,8 +64,8 @@ pub(crate) struct Broker {
     /// For each remote core: the ID of its newest batch and, once that is served, the responses, for deduplication.
     last_batch_by_remote_core: VecMap<PeerCore, (BatchId, Option<Vec<PubSubReply>>)>,
     pub(super) events_config: KeyspaceEventsConfig,
-    /// The subscription filter of each core of this node. A core without a filter gets all messages.
-    subscription_filters: VecMap<CoreId, ChannelFilter>,
+    /// Whether each core of this node needs published messages. A core that has not said so gets them.
+    listening_cores: VecMap<CoreId, bool>,
     /// The IDs of undelivered batches with messages published by scripts, each with its deadline.
     pending_script_batches: VecDeque<(u64, Time)>,
     flush_at: Option<Time>,
@@ -224,8 +222,8 @@ impl Broker {
         for request in batch.requests() {
             match request {
                 Request::Configure(setting) => self.events_config = self.events_config.max(setting),
-                Request::SetChannelFilter(core, interest) => {
-                    _ = self.subscription_filters.insert(core, ChannelFilter(*interest));
+                Request::SetListening(core, is_listening) => {
+                    _ = self.listening_cores.insert(core, is_listening);
                 }
                 _ => {}
             }
@@ -292,11 +290,10 @@ impl Broker {
 
     /// The core's own gateway, and the node's other cores that may need `batch`.
     fn local_destinations(&self, batch: &Batch) -> impl Iterator<Item = Endpoint> + use<> {
-        let has_filters = !self.subscription_filters.is_empty();
-        let bits = if has_filters { subscription_filter_bits(batch) } else { None };
-        let endpoint_for = |core| match (self.subscription_filters.get(&core), &bits) {
+        let only_publishes = batch.requests().all(|it| matches!(it, Request::Publish(..)));
+        let endpoint_for = |core| match self.listening_cores.get(&core) {
             _ if core == self.core => Some(Endpoint::Gateway),
-            (Some(interest), Some(bits)) if !bits.iter().any(|&it| interest.has_bit(it)) => None,
+            Some(false) if only_publishes => None,
             _ => Some(Endpoint::LocalCore(core)),
         };
         (0..self.core_count).map(CoreId).filter_map(endpoint_for).collect::<Vec<_>>().into_iter()
@@ -305,17 +302,4 @@ impl Broker {
     const fn endpoint_of(&self, node: NodeId) -> Endpoint {
         Endpoint::Peer(PeerCore { node, core: self.core })
     }
-}
-
-/// Returns the subscription filter bits that a batch's messages may match; `None` if every gateway needs the batch.
-fn subscription_filter_bits(batch: &Batch) -> Option<Vec<usize>> {
-    let mut bits = Vec::new();
-    for request in batch.requests() {
-        let Request::Publish(kind, channel, _) = request else { return None };
-        bits.push(ChannelFilter::subscription_bit_index(kind, channel));
-        if kind == Kind::Channel {
-            bits.push(ChannelFilter::subscription_bit_index(Kind::Pattern, b""));
-        }
-    }
-    Some(bits)
 }

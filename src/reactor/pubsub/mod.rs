@@ -10,7 +10,7 @@
 //! ```
 //!
 //! Acknowledgements return along the same arrows, with the number of receivers. A publisher waits for them, so it cannot
-//! outrun the cluster. A message skips the cores that have said that nobody listens there (`Request::SetChannelFilter`). It skips no
+//! outrun the cluster. A message skips the cores that have said that they have no client (`Request::SetListening`). It skips no
 //! node: one that is cut off or has restarted could not announce a new subscriber, who would miss messages unnoticed.
 //!
 //! Nobody waits for a node that is down. Its requests are kept for a while, because it may already have subscribers when

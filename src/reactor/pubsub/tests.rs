@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::{CoreId, Micros, NodeId, PeerCore, Time};
-use sunstar_wire::pubsub::{
-    ChannelFilter, KeyspaceEventsConfig, Kind, Packet, PubSubReply, Request,
-};
+use sunstar_wire::pubsub::{KeyspaceEventsConfig, Kind, Packet, PubSubReply, Request};
 
 use super::broker::{Broker, Endpoint, NodeStatus, REMOTE_WINDOW_BYTES};
 use super::stream::{ACK_TIMEOUT, QUEUED_BYTES_MAX, UNREACHABLE_QUEUE_TTL};
@@ -280,10 +278,8 @@ fn a_long_message_that_nobody_waits_for_is_not_dropped_for_its_size() {
 #[test]
 fn a_message_skips_the_cores_that_do_not_listen() {
     let mut network = Network::new();
-    for (core, kind) in [(1, Kind::Channel), (2, Kind::Pattern)] {
-        let mut interest = ChannelFilter::NONE;
-        interest.insert(ChannelFilter::subscription_bit_index(kind, b"a"));
-        let batch = Request::SetChannelFilter(CoreId(core), &interest.0).into();
+    for (core, is_listening) in [(1, false), (2, false), (2, true)] {
+        let batch = Request::SetListening(CoreId(core), is_listening).into();
         let broker = network.brokers.get_mut(&peer(3, core)).unwrap();
         broker.submit(Time(0), None, std::iter::empty(), batch);
     }
@@ -299,8 +295,8 @@ fn a_message_skips_the_cores_that_do_not_listen() {
             network.submit(from, Some(0), request);
             network.run_for(SHORT_WAIT);
         }
-        assert_eq!(network.received[&peer(3, 1)], ["a", "lost"]);
-        assert_eq!(network.received[&peer(3, 2)], ["a", "b", "lost"]);
+        assert_eq!(network.received[&peer(3, 1)], ["lost"]);
+        assert_eq!(network.received[&peer(3, 2)], ["a", "b", "c", "lost"]);
     }
-    assert_eq!(network.receiver_counts, [6, 5, 4, 0].repeat(2));
+    assert_eq!(network.receiver_counts, [5, 5, 5, 0].repeat(2));
 }

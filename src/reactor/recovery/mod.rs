@@ -1,11 +1,12 @@
 //! Rebuilds replicas from disk: the newest snapshot of each group, then its log.
 //!
-//! Also builds new and placeholder replicas, detects data that a replica may have lost (`losses`), and repairs a group
-//! offline (`lost_quorum`). The only state that this module keeps is a timer in `first_start`.
+//! Also builds new and placeholder replicas, detects data that a replica may have lost (`losses`, `needed_files`), and
+//! repairs a group offline (`lost_quorum`). The only state that this module keeps is a timer in `first_start`.
 
 pub(crate) mod first_start;
 pub(crate) mod losses;
 pub(crate) mod lost_quorum;
+mod needed_files;
 pub(crate) mod summaries;
 
 use std::collections::BTreeMap;
@@ -68,11 +69,7 @@ pub(crate) fn recover(
     // Find the removed groups: a group gets on disk only after a stored shard map lists it, so none of these is new.
     let forgotten = newest.keys().chain(logs.keys()).copied().filter(|&id| map.group(id).is_none());
     for group in forgotten.collect::<VecSet<_>>() {
-        // The disk has a group that the shard map lacks. No group can have been removed in the first epoch, so the node
-        // must have lost its newer map and fallen back to the initial one.
-        if map.epoch == FIRST_EPOCH && logs.get(&group).is_none_or(|log| !log.is_retired) {
-            return Err(RecoverError::MapLost { group });
-        }
+        needed_files::check_group_was_removed(&map, group, logs.get(&group))?;
         removals.extend(newest.remove(&group).map(|_| group));
         records.retired.extend(logs.remove(&group).filter(|it| !it.is_retired).map(|_| group));
     }
@@ -80,7 +77,9 @@ pub(crate) fn recover(
         let snapshot = newest.remove(&info.id);
         let mut log = logs.remove(&info.id).unwrap_or_else(|| {
             if has_lost_unknown_batches {
-                let here = snapshot.is_some() || info.founders.contains(&config.node);
+                let is_founder = info.founders.contains(&config.node);
+                let here = snapshot.is_some()
+                    || is_founder && !ran_on_lost_disk(&config, info, created_by_join);
                 records.retired.extend((!here).then_some(info.id));
                 RecoveredGroup::with_votes_lost(here)
             } else if snapshot.is_some() || !ran_on_lost_disk(&config, info, created_by_join) {
@@ -93,15 +92,9 @@ pub(crate) fn recover(
                 RecoveredGroup { is_retired: true, data_loss, ..RecoveredGroup::default() }
             }
         });
-        // If this node is one of a group's several initial members, but its disk has no trace of the group, it may have
-        // lost the data. Log that before anything else, so that the replica does not look intact after a crash.
-        let is_empty = snapshot.is_none() && log == RecoveredGroup::default();
-        let losses = if is_empty && is_one_of_several_founders(&config, info) {
-            DataLosses::for_blank_disk()
-        } else {
-            DataLosses::from_log(&log, snapshots_lost.contains(&info.id))
-        };
         let after = snapshot.as_ref().map_or(Index::ZERO, |loaded| loaded.meta.index);
+        let losses =
+            find_losses(&config, info, after, snapshots_lost.contains(&info.id), &mut log)?;
         if losses.must_discard_log(after, &log) {
             (log.last_reset, log.entries) = (None, Vec::new());
         }
@@ -124,8 +117,10 @@ pub(crate) fn recover(
     let persistence = Persistence::new(log, config.log_writes_in_flight_max);
     let mut core = Core::new(config, persistence);
     core.joined_existing_cluster = created_by_join;
-    for replica in &replicas {
-        core.persistence.log_mut().trim(replica.group, replica.durable.snapshot_index);
+    // The losses come first, because a replica's record repeats its vote, which would otherwise look certain.
+    records.stage(core.persistence.log_mut());
+    for replica in replicas.iter().filter(|replica| replica.is_hosted()) {
+        core.record_replica(replica, replica.durable.snapshot_index);
     }
     for replica in &mut replicas {
         // Entries that the snapshot covers are not in memory, but may still be readable from the log.
@@ -136,10 +131,28 @@ pub(crate) fn recover(
         }
         replica.update_from_shard_map(&core.map);
     }
-    records.stage(core.persistence.log_mut());
     core.snapshots.remove(&removals);
     losses::warn_of_damaged_sole_voters(core.config.node, &replicas);
     Ok((core, replicas))
+}
+
+/// Determines what a group has lost. `after` is the index of its intact snapshot, or 0 if it has none.
+fn find_losses(
+    config: &ReactorConfig,
+    info: &GroupInfo,
+    after: Index,
+    is_snapshot_damaged: bool,
+    log: &mut RecoveredGroup,
+) -> Result<DataLosses, RecoverError> {
+    // If this node is one of a group's several initial members, but its disk has no trace of the group, it may have
+    // lost the data. Log that before anything else, so that the replica does not look intact after a crash.
+    let is_empty = after == Index::ZERO && *log == RecoveredGroup::default();
+    if is_empty && is_one_of_several_founders(config, info) {
+        return Ok(DataLosses::for_blank_disk());
+    }
+    let is_damaged = DataLosses::from_log(log, is_snapshot_damaged).kind().is_some();
+    needed_files::check_snapshot(info, after, is_damaged, log)?;
+    Ok(DataLosses::from_log(log, is_snapshot_damaged))
 }
 
 /// The records that recovery must append to the log.
@@ -253,11 +266,7 @@ pub(crate) fn build_replica_of_new_group(
     let losses = if blank { DataLosses::for_blank_disk() } else { DataLosses::default() };
     let replica =
         restore_replica(now, config, info, None, false, RecoveredGroup::default(), losses.kind());
-    let mut replica = replica.expect("nothing is missing from an empty log");
-    if is_new {
-        // Log a hard state, so that the disk does not look blank after a restart.
-        replica.raft_output.hard_state = Some(HardState::default());
-    }
+    let replica = replica.expect("nothing is missing from an empty log");
     let record = losses.to_log_record(replica.raft.last_index());
     (replica, record)
 }
@@ -349,12 +358,6 @@ fn entries_after(
     meta: &SnapshotMeta,
     log: RecoveredGroup,
 ) -> Result<RecoveredEntries, RecoverError> {
-    let reset = log.last_reset.map_or(meta.index, |mark| mark.index);
-    let first = log.entries.first().map_or(meta.index, |entry| entry.index.previous());
-    let start = reset.max(first);
-    if start > meta.index {
-        return Err(RecoverError::LogGap { group, first: start.next(), snapshot: meta.index });
-    }
     let after = log.entries.into_iter().filter(|record| record.index > meta.index);
     RecoveredEntries::from_records(after).ok_or(RecoverError::UnknownClusterVersion { group })
 }

@@ -104,7 +104,7 @@ impl Core {
         self.persistence.snapshot_completed();
         match job.purpose {
             WritePurpose::Compaction => {
-                self.persistence.log_mut().trim(job.group, meta.index);
+                self.record_replica(replica, meta.index);
                 replica.record_durable_snapshot(lane_positions);
                 replica.report_snapshot_to_raft(now, meta);
             }
@@ -131,7 +131,7 @@ impl Core {
         let PendingInstall { from, transfer_id, bytes, machine, lane_positions } = install;
         let mark = wal::SnapshotPosition { index: meta.index, term: meta.term };
         self.persistence.log_mut().stage_reset(replica.group, mark);
-        self.persistence.log_mut().trim(replica.group, meta.index);
+        self.record_replica(replica, meta.index);
         replica.install_snapshot(machine, lane_positions, meta.index, self);
         replica.step(now, raft::Input::SnapshotInstalled { from, snapshot: meta });
         replica.end_receiving(self, from, transfer_id, bytes, true);
@@ -158,7 +158,7 @@ impl Replica {
         };
         if let Some(machine) = healed {
             self.replace_state(machine, lane_positions, core);
-            core.persistence.log_mut().trim(self.group, meta.index);
+            core.record_replica(self, meta.index);
             self.report_snapshot_to_raft(now, meta);
             self.end_quarantine();
             self.end_receiving(core, from, transfer_id, bytes, true);

@@ -53,6 +53,11 @@ impl CatchUpProgress {
         }
     }
 
+    /// Whether a leader has said how far the replica must catch up. A heartbeat does not say so.
+    pub(crate) const fn knows_target_index(&self) -> bool {
+        !self.awaits_target_index
+    }
+
     /// Lowers the catch-up target after a leader has truncated the log, so that new entries do not count as backlog.
     pub(crate) fn clamp_to_log(&mut self, raft: &Raft) {
         self.startup_log_end = self.startup_log_end.min(raft.last_index());

@@ -20,6 +20,9 @@ pub struct CoreStatus {
     pub core: CoreId,
     /// The core's groups, by ID.
     pub groups: Vec<GroupStatus>,
+    /// The core's groups that rely on this node, although it does not count in their quorums.
+    #[serde(skip)]
+    pub groups_lacking_vote: Vec<GroupId>,
     /// The bytes of state held: data and working memory.
     pub state_bytes: u64,
     /// The part of `state_bytes` that is working memory, which `maxmemory` does not count.

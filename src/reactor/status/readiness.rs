@@ -1,13 +1,72 @@
 //! Which of a node's replicas decide whether it is ready.
 //!
+//! If all nodes are ready, any one of them may stop. So a node is not ready while a group lacks its vote
+//! ([`groups_lacking_vote`]), or while one of its replicas has no leader.
+//!
 //! No client needs a group without slots, so such a group may lack a leader. Otherwise the loss of
 //! two empty spares would take every node out of service.
 
+use std::cell::LazyCell;
+
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT};
-use sunstar_placement::{META, ShardMap};
+use sunstar_placement::{GroupInfo, META, ShardMap};
 
 use super::GroupStatus;
+use crate::host::Host;
 use crate::planted::{PlantedBug, is_planted};
+use crate::replica::Replica;
+
+/// The fewest voters with which a group survives the loss of one.
+const TOLERANT_VOTERS_MIN: usize = 3;
+
+/// Returns the groups of this core that rely on this node, although it does not count in their quorums.
+pub(crate) fn groups_lacking_vote(host: &Host) -> Vec<GroupId> {
+    let core = &host.core;
+    let owners = LazyCell::new(|| core.map.owning_groups());
+    // A group without slots may have lost its majority, and would then never take this node in.
+    let is_awaited = |info: &GroupInfo| {
+        let is_led = match host.index_of(info.id) {
+            Some(i) => host.replicas[i].raft.leader().is_some(),
+            None => info.members.iter().all(|&node| core.is_reachable(node)),
+        };
+        is_led || info.id == META || owners.binary_search(&info.id.base()).is_ok()
+    };
+    let own = core.map.all_groups().filter(|it| core.config.is_home_of(it.id));
+    own.filter(|it| lacks_vote(host, it) && is_awaited(it)).map(|it| it.id).collect()
+}
+
+/// Whether a group relies on this node, which does not count in its quorum.
+///
+/// A running node that is given a further replica stays ready while the former voters suffice. Otherwise a rebalance
+/// would take all nodes out of service at once.
+fn lacks_vote(host: &Host, info: &GroupInfo) -> bool {
+    let config = &host.core.config;
+    let is_assigned = |info: &GroupInfo| info.members.contains(&config.node);
+    let Some(known) = host.core.group_directory.find(info.id).filter(|_| is_assigned(info)) else {
+        return false;
+    };
+    let members = &known.configuration;
+    // Until a joint configuration ends, the outgoing voters need a majority of their own.
+    let voters = if members.is_joint() { &members.outgoing } else { &members.voters };
+    let is_whole = host.index_of(info.id).is_some_and(|i| host.replicas[i].is_whole());
+    let has_started_with_it = config.shard_map.group(info.id).is_some_and(is_assigned);
+    if voters.contains(&config.node) {
+        !is_whole && (has_started_with_it || known.has_had_leader())
+    } else if has_started_with_it {
+        !is_whole || voters.len() < info.members.len()
+    } else {
+        voters.len() < info.members.len().min(TOLERANT_VOTERS_MIN)
+    }
+}
+
+impl Replica {
+    /// Whether the replica has lost nothing, and can follow its leader's log.
+    fn is_whole(&self) -> bool {
+        self.raft.doubt().is_none()
+            && !self.incoming_snapshot.is_active()
+            && (self.is_leader() || self.catching_up.knows_target_index())
+    }
+}
 
 /// Filters a node's `replicas` down to those that affect readiness, dropping leaderless ones that no client needs.
 ///

@@ -5,12 +5,15 @@ use sunstar_placement::META;
 use sunstar_raft as raft;
 
 use super::Reactor;
+use crate::admin::AdminCaller;
 use crate::convert::map::decode_map;
 use crate::core::Core;
 use crate::effects::Effects;
 use crate::master::map::{send_map_epoch, send_map_to_cores};
+use crate::master::own_address::ADDRESS_TICKET;
 use crate::members::locations::{announce_all_locations, query_new_group_locations};
 use crate::members::presence::bootstrap_groups;
+use crate::messages::master::MasterRequest;
 
 impl Reactor {
     /// Notifies all subsystems that the failure detector has reached a node. `first`: no earlier incarnation is known.
@@ -108,6 +111,21 @@ impl Reactor {
         self.leader_transfers.campaign_if_preferred_leader(&mut self.host, now);
         self.leader_transfers.schedule_leader_check(&self.host.core, now);
         self.members.schedule_map_check(now);
+    }
+
+    pub(super) fn request_address_correction(&mut self, now: Time) {
+        if let Some(correction) = &mut self.address_correction
+            && let Some(operation) = correction.take_request(now, &self.host.core.map)
+        {
+            let request = MasterRequest::Govern { author: None, operation };
+            self.send_to_shard_master(now, AdminCaller::Local(ADDRESS_TICKET), request);
+        }
+    }
+
+    pub(super) fn handle_address_answers(&mut self, now: Time) {
+        while let Some(answer) = self.admin.take_answer(ADDRESS_TICKET) {
+            self.address_correction.take_if(|it| it.handle_answer(now, answer));
+        }
     }
 
     /// Recomputes which nodes this core does not monitor, if that set is stale.

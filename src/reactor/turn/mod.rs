@@ -27,6 +27,7 @@ use crate::images::CowImageLimiter;
 use crate::input::Input;
 use crate::leadership::LeaderTransferScheduler;
 use crate::master::ShardMasterService;
+use crate::master::own_address::AddressCorrection;
 use crate::master::supervising::supervise_new_cluster;
 use crate::master::versions::{cap_version, try_confirm_cluster_version};
 use crate::members::MembershipChecks;
@@ -70,6 +71,7 @@ pub struct Reactor {
     cow_image_limiter: CowImageLimiter,
     slot_mover: SlotMover,
     shard_master: ShardMasterService,
+    address_correction: Option<AddressCorrection>,
     users: AclUserReplicator,
     usage_tracker: KeyspaceUsageTracker,
 }
@@ -114,7 +116,7 @@ impl Reactor {
             Input::UsersLoaded { table } => self.users.load_stored(&mut host.core, table),
             Input::UsersWritten { version } => self.users.mark_version_on_disk(version),
             Input::ShardMapWritten { epoch } => self.map_written(now, epoch),
-            Input::RemovalNotice { epoch, bytes } => {
+            Input::MapFromHandshake { epoch, bytes } => {
                 self.shard_master.receive_map(host, &mut self.slot_mover, now, epoch, bytes);
             }
             Input::NodeUp { node, incarnation, is_first_incarnation, core_count } => {
@@ -130,6 +132,9 @@ impl Reactor {
                 broker.handle_gateway(nodes, now, message);
             }
             Input::CapClusterVersion { version_max } => cap_version(host, version_max),
+            Input::Advertise(node) => {
+                self.address_correction = Some(AddressCorrection::new(now, node.clone()));
+            }
             Input::LeaderZone { nodes } => {
                 if *nodes != *host.core.peers.leader_zone_nodes {
                     nodes.clone_into(&mut host.core.peers.leader_zone_nodes);
@@ -169,6 +174,7 @@ impl Reactor {
         self.shard_master.propose_version_upgrades(&mut self.host, now);
         self.shard_master.gather_initial_slots(&mut self.host, now);
         supervise_new_cluster(&mut self.host, now);
+        self.request_address_correction(now);
         self.shard_master.admit_waiting(&mut self.host, &mut self.admin, now);
         self.shard_master.check_idle_groups(&mut self.host, now);
         self.shard_master.plan_repair_or_rebalance(&mut self.host, now);
@@ -217,9 +223,10 @@ impl Reactor {
         }
         core.outbox.replies.drain(core.broker.undelivered_script_batches(now), effects);
         effects.core_sends.append(&mut core.cross_core_sends);
+        core.snapshots.drain_into_effects(effects);
+        self.handle_address_answers(now);
         self.admin.drain_into_effects(effects);
         self.shard_master.drain_into_effects(effects);
-        core.snapshots.drain_into_effects(effects);
         self.invalidations.drain_into_effects(effects);
     }
 
@@ -236,6 +243,7 @@ impl Reactor {
             self.clock_timers.deadline(),
             self.members.deadline(),
             self.shard_master.deadline(),
+            self.address_correction.as_ref().map(AddressCorrection::deadline),
             self.users.deadline(),
             self.hash_checks.deadline(),
             self.slot_mover.deadline(),
@@ -278,6 +286,7 @@ impl Reactor {
             cow_image_limiter: CowImageLimiter::default(),
             awaited_nodes_logger: AwaitedNodesLogger::new(now),
             shard_master: ShardMasterService::default(),
+            address_correction: None,
             users: AclUserReplicator::default(),
             members: MembershipChecks::new(now),
             leader_transfers: LeaderTransferScheduler::new(now),

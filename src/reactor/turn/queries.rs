@@ -20,7 +20,7 @@ use crate::state::catching_up::ReplayProgress;
 use crate::state::clients::locality::SlotLocalityStats;
 use crate::state::movement::state::to_slot_ranges;
 use crate::state::skipping::{CommandSkipList, LoggedCommandId};
-use crate::status::readiness::readiness_replicas;
+use crate::status::readiness::{groups_lacking_vote, readiness_replicas};
 use crate::status::usage::CoreUsage;
 use crate::status::{CoreMemoryStats, CoreStatus, GroupStatus, ReplicaView};
 use crate::storage::size_limit;
@@ -94,6 +94,7 @@ impl Reactor {
         CoreStatus {
             core: self.host.core.config.core,
             groups: self.local_replica_statuses(with_hash),
+            groups_lacking_vote: groups_lacking_vote(&self.host),
             state_bytes: self.host.core.usage.state_bytes,
             working_bytes: self.host.core.usage.state_bytes.saturating_sub(data.sum()),
             memory_max: self.host.core.memory_share_for_status(),
@@ -128,8 +129,8 @@ impl Reactor {
         }
     }
 
-    /// Why groups keep the node with these `cores` from being ready, as `/readyz` says it. For tests
-    /// and simulators. Core 0 comes first.
+    /// Which missing leaders keep the node with these `cores` from being ready, as `/readyz` says it. For tests. Core 0
+    /// comes first.
     pub fn unready_reasons(cores: &[&Self]) -> Vec<String> {
         let Some(core) = cores.first().map(|it| &it.host.core) else { return Vec::new() };
         let replicas: Vec<_> =
@@ -193,6 +194,12 @@ impl Reactor {
         let sets = led.flat_map(|it| [it.slots.arriving_slots(), it.slots.leaving_slots()]);
         let map = &self.host.core.map;
         sets.flat_map(move |set| to_slot_ranges(set.iter().map(|&slot| (slot, map.group_of(slot)))))
+    }
+
+    /// Returns a database in which a group led here holds the key that marks an unfinished restore.
+    pub fn restore_marker_database(&self) -> Option<u8> {
+        let mut led = self.host.replicas.iter().filter(|replica| replica.is_leader());
+        led.find_map(|replica| replica.machine.restore_marker_database())
     }
 
     fn local_replica_statuses(&self, with_hash: bool) -> Vec<GroupStatus> {
@@ -304,9 +311,23 @@ impl Reactor {
     /// waits instead of splitting them by group: waiting at worst gives an error, but splitting silently loses
     /// atomicity.
     pub fn supports_atomic_commit(&self, now: Time) -> Option<bool> {
-        let has_holds = self.cluster_version().rules().has_holds()
-            || self.expected_cluster_version(now).rules().has_holds();
-        (has_holds || self.host.core.peers.is_version_confirmed).then_some(has_holds)
+        let has_holds = self.cluster_version().rules().has_holds();
+        let is_known =
+            self.host.core.peers.is_version_confirmed && self.awaited_version(now).is_none();
+        (has_holds || is_known).then_some(has_holds)
+    }
+
+    /// Returns the version that a gateway's clients should wait for, while the one in force would split their
+    /// transactions and is about to be left.
+    pub fn awaited_version(&self, now: Time) -> Option<ClusterVersion> {
+        let in_force = Some(self.cluster_version()).filter(|it| !it.rules().has_holds())?;
+        Some(self.expected_cluster_version(now)).filter(|&expected| expected > in_force)
+    }
+
+    /// Tells the reactor whether its cluster is known to have a random ID. Such a cluster never stays at version 1 for
+    /// the sake of a node that is down.
+    pub const fn set_has_random_cluster_id(&mut self, is_random: bool) {
+        self.host.core.peers.excludes_first_release = is_random;
     }
 
     /// Returns the cluster version that the groups run or are about to upgrade to. A new cluster runs version 1 for a

@@ -10,10 +10,10 @@ use sunstar_commands::{Command, Flags, Id};
 
 use super::discovery::is_discovery_command;
 use super::permissions::{authorize, encode_permissions, recheck_calls};
-use crate::connection::{Connection, OUTAGE_WAIT_MAX, RedactedCommandArgs};
+use crate::connection::{Connection, RedactedCommandArgs};
 use crate::context::{Context, touches_data};
 use crate::node::Parameter;
-use crate::protocol::{Args, NO_MAJORITY, Verdict};
+use crate::protocol::{Args, Verdict};
 
 const STALE_ACL_ERROR: &str =
     "CLUSTERDOWN The cluster is down: this node reaches no majority, or lacks the newest users";
@@ -113,20 +113,7 @@ impl AccessControl {
         if cx.rejects_data_commands(state.mode()) {
             return cx.reject_and_close(state, command);
         }
-        // Job queue workers exit on `CLUSTERDOWN`, so their blocking commands wait longer and fail with a different error.
-        let blocks = command.has(Flags::BLOCKING) && state.multi.queued.is_none();
-        let timeout = if blocks { OUTAGE_WAIT_MAX } else { cx.settings.command_timeout };
-        if cx.now.since(*state.auth.awaiting_acl_since.get_or_insert(cx.now)) < timeout {
-            return Err(cx.postpone_command_briefly(state));
-        }
-        // A transaction is rejected only at `EXEC`. If `MULTI` failed, the pipelined commands could run individually.
-        match command.id {
-            Id::EXEC if state.multi.queued.take().is_some() => state.multi.watched.clear(),
-            Id::MULTI | Id::DISCARD | Id::UNWATCH | Id::RESET | Id::QUIT => return Ok(()),
-            _ if state.multi.queued.is_some() => return Ok(()),
-            _ => {}
-        }
-        Err(cx.reject(state, command, if blocks { NO_MAJORITY } else { STALE_ACL_ERROR }))
+        cx.delay_or_reject(state, command, STALE_ACL_ERROR)
     }
 
     /// Logs a connection in, for `AUTH` or `HELLO`. A failure leaves the connection's user as it was.

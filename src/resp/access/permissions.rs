@@ -5,7 +5,7 @@ use std::cell::LazyCell;
 use sunstar_acl::{CommandRequest, DenialEvent, DenialReason, User};
 use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::scope::unscoped;
-use sunstar_commands::grants::Grants;
+use sunstar_commands::grants::{ADMIN_GRANT, Grants};
 use sunstar_commands::rights::{Denial, Need, sort_pattern_error};
 use sunstar_commands::{Command, Flags, Id};
 use sunstar_txn::envelope::Envelope;
@@ -135,10 +135,11 @@ pub(super) fn encode_permissions(user: &User) -> Vec<u8> {
         let (mut allowed, mut denied) = (Vec::new(), Vec::new());
         // Scripts can call only those subcommands that have keys.
         let commands = Command::all_with_subcommands();
-        for command in commands.filter(|it| !it.is_subcommand() || !it.keys.is_empty()) {
-            let is_permitted = selector.permits(CommandRequest::by_name(command));
-            let names = if is_permitted { &mut allowed } else { &mut denied };
-            names.push(command.name.to_owned());
+        let commands = commands.filter(|it| !it.is_subcommand() || !it.keys.is_empty());
+        let requests = commands.map(|it| (it.name, CommandRequest::by_name(it)));
+        for (name, request) in requests.chain([(ADMIN_GRANT, CommandRequest::for_admin())]) {
+            let names = if selector.permits(request) { &mut allowed } else { &mut denied };
+            names.push(name.to_owned());
         }
         let mut patterns = [selector.key_rules(), selector.channel_rules()].concat();
         // Shorten `%RW~*` to the equivalent `~*`, the only form that scripts' ACL checks recognize as "all keys".

@@ -43,7 +43,8 @@ pub(super) fn run_script(gateway: &mut Gateway, state: &mut Connection, args: Ar
     }
     let Gateway { router, cx, scripts, .. } = gateway;
     let slots = &mut scripts.key_slots_buffer;
-    keys::list_slots(declared_script_keys(command, args), slots)
+    slots.clear();
+    keys::list_slots(command, cx.rules, declared_script_keys(command, args), slots)
         .map_err(|error| cx.reject(state, command, &error.text()))?;
     let traits = Traits::ANY_KEYS
         | Traits::READS.only_if(mode == AccessMode::Read)

@@ -270,7 +270,7 @@ fn stats_section(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut InfoSecti
 /// The section `Replication`. Groups replicate, not nodes, so the details are in the section `Raft`.
 fn replication_section(inputs: InfoInputs<'_>, text: &mut InfoSectionText) {
     let InfoInputs { cx, listener, .. } = inputs;
-    if cx.outage_error(listener.redis_mode).is_some() || cx.availability.loading.is_some() {
+    if cx.is_unavailable(listener.redis_mode) {
         // The role is not `slave`, because libraries that see that role reject writes until their next refresh.
         text.put("role", "unavailable");
     } else if let Some((host, port)) = master_address_if_replica(cx, listener) {

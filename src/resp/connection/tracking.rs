@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Bound::{Included, Unbounded};
 
 use sunstar_base::collections::VecSet;
+use sunstar_base::limits::LONG_KEY_MAX;
 use sunstar_base::{GroupId, Index};
 use sunstar_wire::resp::{Protocol, Writer};
 
@@ -128,7 +129,8 @@ impl Tracking {
     }
 
     pub(crate) fn record_read(&mut self, key: &[u8]) {
-        if self.would_track(key) {
+        // Longer data among the keys of a script is no key, and would never be invalidated.
+        if key.len() <= LONG_KEY_MAX && self.would_track(key) {
             self.command_read_keys.push(key.to_vec());
         }
     }

@@ -29,12 +29,16 @@ impl LoadingProgress {
 pub(crate) struct NodeAvailability {
     /// The progress of loading that the driver has reported last.
     pub(crate) loading: Option<LoadingProgress>,
-    /// Since when the node has been unavailable, because it is loading its data or is cut off from the cluster.
+    /// Whether the cluster is about to take up a later version, or this core does not know its version yet.
+    pub(crate) awaits_version: bool,
+    /// Since when the node has been unavailable, because it is starting or is cut off from the cluster.
     pub(super) unavailable_since: Option<Time>,
     /// When the node became unable to serve non-cluster clients, which need every slot.
     pub(super) plain_listener_down_since: Option<Time>,
     /// When commands began to wait for the node to replay its log after starting.
     pub(super) waiting_for_replay_since: Option<Time>,
+    /// Since when this node has reached the majority of some group, but no leader.
+    pub(super) leaderless_since: Option<Time>,
     /// Since when this node cannot reach some slots, which a non-cluster client might still reach through another node.
     pub(super) partitioned_since: Option<Time>,
     /// Whether the node has been available since an outage last made it disconnect its non-cluster clients. If so, new
@@ -54,6 +58,6 @@ impl NodeAvailability {
     /// Whether every command has to pass `Context::check_availability`.
     #[inline]
     pub(crate) const fn needs_command_check(&self) -> bool {
-        self.blocks_commands() || self.refuses_data_commands
+        self.blocks_commands() || self.refuses_data_commands || self.awaits_version
     }
 }

@@ -10,6 +10,8 @@ pub enum DropReason {
     PipelineTooLong,
     /// The client reads no replies, and the memory budget is used up.
     OverMemoryBudget,
+    /// The commands behind a blocked one exceed `client-query-buffer-limit` or the memory budget.
+    BlockedPipelineTooLong,
     /// The client is idle, and holds budgeted memory that other clients need.
     IdleHoldingMemory,
     /// A reason that has nothing to do with the client's own buffers. The text is only for the log.
@@ -34,9 +36,13 @@ impl DropReason {
                 "it takes no replies, and what is held for such clients has reached half of --memory: send shorter \
                  pipelines, read while writing, or raise --memory"
             }
+            Self::BlockedPipelineTooLong => {
+                "the commands behind its blocked command exceed client-query-buffer-limit, or what is left of half of \
+                 --memory: await the reply of a blocking command before sending more"
+            }
             Self::IdleHoldingMemory => {
-                "it has left a long command unfinished or long replies untaken for 10 seconds, and other clients need \
-                 the memory"
+                "it has left a long command unfinished, long replies untaken or a long pipeline blocked for 10 seconds, \
+                 and other clients need the memory"
             }
             Self::Other(text) => text,
         }

@@ -26,8 +26,8 @@ const STUCK_CLIENT_TIMEOUT: Micros = Micros::from_secs(10);
 /// How long a shortage of the memory budget is remembered. Every core checks its clients within that time.
 const MEMORY_SHORTAGE_TTL: Micros = Micros::from_secs(2);
 
-/// A blocked client's socket is still read, to detect a disconnect. This is roughly the most that is buffered.
-const INPUT_WHILE_BLOCKED_MAX: usize = 4 << 20;
+/// A blocked client's socket is still read, to detect a disconnect. This much is buffered whatever the limits.
+const BLOCKED_INPUT_ALLOWANCE: usize = 4 << 20;
 
 impl Context {
     /// Tells the gateway's internal client how much memory it may use to fetch long replies, and records any shortage.
@@ -57,8 +57,10 @@ impl Context {
         let is_unfinished = input.unexecuted_bytes() == 0
             && (matches!(input.long_command.as_deref(), Some(LongCommand::Receiving(..)))
                 || multi.queued.as_deref().is_some_and(is_long));
+        let is_blocked =
+            state.awaits_element() && input.unexecuted_bytes() >= BLOCKED_INPUT_ALLOWANCE;
         (self.has_memory_shortage() || self.flow_control.other_core_lacks_memory)
-            && (is_unread || is_unfinished)
+            && (is_unread || is_unfinished || is_blocked)
             && self.now.since(state.client.last_active.max(replies.client_last_read_output_at))
                 >= STUCK_CLIENT_TIMEOUT
     }
@@ -108,14 +110,25 @@ impl Context {
     fn should_pause_input(&mut self, state: &Connection) -> bool {
         use DropReason::{OverMemoryBudget, PipelineTooLong};
         let ahead = state.input.unexecuted_bytes();
-        // To notice that a blocked client has left, the gateway must read all that it has sent.
+        let is_too_long = ahead >= self.stats.node_parameters.get_usize(Parameter::QueryBufferMax);
+        // To notice that a blocked client has left, the gateway must read all that it has sent. A client that cannot be read
+        // is closed, or an element might be popped for nobody.
         if state.awaits_element() {
-            return ahead >= INPUT_WHILE_BLOCKED_MAX;
+            let is_over = ahead >= BLOCKED_INPUT_ALLOWANCE
+                && (is_too_long || self.budget.available_bytes() == 0);
+            if is_over {
+                let reason = DropReason::BlockedPipelineTooLong;
+                self.outbox.emit(Output::Disconnect { connection: state.id, reason });
+            }
+            return is_over;
+        }
+        if let Some(blocking) = &state.blocking.single_group {
+            // Otherwise the gateway would learn only after a second that the command has blocked.
+            self.calls.client.hurry(blocking.request_ticket as u64, true);
         }
         if !state.replies.is_full || state.auth.login.is_none() {
             return state.is_waiting() || !state.input.backlog.is_empty();
         }
-        let is_too_long = ahead >= self.stats.node_parameters.get_usize(Parameter::QueryBufferMax);
         if self.is_client_stuck(state) && !is_too_long && self.budget.available_bytes() > 0 {
             return false;
         }

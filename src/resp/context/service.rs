@@ -1,4 +1,5 @@
 //! Tracks whether the node can serve clients, which load balancers and start scripts check with `PING` and `INFO`.
+//! `ROLE`, Sentinel's answers and `/readyz` follow the same verdict.
 //!
 //! Sentinel clients make no such checks, and switch nodes only when their connection ends. So a partitioned node closes
 //! its non-cluster connections. The other nodes might be dead rather than cut off, though, so it rejects the commands
@@ -7,14 +8,16 @@
 use sunstar_base::{ConnectionId, Freshness, Micros, Time};
 use sunstar_commands::{Command, Flags, Id};
 
-use super::availability::LoadingProgress;
 use super::state::Context;
-use crate::connection::Connection;
+use crate::connection::{Connection, OUTAGE_WAIT_MAX};
 use crate::node::RedisMode;
 use crate::protocol::{NO_MAJORITY, Verdict};
 
 /// A shorter outage than this fails no health check, so that elections and quick restarts pass unnoticed.
 const OUTAGE_GRACE: Micros = Micros::from_secs(1);
+
+/// How long a group may lack a leader before this node takes itself to be cut off from one. Elections end sooner.
+const ELECTION_GRACE: Micros = Micros::from_secs(3);
 
 /// How long a node must be partitioned before it closes its non-cluster connections. Closing loses subscribers'
 /// messages, so brief network faults must not trigger it.
@@ -23,18 +26,28 @@ const PARTITION_CLOSE_DELAY: Micros = Micros::from_secs(3);
 const NODE_REMOVED_ERROR: &str =
     "LOADING this node was removed from the cluster: connect to another node";
 
+const NO_LEADER_ERROR: &str = "LOADING this node reaches no leader for some keys: connect to another node, or try again later";
+
+const STARTING_ERROR: &str = "LOADING the cluster is starting: try again later";
+
 impl Context {
     pub(crate) fn update_availability(&mut self, freshness: Freshness) {
         let loading = self.availability.loading;
-        let is_out = freshness == Freshness::Unconfirmed || loading.is_some();
+        let since = |known: Option<Time>, holds: bool| known.or(Some(self.now)).filter(|_| holds);
+        let is_starting =
+            self.availability.awaits_version && !self.availability.was_available_since_cut_off;
+        let is_out = freshness == Freshness::Unconfirmed || loading.is_some() || is_starting;
         // Non-cluster clients need every slot, so a majority in only some groups is not enough.
         let has_plain = self.listeners.has_plain_listener();
         let trusts_leaders = freshness != Freshness::Unconfirmed;
         let lacks_all = has_plain
             && (self.is_node_removed() || self.topology.reaches_no_quorum(trusts_leaders));
-        let lacks_slots = lacks_all || has_plain && self.topology.is_in_minority();
-        let is_cut_off = lacks_all || lacks_slots && self.topology.is_majority_unreachable();
-        let since = |known: Option<Time>, holds: bool| known.or(Some(self.now)).filter(|_| holds);
+        self.availability.leaderless_since =
+            since(self.availability.leaderless_since, has_plain && self.group_outages.lacks_leader);
+        let is_cut_off = lacks_all
+            || self.is_lastingly_leaderless()
+            || has_plain && self.topology.is_majority_unreachable();
+        let lacks_slots = is_cut_off || has_plain && self.topology.is_in_minority();
         let blocks_commands = loading.is_some_and(|it| it.blocks_commands);
         let health = &mut self.availability;
         health.unavailable_since = since(health.unavailable_since, is_out);
@@ -47,13 +60,12 @@ impl Context {
         self.availability.refuses_data_commands = lacks_all && self.is_lastingly_cut_off();
     }
 
-    /// Returns when a partitioned node closes its non-cluster client connections, unless the partition heals first.
+    /// Returns when the node next decides whether to close its non-cluster connections, unless its outage ends first.
     pub(crate) fn disconnect_deadline(&self) -> Option<Time> {
-        let since = self
-            .availability
-            .partitioned_since
-            .filter(|_| self.availability.was_available_since_cut_off)?;
-        Some(since + PARTITION_CLOSE_DELAY)
+        let health = &self.availability;
+        let closes_at = health.partitioned_since.map(|since| since + PARTITION_CLOSE_DELAY);
+        let is_cut_off_at = health.leaderless_since.map(|since| since + ELECTION_GRACE);
+        closes_at.or(is_cut_off_at).filter(|_| health.was_available_since_cut_off)
     }
 
     /// Returns the non-cluster clients to disconnect, once per network partition, so that they try another node.
@@ -68,7 +80,7 @@ impl Context {
             tracing::warn!(
                 core = self.settings.core,
                 clients = plain.len(),
-                "this node reaches no majority, and closes its plain connections so that their clients look for another"
+                "this node reaches no majority or no leader, and closes its plain connections so that their clients look for another"
             );
         }
         plain
@@ -99,9 +111,38 @@ impl Context {
         Err(self.reject_or_abort(state, command, self.no_majority_error()))
     }
 
-    /// Returns the error for commands that need a majority, which this node does not reach.
+    /// Delays a command that cannot run yet, and rejects it with `error` after a timeout.
+    pub(crate) fn delay_or_reject(
+        &mut self,
+        state: &mut Connection,
+        command: &'static Command,
+        error: &str,
+    ) -> Result<(), Verdict> {
+        // Job queue workers exit on `CLUSTERDOWN`, so their blocking commands wait longer and fail with a different error.
+        let blocks = command.has(Flags::BLOCKING) && state.multi.queued.is_none();
+        let timeout = if blocks { OUTAGE_WAIT_MAX } else { self.settings.command_timeout };
+        if self.now.since(*state.auth.awaiting_acl_since.get_or_insert(self.now)) < timeout {
+            return Err(self.postpone_command_briefly(state));
+        }
+        // A transaction is rejected only at `EXEC`. If `MULTI` failed, the pipelined commands could run individually.
+        match command.id {
+            Id::EXEC if state.multi.queued.take().is_some() => state.multi.watched.clear(),
+            Id::MULTI | Id::DISCARD | Id::UNWATCH | Id::RESET | Id::QUIT => return Ok(()),
+            _ if state.multi.queued.is_some() => return Ok(()),
+            _ => {}
+        }
+        Err(self.reject(state, command, if blocks { NO_MAJORITY } else { error }))
+    }
+
+    /// Returns the error for commands that need a majority or a leader, which this node does not reach.
     pub(crate) fn no_majority_error(&self) -> &'static str {
-        if self.is_node_removed() { NODE_REMOVED_ERROR } else { NO_MAJORITY }
+        if self.is_node_removed() {
+            NODE_REMOVED_ERROR
+        } else if self.is_lastingly_leaderless() {
+            NO_LEADER_ERROR
+        } else {
+            NO_MAJORITY
+        }
     }
 
     /// Whether the node reaches a majority, and so knows the cluster's state, as of the last `update_availability`.
@@ -113,17 +154,26 @@ impl Context {
             && !self.topology.is_in_minority()
     }
 
-    /// Returns the error for a health check, if the outage has exceeded the grace period or is permanent.
-    pub(crate) fn outage_error(&self, mode: RedisMode) -> Option<String> {
-        let since = match mode {
-            RedisMode::Plain => self.availability.plain_listener_down_since,
-            RedisMode::Cluster => self.availability.unavailable_since,
-        };
-        let loading = self.availability.loading;
-        let is_for_good = since.is_some() && loading.is_none() && self.is_node_removed();
-        (is_for_good || self.is_past_outage_grace_period(since)).then(|| {
-            loading.map_or_else(|| self.no_majority_error().to_owned(), LoadingProgress::error)
-        })
+    /// Whether health checks on a listener in this `mode` do not succeed. Only a node that has served gets a grace period:
+    /// a start script acts on the first `PONG`.
+    pub(crate) fn is_unavailable(&self, mode: RedisMode) -> bool {
+        let has_served =
+            self.availability.was_available_since_cut_off && self.availability.loading.is_none();
+        self.has_lasting_outage(mode) || self.outage_start(mode).is_some() && !has_served
+    }
+
+    /// Returns the error for a health check that fails.
+    pub(crate) fn outage_cause(&self) -> String {
+        match self.availability.loading {
+            Some(loading) => loading.error(),
+            None if self.availability.awaits_version
+                && !self.is_node_removed()
+                && !self.topology.is_in_minority() =>
+            {
+                STARTING_ERROR.to_owned()
+            }
+            None => self.no_majority_error().to_owned(),
+        }
     }
 
     /// Rejects or delays a command that the node cannot serve now: a health check during an outage, or a command that
@@ -145,15 +195,36 @@ impl Context {
             && self.availability.blocks_commands();
         let is_held = would_wait
             && self.is_past_outage_grace_period(self.availability.waiting_for_replay_since);
-        let is_early_check = is_check && self.availability.loading.is_some();
-        match self.outage_error(state.mode()) {
-            Some(error) if is_check || is_held => Err(self.reject_or_abort(state, command, &error)),
-            // A start script that waits for the first `PONG` must not get it while the node loads.
-            None if is_early_check => Err(self.postpone_command_briefly(state)),
-            // Delay the command here: its group is still loading after a restart, so it could time out if sent now.
-            _ if would_wait => Err(self.postpone_command_briefly(state)),
-            _ => Ok(()),
+        if (is_check || is_held) && self.has_lasting_outage(state.mode()) {
+            let error = self.outage_cause();
+            Err(self.reject_or_abort(state, command, &error))
+        } else if would_wait || is_check && self.is_unavailable(state.mode()) {
+            // The node may serve in a moment. A command for a group that is still loading could time out if sent now.
+            Err(self.postpone_command_briefly(state))
+        } else if self.availability.awaits_version && depends_on_version(command) {
+            self.delay_or_reject(state, command, STARTING_ERROR)
+        } else {
+            Ok(())
         }
+    }
+
+    const fn outage_start(&self, mode: RedisMode) -> Option<Time> {
+        match mode {
+            RedisMode::Plain => self.availability.plain_listener_down_since,
+            RedisMode::Cluster => self.availability.unavailable_since,
+        }
+    }
+
+    /// Whether an outage has exceeded the grace period, or is permanent.
+    fn has_lasting_outage(&self, mode: RedisMode) -> bool {
+        let since = self.outage_start(mode);
+        let is_for_good =
+            since.is_some() && self.availability.loading.is_none() && self.is_node_removed();
+        is_for_good || self.is_past_outage_grace_period(since)
+    }
+
+    fn is_lastingly_leaderless(&self) -> bool {
+        self.availability.leaderless_since.is_some_and(|it| self.now.since(it) >= ELECTION_GRACE)
     }
 
     fn is_past_outage_grace_period(&self, since: Option<Time>) -> bool {
@@ -170,6 +241,12 @@ impl Context {
     fn is_node_removed(&self) -> bool {
         self.topology.map.node(self.topology.node).is_none()
     }
+}
+
+/// Whether the cluster's version decides if a command works, or what it does.
+fn depends_on_version(command: &Command) -> bool {
+    touches_data(command)
+        || matches!(command.id, Id::ACL_SETUSER | Id::ACL_DELUSER | Id::CONFIG_SET)
 }
 
 /// Whether a command concerns keys or messages, for which a node needs a majority.

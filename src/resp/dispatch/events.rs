@@ -40,7 +40,17 @@ impl Gateway {
         self.cx.calls.client.see_leaders(&|group| view.leader(group), &|node| view.is_up(node));
     }
 
-    /// Sets the cluster version that is in force, or will be in a moment. The default is the newest version.
+    /// Sets the cluster version that is in force. While a later one is `awaited`, commands that depend on it wait.
+    pub fn follow_cluster_version(
+        &mut self,
+        in_force: ClusterVersion,
+        awaited: Option<ClusterVersion>,
+    ) {
+        self.cx.availability.awaits_version = awaited.is_some();
+        self.set_cluster_version(awaited.unwrap_or(in_force));
+    }
+
+    /// Sets the cluster version by which commands are checked and planned. The default is the newest version.
     pub fn set_cluster_version(&mut self, version: ClusterVersion) {
         self.cx.rules = version.rules();
         if self.cx.rules.has_rehearsals() {
@@ -111,6 +121,12 @@ impl Gateway {
         self.cx.update_availability(self.acl.users_freshness());
     }
 
+    /// Returns why the health checks of some listener do not succeed, as of the last tick.
+    pub fn outage(&self) -> Option<String> {
+        let error = self.cx.is_unavailable(RedisMode::Plain).then(|| self.cx.outage_cause())?;
+        Some(error.trim_start_matches("LOADING ").to_owned())
+    }
+
     /// Returns the current view of the cluster.
     pub const fn topology(&self) -> &TopologyView {
         &self.cx.topology
@@ -143,6 +159,7 @@ impl Gateway {
         let client = Client::new(self.cx.next_client_id(), from, to, listener, self.cx.now);
         let login = self.acl.acl().anonymous_login();
         self.cx.connections.insert(Connection::new(connection, client, login));
+        self.pubsub.resume_listening(&mut self.cx);
     }
 
     /// Handles bytes received from a client.

@@ -43,10 +43,11 @@ fn check_all_sizes(
     // their tools do not expect one.
     let takes_empty =
         cx.rules.has_long_values() || command.runs_script() || state.multi.queued.is_some();
+    let limits_keys = args.is_long_command() && !keys::takes_data_as_keys(command, cx.rules);
     for key in keys::command_keys(command, args) {
         match key.len() {
             0 if !takes_empty => return Err(EMPTY_KEY_ERROR.into()),
-            length if length > LONG_KEY_MAX && args.is_long_command() => {
+            length if length > LONG_KEY_MAX && limits_keys => {
                 return Err(KeyError::TooLong(length).text());
             }
             _ => {}

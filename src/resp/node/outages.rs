@@ -18,6 +18,8 @@ pub(crate) struct Outages {
     unresponsive_groups: VecSet<GroupId>,
     /// Whether another group has gone down since the commands in flight last checked for outages.
     has_new_outage: bool,
+    /// [`TopologyView::is_cut_off_from_leader`] of the groups that seem down.
+    pub(crate) lacks_leader: bool,
 }
 
 impl Outages {
@@ -44,6 +46,7 @@ impl Outages {
             self.has_new_outage |= !self.is_down(group);
             reported.insert(group);
         }
+        self.lacks_leader = view.is_cut_off_from_leader(&reported);
         self.groups_seen_as_down = reported;
     }
 

@@ -1,8 +1,10 @@
 //! This node's view of the cluster: slot owners, group leaders, and the nodes' addresses for Redis clients.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use sunstar_base::collections::VecSet;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::{ClusterId, GroupId, Micros, NodeId, Slot, Time};
 use sunstar_placement::ShardMap;
@@ -194,6 +196,23 @@ impl TopologyView {
         let begins_run = |&slot: &Slot| last.replace(self.group_of(slot)) != last;
         self.has_node_down()
             && Slot::all().filter(begins_run).all(|slot| is_lost(self.group_of(slot)))
+    }
+
+    /// Whether this node reaches a majority of one of `groups` but no leader, so that other nodes may serve what it cannot.
+    ///
+    /// The group may also have no leader at all. So that it then takes only its own members out of service, it counts
+    /// elsewhere only on a node that reaches no leader of any slots.
+    pub(crate) fn is_cut_off_from_leader(&self, groups: &VecSet<GroupId>) -> bool {
+        let owners = LazyCell::new(|| self.map.owning_groups());
+        let reaches_no_leader =
+            LazyCell::new(|| owners.iter().all(|&it| self.leader(it).is_none()));
+        groups.iter().any(|&group| {
+            let members = self.members(group);
+            self.leader(group).is_none()
+                && 2 * self.count_nodes_down(members) < members.len()
+                && owners.contains(&group)
+                && (members.contains(&self.node) || *reaches_no_leader)
+        })
     }
 
     /// The host and port of a node's listener at this position, or of its first listener if the node has fewer.

@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use sunstar_base::Slot;
 use sunstar_base::limits::LONG_KEY_MAX;
+use sunstar_base::{Rules, Slot};
 use sunstar_commands::Command;
 
 use super::args::Args;
@@ -69,23 +69,30 @@ pub(crate) fn first_key_and_slot<'a>(
     if crosses { Err(KeyError::CrossSlot) } else { Ok(found) }
 }
 
-/// Replaces `slots` by the slot of each key.
+/// Appends the slot of each key of `command` to `slots`.
 ///
 /// # Errors
 /// If a key is too long.
 pub(crate) fn list_slots<'a>(
+    command: &Command,
+    rules: Rules,
     keys: impl Iterator<Item = &'a [u8]>,
     slots: &mut Vec<Slot>,
 ) -> Result<(), KeyError> {
-    slots.clear();
+    let takes_data = takes_data_as_keys(command, rules);
     for key in keys {
-        slots.push(checked_slot(key)?);
+        slots.push(if takes_data { Slot::of_key(key) } else { checked_slot(key)? });
     }
     Ok(())
 }
 
+/// Whether the command's keys may have any length, because it is a script, which need not use them as keys.
+pub(crate) const fn takes_data_as_keys(command: &Command, rules: Rules) -> bool {
+    command.runs_script() && rules.takes_long_script_keys()
+}
+
 #[inline]
-fn checked_slot(key: &[u8]) -> Result<Slot, KeyError> {
+pub(crate) fn checked_slot(key: &[u8]) -> Result<Slot, KeyError> {
     if key.len() > LONG_KEY_MAX { Err(KeyError::TooLong(key.len())) } else { Ok(Slot::of_key(key)) }
 }
 

@@ -40,8 +40,13 @@ fn upgrade_pending_error(reply: &[u8]) -> Option<String> {
     if ClusterVersion::THIRD.rules().knows_commands_of(version) {
         return None;
     }
-    Some(format!(
+    Some(needs_version_error(name, version))
+}
+
+/// The error for the command `name`, which the cluster lacks until it has `version`.
+pub(crate) fn needs_version_error(name: &[u8], version: ClusterVersion) -> String {
+    format!(
         "ERR unknown command '{}': it needs cluster version {version}: finish the upgrade of all nodes",
         name.escape_ascii()
-    ))
+    )
 }

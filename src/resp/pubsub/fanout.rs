@@ -81,7 +81,7 @@ impl PubSub {
                 self.keyspace_events_config = self.keyspace_events_config.max(setting);
             }
             Request::MessagesLost(age) => self.close_subscribers_older_than(cx, age),
-            Request::SetChannelFilter(..) => {}
+            Request::SetListening(..) => {}
             Request::Command(..) => unreachable!("it concerns no subscriber"),
         }
         answer

@@ -2,10 +2,10 @@
 //!
 //! Subscriptions exist only in their core's gateway (`subscriptions`). A command that concerns others is submitted to
 //! the reactor's broker (`requests`), which has every gateway serve it (`fanout`), this one included. Messages skip
-//! the cores that have no use for them (`channel_filter`).
+//! the cores that have no client (`listening`).
 
-mod channel_filter;
 mod fanout;
+mod listening;
 mod notifications;
 mod reassembly;
 mod requests;

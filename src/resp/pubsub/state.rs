@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{ConnectionId, Time};
-use sunstar_wire::pubsub::{BatchId, ChannelFilter, KeyspaceEventsConfig, Kind};
+use sunstar_wire::pubsub::{BatchId, KeyspaceEventsConfig, Kind};
 
 use super::waiter::ResponseWaiter;
 use crate::context::DropReason;
@@ -20,28 +20,20 @@ pub(crate) struct PubSub {
     pub(super) partial_messages: BTreeMap<BatchId, PartialMessage>,
     pub(super) last_request_id: u64,
     pub(crate) keyspace_events_config: KeyspaceEventsConfig,
-    pub(super) subscription_filter: Box<SubscriptionFilter>,
+    pub(super) listening: Listening,
 }
 
-/// A summary of this core's subscriptions, sent to the node's Pub/Sub brokers so that they skip unwanted messages.
-#[derive(Debug)]
-pub(super) struct SubscriptionFilter {
-    /// The message filter that was last sent to the brokers. It covers every subscription.
-    pub(super) sent_to_brokers: ChannelFilter,
-    /// The subset of `sent_to_brokers` that every broker has acknowledged, and that no update in flight removes.
-    pub(super) acked_by_brokers: ChannelFilter,
-    /// The number of subscribe commands that wait for the node's Pub/Sub brokers to acknowledge the channel filter.
-    /// While any waits, no channel is removed from that filter (`sent_to_brokers`).
+/// What this core has told the node's Pub/Sub brokers about its need for messages.
+#[derive(Debug, Default)]
+pub(super) struct Listening {
+    /// Whether the brokers were last told to skip this core. Never true while it has a client.
+    pub(super) has_opted_out: bool,
+    /// Whether a broker may still skip this core. Cleared once all have acknowledged that it listens again.
+    pub(super) may_be_skipped: bool,
+    /// The number of subscribe commands that wait for that acknowledgement. Meanwhile the core does not opt out.
     pub(super) waiting_commands: usize,
-    /// How many messages reached this core but had no subscriber, since its channel filter was last rebuilt.
+    /// How many messages have reached this core since it last had a client.
     pub(super) unmatched_count: usize,
-}
-
-impl Default for SubscriptionFilter {
-    fn default() -> Self {
-        let (sent_to_brokers, acked_by_brokers) = (ChannelFilter::ALL, ChannelFilter::ALL);
-        Self { sent_to_brokers, acked_by_brokers, waiting_commands: 0, unmatched_count: 0 }
-    }
 }
 
 #[derive(Debug)]

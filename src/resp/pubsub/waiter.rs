@@ -1,6 +1,6 @@
 //! Requests that await a response from the Pub/Sub broker, and how each response becomes a client's reply.
 
-use sunstar_wire::pubsub::{ChannelFilter, PubSubReply};
+use sunstar_wire::pubsub::PubSubReply;
 use sunstar_wire::resp::Writer;
 
 use crate::connection::DeferredReply;
@@ -24,12 +24,11 @@ pub(crate) enum ResponseWaiter {
     NoClient,
 }
 
-/// The replies to a `SUBSCRIBE`, held until all the node's Pub/Sub brokers know to send this core its channels.
+/// The replies to a `SUBSCRIBE`, held until all the node's Pub/Sub brokers know to send this core messages.
 #[derive(Debug)]
 pub(crate) struct SubscribeAck {
     pub(super) reply: DeferredReply,
     pub(super) confirmations: Vec<u8>,
-    pub(super) filter_awaiting_ack: ChannelFilter,
 }
 
 #[derive(Debug)]

@@ -2,7 +2,7 @@
 
 use sunstar_acl::Edit;
 use sunstar_base::call::call_of;
-use sunstar_base::{AlignedBuf, Freshness, Sequence, SessionId, SessionOwner, UserTable};
+use sunstar_base::{AlignedBuf, Freshness, Rules, Sequence, SessionId, SessionOwner, UserTable};
 use sunstar_commands::Command;
 use sunstar_commands::grants::Grants;
 use sunstar_commands::rights::{KeyAccess, Need};
@@ -66,7 +66,7 @@ fn all_but_four_commands_need_a_login_and_permission() {
 fn a_script_may_use_every_key_if_its_user_may_read_and_write_them_all() {
     let (mut env, _, user) = harness_with_user("+@all %R~* %W~*");
     let state = env.gateway.cx.connections.get(user).unwrap();
-    let grants = Grants::read(env.gateway.acl.script_permissions_for(state));
+    let grants = Grants::read(env.gateway.acl.script_permissions_for(state), Rules::NEWEST);
     assert_eq!(grants.check(b"incr", &[Need::Key(b"k", KeyAccess::ALL)]), Ok(()));
 }
 
@@ -119,6 +119,7 @@ fn changes_reach_open_connections_and_queued_commands() {
 #[test]
 fn a_command_held_by_a_partition_is_checked_against_new_users() {
     let (mut env, _, user) = harness_with_user("~* +@all");
+    env.pass_millis(0);
     env.install_users(&UserTable::default(), Freshness::Unconfirmed);
     env.assert_reply_prefix(user, "PING\r\nACL SETUSER x\r\n", "+PONG\r\n-CLUSTERDOWN");
     env.install_users(&UserTable::default(), Freshness::Outdated);

@@ -1,6 +1,6 @@
 //! Tests of health checks, and of how a partitioned node disconnects its clients.
 
-use sunstar_base::{Freshness, UserTable};
+use sunstar_base::{ClusterVersion, Freshness, UserTable};
 
 use super::*;
 use crate::LoadingProgress;
@@ -51,6 +51,7 @@ impl Harness {
 #[test]
 fn checks_fail_once_the_majority_has_been_lost_for_a_second() {
     let (mut env, client) = Harness::with_client();
+    env.pass_millis(0);
     env.install_users(&UserTable::default(), Freshness::Unconfirmed);
     assert_eq!(env.ping_and_role(client), (true, true));
     env.wait_a_second();
@@ -58,6 +59,48 @@ fn checks_fail_once_the_majority_has_been_lost_for_a_second() {
     env.assert_reply_prefix(client, "ROLE\r\n", "-LOADING this node reaches no majority");
     env.install_users(&UserTable::default(), Freshness::Current);
     assert_eq!(env.ping_and_role(client), (true, true));
+}
+
+#[test]
+fn a_node_that_has_never_served_passes_no_check() {
+    let (mut env, client) = Harness::with_client();
+    env.install_users(&UserTable::default(), Freshness::Unconfirmed);
+    env.check_contains(client, "INFO replication\r\n", "role:unavailable");
+    assert_eq!(env.send(client, "PING\r\n"), NO_MAJORITY_REPLY);
+}
+
+#[test]
+fn a_node_that_reaches_a_majority_but_no_leader_sends_its_clients_away() {
+    let mut env = Harness::new(Faults::default());
+    let [idle, monitor] = [1, 2].map(|it| env.connect_plain(it));
+    env.pass_millis(0);
+    env.set_nodes_down(&[3], |_| Some(3));
+    env.pass_millis(3_500);
+    assert_eq!((env.ping_and_role(monitor), env.gateway.outage()), ((true, true), None));
+    env.pass_millis(1_000);
+    assert_eq!(env.ping_and_role(monitor), (false, false));
+    assert_eq!(env.send(monitor, "SENTINEL GET-MASTER-ADDR-BY-NAME a\r\n"), "*-1\r\n");
+    assert!(env.gateway.outage().is_some_and(|it| it.starts_with("this node reaches no leader")));
+    env.pass_millis(2_000);
+    assert!(env.closed.contains(&idle));
+    env.set_nodes_down(&[3], |_| Some(2));
+    let monitor = env.connect_plain(3);
+    assert_eq!((env.ping_and_role(monitor), env.gateway.outage()), ((true, true), None));
+}
+
+#[test]
+fn commands_wait_for_the_version_of_a_new_cluster_or_are_refused_whole() {
+    const STARTING: &str = "-LOADING the cluster is starting: try again later\r\n";
+    let (mut env, early) = Harness::with_client();
+    env.gateway.follow_cluster_version(ClusterVersion::FIRST, Some(ClusterVersion::NEWEST));
+    let replies = env.send(early, "MULTI\r\nINCR k\r\nRPUSH {k}l 1\r\nEXEC\r\nPING\r\n");
+    assert_eq!(replies, format!("+OK\r\n+QUEUED\r\n+QUEUED\r\n{STARTING}{STARTING}"));
+    let late = env.connect(2);
+    env.gateway.on_input(late, b"INCR k\r\n", env.now);
+    env.pass_millis(1_000);
+    assert_eq!(env.take_replies(late), "");
+    env.gateway.follow_cluster_version(ClusterVersion::NEWEST, None);
+    assert_eq!(env.send(late, ""), ":1\r\n");
 }
 
 #[test]
@@ -71,7 +114,7 @@ fn a_plain_listener_fails_health_checks_in_a_minority() {
         env.ping_and_role(client) == (true, true)
     };
     assert!(!passes(true, &[2, 3], 3));
-    assert!(passes(true, &[3], 3), "the others could do no better");
+    assert!(passes(true, &[3], 3), "an election may be under way");
     assert!(passes(true, &[2, 3], 1), "it serves all slots");
     assert!(passes(false, &[2, 3], 3), "cluster clients come for its own slots");
 }
@@ -142,7 +185,8 @@ fn elections_and_short_outages_close_no_connection() {
     let client = env.connect_plain(1);
     env.pass_millis(0);
     env.set_nodes_down(&[2], |_| None);
-    env.pass_millis(10_000);
+    env.pass_millis(5_500);
+    env.end_node_isolation();
     for _ in 0..3 {
         env.isolate(Freshness::Unconfirmed);
         env.pass_millis(2_500);

@@ -133,7 +133,7 @@ fn a_read_never_reports_an_unknown_outcome() {
     env.tick_after(Micros::from_secs(5));
     env.heal_partition();
     let unknown = "-UNCERTAIN outcome unknown\r\n";
-    let down = "-CLUSTERDOWN The cluster is down: no answer in time\r\n";
+    let down = "-CLUSTERDOWN The cluster is down: no answer in time: has a node, its disk or the network stalled?\r\n";
     assert_eq!(env.take_replies(client), format!("{unknown}{down}{unknown}$1\r\n2\r\n"));
 }
 

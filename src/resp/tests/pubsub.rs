@@ -1,7 +1,7 @@
 //! Subscribers and publishers of one gateway, and redirected invalidations. Replies are those of Redis 7.2.
 
 use sunstar_base::Change;
-use sunstar_wire::pubsub::{BatchId, ChannelFilter, Kind, Request, ToBroker, ToGateway};
+use sunstar_wire::pubsub::{BatchId, Kind, Request, ToBroker, ToGateway};
 
 use super::cores::Node;
 use super::*;
@@ -195,44 +195,47 @@ fn invalidations_are_redirected_within_and_between_cores() {
     }
 }
 
-/// Takes the gateway's Pub/Sub requests, which must all be `SetChannelFilter`. Returns each one's ID and channel filter.
-fn take_announced_filters(env: &mut Harness) -> Vec<(u64, ChannelFilter)> {
+/// Takes the gateway's Pub/Sub requests, which must all be `SetListening`. Returns each one's ID and flag.
+fn take_announcements(env: &mut Harness) -> Vec<(u64, bool)> {
     let mut all = Vec::new();
     while let Some(output) = env.gateway.poll() {
         assert!(!matches!(output, Output::Send { .. }), "{output:?}");
         if let Output::PubSub(ToBroker::Submit(ticket, _, batch)) = output {
-            let Some(Request::SetChannelFilter(_, bits)) = batch.requests().next() else {
+            let Some(Request::SetListening(_, is_listening)) = batch.requests().next() else {
                 panic!("{batch:?}")
             };
-            all.push((ticket, ChannelFilter(*bits)));
+            all.push((ticket, is_listening));
         }
     }
     all
 }
 
 #[test]
-fn a_subscription_is_confirmed_once_the_brokers_know_it() {
+fn only_a_core_without_clients_is_skipped_and_its_next_subscription_awaits_the_brokers() {
     let mut env = Harness::for_core(1, 2, Faults::default());
-    let (client, other) = (env.connect(1), env.connect(2));
-    env.check(client, "SUBSCRIBE a", "*3 subscribe a :1");
     let unmatched = Request::Publish(Kind::Channel, b"b", b"x");
-    let batch = [unmatched; 100].into_iter().collect();
-    env.gateway.on_broker_message(ToGateway::RequestBatch(batch_id(0), batch), env.now);
-    let mut interest = ChannelFilter::NONE;
-    interest.insert(ChannelFilter::subscription_bit_index(Kind::Channel, b"a"));
-    assert_eq!(take_announced_filters(&mut env), [(1, interest.clone())]);
+    let flood = |env: &mut Harness| {
+        let batch = [unmatched; 100].into_iter().collect();
+        env.gateway.on_broker_message(ToGateway::RequestBatch(batch_id(0), batch), env.now);
+        take_announcements(env)
+    };
+    let silent = env.connect(3);
+    assert_eq!(flood(&mut env), [], "its `SUBSCRIBE` may be on the way");
+    env.gateway.on_close(silent);
+    assert_eq!(flood(&mut env), [(1, false)]);
 
+    let (client, other) = (env.connect(1), env.connect(2));
+    assert_eq!(take_announcements(&mut env), [(2, true)]);
     env.gateway.on_input(client, b"SUBSCRIBE b\r\nPING\r\n", env.now);
     env.gateway.on_input(other, b"SUBSCRIBE b\r\n", env.now);
-    interest.insert(ChannelFilter::subscription_bit_index(Kind::Channel, b"b"));
-    assert_eq!(take_announced_filters(&mut env), [(2, interest.clone()), (3, interest)]);
+    assert_eq!(take_announcements(&mut env), [(3, true), (4, true)]);
     env.serve(unmatched);
     assert_eq!(env.take_replies(client), "");
     env.gateway.on_close(other);
-    for ticket in 1..=3 {
+    for ticket in 1..=4 {
         env.gateway.on_broker_message(ToGateway::BatchDone(ticket, Vec::new()), env.now);
     }
-    env.check(client, "RESET", "*3 subscribe b :2 *3 message b x *2 pong  +RESET");
+    env.check(client, "RESET", "*3 subscribe b :1 *3 message b x *2 pong  +RESET");
     let commands = "MULTI;SUBSCRIBE c;PUBLISH c y;EXEC";
     env.check(client, commands, "+OK +QUEUED +QUEUED *2 *3 subscribe c :1 :1 *3 message c y");
 }

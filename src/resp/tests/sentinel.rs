@@ -58,7 +58,12 @@ fn an_unqueried_sentinel_announces_failure_and_recovery() {
 fn failover_is_announced_even_while_most_keys_have_no_leader() {
     let (mut env, client) = harness_with_client();
     env.send(client, "SUBSCRIBE +switch-master\r\n");
-    env.set_nodes_down(&[2], |_| None);
+    env.set_nodes_down(&[2], |group| (group == 3).then_some(3));
+    let mut view = env.gateway.topology().clone();
+    for lost in &mut Rc::make_mut(&mut view.map).groups[..2] {
+        lost.members = vec![NodeId(2)];
+    }
+    env.gateway.update_topology(view);
     env.pass_millis(4_000);
     assert_eq!(env.take_messages(client), ["mymaster h2 6372 h1 6371"]);
 }

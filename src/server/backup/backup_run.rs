@@ -275,7 +275,11 @@ impl<S: BackupFileSink> BackupIo for BackupRun<S> {
     }
 
     fn sync(&mut self) -> Result<(), BackupError> {
-        self.written_bytes += self.sink.sync().map_err(BackupError::Fatal)?;
+        let stored = self.sink.sync().map_err(BackupError::Fatal)?;
+        self.written_bytes += stored;
+        if stored > 0 {
+            self.last_progress_at = now();
+        }
         Ok(())
     }
 

@@ -36,11 +36,12 @@ fn create_file_with(
     sync_directory(directory)
 }
 
-/// Returns the sorted names of a directory's entries.
-pub(super) fn list_names(directory: &Path) -> io::Result<Vec<String>> {
+/// Returns the sorted names of a directory's entries, and calls `on_entry` as each is read.
+pub(super) fn list_names(directory: &Path, on_entry: &dyn Fn()) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(directory)? {
         names.extend(entry?.file_name().into_string());
+        on_entry();
     }
     names.sort_unstable();
     Ok(names)
@@ -52,7 +53,9 @@ pub(super) fn file_size(directory: &Path, name: &str) -> io::Result<Option<u64>>
         Ok(found) => Ok(Some(found.len())),
         Err(error)
             if is_missing_dir_error(&error)
-                && !default_if_absent(list_names(directory))?.iter().any(|it| it == name) =>
+                && !default_if_absent(list_names(directory, &|| ()))?
+                    .iter()
+                    .any(|it| it == name) =>
         {
             Ok(None)
         }

@@ -26,13 +26,23 @@ const HEADER_OR_HOST_ENV_VARS: [&str; 5] = [
 
 /// Returns the validated environment variables that start with `prefix`. Errors omit values, which may be secret.
 pub(super) fn read_env_vars(prefix: &str) -> Result<Vec<(String, String)>, String> {
-    let variables: Vec<_> = std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-        .filter(|(name, _)| name.starts_with(prefix))
-        .collect();
+    let variables: Vec<_> = env_vars().filter(|(name, _)| name.starts_with(prefix)).collect();
     let borrowed = variables.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     check_env_vars(borrowed.collect())?;
     Ok(variables)
+}
+
+/// Returns the variables whose values no message may show. A secret may have been put into the wrong variable, so these
+/// are all that a store reads, except its endpoints, which are checked to be URLs.
+pub(super) fn confidential_env_vars() -> Vec<(String, String)> {
+    let prefixes = ["AWS_", "AZURE_", "GOOGLE_", "IDENTITY_HEADER"];
+    let of_stores = env_vars().filter(|(name, _)| prefixes.iter().any(|it| name.starts_with(it)));
+    of_stores.filter(|(name, _)| !ENDPOINT_VARIABLES.contains(&name.as_str())).collect()
+}
+
+fn env_vars() -> impl Iterator<Item = (String, String)> {
+    std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
 }
 
 fn check_env_vars(mut variables: BTreeMap<&str, &str>) -> Result<(), String> {

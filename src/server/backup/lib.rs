@@ -9,6 +9,7 @@
 mod arguments;
 mod backup_run;
 mod batches;
+mod bucket;
 mod capacity;
 mod directory;
 mod downloads;
@@ -20,6 +21,7 @@ mod listing;
 mod progress;
 mod rate_limit;
 mod reading;
+mod redaction;
 mod reporter;
 mod restoring;
 mod scheduled;

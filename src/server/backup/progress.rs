@@ -2,12 +2,12 @@
 
 #![expect(clippy::disallowed_methods, reason = "cuts have dates, and copies are paced")]
 
-use std::io::Write;
 use std::time::{Duration, Instant, SystemTime};
 
 use chrono::{DateTime, SecondsFormat};
 use sunstar_base::WallTime;
 use sunstar_base::backoff::Backoff;
+use sunstar_cli::errln;
 
 /// The `tracing` target of this file's events, as used in log filters.
 const LOG_TARGET: &str = "sunstar::server::backup::progress";
@@ -32,12 +32,12 @@ impl ProgressPrinter {
     }
 }
 
-/// Prints a line to standard error, or within a node to its log. A closed terminal does not end a backup.
+/// Prints a line to standard error, or within a node to its log.
 pub(super) fn log(line: &str) {
     if tracing::dispatcher::has_been_set() {
         return tracing::debug!(target: LOG_TARGET, "{line}");
     }
-    let _ = writeln!(std::io::stderr(), "{line}");
+    errln!("{line}");
 }
 
 pub(super) fn now() -> Instant {

@@ -237,7 +237,7 @@ impl TargetCluster {
         hashes: &[u64],
         id: &str,
     ) -> Result<u64, Failure> {
-        // The key that marks the restore as in progress can be evicted too, but must not count as a key of the backup.
+        // A leader of an older release may evict the marker too, which must not count as a key of the backup.
         let id = self.client.get(MARKER).map_err(partial_restore_error)?.value.map(|_| id);
         let (slots, point) = (&self.slot_states, backup.restore_point.clone());
         let has_changed = |slot: Slot| slots[slot.position()].hash != hashes[slot.position()];

@@ -15,7 +15,11 @@ mod worker;
 use serde::de::DeserializeOwned;
 use sunstar_admin::{BackupSource, BackupStoreOperations, OpenStoresFn};
 use sunstar_backup::RESTORE_MARKER;
-use sunstar_base::{ClusterId, WallTime};
+use sunstar_base::call::call_of;
+use sunstar_base::limits::DATABASES;
+use sunstar_base::scope::Scope;
+use sunstar_base::{ClusterId, Slot, WallTime};
+use sunstar_client::{Answer, Command, Reply};
 
 use self::child::ChildProcess;
 use self::messages::{STALL_TIMEOUT, StoreOperation};
@@ -58,10 +62,22 @@ impl BackupStoreOperations for WorkerClient {
     fn is_restoring(&self, source: &BackupSource) -> Result<bool, String> {
         let mut client =
             LinkPool::for_own_cluster(source).connect_client().map_err(|failure| failure.text)?;
-        let marker = client.get(RESTORE_MARKER).map_err(|error| {
-            format!("cannot read the cluster: {error}; see `sunstar ctl health`")
-        })?;
-        Ok(marker.value.is_some())
+        let (slot, exists) = (Slot::of_key(RESTORE_MARKER), call_of([b"EXISTS", RESTORE_MARKER]));
+        // `SWAPDB` may have moved the marker to any database.
+        for database in 0..DATABASES {
+            let call = &Scope::of(database).around(&exists);
+            let ticket = client.submit(Command::CallSlot { slot, call, reads: true });
+            let reply =
+                client.wait(ticket.map_err(|it| it.to_string())?).and_then(Answer::into_reply);
+            let cause = match reply.map(|it| it.value) {
+                Ok(Reply::Integer(0)) => continue,
+                Ok(Reply::Integer(_)) => return Ok(true),
+                Ok(other) => format!("{other:?}"),
+                Err(error) => error.to_string(),
+            };
+            return Err(format!("cannot read the cluster: {cause}; see `sunstar ctl health`"));
+        }
+        Ok(false)
     }
 
     fn name(&mut self, root: &str) -> Result<String, String> {

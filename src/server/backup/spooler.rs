@@ -84,6 +84,12 @@ impl BackupIo for SnapshotSpooler {
         self.link_pool.resend_in_background(requests, limit);
     }
 
+    fn refusal_amid_restore(&self) -> Option<BackupError> {
+        let text = "the cluster holds only a part of a restore, so it is not exported; complete `sunstar ctl restore`, \
+            or delete the key sunstar:restoring to keep the data as it is";
+        Some(BackupError::Fatal(text.to_owned()))
+    }
+
     fn store(&mut self, _: u64, bytes: Vec<u8>) -> Result<(), BackupError> {
         let part = self.verifier.read(&bytes).map_err(|it| BackupError::Fatal(it.to_string()))?;
         let pushed = part.chunks.iter().try_for_each(|&(slot, piece)| self.spool.push(slot, piece));

@@ -1,27 +1,33 @@
 //! Storage for a backup's parts: a directory or an object store.
 
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::fmt::{self, Display};
-use std::io;
+use std::future::poll_fn;
+use std::io::{self, Read};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use object_store::list::{PaginatedListOptions, PaginatedListResult};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutPayload};
+use object_store::{GetResultPayload, ObjectStore, ObjectStoreExt, PutMode, PutPayload};
 use sunstar_backup::{FILE_BYTES_MAX, file_name, parse_file_number};
 use sunstar_cli::failure::Failure;
 use sunstar_placement::{BackupName, has_query_or_fragment};
 use tokio::runtime::{Builder, Runtime};
 use url::Url;
 
-use super::store_retry::{ErrorKind, RetryPolicy, StoreError, is_retryable};
-use super::{directory, env_vars};
+use super::bucket::{Bucket, open_bucket};
+use super::directory;
+use super::redaction::redact;
+use super::store_retry::{Attempt, ErrorKind, RetryPolicy, StoreError, is_retryable};
 
 /// The advice added to error messages about a store outage.
 pub(super) const RETRY_HINT: &str = "run the command again when the store is back";
 
-type StoreAndPrefix = (Box<dyn ObjectStore>, Path);
+/// The unit in which the progress of a transfer is observed.
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// A summary of the entries directly inside a backup location.
 #[derive(Default)]
@@ -49,6 +55,8 @@ pub(super) struct Store {
     /// The path or URL as the user wrote it.
     location: String,
     backend: Arc<dyn ObjectStore>,
+    /// The object store behind `backend`, for listings by the page; `None` for a directory.
+    bucket: Option<Arc<dyn Bucket>>,
     prefix: Path,
     /// The local path, or `None` for an object store.
     directory: Option<PathBuf>,
@@ -89,24 +97,25 @@ impl Store {
     /// Each part has its own timeout, since a backup may have thousands.
     pub(super) fn delete(location: &str, retries: &RetryPolicy) -> Result<(), Failure> {
         let Some(path) = local_directory_of(location) else {
-            return Self::open(location, retries)?.delete_objects();
+            let store = Self::open(location, retries)?;
+            return store.delete_objects(store.list()?.expected_file_count);
         };
         for name in run_deletion_step(path.clone(), retries, directory::list_names)?.iter().rev() {
             // Also delete partly written backup files, whose names have a `#` suffix.
             if name.split('#').next().and_then(parse_file_number).is_some() {
-                run_deletion_step(path.join(name), retries, |file| std::fs::remove_file(file))?;
+                run_deletion_step(path.join(name), retries, |file, _| std::fs::remove_file(file))?;
             }
         }
-        run_deletion_step(path, retries, directory::remove_if_empty)
+        run_deletion_step(path, retries, |path, _| directory::remove_if_empty(path))
     }
 
-    fn delete_objects(&self) -> Result<(), Failure> {
-        for number in (0..self.list()?.expected_file_count).rev() {
+    fn delete_objects(&self, count: u64) -> Result<(), Failure> {
+        for number in (0..count).rev() {
             let action = format!("delete {}", self.file_path(number));
-            let deleted = self.request(&action.clone(), move |store| {
-                match store.runtime.block_on(store.backend.delete(&store.path(number))) {
+            let deleted = self.request(&action.clone(), move |store, attempt| {
+                match store.wait(attempt, store.backend.delete(&store.path(number)))? {
                     Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
-                    Err(error) => Err(StoreError::permanent(format!("cannot {action}: {error}"))),
+                    Err(error) => Err(store.error(&action, &error)),
                 }
             });
             deleted.map_err(|error| Failure::general(error.cause))?;
@@ -121,20 +130,29 @@ impl Store {
         open: fn(&str, RetryPolicy) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let (name, own) = (location.to_owned(), retries.clone());
-        let opened = retries.run(&format!("open {location}"), move || Ok(open(&name, own.clone())));
+        let opened =
+            retries.run(&format!("open {location}"), move |_| Ok(open(&name, own.clone())));
         opened.map_err(|error| Failure::general(format!("{}; {RETRY_HINT}", error.cause)))?
     }
 
     fn open_existing(location: &str, retry_policy: RetryPolicy) -> Result<Self, Failure> {
-        let (objects, prefix) = open_object_store(location)
-            .map_err(|cause| Failure::usage(format!("{location}: {cause}")))?;
+        let refuse =
+            |cause: Box<dyn Error>| Failure::usage(format!("{location}: {}", redact(&cause)));
+        let directory = local_directory_of(location);
+        let (backend, bucket, prefix) = if let Some(directory) = &directory {
+            (open_directory(directory).map_err(refuse)?, None, Path::default())
+        } else {
+            let (bucket, prefix) = open_bucket(location).map_err(refuse)?;
+            (Arc::clone(&bucket) as Arc<dyn ObjectStore>, Some(bucket), prefix)
+        };
         let runtime =
             Builder::new_current_thread().enable_all().build().map_err(Failure::general)?;
         Ok(Self {
             location: location.trim_end_matches('/').to_owned(),
-            backend: objects.into(),
+            backend,
+            bucket,
             prefix,
-            directory: local_directory_of(location),
+            directory,
             runtime: runtime.into(),
             retry_policy,
             has_restore_point: false,
@@ -170,11 +188,13 @@ impl Store {
     }
 
     pub(super) fn list(&self) -> Result<LocationListing, Failure> {
-        let listed = self.request(&format!("list {self}"), |store| match &store.directory {
-            Some(path) => list_directory(path)
-                .map_err(|error| StoreError::permanent(format!("cannot list {store}: {error}"))),
-            None => store.list_objects(),
-        });
+        let listed = match self.directory.clone() {
+            Some(path) => self.request(&format!("list {self}"), move |store, attempt| {
+                list_directory(&path, attempt)
+                    .map_err(|error| StoreError::permanent(format!("cannot list {store}: {error}")))
+            }),
+            None => self.list_objects(),
+        };
         listed.map_err(|error| {
             let check_hint = "check the location and the credentials";
             let remedy = if error.is_transient() { RETRY_HINT } else { check_hint };
@@ -182,35 +202,59 @@ impl Store {
         })
     }
 
+    /// Lists an object store. Each page has its own timeout and retries, since a backup may have hundreds.
     fn list_objects(&self) -> Result<LocationListing, StoreError> {
-        let listed = self.runtime.block_on(self.backend.list_with_delimiter(Some(&self.prefix)));
-        // Do not retry if there is no response: on a command's first request, the address is probably wrong.
-        let listed = listed.map_err(|error| {
-            let is_transient = is_retryable(&error) == Some(true);
-            StoreError::new(format!("cannot list {self}: {error}"), is_transient)
-        })?;
-        let runs = listed.common_prefixes.iter().filter_map(|it| BackupName::parse(it.filename()?));
-        let mut listing = LocationListing { backups: runs.collect(), ..LocationListing::default() };
-        for object in &listed.objects {
-            if let Some(number) = object.location.filename().and_then(parse_file_number) {
-                listing.add_file(number, object.size);
+        let (mut listing, mut folders) = (LocationListing::default(), BTreeSet::new());
+        let (mut token, mut used_tokens) = (None, BTreeSet::new());
+        while used_tokens.insert(token.clone()) {
+            let list =
+                move |store: &Self, attempt: &Attempt| store.list_page(attempt, token.clone());
+            let page = self.request(&format!("list {self}"), list)?;
+            folders.extend(page.result.common_prefixes);
+            for object in &page.result.objects {
+                if let Some(number) = object.location.filename().and_then(parse_file_number) {
+                    listing.add_file(number, object.size);
+                }
+            }
+            token = page.page_token.filter(|it| !it.is_empty());
+            if token.is_none() {
+                let runs = folders.iter().filter_map(|it| BackupName::parse(it.filename()?));
+                return Ok(LocationListing { backups: runs.collect(), ..listing });
             }
         }
-        Ok(listing)
+        Err(StoreError::permanent(format!("cannot list {self}: the store repeats a page")))
+    }
+
+    fn list_page(
+        &self,
+        attempt: &Attempt,
+        page_token: Option<String>,
+    ) -> Result<PaginatedListResult, StoreError> {
+        let bucket = self.bucket.as_ref().expect("this is no directory");
+        let prefix = (!self.prefix.as_ref().is_empty()).then(|| format!("{}/", self.prefix));
+        let (has_answered, delimiter) = (page_token.is_some(), Some("/".into()));
+        let options = PaginatedListOptions { delimiter, page_token, ..Default::default() };
+        self.wait(attempt, bucket.list_paginated(prefix.as_deref(), options))?.map_err(|error| {
+            // Do not retry the first page if there is no response, because the address is probably wrong.
+            let is_transient = is_retryable(&error).unwrap_or(has_answered);
+            StoreError::new(format!("cannot list {self}: {}", redact(&error)), is_transient)
+        })
     }
 
     /// Reads the backup file with the given number.
     pub(super) fn read(&self, number: u64) -> Result<Vec<u8>, StoreError> {
-        self.request(&format!("read {}", self.file_path(number)), move |it| it.get(number, false))
+        self.request(&format!("read {}", self.file_path(number)), move |store, attempt| {
+            store.get(attempt, number, false)
+        })
     }
 
     /// Writes a new backup file, and reads it back to verify it.
     pub(super) fn put(&self, number: u64, bytes: Vec<u8>) -> Result<(), StoreError> {
-        let payload = PutPayload::from(bytes);
-        let is_ours = self.request(&format!("write {}", self.file_path(number)), move |store| {
-            store.put_if_absent(number, &payload)?;
-            Ok(payload.iter().eq([&store.get(number, true)?]))
-        });
+        let is_ours =
+            self.request(&format!("write {}", self.file_path(number)), move |store, attempt| {
+                store.put_if_absent(attempt, number, &bytes)?;
+                Ok(store.get(attempt, number, true)? == bytes)
+            });
         let is_ours = is_ours.map_err(|StoreError { cause, kind }| {
             let cause = format!("{cause}; when the store works, run the command again to continue");
             StoreError { cause, kind }
@@ -227,18 +271,25 @@ impl Store {
     fn request<T: Send + 'static>(
         &self,
         action: &str,
-        request: impl Fn(&Self) -> Result<T, StoreError> + Send + Sync + 'static,
+        request: impl Fn(&Self, &Attempt) -> Result<T, StoreError> + Send + Sync + 'static,
     ) -> Result<T, StoreError> {
         let store = self.clone();
-        self.retry_policy.run(action, move || request(&store))
+        self.retry_policy.run(action, move |attempt| request(&store, attempt))
+    }
+
+    fn wait<T>(&self, attempt: &Attempt, call: impl Future<Output = T>) -> Result<T, StoreError> {
+        attempt.wait(&self.runtime, call, || None)
     }
 
     /// Writes a backup file. An existing one is no error, as it may be from an earlier attempt; the caller reads it back.
-    fn put_if_absent(&self, number: u64, payload: &PutPayload) -> Result<(), StoreError> {
-        let cause =
-            |error: &dyn Display| format!("cannot write {}: {error}", self.file_path(number));
+    fn put_if_absent(
+        &self,
+        attempt: &Attempt,
+        number: u64,
+        bytes: &[u8],
+    ) -> Result<(), StoreError> {
+        let action = format!("write {}", self.file_path(number));
         if let Some(directory) = &self.directory {
-            let bytes = payload.iter().next().expect("it is made of one piece");
             // Check before and after the write that earlier backup files exist, as a network share may be unmounted
             // meanwhile.
             let added = check_earlier_files_exist(directory, number - self.pending_uploads)
@@ -246,15 +297,28 @@ impl Store {
                     directory::create_file_if_absent(directory, &file_name(number), bytes)
                 })
                 .and_then(|()| check_earlier_files_exist(directory, number - self.pending_uploads));
-            let is_transient = self.has_restore_point;
-            return added.map_err(|error| StoreError::new(cause(&error), is_transient));
+            added.map_err(|error| self.file_error(&action, &error))?;
+        } else {
+            // `object_store` reports no progress, but its HTTP client holds a reference to the chunks that it is sending.
+            let chunks = bytes.chunks(CHUNK_BYTES).flat_map(|it| PutPayload::from(it.to_vec()));
+            let (path, payload) = (self.path(number), chunks.collect::<PutPayload>());
+            let position = || payload.iter().position(|chunk| !chunk.is_unique());
+            let put = self.backend.put_opts(&path, payload.clone(), PutMode::Create.into());
+            match attempt.wait(&self.runtime, put, position)? {
+                Ok(_) | Err(object_store::Error::AlreadyExists { .. }) => {}
+                Err(error) => return Err(self.error(&action, &error)),
+            }
         }
-        let path = self.path(number);
-        let put = self.backend.put_opts(&path, payload.clone(), PutMode::Create.into());
-        match self.runtime.block_on(put) {
-            Ok(_) | Err(object_store::Error::AlreadyExists { .. }) => Ok(()),
-            Err(error) => Err(StoreError::new(cause(&error), self.is_transient(&error))),
-        }
+        attempt.record_progress();
+        Ok(())
+    }
+
+    fn error(&self, action: &str, error: &object_store::Error) -> StoreError {
+        StoreError::new(format!("cannot {action}: {}", redact(error)), self.is_transient(error))
+    }
+
+    fn file_error(&self, action: &str, error: &io::Error) -> StoreError {
+        StoreError::new(format!("cannot {action}: {error}"), self.has_restore_point)
     }
 
     fn is_transient(&self, error: &object_store::Error) -> bool {
@@ -273,23 +337,41 @@ impl Store {
     }
 
     /// Reads a backup file. If it was just written (`is_added`), "not found" is transient: an upload may be in flight.
-    fn get(&self, number: u64, is_added: bool) -> Result<Vec<u8>, StoreError> {
+    fn get(&self, attempt: &Attempt, number: u64, is_added: bool) -> Result<Vec<u8>, StoreError> {
         let name = self.file_path(number);
+        let action = format!("read {name}");
         let failed = |error| {
-            let is_transient = self.is_transient(&error);
             if !matches!(error, object_store::Error::NotFound { .. }) {
-                return StoreError::new(format!("cannot read {name}: {error}"), is_transient);
+                return self.error(&action, &error);
             }
-            let may_appear = is_transient || is_added && self.directory.is_none();
+            let may_appear = self.is_transient(&error) || is_added && self.directory.is_none();
             let kind = if may_appear { ErrorKind::Transient } else { ErrorKind::Missing };
             StoreError { cause: format!("{name} is missing"), kind }
         };
-        let object = self.runtime.block_on(self.backend.get(&self.path(number))).map_err(failed)?;
+        let object = self.wait(attempt, self.backend.get(&self.path(number)))?.map_err(failed)?;
         if object.meta.size > FILE_BYTES_MAX {
             let cause = format!("{name} is damaged: it is larger than any part");
             return Err(StoreError { cause, kind: ErrorKind::Damaged });
         }
-        self.runtime.block_on(object.bytes()).map(Vec::from).map_err(failed)
+        let mut bytes = Vec::with_capacity(usize::try_from(object.meta.size).unwrap_or(0));
+        match object.payload {
+            GetResultPayload::File(file, _) => {
+                let mut file = file.take(object.meta.size);
+                let mut read = || file.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut bytes);
+                while read().map_err(|error| self.file_error(&action, &error))? > 0 {
+                    attempt.record_progress();
+                }
+            }
+            GetResultPayload::Stream(mut body) => {
+                while let Some(chunk) =
+                    self.wait(attempt, poll_fn(|cx| body.as_mut().poll_next(cx)))?
+                {
+                    bytes.extend_from_slice(&chunk.map_err(failed)?);
+                    attempt.record_progress();
+                }
+            }
+        }
+        Ok(bytes)
     }
 
     fn path(&self, number: u64) -> Path {
@@ -303,9 +385,10 @@ impl Display for Store {
     }
 }
 
-fn list_directory(path: &std::path::Path) -> io::Result<LocationListing> {
+fn list_directory(path: &std::path::Path, attempt: &Attempt) -> io::Result<LocationListing> {
     let mut listing = LocationListing::default();
-    for name in directory::list_names(path)? {
+    for name in directory::list_names(path, &|| attempt.record_progress())? {
+        attempt.record_progress();
         listing.backups.extend(BackupName::parse(&name));
         if let Some(number) = parse_file_number(&name)
             && let Some(bytes) = directory::file_size(path, &name)?
@@ -320,10 +403,12 @@ fn list_directory(path: &std::path::Path) -> io::Result<LocationListing> {
 fn run_deletion_step<T: Default + Send + 'static>(
     path: PathBuf,
     retries: &RetryPolicy,
-    step: fn(&std::path::Path) -> io::Result<T>,
+    step: fn(&std::path::Path, &dyn Fn()) -> io::Result<T>,
 ) -> Result<T, Failure> {
     let action = format!("delete {}", path.display());
-    let done = retries.run(&action, move || Ok(directory::default_if_absent(step(&path))));
+    let done = retries.run(&action, move |attempt| {
+        Ok(directory::default_if_absent(step(&path, &|| attempt.record_progress())))
+    });
     done.map_err(|error| Failure::general(error.cause))?
         .map_err(|error| Failure::general(format!("cannot {action}: {error}")))
 }
@@ -348,88 +433,12 @@ fn local_directory_of(location: &str) -> Option<PathBuf> {
     Url::parse(location).ok().filter(|url| url.scheme() == "file")?.to_file_path().ok()
 }
 
-fn open_object_store(location: &str) -> Result<StoreAndPrefix, Box<dyn Error>> {
-    if let Some(directory) = local_directory_of(location) {
-        if !std::fs::metadata(&directory)?.is_dir() {
-            return Err("not a directory; name the directory that holds the backup's parts".into());
-        }
-        let files = LocalFileSystem::new_with_prefix(directory)?;
-        return Ok((Box::new(files), Path::default()));
+fn open_directory(directory: &std::path::Path) -> Result<Arc<dyn ObjectStore>, Box<dyn Error>> {
+    if !std::fs::metadata(directory)?.is_dir() {
+        return Err("not a directory; name the directory that holds the backup's parts".into());
     }
-    let url = Url::parse(location.trim_end_matches('/'))?;
-    let prefix = match url.scheme() {
-        "s3" => "AWS_",
-        "gs" => "GOOGLE_",
-        "az" => "AZURE_",
-        _ => return Err("unknown kind of location; use a directory, s3://, gs:// or az://".into()),
-    };
-    // Ignore the error, which only means that the process already has a default TLS crypto provider.
-    let _ = Arc::unwrap_or_clone(sunstar_tls::crypto_provider()).install_default();
-    Ok(object_store::parse_url_opts(&url, env_vars::read_env_vars(prefix)?)?)
+    Ok(Arc::new(LocalFileSystem::new_with_prefix(directory)?))
 }
 
 #[cfg(test)]
-mod tests {
-    use std::fs;
-    use std::time::Duration;
-
-    use super::*;
-
-    #[test]
-    fn stalled_or_conflicting_upload_is_retried() {
-        let opened = Store::open(".", &RetryPolicy::with_timeout(Duration::MAX)).unwrap();
-        let backend = Arc::new(object_store::memory::InMemory::new());
-        let store = Store { backend, directory: None, ..opened };
-        let is_transient = [true, false].map(|it| store.get(0, it).unwrap_err().is_transient());
-        assert_eq!(is_transient, [true, false]);
-        let answer = |code| {
-            let source = format!("status code: 400 Bad Request: <Error><Code>{code}</Code>").into();
-            store.is_transient(&object_store::Error::Generic { store: "S3", source })
-        };
-        assert!(answer("RequestTimeout") && !answer("InvalidArgument"));
-    }
-
-    #[test]
-    fn backup_file_with_unreadable_size_is_not_treated_as_missing() {
-        // The first symlink points to itself, and the second one dangles.
-        for target in [file_name(1), "nowhere".to_owned()] {
-            let directory = tempfile::tempdir().unwrap();
-            let location = directory.path().to_str().unwrap();
-            let store = Store::open(location, &RetryPolicy::with_timeout(Duration::MAX)).unwrap();
-            store.put(0, b"first".into()).unwrap();
-            std::os::unix::fs::symlink(target, directory.path().join(file_name(1))).unwrap();
-            assert!(store.list().is_err_and(|it| it.text.contains(&file_name(1))));
-        }
-    }
-
-    #[test]
-    fn a_deletion_may_take_longer_than_one_request() {
-        use object_store::throttle::{ThrottleConfig, ThrottledStore};
-        let wait_delete_per_call = Duration::from_millis(100);
-        let config = ThrottleConfig { wait_delete_per_call, ..Default::default() };
-        let backend = Arc::new(ThrottledStore::new(object_store::memory::InMemory::new(), config));
-        let opened = Store::open(".", &RetryPolicy::with_timeout(Duration::ZERO)).unwrap();
-        let store = Store { backend, directory: None, ..opened };
-        // Deleting 35 files from this slow store exceeds one request's three-second minimum timeout, but must succeed.
-        (0..35).for_each(|number| store.put(number, b"part".into()).unwrap());
-        store.delete_objects().unwrap();
-        assert_eq!(store.list().unwrap().expected_file_count, 0);
-    }
-
-    #[test]
-    fn unmounted_network_share_is_treated_as_an_outage() {
-        let directory = tempfile::tempdir().unwrap();
-        let [mounted, away] = ["mounted", "away"].map(|name| directory.path().join(name));
-        let created =
-            Store::create(mounted.to_str().unwrap(), &RetryPolicy::with_timeout(Duration::MAX));
-        let mut store = created.map_err(|failure| failure.text).unwrap();
-        store.put(0, b"first".into()).unwrap();
-        store.has_restore_point = true;
-        fs::rename(&mounted, &away).unwrap();
-        fs::create_dir(&mounted).unwrap();
-        assert!(store.put_if_absent(1, &"second".into()).unwrap_err().is_transient());
-        fs::remove_dir(&mounted).expect("nothing was written there");
-        fs::rename(&away, &mounted).unwrap();
-        store.put(1, b"second".into()).unwrap();
-    }
-}
+mod tests;

@@ -6,7 +6,7 @@ use clap::ArgMatches;
 use serde_json::{Value, json};
 use sunstar_backup::RestorePoint;
 use sunstar_cli::failure::Failure;
-use sunstar_cli::wants_json;
+use sunstar_cli::{outln, wants_json};
 
 use super::progress::format_time;
 
@@ -25,12 +25,12 @@ pub(super) fn print_result(
 ) -> Result<ExitCode, Failure> {
     let as_json = wants_json(matches);
     match &result {
-        Ok(summary) if as_json => println!("{}", summary.json),
-        Ok(summary) => println!("{}", summary.text),
+        Ok(summary) if as_json => outln!("{}", summary.json),
+        Ok(summary) => outln!("{}", summary.text),
         Err(Failure { text, exit_code, .. }) if as_json => {
             let (message, remedy) = text.rsplit_once("; ").unwrap_or((text, ""));
             let reason = if *exit_code == 3 { "silent" } else { "failed" };
-            println!("{}", json!({ "reason": reason, "message": message, "remedy": remedy }));
+            outln!("{}", json!({ "reason": reason, "message": message, "remedy": remedy }));
         }
         Err(_) => {}
     }

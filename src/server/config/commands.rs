@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches, Command};
-use sunstar_cli::command_with_subcommands;
 use sunstar_cli::failure::Failure;
+use sunstar_cli::{command_with_subcommands, errln, out, outln};
 
 use super::Config;
 use super::layers::Layers;
@@ -41,13 +41,13 @@ pub(crate) fn validate(file: Option<PathBuf>, matches: &ArgMatches) -> Result<Ex
     let (security, _) = config.load_security().map_err(Failure::usage)?;
     if let Some(tls) = security.tls {
         if let Some(warning) = &tls.warning {
-            eprintln!("warning: clients that check names will refuse {warning}");
+            errln!("warning: clients that check names will refuse {warning}");
         }
         for warning in &tls.diagnostics().warnings {
-            eprintln!("warning: {warning}");
+            errln!("warning: {warning}");
         }
         for note in &tls.diagnostics().notes {
-            eprintln!("note: {note}");
+            errln!("note: {note}");
         }
     }
     let node = config.settings.node.node;
@@ -56,10 +56,10 @@ pub(crate) fn validate(file: Option<PathBuf>, matches: &ArgMatches) -> Result<Ex
             let InitialCluster { nodes, identity_hash, group_count, .. } = *first;
             // All initial nodes of one cluster print the same settings hash, so operators can compare them.
             let (nodes, settings) = (nodes.len(), identity_hash.derived_cluster_id(group_count).0);
-            println!("{path}: valid; node {node} of {nodes}, cluster settings {settings:016x}");
+            outln!("{path}: valid; node {node} of {nodes}, cluster settings {settings:016x}");
         }
         Membership::Joining(joining) => {
-            println!("{path}: valid; node {node}, joining through {}", joining.seed_address);
+            outln!("{path}: valid; node {node}, joining through {}", joining.seed_address);
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -68,6 +68,6 @@ pub(crate) fn validate(file: Option<PathBuf>, matches: &ArgMatches) -> Result<Ex
 pub(crate) fn print_config(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let layers = collect_layers(file, matches)?;
     let config = Config::from_layers(&layers, &MachineResources::detect())?;
-    print!("{}", config.to_toml(&layers));
+    out!("{}", config.to_toml(&layers));
     Ok(ExitCode::SUCCESS)
 }

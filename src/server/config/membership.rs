@@ -1,11 +1,16 @@
 //! Determines whether a node is an initial member of its cluster or joins an existing one.
 
+use std::net::SocketAddr;
+
 use super::cluster;
 use super::layers::{ConfigError, Layers};
 use super::settings::Settings;
 use crate::base::NodeId;
 use crate::io::{FoundingConfigHash, InitialState, NodeConfig, PossibleLaneCounts, read_identity};
 use crate::placement::{DEFAULT_REPLICAS, GROUPS_MAX, NodeInfo, ShardMap};
+
+const WILDCARD_CAUSE: &str = "others must be told where to go, and a wildcard is no destination: say \
+                              how this node is reached, --join-as HOST:PEERPORT/HOST:CLIENTPORT";
 
 /// How a node became a member of its cluster.
 #[derive(Clone, Debug)]
@@ -50,7 +55,9 @@ impl Membership {
             peer_address: settings.node.peer_addr.to_string(),
         };
         let Some(seed_address) = settings.join_address.clone() else {
-            let first = initial_cluster(local, settings, layers)?;
+            let is_alone = founds_alone(settings);
+            settings.node.advertised = initial_node_info(local, is_alone, settings, layers)?;
+            let first = initial_cluster(is_alone, settings, layers)?;
             check_replicas(settings, first.shard_map.nodes.len(), layers)?;
             let with_zones = settings.node.auto_placement && !settings.node.zone.is_empty();
             // An explicit `--groups` turns automatic placement off by default, so that all requested groups are used.
@@ -69,9 +76,11 @@ impl Membership {
     }
 
     /// Returns the advertised client address and peer address of `node`.
-    pub(super) fn advertised_addresses(&self, node: NodeId) -> Vec<String> {
+    pub(super) fn advertised_addresses(&self, node: &NodeConfig) -> Vec<String> {
         let own = match self {
-            Self::Initial(first) => first.shard_map.node(node),
+            Self::Initial(first) => {
+                node.advertised.as_ref().or_else(|| first.shard_map.node(node.node))
+            }
             Self::Joining(joining) => Some(&joining.node),
         };
         own.map_or_else(Vec::new, |own| vec![own.client_address.clone(), own.peer_address.clone()])
@@ -83,24 +92,53 @@ impl Membership {
     }
 }
 
-/// Builds the configuration of a new cluster. `local` has this node's listen addresses.
+/// Whether the node founds its cluster without `--initial-nodes`, or did so and now lists only itself there.
+fn founds_alone(settings: &Settings) -> bool {
+    let NodeConfig { node, data_dir, .. } = &settings.node;
+    let unlisted = PossibleLaneCounts::new(&settings.cluster_name, &[(*node, "")], None);
+    match &settings.initial_nodes[..] {
+        [] => true,
+        [_] => read_identity(data_dir).is_some_and(|it| unlisted.lanes_of(it.cluster).is_some()),
+        _ => false,
+    }
+}
+
+/// Returns an initial node's advertised addresses. `local` has its listen addresses.
+///
+/// `None` leaves them to the shard map: a list that is part of the cluster's ID cannot follow a node that moves.
+fn initial_node_info(
+    mut local: NodeInfo,
+    is_alone: bool,
+    settings: &Settings,
+    layers: &Layers,
+) -> Result<Option<NodeInfo>, ConfigError> {
+    if let Some((peer_address, client_address)) = settings.advertised_addresses.clone() {
+        return Ok(Some(NodeInfo { client_address, peer_address, ..local }));
+    }
+    if let Some(listed) = settings.initial_nodes.first() {
+        return Ok(is_alone.then(|| listed.clone()));
+    }
+    let NodeConfig { client_addr, peer_addr, .. } = settings.node;
+    if client_addr.ip().is_unspecified() {
+        return Err(layers.value_error("network.client_addr", WILDCARD_CAUSE));
+    }
+    if peer_addr.ip().is_unspecified() {
+        local.peer_address = SocketAddr::new(client_addr.ip(), peer_addr.port()).to_string();
+    }
+    Ok(Some(local))
+}
+
+/// Builds the configuration of a new cluster.
 fn initial_cluster(
-    local: NodeInfo,
+    is_alone: bool,
     settings: &Settings,
     layers: &Layers,
 ) -> Result<InitialCluster, ConfigError> {
-    if settings.advertised_addresses.is_some() {
-        let cause = "it says how a node that joins is reached: add --join, or drop it";
-        return Err(layers.value_error("cluster.join_as", cause));
-    }
-    let is_alone = settings.initial_nodes.is_empty();
-    if is_alone && cluster::is_wildcard(&local.client_address) {
-        let cause = "clients must be told where to go, and a wildcard is no destination: name \
-                     this node as they reach it, --initial-nodes n1=HOST:PORT/HOST:PORT";
-        return Err(layers.value_error("network.client_addr", cause));
-    }
-    let node = local.id;
-    let nodes = if is_alone { vec![local] } else { settings.initial_nodes.clone() };
+    let node = settings.node.node;
+    let nodes = match &settings.node.advertised {
+        Some(own) if is_alone => vec![own.clone()],
+        _ => settings.initial_nodes.clone(),
+    };
     if nodes.iter().all(|other| other.id != node) {
         let cause = format!(
             "this node, {node}, is not among them: add it, set --node-id, or, if the cluster \
@@ -110,7 +148,7 @@ fn initial_cluster(
     }
     let cores =
         u32::try_from(nodes.len() * settings.node.smp).expect("bounded by NODES_MAX × CORES_MAX");
-    // Without `--initial-nodes`, the address is left out of the cluster ID, so a single node may change its ports.
+    // Without `--initial-nodes`, the address is left out of the cluster ID, so a single node may change it.
     let named: Vec<(NodeId, &str)> =
         nodes.iter().map(|it| (it.id, if is_alone { "" } else { &it.peer_address[..] })).collect();
     let lane_counts = PossibleLaneCounts::new(&settings.cluster_name, &named, settings.lane_count);
@@ -220,9 +258,7 @@ fn joining_node_info(
     let (client, peer) = ("network.client_addr", "network.peer_addr");
     for (name, address) in [(client, &local.client_address), (peer, &local.peer_address)] {
         if cluster::is_wildcard(address) {
-            let cause = "others must be told where to go, and a wildcard is no destination: say \
-                         how this node is reached, --join-as HOST:PEERPORT/HOST:CLIENTPORT";
-            return Err(layers.value_error(name, cause));
+            return Err(layers.value_error(name, WILDCARD_CAUSE));
         }
     }
     Ok(local)

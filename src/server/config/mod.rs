@@ -16,7 +16,7 @@ pub(crate) mod layers;
 pub(crate) mod log_filter;
 pub(crate) mod machine;
 pub(crate) mod membership;
-mod ports;
+pub(crate) mod ports;
 mod resources;
 mod security;
 pub(crate) mod settings;
@@ -146,7 +146,8 @@ impl Config {
         let data_dir = std::path::absolute(&node.data_dir).map_err(|error| {
             Failure::usage(format!("node.data_dir = `{}`: {error}", node.data_dir.display()))
         })?;
-        let host = shard_map.node(node.node).and_then(|it| it.client_address.rsplit_once(':'));
+        let own = node.advertised.as_ref().or_else(|| shard_map.node(node.node));
+        let host = own.and_then(|it| it.client_address.rsplit_once(':'));
         let listener = |addr: SocketAddr, advertised: Option<&String>| {
             let advertised = match (advertised, host) {
                 (Some(advertised), _) => advertised.clone(),

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use super::layers::{ConfigError, Layers};
 use super::membership::{InitialCluster, Membership};
 use super::settings::Settings;
-use crate::io::NodeConfig;
+use crate::io::{NodeConfig, StoredMap};
 use crate::placement::NodeInfo;
 
 pub(super) fn check_addresses(
@@ -73,6 +73,19 @@ fn check_ports_not_swapped(
          clients, {id}={client_address}/{peer_address}"
     );
     Err(layers.value_error("cluster.initial_nodes", &cause))
+}
+
+/// Returns an IP address that the shard map has for this node, that the node does not listen on, and that it will not
+/// correct. Either the node has moved, or the address is translated.
+pub(crate) fn unserved_address(node: &NodeConfig) -> Option<SocketAddr> {
+    let stored = StoredMap::read(&node.data_dir).ok().flatten();
+    let map = stored.as_ref().map_or(&node.shard_map, |it| &it.map);
+    let listed = map.node(node.node).filter(|_| node.advertised.is_none())?;
+    let pairs =
+        [(&listed.peer_address, node.peer_addr), (&listed.client_address, node.client_addr)];
+    pairs.into_iter().find_map(|(address, listener)| {
+        address.parse().ok().filter(|&address| !addresses_conflict(listener, address))
+    })
 }
 
 /// Returns whether two listeners cannot bind these addresses at the same time.

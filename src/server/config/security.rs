@@ -56,7 +56,7 @@ pub(super) fn load_tls(
     let Some(files) = settings.tls_files() else { return Ok(None) };
     let is_named =
         |address: &String| !host_of(address).parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
-    let own = membership.advertised_addresses(settings.node.node);
+    let own = membership.advertised_addresses(&settings.node);
     let for_clients = own.iter().take(1).chain(&settings.resp_advertised).cloned();
     let requirements = CertRequirements {
         client_facing_addresses: for_clients.filter(is_named).collect(),

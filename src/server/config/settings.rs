@@ -265,8 +265,8 @@ pub static SETTINGS: &[Setting] = &[
             &mut it.advertised_addresses
         }))
         .help(
-            "Peer and client address that a joining node advertises, as host:7401/host:7400. \
-             Default: its listen addresses",
+            "Peer and client address that this node advertises, as host:7401/host:7400. \
+             Default: its entry in --initial-nodes, or its listen addresses",
         ),
     setting("cluster.name", "cluster-name", "NAME")
         .field(&SettingField(PLAIN_TEXT, |it| &mut it.cluster_name))

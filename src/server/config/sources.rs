@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgMatches};
-use sunstar_cli::value_flag;
+use sunstar_cli::{errln, value_flag};
 
 use super::layers::{ConfigError, Layers};
 use super::settings::{SETTINGS, Setting};
@@ -31,7 +31,7 @@ pub(crate) fn collect_layers(
 
 pub(super) fn add_environment(layers: &mut Layers) {
     for warning in layers.add_environment(std::env::vars()) {
-        eprintln!("sunstar: warning: {warning}");
+        errln!("sunstar: warning: {warning}");
     }
 }
 

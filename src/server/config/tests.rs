@@ -110,7 +110,7 @@ fn invalid_settings_are_rejected_with_a_remedy() {
         (&[("reactor.memory", "1MiB")], "at least 32MiB"),
         (&[("node.id", "x")], "not a node id"),
         (&[("network.client_addr", "here")], "0.0.0.0:7400"),
-        (&[("network.client_addr", "0.0.0.0:7400")], "--initial-nodes"),
+        (&[("network.client_addr", "0.0.0.0:7400")], "--join-as"),
         (&[THREE_NODES, ("node.id", "n4")], "this node, n4, is not among them"),
         (&[("cluster.initial_nodes", "n1=a:1")], "no client address"),
         (&[("cluster.join", "n1")], "has no port"),
@@ -118,7 +118,6 @@ fn invalid_settings_are_rejected_with_a_remedy() {
         (&[("cluster.groups", "4"), ("cluster.join", "a:7402")], "ctl join"),
         (&[("network.peer_addr", "0.0.0.0:1"), ("cluster.join", "a:7402")], "--join-as"),
         (&[("cluster.join_as", "a:1"), ("cluster.join", "a:7402")], "no client address"),
-        (&[("cluster.join_as", "a:1/a:2")], "add --join"),
         (&[("cluster.lanes", "2")], "the cluster begins with 1"),
         (&[("cluster.lanes", "2"), ("cluster.join", "a:7402")], "ctl join --lanes"),
         (&[("raft.heartbeat_interval_ms", "400")], "a third of the election timeout (1000 ms)"),
@@ -162,6 +161,23 @@ fn joining_node_advertises_its_addresses() {
     let flags = [("network.client_addr", "0.0.0.0:7400"), ("cluster.join_as", "d:1/d:2")];
     let there = joins(&flags).node;
     assert_eq!((there.peer_address.as_str(), there.client_address.as_str()), ("d:1", "d:2"));
+}
+
+#[test]
+fn an_initial_node_advertises_new_addresses_and_keeps_its_cluster() {
+    let advertised = |first: &[_], more: &[_]| {
+        let [before, after] =
+            [first, &[first, more].concat()].map(|it| parse_flags(it).expect("valid"));
+        assert_eq!(expect_initial(&before).identity_hash, expect_initial(&after).identity_hash);
+        let own = after.settings.node.advertised;
+        own.map(|it| format!("{}/{}", it.peer_address, it.client_address)).unwrap_or_default()
+    };
+    let opened = [("network.client_addr", "10.0.0.1:2"), ("network.peer_addr", "0.0.0.0:1")];
+    let named = [("network.client_addr", "0.0.0.0:2"), ("cluster.join_as", "d:1/d:2")];
+    assert_eq!(advertised(&[], &opened), "10.0.0.1:1/10.0.0.1:2");
+    assert_eq!(advertised(&[], &named), "d:1/d:2");
+    assert_eq!(advertised(&[THREE_NODES], &named), "d:1/d:2");
+    assert_eq!(advertised(&[THREE_NODES], &opened), "");
 }
 
 #[test]

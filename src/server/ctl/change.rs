@@ -10,7 +10,7 @@ use clap::ArgMatches;
 use sunstar_admin::{GroupError, GroupMembers, PlacementOperation, PlacementView};
 use sunstar_base::{GroupId, NodeId, slot_runs};
 use sunstar_cli::failure::Failure;
-use sunstar_cli::wants_json;
+use sunstar_cli::{errln, wants_json};
 use sunstar_remote::admin_request::{AdminError, PollTimer};
 use sunstar_remote::master::MasterClient;
 
@@ -128,7 +128,7 @@ impl ChangeCommand {
         match self.master.request(&operation) {
             Err(error) if error.has_reason(GroupError::NoChange) => {
                 if !self.as_json {
-                    eprintln!("nothing to do: the cluster is already in that state");
+                    errln!("nothing to do: the cluster is already in that state");
                 }
                 self.master.placement()
             }
@@ -232,7 +232,7 @@ impl ChangeCommand {
     fn print_progress(&self, left: &str, last: &mut String, timer: &PollTimer) {
         let is_due = timer.polls_left().is_multiple_of(POLLS_PER_PROGRESS_LINE);
         if left != last && is_due && !self.as_json {
-            eprintln!("{left}");
+            errln!("{left}");
         }
         left.clone_into(last);
     }

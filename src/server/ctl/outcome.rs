@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use serde::Serialize;
 use serde_json::{Value, json};
 use sunstar_cli::failure::Failure;
+use sunstar_cli::{out, outln};
 use sunstar_remote::admin_request::AdminError;
 
 /// The reason why a cluster change failed or did not finish.
@@ -28,7 +29,7 @@ impl ChangeError {
 
     pub(super) fn report(&self, as_json: bool) -> ExitCode {
         if as_json {
-            println!("{}", self.json);
+            outln!("{}", self.json);
         }
         self.failure.report()
     }
@@ -47,8 +48,8 @@ pub(super) fn print_outcome<T: Serialize>(
     table: fn(&T) -> String,
 ) -> ExitCode {
     match outcome {
-        Ok(state) if as_json => println!("{}", serde_json::to_string(&state).expect("plain data")),
-        Ok(state) => print!("{}", table(&state)),
+        Ok(state) if as_json => outln!("{}", serde_json::to_string(&state).expect("plain data")),
+        Ok(state) => out!("{}", table(&state)),
         Err(error) => return error.report(as_json),
     }
     ExitCode::SUCCESS

@@ -10,7 +10,7 @@ use sunstar_acl::Digest;
 use sunstar_admin::UserOperation;
 use sunstar_cli::access::read_password;
 use sunstar_cli::failure::Failure;
-use sunstar_cli::wants_json;
+use sunstar_cli::{errln, outln, wants_json};
 use sunstar_remote::admin_request::post_json;
 use sunstar_remote::master::MasterClient;
 
@@ -29,13 +29,13 @@ pub(super) fn run_user_command(command: &str, matches: &ArgMatches) -> Result<Ex
         (Err(unanswered), _) => {
             return Ok(ChangeError::from(unanswered).report(wants_json(matches)));
         }
-        (Ok(answer), _) if wants_json(matches) => println!("{answer}"),
-        (Ok(_), Some(UserOperation::Set { name, .. })) => println!("user {name} is set"),
-        (Ok(answer), Some(_)) if answer["deleted"] == 0 => println!("there is no user {}", name()),
-        (Ok(_), Some(_)) => println!("user {} is deleted", name()),
+        (Ok(answer), _) if wants_json(matches) => outln!("{answer}"),
+        (Ok(_), Some(UserOperation::Set { name, .. })) => outln!("user {name} is set"),
+        (Ok(answer), Some(_)) if answer["deleted"] == 0 => outln!("there is no user {}", name()),
+        (Ok(_), Some(_)) => outln!("user {} is deleted", name()),
         (Ok(answer), None) => {
             for line in answer["users"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-                println!("{}", line.replace(char::is_control, "\u{fffd}"));
+                outln!("{}", line.replace(char::is_control, "\u{fffd}"));
             }
         }
     }
@@ -64,21 +64,21 @@ pub(super) fn reload(matches: &ArgMatches) -> ExitCode {
         let (unchanged, failure) = (unchanged.unwrap_or_default(), answer.err());
         match &failure {
             Some(unanswered) => {
-                eprintln!("sunstar: {address} is not reloaded: {}", unanswered.text());
+                errln!("sunstar: {address} is not reloaded: {}", unanswered.text());
                 code = code.max(unanswered.exit_code());
             }
             None if wants_json(matches) => {}
-            None => println!("{address}: reloaded"),
+            None => outln!("{address}: reloaded"),
         }
         for kept in unchanged.iter().filter(|_| !wants_json(matches)) {
             let [setting, reason] = ["setting", "reason"].map(|it| kept[it].as_str().unwrap_or(""));
-            println!("{address}: {setting} is not changed: {reason}");
+            outln!("{address}: {setting} is not changed: {reason}");
         }
         let error = failure.map(|it| it.json());
         nodes.push(json!({ "address": address, "error": error, "unchanged": unchanged }));
     }
     if wants_json(matches) {
-        println!("{}", json!({ "nodes": nodes }));
+        outln!("{}", json!({ "nodes": nodes }));
     }
     ExitCode::from(code)
 }

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Arg, ArgMatches};
-use sunstar_cli::duration_flag;
+use sunstar_cli::{duration_flag, errln};
 use sunstar_remote::admin_request::AdminError;
 
 #[derive(Debug, Default)]
@@ -47,13 +47,13 @@ pub(crate) fn print_or_watch(
         // Flush so that a pipe's reader gets the output now. A closed pipe is not an error.
         let is_read = match write!(out, "{clear}{text}").and_then(|()| out.flush()) {
             Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-                eprintln!("sunstar: cannot write the answer: {error}");
+                errln!("sunstar: cannot write the answer: {error}");
                 return ExitCode::FAILURE;
             }
             written => written.is_ok(),
         };
         if let Some(error) = error {
-            eprintln!("sunstar: {error}");
+            errln!("sunstar: {error}");
         }
         let Some(interval) = interval.filter(|_| is_read) else { return ExitCode::from(exit_code) };
         sleep(interval);

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use sunstar_cli::failure::Failure;
+use sunstar_cli::{errln, outln};
 
 use super::options::Options;
 use super::signals::SignalListener;
@@ -23,16 +24,16 @@ pub(crate) fn run_benchmark(
     interrupt: &mut SignalListener,
 ) -> Result<ExitCode, Failure> {
     let load = benchmark_options(targets, options);
-    eprintln!("\nA load for {} s, {} requests in flight:", options.duration_s, options.in_flight);
+    errln!("\nA load for {} s, {} requests in flight:", options.duration_s, options.in_flight);
     let report = load::run_while(&load, &mut |progress| {
-        eprintln!("{progress}");
+        errln!("{progress}");
         !interrupt.wait(SIGNAL_POLL_TIMEOUT)
     });
     let report = report.map_err(Failure::general)?;
     if options.json {
-        println!("{}", serde_json::to_string(&report).expect("a report is plain"));
+        outln!("{}", serde_json::to_string(&report).expect("a report is plain"));
     } else {
-        println!("\n{report}");
+        outln!("\n{report}");
     }
     Ok(if report.all_succeeded() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

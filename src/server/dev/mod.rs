@@ -20,6 +20,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::ArgMatches;
+use sunstar_cli::errln;
 use sunstar_cli::failure::Failure;
 use sunstar_remote::status;
 
@@ -51,11 +52,9 @@ pub(crate) fn run(matches: &ArgMatches) -> Result<ExitCode, Failure> {
     node::stop_nodes(&mut nodes, &mut interrupt);
     if !folder.is_temporary() && done.is_ok() {
         let path = folder.path().display();
-        eprintln!(
-            "The data is kept in {path}; restart the cluster with `sunstar dev --dir {path}`."
-        );
+        errln!("The data is kept in {path}; restart the cluster with `sunstar dev --dir {path}`.");
     } else if !folder.is_temporary() && !nodes.is_empty() {
-        eprintln!("The nodes' files are kept in {}.", folder.path().display());
+        errln!("The nodes' files are kept in {}.", folder.path().display());
     }
     done
 }
@@ -85,7 +84,7 @@ fn run_cluster(
         let is_discarded = folder.is_temporary()
             && (options.once || interrupt.wait(benchmark::SIGNAL_POLL_TIMEOUT));
         if !is_discarded && let Err(cause) = benchmark::delete_keys(&targets, interrupt) {
-            eprintln!("Some of the load's keys (load-*) were not deleted: {cause}");
+            errln!("Some of the load's keys (load-*) were not deleted: {cause}");
         }
     }
     if !options.once {
@@ -133,7 +132,7 @@ fn not_ready_reason(node: &Node) -> Option<String> {
 }
 
 fn print_addresses(nodes: &[Node], folder: &ClusterDir) {
-    eprintln!("Three nodes are ready; their data and logs are in {}", folder.path().display());
+    errln!("Three nodes are ready; their data and logs are in {}", folder.path().display());
     for node in nodes {
         let pid = node.pid().map_or("gone".to_owned(), |pid| pid.to_string());
         let NodeSetup {
@@ -141,7 +140,7 @@ fn print_addresses(nodes: &[Node], folder: &ClusterDir) {
         } = &node.setup;
         let [plain, cluster] = [resp_plain_addr, resp_cluster_addr]
             .map(|address| address.map_or("none".to_owned(), |it| it.to_string()));
-        eprintln!(
+        errln!(
             "  {id}  clients {client_address}  plain redis {plain}  redis cluster {cluster}  \
              admin http://{admin_address}/  pid {pid}"
         );
@@ -149,7 +148,7 @@ fn print_addresses(nodes: &[Node], folder: &ClusterDir) {
     if status::fetch_node_status(&nodes[0].setup.admin_address, false)
         .is_ok_and(|it| it.cores_on_epoll() > 0)
     {
-        eprintln!("They run on epoll, not io_uring; their logs say why.");
+        errln!("They run on epoll, not io_uring; their logs say why.");
     }
 }
 
@@ -157,24 +156,24 @@ fn print_suggestions(nodes: &[Node]) {
     let join =
         |address_of: fn(&Node) -> &str| nodes.iter().map(address_of).collect::<Vec<_>>().join(",");
     let program = std::env::args().next().unwrap_or_else(|| "sunstar".to_owned());
-    eprintln!("\nThe nodes run until Ctrl-C. In another terminal, try:");
+    errln!("\nThe nodes run until Ctrl-C. In another terminal, try:");
     let target = &nodes[0].setup.client_address;
-    eprintln!("  {program} put greeting hello --target {target}");
-    eprintln!("  {program} get greeting --target {target}");
-    eprintln!("  {program} ctl status --admin-addr {}", join(|node| &node.setup.admin_address));
+    errln!("  {program} put greeting hello --target {target}");
+    errln!("  {program} get greeting --target {target}");
+    errln!("  {program} ctl status --admin-addr {}", join(|node| &node.setup.admin_address));
     if let Some(port) = nodes[0].setup.resp_plain_addr.map(|it| it.port()) {
-        eprintln!("  redis-cli -p {port} mset a 1 b 2            # like a single Redis");
+        errln!("  redis-cli -p {port} mset a 1 b 2            # like a single Redis");
     }
     if let Some(port) = nodes[0].setup.resp_cluster_addr.map(|it| it.port()) {
-        eprintln!("  redis-cli -c -p {port} set greeting hello   # like Redis Cluster");
+        errln!("  redis-cli -c -p {port} set greeting hello   # like Redis Cluster");
     }
     let targets = join(|node| &node.setup.client_address);
-    eprintln!("  {program} bench --target {targets} --duration 30s");
+    errln!("  {program} bench --target {targets} --duration 30s");
     let running = nodes.iter().rev().find_map(|node| Some((node, node.pid()?)));
     if let Some((node, pid)) = running {
-        eprintln!("Kill a node under that load, and bring it back:");
-        eprintln!("  kill -9 {pid}");
-        eprintln!("  {program} start --config {}", node.setup.config_path.display());
+        errln!("Kill a node under that load, and bring it back:");
+        errln!("  kill -9 {pid}");
+        errln!("  {program} start --config {}", node.setup.config_path.display());
     }
 }
 
@@ -183,7 +182,7 @@ fn wait_for_signal(nodes: &mut [Node], interrupt: &mut SignalListener) {
     while !interrupt.wait(EXIT_POLL_INTERVAL) {
         for node in nodes.iter_mut() {
             if let Some(end) = node.take_exit_status() {
-                eprintln!("{} ended ({end}); its log: {}", node.setup.id, node.log_path.display());
+                errln!("{} ended ({end}); its log: {}", node.setup.id, node.log_path.display());
             }
         }
     }

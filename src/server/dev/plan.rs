@@ -5,8 +5,8 @@ use std::fmt::Display;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use sunstar_cli::byte_size;
 use sunstar_cli::failure::Failure;
+use sunstar_cli::{byte_size, errln};
 
 use super::node::NodeSetup;
 use super::options::Options;
@@ -139,7 +139,7 @@ fn choose_base_port(options: &Options) -> Result<u16, Failure> {
     }
     let first = ports::find_free_range(count, &[]).map_err(Failure::general)?;
     if use_defaults {
-        eprintln!(
+        errln!(
             "Port {DEFAULT_CLIENT_PORT} or one of the next is in use, so the nodes' ports begin at {first}: give `put` and `get` \
              --target {first}."
         );
@@ -154,7 +154,7 @@ fn resp_base_port(options: &Options, others: u16) -> u16 {
         Some(_) => others,
         None if (REDIS_PORT..REDIS_PORT + NODE_COUNT).all(ports::is_free) => REDIS_PORT,
         None => {
-            eprintln!(
+            errln!(
                 "Port {REDIS_PORT} or one of the next two is in use, so the Redis ports begin at {others}."
             );
             others

@@ -36,6 +36,7 @@ pub(super) fn build_report(location: &PathToInspect, wanted: &Filter) -> Result<
     for core in location.core_directories(wanted)? {
         let log = CoreLog::read(&core, superblock.as_ref())?;
         sections.push(recovery_summary(&core.name, &log, wanted));
+        sections.extend(log.missing_snapshots(&core, wanted));
         sections.extend(segment_sections(&log.parsed_log, &format!("{}/", core.name), wanted));
     }
     Ok(Report { sections })
@@ -71,6 +72,24 @@ impl CoreLog {
         };
         let (recovery_result, segment_errors) = run_log_recovery(core, &parsed_log, recovery)?;
         Ok(Self { parsed_log, recovery_result, end_mark, segment_errors })
+    }
+
+    /// Reports the snapshots that the log needs and `core` lacks, if there are any.
+    pub(super) fn missing_snapshots(
+        &self,
+        core: &CoreDirectory,
+        wanted: &Filter,
+    ) -> Option<ReportSection> {
+        let mut part = None;
+        for (&group, log) in &self.recovery_result.as_ref().ok()?.groups {
+            let newest = core.snapshots.keys().rfind(|it| it.0 == group);
+            let missing = log.missing_snapshot(newest.map_or(Index::ZERO, |it| it.1));
+            if let Some(index) = missing.filter(|_| wanted.includes_group(group)) {
+                part.get_or_insert_with(|| ReportSection::new(format!("{}: snapshots", core.name)))
+                    .add_damage(&format!("the snapshot of {group} up to entry {index} is missing"));
+            }
+        }
+        part
     }
 }
 

@@ -31,7 +31,7 @@ use self::location::{Filter, PathToInspect};
 use self::report::Report;
 use crate::base::GroupId;
 use sunstar_cli::failure::Failure;
-use sunstar_cli::wants_json;
+use sunstar_cli::{errln, out, wants_json};
 
 pub(crate) fn inspect(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let path = matches.get_one::<String>(PATH_ARG).expect("required");
@@ -41,7 +41,7 @@ pub(crate) fn inspect(name: &str, matches: &ArgMatches) -> Result<ExitCode, Fail
     let wanted = Filter { core: number_arg(CORE_ARG), group, show_entries: flag(ENTRIES_ARG) };
     let location = PathToInspect::open(Path::new(path))?;
     if let Some(process) = location.lock_holder() {
-        eprintln!(
+        errln!(
             "sunstar: warning: process {process} works in `{path}`: what it is writing just now \
              looks unfinished here, or damaged. Stop the node and look again before you conclude \
              anything"
@@ -49,7 +49,7 @@ pub(crate) fn inspect(name: &str, matches: &ArgMatches) -> Result<ExitCode, Fail
     }
     let report = build_report(name, &location, &wanted)?;
     let as_json = wants_json(matches);
-    print!("{}", if as_json { report.to_json(path) } else { report.to_text() });
+    out!("{}", if as_json { report.to_json(path) } else { report.to_text() });
     Ok(if report.is_intact() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 

@@ -6,6 +6,7 @@ use serde_json::Value;
 use sunstar_cli::failure::Failure;
 
 use super::location::{Filter, PathToInspect, file_name, read_file};
+use super::log::CoreLog;
 use super::report::{Report, ReportSection};
 use crate::base::{GroupId, NodeId};
 use crate::kv::{Machine, RestoreError, Restorer};
@@ -16,12 +17,15 @@ pub(super) fn build_report(location: &PathToInspect, wanted: &Filter) -> Result<
     if let Some(path) = location.single_file() {
         return Ok(Report { sections: vec![describe_snapshot(&file_name(path), path)?] });
     }
+    let superblock = location.read_superblock();
     let mut sections = Vec::new();
     for core in location.core_directories(wanted)? {
         let snapshots = core.snapshots.iter();
         for (_, path) in snapshots.filter(|((group, _), _)| wanted.includes_group(*group)) {
             sections.push(describe_snapshot(&format!("{}/{}", core.name, file_name(path)), path)?);
         }
+        sections
+            .extend(CoreLog::read(&core, superblock.as_ref())?.missing_snapshots(&core, wanted));
     }
     Ok(Report { sections })
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use sunstar_cli::seconds::parse_duration;
-use sunstar_cli::{bool_flag, byte_size, output_flag, ports};
+use sunstar_cli::{bool_flag, byte_size, errln, output_flag, ports};
 
 use crate::base::limits::{LONG_KEY_MAX, LONG_VALUE_MAX};
 use crate::client::CommandError;
@@ -146,7 +146,7 @@ fn from_hex(text: &[u8]) -> Result<Vec<u8>, String> {
 fn read_input() -> io::Result<Vec<u8>> {
     let mut input = File::from(io::stdin().as_fd().try_clone_to_owned()?);
     if input.is_terminal() {
-        eprintln!("Type the value, and end it with Ctrl-D.");
+        errln!("Type the value, and end it with Ctrl-D.");
     }
     // The remaining length is known for a file, and is 0 for a pipe.
     let left = input.metadata()?.len().saturating_sub(input.stream_position().unwrap_or(0));

@@ -3,6 +3,7 @@
 use serde_json::json;
 use sunstar_base::{Micros, Time};
 use sunstar_cli::failure::Failure;
+use sunstar_cli::{errln, out, outln};
 use sunstar_client::blocking::Clock;
 
 use super::options::Options;
@@ -51,26 +52,26 @@ impl Report {
                 "seconds": seconds,
                 "error": failure.map(|failure| &failure.text),
             });
-            return println!("{report}");
+            return outln!("{report}");
         }
-        print!("{skipped}");
+        out!("{skipped}");
         if *expired_keys > 0 {
-            println!("already expired: {expired_keys}");
+            outln!("already expired: {expired_keys}");
         }
         if *library_count > 0 {
-            println!("function libraries: {library_count}");
+            outln!("function libraries: {library_count}");
         }
         match self.source_writes_blocked {
             _ if options.dry_run && (failure.is_none() || *imported_keys > 0) => {
-                println!("dry run: found {imported_keys} keys to import");
+                outln!("dry run: found {imported_keys} keys to import");
             }
             _ if failure.is_some() => {}
-            None => println!("imported {imported_keys} keys in {seconds:.1} s"),
+            None => outln!("imported {imported_keys} keys in {seconds:.1} s"),
             Some(fenced) => {
-                println!(
+                outln!(
                     "imported {imported_keys} keys and {change_count} later writes in {seconds:.1} s"
                 );
-                println!("{}", if fenced { WRITES_BLOCKED_NOTE } else { STILL_WRITABLE_NOTE });
+                outln!("{}", if fenced { WRITES_BLOCKED_NOTE } else { STILL_WRITABLE_NOTE });
             }
         }
     }
@@ -102,7 +103,7 @@ impl ProgressPrinter {
         }
         let line = line();
         if line != self.last_line {
-            eprintln!("{line}");
+            errln!("{line}");
         }
         (self.last_printed_at, self.last_line) = (now, line);
     }

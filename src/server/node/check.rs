@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::{ArgMatches, Command};
 use serde_json::json;
 use sunstar_cli::failure::Failure;
-use sunstar_cli::{bool_flag, output_flag, table, value_flag, wants_json};
+use sunstar_cli::{bool_flag, errln, out, outln, output_flag, table, value_flag, wants_json};
 
 use super::joining;
 use crate::base::Micros;
@@ -53,15 +53,15 @@ pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode,
     let limit = if matches.get_flag("strict") { CheckStatus::Warn } else { CheckStatus::Fail };
     let passed = findings.iter().all(|finding| finding.grade < limit);
     if wants_json(matches) {
-        println!("{}", json!({ "passed": passed, "checks": findings, "disk": disk }));
+        outln!("{}", json!({ "passed": passed, "checks": findings, "disk": disk }));
     } else {
         let rows: Vec<_> = findings.iter().map(finding_row).collect();
-        print!("{}", table::render(&rows));
+        out!("{}", table::render(&rows));
     }
     if matches.get_flag("save") {
         let disk =
             disk.ok_or_else(|| Failure::general("nothing saved: the disk was not measured"))?;
-        eprintln!("Saved {}", disk.save(&node.data_dir).map_err(Failure::general)?.display());
+        errln!("Saved {}", disk.save(&node.data_dir).map_err(Failure::general)?.display());
     }
     Ok(if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

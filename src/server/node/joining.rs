@@ -29,6 +29,9 @@ use crate::server::config::membership::JoinConfig;
 use crate::server::config::{ClusterInfo, Config};
 
 const JOIN_TIMEOUT: Duration = Duration::from_mins(2);
+/// How long a member at new addresses waits for the shard master, whose majority may need it. It then starts, and
+/// corrects the map later.
+const ADDRESS_CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 /// How long a node that has already joined waits for a newer shard map at startup.
 const MAP_REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -66,6 +69,9 @@ pub(crate) fn join(config: &Config, joining: &JoinConfig) -> Result<NodeConfig, 
                 .run()?
             }
         };
+    let mut config = config.clone();
+    config.settings.node.advertised =
+        Some(joining.node.clone()).filter(|me| !is_in_shard_map(&map, me));
     let node = config.node_config_for(ClusterInfo { cluster, group_count: 0, shard_map: map })?;
     io::run_preflight(&node).map_err(Failure::general)?;
     Ok(node)
@@ -168,7 +174,7 @@ impl JoinAttempt<'_> {
     fn run(mut self) -> Result<StoredMap, Failure> {
         let mut timer = PollTimer::with_timeout(JOIN_TIMEOUT);
         loop {
-            let wait_reason = match self.step()? {
+            let wait_reason = match self.step(JOIN_TIMEOUT.saturating_sub(timer.time_left()))? {
                 Ok(map) => return Ok(map),
                 Err(wait_reason) => wait_reason,
             };
@@ -186,7 +192,7 @@ impl JoinAttempt<'_> {
     }
 
     /// Advances the join. Returns the shard map once it lists this node, or else the reason for waiting.
-    fn step(&mut self) -> Result<Result<StoredMap, String>, Failure> {
+    fn step(&mut self, waited: Duration) -> Result<Result<StoredMap, String>, Failure> {
         let fetched = match fetch_map(&self.config.seed_address, REQUEST_TIMEOUT)? {
             Ok(fetched) => fetched,
             Err(cause) => return Ok(Err(cause)),
@@ -218,6 +224,9 @@ impl JoinAttempt<'_> {
             },
         };
         self.is_node_added = wait_reason.is_none();
+        if !self.is_node_added && self.may_change_address && waited >= ADDRESS_CHANGE_TIMEOUT {
+            return Ok(Ok(fetched));
+        }
         Ok(Err(wait_reason.unwrap_or_else(|| "it was added".to_owned())))
     }
 

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use clap::{ArgMatches, Command};
 use sunstar_cli::failure::Failure;
+use sunstar_cli::outln;
 
 use crate::acl::Digest;
 use crate::io::reset_default_user;
@@ -24,7 +25,7 @@ pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode,
     let password =
         password.ok_or_else(|| Failure::usage("name the new password with --password-file"))?;
     reset_default_user(&config.node_config()?, Digest::new(&password)).map_err(Failure::general)?;
-    println!(
+    outln!(
         "the default user has the new password and all rights: start the node, and the others will follow"
     );
     Ok(ExitCode::SUCCESS)

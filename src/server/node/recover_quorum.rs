@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::{ArgMatches, Command, value_parser};
 use sunstar_cli::failure::Failure;
-use sunstar_cli::{bool_flag, value_flag};
+use sunstar_cli::{bool_flag, outln, value_flag};
 
 use super::logging;
 use crate::base::{GroupId, NodeId};
@@ -50,7 +50,7 @@ const CONFIRM_FLAG: &str = "i-understand-that-data-may-be-lost";
 pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let layers = sources::collect_layers(file, matches)?;
     let config = &Config::from_layers(&layers, &MachineResources::detect())?;
-    _ = logging::init(&config.settings);
+    _ = logging::init(&config.settings, std::io::stderr);
     let voters = matches.get_many::<NodeId>(VOTERS_FLAG).expect("required");
     let voters: Vec<NodeId> = voters.copied().collect();
     let node = OfflineNode::open(config.node_config()?).map_err(Failure::general)?;
@@ -59,7 +59,7 @@ pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode,
         VoterOverride::new(&voters, &parse_groups_to_abandon(matches, &local)?, &local);
     let survivors = replicas_of_selected_groups(matches, local)?;
     for survivor in &survivors {
-        println!("found {}", describe_replica(survivor));
+        outln!("found {}", describe_replica(survivor));
     }
     print_consequences(&survivors, node.shard_map());
     if !matches.get_flag(CONFIRM_FLAG) {
@@ -81,9 +81,9 @@ pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode,
             index = %forced.last_index,
             "the members of a group were rewritten by force: what only the others had is lost"
         );
-        println!("now {}", describe_replica(&forced));
+        outln!("now {}", describe_replica(&forced));
     }
-    println!(
+    outln!(
         "Start this node again. The members that were left out must never return with their data: \
          remove it, start them without, let each in with `sunstar ctl member replace`, and add it to \
          its groups with `sunstar ctl group add`."
@@ -98,18 +98,18 @@ fn print_consequences(survivors: &[SurvivingReplica], map: &ShardMap) {
         let mut slots = slots.clone();
         map.owned_slots(*group).iter().for_each(|slot| slots.insert(slot));
         let slots = slots_text(slots.iter().map(|slot| (slot.number(), slot.number())));
-        println!("{group}: slots that may have lost data: {slots}");
+        outln!("{group}: slots that may have lost data: {slots}");
     }
     let (newer, older): (Vec<_>, Vec<_>) = groups().partition(|it| it.will_reconcile_slot_owners());
     if !newer.is_empty() {
-        println!(
+        outln!(
             "Slots that moved without this node's knowledge may have lost data too. Recovered groups \
              serve again once g0 and every other group have a leader, and each slot has been given one \
              owner. `sunstar ctl epochs` then lists all slots that may have lost data."
         );
     }
     for SurvivingReplica { group, cluster_version: version, .. } in older {
-        println!(
+        outln!(
             "warning: the log of {group} ends in cluster version {version}, and slots are reconciled \
              only from version 4 on. If this node missed a move, a slot may have two owners or none. \
              Keep clients away unless the `slots` of all groups in /status add up to 16384; if they do \

@@ -7,15 +7,15 @@ use std::process::{self, ExitCode};
 use clap::{ArgMatches, Command, value_parser};
 use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 use sunstar_cli::failure::Failure;
-use sunstar_cli::value_flag;
+use sunstar_cli::{output, value_flag};
 use sunstar_remote::connection;
 
 use super::reloading::{ConfigSources, SettingsReloader};
 use super::{joining, logging};
-use crate::io::{self, Exporter, NodeConfig, OpenStoresFn, Reloader, RunError};
+use crate::io::{self, Exporter, MessageLog, NodeConfig, OpenStoresFn, Reloader, RunError};
 use crate::server::config::machine::MachineResources;
 use crate::server::config::membership::Membership;
-use crate::server::config::{Config, sources};
+use crate::server::config::{Config, ports, sources};
 
 pub(crate) fn command() -> Command {
     let help = "Stop when process PID, which started this one, is gone";
@@ -45,16 +45,30 @@ pub(crate) fn run(
     matches: &ArgMatches,
     rdb_exporter: Exporter,
     open_backup_stores: OpenStoresFn,
+) -> ExitCode {
+    output::redirect_messages(MessageLog::push);
+    let result = serve(file, matches, rdb_exporter, open_backup_stores);
+    let code = result.unwrap_or_else(|failure| failure.report());
+    MessageLog::drain();
+    code
+}
+
+fn serve(
+    file: Option<PathBuf>,
+    matches: &ArgMatches,
+    rdb_exporter: Exporter,
+    open_backup_stores: OpenStoresFn,
 ) -> Result<ExitCode, Failure> {
     let machine_resources = MachineResources::detect();
     let layers = sources::collect_layers(file.as_deref(), matches)?;
     let config = Config::from_layers(&layers, &machine_resources)?;
     // No other thread exists yet, so all threads inherit this CPU affinity.
     machine_resources.set_affinity(&config.settings.node.cpuset).map_err(Failure::general)?;
+    MessageLog::start().and_then(|()| io::install_handlers()).map_err(Failure::general)?;
     if let Some(&parent) = matches.get_one::<i32>(EXIT_WITH_PARENT_FLAG) {
         exit_with_parent(parent).map_err(Failure::general)?;
     }
-    let refilter = logging::init(&config.settings);
+    let refilter = logging::init(&config.settings, MessageLog::default);
     let sources = ConfigSources { file, flags: matches.clone(), machine_resources };
     let (running, security, access) =
         SettingsReloader::start(sources, layers, config.clone(), refilter)
@@ -72,7 +86,7 @@ pub(crate) fn run(
     })
     .map_err(Failure::general)?;
     let node = match &config.membership {
-        Membership::Initial(_) => config.node_config()?,
+        Membership::Initial(_) => config.node_config().inspect(warn_if_moved)?,
         Membership::Joining(joining) => joining::join(&config, joining)?,
     };
     let (rdb_exporter, open_backup_stores) = (Some(rdb_exporter), Some(open_backup_stores));
@@ -86,8 +100,18 @@ pub(crate) fn run(
     }
 }
 
+fn warn_if_moved(node: &NodeConfig) {
+    if let Some(address) = ports::unserved_address(node) {
+        tracing::warn!(
+            "the shard map lists this node at {address}, where it does not listen. If it has moved, keep \
+             --initial-nodes and add --join-as HOST:PEERPORT/HOST:CLIENTPORT"
+        );
+    }
+}
+
 /// Re-executes this program with the same arguments. Returns only if that fails.
 fn restart_process() -> std::io::Error {
+    MessageLog::drain();
     match std::env::current_exe() {
         Ok(program) => process::Command::new(program).args(std::env::args_os().skip(1)).exec(),
         Err(error) => error,

@@ -2,7 +2,7 @@
 
 use sunstar_base::ClusterId;
 use sunstar_cli::failure::Failure;
-use sunstar_cli::ports;
+use sunstar_cli::{errln, ports};
 use sunstar_client::Options;
 use sunstar_client::blocking::{Client, ConnectError};
 
@@ -23,7 +23,7 @@ pub fn check_targets(addresses: &[String]) -> Result<(), Failure> {
         outcome => return outcome.map(drop).map_err(Failure::no_response),
     }
     check_protocol(addresses)?;
-    eprintln!("waiting for {} to answer; {WRONG_PORT_HINT}", addresses.join(", "));
+    errln!("waiting for {} to answer; {WRONG_PORT_HINT}", addresses.join(", "));
     Ok(())
 }
 

@@ -13,7 +13,7 @@ use sunstar_admin::{
 };
 use sunstar_base::collections::ColdSort;
 use sunstar_base::{ClusterId, GroupId, Incarnation, NodeId};
-use sunstar_cli::{self as cli, output_flag, value_flag};
+use sunstar_cli::{self as cli, errln, output_flag, value_flag};
 
 use super::admin_request::{AdminError, PollTimer, parse_json_response};
 use super::{cluster_id, http, status};
@@ -121,7 +121,7 @@ impl MasterClient {
     ) -> Result<PlacementView, AdminError> {
         match self.request(operation) {
             Err(error) if error.has_reason(GroupError::NoChange) => {
-                eprintln!("nothing to do: the cluster is already in that state");
+                errln!("nothing to do: the cluster is already in that state");
                 self.placement()
             }
             answer => answer,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use sunstar_base::call::call_of;
 use sunstar_base::limits::KEY_MAX;
 use sunstar_base::{ClusterVersion, Slot};
+use sunstar_cli::errln;
 use sunstar_cli::failure::Failure;
 use sunstar_client::blocking::Client;
 use sunstar_client::{Answer, ClientError, Command, Rejection, Reply};
@@ -29,7 +30,7 @@ pub fn probe_version_by_types(client: &mut Client) -> Result<ClusterVersion, Fai
         Ok(matches!(reply, Some(Reply::Error(error)) if error.starts_with("ERR")))
     })?;
     if was_denied {
-        eprintln!(
+        errln!(
             "warning: the target's cluster version is unknown, because the user lacks +llen +exists +httl or %R~k*. \
              A cluster below version 5 may refuse data after its keys have been changed"
         );

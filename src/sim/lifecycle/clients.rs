@@ -3,6 +3,9 @@
 //! Redis clients go to any node that was ever configured for their cluster, including former members. Each cluster
 //! counts in bits of its own, so a reply shows which cluster gave it. Each cluster also has one native client for its
 //! whole life, which keeps the first nodes' addresses although other clusters come to use them.
+//!
+//! A Redis client connects as soon as a node has started. Before its counters it sends one of `OTHER_CALLS`, which may
+//! fail only for the moment.
 
 use fastrand::Rng;
 use sunstar_base::collections::{VecMap, VecSet};
@@ -23,6 +26,23 @@ const COUNTER_BITS_PER_CLUSTER: usize = 15;
 /// The Redis clients' counters, one in each third of the slots.
 const COUNTER_KEYS: [&str; 3] = ["b", "c", "a"];
 
+/// A call of each kind that some cluster version has added.
+const OTHER_CALLS: [&str; 10] = [
+    "HSET hash field 1",
+    "HLEN hash",
+    "HEXPIRE hash 100 FIELDS 1 field",
+    "SET text 1 IFEQ 1",
+    "SET \"\" 1",
+    "SELECT 2\r\nSET text 1\r\nSELECT 0",
+    "EVAL \"return redis.call('zadd', KEYS[1], 1, 1)\" 1 scores",
+    "PUBLISH channel 1",
+    "MULTI\r\nINCR {a}count\r\nSADD {a}set 1\r\nEXEC",
+    "MULTI\r\nINCR {b}count\r\nXADD {c}stream MAXLEN 1 * field 1\r\nEXEC",
+];
+
+/// The line that a pipeline has echoed between its other call and its counters.
+const SEPARATOR: &str = "counters\r\n";
+
 const REPLY_TIMEOUT: Micros = Micros::from_secs(3);
 
 #[derive(Default)]
@@ -33,11 +53,14 @@ pub(super) struct Clients {
     last_connection_id: u64,
     /// The last answered pipeline of each host: when it was sent, and its error, if any.
     last_pipeline_by_host: VecMap<Host, (Time, Option<String>)>,
+    /// The node whose pipelines begin with `PING`, and whether the last one has failed.
+    pub(super) health_check: Option<(NodeInstance, bool)>,
     pub(super) are_paused: bool,
     pub(super) command_counts: CommandCounts,
 }
 
 struct CounterWorkload {
+    random: Rng,
     sent_count: u64,
     /// The counter values that were acknowledged, for each key.
     acked_values: [VecSet<u64>; COUNTER_KEYS.len()],
@@ -49,20 +72,27 @@ struct CounterWorkload {
 struct Pipeline {
     node: NodeInstance,
     sent_at: Time,
+    other_call: &'static str,
     /// For each counter key, the highest value acknowledged before this pipeline was sent.
     acked_before_send: [u64; COUNTER_KEYS.len()],
     received_replies: String,
 }
 
 impl Clients {
-    pub(super) fn add_cluster(&mut self, first_nodes: &[NodeInstance], random: Rng) {
+    pub(super) fn add_cluster(&mut self, first_nodes: &[NodeInstance], mut random: Rng) {
         let addresses: Vec<String> =
             first_nodes.iter().map(|it| it.node_info().client_address).collect();
         let (number, never) = (self.workloads.len() as u64 + 1, Time(u64::MAX / 2));
         let options = Options { operation_timeout: Micros::from_secs(60), ..Options::default() };
-        let native_client = Client::new(number, &addresses, options, random, never);
+        let native_client = Client::new(number, &addresses, options, random.fork(), never);
         let (sent_count, acked_values, history) = Default::default();
-        self.workloads.push(CounterWorkload { sent_count, acked_values, native_client, history });
+        self.workloads.push(CounterWorkload {
+            random,
+            sent_count,
+            acked_values,
+            native_client,
+            history,
+        });
     }
 
     /// Increments counters by a Redis pipeline to `node`, and by the cluster's native client unless that is busy.
@@ -99,12 +129,16 @@ impl Clients {
         let acked_before_send =
             counters.acked_values.each_ref().map(|it| it.iter().copied().max().unwrap_or(0));
         let (sent_at, received_replies) = (world.now(), String::new());
-        self.pipeline_by_connection
-            .insert(connection, Pipeline { node, sent_at, acked_before_send, received_replies });
+        let drawn = counters.random.choice(OTHER_CALLS).expect("there are some");
+        let other_call =
+            if self.health_check.is_some_and(|it| it.0 == node) { "PING" } else { drawn };
+        let pipeline = Pipeline { node, sent_at, other_call, acked_before_send, received_replies };
+        self.pipeline_by_connection.insert(connection, pipeline);
         world.connect(connection, &Port::Redis.address(node.host));
         let lines =
             COUNTER_KEYS.map(|key| format!("INCRBY {key} {}\r\n", increment_amount(node.cluster)));
-        world.send_uncorrupted(connection, lines.concat().as_bytes());
+        let text = format!("{other_call}\r\nECHO {SEPARATOR}{}", lines.concat());
+        world.send_uncorrupted(connection, text.as_bytes());
     }
 
     /// Checks that `node` has acknowledged a whole pipeline that was sent at `since` or later.
@@ -132,7 +166,15 @@ impl Clients {
                 let pipeline =
                     self.pipeline_by_connection.get_mut(&connection).expect("it is open");
                 pipeline.received_replies += &String::from_utf8_lossy(&bytes);
-                if pipeline.received_replies.matches('\n').count() == COUNTER_KEYS.len() {
+                let Pipeline { node, other_call, received_replies, .. } = &*pipeline;
+                if received_replies.contains("-ERR") {
+                    let detail = format!("{node:?}, {other_call:?}: {received_replies:?}");
+                    return Err(lifecycle_failure(world, "a valid call fails for good", detail));
+                }
+                if let ("PING", Some((_, has_failed))) = (*other_call, &mut self.health_check) {
+                    *has_failed = received_replies.starts_with('-');
+                }
+                if pipeline.counter_replies().matches('\n').count() == COUNTER_KEYS.len() {
                     world.close(connection);
                     let pipeline =
                         self.pipeline_by_connection.remove(&connection).expect("it is open");
@@ -167,7 +209,7 @@ impl Clients {
         let &Pipeline { node, sent_at, acked_before_send, .. } = pipeline;
         let (counters, unit, mut error) =
             (&mut self.workloads[node.cluster], increment_amount(node.cluster), None);
-        for (key, reply) in pipeline.received_replies.lines().enumerate() {
+        for (key, reply) in pipeline.counter_replies().lines().enumerate() {
             let Some(value) = reply.strip_prefix(':').and_then(|it| it.parse::<u64>().ok()) else {
                 self.command_counts.unknown += 1;
                 error = Some(reply.to_owned());
@@ -188,6 +230,12 @@ impl Clients {
         }
         self.last_pipeline_by_host.insert(node.host, (sent_at, error));
         Ok(())
+    }
+}
+
+impl Pipeline {
+    fn counter_replies(&self) -> &str {
+        self.received_replies.split_once(SEPARATOR).map_or("", |it| it.1)
     }
 }
 

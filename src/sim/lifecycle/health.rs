@@ -25,12 +25,13 @@ impl LifecycleRun<'_, '_> {
     /// Waits until each of `nodes` is ready, and has acknowledged a new write of every key.
     pub(super) fn await_nodes_serving(&mut self, nodes: &[NodeInstance]) -> Result<(), Failure> {
         self.retry_until_ok("a node does not become ready", |run| {
-            nodes.iter().try_for_each(|&node| {
-                let cores: Vec<&Reactor> = run.reactors(node).collect();
-                let unready = Reactor::unready_reasons(&cores);
-                unready.is_empty().then_some(()).ok_or_else(|| format!("{node:?}: {unready:?}"))
-            })
+            nodes.iter().try_for_each(|&node| run.check_ready(node))
         })?;
+        self.await_writes_through(nodes)
+    }
+
+    /// Waits until each of `nodes` has acknowledged a new write of every key.
+    pub(super) fn await_writes_through(&mut self, nodes: &[NodeInstance]) -> Result<(), Failure> {
         let since = self.world.now();
         self.retry_until_ok("a member does not serve", |run| {
             let mut result = Ok(());

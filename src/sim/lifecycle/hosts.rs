@@ -87,6 +87,9 @@ impl LifecycleRun<'_, '_> {
         let kept = machine.disk.stored_map().expect("no map is damaged");
         if kept.is_none_or(|map| map.node(node.node_id).is_some()) {
             machine.start(env, spec).unwrap_or_else(|why| panic!("{node:?} does not start: {why}"));
+            if !self.clients.are_paused {
+                self.clients.send_pipeline_to(node, &mut self.world);
+            }
         }
     }
 

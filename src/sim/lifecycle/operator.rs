@@ -26,14 +26,25 @@ impl LifecycleRun<'_, '_> {
             let pause = self.random.u64(..800);
             self.run_for_millis(pause)?;
         }
+        self.maybe_stop_a_member(cluster)?;
         self.await_healthy(cluster)?;
         self.clusters[cluster].id = self.world.nodes[&hosts[0]].identity.cluster;
+        if hosts.len() == 1 && self.random.u8(..4) == 0 {
+            self.change_address(cluster)?;
+        }
         (hosts.len()..DEFAULT_REPLICAS).try_for_each(|_| self.add_node(cluster))?;
         Ok(cluster)
     }
 
-    /// Adds a node, if a host is free.
+    /// Adds a node, if a host is free, and waits until the cluster has come to rest.
     pub(super) fn add_node(&mut self, cluster: usize) -> Result<(), Failure> {
+        self.join_node(cluster)?;
+        self.maybe_stop_a_member(cluster)?;
+        self.await_healthy(cluster)
+    }
+
+    /// Starts a new node with `--join`, if a host is free.
+    pub(super) fn join_node(&mut self, cluster: usize) -> Result<(), Failure> {
         let Some(host) = self.free_hosts().pop() else { return Ok(()) };
         self.record_event(cluster, "join");
         self.clusters[cluster].last_node_id += 1;
@@ -47,7 +58,7 @@ impl LifecycleRun<'_, '_> {
         })?;
         self.clusters[cluster].members.push(node);
         self.start_joining_node(node, map);
-        self.await_healthy(cluster)
+        Ok(())
     }
 
     /// Drains and removes a node, whether it runs or not.
@@ -97,7 +108,11 @@ impl LifecycleRun<'_, '_> {
     }
 
     /// Retries a shard map change at random members until it succeeds.
-    fn edit_map(&mut self, cluster: usize, operation: &PlacementOperation) -> Result<(), Failure> {
+    pub(super) fn edit_map(
+        &mut self,
+        cluster: usize,
+        operation: &PlacementOperation,
+    ) -> Result<(), Failure> {
         self.last_request_id += 1;
         let (ticket, mut obstacle) = (self.last_request_id, "no answer".to_owned());
         self.retry_until_ok("the shard master does not make a change", |run| {

@@ -3,6 +3,7 @@
 use sunstar_base::Micros;
 use sunstar_peering::InitialState;
 use sunstar_placement::DEFAULT_REPLICAS;
+use sunstar_reactor::PlacementOperation;
 
 use super::clients::CLUSTERS_MAX;
 use super::{Host, LifecycleRun, NodeInstance};
@@ -21,13 +22,18 @@ impl LifecycleRun<'_, '_> {
         let mut scenarios: Vec<(&str, Scenario<Self>)> = vec![
             ("resize", Self::resize_cluster),
             ("migrate", Self::migrate_hosts),
+            ("readdress", Self::change_address),
             ("revive", Self::boot_retired_nodes),
             ("wipe", Self::wipe_member),
             ("roll-back", Self::roll_back_disk),
+            ("lose-file", Self::lose_files),
             ("lose-tail", Self::lose_log_tail),
             ("lose-spares", Self::kill_spare_nodes),
             ("rebuild", Self::rebuild_cluster),
             ("power-loss", Self::lose_power),
+            ("roll-out", Self::roll_out),
+            ("cut-link", Self::cut_link_to_leader),
+            ("absence", Self::change_map_during_absence),
         ];
         scenarios.retain(|(name, _)| !limits.without.contains(*name));
         let Some((_, scenario)) = self.random.choice(scenarios) else { return Ok(()) };
@@ -36,6 +42,7 @@ impl LifecycleRun<'_, '_> {
         self.disk_copies.push((node, self.world.nodes[&node.host].copy_disk()));
         self.clients.are_paused = false;
         scenario(self, cluster)?;
+        self.maybe_stop_a_member(cluster)?;
         while self.pending_crash.is_some() {
             self.run_round()?;
         }
@@ -74,6 +81,34 @@ impl LifecycleRun<'_, '_> {
             }
         }
         self.boot_retired_nodes(cluster)
+    }
+
+    /// Adds a group, or exchanges a node, while a member is away. That member then returns in place of another.
+    fn change_map_during_absence(&mut self, cluster: usize) -> Result<(), Failure> {
+        self.record_event(cluster, "absence");
+        let absent = self.any_member(cluster);
+        self.kill(absent);
+        self.run_for_millis(STABILIZE_WAIT_MS)?;
+        if self.free_hosts().len() < 2 || self.random.bool() {
+            self.edit_map(cluster, &PlacementOperation::Join { groups: 1, lanes: 1 })?;
+        } else {
+            self.join_node(cluster)?;
+            // No drain may move a replica from a running node to one that is down.
+            if self.members_except(absent).len() == DEFAULT_REPLICAS {
+                self.join_node(cluster)?;
+            }
+            self.run_for_millis(STABILIZE_WAIT_MS)?;
+            self.decommission(self.members_except(absent)[0])?;
+        }
+        self.run_for_millis(STABILIZE_WAIT_MS)?;
+        let present = self.members_except(absent);
+        self.await_nodes_serving(&present)?;
+        let dead = self.random.choice(present).expect("a majority");
+        self.kill(dead);
+        self.restart(absent);
+        self.await_nodes_serving(&self.members_except(dead))?;
+        self.restart(dead);
+        Ok(())
     }
 
     /// Boots the retired nodes of all clusters with their old flags, if their hosts are unused.
@@ -124,8 +159,7 @@ impl LifecycleRun<'_, '_> {
         if !founds_alone && self.random.bool() {
             // Stop former members first: a node that reaches only them would mistake them for its cluster.
             self.stop_non_members();
-            let others: Vec<NodeInstance> =
-                self.members(cluster).into_iter().filter(|it| *it != node).collect();
+            let others = self.members_except(node);
             self.kill_all(&others);
             self.run_for_millis(STABILIZE_WAIT_MS)?;
             self.restart_all(&others);
@@ -170,11 +204,11 @@ impl LifecycleRun<'_, '_> {
         Ok(())
     }
 
-    /// Whether `node` would accept a newer shard map from `other`: a known peer whose disk ID has not changed.
+    /// Whether `node` would accept a newer shard map from `other`: a peer that it knows by no other disk.
     fn accepts_map_from(&self, node: NodeInstance, other: NodeInstance) -> bool {
         let peering = self.process(node).expect("it was a member then").peering();
         let disk = self.process(other).expect("all run").incarnation;
-        peering.nodes().contains_key(&other.node_id)
+        other != node
             && peering.incarnations().known(other.node_id).is_none_or(|it| it.incarnation == disk)
     }
 

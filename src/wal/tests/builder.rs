@@ -34,8 +34,11 @@ fn sample_groups() -> RecoveredGroups {
     };
     let forgotten =
         LossRecord { kind: LossRecord::LOST_ENTRIES, resume_after_index: Index(u64::MAX) };
-    let found = |hard_state, last_reset, is_retired: bool, entries| RecoveredGroup {
+    let replica =
+        crate::ReplicaRecord { born_epoch: 3.try_into().unwrap(), snapshot_index: Index(80) };
+    let found = |hard_state: Option<_>, last_reset, is_retired: bool, entries| RecoveredGroup {
         hard_state,
+        replica: hard_state.filter(|_| !is_retired).and(Some(replica)),
         last_reset,
         data_loss: is_retired.then_some(forgotten),
         is_retired,

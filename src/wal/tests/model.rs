@@ -32,7 +32,7 @@ type ExpectedGroups = BTreeMap<GroupId, ExpectedGroup>;
 impl ExpectedGroup {
     fn apply(&mut self, record: &Record) {
         match record {
-            Record::HardState(state) => self.hard_state = Some(*state),
+            Record::HardState(state, _) => self.hard_state = Some(*state),
             Record::Entry(entry) => {
                 self.entries.split_off(&entry.index);
                 self.entries.insert(entry.index, entry.clone());
@@ -140,7 +140,7 @@ impl ModelTest {
     fn stage_record(&mut self, group: GroupId, record: Record) {
         self.latest_state.entry(group).or_default().apply(&record);
         match record.clone() {
-            Record::HardState(state) => self.log.stage_hard_state(group, state),
+            Record::HardState(state, _) => self.log.stage_hard_state(group, state),
             Record::Entry(entry) => self.log.stage_entry(group, entry),
             Record::EntryCopy(entry) => self.log.stage_entry_copy(group, entry),
             Record::Reset(mark) => self.log.stage_reset(group, mark),
@@ -181,7 +181,7 @@ impl ModelTest {
         let vote = self.rng.bool().then(|| NodeId(self.rng.u64(1..=3)));
         let state = HardStateRecord { term: Term(self.entry_counter), vote };
         let group = self.random_group();
-        self.stage_record(group, Record::HardState(state));
+        self.stage_record(group, Record::HardState(state, None));
     }
 
     fn install_random_snapshot(&mut self) {

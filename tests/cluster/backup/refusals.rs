@@ -252,6 +252,44 @@ fn a_restore_fails_and_stays_marked_if_a_client_flushes_early_or_late() {
 }
 
 #[test]
+fn only_an_administrator_writes_the_marker_of_a_restore() {
+    let (_cluster, mut redis) = start_connected(ONE, true);
+    assert_eq!(redis.ask("ACL SETUSER app on nopass ~* +@all -@admin"), "+OK");
+    assert_eq!(redis.ask("ACL SETUSER operator on nopass ~* +@admin +@write +eval"), "+OK");
+    let script = "EVAL redis.call('set','MARKER','x') 0";
+    let commands = [
+        "SET MARKER x",
+        "MSET a 1 MARKER x",
+        "COPY a MARKER DB 5",
+        "RENAME a MARKER",
+        "RENAME MARKER a",
+        "SORT list STORE MARKER",
+        "MOVE MARKER 3",
+        "EXPIRE MARKER 1",
+        "DEL MARKER",
+        script,
+    ];
+    for (user, is_denied) in [("app", true), ("operator", false)] {
+        assert_eq!(redis.ask(&format!("AUTH {user} any")), "+OK");
+        for command in commands {
+            let reply = redis.ask(&command.replace("MARKER", "sunstar:restoring"));
+            assert_eq!(reply.contains("No permissions"), is_denied, "{user}: {command}: {reply}");
+        }
+    }
+    assert_eq!(redis.ask_all(&["AUTH app any", "GET sunstar:restoring"]).unwrap(), ["+OK", "x"]);
+}
+
+#[test]
+fn the_marker_of_a_restore_is_not_evicted() {
+    let (_cluster, mut redis) = start_connected(ONE, true);
+    assert_eq!(redis.ask("SET sunstar:restoring x"), "+OK");
+    assert_eq!(redis.ask("CONFIG SET maxmemory 1mb maxmemory-policy allkeys-random"), "+OK");
+    fill(&mut redis, "", 0..200);
+    wait_until("keys are evicted", || info_field(&mut redis, "evicted_keys") > 150);
+    assert_eq!(redis.ask("EXISTS sunstar:restoring"), ":1");
+}
+
+#[test]
 fn every_command_gives_up_on_a_silent_store() {
     let cluster = testbed().start(ONE);
     let admin = format!("--admin-addr {}", cluster.all()[0].config().admin);

@@ -8,6 +8,7 @@ use serde_json::Value;
 use sunstar_testbed::{Cluster, wait_for, wait_until};
 
 use super::assert_refused;
+use crate::resp::start_connected;
 use crate::support::{ONE, connect, path_in, sunstar, testbed, version_max};
 
 /// The backups that are listed as complete, oldest first.
@@ -45,6 +46,7 @@ fn a_schedule_waits_for_its_share_and_the_next_one_leaves_its_backups() {
         assert_refused(&cluster, &["backup", to], "belongs to a schedule");
         assert_refused(&cluster, &["backup", &first], "belongs to a schedule");
         assert_refused(&cluster, &["backups", "schedule", "s3://b/a?x=1"], "share one location");
+        assert_refused(&cluster, &["backups", "schedule", "s3://id:key@b/a"], "ignore a password");
 
         cluster.ctl().done(&["backups", "unschedule"]);
         schedule(&["--every=1s", "--keep=1"]);
@@ -145,14 +147,24 @@ fn the_process_for_backups_has_no_settings_and_ends_with_its_node() {
 
 #[test]
 fn no_backup_is_taken_of_an_unfinished_restore() {
-    let cluster = testbed().start(ONE);
-    let [root, by_hand] = ["root", "by-hand"].map(|it| path_in(&cluster, it));
-    connect(&cluster).put(b"sunstar:restoring", b"00000000000000b1").unwrap();
+    let (cluster, mut redis) = start_connected(ONE, true);
+    let [root, by_hand, dump] = ["root", "by-hand", "dump"].map(|it| path_in(&cluster, it));
+    let cause = "only a part of a restore";
+    assert_eq!(redis.ask("SET sunstar:restoring 00000000000000b1"), "+OK");
+    assert_eq!(redis.ask("SWAPDB 0 5"), "+OK");
     schedule(&cluster, &root, "--every=1s");
-    assert_refused(&cluster, &["backup", &by_hand], "only a part of a restore");
-    await_trouble(&cluster, "only a part of a restore");
-    assert!(!Path::new(&root).exists());
-    connect(&cluster).delete(b"sunstar:restoring").unwrap();
+    assert_refused(&cluster, &["backup", &by_hand], cause);
+    await_trouble(&cluster, cause);
+    let admin = cluster.all()[0].config().admin.to_string();
+    let export = sunstar(["export", &dump, "--admin-addr", &admin]);
+    assert!(String::from_utf8_lossy(&export.stderr).contains(cause), "{export:?}");
+    assert!(!Path::new(&root).exists() && !Path::new(&dump).exists());
+    wait_until("health fails", || {
+        let (code, report) = cluster.ctl().json(&["health"]);
+        code == 1 && report.to_string().contains("as marked in database 5")
+    });
+    assert_eq!(redis.ask_all(&["SELECT 5", "DEL sunstar:restoring"]).unwrap(), ["+OK", ":1"]);
+    cluster.ctl().done(&["health"]);
     assert_eq!(cluster.ctl().done(&["backup", &by_hand])["cut"], 1);
     await_complete(&cluster, 1);
 }

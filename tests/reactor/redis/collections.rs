@@ -52,7 +52,7 @@ fn hgetdel_returns_all_that_it_removes_although_no_frame_holds_it() {
     assert_eq!(door.say(client, "HLEN h"), ":0");
 }
 
-/// Inside a transaction or script, the reply is the group's own: that of a node which has never heard of the command.
+/// Inside a script, the reply is the group's own: that of a node which has never heard of the command.
 #[test]
 fn a_command_of_a_later_cluster_version_is_unknown() {
     let (mut door, client) = Door::of_version(1, false, ClusterVersion::THIRD).with_client();
@@ -60,8 +60,9 @@ fn a_command_of_a_later_cluster_version_is_unknown() {
          HGETDEL h FIELDS 1 a => -ERR unknown command 'HGETDEL': it needs cluster version 4: finish the upgrade of all nodes
          EVAL \"return redis.pcall('hgetdel', KEYS[1])\" 1 h => -ERR Unknown Redis command called from script
          MULTI => +OK
-         HGETDEL h FIELDS 1 a => +QUEUED
-         EXEC => *1 -ERR unknown command 'HGETDEL', with args beginning with: 'h' 'FIELDS' '1' 'a'
+         HSET h b 1 => +QUEUED
+         HGETDEL h FIELDS 1 a => -ERR unknown command 'HGETDEL': it needs cluster version 4: finish the upgrade of all nodes
+         EXEC => -EXECABORT Transaction discarded because of previous errors.
          HLEN h => :1";
     door.script(client, script);
 }

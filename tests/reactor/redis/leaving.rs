@@ -1,6 +1,7 @@
 //! Tests clients that disconnect while blocked or before their reply, and blocking commands during an outage.
 
 use sunstar::base::{ClusterVersion, ConnectionId, GroupId, NodeId, Slot};
+use sunstar::resp::Output;
 
 use crate::front_door::Door;
 
@@ -222,4 +223,22 @@ fn all_that_was_sent_before_the_end_of_input_is_answered() {
     door.ask(other, "INCR {t}n\r\nBLPOP {t}none 0\r\nINCR {t}n");
     end(&mut door, other);
     assert_eq!((door.hear_all(other), door.closed), (":1".to_owned(), vec![client, other]));
+}
+
+/// The end of a client's input lies behind all that it has sent.
+#[test]
+fn a_blocked_client_is_read_until_a_limit_closes_it() {
+    for command in ["BLPOP {t}q 0", "BLPOP a b c {t}q 0"] {
+        let (mut door, [worker, other]) = Door::atomic(3).with_clients();
+        door.script(other, "CONFIG SET client-query-buffer-limit 8mb => +OK");
+        door.ask_and_pass(worker, &(command.to_owned() + &"\r\nINCR n".repeat(10_000)), 200);
+        let mut send_mib = |count: usize| {
+            door.gateway.on_input(worker, &b"INCR n\r\n".repeat(count << 17), door.cluster.now);
+            std::iter::from_fn(|| door.gateway.poll()).collect::<Vec<_>>()
+        };
+        let closes = |it: &Output| matches!(it, Output::Disconnect { .. });
+        let stops = |it: &Output| closes(it) || matches!(it, Output::PauseReading { .. });
+        assert!(!send_mib(7).iter().any(stops), "{command}");
+        assert!(send_mib(1).iter().any(closes), "{command}");
+    }
 }

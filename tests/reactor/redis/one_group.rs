@@ -247,3 +247,20 @@ fn a_blocked_client_goes_on_waiting_when_its_keys_part() {
     }
     assert!(door.cluster.now.since(began).0 < 2_150_000, "the timeout has begun anew");
 }
+
+/// 0/0 has its sign bit set on x86-64, and clear on aarch64. `os.clock` shows what a script was charged.
+#[test]
+fn the_sign_of_nan_changes_no_charge_from_version_8_on() {
+    let script = "local n, t = struct.unpack('>d', struct.pack('>BBHI4', ARGV[1], 248, 0, 0)), {} \
+        for i = 1, 40 do t[i + 0.5] = t[n] or rawget(t, n) or pcall(next, t, n) end \
+        for _, f in pairs(math) do pcall(f, n, n) end \
+        for _, f in ipairs{tostring, cmsgpack.pack, cjson.encode, bit.tohex} do pcall(f, n) end \
+        return tostring(os.clock())";
+    for version in [ClusterVersion::SEVENTH, ClusterVersion::EIGHTH] {
+        let (mut door, client) = Door::of_version(1, true, version).with_client();
+        let [positive, negative] = [127, 255].map(|byte| {
+            door.exchange(client, format!("EVAL \"{script}\" 0 {byte}\r\n").as_bytes())
+        });
+        assert_eq!(positive == negative, version.rules().ignores_sign_of_nan(), "{version}");
+    }
+}

@@ -132,6 +132,33 @@ fn keys_are_empty_or_long() {
     door.check(client, &[&get], &["-ERR the key has 61441 bytes: 61440 at most\r\n"]);
 }
 
+#[test]
+fn a_script_takes_long_data_among_its_keys_from_version_8_on() {
+    let store = "redis.call('set', KEYS[2], #KEYS[1]) return #KEYS[1]";
+    let refusal = |length| format!("-ERR the key has {length} bytes");
+    let (mut door, client) = Door::atomic(3).with_client();
+    // The data is in the key's slot, in its group, and in another group.
+    for (tag, length) in [("a", LONG_KEY_MAX + 1), ("d", 70_000), ("b", 70_000), ("b", 2 * MIB)] {
+        let (data, reply) = (format!("{{{tag}}}{}", text(1, length - 3)), format!(":{length}\r\n"));
+        let script = array(["EVAL", store, "2", &data, "a"]);
+        let read = array(["EVAL_RO", "return #KEYS[1]", "1", &data]);
+        door.check(client, &[&script, "DEL a b\r\n", &read], &[&reply, ":1\r\n", &reply]);
+        door.check(
+            client,
+            &["MULTI\r\n", &script, "EXEC\r\n"],
+            &["+OK\r\n+QUEUED\r\n*1\r\n", &reply],
+        );
+        let session = door.open_session(client);
+        let once = array(["ONCE", "a", &session, "1", "EVAL", store, "2", &data, "a"]);
+        door.check(client, &[&once], &[&reply]);
+        let misuse = array(["EVAL", store, "2", "a", &data]);
+        assert!(door.exchange(client, misuse.as_bytes()).starts_with(refusal(length).as_bytes()));
+    }
+    let (mut door, client) = Door::of_version(1, true, ClusterVersion::SEVENTH).with_client();
+    let script = array(["EVAL", "return 1", "1", &text(1, 70_000)]);
+    assert!(door.exchange(client, script.as_bytes()).starts_with(refusal(70_000).as_bytes()));
+}
+
 /// A gateway may learn of a cluster version before a group has adopted it.
 #[test]
 fn groups_of_an_earlier_version_refuse_the_new_sizes() {

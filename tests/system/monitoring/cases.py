@@ -386,6 +386,13 @@ def left_so(cluster, command):
     cluster.ctl(command)
 
 
+@trouble("restore_unfinished", {"A restore was interrupted": []})
+def restore_interrupted(cluster):
+    cluster.start()
+    mark = "SET sunstar:restoring 00000000000000b1"
+    wait_for("the key is set", lambda: any(cluster[number].redis(mark).startswith(b"+OK") for number in (1, 2, 3)))
+
+
 @trouble("elections_frequent", {"A script moves a leader back and forth": []})
 def leader_bounces(cluster):
     cluster.start()

@@ -138,6 +138,7 @@ const IN_LIVES: &[&str] = &[
     "StrangerStopsCluster",
     "RollbackUnnoticed",
     "TailLossUnnoticed",
+    "MissingSnapshotIgnored",
     "IdleGroupBlocksReadiness",
 ];
 

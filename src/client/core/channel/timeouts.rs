@@ -19,6 +19,8 @@ impl Channel {
                 shared.unresponsive_links.push(link);
             }
             self.on_link_closed(link, shared);
+            // The node has accepted the connection, so its address is not at fault.
+            self.last_rejection = Rejection::TimedOut;
         }
         self.schedule_wakeup(shared);
     }

@@ -440,6 +440,15 @@ fn an_unanswered_write_is_unknown_and_a_read_is_rejected() {
 }
 
 #[test]
+fn a_group_that_takes_connections_and_never_answers_is_not_called_unreachable() {
+    let mut world = World::new(1, 3, Options::default());
+    world.cluster.mute.insert(GroupId(1));
+    world.submit(0, APPEND);
+    world.await_outcomes(1);
+    assert_eq!(world.outcomes[&0], Rejected(Rejection::TimedOut));
+}
+
+#[test]
 fn a_closed_client_leaves_no_session() {
     let mut world = World::new(3, 3, Options::default());
     world.submit_appends(0, 0..100, b"x");

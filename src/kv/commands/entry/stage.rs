@@ -133,7 +133,7 @@ fn run_uploaded_call(
     space.budget.charge_uploaded_bytes(bytes_before - space.tables().memory());
     let args = arguments_of(&call).filter(|args| args[0] != STAGE).ok_or(MALFORMED)?;
     if !grants.is_empty() {
-        staged_acl::check_permissions(grants, &args)?;
+        staged_acl::check_permissions(grants, &args, space.rules())?;
     }
     space.uploaded_set_value = value;
     let outcome = execute(space, &args, reply);

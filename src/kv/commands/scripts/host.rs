@@ -89,6 +89,10 @@ impl sunstar_lua::Host for ScriptHost<'_, '_> {
         Some(self.reply.remaining_bytes())
     }
 
+    fn ignores_sign_of_nan(&self) -> bool {
+        self.space.rules().ignores_sign_of_nan()
+    }
+
     fn meters_all_bytes(&self) -> bool {
         self.space.rules().meters_all_bytes()
     }

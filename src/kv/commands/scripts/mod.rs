@@ -75,7 +75,7 @@ fn run_lua(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
     // As in Redis Cluster, a script may use undeclared keys if this group serves them.
     space.scope.is_across = true;
     let (encoded_permissions_len, grants) =
-        (grants.len(), (!grants.is_empty()).then(|| Grants::read(grants)));
+        (grants.len(), (!grants.is_empty()).then(|| Grants::read(grants, space.rules())));
     space.is_in_script = true;
     let script_credit = space.rules().credits_scripts().then(|| ScriptCredit::new(space));
     let has_words = space.rules().observes_scripts();

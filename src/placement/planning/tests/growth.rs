@@ -113,7 +113,14 @@ impl World {
 }
 
 fn plain_request(command: Command, arrived_at: Time) -> OperatorRequest {
-    OperatorRequest { command, arrived_at, is_forced: false, new_node_memory: None }
+    let quorumless_groups = BTreeSet::new();
+    OperatorRequest {
+        command,
+        arrived_at,
+        is_forced: false,
+        new_node_memory: None,
+        quorumless_groups,
+    }
 }
 
 fn set_replicas_command(count: u8) -> Command {
@@ -367,6 +374,23 @@ fn spreading_slots_skips_idle_groups_without_a_quorum() {
             assert!(owners.len() > 1, "{owners:?}");
             assert!(!owners.iter().any(|it| quorumless.contains(it)), "{owners:?}");
         }
+    }
+}
+
+#[test]
+fn an_owner_without_a_majority_gets_no_further_slots() {
+    for command in [Command::Leave { groups: vec![GroupId(1)] }, Command::Arrange(Layout::Spread)] {
+        let (mut world, quorumless) = world_with_dead_empty_nodes();
+        let give = |skipped| {
+            let slots = Slot::all().skip(skipped).take(10).collect();
+            Command::Move { slots, to: quorumless[0] }
+        };
+        world.apply(&give(0)).unwrap();
+        world.run(10);
+        assert_eq!(world.submit(give(10)), Err(SafetyViolation::NoMajority(quorumless[0])));
+        world.submit(command).unwrap();
+        assert_eq!(world.shard_map().slot_counts()[&quorumless[0]], 10);
+        assert!(world.owner_count() > 2);
     }
 }
 

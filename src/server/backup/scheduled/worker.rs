@@ -17,6 +17,7 @@ use super::messages::{
 };
 use crate::progress::{format_time, wall_time};
 use crate::reading::{self, BackupValidity};
+use crate::redaction::redact;
 use crate::store::Store;
 use crate::store_retry::RetryPolicy;
 use crate::uploads::{BackupFileSink, UploadOrdering, Uploads};
@@ -55,7 +56,7 @@ fn serve(node: u32) -> io::Result<()> {
 /// Makes a panic exit without a core dump, which would contain keys and the store's credentials.
 fn exit_on_panic(socket: UnixStream) {
     panic::set_hook(Box::new(move |panic| {
-        let cause = panic.payload_as_str().unwrap_or("it panicked").replace('\n', " ");
+        let cause = redact(&panic.payload_as_str().unwrap_or("it panicked"));
         _ = send_reply(&socket, &WorkerReply::Panicked(cause));
         process::exit(1);
     }));

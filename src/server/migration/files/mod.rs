@@ -28,6 +28,7 @@ mod translation;
 use std::collections::BTreeSet;
 
 use sunstar_base::SlotSet;
+use sunstar_cli::errln;
 use sunstar_cli::failure::Failure;
 
 use super::libraries::{Libraries, LibrarySync};
@@ -152,7 +153,7 @@ fn open_sources(options: &Options) -> Result<Vec<SourceFiles>, Failure> {
         match manifest::find_manifest(path)? {
             None => layouts.push(SourceFiles::from_file(path)?),
             Some(manifest) if manifests.insert(manifest.clone()) => {
-                eprintln!("reading the whole append-only log of {}", manifest.display());
+                errln!("reading the whole append-only log of {}", manifest.display());
                 layouts.push(SourceFiles::from_manifest(&manifest)?);
             }
             Some(_) => {}

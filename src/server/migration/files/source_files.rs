@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::path::Path;
 
+use sunstar_cli::errln;
 use sunstar_cli::failure::Failure;
 
 use super::commands::{Argv, CommandReader};
@@ -34,7 +35,7 @@ impl SourceFiles {
             return Err(part.error(INCOMPLETE_LOG_ERROR));
         }
         if let Some(log) = manifest::find_newer_aof_dir(path) {
-            eprintln!("warning: {} is newer than {part}, and is not imported", log.display());
+            errln!("warning: {} is newer than {part}, and is not imported", log.display());
         }
         Ok(Self { files: vec![part], has_manifest: false })
     }
@@ -132,7 +133,7 @@ impl SourceFiles {
                 "this append-only file is truncated after byte {whole}: copy it again"
             )));
         }
-        eprintln!(
+        errln!(
             "warning: {part} is truncated: its last {} bytes are an incomplete command or transaction, and are left out",
             part.size - whole
         );

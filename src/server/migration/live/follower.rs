@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use sunstar_base::backoff::Backoff;
 use sunstar_base::{Slot, Time};
+use sunstar_cli::errln;
 use sunstar_cli::failure::Failure;
 use sunstar_client::blocking::Clock;
 use sunstar_rdb::Item;
@@ -192,7 +193,7 @@ impl Follower<'_> {
                 outcome => return outcome,
             };
             if self.status.phase != ImportPhase::Connecting || cause != last_cause {
-                eprintln!("Redis at {}: {cause}; reconnecting", self.shard.primary);
+                errln!("Redis at {}: {cause}; reconnecting", self.shard.primary);
             }
             last_cause = cause;
             self.enter_phase(ImportPhase::Connecting);
@@ -213,7 +214,7 @@ impl Follower<'_> {
             resume.map(|(replication_id, offset)| StreamPosition { replication_id, offset });
         let Some(mut link) = ReplicationLink::open(&self.shard.primary, resume.as_ref())? else {
             let primary = &self.shard.primary;
-            eprintln!("Redis at {primary} refuses PSYNC: using SCAN and keyspace events");
+            errln!("Redis at {primary} refuses PSYNC: using SCAN and keyspace events");
             (self.uses_scan, self.source_id) = (true, None);
             return self.import_by_scan(&mut cutover);
         };
@@ -268,7 +269,7 @@ impl Follower<'_> {
             && let Some(reason) = reason
         {
             let primary = &self.shard.primary;
-            eprintln!(
+            errln!(
                 "warning: Redis at {primary} {reason}, so a fence cannot be seen. To switch, {}",
                 manual_cutover_hint()
             );
@@ -304,7 +305,7 @@ impl Follower<'_> {
             "it keeps dropping the import before it has caught up: raise its \
              client-output-buffer-limit for replicas, and import again with --flush",
         )?;
-        eprintln!("Redis at {}: reading a snapshot", self.shard.primary);
+        errln!("Redis at {}: reading a snapshot", self.shard.primary);
         (self.replication_offset, self.status.keys, self.libraries) =
             (None, 0, Libraries::default());
         self.send_event(FollowerEvent::SnapshotStarted);
@@ -478,7 +479,7 @@ impl Follower<'_> {
     ) -> LiveResult<()> {
         if !changes.flushed_dbs.is_empty() {
             let primary = &self.shard.primary;
-            eprintln!("Redis at {primary} was flushed: deleting its keys from the target");
+            errln!("Redis at {primary} was flushed: deleting its keys from the target");
             self.target.clear(&self.shard.slots, changes.flushed_dbs.iter().copied())?;
         }
         let mut unknown = BTreeMap::<_, Vec<_>>::new();

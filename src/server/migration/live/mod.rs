@@ -39,6 +39,7 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread;
 
 use signal_hook::consts::SIGUSR1;
+use sunstar_cli::errln;
 use sunstar_cli::failure::Failure;
 
 use super::libraries::LibrarySync;
@@ -133,7 +134,7 @@ fn supervise_followers(
                     "run this on every Redis node: CONFIG SET min-replicas-to-write {MIN_REPLICAS_TO_BLOCK_WRITES}"
                 )
             };
-            eprintln!("{}caught up. To switch, {step}", report.skipped);
+            errln!("{}caught up. To switch, {step}", report.skipped);
         }
     }
     if least_advanced_phase(&statuses) < ImportPhase::Finished {

@@ -8,6 +8,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use sunstar_cli::errln;
 use sunstar_client::Reply;
 use sunstar_rdb::{Item, Record, Value};
 
@@ -144,7 +145,7 @@ impl Follower<'_> {
 
     fn warn_of_missed_events(&self, gap: Option<&str>) {
         if let Some(gap) = gap {
-            eprintln!(
+            errln!(
                 "warning: Redis at {} {gap}, so changes may be missed until the switch, which copies all keys again",
                 self.shard.primary
             );
@@ -157,7 +158,7 @@ impl Follower<'_> {
              client-output-buffer-limit for pubsub, and import again with --flush",
         )?;
         self.warn_of_missed_events(gap);
-        eprintln!("Redis at {}: copying all keys with SCAN", self.shard.primary);
+        errln!("Redis at {}: copying all keys with SCAN", self.shard.primary);
         self.target.clear(&self.shard.slots, self.import_job.filter.database_filter.databases())?;
         scan.flush_detector = FlushDetector::default();
         self.sample_keys(scan)?;
@@ -179,9 +180,7 @@ impl Follower<'_> {
     fn recopy_maybe_flushed_dbs(&mut self, scan: &mut ScanState) -> LiveResult<()> {
         let (primary, keys) = (&self.shard.primary, self.status.keys);
         for database in scan.flush_detector.maybe_flushed_dbs.clone() {
-            eprintln!(
-                "Redis at {primary}: copying database {database} again, in case it was flushed"
-            );
+            errln!("Redis at {primary}: copying database {database} again, in case it was flushed");
             self.enter_phase(ImportPhase::Copying);
             self.target.clear(&self.shard.slots, [database])?;
             self.scan_database(scan, database.into(), CheckOrWriteMode::Writing)?;

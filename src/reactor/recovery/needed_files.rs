@@ -1,0 +1,88 @@
+//! Records in the log which other files each replica needs, and checks them at a start.
+//!
+//! Once a quiet group's entries are compacted, its log looks like that of a new group. And a group that an old shard
+//! map lacks looks removed. So the log has a `ReplicaRecord` for each replica, and what it names must be there.
+//!
+//! A missing file stops the start, unlike a damaged one: it usually exists elsewhere, and a repair would discard the
+//! entries that follow it, perhaps on all nodes at once.
+
+use std::num::NonZeroU32;
+
+use sunstar_base::{GroupId, Index, Term};
+use sunstar_placement::{FIRST_EPOCH, GroupInfo, ShardMap};
+use sunstar_raft::HardState;
+use sunstar_wal::{HardStateRecord, RecoveredGroup, ReplicaRecord};
+
+use crate::config::RecoverError;
+use crate::core::Core;
+use crate::planted::{PlantedBug, is_planted};
+use crate::replica::Replica;
+
+impl Core {
+    /// Logs that `replica` rests on the durable snapshot at `snapshot_index`, or on none if that is 0, and frees the
+    /// entries that it covers.
+    pub(crate) fn record_replica(&mut self, replica: &Replica, snapshot_index: Index) {
+        let born = self.map.group(replica.group).map_or(FIRST_EPOCH, |info| info.born);
+        // The epoch is a lower bound, so the first one can stand in for one that does not fit.
+        let born_epoch = u32::try_from(born).ok().and_then(NonZeroU32::new);
+        let born_epoch = born_epoch.unwrap_or(NonZeroU32::MIN);
+        let record = ReplicaRecord { born_epoch, snapshot_index };
+        let log = self.persistence.log_mut();
+        if log.replica_record(replica.group) != Some(record) {
+            let HardState { term, vote } = replica.raft.hard_state();
+            log.stage_replica(replica.group, HardStateRecord { term, vote }, record);
+        }
+        log.trim(replica.group, snapshot_index);
+    }
+}
+
+/// Checks that a group which is on the disk but not in `map` was removed, and is not newer than `map`.
+pub(super) fn check_group_was_removed(
+    map: &ShardMap,
+    group: GroupId,
+    log: Option<&RecoveredGroup>,
+) -> Result<(), RecoverError> {
+    let is_newer = match log.and_then(|log| log.replica) {
+        Some(record) => u64::from(record.born_epoch.get()) > map.epoch,
+        // No group can have been removed in the first epoch.
+        None => map.epoch == FIRST_EPOCH && log.is_none_or(|log| !log.is_retired),
+    };
+    if is_newer { Err(RecoverError::MapLost { group }) } else { Ok(()) }
+}
+
+/// Checks that the snapshot at `found` (0 for none) is the one that `log` needs. If the replica needs a repair anyway,
+/// or the log cannot tell and peers can, marks entries as lost instead.
+pub(super) fn check_snapshot(
+    info: &GroupInfo,
+    found: Index,
+    is_damaged: bool,
+    log: &mut RecoveredGroup,
+) -> Result<(), RecoverError> {
+    if is_planted(PlantedBug::MissingSnapshotIgnored)
+        && log.entries.is_empty()
+        && log.last_reset.is_none()
+    {
+        return Ok(());
+    }
+    let group = info.id;
+    match log.missing_snapshot(found) {
+        Some(_) if is_damaged => log.entries_lost = true,
+        Some(index) => return Err(RecoverError::SnapshotMissing { group, index }),
+        None if found == Index::ZERO && !is_damaged && may_have_had_snapshot(log) => {
+            // No peer could end the doubt, and neither would the file once the loss is logged.
+            if info.members.len() == 1 {
+                return Err(RecoverError::SnapshotMissing { group, index: Index(1) });
+            }
+            tracing::warn!(%group, "the log has a term but no entry: a snapshot file may be missing");
+            log.entries_lost = true;
+        }
+        None => {}
+    }
+    Ok(())
+}
+
+/// Whether a log without a `ReplicaRecord`, as earlier releases write it, has seen an election but has no entry.
+fn may_have_had_snapshot(log: &RecoveredGroup) -> bool {
+    let has_term = log.hard_state.is_some_and(|state| state.term > Term(0));
+    log.replica.is_none() && has_term && log.entries.is_empty() && !log.is_retired
+}
