@@ -19,6 +19,9 @@ pub(crate) const CONSUMERS: &str = "consumers";
 /// Data directories and a backup with packed streams, compact collections and lifetimes.
 pub(crate) const COMPACT: &str = "compact";
 
+/// Data directories and a backup with random numbers in their logs, and groups that were split and replaced.
+pub(crate) const DRAWN: &str = "drawn";
+
 /// Directories of the Raft server's hosts.
 pub(crate) const EMBEDDED: &str = "embedded";
 
@@ -28,7 +31,8 @@ pub(crate) const ABORTED: &str = "aborted";
 /// The lists of what was offered.
 pub(crate) const SURFACE: &str = "surface";
 
-const PARTS: [&str; 8] = [STRINGS, TYPED, ACROSS, CONSUMERS, COMPACT, EMBEDDED, ABORTED, SURFACE];
+const PARTS: [&str; 9] =
+    [STRINGS, TYPED, ACROSS, CONSUMERS, COMPACT, DRAWN, EMBEDDED, ABORTED, SURFACE];
 
 /// A recorded release. One that lacked a feature, or was not recorded in full, lacks a part.
 #[derive(Debug)]

@@ -4,6 +4,7 @@ mod aborted;
 mod across;
 mod compact;
 mod consumers;
+mod drawn;
 mod embedded;
 mod nodes;
 mod strings;
@@ -19,7 +20,9 @@ use sha2::{Digest, Sha256};
 use sunstar_testbed::Testbed;
 
 use self::nodes::Hosts;
-use crate::release::{ABORTED, ACROSS, COMPACT, CONSUMERS, EMBEDDED, Release, STRINGS, TYPED};
+use crate::release::{
+    ABORTED, ACROSS, COMPACT, CONSUMERS, DRAWN, EMBEDDED, Release, STRINGS, TYPED,
+};
 
 /// The check of one archive.
 struct Job<'a> {
@@ -74,9 +77,12 @@ fn jobs<'a>(testbed: &'a Testbed, release: &Release) -> Vec<Job<'a>> {
         let run = Box::new(move || typed::check_backup(testbed, &other));
         jobs.push(Job { name: name("backup"), hosts: None, run });
     }
-    for (part, contents) in
-        [(ACROSS, across::CONTENTS), (CONSUMERS, consumers::CONTENTS), (COMPACT, compact::CONTENTS)]
-    {
+    for (part, contents) in [
+        (ACROSS, across::CONTENTS),
+        (CONSUMERS, consumers::CONTENTS),
+        (COMPACT, compact::CONTENTS),
+        (DRAWN, drawn::CONTENTS),
+    ] {
         let Some(folder) = release.part(part) else { continue };
         let other = folder.clone();
         let run = Box::new(move || across::check_directories(testbed, &folder, contents));
