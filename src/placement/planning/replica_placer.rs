@@ -122,13 +122,14 @@ impl ReplicaPlacer<'_> {
             let best = free.min_by_key(|&&node| self.placement_cost(pending, node));
             let Some(&best) = best else { return };
             let zone_peers = |node| self.policy.in_zone(&pending.members, node, node);
-            let is_barred = self.cannot_host_replica(pending, best);
-            let is_unusable = is_barred || self.stats.down_nodes.contains(&best);
+            let is_unusable =
+                self.cannot_host_replica(pending, best) || self.stats.down_nodes.contains(&best);
             let is_worse = |&from: &NodeId| is_unusable || zone_peers(best) > zone_peers(from);
             if drained.first().is_some_and(is_worse) {
                 self.assign_replica(pending, drained[0]);
                 drained = &drained[1..];
-            } else if is_barred && may_lack && pending.members.len() >= pending.old_members.len() {
+            } else if is_unusable && may_lack && pending.members.len() >= pending.old_members.len()
+            {
                 return;
             } else {
                 self.assign_replica(pending, best);

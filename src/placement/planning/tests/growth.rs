@@ -377,6 +377,20 @@ fn spreading_slots_skips_idle_groups_without_a_quorum() {
     }
 }
 
+/// The group could never reach the members of the map, and so the new node would never be ready.
+#[test]
+fn a_join_gives_no_missing_replica_to_a_node_that_is_down() {
+    let mut world = World::converged_with_memory(&[4_096; 3]);
+    world.kill([2, 3]);
+    let (group, members) = (GroupId(1), vec![NodeId(1)]);
+    let epoch = world.shard_map().group(group).unwrap().members_epoch;
+    world.apply(&Command::SetMembers { group, members, epoch }).unwrap();
+    world.add_node(4, 4_096, "").unwrap();
+    assert_eq!(world.members(1), [1, 4]);
+    world.add_node(5, 4_096, "").unwrap();
+    assert_eq!(world.members(1), [1, 4, 5]);
+}
+
 #[test]
 fn an_owner_without_a_majority_gets_no_further_slots() {
     for command in [Command::Leave { groups: vec![GroupId(1)] }, Command::Arrange(Layout::Spread)] {
