@@ -159,6 +159,12 @@ impl RecoveredGroup {
         (!self.is_retired && (start > found || recorded > end)).then(|| recorded.max(start))
     }
 
+    /// Whether a log without a `ReplicaRecord`, as earlier releases write it, has seen an election but has no entry.
+    pub fn may_have_had_snapshot(&self) -> bool {
+        let has_term = self.hard_state.is_some_and(|state| state.term.0 > 0);
+        self.replica.is_none() && has_term && self.entries.is_empty() && !self.is_retired
+    }
+
     /// Returns the kind of `LossRecord` that covers both logged and newly found data loss, if any.
     pub fn loss_kind(&self) -> Option<u8> {
         match self.data_loss.map(|loss| loss.kind) {

@@ -8,7 +8,7 @@
 
 use std::num::NonZeroU32;
 
-use sunstar_base::{GroupId, Index, Term};
+use sunstar_base::{GroupId, Index};
 use sunstar_placement::{FIRST_EPOCH, GroupInfo, ShardMap};
 use sunstar_raft::HardState;
 use sunstar_wal::{HardStateRecord, RecoveredGroup, ReplicaRecord};
@@ -68,7 +68,7 @@ pub(super) fn check_snapshot(
     match log.missing_snapshot(found) {
         Some(_) if is_damaged => log.entries_lost = true,
         Some(index) => return Err(RecoverError::SnapshotMissing { group, index }),
-        None if found == Index::ZERO && !is_damaged && may_have_had_snapshot(log) => {
+        None if found == Index::ZERO && !is_damaged && log.may_have_had_snapshot() => {
             // No peer could end the doubt, and neither would the file once the loss is logged.
             if info.members.len() == 1 {
                 return Err(RecoverError::SnapshotMissing { group, index: Index(1) });
@@ -79,10 +79,4 @@ pub(super) fn check_snapshot(
         None => {}
     }
     Ok(())
-}
-
-/// Whether a log without a `ReplicaRecord`, as earlier releases write it, has seen an election but has no entry.
-fn may_have_had_snapshot(log: &RecoveredGroup) -> bool {
-    let has_term = log.hard_state.is_some_and(|state| state.term > Term(0));
-    log.replica.is_none() && has_term && log.entries.is_empty() && !log.is_retired
 }

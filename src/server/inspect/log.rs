@@ -83,10 +83,16 @@ impl CoreLog {
         let mut part = None;
         for (&group, log) in &self.recovery_result.as_ref().ok()?.groups {
             let newest = core.snapshots.keys().rfind(|it| it.0 == group);
-            let missing = log.missing_snapshot(newest.map_or(Index::ZERO, |it| it.1));
-            if let Some(index) = missing.filter(|_| wanted.includes_group(group)) {
+            let damage = match log.missing_snapshot(newest.map_or(Index::ZERO, |it| it.1)) {
+                Some(index) => format!("the snapshot of {group} up to entry {index} is missing"),
+                None if newest.is_none() && log.may_have_had_snapshot() => {
+                    format!("{group} has a term but no entry: its snapshot may be missing")
+                }
+                None => continue,
+            };
+            if wanted.includes_group(group) {
                 part.get_or_insert_with(|| ReportSection::new(format!("{}: snapshots", core.name)))
-                    .add_damage(&format!("the snapshot of {group} up to entry {index} is missing"));
+                    .add_damage(&damage);
             }
         }
         part

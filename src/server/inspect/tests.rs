@@ -362,6 +362,17 @@ fn a_snapshot_and_its_sessions_are_shown() {
 }
 
 #[test]
+fn a_quiet_group_of_an_earlier_release_needs_its_snapshot() {
+    let data_dir = TestDataDir::new();
+    let state = HardStateRecord { term: Term(2), vote: None };
+    let segment = build_segment(&[&|log| log.stage_hard_state(G1, state)]);
+    fs::write(data_dir.path("core-0/segment-0.log"), segment).expect("writes");
+    assert!(!data_dir.report_text("log").contains("missing"));
+    fs::remove_file(data_dir.path("core-0/1-1.snap")).expect("it exists");
+    assert!(data_dir.report_text("log").contains("its snapshot may be missing"));
+}
+
+#[test]
 fn json_has_the_same_fields_as_text() {
     let data_dir = TestDataDir::new();
     let report = data_dir.inspect("snapshot", &Filter::default());
