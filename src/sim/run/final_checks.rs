@@ -95,7 +95,7 @@ impl Run<'_, '_> {
             let until = self.world.now() + timeout + MIGRATION_TIMEOUT;
             self.run_while(until, |run| !run.world.has_converged())?;
             if self.world.has_converged() {
-                return Ok(());
+                return self.await_readiness();
             }
             let move_count = self.world.slot_move_count();
             if std::mem::replace(&mut moved, move_count) == move_count {
@@ -104,6 +104,21 @@ impl Run<'_, '_> {
         }
         let detail = self.world.describe_replicas();
         Err(self.failure("replicas do not come to hold the same", detail))
+    }
+
+    /// Waits until no replica of the converged cluster keeps its node from being ready.
+    fn await_readiness(&mut self) -> Result<(), Failure> {
+        let unready = |run: &Self| {
+            run.world.reactors().map(|it| it.status(false)).find(|core| {
+                let is_behind =
+                    core.groups.iter().any(|it| it.leader.is_some() && it.catching_up > 0);
+                is_behind || !core.groups_lacking_vote.is_empty()
+            })
+        };
+        let until = self.world.now() + self.n_election_timeouts(CONVERGENCE_ELECTION_TIMEOUTS);
+        self.run_while(until, |run| unready(run).is_some())?;
+        unready(self)
+            .map_or(Ok(()), |core| Err(self.failure("a node is never ready", format!("{core:?}"))))
     }
 
     /// Checks every replica's contents against its incremental hash. Rolling back a request restores the hash, so any
