@@ -88,16 +88,17 @@ impl Replica {
         }
     }
 
-    /// Ends the transfers to and from this replica that began in another term, whose sender leads
-    /// no more.
-    pub(crate) fn end_transfers_of_other_terms(&mut self, core: &mut Core) {
+    /// Ends the transfers to and from this replica that began in another term, and one that its log has overtaken. Their
+    /// senders just stop, and an unfinished transfer would keep its memory and keep the node from being ready.
+    pub(crate) fn end_obsolete_transfers(&mut self, core: &mut Core) {
         let term = self.raft.term();
         let led_term = self.is_trusted_leader().then_some(term);
         core.snapshots.outgoing.end_stale_transfers(self.group, led_term);
-        if let Some(receiver) =
-            self.incoming_snapshot.receiver.take_if(|it| it.transfer_id.term != term)
-        {
-            receiver.discard(&mut core.states_to_free);
+        let Some(receiver) = &self.incoming_snapshot.receiver else { return };
+        // A whole snapshot ends its transfer when it is installed or discarded.
+        let is_overtaken = !receiver.has_last_chunk && !self.wants_snapshot(receiver.last_entry.0);
+        if is_overtaken || receiver.transfer_id.term != term {
+            self.abort_receiving(core);
         }
     }
 

@@ -50,7 +50,7 @@ impl Replica {
         self.answer_reads(core, now);
         core.outbox.executor.slot_locality_stats.multi_slot_calls +=
             self.machine.take_multi_slot_call_count();
-        self.end_transfers_of_other_terms(core);
+        self.end_obsolete_transfers(core);
         core.log_retention.queue_reads_for_followers(self.group, &mut self.raft_output);
         for request in std::mem::take(&mut self.raft_output.snapshots) {
             self.send_snapshot(core, request.to, now);

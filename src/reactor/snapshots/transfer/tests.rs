@@ -4,7 +4,7 @@ use sunstar_base::{
 use sunstar_kv::{Command, LogPosition, Machine, Operation};
 use sunstar_raft::Configuration;
 use sunstar_wal as wal;
-use sunstar_wire::peer::PeerBatchBuilder;
+use sunstar_wire::peer::{AppendHead, PeerBatchBuilder, PeerEntry};
 
 use super::*;
 use crate::state::fixtures::initial_map;
@@ -67,6 +67,10 @@ impl Follower {
         for (group, body) in bodies {
             builder.push(*group, term, body);
         }
+        self.receive(node, builder);
+    }
+
+    fn receive(&mut self, node: NodeId, mut builder: PeerBatchBuilder) {
         let mut frame = Vec::new();
         builder.finish(&mut frame);
         let from = PeerCore { node, core: CoreId(0) };
@@ -201,4 +205,22 @@ fn an_aborted_snapshot_is_freed_incrementally() {
     let decreases = steps.windows(2).map(|pair| pair[0] - pair[1]);
     assert!(steps[0] > 10_000 && decreases.max() <= Some(4_096 + 8), "{steps:?}");
     assert!(follower.replica(GROUP_1).incoming_snapshot.receiver.is_none());
+}
+
+#[test]
+fn a_snapshot_that_the_log_overtakes_is_dropped() {
+    let mut follower = Follower::new();
+    follower.receive_chunks(GROUP_1, &snapshot_chunks(GROUP_1)[..2]);
+    follower.run_turn();
+    assert!(follower.replica(GROUP_1).incoming_snapshot.is_active());
+
+    let head =
+        AppendHead { previous_index: Index(0), previous_term: Term(0), commit_index: Index(9) };
+    let no_op = |timestamp| PeerEntry { term: Term(2), timestamp, kind: 1, payload: &[] };
+    let mut builder = PeerBatchBuilder::default();
+    builder.push_append(GROUP_1, TERM, head, (1..=9).map(no_op));
+    follower.receive(LEADER, builder);
+    follower.run_turn();
+    assert_eq!(follower.replica(GROUP_1).raft.commit_index(), Index(9));
+    assert!(!follower.replica(GROUP_1).incoming_snapshot.is_active());
 }
