@@ -26,8 +26,8 @@ pub struct Backup {
 #[derive(Default)]
 struct CopyTask {
     remaining_slots: VecDeque<Slot>,
-    /// The sequence number of the next chunk to fetch for the slot being copied, the first in `slots`.
-    next_chunk_number: u64,
+    /// The sequence number of the next piece to fetch for the slot being copied, the first in `slots`.
+    next_piece_number: u64,
 }
 
 impl Backup {
@@ -121,14 +121,14 @@ impl Backup {
         while let Some(shares) = rotation.take_next(host.exchange_bytes_max()) {
             let sources: Vec<_> = shares.keys().copied().collect();
             let responses = request_replicas(host, &sources, |source| {
-                let (CopyTask { remaining_slots: slots, next_chunk_number }, index) =
+                let (CopyTask { remaining_slots: slots, next_piece_number }, index) =
                     (&tasks[&source], cut.snapshots[&source].index);
                 let stored = |&slot| (slot, self.writer.verifier().content_hash(slot));
                 let slots = slots.iter().take(FETCH_SLOTS_MAX).map(stored).collect();
                 let fetch = FetchRequest {
                     index,
                     bytes: shares[&source],
-                    next_chunk: *next_chunk_number,
+                    next_piece: *next_piece_number,
                     slots,
                 };
                 Request::Backup(self.id, BackupStep::Fetch(fetch))
@@ -137,7 +137,7 @@ impl Backup {
             for (source, response) in sources.into_iter().zip(responses) {
                 let task = tasks.get_mut(&source).expect("each turn has its task");
                 let (response, before) = (response?, task.remaining_slots.len());
-                let bytes = self.store_fetched_chunks(host, source, task, &response.step_result)?;
+                let bytes = self.store_fetched_pieces(host, source, task, &response.step_result)?;
                 is_urgent |= response.needs_full_speed_copy;
                 *paced.entry(source.node).or_default() += bytes;
                 slots_left -= before - task.remaining_slots.len();
@@ -173,7 +173,7 @@ impl Backup {
     }
 
     /// Adds one response's slot data to the backup. Returns the bytes of full slot copies, excluding incremental ones.
-    fn store_fetched_chunks(
+    fn store_fetched_pieces(
         &mut self,
         host: &mut dyn BackupIo,
         source: ReplicaId,
@@ -182,10 +182,10 @@ impl Backup {
     ) -> Result<usize, BackupError> {
         let fetched = FetchReply::parse(response).map_err(|error| source.transient_error(error))?;
         let mut whole_bytes = 0;
-        for bytes in fetched.chunks {
+        for bytes in fetched.pieces {
             let piece =
-                self.writer.push_chunk(bytes).map_err(|it| corruption_error(source, &it))?;
-            task.next_chunk_number = if piece.is_last_in_round { 0 } else { piece.sequence + 1 };
+                self.writer.push_piece(bytes).map_err(|it| corruption_error(source, &it))?;
+            task.next_piece_number = if piece.is_last_in_round { 0 } else { piece.sequence + 1 };
             whole_bytes += if piece.hash_before == 0 { bytes.len() } else { 0 };
             if self.writer.buffered_bytes() >= FILE_TARGET_BYTES {
                 self.store_file(host)?;
@@ -209,7 +209,7 @@ impl Backup {
     }
 }
 
-/// Builds a fatal error for a corrupt chunk. Frames have checksums, so the replica's memory is bad and retries would fail.
+/// Builds a fatal error for a corrupt piece. Frames have checksums, so the replica's memory is bad and retries would fail.
 fn corruption_error(source: ReplicaId, damage: &FileError) -> BackupError {
     let cause = source.transient_error(damage);
     BackupError::Fatal(format!("{cause}; restart that node, then run the command again"))

@@ -2,7 +2,7 @@
 
 use sunstar_base::checksum::crc32c;
 use sunstar_base::{ClusterId, SLOT_COUNT, Slot, WallTime};
-use sunstar_kv::{SlotChunkError, SlotChunkSummary};
+use sunstar_kv::{SlotPieceError, SlotPieceSummary};
 use sunstar_wire::WireError;
 use sunstar_wire::backup::{FieldReader, SlotClockOffsets, push_blob};
 
@@ -13,7 +13,7 @@ const FORMAT_VERSION: u32 = 1;
 
 const HEADER_BYTES: usize = 40;
 
-const KIND_CHUNK: u8 = 1;
+const KIND_PIECE: u8 = 1;
 const KIND_RESTORE_POINT: u8 = 2;
 const KIND_SETTINGS: u8 = 3;
 
@@ -62,24 +62,24 @@ pub struct RestorePoint {
 /// The decoded contents of one backup file.
 #[derive(Debug, Default)]
 pub struct BackupFile<'a> {
-    /// The encoded chunks of slot data, in the order in which they apply.
-    pub chunks: Vec<(Slot, &'a [u8])>,
+    /// The encoded pieces of slot data, in the order in which they apply.
+    pub pieces: Vec<(Slot, &'a [u8])>,
     /// The cluster's users and settings, if they are new or have changed.
     pub settings: Option<&'a [u8]>,
     /// The restore point at the end of this file, if any.
     pub restore_point: Option<RestorePoint>,
     /// Whether the cluster was in the middle of a restore when this backup file's data was copied from it.
     pub mid_restore: bool,
-    /// The file's checksum, which [`BackupFile::reread_chunks`] verifies.
+    /// The file's checksum, which [`BackupFile::reread_pieces`] verifies.
     pub checksum: u32,
 }
 
 impl BackupFile<'_> {
-    /// Returns the slot chunks of a file that a [`Verifier`] has already checked, without needing earlier files.
+    /// Returns the slot pieces of a file that a [`Verifier`] has already checked, without needing earlier files.
     ///
     /// # Errors
     /// If these are not the bytes that had `checksum`.
-    pub fn reread_chunks(bytes: &[u8], checksum: u32) -> Result<Vec<(Slot, &[u8])>, FileError> {
+    pub fn reread_pieces(bytes: &[u8], checksum: u32) -> Result<Vec<(Slot, &[u8])>, FileError> {
         let (body, _) = bytes.split_last_chunk::<4>().ok_or(FileError::BadMagic)?;
         if crc32c(body) != checksum {
             return Err(FileError::BadChecksum);
@@ -87,8 +87,8 @@ impl BackupFile<'_> {
         let (mut fields, mut pieces) =
             (FieldReader(body.get(HEADER_BYTES..).ok_or(FileError::BadMagic)?), Vec::new());
         while !fields.0.is_empty() {
-            if let (KIND_CHUNK, piece) = (fields.u8()?, fields.blob()?) {
-                pieces.push((SlotChunkSummary::parse(piece)?.slot, piece));
+            if let (KIND_PIECE, piece) = (fields.u8()?, fields.blob()?) {
+                pieces.push((SlotPieceSummary::parse(piece)?.slot, piece));
             }
         }
         Ok(pieces)
@@ -113,10 +113,10 @@ pub enum FileError {
     /// A record cannot be read.
     #[error("a record is malformed")]
     BadRecord,
-    /// A chunk of a slot cannot be decoded.
+    /// A piece of a slot cannot be decoded.
     #[error("a piece of a slot is malformed: {0}")]
-    BadChunk(#[from] SlotChunkError),
-    /// A slot's chunks are out of sequence or do not match their hashes.
+    BadPiece(#[from] SlotPieceError),
+    /// A slot's pieces are out of sequence or do not match their hashes.
     #[error("the pieces of slot {0} do not match their hashes")]
     InconsistentSlot(Slot),
     /// A restore point does not match the data before it.
@@ -137,9 +137,9 @@ pub struct Verifier {
     file_count: u64,
     /// The checksum of the last file.
     last_file_checksum: u32,
-    /// A summary of the latest data chunk of each slot. Only its `written_entries_hash` is cumulative: it covers all
-    /// chunks since the backup last began to copy the slot.
-    slot_summaries: Vec<Option<SlotChunkSummary>>,
+    /// A summary of the latest data piece of each slot. Only its `written_entries_hash` is cumulative: it covers all
+    /// pieces since the backup last began to copy the slot.
+    slot_summaries: Vec<Option<SlotPieceSummary>>,
     /// The number and time of the last restore point.
     last_restore_point: (u64, WallTime),
     marker_tracker: RestoreMarkerTracker,
@@ -178,7 +178,7 @@ impl Verifier {
         let mut part = BackupFile::default();
         while !fields.0.is_empty() {
             match (fields.u8()?, fields.blob()?) {
-                (KIND_CHUNK, piece) => part.chunks.push((self.add_chunk(piece)?.slot, piece)),
+                (KIND_PIECE, piece) => part.pieces.push((self.add_piece(piece)?.slot, piece)),
                 (KIND_SETTINGS, roster) => part.settings = Some(roster),
                 (KIND_RESTORE_POINT, cut) if fields.0.is_empty() => {
                     self.add_restore_point(part.restore_point.insert(RestorePoint::parse(cut)?))?;
@@ -197,7 +197,7 @@ impl Verifier {
         self.marker_tracker.is_restoring()
     }
 
-    /// Returns the content hash of `slot` after the chunks seen so far.
+    /// Returns the content hash of `slot` after the pieces seen so far.
     pub(crate) fn content_hash(&self, slot: Slot) -> u64 {
         self.slot_summaries[slot.position()].map_or(0, |it| {
             if it.is_last_in_round { it.hash_after } else { PARTLY_COPIED_SLOT_HASH }
@@ -241,10 +241,10 @@ impl Verifier {
         out
     }
 
-    /// Verifies and records a slot's next chunk. Changes nothing on failure.
-    fn add_chunk(&mut self, bytes: &[u8]) -> Result<SlotChunkSummary, FileError> {
-        let mut piece = SlotChunkSummary::parse(bytes)?;
-        let SlotChunkSummary { slot, sequence, hash_before, hash_after, .. } = piece;
+    /// Verifies and records a slot's next piece. Changes nothing on failure.
+    fn add_piece(&mut self, bytes: &[u8]) -> Result<SlotPieceSummary, FileError> {
+        let mut piece = SlotPieceSummary::parse(bytes)?;
+        let SlotPieceSummary { slot, sequence, hash_before, hash_after, .. } = piece;
         let follows = match self.slot_summaries[slot.position()] {
             _ if sequence == 0 => hash_before == 0 || hash_before == self.content_hash(slot),
             Some(last) => {
@@ -261,7 +261,7 @@ impl Verifier {
         if !follows || ends_full_copy && piece.written_entries_hash != hash_after {
             return Err(FileError::InconsistentSlot(slot));
         }
-        self.marker_tracker.apply_chunk(slot, bytes)?;
+        self.marker_tracker.apply_piece(slot, bytes)?;
         self.slot_summaries[slot.position()] = Some(piece);
         Ok(piece)
     }
@@ -317,9 +317,9 @@ impl BackupWriter {
         self.buffer.len()
     }
 
-    pub(crate) fn push_chunk(&mut self, bytes: &[u8]) -> Result<SlotChunkSummary, FileError> {
-        let piece = self.verifier.add_chunk(bytes)?;
-        self.buffer.push(KIND_CHUNK);
+    pub(crate) fn push_piece(&mut self, bytes: &[u8]) -> Result<SlotPieceSummary, FileError> {
+        let piece = self.verifier.add_piece(bytes)?;
+        self.buffer.push(KIND_PIECE);
         push_blob(&mut self.buffer, bytes);
         Ok(piece)
     }

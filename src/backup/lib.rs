@@ -1,7 +1,7 @@
 //! Backups: takes a consistent point-in-time view of a cluster, copies it, and stores it in numbered files (*parts*).
 //!
 //! ```text
-//! cut ──▶ a snapshot of each group ──copy──▶ chunks of slots ──files──▶ numbered files
+//! cut ──▶ a snapshot of each group ──copy──▶ pieces of slots ──files──▶ numbered files
 //! ```
 //!
 //! A backup is a log of changes to slots, in which *cuts* mark consistent states of the whole cluster. To add a cut,

@@ -1,8 +1,8 @@
 //! The marker key that exists while a restore is unfinished. A backup taken meanwhile has incomplete data.
 
 use sunstar_base::Slot;
-use sunstar_kv::{RESTORE_MARKER, SlotChunkError};
-use sunstar_store::transfer::{EntryChange, SlotChunk};
+use sunstar_kv::{RESTORE_MARKER, SlotPieceError};
+use sunstar_store::transfer::{EntryChange, SlotPiece};
 
 /// Tracks whether `RESTORE_MARKER` exists in a backup, without rebuilding its slot.
 #[derive(Clone, Debug, Default)]
@@ -16,12 +16,12 @@ impl RestoreMarkerTracker {
         !self.marked_databases.is_empty()
     }
 
-    /// Scans the next chunk of `slot` for changes to the key that marks an unfinished restore.
-    pub(crate) fn apply_chunk(&mut self, slot: Slot, bytes: &[u8]) -> Result<(), SlotChunkError> {
+    /// Scans the next piece of `slot` for changes to the key that marks an unfinished restore.
+    pub(crate) fn apply_piece(&mut self, slot: Slot, bytes: &[u8]) -> Result<(), SlotPieceError> {
         if slot != Slot::of_key(RESTORE_MARKER) {
             return Ok(());
         }
-        let piece = SlotChunk::parse(bytes)?;
+        let piece = SlotPiece::parse(bytes)?;
         if (piece.header.sequence, piece.header.hash_before) == (0, 0) {
             self.marked_databases.clear();
         }

@@ -4,7 +4,7 @@ use sunstar_base::{
     ClusterId, ClusterVersion, GroupId, Index, NodeId, Sequence, Slot, SlotSet, Term, WallTime,
     hex_dump,
 };
-use sunstar_kv::{Command, LogPosition, Machine, Operation, SlotChunkProducer, SlotContent};
+use sunstar_kv::{Command, LogPosition, Machine, Operation, SlotContent, SlotPieceProducer};
 use sunstar_wire::backup::{PinnedSnapshotInfo, SlotClockOffsets};
 
 use crate::cut::locate_slots;
@@ -35,31 +35,31 @@ fn run_command(machine: &mut Machine, time_ms: u64, words: &str) -> String {
     execute_encoded(machine, time_ms, &call_of(words.split(' ')))
 }
 
-fn load_chunk(machine: &mut Machine, time_ms: u64, piece: &[u8]) -> String {
+fn load_piece(machine: &mut Machine, time_ms: u64, piece: &[u8]) -> String {
     execute_encoded(machine, time_ms, &call_of([&b"LOADSLOT"[..], b"0", piece]))
 }
 
-fn collect_chunks(mut round: SlotChunkProducer, bytes: usize) -> Vec<Vec<u8>> {
-    std::iter::from_fn(|| round.next_chunk(bytes)).collect()
+fn collect_pieces(mut round: SlotPieceProducer, bytes: usize) -> Vec<Vec<u8>> {
+    std::iter::from_fn(|| round.next_piece(bytes)).collect()
 }
 
-/// Returns the chunks of a full copy of a slot, and those of a later incremental copy.
-fn full_and_incremental_chunks(piece_bytes: usize) -> [Vec<Vec<u8>>; 2] {
+/// Returns the pieces of a full copy of a slot, and those of a later incremental copy.
+fn full_and_incremental_pieces(piece_bytes: usize) -> [Vec<Vec<u8>>; 2] {
     let mut machine = new_machine(ClusterVersion::THIRD);
     run_command(&mut machine, 1, "MSET a 1 {a}b 2");
     let first = machine.backup_view();
     run_command(&mut machine, 2, "DEL a");
     run_command(&mut machine, 3, "SET {a}c 3 PX 500");
-    let full = first.slot_chunks(slot_of_test_key(), None);
-    let incremental = machine.backup_view().slot_chunks(slot_of_test_key(), Some(&first));
-    [full, incremental].map(|round| collect_chunks(round, piece_bytes))
+    let full = first.slot_pieces(slot_of_test_key(), None);
+    let incremental = machine.backup_view().slot_pieces(slot_of_test_key(), Some(&first));
+    [full, incremental].map(|round| collect_pieces(round, piece_bytes))
 }
 
 fn backup_files(backup_id: u64) -> [Vec<u8>; 2] {
     let identity = BackupIds { backup_id, cluster: ClusterId(0xc1) };
     let mut writer = BackupWriter::new(Verifier::from_backup_ids(identity));
-    full_and_incremental_chunks(1_000).map(|round| {
-        writer.push_chunk(&round[0]).unwrap();
+    full_and_incremental_pieces(1_000).map(|round| {
+        writer.push_piece(&round[0]).unwrap();
         let offsets = Slot::all().map(|slot| (slot, -2)).collect();
         writer.push_restore_point(WallTime(7), offsets).unwrap();
         writer.seal().1
@@ -73,7 +73,7 @@ fn the_format_is_the_documented_one() {
     let (mut chain, mut content) = (Verifier::default(), SlotContent::new(slot_of_test_key()));
     for (bytes, time) in parts.iter().zip([7, 8]) {
         let part = chain.read(bytes).unwrap();
-        content.apply(part.chunks[0].1).unwrap();
+        content.apply(part.pieces[0].1).unwrap();
         let cut = part.restore_point.unwrap();
         let offset = cut.wall_clock_offsets.get(slot_of_test_key());
         assert_eq!((cut.time.0, cut.content_hash, offset), (time, content.content_hash(), -2));
@@ -99,27 +99,27 @@ fn every_flipped_byte_truncation_and_misplaced_part_is_refused() {
 #[test]
 fn rereading_a_changed_backup_file_fails() {
     let [first, _] = backup_files(1);
-    let BackupFile { chunks, checksum, .. } = Verifier::default().read(&first).unwrap();
-    assert_eq!(BackupFile::reread_chunks(&first, checksum), Ok(chunks));
+    let BackupFile { pieces, checksum, .. } = Verifier::default().read(&first).unwrap();
+    assert_eq!(BackupFile::reread_pieces(&first, checksum), Ok(pieces));
     let other_file = &backup_files(2)[0];
-    assert_eq!(BackupFile::reread_chunks(other_file, checksum), Err(FileError::BadChecksum));
+    assert_eq!(BackupFile::reread_pieces(other_file, checksum), Err(FileError::BadChecksum));
 }
 
 #[test]
-fn inconsistent_chunks_are_not_written() {
+fn inconsistent_pieces_are_not_written() {
     let mut writer = BackupWriter::new(Verifier::default());
     let ([whole, changes], unfit) =
-        (full_and_incremental_chunks(1), Err(FileError::InconsistentSlot(slot_of_test_key())));
-    assert_eq!(writer.push_chunk(&changes[0]), unfit, "changes to content that is not there");
-    let mut altered = full_and_incremental_chunks(1_000)[0].remove(0);
+        (full_and_incremental_pieces(1), Err(FileError::InconsistentSlot(slot_of_test_key())));
+    assert_eq!(writer.push_piece(&changes[0]), unfit, "changes to content that is not there");
+    let mut altered = full_and_incremental_pieces(1_000)[0].remove(0);
     *altered.last_mut().unwrap() ^= 1;
-    assert_eq!(writer.push_chunk(&altered), unfit, "a value that changed in a node's memory");
-    writer.push_chunk(&whole[0]).unwrap();
-    assert_eq!(writer.push_chunk(&whole[2]), unfit, "a gap");
+    assert_eq!(writer.push_piece(&altered), unfit, "a value that changed in a node's memory");
+    writer.push_piece(&whole[0]).unwrap();
+    assert_eq!(writer.push_piece(&whole[2]), unfit, "a gap");
     let too_early = writer.push_restore_point(WallTime(1), SlotClockOffsets::default());
     assert_eq!(too_early, Err(FileError::BadRestorePoint(1)));
     for piece in whole.iter().chain(&changes) {
-        writer.push_chunk(piece).unwrap();
+        writer.push_piece(piece).unwrap();
     }
     writer.push_restore_point(WallTime(1), SlotClockOffsets::default()).unwrap();
 }
@@ -153,20 +153,20 @@ fn a_restored_slot_keeps_expiry_times_and_once_results() {
     let once = "ONCE a 1000-1-1 1 INCR a";
     assert_eq!(run_command(&mut source, 1_000, once), ":1");
     let raw =
-        collect_chunks(source.backup_view().slot_chunks(slot_of_test_key(), None), 1_000).remove(0);
+        collect_pieces(source.backup_view().slot_pieces(slot_of_test_key(), None), 1_000).remove(0);
     let mut content = SlotContent::new(slot_of_test_key());
     content.apply(&raw).unwrap();
-    let pieces = collect_chunks(content.export_for_restore(5, None).all_chunks(Index::ZERO), 1);
+    let pieces = collect_pieces(content.export_for_restore(5, None).all_pieces(Index::ZERO), 1);
 
-    let refusal = load_chunk(&mut new_machine(ClusterVersion::SECOND), 1, &pieces[0]);
+    let refusal = load_piece(&mut new_machine(ClusterVersion::SECOND), 1, &pieces[0]);
     assert!(refusal.starts_with("-ERR unknown command"), "{refusal}");
     // On the target, the wall-clock time 2,000 ms corresponds to the log time 52,000 ms.
     let mut target = new_machine(ClusterVersion::THIRD);
     target.set_wall_clock_offset(-50_000_000);
     run_command(&mut target, 52_000, "SET {a}old x");
-    assert!(load_chunk(&mut target, 52_000, &raw).starts_with("-ERR bad piece"), "it holds a mark");
+    assert!(load_piece(&mut target, 52_000, &raw).starts_with("-ERR bad piece"), "it holds a mark");
     for piece in &pieces {
-        assert!(load_chunk(&mut target, 52_000, piece).starts_with("*3"));
+        assert!(load_piece(&mut target, 52_000, piece).starts_with("*3"));
     }
     assert_eq!(run_command(&mut target, 52_000, once), ":1");
     assert_eq!(run_command(&mut target, 52_000, "PEXPIRETIME {a}lock"), ":9000");
@@ -194,7 +194,7 @@ fn a_backup_file_reports_an_unfinished_restore() {
     let mut writer = BackupWriter::new(Verifier::default());
     for (key, is_restoring) in [(crate::RESTORE_MARKER, true), (b"{sunstar:restoring}", false)] {
         let export = SlotContent::new(slot).export_for_restore(1, Some((key, b"b1")));
-        writer.push_chunk(&collect_chunks(export.all_chunks(Index::ZERO), 1_000)[0]).unwrap();
+        writer.push_piece(&collect_pieces(export.all_pieces(Index::ZERO), 1_000)[0]).unwrap();
         assert_eq!(chain.read(&writer.seal().1).unwrap().mid_restore, is_restoring);
     }
 }

@@ -24,7 +24,7 @@ pub const LONG_KEY_MAX: usize = 60 << 10;
 /// The maximum bytes of a string, element or message since cluster version 4.
 pub const LONG_VALUE_MAX: usize = 512 << 20;
 
-/// The maximum bytes of an encoded command since cluster version 4. Above [`CALL_MAX`], it is sent in chunks.
+/// The maximum bytes of an encoded command since cluster version 4. Above [`CALL_MAX`], it is sent in pieces.
 pub const LONG_CALL_MAX: usize = 1 << 30;
 
 /// The number of databases, as in Redis' default configuration.
@@ -39,7 +39,7 @@ pub const FRAME_COMMANDS_MAX: usize = 16 << 10;
 /// The maximum number of requests per session with unacknowledged results, which is the deduplication window.
 pub const SESSION_WINDOW_MAX: u64 = 64 << 10;
 
-/// The maximum bytes of a command's reply in a frame. A longer reply is fetched in chunks.
+/// The maximum bytes of a command's reply in a frame. A longer reply is fetched in pieces.
 pub const CALL_REPLY_MAX: usize = 2 << 20;
 
 /// The maximum total bytes of the replies to one frame of writes.

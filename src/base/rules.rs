@@ -90,7 +90,7 @@ rules! {
             has_newer_options,
             /// Whether existing commands and the scripting API follow Redis 7.4 where it differs from 7.2.
             follows_redis_7_4,
-            /// Whether the shard master can consolidate slots in one group or spread them out, and the map records which.
+            /// Whether the shard master can gather slots in one group or spread them out, and the map records which.
             has_layouts,
             /// Whether streams have consumer groups.
             has_consumer_groups,
@@ -182,7 +182,7 @@ rules! {
             swaps_databases_in_scripts,
             /// Whether `MEMORY USAGE` reports the sizes that the allocator actually reserves.
             reports_allocated_sizes,
-            /// Whether Pub/Sub messages above 1 MiB are sent in chunks.
+            /// Whether Pub/Sub messages above 1 MiB are sent in pieces.
             has_long_messages,
             /// Whether the internal `LOADSLOT` command accepts serialized slot data with long keys and values.
             loads_piece_format_4,
@@ -262,7 +262,7 @@ rules! {
             /// Whether a node at its memory limit accepts an element that `LMOVE` or the like moves from another group
             /// (`CARRY`).
             carries_elements,
-            /// Whether a large value sent to another group in chunks states its total memory cost in the first chunk.
+            /// Whether a large value sent to another group in pieces states its total memory cost in the first piece.
             announces_staged_cost,
             /// Whether `HEXPIRE` and related commands run when `maxmemory` is reached.
             exempts_field_deadlines,
@@ -274,7 +274,7 @@ rules! {
             can_forbid_eviction,
             /// Whether a cluster may be bootstrapped with several lanes (parallel Raft logs) per group.
             founds_with_lanes,
-            /// Whether a small cluster consolidates its keys in one group.
+            /// Whether a small cluster gathers its keys in one group.
             gathers_in_one_group,
             /// Whether a node that joins tells the shard master how much memory it has.
             takes_memory_of_new_nodes,

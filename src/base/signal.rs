@@ -21,7 +21,7 @@ pub const REPLY_FORGOTTEN: &[u8] =
 /// The error for a command on a key of another type.
 pub const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 
-/// The error for a command, uploaded in chunks, that its user may not run.
+/// The error for a command, uploaded in pieces, that its user may not run.
 pub const DENIED: &str = "NOPERM No permissions to run this command, or to access one of its keys";
 
 /// The error for a command that a group cannot parse. Cluster version 4 also returns it for transaction steps added later.

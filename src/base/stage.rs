@@ -1,4 +1,4 @@
-//! Commands (*calls*) and replies that exceed a frame are transferred in chunks, using `STAGE` commands
+//! Commands (*calls*) and replies that exceed a frame are transferred in pieces, using `STAGE` commands
 //! (`schema/values.md`).
 //!
 //! ```text
@@ -6,12 +6,12 @@
 //! long reply   any call with an owner ─▶ a handle ─▶ STAGE GET … ─▶ STAGE DROP
 //! ```
 //!
-//! Each chunk is an ordinary command, so sessions, redirects and memory limits apply, and other clients' commands can
+//! Each piece is an ordinary command, so sessions, redirects and memory limits apply, and other clients' commands can
 //! interleave.
 
 use super::call::call_of;
 
-/// The name of the command that transfers chunks of large commands and replies.
+/// The name of the command that transfers pieces of large commands and replies.
 pub const STAGE: &[u8] = b"STAGE";
 
 /// The name of the internal command that carries native-protocol operations too large for one frame.
@@ -19,10 +19,10 @@ pub const OPERATIONS: &[u8] = b"OPERATIONS";
 
 // The following replies and `Handle` start with a byte that is invalid in RESP, so no script can forge one.
 
-/// The reply if the stored chunks of a large command or reply no longer exist. Nothing was executed.
+/// The reply if the stored pieces of a large command or reply no longer exist. Nothing was executed.
 pub const GONE: &[u8] = b"&gone";
 
-/// The reply to a read if the replica already stores too many large replies for clients to fetch in chunks.
+/// The reply to a read if the replica already stores too many large replies for clients to fetch in pieces.
 pub const CROWDED: &[u8] = b"&crowded";
 
 /// The marker byte before the raw data in the replies to [`Stage::Get`] and [`OPERATIONS`].
@@ -31,19 +31,19 @@ pub const RAW: u8 = b'\\';
 /// The error prefix for a failed operation in an [`OPERATIONS`] batch. The operation's index and status follow.
 pub const ABORTED: &str = "ABORTED";
 
-/// Identifies who may access a large command or reply that is transferred in chunks. It travels in a command's
-/// `expected` field, where it also signals that the client accepts chunked replies. Clients send [`ANY_OWNER`], which
+/// Identifies who may access a large command or reply that is transferred in pieces. It travels in a command's
+/// `expected` field, where it also signals that the client accepts piecewise replies. Clients send [`ANY_OWNER`], which
 /// the node replaces if ACL rules restrict the user.
 pub type Owner = [u8; 8];
 
-/// The one-byte encoding of the all-zero ID, which is the default for who owns a chunked transfer.
+/// The one-byte encoding of the all-zero ID, which is the default for who owns a piecewise transfer.
 pub const ANY_OWNER: &[u8] = &[0];
 
-/// The ID of a large command or reply that is transferred in chunks: its owner's ID, and a unique suffix chosen by the
+/// The ID of a large command or reply that is transferred in pieces: its owner's ID, and a unique suffix chosen by the
 /// group.
 pub type Token = [u8; 24];
 
-/// Parses who may access a chunked command or reply. That ID travels in the `expected` field; `None` if empty.
+/// Parses who may access a piecewise command or reply. That ID travels in the `expected` field; `None` if empty.
 #[inline]
 pub fn owner_of(expected: &[u8]) -> Option<Owner> {
     (!expected.is_empty()).then(|| expected.try_into().unwrap_or_default())
@@ -56,28 +56,28 @@ pub fn string_max_of(expected: &[u8]) -> Option<usize> {
     expected.try_into().ok().map(|bytes| u32::from_le_bytes(bytes) as usize)
 }
 
-/// A subcommand of the internal `STAGE` command, which transfers large commands and replies in chunks.
+/// A subcommand of the internal `STAGE` command, which transfers large commands and replies in pieces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Stage<'a> {
-    /// Starts a chunked upload of a command of the given size in bytes. The reply's [`Handle`] identifies the upload.
+    /// Starts a piecewise upload of a command of the given size in bytes. The reply's [`Handle`] identifies the upload.
     Open(u64),
-    /// Uploads the next chunk of a large command, at the given byte offset.
+    /// Uploads the next piece of a large command, at the given byte offset.
     Put(&'a Token, u64, &'a [u8]),
-    /// Executes the uploaded command, and discards its chunks.
+    /// Executes the uploaded command, and discards its pieces.
     Run(&'a Token, Envelope<'a>),
-    /// Reads a chunk of a large reply, given its offset and maximum length.
+    /// Reads a piece of a large reply, given its offset and maximum length.
     Get(&'a Token, u64, u64),
-    /// Discards the stored chunks of the large command or reply with the given ID.
+    /// Discards the stored pieces of the large command or reply with the given ID.
     Drop(&'a Token),
 }
 
-/// What [`Stage::Run`] adds to a command uploaded in chunks: arguments before and after it, and ACL permissions.
+/// What [`Stage::Run`] adds to a command uploaded in pieces: arguments before and after it, and ACL permissions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Envelope<'a> {
-    /// The encoded bytes to prepend to the uploaded chunks to form the full command.
+    /// The encoded bytes to prepend to the uploaded pieces to form the full command.
     pub before: &'a [u8],
-    /// The encoded bytes to append to the uploaded chunks to form the full command.
+    /// The encoded bytes to append to the uploaded pieces to form the full command.
     pub after: &'a [u8],
     /// A restricted user's permissions (`schema/scripts.md`), needed because no node has seen the whole command to
     /// check it.
@@ -104,7 +104,7 @@ impl<'a> Stage<'a> {
         })
     }
 
-    /// Returns the ID of the chunked transfer that this subcommand refers to; `None` for `Open`.
+    /// Returns the ID of the piecewise transfer that this subcommand refers to; `None` for `Open`.
     pub const fn token(self) -> Option<&'a Token> {
         match self {
             Self::Open(_) => None,
@@ -115,7 +115,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Encodes this step of a chunked transfer as an internal `STAGE` command.
+    /// Encodes this step of a piecewise transfer as an internal `STAGE` command.
     pub fn to_call(self) -> Vec<u8> {
         let call = |rest: &[&[u8]]| call_of([&STAGE].into_iter().chain(rest));
         match self {
@@ -158,27 +158,27 @@ pub fn operations_of<'a>(args: &[&'a [u8]]) -> Option<Vec<Operation<'a>>> {
     rows.iter().map(read).collect()
 }
 
-/// Refers to a large command or reply that is transferred in chunks, by its ID and length. The server answers with this
+/// Refers to a large command or reply that is transferred in pieces, by its ID and length. The server answers with this
 /// handle instead of an ordinary reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Handle {
-    /// The ID of the large command or reply that is transferred in chunks.
+    /// The ID of the large command or reply that is transferred in pieces.
     pub token: Token,
-    /// The total size in bytes of the command or reply that is transferred in chunks.
+    /// The total size in bytes of the command or reply that is transferred in pieces.
     pub length: u64,
 }
 
 impl Handle {
     const MARKER: u8 = b'&';
 
-    /// Parses a reply that only refers to data transferred in chunks. Returns `None` for an ordinary reply.
+    /// Parses a reply that only refers to data transferred in pieces. Returns `None` for an ordinary reply.
     #[inline]
     pub fn read(reply: &[u8]) -> Option<Self> {
         let (&token, length) = reply.strip_prefix(&[Self::MARKER])?.split_first_chunk()?;
         Some(Self { token, length: u64::from_le_bytes(length.try_into().ok()?) })
     }
 
-    /// Encodes this reference to a chunked transfer, to be sent in place of a reply.
+    /// Encodes this reference to a piecewise transfer, to be sent in place of a reply.
     pub fn to_reply(self) -> Vec<u8> {
         [&[Self::MARKER][..], &self.token, &self.length.to_le_bytes()].concat()
     }

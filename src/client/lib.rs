@@ -32,7 +32,7 @@
 //! and `WrongSlot` is remembered there with the number, so that no delayed copy of the frame can execute if the slot
 //! moves back. Only commands for a migrating slot wait for the migration.
 //!
-//! A command or a reply too large for one frame is sent in chunks (`core/machine/transfers.rs`). Each chunk has the
+//! A command or a reply too large for one frame is sent in pieces (`core/machine/transfers.rs`). Each piece has the
 //! whole `operation_timeout`, and the command is executed once, when all have arrived.
 //!
 //! Commands outstanding at the same time are unordered, even on the same key: a later one may be answered while an

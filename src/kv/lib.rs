@@ -23,9 +23,9 @@
 //! shared data is copied on write.
 //!
 //! **Slots move** between groups by entries of both groups' logs: `machine/migration` has the calls, and [`SlotExport`]
-//! carries the content. The host decides when a slot moves, and sends its chunks to the other group.
+//! carries the content. The host decides when a slot moves, and sends its pieces to the other group.
 //!
-//! **Whole or not at all.** A call that meets one of its [`Limits`] or its entry's [`SizeLimit`] of memory is undone
+//! **Whole or not at all.** A call that meets one of its [`Limits`] or its entry's [`Allowance`] of memory is undone
 //! (`calls/atomicity`), and so is an atomic batch of which a command fails (`machine/atomic`).
 //!
 //! **Long calls** run in slices, between which the core does other things: `machine/time_slices`.
@@ -33,7 +33,7 @@
 //! **Calls and replies beyond a frame** travel in pieces, which wait in records: `commands/entry/stage`.
 //!
 //! **Transactions across groups** (`commands/cross`) lock keys, for which others then wait in a queue: `locks`.
-//! A gateway runs those whose commands depend on each other with these same handlers: `commands/trial_run`.
+//! A gateway runs those whose commands depend on each other with these same handlers: `commands/rehearsal`.
 //!
 //! **Keys that expire** are gone as soon as an entry's time says so, on every replica at the same entry.
 //! An expired key that is still in memory is *due*: none is seen by a command or a read, and entries remove them little by little.
@@ -69,8 +69,8 @@ pub use sunstar_store::slots::{
     SlotCountsByState, SlotState, UserDataSize,
 };
 pub use sunstar_store::transfer::{
-    ChunkRoutingHeader, SlotChunkError, SlotChunkProducer, SlotChunkSummary, SlotContent,
-    SlotError, SlotExport, StreamingSlotExport, incremental_base_hash,
+    PieceRoutingHeader, SlotContent, SlotError, SlotExport, SlotPieceError, SlotPieceProducer,
+    SlotPieceSummary, StreamingSlotExport, incremental_base_hash,
 };
 pub use sunstar_txn::locks::WaitNotice;
 
@@ -79,12 +79,12 @@ pub use self::api::command::{
 };
 pub use self::api::limits::Limits;
 pub use self::api::lookups::LookupCounts;
-pub use self::api::memory_budget::{DataLimit, RequiredMemory, SizeLimit};
+pub use self::api::memory_budget::{Allowance, DataLimit, RequiredMemory};
 #[doc(hidden)]
 pub use self::calls::named_keys::{add_locks_for_declared_keys, first_key_in_slot, lock_for_key};
 pub use self::commands::entry::dry_run::predict_per_slot_requests;
 pub use self::commands::legacy::is_allowed_when_full;
-pub use self::commands::trial_run::{KeyCopyCache, ResumeContext, TrialRun, TrialRunConfig};
+pub use self::commands::rehearsal::{KeyCopyCache, Rehearsal, RehearsalConfig, ResumeContext};
 pub use self::machine::Machine;
 pub use self::machine::batch::Batch;
 pub use self::machine::eviction::EvictionList;

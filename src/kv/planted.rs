@@ -37,9 +37,9 @@ sunstar_base::planted_bugs! {
     AllowanceIgnored,
     /// A long call runs to completion without yielding to the event loop.
     LongCallHoldsCore,
-    /// A call uploaded in chunks keeps only its first chunk; the rest is replaced by zeros.
+    /// A call uploaded in pieces keeps only its first piece; the rest is replaced by zeros.
     PieceDropped,
-    /// A transaction commits although its primary slot has already reported it as aborted.
+    /// A transaction commits although its home slot has already reported it as aborted.
     FenceIgnored,
     /// Prepared writes are committed with another time and other random numbers than they were prepared with.
     HeldRunsLater,
@@ -93,11 +93,11 @@ sunstar_base::planted_bugs! {
     CachedCopyTrusted,
     /// A slot migrates while a transaction's prepared writes to it are stored in another slot, and leaves them behind.
     GroupedSlotLeaves,
-    /// After a migration puts two prepare records of one transaction into one group, both prepare the same slot.
+    /// After a migration puts two hold records of one transaction into one group, both prepare the same slot.
     KeepersShareGroup,
-    /// A script's writes are left out of the prepare record, so the commit does not apply them.
+    /// A script's writes are left out of the hold record, so the commit does not apply them.
     ScriptWritesNotPrepared,
-    /// A backup applies a committed transaction's writes only in the slot with its prepare record, not in the others.
+    /// A backup applies a committed transaction's writes only in the slot with its hold record, not in the others.
     BackupFinishesKeepersOnly,
     /// A `SET` on the fast path ignores other clients' locks.
     DirectWritePassesLock,

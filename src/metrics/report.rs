@@ -57,7 +57,7 @@ pub struct NodeReport {
     /// The shard master's latest response to this node's state report.
     #[serde(skip)]
     pub outlook: Option<Arc<PlanStatus>>,
-    /// Whether the cluster is new and its next map will consolidate the slots in fewer groups.
+    /// Whether the cluster is new and its next map will gather the slots in fewer groups.
     #[serde(skip)]
     pub awaits_gathering: bool,
     /// Whether the node redirects Redis clients to leaders, and so needs their Redis addresses.

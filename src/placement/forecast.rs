@@ -243,7 +243,7 @@ fn capped_percent(part: u64, whole: u64) -> u32 {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::layout_owners::tests::consolidated_master;
+    use crate::layout_owners::tests::gathered_master;
 
     /// Returns the load of a node on its own machine, where random single-key commands saturate the core that runs group 1.
     pub(crate) fn load_with_saturated_core(node: u32, smp: u32) -> NodeLoad {
@@ -258,7 +258,7 @@ pub(crate) mod tests {
         let mut loads: BTreeMap<_, _> =
             (1..=3_u32).map(|id| (NodeId(id.into()), load_with_saturated_core(id, smp))).collect();
         loads.values_mut().for_each(change);
-        LoadForecast::from_loads(consolidated_master(3, smp).map(), &loads)
+        LoadForecast::from_loads(gathered_master(3, smp).map(), &loads)
             .is_some_and(|it| it.reason_not_to_spread().is_none())
     }
 

@@ -114,7 +114,7 @@ pub(crate) mod tests {
         NodeInfo { id: NodeId(id), client_address, peer_address }
     }
 
-    pub(crate) fn consolidated_master(nodes: u32, cores: u32) -> Master {
+    pub(crate) fn gathered_master(nodes: u32, cores: u32) -> Master {
         let map = ShardMap::initial((1..=nodes.into()).map(node_info).collect(), nodes * cores);
         let mut master = Master::new(map.unwrap());
         apply_layout(&mut master, Layout::New).unwrap();
@@ -130,7 +130,7 @@ pub(crate) mod tests {
     #[test]
     fn a_new_cluster_puts_its_slots_in_the_fewest_groups_that_load_nodes_evenly() {
         for (nodes, owners) in [(1, 1), (2, 1), (3, 1), (4, 4), (5, 5), (6, 2), (9, 3)] {
-            let mut master = consolidated_master(nodes, 4);
+            let mut master = gathered_master(nodes, 4);
             assert_eq!(master.map().owning_groups().len(), owners, "{nodes} nodes");
             assert_eq!(apply_layout(&mut master, Layout::Widened), Err(Refusal::NoChange));
         }
@@ -138,7 +138,7 @@ pub(crate) mod tests {
 
     #[test]
     fn a_fourth_node_gets_its_share_and_a_third_changes_nothing() {
-        let mut master = consolidated_master(2, 6);
+        let mut master = gathered_master(2, 6);
         for (id, owners) in [(3, Err(Refusal::NoChange)), (4, Ok(4))] {
             master.apply(&Command::AddNode(node_info(id)), WallTime(0)).unwrap();
             assert_eq!(apply_layout(&mut master, Layout::Widened), owners);
@@ -154,7 +154,7 @@ pub(crate) mod tests {
     fn the_cluster_never_overrides_an_operator() {
         let moved = Command::Move { slots: vec![Slot::default()], to: GroupId(2) };
         for command in [moved, Command::Arrange(Layout::Pinned), Command::Arrange(Layout::Spread)] {
-            let mut master = consolidated_master(3, 2);
+            let mut master = gathered_master(3, 2);
             master.apply(&command, WallTime(0)).unwrap();
             for step in [Layout::New, Layout::Widened, CPU_SATURATED_LAYOUT] {
                 assert_eq!(apply_layout(&mut master, step), Err(Refusal::NoChange), "{command:?}");
@@ -166,8 +166,8 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn slots_consolidate_in_the_group_that_owns_the_most() {
-        let mut master = consolidated_master(3, 1);
+    fn slots_gather_in_the_group_that_owns_the_most() {
+        let mut master = gathered_master(3, 1);
         let moved = Command::Move { slots: Slot::all().skip(9).collect(), to: GroupId(3) };
         master.apply(&moved, WallTime(0)).unwrap();
         apply_layout(&mut master, Layout::Pinned).unwrap();

@@ -77,7 +77,7 @@ mod tests {
 
     use super::*;
     use crate::forecast::tests::load_with_saturated_core;
-    use crate::layout_owners::tests::{consolidated_master, node_info};
+    use crate::layout_owners::tests::{gathered_master, node_info};
     use crate::{Command, Master};
 
     /// Simulates a minute, and returns when and how slots were redistributed. `load(second, node)` gives load reports.
@@ -102,22 +102,22 @@ mod tests {
     #[test]
     fn steady_load_spreads_the_slots_once() {
         let steady = |_, id| Some(load_with_saturated_core(id, 4));
-        assert_eq!(layout_changes(consolidated_master(3, 4), steady), [(6, "outgrown")]);
+        assert_eq!(layout_changes(gathered_master(3, 4), steady), [(6, "outgrown")]);
     }
 
     #[test]
     fn load_spikes_and_silent_nodes_do_not_spread_slots() {
         let bursts =
             |second, id| Some(load_with_saturated_core(id, if second % 8 == 0 { 1 } else { 4 }));
-        assert_eq!(layout_changes(consolidated_master(3, 4), bursts), []);
+        assert_eq!(layout_changes(gathered_master(3, 4), bursts), []);
         let third_is_silent =
             |second, id| (id != 3 || second == 0).then(|| load_with_saturated_core(id, 4));
-        assert_eq!(layout_changes(consolidated_master(3, 4), third_is_silent), []);
+        assert_eq!(layout_changes(gathered_master(3, 4), third_is_silent), []);
     }
 
     #[test]
     fn adding_a_node_does_not_spread_slots() {
-        let mut master = consolidated_master(3, 4);
+        let mut master = gathered_master(3, 4);
         master.apply(&Command::AddNode(node_info(4)), WallTime(0)).unwrap();
         assert_eq!(layout_changes(master, |_, id| Some(load_with_saturated_core(id, 1))), []);
     }

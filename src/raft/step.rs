@@ -41,7 +41,7 @@ impl Raft {
             }
             Input::PeerDown { peer } => self.handle_peer_down(now, peer, output),
         }
-        if self.may_have_lost_data() {
+        if self.is_in_doubt() {
             self.advance_recovery(now, output);
         }
         // Rule: the term never decreases, and a vote is final in its term. Otherwise a term could have two leaders.
@@ -118,14 +118,12 @@ impl Raft {
                 self.handle_append(now, from, previous, commit_index, entries, output);
             }
             Body::AppendResponse { match_index, provisional, partial } => {
-                let (is_excluded_from_quorum, is_config_unapplied) = (provisional, partial);
-                let ack = AppendAck { match_index, is_excluded_from_quorum, is_config_unapplied };
+                let ack = AppendAck { match_index, provisional, is_config_unapplied: partial };
                 self.handle_append_response(now, from, ack, output);
             }
             Body::AppendReject { rejected_index, hint_index, hint_term, provisional } => {
-                let may_lack_data = provisional;
                 let rejection =
-                    AppendRejection { rejected_index, hint_index, hint_term, may_lack_data };
+                    AppendRejection { rejected_index, hint_index, hint_term, provisional };
                 self.handle_append_reject(now, from, rejection, output);
             }
             Body::Heartbeat { commit_index, round } => {
@@ -137,7 +135,7 @@ impl Raft {
                     commit_index,
                     lease_duration: promised,
                     follower_time: clock,
-                    is_excluded_from_quorum: provisional,
+                    provisional,
                 };
                 self.handle_heartbeat_response(now, from, ack, output);
             }
@@ -184,7 +182,7 @@ impl Raft {
                     commit_index,
                     promised: Micros(0),
                     clock: now,
-                    provisional: self.is_excluded_from_quorum(),
+                    provisional: self.responds_provisionally(),
                 }
             }
             Body::ReadIndex { request } => Body::ReadIndexResponse { request, index: None },
@@ -224,7 +222,7 @@ impl Raft {
         assert!(term >= last_term, "term {term}, but an entry of {last_term}");
         let vote = self.hard_state.vote;
         let is_follower = matches!(self.role, Role::Follower(_));
-        assert!(is_follower || !self.may_have_lost_data(), "{:?} in doubt", self.role.kind());
+        assert!(is_follower || !self.is_in_doubt(), "{:?} in doubt", self.role.kind());
         match &self.role {
             Role::Follower(follower) => {
                 assert_ne!(follower.leader, Some(self.config.node), "follows itself");

@@ -47,10 +47,10 @@ pub struct ReactorConfig {
     pub entry_cache_bytes_max: u64,
     /// The bytes of state that the node may hold, on all its cores together.
     pub memory_max: u64,
-    /// The approximate chunk size, in bytes, for moving a slot to another group. A slot that fits one chunk stops
+    /// The approximate piece size, in bytes, for moving a slot to another group. A slot that fits one piece stops
     /// serving and is sent at once. A larger one is copied while it still serves, followed by the changes made
     /// meanwhile.
-    pub slot_chunk_bytes: usize,
+    pub slot_piece_bytes: usize,
 }
 
 impl ReactorConfig {

@@ -107,13 +107,13 @@ impl Client {
         }
     }
 
-    /// Shrinks the chunk sizes, so that all but the shortest commands, and long replies, are transferred in chunks.
-    pub(super) fn use_small_chunks(&mut self) {
+    /// Shrinks the piece sizes, so that all but the shortest commands, and long replies, are transferred in pieces.
+    pub(super) fn use_small_pieces(&mut self) {
         self.native_core.shrink_pieces(8 << self.random.u32(..5), 4 << self.random.u32(..5));
     }
 
-    /// Restores the default chunk sizes for large requests and replies, undoing `use_small_chunks`.
-    pub(super) fn use_default_chunks(&mut self) {
+    /// Restores the default piece sizes for large requests and replies, undoing `use_small_pieces`.
+    pub(super) fn use_default_pieces(&mut self) {
         self.native_core.shrink_pieces(usize::MAX, usize::MAX);
     }
 

@@ -42,8 +42,8 @@ pub struct ClusterSpec {
     pub memory_max: u64,
     /// The resource limits of a single request, on every core.
     pub limits: Limits,
-    /// The chunk size of slot migrations. With small chunks, even small slots take many rounds to move.
-    pub migration_chunk_bytes: usize,
+    /// The piece size of slot migrations. With small pieces, even small slots take many rounds to move.
+    pub migration_piece_bytes: usize,
     /// The largest cluster in which all nodes monitor each other; see `reactor::Input::SetFullMeshNodeLimit`.
     pub full_mesh_nodes_max: usize,
     /// The OS scheduling delay reported per event-loop turn; see `reactor::Reactor::record_cpu_wait`.
@@ -76,7 +76,7 @@ impl ClusterSpec {
             entry_cache_bytes_max: 64 << 10,
             memory_max: AMPLE_MEMORY,
             limits: Limits::STANDARD,
-            migration_chunk_bytes: 256 << 10,
+            migration_piece_bytes: 256 << 10,
             full_mesh_nodes_max: usize::MAX,
             cpu_wait: Micros(0),
             lossy_links: false,

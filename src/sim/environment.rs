@@ -35,8 +35,8 @@ pub(super) struct Environment {
     pub(super) pipeline_order_last_off_at: Time,
     /// The gateway settings, or `None` if the run has no Redis clients.
     pub(super) gateway_config: Option<GatewayConfig>,
-    /// Whether gateways send their longer requests in small chunks.
-    pub(super) uses_small_chunks: bool,
+    /// Whether gateways send their longer requests in small pieces.
+    pub(super) uses_small_pieces: bool,
     /// Whether to flip a bit in the next bytes that a native client sends.
     pub(super) corrupt_next_send: bool,
     processes_started: u64,
@@ -61,7 +61,7 @@ impl Environment {
             cluster_version_max: ClusterVersion::NEWEST,
             pipeline_order_last_off_at: Time(0),
             gateway_config: None,
-            uses_small_chunks: false,
+            uses_small_pieces: false,
             corrupt_next_send: false,
             processes_started: 0,
         }

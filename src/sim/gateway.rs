@@ -25,10 +25,10 @@ use super::sockets::SocketRole;
 pub(super) const PLACEHOLDER_ADDRESS: SocketAddr =
     SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), Port::Redis as u16);
 
-/// In simulations that test chunking, requests above this many bytes are sent in chunks. Scripts are often larger; the
+/// In simulations that test piecewise transfers, requests above this many bytes are sent in pieces. Scripts are often larger; the
 /// requests of blocking commands never are.
-const CHUNK_REQUESTS_ABOVE_BYTES: usize = 200;
-const CHUNK_BYTES_MIN: usize = 64;
+const PIECE_REQUESTS_ABOVE_BYTES: usize = 200;
+const PIECE_BYTES_MIN: usize = 64;
 
 /// The gateway settings shared by all nodes of a run.
 #[derive(Clone, Copy, Debug)]
@@ -179,8 +179,8 @@ impl SimulatedProcess {
         if is_leaving && own.reactor.has_handed_over() {
             gateway.begin_shutdown();
         }
-        if io.env.uses_small_chunks {
-            gateway.set_chunk_limits(CHUNK_REQUESTS_ABOVE_BYTES, CHUNK_BYTES_MIN);
+        if io.env.uses_small_pieces {
+            gateway.set_piece_limits(PIECE_REQUESTS_ABOVE_BYTES, PIECE_BYTES_MIN);
         }
         gateway.set_wall_clock_offset(io.wall_clock_offset_us);
         let unfinished = own.reactor.open_txns();

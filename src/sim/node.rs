@@ -236,7 +236,7 @@ impl Node {
             live_segments_max: spec.live_segments_max,
             entry_cache_bytes_max: spec.entry_cache_bytes_max,
             memory_max: self.memory_max.unwrap_or(spec.memory_max),
-            slot_chunk_bytes: spec.migration_chunk_bytes,
+            slot_piece_bytes: spec.migration_piece_bytes,
         }
     }
 

@@ -197,7 +197,7 @@ fn random_spec(random: &mut fastrand::Rng) -> ClusterSpec {
     spec.live_segments_max = random.usize(2..6);
     spec.entry_cache_bytes_max = 16 << (10 + random.u32(0..6));
     spec.lossy_links = random.u32(0..4) == 0;
-    spec.migration_chunk_bytes = 64 << random.u32(0..13);
+    spec.migration_piece_bytes = 64 << random.u32(0..13);
     spec
 }
 
@@ -220,18 +220,18 @@ fn random_limits(seed: u64, has_collections: bool) -> Limits {
         undo_headroom_max: 1 << random.u32(10..24),
         memory_reserve_min: 1 << random.u32(12..17),
         time_slice_work: 1 << random.u32(slice_bits),
-        // In half of the runs, make the largest unchunked reply so small that ordinary replies are fetched in chunks.
+        // In half of the runs, make the largest whole reply so small that ordinary replies are fetched in pieces.
         inline_reply_bytes_max: if random.bool() { 64 << random.u32(..6) } else { usize::MAX },
-        chunked_reply_max: 0,
+        piecewise_reply_max: 0,
     };
     let reply_max = limits.reply_max;
     set_reply_max(&mut limits, reply_max);
     limits
 }
 
-/// Sets the same maximum size for whole and chunked replies, as the tests of the reply limit expect.
+/// Sets the same maximum size for whole and piecewise replies, as the tests of the reply limit expect.
 fn set_reply_max(limits: &mut Limits, bytes: usize) {
-    (limits.reply_max, limits.chunked_reply_max) = (bytes, bytes);
+    (limits.reply_max, limits.piecewise_reply_max) = (bytes, bytes);
     limits.inline_reply_bytes_max = limits.inline_reply_bytes_max.min(bytes);
 }
 
@@ -239,8 +239,8 @@ fn maybe_shrink_memory(spec: &mut ClusterSpec, random: &mut fastrand::Rng) {
     if random.u8(..LOW_MEMORY_ONE_IN) == 0 {
         spec.memory_max = random.u64(512..768) << 10;
         set_reply_max(&mut spec.limits, 16 << 10);
-        // The migration chunks of a slot that fills the whole memory must fit into a log segment.
-        spec.migration_chunk_bytes = spec.migration_chunk_bytes.min(16 << 10);
+        // The migration pieces of a slot that fills the whole memory must fit into a log segment.
+        spec.migration_piece_bytes = spec.migration_piece_bytes.min(16 << 10);
     }
 }
 

@@ -67,9 +67,9 @@ enum ProbeStep {
     /// Reads the key's version with `WATCH`.
     Watch { key_exists: bool },
     /// Sends a write that changes the watched key only if `changes_key` is set.
-    WriteDuringWatch { key_exists: bool, watched_key_version: Vec<u8>, changes_key: bool },
+    WriteDuringWatch { key_exists: bool, sign: Vec<u8>, changes_key: bool },
     /// Sends a transaction, which must abort exactly if the watched key changed.
-    Exec { watched_key_version: Vec<u8>, key_changed: bool },
+    Exec { sign: Vec<u8>, key_changed: bool },
     /// Sets many keys that expire at once.
     SetExpiringKeys,
     /// Counts the slot's keys, to check that the expired ones were removed.
@@ -115,9 +115,7 @@ impl GuaranteeProbe {
             // The key's value `v` already has bit 0 clear, so this `SETBIT` does not modify the watched key.
             WriteDuringWatch { key_exists: true, .. } => call_of([b"SETBIT", key, b"0", b"0"]),
             WriteDuringWatch { .. } => delete,
-            Exec { watched_key_version, .. } => {
-                call_of([b"EXEC", &b"1"[..], key, watched_key_version, &delete])
-            }
+            Exec { sign, .. } => call_of([b"EXEC", &b"1"[..], key, sign, &delete]),
             SetExpiringKeys => {
                 let name = |number: usize| [key, number.to_string().as_bytes()].concat();
                 let sets = (0..EXPIRING_KEY_COUNT)
@@ -184,15 +182,15 @@ impl GuaranteeProbe {
             }
             (CreateKey, Some(Reply::Simple(_))) => Watch { key_exists: true },
             (Watch { key_exists }, Some(Reply::Array(versions))) => match &versions[..] {
-                [Reply::Bulk(watched_key_version)] => WriteDuringWatch {
+                [Reply::Bulk(sign)] => WriteDuringWatch {
                     key_exists,
-                    watched_key_version: watched_key_version.clone(),
+                    sign: sign.clone(),
                     changes_key: self.random.bool(),
                 },
                 _ => return Err(self.violation("a watched key has no sign", versions)),
             },
-            (WriteDuringWatch { watched_key_version, changes_key, .. }, _) => {
-                Exec { watched_key_version, key_changed: changes_key }
+            (WriteDuringWatch { sign, changes_key, .. }, _) => {
+                Exec { sign, key_changed: changes_key }
             }
             (Exec { .. }, reply) => {
                 return Err(self.violation("a transaction misjudges its watched key", reply));

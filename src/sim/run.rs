@@ -371,8 +371,8 @@ impl<'a, 'b> Run<'a, 'b> {
             && number.is_multiple_of(2)
             && self.all_groups_support_rollback()
         {
-            client.use_small_chunks();
-            self.world.env.uses_small_chunks = true;
+            client.use_small_pieces();
+            self.world.env.uses_small_pieces = true;
         }
         self.clients.insert(number, client);
         number

@@ -72,7 +72,7 @@ impl ClusterSpec {
             live_segments_max: 4,
             entry_cache_bytes_max: 1 << 20,
             memory_max: 200 << 30,
-            migration_chunk_bytes: 64 << 10,
+            migration_piece_bytes: 64 << 10,
             free_disk_bytes: 1 << 40,
             hardware: Some(Hardware::CLOUD),
             ..Self::small(nodes.into(), u32::from(nodes) * u32::from(cores))

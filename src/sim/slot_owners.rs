@@ -3,8 +3,8 @@
 //! The slots that a group serves depend only on its applied index, and an entry applied by any replica is committed. So
 //! the check uses the newest state that any replica of each group has reached: no slot may be in two of these states.
 //!
-//! The check is sound under any fault. A group starts serving a slot with the entry for the slot's last chunk, and that
-//! chunk comes from a replica of the old owner that had *applied* the freeze. So the old owner's newest state froze the
+//! The check is sound under any fault. A group starts serving a slot with the entry for the slot's last piece, and that
+//! piece comes from a replica of the old owner that had *applied* the freeze. So the old owner's newest state froze the
 //! slot first. The check depends only on committed state, not on leaders, clocks or messages. The history checker
 //! covers the replies of lagging replicas.
 

@@ -1,7 +1,7 @@
 //! Gives a transaction one timestamp, in Unix milliseconds, although each group has its own clock.
 //!
 //! The coordinator proposes the timestamp, and every slot runs its commands at it. A key may expire, visibly to other
-//! clients, before the last key is locked. The primary slot then advances the timestamp to the locking time and the
+//! clients, before the last key is locked. The home slot then advances the timestamp to the locking time and the
 //! slots are prepared again. Locked keys do not change, so this terminates.
 
 use crate::encoding::{take, take_word};

@@ -99,31 +99,31 @@ pub enum StepCall<'a> {
     TryExecute {
         /// The ID and parameters of the transaction that this step belongs to.
         header: StepHeader,
-        /// Whether the slot that decides the transaction (primary) locks its keys now, if other slots must prepare first.
-        locks_primary_slot_keys: bool,
+        /// Whether the home slot locks its keys now, if other slots must prepare first.
+        locks_home_slot_keys: bool,
         /// The other slots' responses to their prepare requests in two-phase commit, each encoded like a command argument.
         prepare_results: &'a [u8],
-        /// For each group, the slot that stores the prepare record for all of its slots, as encoded
+        /// For each group, the slot that stores the hold record for all of its slots, as encoded
         /// [`Keepers`](crate::Keepers). Empty if each slot prepares separately.
-        delegate_slots: &'a [u8],
+        keepers: &'a [u8],
         /// The encoded command that the transaction executes.
         call: CallArgs<'a>,
     },
     /// [`Step::Hold`]: prepares the given requests, each encoded as an argument.
     PrepareCommands(StepHeader, &'a [u8], CoveredSlots),
-    /// [`Step::Ask`]: reads keys for a trial run at the gateway.
-    ReadForTrialRun(StepHeader, &'a [u8], CoveredSlots),
+    /// [`Step::Ask`]: reads keys for a rehearsal at the gateway.
+    ReadForRehearsal(StepHeader, &'a [u8], CoveredSlots),
     /// [`Step::Prepare`]: locks a transaction's keys, and checks that they are unchanged since the gateway read them.
     Prepare(StepHeader, &'a [u8], CoveredSlots),
-    /// [`Step::Commit`]: the deciding (primary) slot validates and commits a transaction that ran at the gateway.
+    /// [`Step::Commit`]: the home slot validates and commits a transaction that ran at the gateway.
     Commit {
         /// The ID and parameters of the transaction that this step belongs to.
         header: StepHeader,
         /// The other slots that have writes, encoded.
         other_written_slots: &'a [u8],
-        /// The calls that the transaction's deciding (primary) slot runs after its writes, each length-prefixed.
+        /// The calls that the transaction's home slot runs after its writes, each length-prefixed.
         calls_to_run_at_commit: &'a [u8],
-        /// The reads to validate and the writes to apply at the primary slot, encoded as for `Prepare`.
+        /// The reads to validate and the writes to apply at the home slot, encoded as for `Prepare`.
         body: &'a [u8],
         /// The slots that the step locks.
         slots_to_lock: CoveredSlots,
@@ -262,14 +262,14 @@ impl<'a> StepCall<'a> {
         let step = Step::named(name)?;
         let header = StepHeader { covers_all_slots_in_group: true, ..StepHeader::read(header)? };
         match (step, rest) {
-            (Step::Try | Step::TryHolding, [prepare_results, delegate_slots, call @ ..])
+            (Step::Try | Step::TryHolding, [prepare_results, keepers, call @ ..])
                 if !call.is_empty() =>
             {
                 Some(Self::TryExecute {
                     header,
-                    locks_primary_slot_keys: step == Step::TryHolding,
+                    locks_home_slot_keys: step == Step::TryHolding,
                     prepare_results,
-                    delegate_slots,
+                    keepers,
                     call,
                 })
             }
@@ -316,9 +316,9 @@ impl<'a> StepCall<'a> {
             (Step::Try | Step::TryHolding, [prepare_results, call @ ..]) if !call.is_empty() => {
                 Self::TryExecute {
                     header,
-                    locks_primary_slot_keys: step == Step::TryHolding,
+                    locks_home_slot_keys: step == Step::TryHolding,
                     prepare_results,
-                    delegate_slots: &[],
+                    keepers: &[],
                     call,
                 }
             }
@@ -326,7 +326,7 @@ impl<'a> StepCall<'a> {
                 Self::PrepareCommands(header, requests, CoveredSlots::read(last))
             }
             (Step::Ask, [body, last @ ..]) => {
-                Self::ReadForTrialRun(header, body, CoveredSlots::read(last))
+                Self::ReadForRehearsal(header, body, CoveredSlots::read(last))
             }
             (Step::Prepare, [body, last @ ..]) => {
                 Self::Prepare(header, body, CoveredSlots::read(last))

@@ -1,6 +1,6 @@
-//! Maps a transaction's slots to one delegate slot per group (`schema/across.md`).
+//! Maps a transaction's slots to one keeper per group (`schema/across.md`).
 //!
-//! A transaction prepares and commits once in each group. The group's *delegate* slot receives the steps and stores the
+//! A transaction prepares and commits once in each group. The group's *keeper* receives the steps and stores the
 //! record.
 
 use std::collections::BTreeMap;
@@ -9,68 +9,68 @@ use sunstar_base::Slot;
 
 use crate::encoding::{bytes_of, slots_of};
 
-/// Maps each slot of a transaction to the one slot of the same group that stores that group's prepare record. In the
-/// group of the slot that decides the transaction (the primary), this is the primary itself.
+/// Maps each slot of a transaction to the one slot of the same group that stores that group's hold record. In the
+/// group of the home slot, this is the home itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keepers {
-    primary_slot: Slot,
-    /// Sorted `[slot, delegate]` pairs. The delegate is the slot that stores the transaction's locks for its group.
-    delegate_by_slot: Vec<[Slot; 2]>,
+    home_slot: Slot,
+    /// Sorted `[slot, keeper]` pairs. The keeper is the slot that stores the transaction's locks for its group.
+    keeper_by_slot: Vec<[Slot; 2]>,
     /// For each group number, the one slot that acts for all of the transaction's slots there. Coordinator only.
-    delegate_by_group: BTreeMap<u32, Slot>,
+    keeper_by_group: BTreeMap<u32, Slot>,
 }
 
 impl Keepers {
     /// Up to this many slots, a transaction sends one prepare per group. Beyond, one per slot keeps each one short.
     pub(crate) const SLOTS_PER_TXN_MAX: usize = 2_048;
 
-    /// Creates a mapping that contains only `primary_slot`, which belongs to `group`.
-    pub fn new(primary_slot: Slot, group: u32) -> Self {
-        let delegate_by_group = BTreeMap::from([(group, primary_slot)]);
-        Self { primary_slot, delegate_by_slot: vec![[primary_slot; 2]], delegate_by_group }
+    /// Creates a mapping that contains only `home_slot`, which belongs to `group`.
+    pub fn new(home_slot: Slot, group: u32) -> Self {
+        let keeper_by_group = BTreeMap::from([(group, home_slot)]);
+        Self { home_slot, keeper_by_slot: vec![[home_slot; 2]], keeper_by_group }
     }
 
-    /// Adds a slot of `group`, and returns its delegate: the slot that stores the transaction's locks for that group. A
-    /// slot's delegate never changes, because it may already hold locks for the slot.
+    /// Adds a slot of `group`, and returns its keeper: the slot that stores the transaction's locks for that group. A
+    /// slot's keeper never changes, because it may already hold locks for the slot.
     pub fn add(&mut self, slot: Slot, group: u32) -> Slot {
-        match self.delegate_by_slot.binary_search_by_key(&slot, |it| it[0]) {
-            Ok(at) => self.delegate_by_slot[at][1],
+        match self.keeper_by_slot.binary_search_by_key(&slot, |it| it[0]) {
+            Ok(at) => self.keeper_by_slot[at][1],
             Err(at) => {
-                let delegate = *self.delegate_by_group.entry(group).or_insert(slot);
-                self.delegate_by_slot.insert(at, [slot, delegate]);
-                delegate
+                let keeper = *self.keeper_by_group.entry(group).or_insert(slot);
+                self.keeper_by_slot.insert(at, [slot, keeper]);
+                keeper
             }
         }
     }
 
-    /// Returns the transaction's primary slot: the one whose Raft log decides whether it commits.
-    pub const fn primary(&self) -> Slot {
-        self.primary_slot
+    /// Returns the transaction's home slot: the one whose Raft log decides whether it commits.
+    pub const fn home(&self) -> Slot {
+        self.home_slot
     }
 
     /// Returns the slot that gets the transaction's requests for the whole group of `slot`; `None` if `slot` is unused.
-    pub fn delegate_of(&self, slot: Slot) -> Option<Slot> {
-        let at = self.delegate_by_slot.binary_search_by_key(&slot, |it| it[0]).ok()?;
-        Some(self.delegate_by_slot[at][1])
+    pub fn keeper_of(&self, slot: Slot) -> Option<Slot> {
+        let at = self.keeper_by_slot.binary_search_by_key(&slot, |it| it[0]).ok()?;
+        Some(self.keeper_by_slot[at][1])
     }
 
-    /// Returns the transaction's slots in the chosen groups, ascending. `chosen` gets each group's delegate slot.
+    /// Returns the transaction's slots in the chosen groups, ascending. `chosen` gets each group's keeper.
     pub fn represented_slots(&self, chosen: impl Fn(Slot) -> bool) -> Vec<Slot> {
-        self.delegate_by_slot.iter().filter(|it| chosen(it[1])).map(|it| it[0]).collect()
+        self.keeper_by_slot.iter().filter(|it| chosen(it[1])).map(|it| it[0]).collect()
     }
 
     /// Encodes pairs of slots: each slot of the transaction, and the slot that stores the locks for its Raft group.
     pub fn to_bytes(&self) -> Vec<u8> {
-        bytes_of(self.delegate_by_slot.as_flattened())
+        bytes_of(self.keeper_by_slot.as_flattened())
     }
 
     /// Decodes the mapping that [`Self::to_bytes`] encoded. Returns `None` unless the slots are in ascending order.
-    pub fn read(bytes: &[u8], primary_slot: Slot) -> Option<Self> {
+    pub fn read(bytes: &[u8], home_slot: Slot) -> Option<Self> {
         let all = slots_of(bytes)?;
         let (slots, []) = all.as_chunks() else { return None };
         let ascends = slots.is_sorted_by(|a: &[Slot; 2], b| a[0] < b[0]);
-        let delegate_by_slot = ascends.then(|| slots.to_vec())?;
-        Some(Self { primary_slot, delegate_by_slot, delegate_by_group: BTreeMap::new() })
+        let keeper_by_slot = ascends.then(|| slots.to_vec())?;
+        Some(Self { home_slot, keeper_by_slot, keeper_by_group: BTreeMap::new() })
     }
 }
 
@@ -90,8 +90,8 @@ mod tests {
         assert_eq!(added, [90, 50, 90, 90].map(slot));
 
         let read = Keepers::read(&mapping.to_bytes(), slot(50)).unwrap();
-        let delegates = [7, 8, 80].map(|it| read.delegate_of(slot(it)));
-        assert_eq!(delegates, [Some(slot(50)), None, Some(slot(90))]);
+        let keepers = [7, 8, 80].map(|it| read.keeper_of(slot(it)));
+        assert_eq!(keepers, [Some(slot(50)), None, Some(slot(90))]);
         assert_eq!(read.represented_slots(|it| it == slot(90)), [80, 90].map(slot));
         assert_eq!(Keepers::read(&bytes_of(&[9, 9, 8, 8].map(slot)), slot(9)), None);
         assert_eq!(Keepers::read(&bytes_of(&[slot(9)]), slot(9)), None);

@@ -2,20 +2,19 @@
 //! that gateways and the Rust client run. The state machine decodes the steps with [`envelope`], and executes them.
 //!
 //! ```text
-//! coordinator ──TRY call, receipts──▶ primary slot ──▶ Needs: these requests must be answered by other slots
+//! coordinator ──TRY call, receipts──▶ home slot ──▶ Needs: these requests must be answered by other slots
 //!             ──HOLD requests───────▶ each other slot ──▶ prepared: a receipt with the replies; their keys are locked
-//!             ──TRY call, receipts──▶ primary slot ──▶ Committed: executed there, and decided for all
-//!             ──RUN─────────────────▶ each other slot;  then FORGET at the primary
+//!             ──TRY call, receipts──▶ home slot ──▶ Committed: executed there, and decided for all
+//!             ──RUN─────────────────▶ each other slot;  then FORGET at the home
 //! ```
 //!
 //! A call whose commands depend on each other's replies is [rehearsed](rehearsal) instead of tried. Where the groups allow it,
 //! one slot of each group takes the steps for all the others there ([`Keepers`]).
 //!
-//! Stored calls and released fields have words of their own:
+//! Stored calls have words of their own:
 //!
 //! | There | Means |
 //! |---|---|
-//! | home | the primary: the slot whose log decides the transaction |
 //! | `HOLD`, `RUN`, `DROP` | prepare, commit and abort at another slot |
 //! | `CLAIM` | a pipeline's lock on whole slots, in cluster version 4 |
 //! | `RUNS` | slot ranges |

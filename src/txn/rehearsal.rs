@@ -1,9 +1,9 @@
-//! The interface between a coordinator and a *rehearsal*: a trial run of a call at the gateway, on copies of its keys.
+//! The interface between a coordinator and a *rehearsal*: a run of a call at the gateway, on copies of its keys.
 //!
 //! ```text
 //! rehearsal ──ASK──────▶ each slot that it reads     a read: small values, or replies from a copy of large ones
-//!           ──PREPARE──▶ each but the primary        its keys are locked, and compared with what it has found
-//!           ──COMMIT───▶ the primary                 the same, and the decision;  then RUN and FORGET
+//!           ──PREPARE──▶ each but the home           its keys are locked, and compared with what it has found
+//!           ──COMMIT───▶ the home                    the same, and the decision;  then RUN and FORGET
 //! ```
 //!
 //! If a key has changed, the locks stay and the call runs again.
@@ -23,7 +23,7 @@ pub enum Cue {
     Ask(MessagesBySlot),
     /// Send these queries (`ASK`) as linearizable reads, to check that a read-only transaction's keys are unchanged.
     Validate(MessagesBySlot),
-    /// Asks the coordinator to upload this chunk of a large value to the slot, in a `PREPARE` request.
+    /// Asks the coordinator to upload this piece of a large value to the slot, in a `PREPARE` request.
     Stage(Slot, Vec<u8>),
     /// Lock all slots, then rerun the transaction at the gateway from the start.
     Ranges,
@@ -32,7 +32,7 @@ pub enum Cue {
     /// Commit the writes that the gateway got by running the transaction on copies of its keys. The transaction runs
     /// again only if one of the real keys has changed.
     Commit(CommitPlan),
-    /// The trial run was read-only and has its reply, so there is nothing to commit.
+    /// The rehearsal was read-only and has its reply, so there is nothing to commit.
     Done,
 }
 
@@ -45,7 +45,7 @@ pub struct CommitPlan {
     pub writers: Vec<Slot>,
     /// The commands to run at commit in the slot whose log decides the transaction, whichever slot that will be.
     pub calls_to_run_at_commit: Vec<u8>,
-    /// The timestamp at which the trial run executed, in Unix milliseconds.
+    /// The timestamp at which the rehearsal executed, in Unix milliseconds.
     pub timestamp: u64,
     /// Whether a key changed after the transaction read it. If so, this attempt only takes locks for a rerun.
     pub has_stale_reads: bool,

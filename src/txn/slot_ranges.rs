@@ -14,15 +14,15 @@ const SPLIT_RANGE_SLOTS_MIN: u16 = 16;
 pub struct SlotRanges(BTreeSet<Slot>);
 
 impl SlotRanges {
-    /// Splits all slots into ranges that begin at `firsts`. The commit-deciding slot, `primary`, gets its own range.
-    pub fn new(firsts: impl IntoIterator<Item = Slot>, primary: Slot) -> Self {
-        let required = [Some(Slot::default()), Some(primary), Slot::new(primary.number() + 1)];
+    /// Splits all slots into ranges that begin at `firsts`. The `home` slot gets its own range.
+    pub fn new(firsts: impl IntoIterator<Item = Slot>, home: Slot) -> Self {
+        let required = [Some(Slot::default()), Some(home), Slot::new(home.number() + 1)];
         Self(firsts.into_iter().chain(required.into_iter().flatten()).collect())
     }
 
     /// Decodes the ranges that [`Self::to_bytes`] has encoded.
-    pub fn read(bytes: &[u8], primary: Slot) -> Option<Self> {
-        Some(Self::new(slots_of(bytes)?, primary))
+    pub fn read(bytes: &[u8], home: Slot) -> Option<Self> {
+        Some(Self::new(slots_of(bytes)?, home))
     }
 
     /// Encodes the first slot of each range.
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn the_primary_slot_has_its_own_range_and_a_split_affects_one_range() {
+    fn the_home_slot_has_its_own_range_and_a_split_affects_one_range() {
         let mut ranges = SlotRanges::new([slot(200)], slot(7));
         assert_eq!(range_bounds(&ranges), [(0, 6), (7, 7), (8, 199), (200, 16_383)]);
         assert_eq!(ranges.first_of(slot(199)), slot(8));
@@ -77,7 +77,7 @@ mod tests {
         let expected = [(8, 99), (100, 115), (116, 163), (164, 199), (200, 16_383)];
         assert_eq!(range_bounds(&ranges)[2..], expected);
         assert_eq!(SlotRanges::read(&ranges.to_bytes(), slot(7)), Some(ranges));
-        let primary_last = SlotRanges::new([], slot(16_383));
-        assert_eq!(range_bounds(&primary_last), [(0, 16_382), (16_383, 16_383)]);
+        let home_last = SlotRanges::new([], slot(16_383));
+        assert_eq!(range_bounds(&home_last), [(0, 16_382), (16_383, 16_383)]);
     }
 }

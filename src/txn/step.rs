@@ -41,7 +41,7 @@ pub enum Step {
     /// Runs the transaction in the slot that decides its commit. Succeeds only if the request carries every reply that
     /// the transaction needs from other slots.
     Try,
-    /// Like `Try`, but if other slots must be prepared first, the deciding slot locks its own keys meanwhile.
+    /// Like `Try`, but if other slots must be prepared first, the home slot locks its own keys meanwhile.
     TryHolding,
     /// Prepare: locks the keys of some requests in a slot, and returns the replies that they will get.
     Hold,

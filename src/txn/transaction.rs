@@ -14,9 +14,9 @@ pub struct Transaction {
     pub since: u64,
     /// The unique ID of this transaction attempt.
     pub nonce: u64,
-    /// The primary slot, whose log decides the transaction.
+    /// The home slot, whose log decides the transaction.
     pub home: Slot,
-    /// The fencing token: the attempt can commit only while its primary slot's fencing counter has this value.
+    /// The fencing token: the attempt can commit only while its home slot's fencing counter has this value.
     pub fence: u64,
     /// How long the attempt may run before another node's recovery may abort it.
     pub lease_ms: u32,

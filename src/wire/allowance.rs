@@ -51,7 +51,7 @@ pub struct MaxmemoryLimit {
 
 /// A log entry's limit on the growth of its group's state, parsed in place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StateSizeLimitView<'a> {
+pub struct AllowanceView<'a> {
     /// The most memory, in bytes, that the group's state machine may use after this log entry's commands.
     pub bytes_max: u64,
     /// How a command that would exceed `bytes_max` is handled.
@@ -61,7 +61,7 @@ pub struct StateSizeLimitView<'a> {
     reservations: &'a [u8],
 }
 
-impl<'a> StateSizeLimitView<'a> {
+impl<'a> AllowanceView<'a> {
     /// Parses how large a log entry may make its group's state, from the last `Allowance` frame in the entry's payload.
     #[inline]
     pub fn from_entry(payload: &'a [u8]) -> Option<Self> {
@@ -105,7 +105,7 @@ impl<'a> StateSizeLimitView<'a> {
 
 /// Appends an `Allowance` frame, which limits how large a log entry may make the state machine. `out` must end at a
 /// frame boundary. `members`: the nodes that have reserved that much memory, each with its `--memory`.
-pub fn encode_size_limit(
+pub fn encode_allowance(
     bytes_max: u64,
     on_full: OnMemoryFull,
     data: Option<MaxmemoryLimit>,
@@ -161,18 +161,18 @@ mod tests {
     };
 
     #[test]
-    fn the_last_size_limit_in_an_entry_applies_and_lists_its_members() {
+    fn the_last_allowance_in_an_entry_applies_and_lists_its_members() {
         let members = [(NodeId(1), 512 << 20), (NodeId(70_000), 3_000_000_001), (NodeId(3), 1)];
         let mut payload = Vec::new();
         append_frame(FrameKind::Write, b"commands", &mut payload);
-        assert_eq!(StateSizeLimitView::from_entry(&AlignedBuf::copy_of(&payload)), None);
-        encode_size_limit(5, Defer, None, empty(), &mut payload);
+        assert_eq!(AllowanceView::from_entry(&AlignedBuf::copy_of(&payload)), None);
+        encode_allowance(5, Defer, None, empty(), &mut payload);
         let data =
             Some(MaxmemoryLimit { bytes_max: 7, counts_keys_with_ttl: false, ..SAMPLE_SOFT_LIMIT });
-        encode_size_limit(u64::MAX, Reject, data, members.into_iter(), &mut payload);
+        encode_allowance(u64::MAX, Reject, data, members.into_iter(), &mut payload);
         append_frame(FrameKind::Write, b"more", &mut payload);
         let payload = AlignedBuf::copy_of(&payload);
-        let read = StateSizeLimitView::from_entry(&payload).expect("it has one");
+        let read = AllowanceView::from_entry(&payload).expect("it has one");
         let fields = (read.bytes_max, read.on_full, read.maxmemory);
         assert_eq!(fields, (u64::MAX, Reject, data));
         for (node, memory) in members {
@@ -185,15 +185,15 @@ mod tests {
     #[test]
     fn the_bytes_are_those_of_the_schema() {
         let members = || once((NodeId(3), 3 << 29));
-        let frame = encode_aligned(|out| encode_size_limit(0x0102, Reject, None, members(), out));
+        let frame = encode_aligned(|out| encode_allowance(0x0102, Reject, None, members(), out));
         assert_eq!(frame[4], 66);
         assert_eq!(frame[16..], [2, 1, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 3, 0, 128, 30]);
         let data = Some(MaxmemoryLimit { is_hard: true, ..SAMPLE_SOFT_LIMIT });
-        let frame = encode_aligned(|out| encode_size_limit(1, Defer, data, members(), out));
+        let frame = encode_aligned(|out| encode_allowance(1, Defer, data, members(), out));
         assert_eq!(frame[24..40], [14, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 3, 0, 128, 30]);
         let data = Some(SAMPLE_SOFT_LIMIT);
         let frame =
-            encode_aligned(|out| encode_size_limit(1, DeferAndRenewLocks, data, empty(), out));
+            encode_aligned(|out| encode_allowance(1, DeferAndRenewLocks, data, empty(), out));
         assert_eq!(frame[24], 62);
     }
 }

@@ -60,8 +60,8 @@ pub struct FetchRequest {
     pub index: Index,
     /// About how many bytes to send.
     pub bytes: u32,
-    /// The chunk number at which to resume sending the first slot in `slots`; 0 starts that slot from the beginning.
-    pub next_chunk: u64,
+    /// The piece number at which to resume sending the first slot in `slots`; 0 starts that slot from the beginning.
+    pub next_piece: u64,
     /// The requested slots, each with the hash of the content that the backup already has.
     pub slots: Vec<(Slot, u64)>,
 }
@@ -100,9 +100,9 @@ impl BackupStep {
         };
         out.push(kind);
         out.extend(argument.to_le_bytes());
-        if let Self::Fetch(FetchRequest { bytes, next_chunk, slots, .. }) = self {
+        if let Self::Fetch(FetchRequest { bytes, next_piece, slots, .. }) = self {
             out.extend(bytes.to_le_bytes());
-            out.extend(next_chunk.to_le_bytes());
+            out.extend(next_piece.to_le_bytes());
             let mut pairs = Vec::new();
             for (slot, hash) in slots {
                 pairs.extend(slot.number().to_le_bytes());
@@ -118,11 +118,11 @@ impl BackupStep {
             (2, 0) => Self::ResumeProposals { snapshot_index_to_keep: None },
             (2, index) => Self::ResumeProposals { snapshot_index_to_keep: Some(Index(index)) },
             (3, index) => {
-                let (bytes, next_chunk, pairs) = (fields.u32()?, fields.u64()?, fields.blob()?);
+                let (bytes, next_piece, pairs) = (fields.u32()?, fields.u64()?, fields.blob()?);
                 check_count("slots", pairs.len() / 10, FETCH_SLOTS_MAX)?;
                 let slots = FieldReader(pairs)
                     .read_remaining_items(|pair| Ok((pair.slot()?, pair.u64()?)))?;
-                Self::Fetch(FetchRequest { index: Index(index), bytes, next_chunk, slots })
+                Self::Fetch(FetchRequest { index: Index(index), bytes, next_piece, slots })
             }
             (4, images) => Self::KeepSnapshots { count: u8::try_from(images).unwrap_or(u8::MAX) },
             _ => return Err(WireError::Malformed("an unknown step of a backup".into())),
@@ -179,17 +179,17 @@ impl PinnedSnapshotInfo {
 pub struct FetchReply<P> {
     /// The number of leading requested slots that this response completes.
     pub slots_done: u16,
-    /// The data chunks of the slots that this reply completes, followed by any chunks of the next, unfinished slot.
-    pub chunks: Vec<P>,
+    /// The data pieces of the slots that this reply completes, followed by any pieces of the next, unfinished slot.
+    pub pieces: Vec<P>,
 }
 
 impl FetchReply<Vec<u8>> {
     /// Encodes the response.
     pub fn encode(&self) -> Vec<u8> {
-        let length: usize = self.chunks.iter().map(|piece| 4 + piece.len()).sum();
+        let length: usize = self.pieces.iter().map(|piece| 4 + piece.len()).sum();
         let mut out = Vec::with_capacity(2 + length);
         out.extend(self.slots_done.to_le_bytes());
-        self.chunks.iter().for_each(|piece| push_blob(&mut out, piece));
+        self.pieces.iter().for_each(|piece| push_blob(&mut out, piece));
         out
     }
 }
@@ -202,7 +202,7 @@ impl<'a> FetchReply<&'a [u8]> {
     pub fn parse(bytes: &'a [u8]) -> Result<Self, WireError> {
         let mut fields = FieldReader(bytes);
         let slots_done = u16::from_le_bytes(fields.array()?);
-        Ok(Self { slots_done, chunks: fields.read_remaining_items(FieldReader::blob)? })
+        Ok(Self { slots_done, pieces: fields.read_remaining_items(FieldReader::blob)? })
     }
 }
 
@@ -333,7 +333,7 @@ mod tests {
     fn requests_round_trip_unless_truncated_or_too_long() {
         let fetch = |count| {
             let slots = Slot::all().zip(7..).take(count).collect();
-            BackupStep::Fetch(FetchRequest { index: Index(4), bytes: 5, next_chunk: 6, slots })
+            BackupStep::Fetch(FetchRequest { index: Index(4), bytes: 5, next_piece: 6, slots })
         };
         for step in [
             BackupStep::PinSnapshot { proposal_pause: Micros(4) },

@@ -213,7 +213,7 @@ mod tests {
             }),
             Message::TransitionWanted { group, epoch: 3 },
             Message::Transition { epoch: 3, gained_slots: gained, lost_slots: lost.clone() },
-            Message::Pull { epoch: 3, group, slot, transfer: name, chunk: 2, quota: 5 },
+            Message::Pull { epoch: 3, group, slot, transfer: name, piece: 2, quota: 5 },
             Message::RoomWanted { epoch: 3, slot, transfer: name, bytes: 5 },
             Message::SlotQueued { epoch: 3, slot },
             Message::DiskFull { node: NodeId(6) },

@@ -74,11 +74,11 @@ pub enum Request<'a> {
     Configure(KeyspaceEventsConfig),
     /// Reports that requests were dropped. Holds the age of the last dropped request.
     MessagesLost(Micros),
-    /// Announces a Pub/Sub message of the given length that will be sent in chunks. The chunks follow only if the
+    /// Announces a Pub/Sub message of the given length that will be sent in pieces. The pieces follow only if the
     /// receiver reports a subscriber to the channel.
     BeginLongMessage(BatchId, Kind, &'a [u8], u32),
-    /// A chunk of a long message, at this offset. After the last chunk, deliver the message and count the receivers.
-    Chunk(BatchId, u32, &'a [u8]),
+    /// A piece of a long message, at this offset. After the last piece, deliver the message and count the receivers.
+    Piece(BatchId, u32, &'a [u8]),
     /// Execute a forwarded command, such as `CLIENT KILL`. The fields are its sender's client ID and its RESP bytes.
     Command(u64, &'a [u8]),
     /// For the brokers of one node: whether this core needs published messages from now on.
@@ -191,7 +191,7 @@ impl Batch {
                 id.write(out);
                 out.extend(length.to_le_bytes());
             }
-            Request::Chunk(id, offset, bytes) => {
+            Request::Piece(id, offset, bytes) => {
                 out.push(6);
                 id.write(out);
                 out.extend(offset.to_le_bytes());
@@ -227,7 +227,7 @@ impl Batch {
         self.bytes.len()
     }
 
-    /// Returns the kind, channel and payload, if the batch is a single message that must be sent in chunks.
+    /// Returns the kind, channel and payload, if the batch is a single message that must be sent in pieces.
     pub fn long_message(&self) -> Option<(Kind, &[u8], &[u8])> {
         if self.count != 1 || self.size() <= VALUE_MAX {
             return None;
@@ -355,7 +355,7 @@ fn read_request<'a>(fields: &mut FieldReader<'a>) -> Result<Request<'a>, WireErr
             let (kind, channel) = (kind(fields.u8()?)?, fields.blob()?);
             Request::BeginLongMessage(BatchId::read(fields)?, kind, channel, fields.u32()?)
         }
-        6 => Request::Chunk(BatchId::read(fields)?, fields.u32()?, fields.blob()?),
+        6 => Request::Piece(BatchId::read(fields)?, fields.u32()?, fields.blob()?),
         7 => Request::Command(fields.u64()?, fields.blob()?),
         8 => {
             let core = CoreId(u16::from_le_bytes([fields.u8()?, fields.u8()?]));
@@ -385,7 +385,7 @@ mod tests {
             Request::Configure(KeyspaceEventsConfig { set_at: 3, classes, to_all_nodes: true }),
             Request::MessagesLost(Micros(4)),
             Request::BeginLongMessage(SAMPLE_BATCH_ID, Kind::Channel, b"news", 5 << 20),
-            Request::Chunk(SAMPLE_BATCH_ID, 1 << 20, b"bytes"),
+            Request::Piece(SAMPLE_BATCH_ID, 1 << 20, b"bytes"),
             Request::Command(5, b"command"),
             Request::SetListening(CoreId(300), true),
         ] {

@@ -6,7 +6,7 @@ use sunstar_base::{
     SessionId, Slot, Term, Time,
 };
 
-use super::allowance::{OnMemoryFull, StateSizeLimitView, encode_size_limit};
+use super::allowance::{AllowanceView, OnMemoryFull, encode_allowance};
 use super::backup::{BackupRequest, BackupStep, FetchRequest};
 use super::client::{
     self, Answer, Operation, OperationKind, Outcome, ReplyBuilder, ReplyHead, Request,
@@ -268,13 +268,13 @@ fn sample_frames() -> Vec<AlignedBuf> {
     let (slot, transfer) = (Slot::default(), Index(8));
     let message = movement::Message::PieceSent { epoch: 3, slot, transfer, bytes: b"piece" };
     frames.push(encode_aligned(|out| message.encode(out)));
-    let fetch = FetchRequest { index: Index(8), bytes: 9, next_chunk: 1, slots: vec![(slot, 7)] };
+    let fetch = FetchRequest { index: Index(8), bytes: 9, next_piece: 1, slots: vec![(slot, 7)] };
     let (group, step) = (run.group, BackupStep::Fetch(fetch));
     let backup = BackupRequest { request_id: 1, group, backup_id: 2, step };
     frames.push(encode_aligned(|out| backup.encode(out)));
     // Leave the list of memory reservations empty: it has no length field, so the parser could not detect truncation.
     frames.push(encode_aligned(|out| {
-        encode_size_limit(9, OnMemoryFull::Reject, None, std::iter::empty(), out);
+        encode_allowance(9, OnMemoryFull::Reject, None, std::iter::empty(), out);
     }));
     frames
 }
@@ -319,7 +319,7 @@ fn describe_frame(frame: &Frame<'_>) -> Result<String, super::WireError> {
         FrameKind::Movement => format!("{:?}", movement::parse_message(frame)?),
         FrameKind::Allowance => {
             let too_short = || super::WireError::Malformed("it is too short".into());
-            format!("{:?}", StateSizeLimitView::parse(frame).ok_or_else(too_short)?)
+            format!("{:?}", AllowanceView::parse(frame).ok_or_else(too_short)?)
         }
         FrameKind::MapReply => format!("{:?}", parse_map_reply(frame)?),
         FrameKind::ClientHello => format!("{:?}", ClientHello::parse(frame)?),

@@ -32,7 +32,7 @@ pub(crate) const ORDERS: &[(&str, &[&str])] = &[
             "cross",
             "transactions",
             "scripts",
-            "trial_run",
+            "rehearsal",
             "entry",
         ],
     ),

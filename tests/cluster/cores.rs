@@ -91,10 +91,10 @@ fn a_quorum_is_recovered_with_another_number_of_cores() {
 
 #[test]
 fn redis_connections_go_to_all_cores_but_the_one_that_executes() {
-    let (cluster, doors) =
+    let (cluster, gateways) =
         start_with(Shape { nodes: 1, smp: 4 }, &["--resp-forward", "--groups=1"]);
     wait_until("the node is ready", || cluster.all()[0].is_ready());
-    let mut clients: Vec<_> = (0..60).map(|_| Connection::connect(doors[0])).collect();
+    let mut clients: Vec<_> = (0..60).map(|_| Connection::connect(gateways[0])).collect();
     assert!(clients.iter_mut().all(|client| client.ask("SET a 1") == "+OK"));
     let (_, metrics) = cluster.all()[0].get("/metrics");
     let lines = metrics.lines().filter(|line| line.starts_with("sunstar_core_connections{"));

@@ -45,16 +45,16 @@ fn a_connection_to_the_admin_port_takes_no_descriptor_but_its_socket() {
 
 #[test]
 fn a_node_that_refuses_clients_still_forwards_and_keeps_descriptors_for_its_files() {
-    let (cluster, doors) = start(THREE_SMP2, true);
+    let (cluster, gateways) = start(THREE_SMP2, true);
     let node = &cluster.all()[0];
     node.process().limit_descriptors(LIMIT);
     let connect = || {
-        let mut client = Connection::connect(doors[0]);
+        let mut client = Connection::connect(gateways[0]);
         client.ask_all(&["PING"]).is_ok_and(|told| told == ["+PONG"]).then_some(client)
     };
     let mut clients: Vec<_> = std::iter::from_fn(connect).collect();
     clients[..2].iter_mut().for_each(write_to_all_groups);
-    write_to_all_groups(&mut Connection::connect(doors[1]));
+    write_to_all_groups(&mut Connection::connect(gateways[1]));
     assert_eq!(clients[2].ask("REPLCONF rdb-only 1"), "+OK");
     assert!(clients[2].ask("SYNC").contains("descriptors run out"));
 

@@ -11,8 +11,8 @@ use crate::resp::start_with;
 use crate::support::{ONE, ONE_SMP2, path_in, sunstar, testbed};
 
 /// Sends `SYNC`, and reads no further than the length of the file.
-pub(crate) fn begin_sync(door: SocketAddr) -> (BufReader<TcpStream>, usize) {
-    let mut socket = BufReader::new(TcpStream::connect(door).expect("it listens"));
+pub(crate) fn begin_sync(gateway: SocketAddr) -> (BufReader<TcpStream>, usize) {
+    let mut socket = BufReader::new(TcpStream::connect(gateway).expect("it listens"));
     socket.get_mut().set_read_timeout(Some(TIMEOUT)).expect("possible");
     socket.get_mut().write_all(b"REPLCONF rdb-only 1\r\nSYNC\r\n").expect("sent");
     let mut lines = (&mut socket).lines().map(Result::unwrap).filter(|line| !line.is_empty());
@@ -31,25 +31,25 @@ pub(crate) fn read_file((mut socket, length): (BufReader<TcpStream>, usize)) -> 
 #[test]
 fn sync_needs_few_descriptors_and_no_named_file_and_waits_for_no_other_reader() {
     let mut cluster = testbed().prepare(ONE);
-    let (door, temporary) = (cluster.serve_resp()[0], cluster.directory().join("tmp"));
+    let (gateway, temporary) = (cluster.serve_resp()[0], cluster.directory().join("tmp"));
     fs::create_dir(&temporary).unwrap();
     cluster.set_env("TMPDIR", temporary.display());
     cluster.start_all();
     cluster.node(0).process().limit_descriptors(128);
     let changed_at = || fs::metadata(&temporary).unwrap().modified().unwrap();
     let before = changed_at();
-    assert_eq!(Connection::connect(door).ask("SETRANGE large 29999999 x"), ":30000000");
+    assert_eq!(Connection::connect(gateway).ask("SETRANGE large 29999999 x"), ":30000000");
 
-    let stalled = begin_sync(door);
-    let file = read_file(begin_sync(door));
+    let stalled = begin_sync(gateway);
+    let file = read_file(begin_sync(gateway));
     assert!(file.len() > 30_000_000 && file == read_file(stalled));
     assert_eq!(changed_at(), before, "a kill would have left a file");
 }
 
 #[test]
 fn a_backup_and_an_export_outlast_a_slow_script() {
-    let (cluster, doors) = start_with(ONE_SMP2, &["--resp-forward", "--groups=2"]);
-    let mut redis = Connection::connect(doors[0]);
+    let (cluster, gateways) = start_with(ONE_SMP2, &["--resp-forward", "--groups=2"]);
+    let mut redis = Connection::connect(gateways[0]);
     let script = "for i = 1, ARGV[1] + 0 do local x = i % 7 end return redis.call('INCR', KEYS[1])";
     redis.call(&["EVAL", script, "1", "a", "1"]).unwrap();
     let [backup, file] = ["backup", "dump.rdb"].map(|name| path_in(&cluster, name));

@@ -187,17 +187,17 @@ fn a_node_without_its_map_deletes_no_group_that_was_added() {
 
 #[test]
 fn a_wiped_founder_does_not_take_its_empty_table_of_users_for_the_clusters() {
-    let (mut cluster, doors) = testbed().start_resp(ONE, &["--resp-forward"]);
-    let door = doors[0];
+    let (mut cluster, gateways) = testbed().start_resp(ONE, &["--resp-forward"]);
+    let gateway = gateways[0];
     (2..=3).for_each(|id| cluster.join(id, 1));
     await_replicas(&cluster);
-    assert_eq!(Connection::connect(door).ask("ACL SETUSER default -@read"), "+OK");
+    assert_eq!(Connection::connect(gateway).ask("ACL SETUSER default -@read"), "+OK");
     cluster.node(0).config_mut().set(EXISTING.0, EXISTING.1);
     // A plain listener would send its client away, whatever it made of the users.
     cluster.node(0).config_mut().set("resp-forward", false);
     restart_wiped(cluster.node(0));
     identity(&cluster.all()[0]);
-    let reply = Connection::connect(door).ask("GET balance");
+    let reply = Connection::connect(gateway).ask("GET balance");
     assert!(reply.starts_with("-CLUSTERDOWN") && reply.contains("users"), "{reply}");
     wait_until("the others have elected leaders", || {
         let Some(status) = cluster.all()[1].status() else { return false };
@@ -221,8 +221,8 @@ fn a_node_that_has_moved_joins_no_other_cluster_than_its_own() {
 #[test]
 fn retired_founders_that_boot_again_serve_nothing_and_delay_no_gateway() {
     let flags = ["--groups=1", "--resp-forward"];
-    let (mut cluster, doors) = testbed().start_resp(Shape { nodes: 4, smp: 1 }, &flags);
-    assert_eq!(Connection::connect(doors[3]).ask("SET balance 100"), "+OK");
+    let (mut cluster, gateways) = testbed().start_resp(Shape { nodes: 4, smp: 1 }, &flags);
+    assert_eq!(Connection::connect(gateways[3]).ask("SET balance 100"), "+OK");
     (5..=6).for_each(|id| cluster.join(id, 1));
     for name in ["n1", "n2", "n3"] {
         cluster.all()[3].ctl().done(&["decommission", name]);
@@ -235,5 +235,5 @@ fn retired_founders_that_boot_again_serve_nothing_and_delay_no_gateway() {
     for node in &cluster.all()[..3] {
         node.await_log("was removed from cluster");
     }
-    assert_eq!(Connection::connect(doors[3]).ask("SET balance 101 XX"), "+OK");
+    assert_eq!(Connection::connect(gateways[3]).ask("SET balance 101 XX"), "+OK");
 }

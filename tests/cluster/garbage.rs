@@ -70,7 +70,7 @@ fn the_peer_port_takes_no_harm() {
         attack("a node of another cluster", peer_hello(&stranger)),
         attack("a detector of another cluster", peer_hello(&detector)),
         attack("another protocol version", peer_hello(&PeerHello { protocol: 9, ..stranger })),
-        attack("a client at the wrong door", client_hello(PROTOCOL_VERSION, ClusterId(0))),
+        attack("a client at the wrong port", client_hello(PROTOCOL_VERSION, ClusterId(0))),
     ]);
     // The peer port accepts no handshake from this test, so none is sent first.
     for attack in &mut attacks {

@@ -22,8 +22,8 @@ fn a_load_across_a_killed_leader_is_linearizable() {
 
 #[test]
 fn what_clients_of_redis_see_of_it_is_linearizable_too() {
-    let (mut cluster, doors) = resp::start_with(THREE, &[]);
-    let targets = doors.iter().map(ToString::to_string).collect();
+    let (mut cluster, gateways) = resp::start_with(THREE, &[]);
+    let targets = gateways.iter().map(ToString::to_string).collect();
     let options = LoadOptions { targets, protocol: Protocol::RespCluster, ..Default::default() };
     let (report, findings) = load_and_check(&mut cluster, options);
     assert_eq!(report.errors, 0, "{report}");

@@ -116,12 +116,12 @@ fn what_no_node_would_take_is_refused_without_one() {
 
 #[test]
 fn a_wrong_port_a_wrong_type_and_a_wrong_password_are_named() {
-    let (cluster, doors) = resp::start(ONE, true);
+    let (cluster, gateways) = resp::start(ONE, true);
     let config = cluster.all()[0].config();
     assert_fails(&mut typed(config.admin, b"get k"), 3, "an admin");
-    assert_fails(&mut typed(doors[0], b"get k"), 3, "a Redis port");
+    assert_fails(&mut typed(gateways[0], b"get k"), 3, "a Redis port");
     assert_fails(&mut typed(config.peer, b"get k"), 3, "a peer port");
-    let mut redis = Connection::connect(doors[0]);
+    let mut redis = Connection::connect(gateways[0]);
     assert_eq!(redis.ask("LPUSH list a"), ":1");
     assert_fails(&mut at(&cluster, b"append list b"), 1, "another type");
 

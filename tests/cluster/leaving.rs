@@ -12,15 +12,15 @@ use sunstar_testbed::wait_until;
 use crate::resp::start;
 use crate::support::{ONE, RawConnection, THREE, encoded, key_of, testbed};
 
-fn send(door: SocketAddr, commands: &str) -> TcpStream {
-    let mut stream = TcpStream::connect(door).expect("the node listens");
+fn send(gateway: SocketAddr, commands: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(gateway).expect("the node listens");
     stream.write_all(commands.as_bytes()).expect("the node reads");
     stream
 }
 
 /// Sends `commands`, half-closes like `nc -N`, and returns all replies.
-fn pipe(door: SocketAddr, commands: &str) -> String {
-    let (mut stream, mut replies) = (send(door, commands), String::new());
+fn pipe(gateway: SocketAddr, commands: &str) -> String {
+    let (mut stream, mut replies) = (send(gateway, commands), String::new());
     stream.shutdown(Shutdown::Write).expect("a socket");
     stream.read_to_string(&mut replies).expect("an orderly end");
     replies
@@ -32,16 +32,16 @@ fn await_clients(redis: &mut Connection, figure: &str) {
 
 #[test]
 fn all_that_a_client_has_sent_is_executed() {
-    let (_cluster, doors) = start(ONE, true);
-    let (mut redis, pushes) = (Connection::connect(doors[0]), "RPUSH rows x\r\n".repeat(8_000));
-    assert_eq!(pipe(doors[0], &pushes).lines().count(), 8_000);
+    let (_cluster, gateways) = start(ONE, true);
+    let (mut redis, pushes) = (Connection::connect(gateways[0]), "RPUSH rows x\r\n".repeat(8_000));
+    assert_eq!(pipe(gateways[0], &pushes).lines().count(), 8_000);
     // More replies than the sockets hold, so that commands wait behind the end of input.
     redis.ask(&format!("SET big {}", "v".repeat(500_000)));
     let replies =
-        pipe(doors[0], &format!("{}BLPOP rows 0\r\nLLEN rows\r\n", "GET big\r\n".repeat(40)));
+        pipe(gateways[0], &format!("{}BLPOP rows 0\r\nLLEN rows\r\n", "GET big\r\n".repeat(40)));
     assert!(replies.len() > 20_000_000);
     assert!(replies.ends_with("*2\r\n$4\r\nrows\r\n$1\r\nx\r\n:7999\r\n"));
-    drop(send(doors[0], &"RPUSH unread x\r\n".repeat(1_000)));
+    drop(send(gateways[0], &"RPUSH unread x\r\n".repeat(1_000)));
     wait_until("a client that reads nothing is obeyed", || redis.ask("LLEN unread") == ":1000");
     await_clients(&mut redis, "connected_clients:1");
 }
@@ -49,7 +49,7 @@ fn all_that_a_client_has_sent_is_executed() {
 #[test]
 fn close_notify_ends_only_the_input() {
     let mut cluster = testbed().prepare(ONE);
-    let (authority, door) = (Authority::new(cluster.directory(), "ca"), cluster.serve_resp()[0]);
+    let (authority, gateway) = (Authority::new(cluster.directory(), "ca"), cluster.serve_resp()[0]);
     authority.issue("node", &["127.0.0.1"]);
     let directory = cluster.directory().display().to_string();
     let settings = format!(
@@ -60,7 +60,7 @@ fn close_notify_ends_only_the_input() {
     cluster.start_all();
     let tls = ClientTls::from_files(&authority.file, None).unwrap();
     let (mut tunnel, mut stream) =
-        (tls.connect(&door.to_string()).unwrap(), TcpStream::connect(door).unwrap());
+        (tls.connect(&gateway.to_string()).unwrap(), TcpStream::connect(gateway).unwrap());
     let (mut replies, mut buffer, mut is_sent) = (Vec::new(), [0; 4096], false);
     while !tunnel.is_ended() {
         if !tunnel.is_handshaking() && !std::mem::replace(&mut is_sent, true) {
@@ -90,11 +90,11 @@ fn a_native_client_is_answered_after_its_last_frame() {
 
 #[test]
 fn no_job_goes_to_a_worker_that_has_left() {
-    let (_cluster, doors) = start(THREE, true);
-    let mut producer = Connection::connect(doors[0]);
-    for (job, &door) in doors.iter().cycle().take(12).enumerate() {
-        let mut observer = Connection::connect(door);
-        let worker = send(door, "BRPOP jobs 0\r\n");
+    let (_cluster, gateways) = start(THREE, true);
+    let mut producer = Connection::connect(gateways[0]);
+    for (job, &gateway) in gateways.iter().cycle().take(12).enumerate() {
+        let mut observer = Connection::connect(gateway);
+        let worker = send(gateway, "BRPOP jobs 0\r\n");
         await_clients(&mut observer, "blocked_clients:1");
         // Closing alone sends nothing while a child that another test is starting still holds a copy of the socket.
         worker.shutdown(Shutdown::Both).expect("a socket");

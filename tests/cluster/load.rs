@@ -21,9 +21,10 @@ fn reports(line: &str) -> Vec<Value> {
 
 #[test]
 fn every_type_is_loaded_in_both_protocols_and_stays_bounded() {
-    let (cluster, doors) = start(ONE, true);
-    let mut redis = Connection::connect(doors[0]);
-    for (protocol, target) in [("native", cluster.all()[0].config().client), ("resp", doors[0])] {
+    let (cluster, gateways) = start(ONE, true);
+    let mut redis = Connection::connect(gateways[0]);
+    for (protocol, target) in [("native", cluster.all()[0].config().client), ("resp", gateways[0])]
+    {
         let server = format!("--protocol {protocol} --target {target}");
         for (workload, length) in [
             ("hash", "HLEN loadh"),

@@ -64,7 +64,7 @@ fn a_long_append_runs_once_although_its_leader_dies() {
     let (mut client, value) = (connect(&cluster), bytes(6 * VALUE_MAX));
     for round in 0..3 {
         let ticket = client.submit(Command::Append { key: b"log", value: &value }).unwrap();
-        // Each write advances the chunked transfer by a step or two.
+        // Each write advances the piecewise transfer by a step or two.
         for _ in 0..=3 * round {
             client.put(b"{log}other", b"").unwrap();
         }

@@ -33,11 +33,11 @@ fn restart_all(cluster: &mut Cluster, progress: &Progress) {
 }
 
 /// Increments a key of its own, at whatever node it is sent to.
-fn increment(doors: &[SocketAddr], client: usize, progress: &Progress) -> Count {
+fn increment(gateways: &[SocketAddr], client: usize, progress: &Progress) -> Count {
     let mut count = Count::default();
     let command = [format!("INCR own-{client}")];
-    let mut door = doors[client % doors.len()];
-    let mut connection = Connection::try_connect(door);
+    let mut gateway = gateways[client % gateways.len()];
+    let mut connection = Connection::try_connect(gateway);
     while !progress.is_stopped() {
         match connection.as_mut().map(|it| it.ask_all(&command).map(|mut all| all.remove(0))) {
             Ok(Ok(reply)) if reply.starts_with(':') => {
@@ -52,29 +52,29 @@ fn increment(doors: &[SocketAddr], client: usize, progress: &Progress) -> Count 
                 let is_outage = ["-CLUSTERDOWN", "-LOADING"].iter().any(|it| reply.starts_with(it));
                 assert!(named.is_some() || is_outage, "{reply}");
                 let named = named.map(|address| address.parse().expect("an address"));
-                door = named.unwrap_or_else(|| next(doors, door));
+                gateway = named.unwrap_or_else(|| next(gateways, gateway));
             }
             failed => {
                 count.cut += u64::from(failed.is_ok());
-                door = next(doors, door);
+                gateway = next(gateways, gateway);
             }
         }
-        connection = Connection::try_connect(door);
+        connection = Connection::try_connect(gateway);
     }
     count
 }
 
-fn next(doors: &[SocketAddr], door: SocketAddr) -> SocketAddr {
-    let at = doors.iter().position(|other| *other == door).map_or(0, |at| at + 1);
-    doors[at % doors.len()]
+fn next(gateways: &[SocketAddr], gateway: SocketAddr) -> SocketAddr {
+    let at = gateways.iter().position(|other| *other == gateway).map_or(0, |at| at + 1);
+    gateways[at % gateways.len()]
 }
 
 fn assert_all_answered(forward: bool) {
-    let (mut cluster, doors) = start_with(THREE_SMP2, &[&format!("--resp-forward={forward}")]);
-    let count = |client: usize, progress: &Progress| increment(&doors, client, progress);
+    let (mut cluster, gateways) = start_with(THREE_SMP2, &[&format!("--resp-forward={forward}")]);
+    let count = |client: usize, progress: &Progress| increment(&gateways, client, progress);
     let counts = work_during(CLIENTS, count, |progress| restart_all(&mut cluster, progress));
     for (client, count) in counts.iter().enumerate() {
-        let found = ask_any(&doors, &format!("GET own-{client}"));
+        let found = ask_any(&gateways, &format!("GET own-{client}"));
         assert_eq!(found, count.answered.to_string(), "carried out, answered: {counts:?}");
     }
 }

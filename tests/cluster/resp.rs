@@ -19,8 +19,8 @@ pub(crate) fn start_with(shape: Shape, arguments: &[&str]) -> (Cluster, Vec<Sock
 
 /// Starts a cluster like `start`, and connects to its first node.
 pub(crate) fn start_connected(shape: Shape, forward: bool) -> (Cluster, Connection) {
-    let (cluster, doors) = start(shape, forward);
-    (cluster, Connection::connect(doors[0]))
+    let (cluster, gateways) = start(shape, forward);
+    (cluster, Connection::connect(gateways[0]))
 }
 
 /// Writes a key of 100 kB for each of `numbers`.
@@ -84,9 +84,9 @@ fn a_client_may_write_its_whole_pipeline_before_it_reads() {
 /// Invalidations travel from the leaders' cores through the cores of the client's node.
 #[test]
 fn who_keeps_copies_is_told_when_they_change() {
-    let (_cluster, doors) = start(THREE_SMP2, true);
-    let mut writer = Connection::connect(doors[1]);
-    let mut readers: Vec<Connection> = (0..4).map(|_| Connection::connect(doors[0])).collect();
+    let (_cluster, gateways) = start(THREE_SMP2, true);
+    let mut writer = Connection::connect(gateways[1]);
+    let mut readers: Vec<Connection> = (0..4).map(|_| Connection::connect(gateways[0])).collect();
     for reader in &mut readers {
         assert!(reader.ask("HELLO 3").starts_with("server redis "));
         assert_eq!(reader.ask("CLIENT TRACKING ON"), "+OK");
@@ -107,10 +107,10 @@ fn who_keeps_copies_is_told_when_they_change() {
 }
 
 /// Tries node after node until one executes the command. A node that redirects has not executed it.
-pub(crate) fn ask_any(doors: &[SocketAddr], command: &str) -> String {
+pub(crate) fn ask_any(gateways: &[SocketAddr], command: &str) -> String {
     wait_for(&format!("{command} is carried out"), || {
-        doors.iter().find_map(|door| {
-            let reply = Connection::try_connect(*door).ok()?.ask_all(&[command]).ok()?.remove(0);
+        gateways.iter().find_map(|gateway| {
+            let reply = Connection::try_connect(*gateway).ok()?.ask_all(&[command]).ok()?.remove(0);
             (!reply.starts_with("-MOVED") && !reply.starts_with("-CLUSTERDOWN")).then_some(reply)
         })
     })
@@ -118,59 +118,61 @@ pub(crate) fn ask_any(doors: &[SocketAddr], command: &str) -> String {
 
 #[test]
 fn a_node_names_who_leads_and_the_others_take_over() {
-    let (mut cluster, doors) = start(THREE, false);
+    let (mut cluster, gateways) = start(THREE, false);
     wait_until("every node knows where the others are", || {
-        let mut lists = doors.iter().map(|door| Connection::connect(*door).ask("CLUSTER NODES"));
+        let mut lists =
+            gateways.iter().map(|gateway| Connection::connect(*gateway).ask("CLUSTER NODES"));
         lists.all(|list| list.matches("127.0.0.1:").count() == 3)
     });
     let keys: Vec<String> = (0..30).map(|number| format!("key-{number}")).collect();
     // A node that knows no leader handles a command itself instead of redirecting it.
     wait_until("all but one name another for each key", || {
-        let names = |door: &&SocketAddr, key: &str| {
-            Connection::connect(**door).ask(&format!("GET {key}")).starts_with("-MOVED")
+        let names = |gateway: &&SocketAddr, key: &str| {
+            Connection::connect(**gateway).ask(&format!("GET {key}")).starts_with("-MOVED")
         };
-        keys.iter().all(|key| doors.iter().filter(|door| names(door, key)).count() == 2)
+        keys.iter().all(|key| gateways.iter().filter(|gateway| names(gateway, key)).count() == 2)
     });
     let mut moved = 0;
     for key in &keys {
-        for door in &doors {
-            let reply = Connection::connect(*door).ask(&format!("INCR {key}"));
+        for gateway in &gateways {
+            let reply = Connection::connect(*gateway).ask(&format!("INCR {key}"));
             if let Some(named) = reply.strip_prefix("-MOVED ") {
                 let address = named.split(' ').nth(1).expect("slot and address");
-                assert!(doors.iter().any(|door| door.to_string() == address), "{reply}");
+                assert!(gateways.iter().any(|gateway| gateway.to_string() == address), "{reply}");
                 moved += 1;
             }
         }
-        assert_eq!(ask_any(&doors, &format!("GET {key}")), "1", "executed once, by the leader");
+        assert_eq!(ask_any(&gateways, &format!("GET {key}")), "1", "executed once, by the leader");
     }
     assert_eq!(moved, keys.len() * 2);
     cluster.node(0).kill();
     for key in &keys {
-        assert_eq!(ask_any(&doors[1..], &format!("INCR {key}")), ":2");
+        assert_eq!(ask_any(&gateways[1..], &format!("INCR {key}")), ":2");
     }
 }
 
 /// Each node leads a lane, so none redirects its clients.
 #[test]
 fn each_leader_of_a_group_with_several_takes_commands() {
-    let (cluster, doors) = start(THREE, false);
+    let (cluster, gateways) = start(THREE, false);
     cluster.ctl().done(&["join", "--lanes", "3", "--wait"]);
     cluster.ctl().done(&["leave", "g1,g2,g3", "--wait"]);
     wait_until("each node leads a lane", || {
-        let mut replies = doors.iter().map(|door| Connection::connect(*door).ask("SET n 0"));
+        let mut replies =
+            gateways.iter().map(|gateway| Connection::connect(*gateway).ask("SET n 0"));
         replies.all(|reply| reply == "+OK")
     });
     for count in (0..30).step_by(3) {
-        for (door, count) in doors.iter().zip(count + 1..) {
-            assert_eq!(Connection::connect(*door).ask("INCR n"), format!(":{count}"));
+        for (gateway, count) in gateways.iter().zip(count + 1..) {
+            assert_eq!(Connection::connect(*gateway).ask("INCR n"), format!(":{count}"));
         }
     }
 }
 
 #[test]
 fn a_node_that_forwards_serves_every_slot() {
-    let (_cluster, doors) = start(THREE, true);
-    let mut redis = Connection::connect(doors[1]);
+    let (_cluster, gateways) = start(THREE, true);
+    let mut redis = Connection::connect(gateways[1]);
     let commands: Vec<String> = (0..100).map(|number| format!("INCR key-{}", number / 2)).collect();
     assert_eq!(redis.ask_all(&commands).expect("replies"), [":1", ":2"].repeat(50));
     assert_eq!(redis.ask("CLUSTER INFO"), "-ERR This instance has cluster support disabled");
@@ -179,8 +181,8 @@ fn a_node_that_forwards_serves_every_slot() {
 /// Two clients read the same value and write its successor. The later transaction must abort.
 #[test]
 fn a_transaction_is_carried_out_only_if_nothing_watched_has_changed() {
-    let (_cluster, doors) = start(THREE, true);
-    let mut clients = [Connection::connect(doors[0]), Connection::connect(doors[1])];
+    let (_cluster, gateways) = start(THREE, true);
+    let mut clients = [Connection::connect(gateways[0]), Connection::connect(gateways[1])];
     let mut carried_out = 0;
     for round in 0..40 {
         let read = clients.each_mut().map(|client| {
@@ -205,17 +207,17 @@ fn a_transaction_is_carried_out_only_if_nothing_watched_has_changed() {
 /// it is killed.
 #[test]
 fn what_is_sent_again_with_once_happens_once() {
-    let (mut cluster, doors) = start(THREE, true);
-    let session = Connection::connect(doors[0]).ask("SESSION OPEN");
+    let (mut cluster, gateways) = start(THREE, true);
+    let session = Connection::connect(gateways[0]).ask("SESSION OPEN");
     for sequence in 1..=20 {
-        for door in &doors {
+        for gateway in &gateways {
             let command = format!("ONCE n {session} {sequence} INCR n");
-            assert_eq!(Connection::connect(*door).ask(&command), format!(":{sequence}"));
+            assert_eq!(Connection::connect(*gateway).ask(&command), format!(":{sequence}"));
         }
     }
     cluster.node(0).kill();
-    for door in &doors[1..] {
-        let mut client = Connection::connect(*door);
+    for gateway in &gateways[1..] {
+        let mut client = Connection::connect(*gateway);
         assert_eq!(client.ask(&format!("ONCE n {session} 20 INCR n")), ":20");
         assert_eq!(client.ask("GET n"), "20");
     }
@@ -224,15 +226,15 @@ fn what_is_sent_again_with_once_happens_once() {
 /// `CLIENT` commands and `maxclients` cover the connections of all cores.
 #[test]
 fn a_node_answers_for_the_clients_of_all_its_cores() {
-    let (_cluster, doors) = start(ONE_SMP2, false);
-    let mut clients: Vec<Connection> = (0..50).map(|_| Connection::connect(doors[0])).collect();
+    let (_cluster, gateways) = start(ONE_SMP2, false);
+    let mut clients: Vec<Connection> = (0..50).map(|_| Connection::connect(gateways[0])).collect();
     let ids: Vec<String> = clients.iter_mut().map(|client| client.ask("CLIENT ID")).collect();
     let list = clients[0].ask("CLIENT LIST");
     for id in &ids {
         assert!(list.contains(&format!("id={} ", id.trim_start_matches(':'))), "{id}: {list}");
     }
     assert_eq!(clients[1].ask("CONFIG SET maxclients 50"), "+OK");
-    let one_more = Connection::connect(doors[0]).ask("PING");
+    let one_more = Connection::connect(gateways[0]).ask("PING");
     assert!(one_more.starts_with("-ERR max number of clients"), "{one_more}");
     assert_eq!(clients[2].ask("CLIENT KILL TYPE normal"), ":49");
 }
@@ -240,12 +242,12 @@ fn a_node_answers_for_the_clients_of_all_its_cores() {
 /// Descriptors run out for clients before they do for the node itself.
 #[test]
 fn clients_too_many_for_the_descriptors_are_told_so() {
-    let (cluster, doors) = start(ONE, false);
+    let (cluster, gateways) = start(ONE, false);
     cluster.all()[0].process().limit_descriptors(256);
     let mut clients: Vec<Connection> = Vec::new();
     let mut told = 0;
     while told < 20 {
-        let mut client = Connection::connect(doors[0]);
+        let mut client = Connection::connect(gateways[0]);
         match client.ask("PING").as_str() {
             "+PONG" => clients.push(client),
             refusal => {
@@ -257,5 +259,5 @@ fn clients_too_many_for_the_descriptors_are_told_so() {
     }
     assert!(cluster.all()[0].is_ready(), "administrators are served");
     clients.truncate(10);
-    wait_until("there is room again", || Connection::connect(doors[0]).ask("PING") == "+PONG");
+    wait_until("there is room again", || Connection::connect(gateways[0]).ask("PING") == "+PONG");
 }

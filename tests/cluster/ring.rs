@@ -103,10 +103,10 @@ fn a_turn_takes_about_one_system_call() {
 
 #[test]
 fn the_last_command_of_a_client_that_leaves_at_once_is_executed() {
-    let (_cluster, doors) = start(ONE_SMP2, false);
+    let (_cluster, gateways) = start(ONE_SMP2, false);
     for _ in 0..200 {
-        TcpStream::connect(doors[0]).unwrap().write_all(b"INCR n\r\n").unwrap();
+        TcpStream::connect(gateways[0]).unwrap().write_all(b"INCR n\r\n").unwrap();
     }
-    let mut redis = Connection::connect(doors[0]);
+    let mut redis = Connection::connect(gateways[0]);
     wait_until("all are executed", || redis.ask("GET n") == "200");
 }

@@ -12,17 +12,18 @@ use crate::support::{ONE, ONE_SMP2, THREE, THREE_SMP2, path_in, sunstar};
 #[test]
 fn a_cache_stays_within_its_limit_on_all_cores_and_after_all_nodes_were_down() {
     const LIMIT: u64 = 4 << 20;
-    let (mut cluster, doors) = start(THREE_SMP2, true);
+    let (mut cluster, gateways) = start(THREE_SMP2, true);
     let command = format!("CONFIG SET maxmemory {LIMIT} maxmemory-policy allkeys-lru");
-    assert_eq!(Connection::connect(doors[1]).ask(&command), "+OK");
+    assert_eq!(Connection::connect(gateways[1]).ask(&command), "+OK");
     for round in 0..2 {
-        let mut redis = Connection::connect(doors[0]);
+        let mut redis = Connection::connect(gateways[0]);
         for batch in 0..30 {
             let set = |number| format!("SETRANGE key:{round}:{batch}:{number} 3999 x");
             let replies = redis.ask_all(&(0..100).map(set).collect::<Vec<_>>()).unwrap();
             assert!(replies.iter().all(|it| it == ":4000"), "{replies:?}");
         }
-        let mut all: Vec<_> = doors.iter().map(|&door| Connection::connect(door)).collect();
+        let mut all: Vec<_> =
+            gateways.iter().map(|&gateway| Connection::connect(gateway)).collect();
         wait_until("every node's data is just below the limit", || {
             let mut data = all.iter_mut().map(|it| info_field(it, "used_memory_dataset"));
             data.all(|it| (LIMIT * 3 / 4..=LIMIT).contains(&it))
@@ -36,8 +37,8 @@ fn a_cache_stays_within_its_limit_on_all_cores_and_after_all_nodes_were_down() {
 
 #[test]
 fn a_first_password_holds_although_settings_were_stored_before() {
-    let (mut cluster, doors) = start(ONE, true);
-    assert_eq!(Connection::connect(doors[0]).ask("CONFIG SET maxmemory-samples 7"), "+OK");
+    let (mut cluster, gateways) = start(ONE, true);
+    assert_eq!(Connection::connect(gateways[0]).ask("CONFIG SET maxmemory-samples 7"), "+OK");
     cluster.kill_all();
     let file = cluster.directory().join("password");
     fs::write(&file, "secret").unwrap();
@@ -45,7 +46,7 @@ fn a_first_password_holds_although_settings_were_stored_before() {
     cluster.node(0).start();
     wait_until("the password is asked for, and the setting is kept", || {
         let commands = ["GET a", "AUTH secret", "CONFIG GET maxmemory-samples"];
-        let replies = Connection::try_connect(doors[0]).and_then(|mut it| it.ask_all(&commands));
+        let replies = Connection::try_connect(gateways[0]).and_then(|mut it| it.ask_all(&commands));
         replies.is_ok_and(|it| it[0].starts_with("-NOAUTH") && it[2] == "maxmemory-samples 7")
     });
 }
@@ -67,13 +68,13 @@ fn the_admin_port_stores_only_what_config_set_would() {
 
 #[test]
 fn loglevel_and_tcp_keepalive_reach_the_log_and_the_sockets() {
-    let (cluster, doors) = start(ONE_SMP2, true);
-    let (node, mut redis) = (&cluster.all()[0], Connection::connect(doors[0]));
+    let (cluster, gateways) = start(ONE_SMP2, true);
+    let (node, mut redis) = (&cluster.all()[0], Connection::connect(gateways[0]));
     for (seconds, has_timer) in [(0, false), (1_000_000, true)] {
         assert_eq!(redis.ask(&format!("CONFIG SET tcp-keepalive {seconds}")), "+OK");
-        let mut client = Connection::connect(doors[0]);
+        let mut client = Connection::connect(gateways[0]);
         assert_eq!(client.ask("PING"), "+PONG");
-        let ports = [doors[0], client.stream().local_addr().unwrap()];
+        let ports = [gateways[0], client.stream().local_addr().unwrap()];
         let [local, remote] = ports.map(|it| format!(":{:04X}", it.port()));
         // The sixth column is the socket's timer: 0 for none, and 2 for keepalive.
         wait_until("the node's end of the connection has that timer", || {
@@ -91,7 +92,7 @@ fn loglevel_and_tcp_keepalive_reach_the_log_and_the_sockets() {
     assert_eq!(http::post(node.config().admin, "/reload", "").unwrap().0, 200);
     // The node warns of a client that speaks HTTP before it closes the connection.
     let warnings = || {
-        assert!(Connection::connect(doors[0]).ask_all(&["POST /"]).is_err());
+        assert!(Connection::connect(gateways[0]).ask_all(&["POST /"]).is_err());
         node.log().matches("it sends HTTP").count()
     };
     assert_eq!(warnings(), 0);
@@ -101,10 +102,10 @@ fn loglevel_and_tcp_keepalive_reach_the_log_and_the_sockets() {
 
 #[test]
 fn a_sentinel_names_a_node_that_serves_whichever_dies() {
-    let (mut cluster, doors) = start(THREE_SMP2, true);
+    let (mut cluster, gateways) = start(THREE_SMP2, true);
     for dead in 0..3 {
         cluster.node(dead).kill();
-        let mut sentinel = Connection::connect(doors[(dead + 1) % 3]);
+        let mut sentinel = Connection::connect(gateways[(dead + 1) % 3]);
         wait_until("the named node takes a write", || {
             let named = sentinel.ask("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster").replace(' ', ":");
             let master = named.parse().ok().and_then(|it| Connection::try_connect(it).ok());
@@ -117,12 +118,12 @@ fn a_sentinel_names_a_node_that_serves_whichever_dies() {
 
 #[test]
 fn sync_sends_the_keys_of_all_groups_as_a_file_to_those_who_may_read_them() {
-    let (cluster, doors) = start(THREE, true);
-    let mut redis = Connection::connect(doors[0]);
+    let (cluster, gateways) = start(THREE, true);
+    let mut redis = Connection::connect(gateways[0]);
     assert_eq!(redis.ask_all(&["MSET a 1 b 2", "RPUSH c x y"]).unwrap(), ["+OK", ":2"]);
 
     let path = path_in(&cluster, "dump.rdb");
-    fs::write(&path, read_file(begin_sync(doors[1]))).unwrap();
+    fs::write(&path, read_file(begin_sync(gateways[1]))).unwrap();
     assert_eq!(redis.ask("FLUSHALL"), "+OK");
     assert!(sunstar(["import", &path, "--target", &cluster.targets()[0]]).status.success());
     assert_eq!(redis.ask_all(&["MGET a b", "LRANGE c 0 -1"]).unwrap(), ["1 2", "x y"]);

@@ -16,11 +16,11 @@ use crate::support::{
 /// Starts one node per letter of `zones`, in the zone that the letter names.
 fn in_zones(zones: &str, arguments: &[&str]) -> (Cluster, Connection) {
     let mut cluster = testbed().prepare(Shape { nodes: zones.len(), smp: 1 });
-    let doors = cluster.serve_resp();
+    let gateways = cluster.serve_resp();
     cluster.pass(&[&["--resp-forward"], arguments].concat());
     set_each(&mut cluster, "zone", zones.chars());
     cluster.start_all();
-    (cluster, Connection::connect(doors[0]))
+    (cluster, Connection::connect(gateways[0]))
 }
 
 fn fill(redis: &mut Connection, keys: usize) {
@@ -126,8 +126,8 @@ fn a_node_that_joins_a_zone_gets_its_share_of_the_bytes() {
 
 #[test]
 fn a_wiped_node_is_let_in_unless_it_is_away() {
-    let (mut cluster, doors) = start_with(THREE, &["--resp-forward", "--replace-after=2s"]);
-    fill(&mut Connection::connect(doors[0]), 500);
+    let (mut cluster, gateways) = start_with(THREE, &["--resp-forward", "--replace-after=2s"]);
+    fill(&mut Connection::connect(gateways[0]), 500);
     cluster.ctl().done(&["away", "n3"]);
     restart_wiped(cluster.node(2));
     await_ctl(&cluster, "plan", "it is left out", |it| {
@@ -227,11 +227,11 @@ fn a_schedule_keeps_compressed_backups_with_users_and_says_when_it_fails() {
     assert!(files.map(|it| it.len()).sum::<u64>() < 2_000 * 500 / 4);
     assert!(cluster.all()[1].get("/metrics").1.contains("\nsunstar_backup_age_seconds "));
 
-    let (target, doors) = start(ONE, true);
+    let (target, gateways) = start(ONE, true);
     let restored = target.ctl().done(&["restore", &latest]);
     assert_eq!([&restored["keys"], &restored["users"], &restored["settings"]], [2_000, 1, 1]);
     let commands = ["CONFIG GET maxmemory-samples", "AUTH app secret", "GET key:none", "GET other"];
-    let replies = Connection::connect(doors[0]).ask_all(&commands).unwrap();
+    let replies = Connection::connect(gateways[0]).ask_all(&commands).unwrap();
     assert_eq!(replies[..3], ["maxmemory-samples 9", "+OK", "nil"]);
     assert!(replies[3].starts_with("-NOPERM"), "{replies:?}");
 }

@@ -260,7 +260,7 @@ fn the_runtime_neutral_client_retries_and_commits() {
     assert_eq!(ACCOUNTS.map(|key| value_of(&mut client, key)), [5, 6, 7]);
 }
 
-/// Returns the call that locks the slot of `b` for a write, with the slot of `a` as the primary slot.
+/// Returns the call that locks the slot of `b` for a write, with the slot of `a` as the home slot.
 fn hold() -> Vec<u8> {
     let home = Slot::of_key(b"a");
     let transaction =

@@ -6,7 +6,7 @@ use sunstar::wire::client::Outcome;
 
 use super::client::{Client, key_of};
 use super::cluster::Cluster;
-use super::front_door::Door;
+use super::gateways::Gateways;
 
 #[test]
 fn a_restarted_replica_is_behind_until_it_has_its_log_and_what_it_missed() {
@@ -36,17 +36,17 @@ fn a_restarted_replica_is_behind_until_it_has_its_log_and_what_it_missed() {
 
 #[test]
 fn a_replica_that_applies_its_log_is_given_neither_the_leadership_nor_reads() {
-    let (mut door, group) = (Door::new(3, true), GroupId(3));
-    door.cluster.set_limits(Limits { time_slice_work: 2_000, ..Limits::STANDARD });
-    let node = door.cluster.map().group(group).expect("there are three").preferred_leader;
-    let (client, key) = (door.connect(1), key_of(&door.cluster, group, "k"));
+    let (mut gateways, group) = (Gateways::new(3, true), GroupId(3));
+    gateways.cluster.set_limits(Limits { time_slice_work: 2_000, ..Limits::STANDARD });
+    let node = gateways.cluster.map().group(group).expect("there are three").preferred_leader;
+    let (client, key) = (gateways.connect(1), key_of(&gateways.cluster, group, "k"));
     let script =
         format!("EVAL \"for i = 1, 2e4 do end return redis.call('set', KEYS[1], 1)\" 1 {key}");
     for _ in 0..150 {
-        assert_eq!(door.say(client, &script), "+OK");
+        assert_eq!(gateways.say(client, &script), "+OK");
     }
-    door.crash(node);
-    let cluster = &mut door.cluster;
+    gateways.crash(node);
+    let cluster = &mut gateways.cluster;
     cluster.await_leader(4_000, group);
     cluster.start(node);
     assert_eq!(Client::reader(9, group).read(cluster, node, &key).outcome, Outcome::NotLeader);

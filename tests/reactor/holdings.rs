@@ -6,7 +6,7 @@ use sunstar::wire::client::Outcome;
 
 use super::client::{Client, key_of, read_frame, reply_of};
 use super::cluster::{Cluster, G1, G2, for_each_frame};
-use super::front_door::Door;
+use super::gateways::Gateways;
 
 const MIB: usize = 1 << 20;
 static VALUE: [u8; MIB] = [7; MIB];
@@ -96,10 +96,11 @@ fn a_follower_that_applies_slowly_holds_a_bounded_log() {
         // One script takes the slow node hundreds of turns, and the others a few.
         let limits = Limits { time_slice_work: 1_000, ..Limits::STANDARD };
         cluster.reactor_mut(slow).set_execution_limits(limits);
-        let (mut door, caller) = Door::before(cluster, true, ClusterVersion::NEWEST).with_client();
+        let (mut gateways, caller) =
+            Gateways::before(cluster, true, ClusterVersion::NEWEST).with_client();
         let script = r#"EVAL "for i = 1, 3e6 do end return redis.call('incr', KEYS[1])" 1 n"#;
-        assert_eq!(door.say_within(caller, script, 100), ":1");
-        let (cluster, mut most) = (&mut door.cluster, 0);
+        assert_eq!(gateways.say_within(caller, script, 100), ":1");
+        let (cluster, mut most) = (&mut gateways.cluster, 0);
         for _ in 0..bound + 12 {
             // The node with this number leads the last lane.
             let leader = NodeId(lanes.into());

@@ -234,7 +234,7 @@ fn a_giver_that_lags_at_any_step_serves_nothing_stale() {
 #[test]
 fn a_taker_that_lags_at_any_step_serves_the_slot_and_says_what_is_lost() {
     let mut past = Past::new();
-    // The slot needs several chunks and more than one copy round.
+    // The slot needs several pieces and more than one copy round.
     for number in 0..3 {
         write(&mut past.cluster, A, &format!("{{{KEY}}}{number}"), &vec![7; 200 << 10]);
     }

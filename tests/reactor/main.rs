@@ -18,7 +18,7 @@ mod drains;
 mod expiry;
 mod first_start;
 mod freeing;
-mod front_door;
+mod gateways;
 mod governance;
 mod holdings;
 mod lane_leaders;

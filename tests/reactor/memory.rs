@@ -371,7 +371,7 @@ fn a_slot_without_room_for_a_long_last_round_moves_once_it_is_left_alone() {
     let key = writer.keys[0].clone();
     let slot = Slot::of_key(key.as_bytes());
     let mut overwrite = |cluster: &mut Cluster, letter: u8| {
-        // Each value fills about one chunk, so the slot is written faster than it is copied.
+        // Each value fills about one piece, so the slot is written faster than it is copied.
         for part in 0..4 {
             let (key, value) = (format!("{{{key}}}{part}"), vec![letter; 250 << 10]);
             let mut put = || writer.client.put(cluster, &key, &value).status;

@@ -9,7 +9,7 @@ use sunstar_testbed::extent;
 use super::birth::map_told;
 use super::client::Client;
 use super::cluster::{Cluster, Faults, G1};
-use super::front_door::Door;
+use super::gateways::Gateways;
 use super::governance::add_node;
 
 /// The group with three lanes.
@@ -192,22 +192,22 @@ fn all_of_it_comes_back_from_snapshots_and_logs() {
 fn a_log_that_is_long_to_replay_takes_no_lanes_snapshot_back() {
     let cluster = started(128 << 10, 7);
     let key = key(&cluster, "k");
-    let mut door = Door::on_every_node(cluster, 0);
-    let clients = [1, 2, 3].map(|node| door.connect_to(node));
+    let mut gateways = Gateways::on_every_node(cluster, 0);
+    let clients = [1, 2, 3].map(|node| gateways.connect_to(node));
     let append = format!("APPEND {key} {}", "x".repeat(20_000));
     let costly = format!(
         r#"EVAL "for i = 1, 4e5 do end return redis.call('append', KEYS[1], 'x')" 1 {key}"#
     );
     for &client in clients.iter().cycle().take(150) {
-        assert!(door.call(client, &append).starts_with(':'));
+        assert!(gateways.call(client, &append).starts_with(':'));
     }
     for _ in 0..10 {
-        assert!(door.call(clients[0], &costly).starts_with(':'));
-        door.pass(50);
-        door.cluster.restart(NODES[2]);
-        door.pass(1_000);
+        assert!(gateways.call(clients[0], &costly).starts_with(':'));
+        gateways.pass(50);
+        gateways.cluster.restart(NODES[2]);
+        gateways.pass(1_000);
     }
-    door.cluster.assert_replicas_agree();
+    gateways.cluster.assert_replicas_agree();
 }
 
 /// The returning node lacks entries of every lane that all other nodes have compacted.

@@ -41,21 +41,22 @@ mod tools;
 mod traces;
 mod working_memory;
 
-use super::front_door::Door;
+use super::gateways::Gateways;
 
-/// Runs a `Door::script` as the only client of a single node that does not forward.
+/// Runs a `Gateways::script` as the only client of a single node that does not forward.
 fn assert_script(lines: &str) {
-    let (mut door, client) = Door::new(1, false).with_client();
-    door.script(client, lines);
+    let (mut gateways, client) = Gateways::new(1, false).with_client();
+    gateways.script(client, lines);
 }
 
 #[test]
 fn strings() {
-    let (mut door, client) = Door::new(1, false).with_client();
+    let (mut gateways, client) = Gateways::new(1, false).with_client();
     // Some replies keep their old form until the group adopts the newest cluster version.
-    let is_amended = |door: &mut Door| door.say(client, "INCRBYFLOAT {t}f inf").contains("NaN");
-    assert!((0..1_000).any(|_| is_amended(&mut door) || {
-        door.pass(10);
+    let is_amended =
+        |gateways: &mut Gateways| gateways.say(client, "INCRBYFLOAT {t}f inf").contains("NaN");
+    assert!((0..1_000).any(|_| is_amended(&mut gateways) || {
+        gateways.pass(10);
         false
     }));
     let script = "GET {t}a => $-1
@@ -98,7 +99,7 @@ fn strings() {
          LCS {t}l1 {t}l2 LEN => :6
          LCS {t}l1 {t}l2 IDX MINMATCHLEN 4 WITHMATCHLEN => *4 $7 matches *1 *3 *2 :4 :7 *2 :5 :8 :4 $3 len :6
          LCS {t}l1 {t}l2 IDX LEN => -ERR If you want both the length and indexes, please just use IDX.";
-    door.script(client, script);
+    gateways.script(client, script);
 }
 
 #[test]
@@ -181,8 +182,8 @@ fn keys_and_how_long_they_stay() {
 /// RESP3 has its own encodings of nulls, maps and numbers.
 #[test]
 fn replies_in_resp3() {
-    let (mut door, client) = Door::new(1, false).with_client();
-    assert!(door.say(client, "HELLO 3").starts_with("%7 "));
+    let (mut gateways, client) = Gateways::new(1, false).with_client();
+    assert!(gateways.say(client, "HELLO 3").starts_with("%7 "));
     let script = "GET {t}a => _
          SET {t}a x XX => _
          SET {t}a ohmytext => +OK
@@ -191,7 +192,7 @@ fn replies_in_resp3() {
          LCS {t}a {t}b IDX MINMATCHLEN 4 => %2 $7 matches *1 *2 *2 :4 :7 *2 :5 :8 $3 len :6
          INCRBYFLOAT {t}f 0.5 => $3 0.5
          BITFIELD {t}d SET u2 0 3 OVERFLOW FAIL INCRBY u2 0 1 => *2 :0 _";
-    door.script(client, script);
+    gateways.script(client, script);
 }
 
 #[test]
@@ -211,11 +212,11 @@ fn what_is_known_of_a_key() {
 /// As in Redis, a key that is only written counts as neither a hit nor a miss.
 #[test]
 fn keys_that_are_looked_up_are_counted() {
-    let (mut door, client) = Door::new(1, false).with_client();
+    let (mut gateways, client) = Gateways::new(1, false).with_client();
     let mut count = |commands: &str| {
-        door.say(client, "CONFIG RESETSTAT");
-        door.say(client, commands);
-        let info = door.say(client, "INFO stats");
+        gateways.say(client, "CONFIG RESETSTAT");
+        gateways.say(client, commands);
+        let info = gateways.say(client, "INFO stats");
         ["keyspace_hits:", "keyspace_misses:"].map(|name| {
             let mut words = info.split(' ').filter_map(|word| word.strip_prefix(name));
             words.next().expect("it is told").parse::<u64>().expect("a number")
@@ -285,7 +286,7 @@ fn transactions() {
 /// A keyless command is answered in queue order, and sees the effects of the commands before it.
 #[test]
 fn transactions_with_commands_that_have_no_key() {
-    let (mut door, client) = Door::new(1, false).with_client();
+    let (mut gateways, client) = Gateways::new(1, false).with_client();
     let script = "CLIENT SETNAME me => +OK
          MULTI => +OK
          CLIENT GETNAME => +QUEUED
@@ -333,17 +334,17 @@ fn transactions_with_commands_that_have_no_key() {
          EXEC => *-1
          CLIENT GETNAME => $3 you
          GET {t}a => $1 7";
-    door.script(client, script);
+    gateways.script(client, script);
     // Commands that are pipelined after `EXEC` are answered after it.
     let all = "MULTI\r\nDBSIZE\r\nINCR {t}a\r\nINFO cpu\r\nEXEC\r\nPING\r\nGET {t}a";
-    let heard = door.say(client, all);
+    let heard = gateways.say(client, all);
     assert!(heard.starts_with("+OK +QUEUED +QUEUED +QUEUED *3 :1 :8 $"), "{heard}");
     assert!(heard.ends_with(" +PONG $1 8"), "{heard}");
 }
 
 #[test]
 fn watched_keys() {
-    let (mut door, clients) = Door::new(1, false).with_clients::<2>();
+    let (mut gateways, clients) = Gateways::new(1, false).with_clients::<2>();
     let script = "WATCH => -ERR wrong number of arguments for 'watch' command
          WATCH {t}a => +OK
          SET {t}a 2 => +OK
@@ -358,21 +359,21 @@ fn watched_keys() {
          EXEC => *1 $1 3
          WATCH {t}a {t}b => +OK
          WATCH b => -CROSSSLOT Keys in request don't hash to the same slot";
-    door.script(clients[0], script);
-    assert_eq!(door.say(clients[1], "SET {t}b 1"), "+OK");
+    gateways.script(clients[0], script);
+    assert_eq!(gateways.say(clients[1], "SET {t}b 1"), "+OK");
     // The next transactions are sent as one pipeline, which includes a keyless command.
     let again = "MULTI\r\nSET {t}a x\r\nPING\r\nEXEC\r\nWATCH {t}a\r\nMULTI\r\nINCR {t}a\r\nEXEC";
-    assert_eq!(door.say(clients[0], again), "+OK +QUEUED +QUEUED *-1 +OK +OK +QUEUED *1 :4");
-    assert!(door.say(clients[0], "HELLO 3").starts_with("%7 "));
-    assert_eq!(door.say(clients[0], "WATCH {t}a"), "+OK");
-    assert_eq!(door.say(clients[1], "INCR {t}a"), ":5");
-    assert_eq!(door.say(clients[0], "MULTI\r\nGET {t}a\r\nEXEC"), "+OK +QUEUED _");
+    assert_eq!(gateways.say(clients[0], again), "+OK +QUEUED +QUEUED *-1 +OK +OK +QUEUED *1 :4");
+    assert!(gateways.say(clients[0], "HELLO 3").starts_with("%7 "));
+    assert_eq!(gateways.say(clients[0], "WATCH {t}a"), "+OK");
+    assert_eq!(gateways.say(clients[1], "INCR {t}a"), ":5");
+    assert_eq!(gateways.say(clients[0], "MULTI\r\nGET {t}a\r\nEXEC"), "+OK +QUEUED _");
 }
 
 #[test]
 fn what_is_sent_twice_with_once_happens_once() {
-    let (mut door, client) = Door::new(1, false).with_client();
-    let session = door.open_session(client);
+    let (mut gateways, client) = Gateways::new(1, false).with_client();
+    let session = gateways.open_session(client);
     let lines = "ONCE k TOKEN 1 INCR k => :1
          ONCE k TOKEN 1 INCR k => :1
          ONCE k TOKEN 2 incrby k 5 => :6
@@ -388,14 +389,14 @@ fn what_is_sent_twice_with_once_happens_once() {
          SESSION CLOSE k TOKEN => +OK
          ONCE k TOKEN 6 INCR k => -SESSION_EXPIRED the session was closed; open another one
          GET k => $1 6";
-    door.script(client, &lines.replace("TOKEN", &session));
-    let info = door.say(client, &format!("SESSION INFO k {session}"));
+    gateways.script(client, &lines.replace("TOKEN", &session));
+    let info = gateways.say(client, &format!("SESSION INFO k {session}"));
     assert!(info.starts_with("*8 $5 state $6 closed "), "{info}");
 }
 
 #[test]
 fn the_keys_of_all_slots() {
-    let (mut door, client) = Door::new(1, false).with_client();
+    let (mut gateways, client) = Gateways::new(1, false).with_client();
     let script = "DBSIZE => :0
          RANDOMKEY => $-1
          KEYS * => *0
@@ -403,10 +404,10 @@ fn the_keys_of_all_slots() {
          SCAN x => -ERR invalid cursor
          SCAN 0 COUNT 0 => -ERR syntax error
          FLUSHALL NOW => -ERR syntax error";
-    door.script(client, script);
+    gateways.script(client, script);
     let keys: Vec<String> = (0..300).map(|number| format!("key-{number}")).collect();
     for key in &keys {
-        assert_eq!(door.say(client, &format!("SET {key} v")), "+OK");
+        assert_eq!(gateways.say(client, &format!("SET {key} v")), "+OK");
     }
     let found = |reply: &str| {
         let mut found: Vec<String> =
@@ -414,12 +415,12 @@ fn the_keys_of_all_slots() {
         found.sort_by_key(|key| key[4..].parse::<u32>().expect("a number"));
         found
     };
-    assert_eq!(door.say(client, "DBSIZE"), ":300");
-    assert_eq!(found(&door.say(client, "KEYS key-*")), keys);
-    assert_eq!(found(&door.say(client, "KEYS key-2??")), keys[200..]);
+    assert_eq!(gateways.say(client, "DBSIZE"), ":300");
+    assert_eq!(found(&gateways.say(client, "KEYS key-*")), keys);
+    assert_eq!(found(&gateways.say(client, "KEYS key-2??")), keys[200..]);
     let (mut cursor, mut met) = ("0".to_owned(), String::new());
     loop {
-        let reply = door.say(client, &format!("SCAN {cursor} COUNT 20 MATCH *"));
+        let reply = gateways.say(client, &format!("SCAN {cursor} COUNT 20 MATCH *"));
         cursor = reply.split(' ').nth(2).expect("a cursor").to_owned();
         met.push_str(&reply);
         met.push(' ');
@@ -429,7 +430,7 @@ fn the_keys_of_all_slots() {
     }
     assert_eq!(found(&met), keys);
     let chosen: std::collections::BTreeSet<String> =
-        (0..20).map(|_| door.say(client, "RANDOMKEY")).collect();
+        (0..20).map(|_| gateways.say(client, "RANDOMKEY")).collect();
     assert!(chosen.len() > 1 && chosen.iter().all(|reply| reply.contains(" key-")), "{chosen:?}");
     let script = "CLUSTER COUNTKEYSINSLOT 16384 => -ERR Invalid slot
          SET {t}a 1 => +OK
@@ -438,25 +439,25 @@ fn the_keys_of_all_slots() {
          FLUSHALL => +OK
          DBSIZE => :0
          CLUSTER GETKEYSINSLOT 15891 10 => *0";
-    door.script(client, script);
+    gateways.script(client, script);
 }
 
 /// A command whose keys cannot share one log entry is rejected before it has any effect.
 #[test]
 fn keys_of_several_slots() {
-    let (mut door, client) = Door::new(1, false).with_client();
+    let (mut gateways, client) = Gateways::new(1, false).with_client();
     let cross_slot = "-CROSSSLOT Keys in request don't hash to the same slot";
     let cases = ["MGET a b", "MSET a 1 b 2", "DEL a b", "RENAME a b", "COPY a b", "BITOP NOT a b"];
     for command in cases {
-        assert_eq!(door.say(client, command), cross_slot, "{command}");
+        assert_eq!(gateways.say(client, command), cross_slot, "{command}");
     }
-    assert_eq!(door.say(client, "GET a"), "$-1");
+    assert_eq!(gateways.say(client, "GET a"), "$-1");
 }
 
 /// A forwarding gateway hides slots from clients by splitting commands by slot where possible.
 #[test]
 fn keys_of_several_slots_where_nobody_is_to_know_of_them() {
-    let (mut door, client) = Door::new(3, true).with_client();
+    let (mut gateways, client) = Gateways::new(3, true).with_client();
     let script = "MSET a 1 b 2 c 3 => +OK
          MSET a 1 b => -ERR wrong number of arguments for 'mset' command
          MGET c none a b a => *5 $1 3 $-1 $1 1 $1 2 $1 1
@@ -473,5 +474,5 @@ fn keys_of_several_slots_where_nobody_is_to_know_of_them() {
          EXPIRETIME b => :8000000000
          MSETNX a 1 b 2 => -CROSSSLOT Keys in request don't hash to the same slot
          RENAME a b => -CROSSSLOT Keys in request don't hash to the same slot";
-    door.script(client, script);
+    gateways.script(client, script);
 }

@@ -2,11 +2,11 @@
 
 use sunstar::base::{GroupId, Slot};
 
-use super::front_door::Door;
+use super::gateways::Gateways;
 
 /// Replaces `$a` and `$b` by keys of two slots of group 1, and `$z` by a key of group 2.
-pub(crate) fn with_keys(door: &Door, text: &str) -> String {
-    let map = &door.gateway.topology().map;
+pub(crate) fn with_keys(gateways: &Gateways, text: &str) -> String {
+    let map = &gateways.first.topology().map;
     let keys = |group| {
         let all = ('a'..='z').map(String::from);
         all.filter(move |key| map.group_of(Slot::of_key(key.as_bytes())) == GroupId(group))
@@ -16,13 +16,13 @@ pub(crate) fn with_keys(door: &Door, text: &str) -> String {
 }
 
 /// Each line has a client's number, its pipeline with `;` between commands, and how the replies begin.
-pub(crate) fn play(door: &mut Door, lines: &str) {
-    let clients = [door.connect(1), door.connect(2)];
-    for line in with_keys(door, lines).lines().map(str::trim) {
+pub(crate) fn play(gateways: &mut Gateways, lines: &str) {
+    let clients = [gateways.connect(1), gateways.connect(2)];
+    for line in with_keys(gateways, lines).lines().map(str::trim) {
         let (commands, expected) = line[2..].split_once("=>").expect("commands and replies");
         let client = clients[usize::from(line.starts_with('2'))];
-        door.ask_and_pass(client, &commands.replace("; ", "\r\n"), 200);
-        let heard = door.heard(client).replace("+QUEUED ", "");
+        gateways.ask_and_pass(client, &commands.replace("; ", "\r\n"), 200);
+        let heard = gateways.heard(client).replace("+QUEUED ", "");
         match expected.trim().strip_suffix('…') {
             Some(start) => assert!(heard.starts_with(start), "{line}: {heard}"),
             None => assert_eq!(heard, expected.trim(), "{line}"),
@@ -42,7 +42,7 @@ fn databases_are_apart_with_and_without_forwarding() {
              1 MULTI; SET $a 7; SELECT 2; GET $a; EXEC; GET $a => +OK *3 +OK +OK $1 0 $1 0
              1 FLUSHDB; DBSIZE; RESET; DBSIZE => +OK :0 +RESET :2
              1 FLUSHALL; DBSIZE; SELECT 1; DBSIZE => +OK :0 +OK :0";
-        play(&mut Door::new(nodes, forward), lines);
+        play(&mut Gateways::new(nodes, forward), lines);
     }
 }
 
@@ -55,13 +55,13 @@ fn watches_and_waits_belong_to_their_database() {
          1 BLPOP $b 0 =>
          2 RPUSH $b x; LLEN $b; MOVE $b 1 => :1 :1 :1
          1 => *2 $1 $b $1 x";
-    play(&mut Door::new(3, true), lines);
+    play(&mut Gateways::new(3, true), lines);
 }
 
 #[test]
 fn keys_of_one_group_are_changed_together_and_others_can_be_refused() {
-    let mut door = Door::new(3, true);
-    door.gateway.refuse_cross_group();
+    let mut gateways = Gateways::new(3, true);
+    gateways.first.refuse_cross_group();
     let lines = "1 MSETNX $a 1 $b 2; EXPIRE $a 100; RENAME $a $b; MGET $a $b; TTL $b => :1 :1 +OK *2 $-1 $1 1 :100
          1 WATCH $a $b; MULTI; INCR $a; PING; INCR $b; EXEC => +OK +OK *3 :1 +PONG :2
          1 WATCH $a $b; INCR $b; MULTI; INCR $a; EXEC; DEL $a $b => +OK :3 +OK *-1 :2
@@ -73,7 +73,7 @@ fn keys_of_one_group_are_changed_together_and_others_can_be_refused() {
          1 BLPOP $a $z 0 => -CROSSSLOT…
          1 SWAPDB 0 1 => -CROSSSLOT…
          1 LLEN $a; EXISTS $z => :1 :0";
-    play(&mut door, lines);
+    play(&mut gateways, lines);
 }
 
 #[test]
@@ -87,12 +87,12 @@ fn work_on_several_groups_is_split_by_slot() {
          1 BRPOP $a $z 0.05; BRPOP $a $z 0; PING => *-1
          2 SELECT 3; RPUSH $z x y => +OK :2
          1 RPUSH $a w; BRPOP $a $z 0; LLEN $z => *2 $1 $z $1 y +PONG :1 *2 $1 $a $1 w :1";
-    play(&mut Door::new(3, true), lines);
+    play(&mut Gateways::new(3, true), lines);
 }
 
 #[test]
 fn commands_without_keys_wait_for_the_verdict_on_watched_keys() {
     let lines = "1 WATCH $a; MULTI; PING; EXEC => +OK +OK *1 +PONG
          1 WATCH $a; SET $a 1; MULTI; SELECT 1; PING; GET $a; EXEC; GET $a => +OK +OK +OK *-1 $1 1";
-    play(&mut Door::new(1, false), lines);
+    play(&mut Gateways::new(1, false), lines);
 }

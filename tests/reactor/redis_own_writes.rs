@@ -2,7 +2,7 @@
 
 use sunstar::base::{ConnectionId, NodeId};
 
-use super::front_door::Door;
+use super::gateways::Gateways;
 
 /// One key of each group.
 const KEYS: [&str; 3] = ["a", "b", "c"];
@@ -13,33 +13,33 @@ fn told(key: &str) -> String {
     format!(">2 $10 invalidate *1 $1 {key}")
 }
 
-fn open(options: &str) -> (Door, ConnectionId) {
-    let mut door = Door::atomic(3);
-    let leader = |key: &str| door.cluster.leader(door.cluster.group_of(key));
+fn open(options: &str) -> (Gateways, ConnectionId) {
+    let mut gateways = Gateways::atomic(3);
+    let leader = |key: &str| gateways.cluster.leader(gateways.cluster.group_of(key));
     assert!(KEYS.iter().any(|key| leader(key) != Some(NodeId(1))), "another node leads some");
-    let client = door.connect(1);
-    door.say(client, &format!("HELLO 3\r\nCLIENT TRACKING ON {options}"));
-    door.hear(client);
-    (door, client)
+    let client = gateways.connect(1);
+    gateways.say(client, &format!("HELLO 3\r\nCLIENT TRACKING ON {options}"));
+    gateways.hear(client);
+    (gateways, client)
 }
 
 /// Sends commands that are separated by `|`.
-fn say(door: &mut Door, client: ConnectionId, commands: &str) -> String {
-    door.say(client, &commands.replace('|', "\r\n"))
+fn say(gateways: &mut Gateways, client: ConnectionId, commands: &str) -> String {
+    gateways.say(client, &commands.replace('|', "\r\n"))
 }
 
 /// Has the client cache all keys.
-fn cache(door: &mut Door, client: ConnectionId) {
-    door.say(client, "MSET a 1 b 1 c 1");
-    door.hear(client);
+fn cache(gateways: &mut Gateways, client: ConnectionId) {
+    gateways.say(client, "MSET a 1 b 1 c 1");
+    gateways.hear(client);
     // Only OPTIN accepts the first command.
-    assert!(say(door, client, "CLIENT CACHING YES|MGET a b c").ends_with("*3 $1 1 $1 1 $1 1"));
+    assert!(say(gateways, client, "CLIENT CACHING YES|MGET a b c").ends_with("*3 $1 1 $1 1 $1 1"));
 }
 
 #[test]
 fn a_write_is_followed_by_exactly_its_invalidation() {
     for options in ["", "BCAST", "OPTIN"] {
-        let (mut door, client) = open(options);
+        let (mut gateways, client) = open(options);
         for (commands, replies) in [
             ("SET @ 2", "+OK !"),
             ("SET @ 2|PING", "+OK ! +PONG"),
@@ -51,10 +51,10 @@ fn a_write_is_followed_by_exactly_its_invalidation() {
             ("EVAL \"return redis.call('incr', '@')\" 1 @|PING", ":2 ! +PONG"),
         ] {
             for key in KEYS {
-                cache(&mut door, client);
-                let heard = say(&mut door, client, &commands.replace('@', key));
+                cache(&mut gateways, client);
+                let heard = say(&mut gateways, client, &commands.replace('@', key));
                 assert_eq!(heard, replies.replace('!', &told(key)), "{options}: {commands}");
-                assert_eq!(door.hear(client), "", "{options}: {commands}");
+                assert_eq!(gateways.hear(client), "", "{options}: {commands}");
             }
         }
     }
@@ -62,8 +62,8 @@ fn a_write_is_followed_by_exactly_its_invalidation() {
 
 #[test]
 fn work_across_groups_is_invalidated_before_the_next_reply() {
-    let (mut door, client) = open("");
-    let session = door.open_session(client);
+    let (mut gateways, client) = open("");
+    let session = gateways.open_session(client);
     for (commands, is_by_key) in [
         ("MSET a 2 b 2 c 2", true),
         ("SET a 2|SET b 2|SET c 2", true),
@@ -73,48 +73,51 @@ fn work_across_groups_is_invalidated_before_the_next_reply() {
         ("FLUSHALL", false),
         ("SWAPDB 0 1", false),
     ] {
-        cache(&mut door, client);
-        let heard = say(&mut door, client, &format!("{commands}|PING"));
+        cache(&mut gateways, client);
+        let heard = say(&mut gateways, client, &format!("{commands}|PING"));
         assert!(heard.ends_with("+PONG"), "{commands}: {heard}");
         assert_eq!(heard.contains(ALL), !is_by_key, "{commands}: {heard}");
         let names_all = KEYS.iter().all(|key| heard.contains(&format!("$1 {key}")));
         assert!(names_all || !is_by_key, "{commands}: {heard}");
-        assert_eq!(door.hear(client), "", "{commands}");
+        assert_eq!(gateways.hear(client), "", "{commands}");
     }
 }
 
 #[test]
 fn a_blocking_pop_is_invalidated_before_the_next_reply() {
-    let (mut door, client) = open("");
+    let (mut gateways, client) = open("");
     for (key, keys) in KEYS.into_iter().flat_map(|key| [(key, key), (key, "a b c")]) {
-        assert_eq!(say(&mut door, client, &format!("RPUSH {key} x|LLEN {key}")), ":1 :1");
-        let heard = say(&mut door, client, &format!("BLPOP {keys} 0|PING"));
+        assert_eq!(say(&mut gateways, client, &format!("RPUSH {key} x|LLEN {key}")), ":1 :1");
+        let heard = say(&mut gateways, client, &format!("BLPOP {keys} 0|PING"));
         assert!(heard.contains(&told(key)) && heard.ends_with("+PONG"), "{heard}");
     }
 }
 
 #[test]
 fn noloop_hears_only_of_its_flushes() {
-    let (mut door, client) = open("NOLOOP");
-    cache(&mut door, client);
-    assert_eq!(say(&mut door, client, "SET a 2|MSET a 3 b 3 c 3|PING"), "+OK +OK +PONG");
-    let heard = say(&mut door, client, "FLUSHALL|PING");
+    let (mut gateways, client) = open("NOLOOP");
+    cache(&mut gateways, client);
+    assert_eq!(say(&mut gateways, client, "SET a 2|MSET a 3 b 3 c 3|PING"), "+OK +OK +PONG");
+    let heard = say(&mut gateways, client, "FLUSHALL|PING");
     assert!(heard.contains(ALL) && heard.ends_with("+PONG"), "{heard}");
-    assert_eq!(door.hear(client), "");
+    assert_eq!(gateways.hear(client), "");
 }
 
 #[test]
 fn a_replica_that_does_not_answer_costs_the_client_its_copies() {
-    let (mut door, client) = open("");
-    door.lost = Some(b"sunstar:barrier");
-    assert_eq!(say(&mut door, client, "SET a 2|PING"), format!("+OK {ALL} +PONG"));
-    let plain = door.connect(2);
-    assert_eq!(door.say_briefly(plain, "SET a 3"), "+OK", "others wait for no replica");
+    let (mut gateways, client) = open("");
+    gateways.lost = Some(b"sunstar:barrier");
+    assert_eq!(say(&mut gateways, client, "SET a 2|PING"), format!("+OK {ALL} +PONG"));
+    let plain = gateways.connect(2);
+    assert_eq!(gateways.say_briefly(plain, "SET a 3"), "+OK", "others wait for no replica");
 }
 
 #[test]
 fn a_transaction_with_a_keyless_command_tracks_its_reads() {
-    let (mut door, client) = open("");
-    assert_eq!(say(&mut door, client, "MULTI|PING|GET a|EXEC"), "+OK +QUEUED +QUEUED *2 +PONG _");
-    assert_eq!(door.say(client, "SET a 1"), format!("+OK {}", told("a")));
+    let (mut gateways, client) = open("");
+    assert_eq!(
+        say(&mut gateways, client, "MULTI|PING|GET a|EXEC"),
+        "+OK +QUEUED +QUEUED *2 +PONG _"
+    );
+    assert_eq!(gateways.say(client, "SET a 1"), format!("+OK {}", told("a")));
 }

@@ -2,31 +2,34 @@
 
 use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
 
-use super::front_door::Door;
+use super::gateways::Gateways;
 
 const SUBSCRIBER: ConnectionId = ConnectionId(1);
 const WRITER: ConnectionId = ConnectionId(2);
 
-fn open(nodes: u64, setting: &str) -> Door {
-    let mut door = Door::new(nodes, true);
-    door.connect(SUBSCRIBER.0);
-    door.connect(WRITER.0);
-    door.say(SUBSCRIBER, "PSUBSCRIBE *");
-    assert_eq!(door.say(WRITER, &format!("CONFIG SET notify-keyspace-events {setting}")), "+OK");
-    door
+fn open(nodes: u64, setting: &str) -> Gateways {
+    let mut gateways = Gateways::new(nodes, true);
+    gateways.connect(SUBSCRIBER.0);
+    gateways.connect(WRITER.0);
+    gateways.say(SUBSCRIBER, "PSUBSCRIBE *");
+    assert_eq!(
+        gateways.say(WRITER, &format!("CONFIG SET notify-keyspace-events {setting}")),
+        "+OK"
+    );
+    gateways
 }
 
 /// The channels and messages that follow from commands, which `;` separates.
-fn events(door: &mut Door, commands: &str) -> String {
-    door.say(WRITER, &commands.replace(';', "\r\n"));
-    let heard = door.hear(SUBSCRIBER).replace("__keyevent@0__:", "").replace("{t}", "");
+fn events(gateways: &mut Gateways, commands: &str) -> String {
+    gateways.say(WRITER, &commands.replace(';', "\r\n"));
+    let heard = gateways.hear(SUBSCRIBER).replace("__keyevent@0__:", "").replace("{t}", "");
     let words = heard.split(' ').filter(|it| !it.starts_with(['*', '$']) && *it != "pmessage");
     words.collect::<Vec<_>>().join(" ")
 }
 
 #[test]
 fn events_have_the_names_of_redis() {
-    let mut door = open(1, "EAn");
+    let mut gateways = open(1, "EAn");
     for line in "SET @a 1;INCR @a;APPEND @a 0;DEL @a;DEL @a => new a set a incrby a append a del a
         SET @a 1 PX 20;SETNX @a 2;LPUSH @a x => new a set a expire a expired a
         MSET @a 1 @a 2;RENAME @a @b => new a set a set a new b rename_from a rename_to b
@@ -49,55 +52,55 @@ fn events_have_the_names_of_redis() {
         .lines()
     {
         let (commands, expected) = line.split_once(" => ").expect("two parts");
-        assert_eq!(events(&mut door, &commands.replace('@', "{t}")), expected, "{commands}");
+        assert_eq!(events(&mut gateways, &commands.replace('@', "{t}")), expected, "{commands}");
     }
 }
 
 #[test]
 fn an_event_is_published_once_whoever_applies_or_replays_it() {
-    let mut door = open(3, "E$");
-    let write_to_each_group = |door: &mut Door| {
+    let mut gateways = open(3, "E$");
+    let write_to_each_group = |gateways: &mut Gateways| {
         for key in ["a", "b", "c"] {
             let commands =
                 format!("SET {key} 1;EVAL \"redis.call('publish', 'ran', KEYS[1])\" 1 {key}");
-            assert_eq!(events(door, &commands), format!("set {key} ran {key}"));
+            assert_eq!(events(gateways, &commands), format!("set {key} ran {key}"));
         }
     };
-    write_to_each_group(&mut door);
+    write_to_each_group(&mut gateways);
     for node in [2, 3].map(NodeId) {
-        door.crash(node);
-        door.pass(1_000);
-        write_to_each_group(&mut door);
-        door.cluster.start(node);
-        door.pass(1_000);
-        write_to_each_group(&mut door);
+        gateways.crash(node);
+        gateways.pass(1_000);
+        write_to_each_group(&mut gateways);
+        gateways.cluster.start(node);
+        gateways.pass(1_000);
+        write_to_each_group(&mut gateways);
     }
-    door.pass(1_000);
-    door.cluster.assert_replicas_agree();
+    gateways.pass(1_000);
+    gateways.cluster.assert_replicas_agree();
 }
 
 #[test]
 fn a_transaction_publishes_after_its_writes_or_not_at_all() {
-    let mut door = open(1, "E$");
-    assert_eq!(events(&mut door, "MULTI;PUBLISH done k;SET k 1;EXEC"), "set k done k");
-    assert_eq!(events(&mut door, "WATCH k;SET k 2;MULTI;PING;PUBLISH done k"), "set k");
-    assert_eq!(door.say(WRITER, "EXEC"), "*-1");
-    assert_eq!(door.hear(SUBSCRIBER), "");
+    let mut gateways = open(1, "E$");
+    assert_eq!(events(&mut gateways, "MULTI;PUBLISH done k;SET k 1;EXEC"), "set k done k");
+    assert_eq!(events(&mut gateways, "WATCH k;SET k 2;MULTI;PING;PUBLISH done k"), "set k");
+    assert_eq!(gateways.say(WRITER, "EXEC"), "*-1");
+    assert_eq!(gateways.hear(SUBSCRIBER), "");
 }
 
 #[test]
 fn long_messages_of_clients_and_scripts_keep_their_place() {
-    let (mut door, long) = (open(3, "E$"), "x".repeat(3 << 20));
-    door.ask_with(WRITER, &["PUBLISH", "a", &long]);
-    assert_eq!(door.say(WRITER, "PUBLISH b 1"), ":1 :1");
+    let (mut gateways, long) = (open(3, "E$"), "x".repeat(3 << 20));
+    gateways.ask_with(WRITER, &["PUBLISH", "a", &long]);
+    assert_eq!(gateways.say(WRITER, "PUBLISH b 1"), ":1 :1");
     let script = "redis.call('publish', 'c', 1) redis.call('publish', 'd', ('x'):rep(3 * 2^20)) redis.call('set', KEYS[1], 1)";
     let mut expected = "a long b 1".to_owned();
     for key in ["a", "b", "c"] {
-        door.say(WRITER, &format!("EVAL \"{script}\" 1 {key}"));
-        door.pass(300);
+        gateways.say(WRITER, &format!("EVAL \"{script}\" 1 {key}"));
+        gateways.pass(300);
         expected = format!("{expected} c 1 d long set {key}");
     }
-    assert_eq!(events(&mut door, "PING").replace(&long, "long"), expected);
+    assert_eq!(events(&mut gateways, "PING").replace(&long, "long"), expected);
 }
 
 #[test]
@@ -107,12 +110,12 @@ fn a_long_message_needs_version_4_and_long_names_are_refused() {
         (ClusterVersion::THIRD, ["PUBLISH", "a", &long], "needs cluster version 4"),
         (ClusterVersion::FOURTH, ["PUBLISH", &long, "a"], "the names of the channels exceed"),
     ] {
-        let mut door = Door::of_version(3, true, version);
+        let mut gateways = Gateways::of_version(3, true, version);
         // A gateway that has just started assumes the version that the nodes' binaries support.
-        door.gateway.set_cluster_version(ClusterVersion::FOURTH);
-        door.connect(WRITER.0);
-        door.ask_with(WRITER, &command);
-        let reply = door.say(WRITER, "PUBLISH a b");
+        gateways.first.set_cluster_version(ClusterVersion::FOURTH);
+        gateways.connect(WRITER.0);
+        gateways.ask_with(WRITER, &command);
+        let reply = gateways.say(WRITER, "PUBLISH a b");
         assert!(reply.contains(error) && reply.ends_with(" :0"), "{reply}");
     }
 }

@@ -6,7 +6,7 @@ use sunstar::acl::{Acl, Edit, LoginPolicy};
 use sunstar::base::{ClusterVersion, Freshness, GroupId, Slot, UserTable};
 use sunstar::resp::has_subcommands;
 
-use super::front_door::Door;
+use super::gateways::Gateways;
 use super::redis_databases::{play, with_keys};
 
 /// The SHA-1 digests of `return 1` and `return 2`.
@@ -31,16 +31,16 @@ fn scripts_use_the_keys_of_one_group() {
            2 BLPOP $a 0 =>
            1 EVAL "redis.call('rpush', '$a', 'x') return redis.call('llen', '$a')" 1 $b => :1
            2 => *2 $1 $a $1 x"#;
-    play(&mut Door::new(3, true), lines);
+    play(&mut Gateways::new(3, true), lines);
 }
 
 #[test]
 fn a_new_gateway_finds_scripts_until_they_are_flushed() {
-    let mut door = Door::new(3, true);
+    let mut gateways = Gateways::new(3, true);
     let lines =
         format!("1 SCRIPT LOAD 'return 1'; EVAL 'return 2' 0; FLUSHALL => $40 {ONE} :2 +OK");
-    play(&mut door, &lines);
-    door.restart(true);
+    play(&mut gateways, &lines);
+    gateways.restart(true);
     let lines = format!(
         "1 INCR $a; EVALSHA {ONE} 1 $z; MULTI; INCR $a; EVALSHA {TWO} 1 $z; EXEC => :1 :1 +OK *2 :2 :2
          1 SCRIPT SHOW {ONE}; SCRIPT SHOW 0 => $8 return 1 -NOSCRIPT No matching script.
@@ -48,7 +48,7 @@ fn a_new_gateway_finds_scripts_until_they_are_flushed() {
          1 MULTI; INCR $a; EVALSHA {ONE} 0; EXEC => +OK *2 :3 -NOSCRIPT…
          1 MULTI; SCRIPT LOAD 'return 1'; EVALSHA {ONE} 0; EXEC => +OK *2 $40 {ONE} :1"
     );
-    play(&mut door, &lines);
+    play(&mut gateways, &lines);
 }
 
 #[test]
@@ -68,27 +68,27 @@ fn a_replaced_function_is_never_called() {
          2 FUNCTION DELETE a; FUNCTION DELETE a => +OK -ERR Library not found
          1 FCALL f 0; FUNCTION LIST => -ERR Function not found *0"
     );
-    play(&mut Door::new(3, true), &lines);
+    play(&mut Gateways::new(3, true), &lines);
 }
 
 #[test]
 fn a_script_inside_once_runs_once() {
-    let mut door = Door::new(3, true);
-    let client = door.connect(3);
-    let session = door.open_session(client);
+    let mut gateways = Gateways::new(3, true);
+    let client = gateways.connect(3);
+    let session = gateways.open_session(client);
     let once = format!(r#"ONCE $a {session} 1 EVAL "return redis.call('incr', KEYS[1])" 1 $a"#);
-    play(&mut door, &format!("1 SELECT 2; {once}; {once}; GET $a => +OK :1 :1 $1 1"));
+    play(&mut gateways, &format!("1 SELECT 2; {once}; {once}; GET $a => +OK :1 :1 $1 1"));
 }
 
 #[test]
 fn a_script_is_bound_by_the_rights_of_its_user() {
-    let mut door = Door::new(3, true);
+    let mut gateways = Gateways::new(3, true);
     let mut guard = Acl::new(LoginPolicy::default(), Freshness::Current);
-    let rules = with_keys(&door, "on >pw ~$a &news +@all -@keyspace");
+    let rules = with_keys(&gateways, "on >pw ~$a &news +@all -@keyspace");
     let edit = Edit::Set(b"u".to_vec(), rules.split(' ').map(Vec::from).collect());
     let (bytes, _) = guard.users().apply(&edit, has_subcommands, [1; 32]).expect("valid rules");
     guard.update_users(&UserTable { version: 1, bytes }, Freshness::Current);
-    door.gateway.set_acl(&Rc::new(guard.into()));
+    gateways.first.set_acl(&Rc::new(guard.into()));
     let eval = r#"EVAL "return redis.pcall(unpack(ARGV))" 1"#;
     let lines = format!(
         "1 AUTH u pw; MULTI; {eval} $a incr $a; {eval} $a publish news x; EXEC => +OK +OK *2 :1 :0
@@ -99,7 +99,7 @@ fn a_script_is_bound_by_the_rights_of_its_user() {
          1 {eval} $a flushall => -ERR ACL failure in script: User u has no permissions…
          2 {eval} $a del $a $b => :1"
     );
-    play(&mut door, &lines);
+    play(&mut gateways, &lines);
 }
 
 /// A marker that occurs once in each long script.
@@ -111,16 +111,16 @@ fn long(body: &str) -> String {
 }
 
 /// Loads `body` as a long script, and returns its SHA-1.
-fn load(door: &mut Door, body: &str) -> String {
-    let client = door.connect(9);
-    let sha = door.say(client, &format!("SCRIPT LOAD \"{}\"", long(body)))[4..].to_owned();
-    door.gateway.on_close(client);
+fn load(gateways: &mut Gateways, body: &str) -> String {
+    let client = gateways.connect(9);
+    let sha = gateways.say(client, &format!("SCRIPT LOAD \"{}\"", long(body)))[4..].to_owned();
+    gateways.first.on_close(client);
     sha
 }
 
 /// How many long sources the gateway has sent since this was last asked.
-fn sources_sent(door: &mut Door) -> usize {
-    let sent = std::mem::take(&mut door.frames);
+fn sources_sent(gateways: &mut Gateways) -> usize {
+    let sent = std::mem::take(&mut gateways.frames);
     sent.windows(MARK.len()).filter(|it| *it == MARK.as_bytes()).count()
 }
 
@@ -130,101 +130,101 @@ const LENGTH: &str = "return redis.call('llen', KEYS[1])";
 #[test]
 fn a_source_goes_to_each_group_once_and_pipelines_keep_their_order() {
     for (version, expected) in [(ClusterVersion::FOURTH, [3, 0]), (ClusterVersion::THIRD, [6, 6])] {
-        let mut door = Door::of_version(3, true, version);
-        let (push, length) = (load(&mut door, PUSH), load(&mut door, LENGTH));
-        sources_sent(&mut door);
+        let mut gateways = Gateways::of_version(3, true, version);
+        let (push, length) = (load(&mut gateways, PUSH), load(&mut gateways, LENGTH));
+        sources_sent(&mut gateways);
         let lines = format!(
             "1 RPUSH $a 0; EVALSHA {push} 1 $a 1; RPUSH $a 2; EVALSHA {push} 1 $b 1; EVALSHA {push} 1 $a 3 => :1 :2 :3 :1 :4
              2 LLEN $b; EVALSHA_RO {length} 1 $a; LLEN $a; EVALSHA_RO {length} 1 $b => :1 :4 :4 :1
              1 EVALSHA {push} 1 $z 1; LPOP $a 9; DEL $b; DEL $z => :1 *4 $1 0 $1 1 $1 2 $1 3 :1 :1"
         );
         for expected in expected {
-            play(&mut door, &lines);
-            assert_eq!(sources_sent(&mut door), expected, "version {version}");
+            play(&mut gateways, &lines);
+            assert_eq!(sources_sent(&mut gateways), expected, "version {version}");
         }
-        door.cluster.assert_replicas_agree();
+        gateways.cluster.assert_replicas_agree();
     }
 }
 
 #[test]
 fn a_transaction_has_each_source_once_at_most() {
-    let mut door = Door::new(3, true);
-    let (push, length) = (load(&mut door, PUSH), load(&mut door, LENGTH));
-    sources_sent(&mut door);
+    let mut gateways = Gateways::new(3, true);
+    let (push, length) = (load(&mut gateways, PUSH), load(&mut gateways, LENGTH));
+    sources_sent(&mut gateways);
     let calls = format!("EVALSHA {push} 1 $a 1; EVALSHA_RO {length} 1 $a; ").repeat(300);
     let lines =
         format!("1 MULTI; {calls}EXEC => +OK *600 :1 :1 :2 :2…\n1 LLEN $a; DEL $a => :300 :1");
     for expected in [2, 0] {
-        play(&mut door, &lines);
-        assert_eq!(sources_sent(&mut door), expected);
+        play(&mut gateways, &lines);
+        assert_eq!(sources_sent(&mut gateways), expected);
     }
     // Across the slots of a group, and split over two groups, of which the second needs only one source.
     let lines = format!(
         "1 EVALSHA {push} 2 $a $b 1; MULTI; EVALSHA {push} 1 $b 1; EVALSHA {length} 1 $a; EXEC => :1 +OK *2 :1 :1
          1 MULTI; EVALSHA {length} 1 $a; INCR n; EVALSHA {push} 1 $z 1; EVALSHA {push} 1 $z 2; EXEC => +OK *4 :1 :1 :1 :2"
     );
-    play(&mut door, &lines.replace("INCR n", "INCR {$z}n"));
-    assert_eq!(sources_sent(&mut door), 1);
+    play(&mut gateways, &lines.replace("INCR n", "INCR {$z}n"));
+    assert_eq!(sources_sent(&mut gateways), 1);
 }
 
 #[test]
 fn functions_and_once_name_their_sources_too() {
-    let mut door = Door::new(3, true);
+    let mut gateways = Gateways::new(3, true);
     let source = r"#!lua name=a\nredis.register_function('f', function(k) return redis.call('incr', k[1]) end)";
     let library = long(source);
-    play(&mut door, &format!("1 FUNCTION LOAD \"{library}\" => $1 a"));
-    let client = door.connect(3);
-    let session = door.open_session(client);
-    sources_sent(&mut door);
+    play(&mut gateways, &format!("1 FUNCTION LOAD \"{library}\" => $1 a"));
+    let client = gateways.connect(3);
+    let session = gateways.open_session(client);
+    sources_sent(&mut gateways);
     let once = format!("ONCE $a {session} 1 FCALL f 1 $a");
     let lines = format!("1 SELECT 2; {once}; {once}; FCALL f 1 $a; GET $a => +OK :1 :1 :2 $1 2");
-    play(&mut door, &lines);
-    assert_eq!(sources_sent(&mut door), 1);
+    play(&mut gateways, &lines);
+    assert_eq!(sources_sent(&mut gateways), 1);
 }
 
 #[test]
 fn a_source_outlives_a_leader_and_follows_a_slot() {
-    let mut door = Door::new(3, true);
-    let push = load(&mut door, PUSH);
+    let mut gateways = Gateways::new(3, true);
+    let push = load(&mut gateways, PUSH);
     let pipeline = |first: usize| {
         let replies = format!(":{first} :{} :{}", first + 1, first + 2);
         format!("1 EVALSHA {push} 1 $z 1; RPUSH $z 2; EVALSHA {push} 1 $z 3 => {replies}")
     };
     let (lines, slot) =
-        ([1, 4, 7].map(|first| with_keys(&door, &pipeline(first))), with_keys(&door, "$z"));
-    play(&mut door, &lines[0]);
-    sources_sent(&mut door);
-    let leader = door.cluster.leader(GroupId(2)).expect("it has answered");
-    door.crash(leader);
-    door.pass(2_000);
-    play(&mut door, &lines[1]);
-    assert_eq!(sources_sent(&mut door), 0);
-    door.cluster.start(leader);
-    door.pass(1_000);
-    door.cluster.move_slot(Slot::of_key(slot.as_bytes()), GroupId(3));
-    door.pass(1_000);
-    play(&mut door, &lines[2]);
-    assert_eq!(sources_sent(&mut door), 1);
-    door.cluster.assert_replicas_agree();
+        ([1, 4, 7].map(|first| with_keys(&gateways, &pipeline(first))), with_keys(&gateways, "$z"));
+    play(&mut gateways, &lines[0]);
+    sources_sent(&mut gateways);
+    let leader = gateways.cluster.leader(GroupId(2)).expect("it has answered");
+    gateways.crash(leader);
+    gateways.pass(2_000);
+    play(&mut gateways, &lines[1]);
+    assert_eq!(sources_sent(&mut gateways), 0);
+    gateways.cluster.start(leader);
+    gateways.pass(1_000);
+    gateways.cluster.move_slot(Slot::of_key(slot.as_bytes()), GroupId(3));
+    gateways.pass(1_000);
+    play(&mut gateways, &lines[2]);
+    assert_eq!(sources_sent(&mut gateways), 1);
+    gateways.cluster.assert_replicas_agree();
 }
 
 #[test]
 fn a_call_by_name_waits_until_its_group_knows_names() {
-    let mut door = Door::of_version(3, true, ClusterVersion::THIRD);
-    let push = load(&mut door, PUSH);
-    door.gateway.set_cluster_version(ClusterVersion::FOURTH);
-    let client = door.connect(1);
-    assert_eq!(door.say_briefly(client, &format!("EVALSHA {push} 1 k 1\r\nRPUSH k 2")), "");
-    door.cluster.hold_version(ClusterVersion::FOURTH);
-    assert_eq!(door.hear_all(client), ":1 :2");
+    let mut gateways = Gateways::of_version(3, true, ClusterVersion::THIRD);
+    let push = load(&mut gateways, PUSH);
+    gateways.first.set_cluster_version(ClusterVersion::FOURTH);
+    let client = gateways.connect(1);
+    assert_eq!(gateways.say_briefly(client, &format!("EVALSHA {push} 1 k 1\r\nRPUSH k 2")), "");
+    gateways.cluster.hold_version(ClusterVersion::FOURTH);
+    assert_eq!(gateways.hear_all(client), ":1 :2");
 }
 
 #[test]
 fn long_arguments_replies_and_results_pass_through_a_script() {
-    let mut door = Door::new(1, true);
-    let (client, value) = (door.connect(1), "x".repeat(5 << 20));
+    let mut gateways = Gateways::new(1, true);
+    let (client, value) = (gateways.connect(1), "x".repeat(5 << 20));
     let source =
         long("redis.call('set', KEYS[1], ARGV[1] .. '!') return redis.call('get', KEYS[1])");
-    door.ask_with(client, &["EVAL", &source, "1", "", &value]);
-    assert!(door.hear_all(client) == format!("${} {value}!", value.len() + 1));
+    gateways.ask_with(client, &["EVAL", &source, "1", "", &value]);
+    assert!(gateways.hear_all(client) == format!("${} {value}!", value.len() + 1));
 }

@@ -2,7 +2,7 @@
 
 use sunstar::base::{ClusterVersion, GroupId, NodeId, Slot};
 
-use super::front_door::Door;
+use super::gateways::Gateways;
 
 /// Commands with an `x` for each state of `{t}k` in which they abort a watching transaction, as in Redis 7.2. The
 /// states are: absent, 5, and 5 with a TTL. `{t}o` holds 1.
@@ -104,27 +104,27 @@ const TOUCHING: &str = "
 ";
 
 /// Starts a node whose groups use the newest cluster version.
-fn newest(forward: bool) -> Door {
-    let mut door = Door::new(1, forward);
-    door.cluster.run_until(2_000, |cluster| {
+fn newest(forward: bool) -> Gateways {
+    let mut gateways = Gateways::new(1, forward);
+    gateways.cluster.run_until(2_000, |cluster| {
         cluster.reactor(NodeId(1)).cluster_version() == ClusterVersion::NEWEST
     });
     // Each group must also commit the version to its log.
-    door.pass(100);
-    door
+    gateways.pass(100);
+    gateways
 }
 
 #[test]
 fn what_changes_a_watched_key_is_what_changes_it_for_redis() {
-    let (mut door, [one, other]) = newest(false).with_clients();
+    let (mut gateways, [one, other]) = newest(false).with_clients();
     for line in TOUCHING.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (expected, command) = line.split_once(' ').expect("a mark for each state");
         let mut found = String::new();
         for state in ["DEL {t}k", "SET {t}k 5", "SET {t}k 5 PXAT 9999999999999"] {
-            door.say(other, &format!("DEL {{t}}new {{t}}n\r\nSET {{t}}o 1\r\n{state}"));
-            assert_eq!(door.say(one, "WATCH {t}k"), "+OK");
-            door.say(other, command);
-            let told = door.say(one, "MULTI\r\nEXEC");
+            gateways.say(other, &format!("DEL {{t}}new {{t}}n\r\nSET {{t}}o 1\r\n{state}"));
+            assert_eq!(gateways.say(one, "WATCH {t}k"), "+OK");
+            gateways.say(other, command);
+            let told = gateways.say(one, "MULTI\r\nEXEC");
             assert!(["+OK *0", "+OK *-1"].contains(&&told[..]), "{command}: {told}");
             found.push(if told == "+OK *0" { '-' } else { 'x' });
         }
@@ -135,19 +135,19 @@ fn what_changes_a_watched_key_is_what_changes_it_for_redis() {
 /// Redis extends the value or creates the key, but fails to notify watchers.
 #[test]
 fn an_overflow_that_lengthens_a_value_has_changed_it() {
-    let (mut door, [one, other]) = newest(false).with_clients();
-    assert_eq!(door.say(one, "WATCH {t}k"), "+OK");
-    assert_eq!(door.say(other, "BITFIELD {t}k OVERFLOW FAIL INCRBY u2 100 5"), "*1 $-1");
-    assert_eq!(door.say(one, "STRLEN {t}k\r\nMULTI\r\nEXEC"), ":13 +OK *-1");
+    let (mut gateways, [one, other]) = newest(false).with_clients();
+    assert_eq!(gateways.say(one, "WATCH {t}k"), "+OK");
+    assert_eq!(gateways.say(other, "BITFIELD {t}k OVERFLOW FAIL INCRBY u2 100 5"), "*1 $-1");
+    assert_eq!(gateways.say(one, "STRLEN {t}k\r\nMULTI\r\nEXEC"), ":13 +OK *-1");
 }
 
 #[test]
 fn a_key_that_came_and_went_has_changed() {
-    let (mut door, [one, other]) = newest(false).with_clients();
+    let (mut gateways, [one, other]) = newest(false).with_clients();
     // A read that is pipelined after `WATCH` must not see an older state than the `WATCH`.
-    assert_eq!(door.say(one, "WATCH {t}lock\r\nGET {t}lock"), "+OK $-1");
-    assert_eq!(door.say(other, "SET {t}lock 1\r\nDEL {t}lock"), "+OK :1");
-    assert_eq!(door.say(one, "MULTI\r\nSET {t}lock 2\r\nEXEC"), "+OK +QUEUED *-1");
+    assert_eq!(gateways.say(one, "WATCH {t}lock\r\nGET {t}lock"), "+OK $-1");
+    assert_eq!(gateways.say(other, "SET {t}lock 1\r\nDEL {t}lock"), "+OK :1");
+    assert_eq!(gateways.say(one, "MULTI\r\nSET {t}lock 2\r\nEXEC"), "+OK +QUEUED *-1");
     let script = "GET {t}lock => $-1
          WATCH {t}lock {t}lock => +OK
          WATCH {t}lock => +OK
@@ -155,57 +155,57 @@ fn a_key_that_came_and_went_has_changed() {
          SET {t}lock 2 => +QUEUED
          EXEC => *1 +OK
          DBSIZE => :1";
-    door.script(one, script);
+    gateways.script(one, script);
     // Removing a key that had expired before `WATCH` is no change, but expiry after `WATCH` is one.
-    assert_eq!(door.say(one, "SET {t}lock 1 PX 50"), "+OK");
-    door.pass(400);
-    assert_eq!(door.say(one, "WATCH {t}lock\r\nMULTI\r\nEXEC"), "+OK +OK *0");
-    assert_eq!(door.say(one, "SET {t}lock 1 PX 50\r\nWATCH {t}lock"), "+OK +OK");
-    door.pass(400);
-    assert_eq!(door.say(one, "MULTI\r\nEXEC"), "+OK *-1");
+    assert_eq!(gateways.say(one, "SET {t}lock 1 PX 50"), "+OK");
+    gateways.pass(400);
+    assert_eq!(gateways.say(one, "WATCH {t}lock\r\nMULTI\r\nEXEC"), "+OK +OK *0");
+    assert_eq!(gateways.say(one, "SET {t}lock 1 PX 50\r\nWATCH {t}lock"), "+OK +OK");
+    gateways.pass(400);
+    assert_eq!(gateways.say(one, "MULTI\r\nEXEC"), "+OK *-1");
     // A second `WATCH` does not hide a change made after the first.
-    assert_eq!(door.say(one, "WATCH {t}lock"), "+OK");
-    assert_eq!(door.say(other, "SET {t}lock 1"), "+OK");
-    assert_eq!(door.say(one, "WATCH {t}lock\r\nMULTI\r\nEXEC"), "+OK +OK *-1");
+    assert_eq!(gateways.say(one, "WATCH {t}lock"), "+OK");
+    assert_eq!(gateways.say(other, "SET {t}lock 1"), "+OK");
+    assert_eq!(gateways.say(one, "WATCH {t}lock\r\nMULTI\r\nEXEC"), "+OK +OK *-1");
 }
 
 /// Has the slot of `{t}` moved to a group, and waits until it is served there.
-fn move_slot(door: &mut Door, to: GroupId) {
+fn move_slot(gateways: &mut Gateways, to: GroupId) {
     let slot = Slot::of_key(b"{t}");
-    door.cluster.move_slot(slot, to);
-    let client = door.connect(99);
-    assert_eq!(door.say(client, "GET {t}none"), "$-1");
-    door.cluster.run_until(5_000, |cluster| {
+    gateways.cluster.move_slot(slot, to);
+    let client = gateways.connect(99);
+    assert_eq!(gateways.say(client, "GET {t}none"), "$-1");
+    gateways.cluster.run_until(5_000, |cluster| {
         let group = cluster.groups().into_iter().find(|(_, status)| status.group == to);
         group.is_some_and(|(_, status)| status.arriving + status.leaving == 0)
             && cluster.map_of(NodeId(1)).group_of(slot) == to
     });
-    assert_eq!(door.say(client, "GET {t}none"), "$-1");
+    assert_eq!(gateways.say(client, "GET {t}none"), "$-1");
 }
 
 #[test]
 fn watched_keys_move_with_their_slot() {
-    let (mut door, [one, other]) = newest(true).with_clients();
-    let home = door.cluster.map().group_of(Slot::of_key(b"{t}"));
+    let (mut gateways, [one, other]) = newest(true).with_clients();
+    let home = gateways.cluster.map().group_of(Slot::of_key(b"{t}"));
     let away = GroupId(home.0 % 3 + 1);
-    assert_eq!(door.say(other, "SET {t}there 1"), "+OK");
+    assert_eq!(gateways.say(other, "SET {t}there 1"), "+OK");
     for to in [away, home, away] {
-        assert_eq!(door.say(one, "WATCH {t}there {t}absent"), "+OK");
-        move_slot(&mut door, to);
-        assert_eq!(door.say(one, "MULTI\r\nGET {t}there\r\nEXEC"), "+OK +QUEUED *1 $1 1");
+        assert_eq!(gateways.say(one, "WATCH {t}there {t}absent"), "+OK");
+        move_slot(&mut gateways, to);
+        assert_eq!(gateways.say(one, "MULTI\r\nGET {t}there\r\nEXEC"), "+OK +QUEUED *1 $1 1");
         for change in ["SET {t}there 1", "SET {t}absent 1\r\nDEL {t}absent"] {
             for before in [true, false] {
-                assert_eq!(door.say(one, "WATCH {t}there {t}absent"), "+OK");
+                assert_eq!(gateways.say(one, "WATCH {t}there {t}absent"), "+OK");
                 let (first, then) = if to == home { (away, home) } else { (home, to) };
                 if before {
-                    door.say(other, change);
+                    gateways.say(other, change);
                 }
-                move_slot(&mut door, first);
+                move_slot(&mut gateways, first);
                 if !before {
-                    door.say(other, change);
+                    gateways.say(other, change);
                 }
-                move_slot(&mut door, then);
-                assert_eq!(door.say(one, "MULTI\r\nEXEC"), "+OK *-1", "{change}");
+                move_slot(&mut gateways, then);
+                assert_eq!(gateways.say(one, "MULTI\r\nEXEC"), "+OK *-1", "{change}");
             }
         }
     }
@@ -213,8 +213,8 @@ fn watched_keys_move_with_their_slot() {
 
 #[test]
 fn what_nobody_watches_any_more_takes_no_memory() {
-    let mut door = newest(false);
-    let held = |door: &Door| door.cluster.brief_status(NodeId(1)).state_bytes;
+    let mut gateways = newest(false);
+    let held = |gateways: &Gateways| gateways.cluster.brief_status(NodeId(1)).state_bytes;
     let endings = [
         "UNWATCH",
         "MULTI\r\nDISCARD",
@@ -225,12 +225,12 @@ fn what_nobody_watches_any_more_takes_no_memory() {
     ];
     let mut before = None;
     for (number, ending) in (1..).zip(endings.iter().cycle().take(60)) {
-        let client = door.connect(number);
-        assert_eq!(door.say(client, &format!("WATCH {{t}}{number}")), "+OK");
-        door.say(client, ending);
-        before.get_or_insert_with(|| held(&door));
+        let client = gateways.connect(number);
+        assert_eq!(gateways.say(client, &format!("WATCH {{t}}{number}")), "+OK");
+        gateways.say(client, ending);
+        before.get_or_insert_with(|| held(&gateways));
     }
     // A leaked watch would take over 100 bytes. The margin is for the session's stored results.
-    let more = held(&door).saturating_sub(before.expect("there were some"));
+    let more = held(&gateways).saturating_sub(before.expect("there were some"));
     assert!(more < 1_000, "{more} bytes more");
 }

@@ -5,29 +5,29 @@ use sunstar::kv::Limits;
 use sunstar::reactor::CoreUsage;
 
 use super::cluster::{Cluster, G1};
-use super::front_door::Door;
+use super::gateways::Gateways;
 use super::redis_databases::with_keys;
 
 #[test]
 fn a_group_that_runs_one_long_script_after_another_has_its_true_bytes() {
-    let (mut door, client) = Door::new(3, true).with_client();
-    door.cluster.set_limits(Limits { time_slice_work: 20_000, ..Limits::STANDARD });
-    assert_eq!(door.say(client, &with_keys(&door, "SETRANGE $a 9999 x")), ":10000");
-    let leader = door.cluster.leader(G1).expect("it has answered");
-    let bytes = |door: &mut Door| {
+    let (mut gateways, client) = Gateways::new(3, true).with_client();
+    gateways.cluster.set_limits(Limits { time_slice_work: 20_000, ..Limits::STANDARD });
+    assert_eq!(gateways.say(client, &with_keys(&gateways, "SETRANGE $a 9999 x")), ":10000");
+    let leader = gateways.cluster.leader(G1).expect("it has answered");
+    let bytes = |gateways: &mut Gateways| {
         let CoreUsage { groups, largest_keys, .. } =
-            door.cluster.reactor_mut(leader).take_keyspace_usage();
+            gateways.cluster.reactor_mut(leader).take_keyspace_usage();
         assert!(!largest_keys.is_empty());
         let slots = groups.into_iter().filter(|it| it.0 == G1).flat_map(|it| it.1);
         slots.map(|it| it.bytes).sum::<u64>()
     };
-    let mut sizes = vec![bytes(&mut door)];
+    let mut sizes = vec![bytes(&mut gateways)];
     let script = r#"EVAL "for i = 1, 1e6 do end redis.call('append', KEYS[1], string.rep('x', 10000))" 1 $a"#;
     // The scripts arrive faster than they finish.
     for number in 2..12 {
-        let client = door.connect(number);
-        door.ask_and_pass(client, &with_keys(&door, script), 37);
-        sizes.push(bytes(&mut door));
+        let client = gateways.connect(number);
+        gateways.ask_and_pass(client, &with_keys(&gateways, script), 37);
+        sizes.push(bytes(&mut gateways));
     }
     assert!(sizes[0] >= 10_000 && sizes.is_sorted() && sizes[10] >= 30_000, "{sizes:?}");
 }

@@ -6,7 +6,7 @@ use sunstar::wire::client::OperationKind;
 
 use super::client::Client;
 use super::cluster::{Cluster, G1};
-use super::front_door::Door;
+use super::gateways::Gateways;
 
 const ROUNDS: usize = 5_000;
 
@@ -45,8 +45,9 @@ fn started_by_an_older_program(seed: u64) -> Cluster {
 fn a_group_runs_no_transaction_before_it_has_the_version_of_its_gateway() {
     for nodes in [1, 3] {
         let cluster = Cluster::new(nodes, 2, 8 << 20, 7);
-        let (mut door, client) = Door::before(cluster, true, ClusterVersion::NEWEST).with_client();
-        let replies = door.say(client, "MULTI\nINCR {k}count\nRPUSH {k}list 1\nEXEC");
+        let (mut gateways, client) =
+            Gateways::before(cluster, true, ClusterVersion::NEWEST).with_client();
+        let replies = gateways.say(client, "MULTI\nINCR {k}count\nRPUSH {k}list 1\nEXEC");
         assert_eq!(replies, "+OK +QUEUED +QUEUED *2 :1 :1");
     }
 }

@@ -226,7 +226,7 @@ impl Node {
             live_segments_max: usize::MAX,
             entry_cache_bytes_max,
             memory_max: 1 << 30,
-            slot_chunk_bytes: 256 << 10,
+            slot_piece_bytes: 256 << 10,
         };
         let reactor = Reactor::new(now, config, Recovered::default());
         let reactor = reactor.expect("there is nothing to recover");

@@ -10,7 +10,7 @@ use sunstar_base::limits::FRAME_COMMANDS_MAX;
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// How long a command may take, including retries, before it completes as rejected or unknown. For a command sent
-    /// in chunks, the timeout applies to each chunk.
+    /// in pieces, the timeout applies to each piece.
     pub operation_timeout: Micros,
     /// How long a frame may go unanswered before its connection is closed and another node is tried.
     pub request_timeout: Micros,

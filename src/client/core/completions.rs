@@ -13,13 +13,13 @@ pub(super) const FIRST_INTERNAL_TICKET: u64 = 0xa5c3_9e00_0000_0000;
 
 pub(super) const IGNORED_TICKET: u64 = FIRST_INTERNAL_TICKET;
 
-/// Returns whether the client made this request on its own, to transfer a chunk or to queue for a lock.
+/// Returns whether the client made this request on its own, to transfer a piece or to queue for a lock.
 #[inline]
 pub(super) const fn is_internal_ticket(ticket: u64) -> bool {
     ticket >> 40 == FIRST_INTERNAL_TICKET >> 40
 }
 
-/// The outcome of an internal request, such as a step of a chunked transfer.
+/// The outcome of an internal request, such as a step of a piecewise transfer.
 #[derive(Debug)]
 pub(super) struct InternalOutcome {
     pub(super) ticket: u64,
@@ -27,7 +27,7 @@ pub(super) struct InternalOutcome {
     pub(super) outcome: Outcome<'static>,
     pub(super) evidence: Evidence,
     pub(super) value: Vec<u8>,
-    /// A caller's command whose reply did not fit in a frame, and whose chunked transfer has not started yet.
+    /// A caller's command whose reply did not fit in a frame, and whose piecewise transfer has not started yet.
     pub(super) long_reply_command: Option<UnroutedCommand>,
 }
 
@@ -48,8 +48,8 @@ struct QueuedCompletion {
     value_byte_range: Range<usize>,
     /// Whether this completion's value is in the next queued reply buffer, not in the previous completion's buffer.
     starts_value_buffer: bool,
-    /// Whether the value was fetched in chunks and has its buffer to itself.
-    is_chunked: bool,
+    /// Whether the value was fetched in pieces and has its buffer to itself.
+    is_piecewise: bool,
 }
 
 #[derive(Debug, Default)]
@@ -61,7 +61,7 @@ pub(super) struct Completions {
     current_buffer: Vec<u8>,
     /// Whether the newest completions refer to a reply buffer that `attach_value_buffer` has not provided yet.
     awaits_value_buffer: bool,
-    /// The range of the most recently taken value, if it was fetched in chunks.
+    /// The range of the most recently taken value, if it was fetched in pieces.
     long_value_range: Option<Range<usize>>,
     pub(super) internal_outcomes: Vec<InternalOutcome>,
 }
@@ -86,7 +86,7 @@ impl Completions {
             evidence,
             value_byte_range,
             starts_value_buffer,
-            is_chunked: false,
+            is_piecewise: false,
         });
     }
 
@@ -102,7 +102,7 @@ impl Completions {
     ) {
         self.push_applied(ticket, effect, number, evidence, value);
         let row = self.queue.back_mut().expect("pushed just now");
-        row.is_chunked = is_long && row.starts_value_buffer;
+        row.is_piecewise = is_long && row.starts_value_buffer;
         self.attach_value_buffer(|| buffer);
     }
 
@@ -124,7 +124,7 @@ impl Completions {
             evidence,
             value_byte_range: 0..0,
             starts_value_buffer: false,
-            is_chunked: false,
+            is_piecewise: false,
         });
     }
 
@@ -146,9 +146,9 @@ impl Completions {
             ref evidence,
             ref value_byte_range,
             starts_value_buffer,
-            is_chunked,
+            is_piecewise,
         } = *self.queue.front()?;
-        self.long_value_range = is_chunked.then(|| value_byte_range.clone());
+        self.long_value_range = is_piecewise.then(|| value_byte_range.clone());
         if starts_value_buffer {
             self.current_buffer = self.buffers.pop_front().expect("supplied with its rows");
         }
@@ -173,7 +173,7 @@ impl Completions {
         self.queue.front().map(|row| row.ticket)
     }
 
-    /// Hands over the buffer and byte range of the last dequeued reply, if it was a large one fetched in chunks.
+    /// Hands over the buffer and byte range of the last dequeued reply, if it was a large one fetched in pieces.
     #[inline]
     pub(super) fn take_long_value(&mut self) -> Option<(Vec<u8>, Range<usize>)> {
         self.long_value_range.take().map(|value| (std::mem::take(&mut self.current_buffer), value))

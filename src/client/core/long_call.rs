@@ -1,4 +1,4 @@
-//! Converts commands too large for a frame into Redis-style commands that can be sent in chunks, and their replies back
+//! Converts commands too large for a frame into Redis-style commands that can be sent in pieces, and their replies back
 //! into outcomes.
 
 use std::ops::Range;
@@ -14,11 +14,11 @@ use super::completions::Completions;
 use super::wire_fields::WireFields;
 use crate::api::{Effect, Evidence, OPERATION_OVERHEAD_BYTES, Outcome, Rejection};
 
-/// A large command is uploaded in chunks, except for up to this many bytes, which go with the final request.
+/// A large command is uploaded in pieces, except for up to this many bytes, which go with the final request.
 pub(super) const INLINE_BYTES_MAX: usize = 512 << 10;
 
 /// An encoded command in three parts: prefix, body and suffix. If it is too large for one frame, the body is uploaded
-/// in chunks. If the body is exactly a `SET`'s value, the server stores it without copying.
+/// in pieces. If the body is exactly a `SET`'s value, the server stores it without copying.
 #[derive(Debug, Default)]
 pub struct LongCall {
     /// The slot of the call's keys.
@@ -48,7 +48,7 @@ pub(super) enum CommandKind {
 }
 
 impl LongCall {
-    /// Builds the call for one command or an atomic batch. A call above `call_max` bytes is sent in chunks.
+    /// Builds the call for one command or an atomic batch. A call above `call_max` bytes is sent in pieces.
     pub(super) fn new(commands: &[WireFields<'_>], call_max: usize) -> (Self, CommandKind) {
         let size: usize = commands.iter().map(|it| it.size() + OPERATION_OVERHEAD_BYTES).sum();
         let mut call = Vec::with_capacity(size + OPERATION_OVERHEAD_BYTES);
@@ -67,8 +67,8 @@ impl LongCall {
                 call = call_of([b"GET", key]);
                 CommandKind::Get
             }
-            // Convert a put to `SET` only if its value is so long that it is uploaded in chunks. A group on an older
-            // cluster version must reject the oversized put, and it rejects chunks, but would accept a plain `SET`.
+            // Convert a put to `SET` only if its value is so long that it is uploaded in pieces. A group on an older
+            // cluster version must reject the oversized put, and it rejects pieces, but would accept a plain `SET`.
             [WireFields { kind: Put, key, value, .. }] if value.len() > call_max => {
                 push(&[b"SET", key, value]);
                 CommandKind::Put
@@ -119,7 +119,7 @@ pub(super) struct CallReply {
     /// The numeric result, as described for [`Applied`](crate::api::Applied).
     pub(super) integer_result: i64,
     pub(super) evidence: Evidence,
-    pub(super) is_chunked: bool,
+    pub(super) is_piecewise: bool,
 }
 
 impl CommandKind {
@@ -137,7 +137,7 @@ impl CommandKind {
 
     /// Decodes the reply and completes the call's commands, whose tickets start at `ticket`.
     pub(super) fn complete_from_reply(self, ticket: u64, reply: CallReply, out: &mut Completions) {
-        let CallReply { bytes, integer_result, evidence, is_chunked } = reply;
+        let CallReply { bytes, integer_result, evidence, is_piecewise } = reply;
         let (result, value) = match (self, &bytes[..]) {
             (Self::Call, all) => ((Effect::Done, integer_result), 0..all.len()),
             (Self::Get, all @ [b'$', .., b'\r', b'\n']) => {
@@ -169,7 +169,7 @@ impl CommandKind {
                 return self.fail_all_commands(ticket, outcome, evidence, out);
             }
         };
-        out.push_with_buffer(ticket, result, evidence, bytes, value, is_chunked);
+        out.push_with_buffer(ticket, result, evidence, bytes, value, is_piecewise);
     }
 }
 

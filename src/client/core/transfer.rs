@@ -1,4 +1,4 @@
-//! The state of chunked transfers of long commands and replies. `machine/transfers.rs` drives them.
+//! The state of piecewise transfers of long commands and replies. `machine/transfers.rs` drives them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,17 +11,17 @@ use super::long_call::{CommandKind, LongCall};
 use super::unrouted::UnroutedCommand;
 use crate::api::Evidence;
 
-/// The maximum chunk size. It limits the delay for the group's other commands to a few milliseconds.
-pub(super) const CHUNK_BYTES_MAX: usize = 512 << 10;
+/// The maximum piece size. It limits the delay for the group's other commands to a few milliseconds.
+pub(super) const PIECE_BYTES_MAX: usize = 512 << 10;
 
 #[derive(Debug)]
-pub(super) struct ChunkedTransfers {
+pub(super) struct PiecewiseTransfers {
     /// The active transfers, keyed by internal ticket and therefore oldest first.
-    pub(super) active: BTreeMap<u64, ChunkedTransfer>,
+    pub(super) active: BTreeMap<u64, PiecewiseTransfer>,
     pub(super) last_ticket: u64,
-    /// Calls longer than this many bytes are uploaded in chunks.
-    pub(super) chunk_threshold: usize,
-    pub(super) chunk_bytes_min: usize,
+    /// Calls longer than this many bytes are uploaded in pieces.
+    pub(super) piece_threshold: usize,
+    pub(super) piece_bytes_min: usize,
     /// The commands that wait for free memory to download their large replies, as (submission order, request ID).
     pub(super) fetch_queue: BTreeSet<(u64, u64)>,
     /// The total size of the large replies being fetched. The next two fields are the memory that such fetches may use
@@ -33,12 +33,12 @@ pub(super) struct ChunkedTransfers {
     pub(super) fetch_queue_deadline: Time,
     /// The limit on string length, encoded to be sent along with each call. Set only if it is below the default.
     pub(super) string_bytes_max: Option<[u8; 4]>,
-    /// With `Options::in_order`, the latest chunked write submitted since the last poll.
-    pub(super) last_chunked_write: Option<u64>,
+    /// With `Options::in_order`, the latest piecewise write submitted since the last poll.
+    pub(super) last_piecewise_write: Option<u64>,
 }
 
 #[derive(Debug)]
-pub(super) struct ChunkedTransfer {
+pub(super) struct PiecewiseTransfer {
     /// The caller's ticket for the transfer's first command.
     pub(super) ticket: u64,
     pub(super) submit_order: u64,
@@ -48,16 +48,16 @@ pub(super) struct ChunkedTransfer {
     /// Whether the command goes through the Raft log, in which case a large reply is stored in replicated state.
     pub(super) is_logged: bool,
     pub(super) phase: TransferPhase,
-    /// The deadline for retrying a read or waiting for memory. Each received chunk extends it.
+    /// The deadline for retrying a read or waiting for memory. Each received piece extends it.
     pub(super) deadline: Time,
-    /// The later writes that are held back until this chunked command has executed, to preserve their order.
+    /// The later writes that are held back until this piecewise command has executed, to preserve their order.
     pub(super) held_back_writes: Vec<UnroutedCommand>,
 }
 
 #[derive(Debug)]
 pub(super) enum TransferPhase {
     Opening,
-    /// A chunk is being uploaded. Holds the number of bytes uploaded once it is acknowledged.
+    /// A piece is being uploaded. Holds the number of bytes uploaded once it is acknowledged.
     Uploading(Token, usize),
     Running(Option<Token>),
     /// The reply cannot be fetched yet, because other replies use up the memory budget.
@@ -66,30 +66,30 @@ pub(super) enum TransferPhase {
     BackingOff(Time),
 }
 
-/// The numeric result and execution details of a call whose reply is fetched in chunks.
+/// The numeric result and execution details of a call whose reply is fetched in pieces.
 pub(super) type ReplyMetadata = (i64, Evidence);
 
-impl Default for ChunkedTransfers {
+impl Default for PiecewiseTransfers {
     fn default() -> Self {
         Self {
             active: BTreeMap::new(),
             last_ticket: FIRST_INTERNAL_TICKET,
-            chunk_threshold: CALL_MAX,
-            chunk_bytes_min: CHUNK_BYTES_MAX,
+            piece_threshold: CALL_MAX,
+            piece_bytes_min: PIECE_BYTES_MAX,
             fetch_queue: BTreeSet::new(),
             fetching_bytes: 0,
             fetch_budget: usize::MAX,
             fetch_queue_deadline: Time(0),
             fetch_budget_max: usize::MAX,
             string_bytes_max: None,
-            last_chunked_write: None,
+            last_piecewise_write: None,
         }
     }
 }
 
-impl ChunkedTransfers {
-    pub(super) fn chunk_size(&self, bytes: usize) -> usize {
-        (bytes / 4).clamp(self.chunk_bytes_min, CHUNK_BYTES_MAX)
+impl PiecewiseTransfers {
+    pub(super) fn piece_size(&self, bytes: usize) -> usize {
+        (bytes / 4).clamp(self.piece_bytes_min, PIECE_BYTES_MAX)
     }
 
     /// Returns the transfer ID and length of the next long reply to fetch. Writes past their deadline go first, because
@@ -104,7 +104,7 @@ impl ChunkedTransfers {
         Some((id, reply_length(handle)))
     }
 
-    pub(super) fn dequeue_fetch(&mut self, id: u64) -> ChunkedTransfer {
+    pub(super) fn dequeue_fetch(&mut self, id: u64) -> PiecewiseTransfer {
         let transfer = self.active.remove(&id).expect("it is queued");
         self.fetch_queue.remove(&(transfer.submit_order, id));
         transfer

@@ -101,7 +101,7 @@ impl SnapshotFiles {
                 .insert(snapshot, PartialSnapshotFile::create(&temporary_path(path))?);
         }
         let file =
-            self.partial_files.get_mut(&snapshot).expect("a snapshot's first piece is at offset 0");
+            self.partial_files.get_mut(&snapshot).expect("a snapshot's first chunk is at offset 0");
         let clock = Clock::start();
         let started_at = clock.now();
         file.append(offset, bytes)?;
@@ -137,7 +137,7 @@ impl PartialSnapshotFile {
 
     fn append(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let end = self.written_bytes + self.buffered_tail.len() as u64;
-        assert!(offset == end, "a piece for {offset} of a snapshot of {end} bytes");
+        assert!(offset == end, "a chunk for {offset} of a snapshot of {end} bytes");
         self.buffered_tail.extend_from_slice(bytes);
         self.write(self.buffered_tail.len() / BLOCK * BLOCK)
     }

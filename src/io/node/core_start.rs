@@ -28,9 +28,9 @@ use crate::system::{Clock, Features, Ring, is_disk_full};
 pub(super) const LIVE_SEGMENTS_MAX: usize = 4;
 /// Bytes of applied entries that a core keeps in memory for followers a little behind.
 const ENTRY_CACHE_BYTES: u64 = 32 << 20;
-/// The chunk size for slot migration. Each chunk delays other work on three cores and their disks; in measurements, 256
-/// KiB chunks raised the latency of other slots by up to 2x.
-const MIGRATION_CHUNK_BYTES: usize = 64 << 10;
+/// The piece size for slot migration. Each piece delays other work on three cores and their disks; in measurements, 256
+/// KiB pieces raised the latency of other slots by up to 2x.
+const MIGRATION_PIECE_BYTES: usize = 64 << 10;
 
 pub(super) struct CoreStartup {
     pub(super) id: CoreId,
@@ -209,6 +209,6 @@ pub(super) fn reactor_config(
         live_segments_max: LIVE_SEGMENTS_MAX,
         entry_cache_bytes_max: ENTRY_CACHE_BYTES,
         memory_max: config.memory_bytes,
-        slot_chunk_bytes: MIGRATION_CHUNK_BYTES,
+        slot_piece_bytes: MIGRATION_PIECE_BYTES,
     }
 }

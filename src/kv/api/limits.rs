@@ -10,11 +10,11 @@ use sunstar_base::limits::CALL_REPLY_MAX;
 pub struct Limits {
     /// The instruction limit of one logged command. A read gets half, because each client retry runs it from scratch.
     pub work_max: u64,
-    /// The reply size limit in bytes for clients without support for chunked replies. At most [`CALL_REPLY_MAX`].
+    /// The reply size limit in bytes for clients without support for piecewise replies. At most [`CALL_REPLY_MAX`].
     pub reply_max: usize,
-    /// The reply size limit in bytes for clients that support chunked replies.
-    pub chunked_reply_max: usize,
-    /// The size in bytes above which a reply is fetched in chunks. At least 64, so that a notice to a blocked client
+    /// The reply size limit in bytes for clients that support piecewise replies.
+    pub piecewise_reply_max: usize,
+    /// The size in bytes above which a reply is fetched in pieces. At least 64, so that a notice to a blocked client
     /// fits, and at most `reply_max`.
     pub inline_reply_bytes_max: usize,
     /// The bytes by which a running command may exceed its memory limit, to keep old values for a possible rollback.
@@ -31,7 +31,7 @@ impl Limits {
     pub const STANDARD: Self = Self {
         work_max: 400_000_000,
         reply_max: CALL_REPLY_MAX,
-        chunked_reply_max: usize::MAX,
+        piecewise_reply_max: usize::MAX,
         inline_reply_bytes_max: CALL_REPLY_MAX,
         undo_headroom_max: 64 << 20,
         memory_reserve_min: 256 << 10,

@@ -16,13 +16,13 @@ use crate::planted::{PlantedBug, is_planted};
 /// Replies up to this many bytes are cached regardless of the memory limit. A session's replies are bounded anyway.
 const SMALL_REPLY_BYTES_MAX: usize = 1 << 10;
 
-/// How many copies a cross-group transaction makes of a large command that was uploaded in chunks. A command that uses
+/// How many copies a cross-group transaction makes of a large command that was uploaded in pieces. A command that uses
 /// more memory than this multiple of its size is assumed to need an unknown amount.
-const COPIES_PER_CHUNKED_UPLOAD: u64 = 5;
+const COPIES_PER_PIECEWISE_UPLOAD: u64 = 5;
 
 /// The size to which one log entry may grow the state machine. Commands that do not grow it always run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SizeLimit {
+pub struct Allowance {
     /// The most memory that the group's state may use, as measured by [`Machine::bytes`](crate::Machine::bytes).
     pub bytes_max: u64,
     /// Whether the leader cannot raise the limit. If so, a command that exceeds it is rejected as out of memory.
@@ -30,7 +30,7 @@ pub struct SizeLimit {
     pub is_hard: bool,
 }
 
-impl SizeLimit {
+impl Allowance {
     /// No memory limit: the default for a log entry that specifies none.
     pub const UNLIMITED: Self = Self::hard(u64::MAX);
 
@@ -73,7 +73,7 @@ pub struct RequiredMemory {
 /// The current log entry's memory limits, and the memory needed by commands that exceeded earlier limits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct EntryMemoryLimits {
-    pub(crate) size_limit: SizeLimit,
+    pub(crate) allowance: Allowance,
     /// The group's data size limit: its share of `maxmemory`, plus its migrating slots, which no command can change.
     pub(crate) data_limit: Option<DataLimit>,
     /// The largest memory requirement of a command that was rolled back for lack of memory. Not replicated.
@@ -84,8 +84,8 @@ pub(crate) struct EntryMemoryLimits {
 
 impl Default for EntryMemoryLimits {
     fn default() -> Self {
-        let size_limit = SizeLimit::UNLIMITED;
-        Self { size_limit, data_limit: None, required_memory: None, excess_data_bytes: None }
+        let allowance = Allowance::UNLIMITED;
+        Self { allowance, data_limit: None, required_memory: None, excess_data_bytes: None }
     }
 }
 
@@ -93,9 +93,9 @@ impl EntryMemoryLimits {
     /// Records that a command was rolled back for lack of memory. Returns true to reject it, false to defer it.
     pub(crate) fn record_shortage(&mut self, oom: OutOfMemory) -> bool {
         match oom {
-            OutOfMemory::SizeLimit(need) => {
+            OutOfMemory::Allowance(need) => {
                 self.required_memory = self.required_memory.max(Some(need));
-                self.size_limit.is_hard
+                self.allowance.is_hard
             }
             OutOfMemory::DataLimit { excess_bytes } => {
                 self.excess_data_bytes =
@@ -109,7 +109,7 @@ impl EntryMemoryLimits {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OutOfMemory {
     /// The command needs more memory than the replicas have reserved. Each log entry states that reserved size.
-    SizeLimit(RequiredMemory),
+    Allowance(RequiredMemory),
     DataLimit {
         excess_bytes: u64,
     },
@@ -120,7 +120,7 @@ pub(crate) enum OutOfMemory {
 pub(crate) struct MemoryBudget {
     /// The memory use of the key tables when the command began, in bytes.
     bytes_used_at_command_start: u64,
-    /// The total size of the chunks in which the command was uploaded, or 0.
+    /// The total size of the pieces in which the command was uploaded, or 0.
     uploaded_bytes: u64,
     /// The size of the sessions and host metadata, in bytes.
     overhead_bytes: u64,
@@ -151,13 +151,13 @@ impl MemoryBudget {
 
     /// Creates the budget for one command. `bytes_used_at_command_start` counts the tables, `overhead_bytes` the sessions and metadata.
     pub(crate) fn new(
-        size_limit: SizeLimit,
+        allowance: Allowance,
         limits: &Limits,
         bytes_used_at_command_start: u64,
         overhead_bytes: u64,
     ) -> Self {
         let bytes_max =
-            if is_planted(PlantedBug::AllowanceIgnored) { u64::MAX } else { size_limit.bytes_max };
+            if is_planted(PlantedBug::AllowanceIgnored) { u64::MAX } else { allowance.bytes_max };
         let bookkeeping_reserve_bytes = bytes_max / 16 + limits.memory_reserve_min;
         Self {
             bytes_used_at_command_start,
@@ -216,7 +216,7 @@ impl MemoryBudget {
         bytes_max.saturating_sub(others + 2 * ONE_BYTE_GROWTH_MAX)
     }
 
-    /// Counts the `bytes` that were uploaded in chunks for this command as its own memory use, not as existing data.
+    /// Counts the `bytes` that were uploaded in pieces for this command as its own memory use, not as existing data.
     pub(crate) const fn charge_uploaded_bytes(&mut self, bytes: u64) {
         self.bytes_used_at_command_start = self.bytes_used_at_command_start.saturating_sub(bytes);
         self.uploaded_bytes = bytes;
@@ -224,7 +224,7 @@ impl MemoryBudget {
 
     /// Exempts the tables' growth so far from the memory limit. A cross-group transaction must store internal records
     /// even to remove keys or to finish, so otherwise a full node would stay full. The records are bounded: a slot has
-    /// one prepare record and one abort fence, and commit decisions are short-lived.
+    /// one hold record and one abort fence, and commit decisions are short-lived.
     pub(crate) fn exempt_growth_from_limit(&mut self, tables: u64) {
         self.bytes_used_at_command_start = self.bytes_used_at_command_start.max(tables);
     }
@@ -238,7 +238,7 @@ impl MemoryBudget {
     /// the key tables plus the command's undo log.
     pub(crate) fn check_mid_call(&self, used_bytes: u64) -> Result<(), OutOfMemory> {
         let is_bounded = used_bytes.saturating_sub(self.bytes_used_at_command_start)
-            <= COPIES_PER_CHUNKED_UPLOAD * self.uploaded_bytes;
+            <= COPIES_PER_PIECEWISE_UPLOAD * self.uploaded_bytes;
         let counted_bytes = used_bytes.saturating_sub(self.journal_bytes_max);
         self.check_size(counted_bytes, self.bookkeeping_reserve_bytes, is_bounded)
     }
@@ -251,7 +251,7 @@ impl MemoryBudget {
     /// Returns the out-of-memory error for a call that has used up its budget and needs an unknown amount more.
     pub(crate) fn out_of_memory_error(&self) -> OutOfMemory {
         let bytes = self.table_bytes_max().saturating_add(self.overhead_bytes + 1);
-        OutOfMemory::SizeLimit(RequiredMemory { bytes, is_size_known: false })
+        OutOfMemory::Allowance(RequiredMemory { bytes, is_size_known: false })
     }
 
     fn table_bytes_max(&self) -> u64 {
@@ -273,6 +273,6 @@ impl MemoryBudget {
         let fits = tables <= self.bytes_used_at_command_start
             || bytes <= self.bytes_max.saturating_add(extra);
         let required = RequiredMemory { bytes, is_size_known };
-        if fits { Ok(()) } else { Err(OutOfMemory::SizeLimit(required)) }
+        if fits { Ok(()) } else { Err(OutOfMemory::Allowance(required)) }
     }
 }

@@ -108,7 +108,7 @@ pub(crate) fn parse_at_least(least: i64, text: &[u8], error: &'static str) -> Ou
     number::to_i64(text).filter(|&number| number >= least).map(abs_usize).ok_or(static_error(error))
 }
 
-/// Splits the arguments after `EXEC` into the watched keys, each with its version token, and the queued calls.
+/// Splits the arguments after `EXEC` into the watched keys, each with its sign, and the queued calls.
 pub(crate) fn split_watches_and_calls(
     words: CallArgs<'_>,
 ) -> Option<(&[[&[u8]; 2]], CallArgs<'_>)> {

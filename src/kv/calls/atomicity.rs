@@ -55,15 +55,15 @@ pub(crate) fn check_call_limits(space: &Keyspace<'_>, reply_bytes: usize) -> Out
 /// Like [`check_call_limits`], after a command that has added to the call's reply.
 pub(crate) fn check_reply_limits(space: &Keyspace<'_>, reply: &Reply) -> Outcome {
     check_call_limits(space, reply.len())?;
-    if space.chunk_owner.is_some() { reply.check_size() } else { Ok(()) }
+    if space.piece_owner.is_some() { reply.check_size() } else { Ok(()) }
 }
 
 pub(crate) fn check_work_and_reply_limits(space: &Keyspace<'_>, reply_bytes: usize) -> Outcome {
     if meter::is_over_limit() {
         return Err(work::call_work_error());
     }
-    // A reply that cannot be chunked must fit one frame, including its header.
-    let head = if space.chunk_owner.is_some() { space.txn_header_len } else { 0 };
+    // A reply that cannot be sent in pieces must fit one frame, including its header.
+    let head = if space.piece_owner.is_some() { space.txn_header_len } else { 0 };
     let body_bytes = reply_bytes.saturating_sub(head);
     if body_bytes > space.reply_bytes_max() { Err(reply_too_long(space)) } else { Ok(()) }
 }

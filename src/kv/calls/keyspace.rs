@@ -75,18 +75,18 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) ready_keys: ReadyKeys,
     /// The keyspace events chosen by the handler, for a command whose table row does not specify them.
     pub(crate) handler_keyspace_events: &'static [EventType],
-    /// Identifies who owns this command's stored chunks; `None` if the client or cluster cannot use chunked replies.
-    pub(crate) chunk_owner: Option<Owner>,
+    /// Identifies who owns this command's stored pieces; `None` if the client or cluster cannot use piecewise replies.
+    pub(crate) piece_owner: Option<Owner>,
     /// The string length limit in bytes: the gateway's `proto-max-bulk-len`, if that is below the default.
     pub(crate) string_bytes_max: usize,
-    /// A `SET` value that was uploaded in chunks. The next string write stores it instead of its value argument.
+    /// A `SET` value that was uploaded in pieces. The next string write stores it instead of its value argument.
     pub(crate) uploaded_set_value: Option<LongString>,
     /// Whether a remote or locked key rolls the call back, so the client can rerun it as a cross-group transaction.
     pub(crate) may_cross_groups: bool,
-    /// The call's requests to other slots, and their replies. Set only in a cross-group transaction's primary slot.
+    /// The call's requests to other slots, and their replies. Set only in a cross-group transaction's home slot.
     pub(crate) cross_slot_requests: Option<Box<CrossSlotRequests>>,
-    /// Set while a gateway runs a transaction on copies of keys: the state for fetching them (`commands/trial_run`).
-    pub(crate) trial_run_state: Option<Box<dyn Any>>,
+    /// Set while a gateway runs a transaction on copies of keys: the state for fetching them (`commands/rehearsal`).
+    pub(crate) rehearsal_state: Option<Box<dyn Any>>,
     /// The slots that a command such as `DBSIZE` sees while it runs as one part of a cross-group transaction.
     pub(crate) slot_range: Option<RangeInclusive<Slot>>,
     /// The number of bytes at the start of the reply that are for the transaction's coordinator, not for the client.
@@ -185,12 +185,12 @@ impl<'a> Keyspace<'a> {
             unblocks_in_ms: None,
             ready_keys: ReadyKeys::new(),
             handler_keyspace_events: &[],
-            chunk_owner: None,
+            piece_owner: None,
             string_bytes_max: usize::MAX,
             uploaded_set_value: None,
             may_cross_groups: false,
             cross_slot_requests: None,
-            trial_run_state: None,
+            rehearsal_state: None,
             slot_range: None,
             txn_header_len: 0,
             lock_state: CallLockState::new(LockBehavior::WaitWithoutLocking),
@@ -683,8 +683,8 @@ impl<'a> Keyspace<'a> {
     }
 
     pub(crate) const fn reply_bytes_max(&self) -> usize {
-        let may_be_long = self.chunk_owner.is_some();
-        if may_be_long { self.limits.chunked_reply_max } else { self.limits.reply_max }
+        let may_be_long = self.piece_owner.is_some();
+        if may_be_long { self.limits.piecewise_reply_max } else { self.limits.reply_max }
     }
 
     pub(crate) fn work_max(&self) -> u64 {

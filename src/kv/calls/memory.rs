@@ -143,7 +143,7 @@ impl Keyspace<'_> {
     }
 
     fn client_reply_limit(&self) -> ReplyLimit {
-        let (may_be_long, free_bytes) = (self.chunk_owner.is_some(), self.free_bytes());
+        let (may_be_long, free_bytes) = (self.piece_owner.is_some(), self.free_bytes());
         if self.is_in_log_entry() {
             return self.reply_limit(may_be_long, free_bytes.max(to_usize(self.tables().memory())));
         }

@@ -1,4 +1,4 @@
-//! A transaction's requests to slots other than its primary slot, and their *receipts*: the slots' prepared replies.
+//! A transaction's requests to slots other than its home slot, and their *receipts*: the slots' prepared replies.
 //!
 //! ```text
 //! receipt: slot (digest length reply)…        one for each request, in the order of the requests
@@ -47,16 +47,16 @@ pub(crate) struct CrossSlotRequests {
     pub(crate) slot_ranges: Option<SlotRanges>,
     /// The one slot in each group that takes part in two-phase commit for the whole group, and stores its prepared
     /// writes. `None` if each slot takes part separately.
-    pub(crate) prepare_record_slots: Option<Keepers>,
+    pub(crate) keepers: Option<Keepers>,
     /// Whether the command runs on an empty keyspace, only to discover which requests it sends to which slots.
     pub(crate) is_dry_run: bool,
     /// Whether the transaction ran a command on all keys, such as `SCAN`, without knowing each group's slot ranges.
     pub(crate) needs_slot_ranges: bool,
     /// Whether to start at the slot that decides the commit, as predicting other slots' requests saves no round trip.
-    pub(crate) should_run_in_primary_slot: bool,
+    pub(crate) should_run_in_home_slot: bool,
     pub(crate) has_read_clock: bool,
     /// A script's earlier replies, used to guess those that other slots have yet to send. Only for cluster version 4,
-    /// which runs cross-group scripts in the transaction's primary slot.
+    /// which runs cross-group scripts in the transaction's home slot.
     pub(crate) reply_predictor: ScriptReplyPredictor,
 }
 
@@ -169,8 +169,8 @@ impl CrossSlotRequests {
     /// Returns the slots in the transaction: those it sent requests to, and any that are prepared together with them.
     pub(crate) fn participant_slots(&self) -> Vec<Slot> {
         let requested: Vec<_> = self.slots_with_requests().map(|(slot, _)| slot).collect();
-        let Some(record_slots) = &self.prepare_record_slots else { return requested };
-        record_slots.represented_slots(|it| requested.binary_search(&it).is_ok())
+        let Some(keepers) = &self.keepers else { return requested };
+        keepers.represented_slots(|it| requested.binary_search(&it).is_ok())
     }
 
     fn slots_with_requests(&self) -> impl Iterator<Item = (Slot, &SlotRequests)> {

@@ -121,7 +121,7 @@ const fn call_handler(id: CallCommand) -> Handler {
         CallCommand::CALL_STOPPED => scripts::ms_since_script_abort,
         CallCommand::CALL_SWAPSLOTS => slots::swap_slot_databases,
         CallCommand::CALL_UNWATCH => watch::unwatch,
-        CallCommand::CALL_VERSION => watch::reply_key_versions,
+        CallCommand::CALL_VERSION => watch::reply_signs,
         CallCommand::CALL_WATCH => watch::watch,
     }
 }

@@ -4,7 +4,7 @@
 
 use sunstar_store::collection::ValueFormat;
 use sunstar_store::indexes::{DATABASE_MAP_RECORD, DatabaseMap};
-use sunstar_store::transfer::{EntryChange, SlotChunk, format_version};
+use sunstar_store::transfer::{EntryChange, SlotPiece, format_version};
 
 use super::scripts::registry;
 use super::transactions::once;
@@ -17,7 +17,7 @@ use crate::calls::{Args, Keyspace, Outcome, Reply, number};
 /// years, yet safe from overflow.
 const WALL_CLOCK_OFFSET_MS_MAX: u64 = 1 << 44;
 
-/// Handles `LOADSLOT clock-offset chunk`, which loads one chunk of a backup. Chunk 0 clears the slot first.
+/// Handles `LOADSLOT clock-offset piece`, which loads one piece of a backup. Piece 0 clears the slot first.
 pub(super) fn load_slot(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     check_version_and_arity(space, &args, 3)?;
     let date_ahead =
@@ -36,20 +36,20 @@ pub(super) fn load_slot(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
         let text = format!("it has format {format}; this version reads formats {formats}");
         return Err(owned_error(format!("ERR bad piece: {text}")));
     }
-    let chunk = SlotChunk::parse(args[2])
+    let piece = SlotPiece::parse(args[2])
         .map_err(|error| owned_error(format!("ERR bad piece: {error}")))?;
     let slot = space.slot;
-    if chunk.header.slot != slot || !chunk.entry_changes().all(is_valid_entry) {
+    if piece.header.slot != slot || !piece.entry_changes().all(is_valid_entry) {
         return Err(static_error(
             "ERR bad piece: it must hold only keys and ONCE records of this slot",
         ));
     }
     let tables = space.tables_mut();
-    if chunk.header.sequence == 0 {
+    if piece.header.sequence == 0 {
         tables.clear(slot);
         tables.set_clock_offset(slot, tables.log_context().log_to_wall_ms - date_ahead);
     }
-    for change in chunk.entry_changes() {
+    for change in piece.entry_changes() {
         if let EntryChange::Put { name, meta, format: form, value } = change {
             tables.raw_cursor(slot, name).load_encoded(form, value, meta);
         }

@@ -34,11 +34,11 @@ pub(crate) mod legacy;
 mod load_backup;
 pub(crate) mod native;
 mod notifications;
+pub(crate) mod rehearsal;
 mod scripts;
 mod streams;
 mod strings;
 mod transactions;
-pub(crate) mod trial_run;
 
 #[cfg(test)]
 mod tests;

@@ -14,7 +14,7 @@ use crate::calls::{Args, Keyspace, Outcome, Reply};
 
 /// Handles `PUBLISH` and `SPUBLISH`. Always replies 0: the reply is replicated, so it cannot count subscribers.
 pub(crate) fn publish(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    // Only the message can be sent in chunks, so the channel name must fit one frame.
+    // Only the message can be sent in pieces, so the channel name must fit one frame.
     if args[1].len() > VALUE_MAX {
         return Err(static_limit_error("ERR the name of the channel exceeds 1 MiB"));
     }

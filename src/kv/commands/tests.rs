@@ -36,7 +36,7 @@ use sunstar_base::{
 };
 use sunstar_txn::Transaction;
 
-use crate::{Answer, Command, Machine, Operation, SizeLimit, Status};
+use crate::{Allowance, Answer, Command, Machine, Operation, Status};
 
 /// A test fixture: a state machine with a clock and one session.
 struct TestHost {
@@ -66,15 +66,15 @@ impl TestHost {
     /// Begins a log entry with a hard memory limit, which `limit` computes from the bytes in use.
     fn begin_entry_with_limit(&mut self, limit: impl FnOnce(u64) -> u64) {
         let machine = self.machine.begin_next_entry(WallTime(self.now_ms * 1_000));
-        machine.set_size_limit(SizeLimit::hard(limit(machine.bytes())));
+        machine.set_allowance(Allowance::hard(limit(machine.bytes())));
     }
 
-    /// Applies a command in the current log entry, with chunked replies enabled if `owner` is given.
+    /// Applies a command in the current log entry, with piecewise replies enabled if `owner` is given.
     fn apply_in_entry(&mut self, owner: Option<Owner>, operation: Operation<'_>) -> Answer {
         self.last_command_sequence += 1;
         let sequence = Sequence(self.last_command_sequence);
         let mut batch = self.machine.begin_batch(self.session, sequence).expect("open");
-        batch.set_chunk_owner(owner);
+        batch.set_piece_owner(owner);
         batch.apply_op(0, self.last_command_sequence, operation)
     }
 
@@ -115,13 +115,13 @@ impl TestHost {
         reply[..reply.len() - 2].splitn(2, |&byte| byte == b'\n').nth(1).unwrap().to_vec()
     }
 
-    /// Returns the first chunk of a backup of the slot of `{t}`.
-    fn backup_chunk(&self) -> Vec<u8> {
-        self.machine.backup_view().slot_chunks(slot(), None).next_chunk(1 << 20).unwrap()
+    /// Returns the first piece of a backup of the slot of `{t}`.
+    fn backup_piece(&self) -> Vec<u8> {
+        self.machine.backup_view().slot_pieces(slot(), None).next_piece(1 << 20).unwrap()
     }
 
-    fn load_chunk(&mut self, chunk: &[u8]) -> String {
-        self.call(&[&b"LOADSLOT"[..], b"0", chunk])
+    fn load_piece(&mut self, piece: &[u8]) -> String {
+        self.call(&[&b"LOADSLOT"[..], b"0", piece])
     }
 
     fn check_invariants(&self) {
@@ -498,8 +498,8 @@ fn once_deduplicates_after_a_slot_migration() {
     let (mut target, session) = Machine::new(GroupId(8), &SlotSet::new()).with_session(now);
     let import_id = target.begin_next_entry(now).begin_import(slot()).expect("absent");
     host.machine.freeze_slot(slot()).expect("served");
-    let mut chunks = host.machine.export_slot(slot()).expect("frozen").all_chunks(import_id);
-    target.import_slot_chunks(&mut chunks, 50);
+    let mut pieces = host.machine.export_slot(slot()).expect("frozen").all_pieces(import_id);
+    target.import_slot_pieces(&mut pieces, 50);
     target.begin_next_entry(now).serve_imported_slot(slot(), import_id).expect("it has arrived");
     let mut moved = TestHost { machine: target, now_ms: 1_000, session, last_command_sequence: 0 };
     assert_eq!(moved.send(&once(2)), ":2");

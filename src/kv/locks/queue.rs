@@ -8,7 +8,7 @@ use sunstar_base::Slot;
 use sunstar_store::encoding::content_hash;
 use sunstar_store::indexes::{KeyLock, Lock, LockKind, LockMode};
 use sunstar_store::slots::SlotTables;
-use sunstar_store::table::records::prepare_record_name;
+use sunstar_store::table::records::hold_record_name;
 use sunstar_store::table::{Location, Name};
 use sunstar_txn::encoding::take_word;
 use sunstar_txn::locks::{
@@ -215,7 +215,7 @@ fn has_live_range_lock(tables: &SlotTables, slot: Slot) -> bool {
     tables.locked_range(slot..=slot).is_some_and(|range| {
         let record = tables.live_entry(
             *range.start(),
-            Name::of_internal_record(&prepare_record_name(Some(*range.end()))),
+            Name::of_internal_record(&hold_record_name(Some(*range.end()))),
         );
         record.is_some_and(|it| !is_lease_expired(tables, *range.start(), it))
     })

@@ -65,8 +65,8 @@ pub struct Batch<'a> {
     slots_with_conflicts: BTreeSet<Slot>,
     /// Returns whether the command at a log position is independent of earlier commands, and so may run before them.
     may_overtake_earlier: &'a dyn Fn(LogPosition) -> bool,
-    /// The ID under which the client's chunked uploads and replies are stored, if it supports chunked replies.
-    chunk_owner: Option<Owner>,
+    /// The ID under which the client's piecewise uploads and replies are stored, if it supports piecewise replies.
+    piece_owner: Option<Owner>,
     /// The length beyond which the batch's calls may not extend a string.
     string_bytes_max: usize,
     reply_buffer: Vec<u8>,
@@ -90,7 +90,7 @@ impl Machine {
             (sessions.bytes_excluding_session(session), self.metadata.bytes().len() as u64);
         let (session, session_totals) = sessions.begin_batch(session, lowest_awaited, timestamp)?;
         let overhead_bytes = session_bytes + session.memory_bytes() + metadata;
-        let bytes_max = self.memory_limits.size_limit.bytes_max;
+        let bytes_max = self.memory_limits.allowance.bytes_max;
         let mut skip_check_below_bytes =
             MemoryBudget::skip_check_below_bytes(bytes_max, overhead_bytes);
         if let Some(limit) = self.memory_limits.data_limit {
@@ -116,7 +116,7 @@ impl Machine {
             depends_on_previous: &|_| false,
             slots_with_conflicts: BTreeSet::new(),
             may_overtake_earlier: &|_| false,
-            chunk_owner: None,
+            piece_owner: None,
             string_bytes_max: usize::MAX,
             reply_buffer: Vec::new(),
         })
@@ -136,9 +136,9 @@ impl<'a> Batch<'a> {
         self.may_overtake_earlier = starts_sequence;
     }
 
-    /// Lets the batch's long replies be stored for `owner` to fetch in chunks. `None` disables that.
-    pub const fn set_chunk_owner(&mut self, owner: Option<Owner>) {
-        self.chunk_owner = owner;
+    /// Lets the batch's long replies be stored for `owner` to fetch in pieces. `None` disables that.
+    pub const fn set_piece_owner(&mut self, owner: Option<Owner>) {
+        self.piece_owner = owner;
     }
 
     /// Forbids the batch's calls to extend a string beyond `bytes`, from cluster version 4 on.
@@ -285,7 +285,7 @@ impl<'a> Batch<'a> {
                 let position = GroupLogPosition { group: self.group, log_position };
                 let bounds =
                     CallContext { position, limits: self.limits, budget: self.memory_budget() };
-                let (owner, string_max) = (self.chunk_owner, self.string_bytes_max);
+                let (owner, string_max) = (self.piece_owner, self.string_bytes_max);
                 let Self { state, reply_buffer, .. } = self;
                 match entry::execute(state, slot, owner, string_max, args, bounds, reply_buffer) {
                     Ok(Status::Ok) => {
@@ -409,9 +409,9 @@ impl<'a> Batch<'a> {
         let (before, others) =
             (self.state.tables.memory(), self.overhead_bytes + self.reply_bytes as u64);
         let mut budget =
-            MemoryBudget::new(self.memory_limits.size_limit, self.limits, before, others);
+            MemoryBudget::new(self.memory_limits.allowance, self.limits, before, others);
         budget.is_last_attempt =
-            self.memory_limits.size_limit.is_hard && self.rules.drains_when_full();
+            self.memory_limits.allowance.is_hard && self.rules.drains_when_full();
         if let Some(limit) = self.memory_limits.data_limit {
             budget.set_data_limit(limit, &self.state.tables);
         }

@@ -2,13 +2,13 @@
 //!
 //! The mutating methods are called while applying entries, and behave identically on every replica, also when they
 //! fail. They are idempotent, because a new leader may repeat its predecessor's step. See `ownership` for states and
-//! IDs, and `export` for chunks.
+//! IDs, and `export` for pieces.
 
 use sunstar_base::{Index, Slot, SlotSet, WallTime};
 use sunstar_store::indexes::{Lock, SlotClockOffsets};
 use sunstar_store::slots::{ImportProgress, SlotCountsByState, SlotState, SlotTables};
 use sunstar_store::transfer::{
-    EntryChange, SlotChunk, SlotChunkHeader, SlotError, SlotExport, set_chunk_slot_time,
+    EntryChange, SlotError, SlotExport, SlotPiece, SlotPieceHeader, set_piece_slot_time,
 };
 
 use super::Machine;
@@ -53,9 +53,9 @@ impl Machine {
         Ok(export.with_memory_estimate_rules(self.rules()))
     }
 
-    /// Stamps a chunk of the migrating `slot` with the time `now` at which it is sent, not the time it was built.
-    pub fn set_chunk_send_time(&self, slot: Slot, chunk: &mut [u8], now: WallTime) {
-        set_chunk_slot_time(chunk, self.to_slot_time(slot, now.max(self.expiry_clock())));
+    /// Stamps a piece of the migrating `slot` with the time `now` at which it is sent, not the time it was built.
+    pub fn set_piece_send_time(&self, slot: Slot, piece: &mut [u8], now: WallTime) {
+        set_piece_slot_time(piece, self.to_slot_time(slot, now.max(self.expiry_clock())));
     }
 
     /// Starts serving a new, empty slot that no group has ever owned. Does nothing if the slot is already served.
@@ -100,23 +100,23 @@ impl Machine {
         Ok(self.start_new_import(slot))
     }
 
-    /// Applies one chunk of a slot import, and returns the import's progress. Duplicate chunks are ignored.
+    /// Applies one piece of a slot import, and returns the import's progress. Duplicate pieces are ignored.
     ///
     /// # Errors
-    /// If the chunk is malformed or out of order. Nothing was changed.
-    pub fn import_chunk(&mut self, bytes: &[u8]) -> Result<ImportProgress, SlotError> {
-        let chunk = SlotChunk::parse(bytes)?;
-        let header = chunk.header;
+    /// If the piece is malformed or out of order. Nothing was changed.
+    pub fn import_piece(&mut self, bytes: &[u8]) -> Result<ImportProgress, SlotError> {
+        let piece = SlotPiece::parse(bytes)?;
+        let header = piece.header;
         let import = self.find_import(header.slot, header.import_id)?;
         if header.sequence < import.next {
             return Ok(import);
         }
-        self.check_chunk_order(&header, &import)?;
-        // Upgrade if the chunk needs it. That is safe: its sender could upgrade only once all nodes were able to.
-        if chunk.min_cluster_version() > self.cluster_version() {
-            self.raise_cluster_version(chunk.min_cluster_version());
+        self.check_piece_order(&header, &import)?;
+        // Upgrade if the piece needs it. That is safe: its sender could upgrade only once all nodes were able to.
+        if piece.min_cluster_version() > self.cluster_version() {
+            self.raise_cluster_version(piece.min_cluster_version());
         }
-        for change in chunk.entry_changes() {
+        for change in piece.entry_changes() {
             match change {
                 EntryChange::Put { name, meta, format, value } => {
                     let tables = self.tables_mut();
@@ -128,7 +128,7 @@ impl Machine {
             }
         }
         self.advance_imported_slot_clock(&header);
-        let SlotChunkHeader { ends_round: is_round_done, is_final, hash_after: hash, .. } = header;
+        let SlotPieceHeader { ends_round: is_round_done, is_final, hash_after: hash, .. } = header;
         let import =
             ImportProgress { next: import.next + 1, hash, is_final, is_round_done, ..import };
         self.set_slot_state(header.slot, SlotState::Arriving(import));
@@ -138,7 +138,7 @@ impl Machine {
     /// Starts serving a fully imported slot. Does nothing if the slot is already served.
     ///
     /// # Errors
-    /// [`SlotError::MigrationIncomplete`] if chunks are missing, [`SlotError::WrongContent`] if the content differs
+    /// [`SlotError::MigrationIncomplete`] if pieces are missing, [`SlotError::WrongContent`] if the content differs
     /// from the source's; [`SlotError::StaleMigration`] or [`SlotError::WrongState`] if no import has the ID `import_id`.
     pub fn serve_imported_slot(&mut self, slot: Slot, import_id: Index) -> Result<(), SlotError> {
         if self.slot_state(slot) == SlotState::Served {
@@ -290,9 +290,9 @@ impl Machine {
         WallTime(log_time.0.saturating_add_signed(offset))
     }
 
-    /// Advances an importing slot's time to at least a chunk's timestamp, so that expired keys stay expired.
-    fn advance_imported_slot_clock(&mut self, header: &SlotChunkHeader) {
-        let SlotChunkHeader { slot, sequence, slot_time, .. } = *header;
+    /// Advances an importing slot's time to at least a piece's timestamp, so that expired keys stay expired.
+    fn advance_imported_slot_clock(&mut self, header: &SlotPieceHeader) {
+        let SlotPieceHeader { slot, sequence, slot_time, .. } = *header;
         if !self.rules().has_slot_times() || is_planted(PlantedBug::SlotSetsClock) {
             return self.advance_clock(slot_time);
         }
@@ -319,16 +319,16 @@ impl Machine {
         }
     }
 
-    /// Fails unless a chunk is the next one that the import expects.
-    fn check_chunk_order(
+    /// Fails unless a piece is the next one that the import expects.
+    fn check_piece_order(
         &self,
-        header: &SlotChunkHeader,
+        header: &SlotPieceHeader,
         import: &ImportProgress,
     ) -> Result<(), SlotError> {
-        let SlotChunkHeader { slot, sequence: number, hash_before, hash_after, is_final, .. } =
+        let SlotPieceHeader { slot, sequence: number, hash_before, hash_after, is_final, .. } =
             *header;
         if number > import.next {
-            return Err(SlotError::ChunkOutOfOrder { slot, expected: import.next, found: number });
+            return Err(SlotError::PieceOutOfOrder { slot, expected: import.next, found: number });
         }
         if import.is_round_done {
             return self.check_content_hash(slot, hash_before);

@@ -31,7 +31,7 @@ use sunstar_txn::Unfinished;
 use self::summary::{DatasetSizeStats, MachineSummary, PendingNotifications};
 use crate::api::command::{LogPosition, SessionError, Status, WrongSlot, guess_key_slot_and_hash};
 use crate::api::limits::Limits;
-use crate::api::memory_budget::{EntryMemoryLimits, MemoryBudget, RequiredMemory, SizeLimit};
+use crate::api::memory_budget::{Allowance, EntryMemoryLimits, MemoryBudget, RequiredMemory};
 use crate::calls::keyspace::GroupLogPosition;
 use crate::commands::cross::traces::describe_unfinished_txns;
 use crate::commands::entry;
@@ -58,7 +58,7 @@ const SESSION_ID_COUNTER_BITS: u32 = 16;
 /// [`open_session`](Self::open_session), [`close_session`](Self::close_session), [`begin_batch`](Self::begin_batch) and
 /// [`Batch::apply`](crate::Batch::apply) or [`Batch::apply_atomic`](crate::Batch::apply_atomic),
 /// [`set_host_metadata`](Self::set_host_metadata), or for slot migration [`create_slot`](Self::create_slot),
-/// [`begin_import`](Self::begin_import), [`import_chunk`](Self::import_chunk),
+/// [`begin_import`](Self::begin_import), [`import_piece`](Self::import_piece),
 /// [`restart_import`](Self::restart_import), [`serve_imported_slot`](Self::serve_imported_slot), [`freeze_slot`](Self::freeze_slot),
 /// [`unfreeze_slot`](Self::unfreeze_slot), [`drop_slot`](Self::drop_slot). Between event-loop turns, independently of the log:
 /// [`free_dropped_keys`](Self::free_dropped_keys), and, to learn which keys change,
@@ -169,8 +169,8 @@ impl Machine {
         let expiry_clock = timestamp.max(applied.expiry_clock);
         self.last_completed_entry = (applied, self.state_hash());
         self.applied = AppliedEntry { index, term, timestamp, expiry_clock, ..applied };
-        (self.memory_limits.size_limit, self.memory_limits.data_limit) =
-            (SizeLimit::UNLIMITED, None);
+        (self.memory_limits.allowance, self.memory_limits.data_limit) =
+            (Allowance::UNLIMITED, None);
         self.tables().protect_writes_from_eviction();
         self.state_mut().wakeups.clear();
         self.state_mut().paused_wait_queues.clear();
@@ -301,9 +301,9 @@ impl Machine {
     }
 
     /// Sets the memory limit for the rest of the current log entry. Has no effect before cluster version 4.
-    pub const fn set_size_limit(&mut self, size_limit: SizeLimit) {
+    pub const fn set_allowance(&mut self, allowance: Allowance) {
         if self.rules().has_allowances() {
-            self.memory_limits.size_limit = size_limit;
+            self.memory_limits.allowance = allowance;
         }
     }
 
@@ -317,8 +317,8 @@ impl Machine {
     /// amount that every command gets. Its reply may be as large as the group's data plus `reply_bytes`.
     pub fn set_read_memory_limit(&mut self, bytes: u64, reply_bytes: u64) {
         let State { tables, read_memory_budget, read_reply_bytes_max, .. } = self.state_mut();
-        let size_limit = SizeLimit::hard(tables.memory().saturating_add(bytes));
-        *read_memory_budget = MemoryBudget::new(size_limit, &Limits::STANDARD, tables.memory(), 0);
+        let allowance = Allowance::hard(tables.memory().saturating_add(bytes));
+        *read_memory_budget = MemoryBudget::new(allowance, &Limits::STANDARD, tables.memory(), 0);
         *read_reply_bytes_max = tables.memory().saturating_add(reply_bytes);
     }
 
@@ -439,7 +439,7 @@ impl Machine {
     }
 
     /// Executes a read like [`Self::run_read`], but returns `WrongSlot` as a status, with the locks to wait for if a key is
-    /// locked. If the client identifies itself as `owner`, it may fetch a large reply in chunks.
+    /// locked. If the client identifies itself as `owner`, it may fetch a large reply in pieces.
     #[doc(hidden)]
     pub fn execute_read(&self, owner: Option<Owner>, slot: Slot, call: &[u8]) -> (Status, Vec<u8>) {
         if !self.tables().owns(slot) {

@@ -262,7 +262,7 @@ fn snapshot_shares_the_host_metadata_of_its_entry() {
     assert_eq!(machine.host_metadata().as_ptr(), at, "nothing was copied");
     machine.set_host_metadata(Bytes::copy_of(b"later"));
     let chunks = snapshot_chunks(&mut snapshot, 1_000);
-    assert!(chunks.iter().all(|piece| piece.len() < 70_000), "written in parts");
+    assert!(chunks.iter().all(|chunk| chunk.len() < 70_000), "written in parts");
     let restored = restore(GROUP, &chunks);
     assert_eq!((restored.state_hash(), &restored.host_metadata()[..]), (hash, &bytes[..]));
     assert_eq!(machine.state_hash(), machine.recomputed_state_hash());

@@ -5,7 +5,7 @@ use std::ops::Range;
 use sunstar_base::{Index, Slot};
 use sunstar_store::slots::{PAGE_SLOTS, Pages, SnapshotRetainedMemory};
 use sunstar_store::table::Table;
-use sunstar_store::transfer::{SlotChunkProducer, SlotExport};
+use sunstar_store::transfer::{SlotExport, SlotPieceProducer};
 
 use super::garbage_queue::GarbageQueue;
 use crate::machine::Machine;
@@ -86,11 +86,11 @@ impl BackupView {
         self.table_of_slot(slot).map_or(0, |table| table.totals().content_hash)
     }
 
-    /// Returns the chunks of a slot's content: the changes since `earlier`, or everything.
-    pub fn slot_chunks(&self, slot: Slot, earlier: Option<&Self>) -> SlotChunkProducer {
+    /// Returns the pieces of a slot's content: the changes since `earlier`, or everything.
+    pub fn slot_pieces(&self, slot: Slot, earlier: Option<&Self>) -> SlotPieceProducer {
         match earlier {
             Some(earlier) => self.export(slot).changes_since(&earlier.export(slot), Index::ZERO, 0),
-            None => self.export(slot).all_chunks(Index::ZERO),
+            None => self.export(slot).all_pieces(Index::ZERO),
         }
     }
 

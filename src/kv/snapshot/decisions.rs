@@ -11,10 +11,10 @@ use sunstar_store::collection::ValueFormat;
 use sunstar_store::indexes::{Lock, LockKind};
 use sunstar_store::slots::LogEntryContext;
 use sunstar_store::table::records::{
-    KEY_LOCK_PREFIX, PREPARE_RECORD_NAME, TXN_DECISION_PREFIX, txn_decision_record_name,
+    HOLD_RECORD_NAME, KEY_LOCK_PREFIX, TXN_DECISION_PREFIX, txn_decision_record_name,
 };
 use sunstar_store::table::{Entry, Name};
-use sunstar_store::transfer::{EntryChange, SlotChunk, SlotContent};
+use sunstar_store::transfer::{EntryChange, SlotContent, SlotPiece};
 use sunstar_txn::Transaction;
 use sunstar_txn::encoding::slots_of;
 
@@ -23,13 +23,13 @@ use crate::api::memory_budget::MemoryBudget;
 use crate::calls::Keyspace;
 use crate::calls::keyspace::{CallContext, GroupLogPosition};
 use crate::commands::cross::participant::{apply_prepared, commit_prepared};
-use crate::commands::cross::prepared::PrepareRecord;
+use crate::commands::cross::prepared::HoldRecord;
 use crate::commands::dispatch::run_command;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::State;
 use crate::state::transactions::transaction_of;
 
-/// The commit decisions found in a backup's chunks so far.
+/// The commit decisions found in a backup's pieces so far.
 #[derive(Clone, Debug, Default)]
 pub struct CommitDecisions {
     /// For each committed transaction, by its decision record's name: the slots that must apply their prepared writes.
@@ -40,23 +40,23 @@ pub struct CommitDecisions {
 
 #[derive(Clone, Debug)]
 struct MultiSlotPrepare {
-    /// The slots that the prepare record covers besides its own, in ascending order.
+    /// The slots that the hold record covers besides its own, in ascending order.
     slots: Vec<Slot>,
-    /// The transaction's stored two-phase commit prepare, still split into the chunks read from the backup.
-    encoded_chunks: Vec<(ValueFormat, Vec<u8>)>,
+    /// The transaction's stored two-phase commit prepare, still split into the pieces read from the backup.
+    encoded_pieces: Vec<(ValueFormat, Vec<u8>)>,
 }
 
 impl CommitDecisions {
-    /// Collects the commit decisions in a backup's next chunk. Ignores a malformed chunk, which fails when applied.
-    pub fn collect_from_backup_chunk(&mut self, chunk: &[u8]) {
+    /// Collects the commit decisions in a backup's next piece. Ignores a malformed piece, which fails when applied.
+    pub fn collect_from_backup_piece(&mut self, piece: &[u8]) {
         let is_decision =
             |name: Name<'_>| name.is_internal && name.key.first() == Some(&TXN_DECISION_PREFIX);
-        let Ok(chunk) = SlotChunk::parse(chunk) else { return };
-        let slot = chunk.header.slot;
-        if (chunk.header.sequence, chunk.header.hash_before) == (0, 0) {
+        let Ok(piece) = SlotPiece::parse(piece) else { return };
+        let slot = piece.header.slot;
+        if (piece.header.sequence, piece.header.hash_before) == (0, 0) {
             self.multi_slot_prepares.remove(&slot);
         }
-        for change in chunk.entry_changes() {
+        for change in piece.entry_changes() {
             match change {
                 EntryChange::Put { name, value, .. } if is_decision(name) => {
                     let slots = value.get(Transaction::BYTES..).and_then(slots_of);
@@ -74,10 +74,10 @@ impl CommitDecisions {
                     let own =
                         self.multi_slot_prepares.entry(slot).or_default().entry(lock.name.clone());
                     let slots = lock.other_slots().collect();
-                    let MultiSlotPrepare { encoded_chunks, .. } =
-                        own.or_insert(MultiSlotPrepare { slots, encoded_chunks: Vec::new() });
-                    encoded_chunks.truncate(if format.is_continuation() { usize::MAX } else { 0 });
-                    encoded_chunks.push((format, value.to_vec()));
+                    let MultiSlotPrepare { encoded_pieces, .. } =
+                        own.or_insert(MultiSlotPrepare { slots, encoded_pieces: Vec::new() });
+                    encoded_pieces.truncate(if format.is_continuation() { usize::MAX } else { 0 });
+                    encoded_pieces.push((format, value.to_vec()));
                 }
                 EntryChange::Remove { name } if name.is_internal => {
                     self.multi_slot_prepares
@@ -102,7 +102,7 @@ impl CommitDecisions {
         let slot = content.slot();
         let is_prepared = |it: &&Entry| {
             it.is_internal_record()
-                && (it.key() == [PREPARE_RECORD_NAME]
+                && (it.key() == [HOLD_RECORD_NAME]
                     || it.key().starts_with(&[KEY_LOCK_PREFIX, LockKind::Prepared as u8]))
         };
         let holders = content.key_table().entries().filter(is_prepared).filter_map(transaction_of);
@@ -116,16 +116,16 @@ impl CommitDecisions {
     }
 
     /// Returns the prepared writes of committed transactions that may affect `slot` but are stored in another slot.
-    fn prepares_in_other_slots(&self, slot: Slot) -> impl Iterator<Item = PrepareRecord> {
+    fn prepares_in_other_slots(&self, slot: Slot) -> impl Iterator<Item = HoldRecord> {
         let by_slot = self.multi_slot_prepares.iter();
         let all =
             by_slot.flat_map(|(&record_slot, all)| all.values().map(move |it| (record_slot, it)));
         all.filter(move |(_, it)| it.slots.binary_search(&slot).is_ok())
             .filter(|_| !is_planted(PlantedBug::BackupFinishesKeepersOnly))
             .filter_map(|(record_slot, it)| {
-                let chunks = it.encoded_chunks.iter().map(|(form, part)| (*form, &part[..]));
-                let record = Entry::from_parts(chunks);
-                let prepared = PrepareRecord::decode(&record.as_string()?.bytes(), None)?;
+                let pieces = it.encoded_pieces.iter().map(|(form, part)| (*form, &part[..]));
+                let record = Entry::from_parts(pieces);
+                let prepared = HoldRecord::decode(&record.as_string()?.bytes(), None)?;
                 self.has_committed(&prepared.transaction, record_slot).then_some(prepared)
             })
     }

@@ -296,7 +296,7 @@ impl Restorer {
         } else {
             let (next, hash) = (reader.u64()?, reader.u64()?);
             let flags = u8::from_le_bytes(reader.take_array()?);
-            // The next chunk number must not be `u64::MAX`, because incrementing it would overflow.
+            // The next piece number must not be `u64::MAX`, because incrementing it would overflow.
             let known_flags = flag::FINAL_IMPORT_ROUND | flag::IMPORT_ROUND_COMPLETE;
             if flags & !known_flags != 0 || next == u64::MAX {
                 return Err(bad);

@@ -10,14 +10,14 @@ use super::reply_parts::ReplyParts;
 /// The time for which a long reply is kept after its last fetch, in milliseconds.
 const REPLY_TTL_MS: u64 = 30_000;
 
-/// A replica's buffer of oversized read replies, kept until clients have fetched them in chunks.
+/// A replica's buffer of oversized read replies, kept until clients have fetched them in pieces.
 #[derive(Default)]
 pub(crate) struct LongReplies(Vec<BufferedReply>);
 
 struct BufferedReply {
     fetch_token: Token,
     parts: ReplyParts,
-    /// The number of clients that have not yet fetched the reply's last chunk.
+    /// The number of clients that have not yet fetched the reply's last piece.
     reader_count: u32,
     expires_at_ms: u64,
 }

@@ -56,7 +56,7 @@ pub(crate) struct State {
     pub(crate) read_reply_bytes_max: u64,
     /// The read replies that exceed a frame, buffered until their clients fetch them.
     pub(crate) long_replies: RefCell<LongReplies>,
-    /// The scratch copies of keys on which gateways' trial runs execute commands.
+    /// The scratch copies of keys on which gateways' rehearsals execute commands.
     pub(crate) scratch_copies: RefCell<ScratchCopies>,
     pub(crate) pending_txn_removals: PendingRemovals,
     /// Used while the gateway runs a transaction on copies of its keys: the assumed bytes of data in the real groups,

@@ -24,7 +24,7 @@ pub(crate) struct ScratchCopies {
 
 #[derive(Default)]
 pub(crate) struct ScratchCopy {
-    /// The temporary copies of the keys that a gateway's trial run uses. `None` until a query needs them.
+    /// The temporary copies of the keys that a gateway's rehearsal uses. `None` until a query needs them.
     pub(crate) tables: Option<SlotTables>,
     /// The number of requests served, and the last response, kept in case the gateway resends its request.
     pub(crate) served_request_count: u32,
@@ -32,7 +32,7 @@ pub(crate) struct ScratchCopy {
     /// The fragments received so far of queries that span several requests.
     pub(crate) partial_query_bytes: Vec<u8>,
     /// The position of the next part of a value that is being fetched in parts.
-    pub(crate) next_chunk_cursor: Option<ValueDiffCursor>,
+    pub(crate) next_piece_cursor: Option<ValueDiffCursor>,
     /// The approximate extra memory, in bytes, that these copy-on-write copies used when they were last stored.
     bytes: u64,
 }

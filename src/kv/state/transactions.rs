@@ -6,7 +6,7 @@ use sunstar_store::table::Entry;
 use sunstar_txn::encoding::take_word;
 use sunstar_txn::{Transaction, Unfinished};
 
-/// Decodes the transaction header at the start of a prepare record or decision record.
+/// Decodes the transaction header at the start of a hold record or decision record.
 pub(crate) fn transaction_of(record: &Entry) -> Option<Transaction> {
     let text = record.as_string()?;
     Transaction::take(&mut text.slices(0..text.len().min(Transaction::BYTES)).next()?)

@@ -1,4 +1,4 @@
-//! Health rules about consolidating (gathering) the slots in fewer groups.
+//! Health rules about gathering the slots in fewer groups.
 
 use sunstar_base::{ClusterVersion, SLOT_COUNT};
 use sunstar_placement::{FIRST_EPOCH, Layout, META};
@@ -16,7 +16,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: None,
         description: "A new cluster is gathering its empty slots",
         remedy: "Wait a moment.",
-        check: Check::Readiness(check_slot_consolidation),
+        check: Check::Readiness(check_slot_gathering),
     },
     Rule {
         name: "keys_apart",
@@ -29,16 +29,16 @@ pub(super) const RULES: &[Rule] = &[
     },
 ];
 
-fn check_slot_consolidation(report: &NodeReport) -> Violations {
+fn check_slot_gathering(report: &NodeReport) -> Violations {
     let moves = |it: &GroupStatus| {
         let has_slots = it.group != META && it.group.lane() == 0;
         has_slots && (it.epoch < report.epoch || it.arriving + it.leaving > 0)
     };
     let has_begun = report.map.layout == Layout::New && report.epoch == FIRST_EPOCH + 1;
-    let is_consolidating =
+    let is_gathering =
         report.awaits_gathering || has_begun && report.replicas_for_readiness().any(moves);
     // While a new cluster moves its slots into fewer groups, report a node as unready only if it has no keys.
-    let waits = is_consolidating && report.replicas().all(|it| it.keys == 0);
+    let waits = is_gathering && report.replicas().all(|it| it.keys == 0);
     let message = || "the new cluster is gathering its slots".to_owned();
     Vec::from_iter(violation_for(META, waits.then(message)))
 }

@@ -1,4 +1,4 @@
-//! Tests the advice to consolidate slots, and the load reported to the shard master.
+//! Tests the advice to gather slots, and the load reported to the shard master.
 
 use sunstar_base::Micros;
 

@@ -38,8 +38,8 @@ impl Raft {
         if let Some(transfer) = role.transfer {
             return Err(TransferError::UnderWay { to: transfer.to });
         }
-        let in_doubt = role.peer(to).is_some_and(|peer| peer.is_excluded_from_quorum);
-        if !voter || to == self.config.node || in_doubt {
+        let provisional = role.peer(to).is_some_and(|peer| peer.provisional);
+        if !voter || to == self.config.node || provisional {
             return Err(TransferError::NotAnotherVoter);
         }
         role.transfer = Some(LeadershipTransfer { to, deadline, timeout_now_sent: false });
@@ -65,7 +65,7 @@ impl Raft {
         let Role::Leader(leader) = &self.role else { return None };
         let is_eligible = |node| self.configuration().is_incoming(node) && is_live(node);
         let eligible = leader.peers.iter().filter(|peer| is_eligible(peer.node));
-        let voters = eligible.filter(|peer| !peer.is_excluded_from_quorum);
+        let voters = eligible.filter(|peer| !peer.provisional);
         let preferred = |node| self.config.preferred_leader == Some(node);
         // Remaining ties go to the lowest node ID, so that the choice is deterministic.
         let best = voters.rev().max_by_key(|peer| (peer.quorum_match_index, preferred(peer.node)));

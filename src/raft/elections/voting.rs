@@ -225,7 +225,7 @@ impl Raft {
 
     /// Rule: a replica that may have lost data does not vote. It could vote twice, or for a log that lacks a commit.
     fn may_vote(&self) -> bool {
-        !self.may_have_lost_data() || self.config.has_bug(Bug::VotesInDoubt)
+        !self.is_in_doubt() || self.config.has_bug(Bug::VotesInDoubt)
     }
 
     /// Whether this term's vote is available to `candidate`. No new vote is cast once the term has a known leader.

@@ -56,7 +56,7 @@ impl Raft {
     /// Whether Raft's rules allow this replica to campaign: it is a voter, and has lost no data. A voter whose
     /// removal is uncommitted still may, because it could be the only replica whose log can win (scylla 7533c84).
     pub(crate) fn is_electable(&self) -> bool {
-        if self.may_have_lost_data() {
+        if self.is_in_doubt() {
             return false;
         }
         let has_bug = self.config.has_bug(Bug::RemovedVoterMayNotStand);

@@ -89,7 +89,7 @@ impl Raft {
     /// not promoted, and its recovery may be waiting for a voter that is down.
     pub fn is_member_in_doubt(&self, node: NodeId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        leader.peer(node).is_some_and(|peer| peer.is_excluded_from_quorum)
+        leader.peer(node).is_some_and(|peer| peer.provisional)
     }
 
     pub(crate) fn check_target_config(

@@ -44,7 +44,7 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else { return };
         let Fastest { nodes, expires_at, .. } = &leader.read_targets else { return };
         let counts = |node| {
-            let is_certain = || leader.peer(node).is_some_and(|peer| !peer.is_excluded_from_quorum);
+            let is_certain = || leader.peer(node).is_some_and(|peer| !peer.provisional);
             node == self.config.node
                 || nodes.contains(&node) && is_certain() && !self.node_liveness.is_down(node)
         };

@@ -82,7 +82,7 @@ impl Raft {
 
     /// Starts recovery because the log lacks entries that this replica has acknowledged to the leader.
     pub(crate) fn handle_lost_entries(&mut self, now: Time) {
-        if !self.may_have_lost_data() && !self.config.has_bug(Bug::LossGoesUnnoticed) {
+        if !self.is_in_doubt() && !self.config.has_bug(Bug::LossGoesUnnoticed) {
             self.begin_recovery(now, Doubt::Votes);
             self.recovery.as_mut().expect("just begun").must_report_loss_to_host = true;
         }
@@ -99,7 +99,7 @@ impl Raft {
     }
 
     /// Whether this replica may have lost data, and so must count in no quorum.
-    pub(crate) fn may_have_lost_data(&self) -> bool {
+    pub(crate) fn is_in_doubt(&self) -> bool {
         self.recovery.is_some()
     }
 
@@ -219,7 +219,7 @@ impl Raft {
         let is_pending =
             self.recovery.as_ref().is_some_and(|it| voter && !it.needs_no_response_from(peer));
         let needs_target = self.leader() == Some(peer) && !self.has_catch_up_target();
-        if self.may_have_lost_data() && (is_pending || needs_target) {
+        if self.is_in_doubt() && (is_pending || needs_target) {
             self.send_recovery_query(peer, output);
         }
     }
@@ -236,7 +236,7 @@ impl Raft {
             && let Some(peer) = leader.peer_mut(from)
         {
             // Mark the follower as recovering, so that even an idle group keeps sending heartbeats until it is repaired.
-            peer.is_excluded_from_quorum = true;
+            peer.provisional = true;
         }
         let last = (self.log.last_term(), self.log.last_index());
         let (certain, blank) = match self.doubt() {

@@ -83,12 +83,12 @@ impl Raft {
         let is_proven = commit_index <= follower.last_index_matching_leader
             || self.log.last_term() == self.hard_state.term
             || self.config.has_bug(Bug::HeartbeatCommitsUnproven);
-        if is_proven && commit_index <= self.log.last_index() && !self.may_have_lost_data() {
+        if is_proven && commit_index <= self.log.last_index() && !self.is_in_doubt() {
             self.commit_to(commit_index, output);
         }
         let commit_index = self.log.commit_index();
         let promised = self.vote_promise_duration();
-        let provisional = self.is_excluded_from_quorum();
+        let provisional = self.responds_provisionally();
         let clock = now;
         let body =
             MessageBody::HeartbeatResponse { round, commit_index, promised, clock, provisional };
@@ -167,7 +167,7 @@ impl Raft {
     }
 
     pub(crate) fn append_response(&self, match_index: Index) -> MessageBody {
-        let (provisional, partial) = (self.is_excluded_from_quorum(), !self.has_applied_config());
+        let (provisional, partial) = (self.responds_provisionally(), !self.has_applied_config());
         MessageBody::AppendResponse { match_index, provisional, partial }
     }
 
@@ -179,7 +179,7 @@ impl Raft {
         // The leader retries from the hinted entry. If its term were above `term`, every retry would be rejected too.
         let at_base = hint_index == self.log.base_index();
         assert!(hint_term <= term || at_base, "hints at term {hint_term}, asked for {term}");
-        let provisional = self.may_have_lost_data();
+        let provisional = self.is_in_doubt();
         let body = MessageBody::AppendReject { rejected_index, hint_index, hint_term, provisional };
         if self.config.has_bug(Bug::RejectBeforeDurable) {
             return output.messages.push(self.build_message(to, body));

@@ -17,12 +17,12 @@ pub(crate) struct HeartbeatAck {
     pub(crate) commit_index: Index,
     pub(crate) lease_duration: Micros,
     pub(crate) follower_time: Time,
-    pub(crate) is_excluded_from_quorum: bool,
+    pub(crate) provisional: bool,
 }
 
 pub(crate) struct AppendAck {
     pub(crate) match_index: Index,
-    pub(crate) is_excluded_from_quorum: bool,
+    pub(crate) provisional: bool,
     pub(crate) is_config_unapplied: bool,
 }
 
@@ -30,7 +30,7 @@ pub(crate) struct AppendRejection {
     pub(crate) rejected_index: Index,
     pub(crate) hint_index: Index,
     pub(crate) hint_term: Term,
-    pub(crate) may_lack_data: bool,
+    pub(crate) provisional: bool,
 }
 
 impl Raft {
@@ -97,7 +97,7 @@ impl Raft {
             return;
         }
         let own_id = self.config.node;
-        if !self.may_have_lost_data() {
+        if !self.is_in_doubt() {
             self.record_peer_ack(own_id, index, output);
         }
         let Role::Leader(leader) = &mut self.role else { return };
@@ -153,10 +153,10 @@ impl Raft {
         &mut self,
         now: Time,
         from: NodeId,
-        AppendAck { match_index, is_excluded_from_quorum, is_config_unapplied }: AppendAck,
+        AppendAck { match_index, provisional, is_config_unapplied }: AppendAck,
         output: &mut Output,
     ) {
-        let counts = !is_excluded_from_quorum || self.config.has_bug(Bug::ProvisionalAcksCount);
+        let counts = !provisional || self.config.has_bug(Bug::ProvisionalAcksCount);
         if counts {
             self.record_peer_ack(from, match_index, output);
         }
@@ -190,17 +190,17 @@ impl Raft {
         &mut self,
         now: Time,
         from: NodeId,
-        AppendRejection { rejected_index, hint_index, hint_term, may_lack_data }: AppendRejection,
+        AppendRejection { rejected_index, hint_index, hint_term, provisional }: AppendRejection,
         output: &mut Output,
     ) {
         let Some((leader, sender)) = self.as_leader() else { return };
         let Some(peer) = leader.peer_mut(from) else { return };
-        peer.record_response(now, may_lack_data);
+        peer.record_response(now, provisional);
         let resume_after = sender.log.last_possible_match(hint_index, hint_term);
         if sender.config.has_bug(Bug::RefusalBelowMatch) {
             peer.next_index = resume_after.next();
         }
-        if may_lack_data {
+        if provisional {
             peer.lower_match_index(resume_after);
         }
         if peer.awaits_snapshot() && !sender.config.has_bug(Bug::LostSnapshotStaysLost) {
@@ -220,14 +220,14 @@ impl Raft {
         ack: HeartbeatAck,
         output: &mut Output,
     ) {
-        let HeartbeatAck { round, commit_index, lease_duration, is_excluded_from_quorum, .. } = ack;
+        let HeartbeatAck { round, commit_index, lease_duration, provisional, .. } = ack;
         let Some((leader, sender)) = self.as_leader() else { return };
         let current_round = leader.reads.latest_round();
         let begun_at = leader.reads.round_start_time(round);
         let any = sender.config.has_bug(Bug::AnyAnswerConfirmsReads);
         let round = if any { current_round } else { round };
         let Some(peer) = leader.peer_mut(from) else { return };
-        peer.record_response(now, is_excluded_from_quorum);
+        peer.record_response(now, provisional);
         peer.reported_commit_index = commit_index;
         let within_drift = sender.config.lease.is_some_and(|lease| {
             let sample = ClockSample { received_at: now, voter_time: ack.follower_time };
@@ -240,7 +240,7 @@ impl Raft {
             sender.send_probe(peer, now, output);
         }
         sender.send_appends(peer, now, output);
-        if !is_excluded_from_quorum && round <= current_round && round > peer.acked_read_round {
+        if !provisional && round <= current_round && round > peer.acked_read_round {
             peer.acked_read_round = round;
             if within_drift && lease_duration >= sender.config.election_timeout {
                 peer.acked_lease_round = round;

@@ -96,7 +96,7 @@ impl LeaderMessageBuilder<'_> {
         let is_uncapped = self.config.has_bug(Bug::HeartbeatCommitsUnproven);
         let commit_limit = if is_uncapped { self.log.last_index() } else { peer.match_index };
         let commit_index = self.log.commit_index().min(commit_limit);
-        if !peer.is_excluded_from_quorum {
+        if !peer.provisional {
             peer.record_sent_commit(commit_index);
         }
         let body = MessageBody::Heartbeat { commit_index, round };

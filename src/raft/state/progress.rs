@@ -32,13 +32,13 @@ pub(crate) struct Progress {
     /// decreases only if the follower reports data loss. `match_index < next_index`.
     pub(crate) match_index: Index,
     /// The follower's highest acknowledgement that counts towards commitment. Never decreases. It equals `match_index`
-    /// unless some responses were excluded from quorums, as after data loss.
+    /// unless some responses were provisional.
     pub(crate) quorum_match_index: Index,
     /// The highest index that the follower acknowledged while also reporting that it had applied its latest membership
     /// change. Never decreases; at most `quorum_match_index`.
     pub(crate) config_applied_index: Index,
-    /// Whether the follower's last response was marked as counting in no quorum, as after data loss.
-    pub(crate) is_excluded_from_quorum: bool,
+    /// Whether the follower's last response was provisional, and so counts in no quorum.
+    pub(crate) provisional: bool,
     /// The index of the next entry to send. Advanced optimistically while replicating, and moved back by a rejection.
     pub(crate) next_index: Index,
     /// The commit index that the follower last reported. Zeroed on reconnection, since it may have restarted.
@@ -167,13 +167,13 @@ impl Progress {
     /// Whether the follower is replicating normally, at most `lag_max` entries behind `last_index`.
     pub(crate) fn is_nearly_caught_up(&self, last_index: Index, lag_max: u64) -> bool {
         matches!(self.state, ProgressState::Replicate { .. })
-            && !self.is_excluded_from_quorum
+            && !self.provisional
             && last_index.0 - self.quorum_match_index.0 <= lag_max
     }
 
     /// Whether the follower has acknowledged all entries up to `last_index`, and its responses count in quorums.
     pub(crate) fn is_caught_up(&self, last_index: Index) -> bool {
-        !self.is_excluded_from_quorum && self.quorum_match_index.min(self.match_index) == last_index
+        !self.provisional && self.quorum_match_index.min(self.match_index) == last_index
     }
 
     /// Whether this follower is waiting for a snapshot that the host is sending.
@@ -248,9 +248,9 @@ impl Progress {
         if round_missing { self.heartbeat_sent_at + interval } else { quiet_since + interval }
     }
 
-    /// Records a response for check-quorum, unless the follower marked it `provisional` (excluded from quorums).
+    /// Records a response for check-quorum, unless the follower marked it `provisional`.
     pub(crate) fn record_response(&mut self, now: Time, provisional: bool) {
-        self.is_excluded_from_quorum = provisional;
+        self.provisional = provisional;
         if !provisional {
             self.last_contact = now;
         }
@@ -339,8 +339,7 @@ impl Progress {
                 HeartbeatAction::NoProbe
             }
             ProgressState::Replicate { window, last_progress_at } => {
-                let counted =
-                    !self.is_excluded_from_quorum && self.quorum_match_index == self.match_index;
+                let counted = !self.provisional && self.quorum_match_index == self.match_index;
                 let is_idle = window.is_empty() && counted;
                 if is_idle || now.since(*last_progress_at) < interval {
                     return HeartbeatAction::NoProbe;

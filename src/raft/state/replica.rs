@@ -57,12 +57,12 @@ impl Raft {
         self.campaign_barred = barred;
     }
 
-    /// Whether the leader must not count this replica in quorums: it may have lost data, or is barred from campaigning
+    /// Whether the leader must not count this replica in quorums: it is in doubt, or is barred from campaigning
     /// as a non-voter or during a membership change, which could otherwise leave no electable voter.
-    pub(crate) fn is_excluded_from_quorum(&self) -> bool {
+    pub(crate) fn responds_provisionally(&self) -> bool {
         let is_non_voter = || !self.configuration().is_voter(self.config.node);
         let changes = || self.configuration_index() > self.commit_index();
-        self.may_have_lost_data() || self.campaign_barred && (is_non_voter() || changes())
+        self.is_in_doubt() || self.campaign_barred && (is_non_voter() || changes())
     }
 
     /// Returns the entries after `after` up to `upto`, or `None` unless all of them are in memory.

@@ -3,14 +3,14 @@
 use std::ops::Range;
 
 use sunstar_base::{Index, Slot};
-use sunstar_kv::{BackupView, GarbageQueue, Machine, SNAPSHOT_PAGE_COUNT, SlotChunkProducer};
+use sunstar_kv::{BackupView, GarbageQueue, Machine, SNAPSHOT_PAGE_COUNT, SlotPieceProducer};
 use sunstar_wire::backup::{FetchReply, FetchRequest};
 
 /// The most in-memory snapshots (images) that a group keeps for one backup once it has confirmed them: the one being
 /// copied, the last one stored, and one in between whose copy was interrupted.
 const IMAGES_MAX: usize = 3;
 
-/// The approximate limit on chunk bytes in one reply. It may be exceeded by one key and value.
+/// The approximate limit on piece bytes in one reply. It may be exceeded by one key and value.
 const FETCH_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Default)]
@@ -19,8 +19,8 @@ pub(super) struct BackupImages {
     unconfirmed_image: Option<BackupView>,
     /// The confirmed images, oldest first. The last one is being copied; the earlier ones are bases for diffs.
     confirmed_images: Vec<BackupView>,
-    /// The slot that the last reply sent only in part, and its remaining chunks.
-    partial_slot: Option<(Slot, SlotChunkProducer)>,
+    /// The slot that the last reply sent only in part, and its remaining pieces.
+    partial_slot: Option<(Slot, SlotPieceProducer)>,
     /// How many pages of the newest snapshot were sent. A count suffices, as a backup fetches each slot once, in order.
     sent_page_count: usize,
     /// In the backup's newest confirmed snapshot, the slot pages `0..freed_below_page` may be freed to save memory.
@@ -108,12 +108,12 @@ impl BackupImages {
         self.free_pages_kept_for_diffs(u64::MAX, garbage);
     }
 
-    /// Returns the next chunks; `None` if the requested image or partly sent slot is no longer available.
-    pub(super) fn fetch_chunks(&mut self, fetch: &FetchRequest) -> Option<FetchReply<Vec<u8>>> {
+    /// Returns the next pieces; `None` if the requested image or partly sent slot is no longer available.
+    pub(super) fn fetch_pieces(&mut self, fetch: &FetchRequest) -> Option<FetchReply<Vec<u8>>> {
         let snapshots = self.confirmed_images.split_last();
         let (image, earlier) = snapshots.filter(|it| it.0.applied_index() == fetch.index)?;
         let mut bytes_left = (fetch.bytes as usize).clamp(1, FETCH_BYTES_MAX);
-        let mut fetched = FetchReply { slots_done: 0, chunks: Vec::new() };
+        let mut fetched = FetchReply { slots_done: 0, pieces: Vec::new() };
         // Refuse to read a part of the backup image that was freed to save memory, as its slots would appear empty.
         let mut pages = fetch.slots.iter().map(|&(slot, _)| BackupView::page_index_of_slot(slot));
         if pages.any(|page| page < self.freed_below_page) {
@@ -121,19 +121,19 @@ impl BackupImages {
         }
         for &(slot, stored) in &fetch.slots {
             self.sent_page_count = self.sent_page_count.max(BackupView::page_index_of_slot(slot));
-            let mut round = if fetched.slots_done == 0 && fetch.next_chunk > 0 {
-                let wanted = (slot, fetch.next_chunk);
+            let mut round = if fetched.slots_done == 0 && fetch.next_piece > 0 {
+                let wanted = (slot, fetch.next_piece);
                 self.partial_slot.take_if(|it| (it.0, it.1.next_sequence()) == wanted)?.1
             } else if image.content_hash(slot) == stored {
                 fetched.slots_done += 1;
                 continue;
             } else {
-                image.slot_chunks(slot, earlier.iter().rfind(|it| it.content_hash(slot) == stored))
+                image.slot_pieces(slot, earlier.iter().rfind(|it| it.content_hash(slot) == stored))
             };
-            let mut chunk = round.next_chunk(bytes_left).expect("the round is unfinished");
-            chunk.shrink_to_fit();
-            bytes_left = bytes_left.saturating_sub(chunk.len());
-            fetched.chunks.push(chunk);
+            let mut piece = round.next_piece(bytes_left).expect("the round is unfinished");
+            piece.shrink_to_fit();
+            bytes_left = bytes_left.saturating_sub(piece.len());
+            fetched.pieces.push(piece);
             if !round.is_finished() {
                 self.partial_slot = Some((slot, round));
                 break;

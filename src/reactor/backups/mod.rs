@@ -136,7 +136,7 @@ impl Backups {
             }
             (BackupStep::Fetch(fetch), Some(session)) => session
                 .images
-                .fetch_chunks(&fetch)
+                .fetch_pieces(&fetch)
                 .map(|fetched| fetched.encode())
                 .ok_or(NO_IMAGE_REFUSAL),
             (BackupStep::KeepSnapshots { count }, Some(session)) => {

@@ -33,7 +33,7 @@ impl Replica {
             return;
         }
         while let Some(Proposal { mut payload, waiters }) = self.requests.unproposed.pop() {
-            self.append_size_limit(core, now, &mut payload);
+            self.append_allowance(core, now, &mut payload);
             match self.raft.propose(now, wall, Bytes::from(payload), &mut self.raft_output) {
                 Ok((term, index)) => self.requests.proposed_entries.push(term, index, waiters),
                 Err(error) => self.refuse_waiters(core, &waiters, propose_error_to_outcome(error)),

@@ -99,8 +99,8 @@ fn exceeds_memory(host: &Host, group: GroupId, frame: &Frame<'_>) -> bool {
 /// Whether a node that is out of memory rejects the group's writes on arrival, before logging them. In newer cluster
 /// versions it does not: each log entry carries a memory limit, checked as its commands are applied.
 fn checks_oom_before_logging(host: &Host, group: GroupId) -> bool {
-    let has_size_limits = |i: usize| host.replicas[i].machine.rules().has_allowances();
-    !host.index_of(group).is_some_and(has_size_limits)
+    let has_allowances = |i: usize| host.replicas[i].machine.rules().has_allowances();
+    !host.index_of(group).is_some_and(has_allowances)
         || is_planted(PlantedBug::FullMemoryRefusesFrames)
 }
 

@@ -8,8 +8,8 @@
 //! | Found | Slots that may lack the writes |
 //! |---|---|
 //! | A decision | Each of its slots that may have lost writes: even a prepare there may be that of an earlier try |
-//! | A decision in a primary slot that may have lost writes | Also each slot that is not prepared: the others may have aborted it, while a deposed leader logged the commit |
-//! | Prepared slots alone, where they or their primary slot may have lost writes | The prepared slots: the decision may be lost, or was forgotten after a `RUN` that is lost |
+//! | A decision in a home slot that may have lost writes | Also each slot that is not prepared: the others may have aborted it, while a deposed leader logged the commit |
+//! | Prepared slots alone, where they or their home slot may have lost writes | The prepared slots: the decision may be lost, or was forgotten after a `RUN` that is lost |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -24,7 +24,7 @@ use sunstar_txn::traces::{self, Trace};
 #[derive(Clone, Debug)]
 pub(super) struct PartlyAppliedTransaction {
     transaction: Transaction,
-    /// The other participating slots, as listed in the deciding slot's commit record; `None` if none was found.
+    /// The other participating slots, as listed in the home slot's commit record; `None` if none was found.
     participants: Option<BTreeSet<Slot>>,
     /// The slot ranges in which the transaction is prepared, each with a description of the writes not yet applied.
     prepared_writes: Vec<(RangeInclusive<Slot>, String)>,
@@ -64,17 +64,17 @@ impl PartlyAppliedTransaction {
     }
 
     fn add_record(&mut self, trace: Trace, is_kept: impl Fn(Slot) -> bool) {
-        let primary = self.transaction.home;
+        let home = self.transaction.home;
         match trace {
             Trace::Hold { first, last, writes } if is_kept(first) => {
                 self.prepared_writes.push((first..=last, writes));
             }
             // A whole-keyspace transaction's commit record lists only the first slot of each range, so assume it wrote
             // all slots.
-            Trace::Decision(_) if is_kept(primary) && self.transaction.is_wide() => {
-                self.participants = Some(Slot::all().filter(|&slot| slot != primary).collect());
+            Trace::Decision(_) if is_kept(home) && self.transaction.is_wide() => {
+                self.participants = Some(Slot::all().filter(|&slot| slot != home).collect());
             }
-            Trace::Decision(slots) if is_kept(primary) => {
+            Trace::Decision(slots) if is_kept(home) => {
                 self.participants = Some(slots.into_iter().collect());
             }
             _ => {}
@@ -108,10 +108,10 @@ impl fmt::Display for PartlyAppliedTransaction {
         if self.participants.is_some() {
             write!(f, "it has committed in slots {all}, but slots {suspect} may lack its writes")?;
         } else {
-            let primary = self.transaction.home;
+            let home = self.transaction.home;
             write!(
                 f,
-                "slots {suspect} discard its writes, but it may have committed in slot {primary} and others"
+                "slots {suspect} discard its writes, but it may have committed in slot {home} and others"
             )?;
         }
         for (run, writes) in self.prepared_writes.iter().filter(|(_, writes)| !writes.is_empty()) {

@@ -116,8 +116,8 @@ pub(crate) fn announce_all_locations(host: &mut Host, node: NodeId) {
 /// it: it and the voters that it knows may all have been removed, or it lost data and so never campaigns.
 pub(crate) fn locate_group_if_leaderless(host: &mut Host, now: Time, i: usize) {
     let (replica, timeout) = (&mut host.replicas[i], host.core.config.election_timeout);
-    let may_lack_data = replica.raft.leader().is_none() && replica.raft.doubt().is_some();
-    let is_leaderless = may_lack_data || replica.raft.role() == RoleKind::PreCandidate;
+    let is_in_doubt = replica.raft.leader().is_none() && replica.raft.doubt().is_some();
+    let is_leaderless = is_in_doubt || replica.raft.role() == RoleKind::PreCandidate;
     if !is_leaderless || !replica.is_hosted() {
         replica.membership.leaderless_since.take_if(|_| replica.raft.leader().is_some());
         return;

@@ -12,7 +12,7 @@
 use sunstar_base::{Bytes, NodeId, Time};
 use sunstar_raft::EntryKind;
 use sunstar_raft::hosting::Fitness;
-use sunstar_wire::allowance::StateSizeLimitView;
+use sunstar_wire::allowance::AllowanceView;
 use sunstar_wire::peer::MemoryMessage;
 
 use crate::core::Core;
@@ -53,23 +53,23 @@ impl Replica {
     }
 
     #[inline]
-    fn has_memory_for(&mut self, core: &mut Core, now: Time, size_limit: u64) -> bool {
+    fn has_memory_for(&mut self, core: &mut Core, now: Time, allowance: u64) -> bool {
         if self.memory.apply_backpressure.is_paused {
             return false;
         }
-        if size_limit == 0 && self.memory.apply_backpressure.memory_stall.is_none() {
+        if allowance == 0 && self.memory.apply_backpressure.memory_stall.is_none() {
             return true;
         }
         self.update_memory_usage(core);
-        let growth = size_limit.saturating_sub(self.machine.bytes());
+        let growth = allowance.saturating_sub(self.machine.bytes());
         if growth <= core.overcommit_headroom() {
             self.end_memory_stall(core);
             return true;
         }
         let next_check_at = now + core.config.election_timeout;
         let stall =
-            MemoryStall { size_limit, next_check_at, has_timed_out: false, is_reported: false };
-        self.memory.apply_backpressure.memory_stall.get_or_insert(stall).size_limit = size_limit;
+            MemoryStall { allowance, next_check_at, has_timed_out: false, is_reported: false };
+        self.memory.apply_backpressure.memory_stall.get_or_insert(stall).allowance = allowance;
         if core.memory.apply_stalled_groups.insert(self.group) {
             core.memory.share.missing_memory.stalled_growth_bytes = growth;
             core.request_rebalance();
@@ -81,7 +81,7 @@ impl Replica {
     /// If the replica is waiting for memory to apply entries, returns how many bytes they may add to its state.
     pub(super) fn stalled_growth_bytes(&self) -> Option<u64> {
         let stall = self.memory.apply_backpressure.memory_stall?;
-        Some(stall.size_limit.saturating_sub(self.machine.bytes()))
+        Some(stall.allowance.saturating_sub(self.machine.bytes()))
     }
 
     /// The bytes of the committed entries in memory that are not applied.
@@ -97,7 +97,7 @@ impl Replica {
         if is_due {
             stall.next_check_at = now + core.config.election_timeout;
         }
-        let MemoryStall { size_limit: bytes_max, next_check_at, has_timed_out, is_reported } =
+        let MemoryStall { allowance: bytes_max, next_check_at, has_timed_out, is_reported } =
             *stall;
         // At startup, a replica may stall just because its core has no share of the node's memory yet. That is no error.
         let lacks_memory = is_due && core.is_memory_split_among_cores();
@@ -183,8 +183,8 @@ fn is_backlogged(host: &Host, replica: &Replica) -> bool {
 /// Returns the size to which a log entry may grow its group's state, or 0 if this node has reserved that memory.
 #[inline]
 fn unreserved_state_size(payload: &[u8], core: &Core) -> u64 {
-    let Some(size_limit) = StateSizeLimitView::from_entry(payload) else { return 0 };
+    let Some(allowance) = AllowanceView::from_entry(payload) else { return 0 };
     let honours = |then: u64| core.config.memory_max >= then - then / TOLERATED_LIMIT_DROP_DIVISOR;
-    let is_reserved = size_limit.node_memory_limit(core.config.node).is_some_and(honours);
-    if is_reserved { 0 } else { size_limit.bytes_max }
+    let is_reserved = allowance.node_memory_limit(core.config.node).is_some_and(honours);
+    if is_reserved { 0 } else { allowance.bytes_max }
 }

@@ -54,7 +54,7 @@ impl Replica {
             shortage.awaits_slot_moves = waits && lacks_data;
         }
         reserver.renews_pipeline_key_locks = renews_locks;
-        reserver.reencode_size_limit_frame();
+        reserver.reencode_allowance_frame();
     }
 
     /// Records that a command needed `excess` bytes more than this group may use under the node's `maxmemory`.

@@ -267,7 +267,7 @@ impl Replica {
     }
 
     /// Encodes how large a log entry may grow the state machine, with the user data cap from `maxmemory` or eviction.
-    pub(super) fn encode_size_limit(
+    pub(super) fn encode_allowance(
         &self,
         core: &Core,
         now: Time,
@@ -282,7 +282,7 @@ impl Replica {
                 counts_keys_with_ttl: true,
                 is_hard: false,
             });
-            return reserver.encode_limit(reserver.size_limit, reserver.rejects_excess(), bound);
+            return reserver.encode_limit(reserver.allowance, reserver.rejects_excess(), bound);
         }
         let (pressure, size) = (&core.memory.pressure, self.machine.bytes());
         let kept = self.last_usage.data_bytes - self.last_usage.evictable_bytes;
@@ -296,14 +296,14 @@ impl Replica {
                 counts_keys_with_ttl: evictable == Evictable::None,
                 is_hard: !self.defers_commands_at_maxmemory(core, reserver),
             });
-            return reserver.encode_limit(reserver.size_limit, reserver.rejects_excess(), bound);
+            return reserver.encode_limit(reserver.allowance, reserver.rejects_excess(), bound);
         }
         // Cluster version 5 has one limit for both data and commands' temporary memory, and members do not report if
         // they evict. So cap the data here, or on a node over its limit it would grow into temporary memory as that is
         // freed.
         let limited = bytes_max
             .map(|it| size.saturating_add(it).saturating_sub(kept).max(self.last_usage.data_bytes));
-        let is_binding = |&it: &u64| it <= reserver.size_limit && evictable != Evictable::AllKeys;
+        let is_binding = |&it: &u64| it <= reserver.allowance && evictable != Evictable::AllKeys;
         if let Some(bytes_max) = limited.filter(is_binding) {
             return reserver.encode_limit(bytes_max, true, None);
         }
@@ -311,6 +311,6 @@ impl Replica {
         let needs = reserver.oom_size.map(|(min_size, _)| min_size.saturating_sub(size));
         let evicts =
             needs.is_some_and(|it| core.can_evict_enough(now, it, it.saturating_sub(free)));
-        reserver.encode_limit(reserver.size_limit, reserver.rejects_excess() && !evicts, None)
+        reserver.encode_limit(reserver.allowance, reserver.rejects_excess() && !evicts, None)
     }
 }

@@ -5,7 +5,7 @@
 
 use sunstar_base::{Index, Micros, NodeId, Term, Time};
 use sunstar_raft::EntryKind;
-use sunstar_wire::allowance::StateSizeLimitView;
+use sunstar_wire::allowance::AllowanceView;
 use sunstar_wire::movement::Order;
 use sunstar_wire::peer::{MemoryMessage, MemoryOffer, ReservationStatus, ReserveRequest};
 
@@ -37,18 +37,18 @@ impl Replica {
         let indices = self.raft.first_index().0..=self.raft.last_index().0;
         let entries = indices.rev().map_while(|index| self.raft.entry(Index(index)));
         for entry in entries.filter(|entry| entry.kind == EntryKind::Command) {
-            if let Some(size_limit) = StateSizeLimitView::from_entry(&entry.payload) {
-                self.memory.log_has_size_limits = true;
+            if let Some(allowance) = AllowanceView::from_entry(&entry.payload) {
+                self.memory.log_has_allowances = true;
                 if !self.lanes.has_no_state_machine() && entry.index > self.last_applied_in_log().0
                 {
                     let until = WhenEntryApplied(entry.term, entry.index);
-                    let reservation = ExpiringReservation { bytes: size_limit.bytes_max, until };
+                    let reservation = ExpiringReservation { bytes: allowance.bytes_max, until };
                     self.memory.reservations.expiring_former_sizes.push(reservation);
                 }
                 break;
             }
             if let Some(version) = Order::new_cluster_version(&entry.payload) {
-                self.memory.log_has_size_limits = version.rules().has_allowances();
+                self.memory.log_has_allowances = version.rules().has_allowances();
                 break;
             }
         }

@@ -1,5 +1,5 @@
 //! The proposer's side of memory reservation: it asks the members to reserve memory, and writes the resulting state
-//! size limit (the allowance) into entries.
+//! allowance into entries.
 //!
 //! The proposer is the leader. In a group with several lanes it is the replica with the state, on
 //! each node that leads a lane: allowances bound the size of the whole state, so those of different
@@ -54,17 +54,17 @@ fn may_ask_again(reserver: &MemoryReserver, now: Time) -> bool {
 impl Replica {
     /// Whether each new log entry must say how large it may grow the group's data. This is safe even before this group
     /// is upgraded: once the cluster version has such limits, every node can parse them.
-    fn entries_need_size_limit(&self, core: &Core) -> bool {
+    fn entries_need_allowance(&self, core: &Core) -> bool {
         core.cluster_version().rules().has_allowances()
             || self.machine.rules().has_allowances()
-            || self.memory.log_has_size_limits
+            || self.memory.log_has_allowances
     }
 
     /// Asks the members to reserve memory for the queued commands, if needed. Returns whether the commands can be
     /// proposed now.
     #[inline]
     pub(crate) fn reserve_for_queued_commands(&mut self, core: &mut Core, now: Time) -> bool {
-        if !self.requests.has_queued_commands() || !self.entries_need_size_limit(core) {
+        if !self.requests.has_queued_commands() || !self.entries_need_allowance(core) {
             return true;
         }
         if self.memory.eviction.commands_await_eviction {
@@ -85,15 +85,15 @@ impl Replica {
 
     /// Appends to a log entry the size up to which applying it may grow the state machine.
     #[inline]
-    pub(crate) fn append_size_limit(&self, core: &Core, now: Time, payload: &mut AlignedBuf) {
+    pub(crate) fn append_allowance(&self, core: &Core, now: Time, payload: &mut AlignedBuf) {
         let reserver = self.memory.reserver.as_deref();
-        let Some(reserver) = reserver.filter(|it| !it.size_limit_frame.is_empty()) else {
+        let Some(reserver) = reserver.filter(|it| !it.allowance_frame.is_empty()) else {
             return;
         };
         if core.memory.pressure.has_data_limit() {
-            payload.extend_from_slice(&self.encode_size_limit(core, now, reserver));
+            payload.extend_from_slice(&self.encode_allowance(core, now, reserver));
         } else {
-            payload.extend_from_slice(&reserver.size_limit_frame);
+            payload.extend_from_slice(&reserver.allowance_frame);
         }
     }
 
@@ -119,7 +119,7 @@ impl Replica {
             !has_waited && (is_freed || now.since(refusal.refused_at) >= REFUSAL_TTL)
         };
         if reserver.memory_refusal.take_if(is_over).is_some() {
-            reserver.reencode_size_limit_frame();
+            reserver.reencode_allowance_frame();
         }
         let is_due = if shortfall > 0 {
             let is_fresh =
@@ -143,7 +143,7 @@ impl Replica {
         let is_short = if reserver.missing_bytes() > 0 {
             reserver.memory_refusal.is_none()
         } else {
-            !reserver.got_less_than_requested && size + growth > reserver.size_limit
+            !reserver.got_less_than_requested && size + growth > reserver.allowance
         };
         reserver.commands_await_memory = is_short && reserver.awaits_member_replies;
         reserver.update_fast_path_threshold();
@@ -157,8 +157,7 @@ impl Replica {
     /// Refreshes whom to ask to reserve memory, after a term or membership change. Returns whether any is unasked.
     fn refresh_memory_request(&mut self, core: &Core) -> bool {
         let term = self.raft.term();
-        let members_of =
-            self.entries_need_size_limit(core).then(|| self.raft.configuration_index());
+        let members_of = self.entries_need_allowance(core).then(|| self.raft.configuration_index());
         let reserver = self.memory.reserver.get_or_insert_default();
         if reserver.term != term || reserver.raft_config_index.is_some() != members_of.is_some() {
             **reserver = MemoryReserver {
@@ -264,7 +263,7 @@ impl Replica {
         }
         // A rejected command is not retried, so stop reserving memory for it.
         let is_refused = reserver.memory_refusal.is_some();
-        reserver.oom_size.take_if(|(min_size, _)| is_refused && *min_size > reserver.size_limit);
+        reserver.oom_size.take_if(|(min_size, _)| is_refused && *min_size > reserver.allowance);
         reserver.headroom = 0;
         self.request_memory(core, now, ReservationSize::default());
     }
@@ -389,7 +388,7 @@ impl Replica {
         let reserver = self.memory.reserver.as_deref().filter(|it| it.term == self.raft.term());
         let Some(reserver) = reserver else { return 0 };
         let is_in_use = reserver.raft_config_index.is_some() && self.unapplied_count() > 0;
-        let taken = self.machine.bytes().max(if is_in_use { reserver.size_limit } else { 0 });
+        let taken = self.machine.bytes().max(if is_in_use { reserver.allowance } else { 0 });
         offered.saturating_sub(taken + reserver.import_bytes)
     }
 

@@ -128,7 +128,7 @@ pub(crate) fn forward_to_lanes(host: &mut Host, now: Time) {
         {
             let time = host.log_time(i, now);
             while let Some(mut proposal) = host.replicas[i].requests.unproposed.pop() {
-                host.replicas[i].append_size_limit(&host.core, now, &mut proposal.payload);
+                host.replicas[i].append_allowance(&host.core, now, &mut proposal.payload);
                 send_to_lane(host, lane, MessageToLane::ProposeCommands(proposal, time));
             }
             host.update_memory_usage(i);

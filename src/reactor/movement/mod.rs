@@ -18,7 +18,7 @@
 //!  new owner's log   Adopt(gains s) ────── pieces ─ pieces ─ piece, Serve s ──────────────┘
 //! ```
 //!
-//! The new owner serves a slot only after the old owner has frozen it and sent the last chunk. The old owner drops it
+//! The new owner serves a slot only after the old owner has frozen it and sent the last piece. The old owner drops it
 //! only after the new one serves it. Each step is committed before the other group's leader is notified.
 //!
 //! **The map says where a slot should be; logs say where it is.** A group adopts the newest map at once, and offers

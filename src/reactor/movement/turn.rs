@@ -220,7 +220,7 @@ impl SlotMover {
             import_budget,
             disk_full,
             is_cow_memory_high: host.core.is_cow_memory_high(),
-            chunk_bytes: config.slot_chunk_bytes.min(config.entry_bytes_max()),
+            piece_bytes: config.slot_piece_bytes.min(config.entry_bytes_max()),
             log_time: host.replicas[i].clock_state.estimate_log_time(now),
             map_epoch: host.core.shard_map_for_migration().epoch,
             cluster_version: host.core.cluster_version(),

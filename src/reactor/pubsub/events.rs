@@ -78,7 +78,7 @@ impl Broker {
     }
 }
 
-/// Whether an event's message travels in chunks, and so needs a batch of its own.
+/// Whether an event's message travels in pieces, and so needs a batch of its own.
 const fn is_long_message(event: &PubSubEvent) -> bool {
     matches!(event, PubSubEvent::Message { message, .. } if message.len() > VALUE_MAX)
 }

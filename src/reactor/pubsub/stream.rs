@@ -13,7 +13,7 @@ use sunstar_wire::pubsub::{Batch, BatchId, KeyspaceEventsConfig, PubSubReply, Re
 
 /// The bytes that may be queued. Beyond that, the oldest requests that no publisher waits for are dropped.
 pub(super) const QUEUED_BYTES_MAX: usize = 32 << 20;
-/// The most bytes of long (chunked) Pub/Sub messages that may be queued. Other requests have a separate limit.
+/// The most bytes of long Pub/Sub messages that may be queued. Other requests have a separate limit.
 const LONG_MESSAGE_QUEUE_BYTES_MAX: usize = LONG_VALUE_MAX + QUEUED_BYTES_MAX;
 /// The approximate memory overhead of a queued Pub/Sub batch, in bytes.
 const QUEUED_BATCH_OVERHEAD: usize = 128;
@@ -38,9 +38,9 @@ pub(super) struct QueuedBatch {
 pub(super) struct SendQueue {
     /// The unacknowledged Pub/Sub batches, starting with those in flight.
     queue: VecDeque<QueuedBatch>,
-    /// The bytes of queued Pub/Sub batches, excluding long messages that are sent in chunks.
+    /// The bytes of queued Pub/Sub batches, excluding long messages that are sent in pieces.
     bytes: usize,
-    /// The memory used by queued long messages, which are sent in chunks.
+    /// The memory used by queued long messages, which are sent in pieces.
     long_message_bytes: usize,
     /// If a long message with subscribers is first in the queue: the number of its bytes that are acknowledged.
     long_message_acked_bytes: Option<usize>,
@@ -69,9 +69,9 @@ impl QueuedBatch {
         self.batch.size() + QUEUED_BATCH_OVERHEAD
     }
 
-    /// Appends the next chunk of a long Pub/Sub message to `batch`, given that `sent` bytes are sent already. Returns
-    /// the new number of sent bytes, or `None` after the last chunk.
-    fn push_chunk(&self, sent: Option<usize>, size: usize, batch: &mut Batch) -> Option<usize> {
+    /// Appends the next piece of a long Pub/Sub message to `batch`, given that `sent` bytes are sent already. Returns
+    /// the new number of sent bytes, or `None` after the last piece.
+    fn push_piece(&self, sent: Option<usize>, size: usize, batch: &mut Batch) -> Option<usize> {
         let (kind, channel, message) = self.batch.long_message().expect("the caller has looked");
         let narrow = |bytes| u32::try_from(bytes).expect("the length of a blob");
         let Some(start) = sent else {
@@ -79,7 +79,7 @@ impl QueuedBatch {
             return Some(0);
         };
         let end = message.len().min(start + size);
-        batch.push(Request::Chunk(self.id, narrow(start), &message[start..end]));
+        batch.push(Request::Piece(self.id, narrow(start), &message[start..end]));
         (end < message.len()).then_some(end)
     }
 
@@ -119,7 +119,7 @@ impl SendQueue {
         let (mut merged_batch_count, mut partial_message_bytes_sent) = (0, None);
         if let Some(queued) = self.queue.front().filter(|it| it.has_long_message()) {
             (merged_batch_count, partial_message_bytes_sent) =
-                (1, queued.push_chunk(self.long_message_acked_bytes, size, &mut batch));
+                (1, queued.push_piece(self.long_message_acked_bytes, size, &mut batch));
         } else {
             while let Some(queued) = self.queue.get(merged_batch_count)
                 && batch.size() < size

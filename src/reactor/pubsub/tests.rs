@@ -20,8 +20,8 @@ struct Network {
     packets: Vec<(Time, PeerCore, Endpoint, Packet)>,
     /// The channels of the messages that each gateway got, and `lost` for each loss.
     received: BTreeMap<PeerCore, Vec<String>>,
-    /// The concatenated chunks of long messages that each gateway received.
-    received_chunks: BTreeMap<PeerCore, Vec<u8>>,
+    /// The concatenated pieces of long messages that each gateway received.
+    received_pieces: BTreeMap<PeerCore, Vec<u8>>,
     receiver_counts: Vec<u32>,
     /// If set, packets to node 3 are dropped, and the failure detector reports this status for it.
     partitioned_node_status: Option<NodeStatus>,
@@ -96,20 +96,20 @@ impl Network {
             Endpoint::Gateway => {
                 let Packet::Batch(id, batch) = packet else { panic!("{packet:?}") };
                 let received = self.received.entry(from).or_default();
-                let chunks = self.received_chunks.entry(from).or_default();
+                let pieces = self.received_pieces.entry(from).or_default();
                 let answers = batch.requests().map(|request| {
                     match request {
                         Request::Publish(_, channel, _)
                         | Request::BeginLongMessage(_, _, channel, _) => {
                             received.push(channel.escape_ascii().to_string());
                         }
-                        Request::Chunk(_, _, bytes) => chunks.extend_from_slice(bytes),
+                        Request::Piece(_, _, bytes) => pieces.extend_from_slice(bytes),
                         Request::MessagesLost(_) => received.push("lost".to_owned()),
                         _ => {}
                     }
                     let counts = match request {
-                        // Node 2 reports no subscriber for messages that arrive in chunks.
-                        Request::BeginLongMessage(..) | Request::Chunk(..) => from.node.0 != 2,
+                        // Node 2 reports no subscriber for messages that arrive in pieces.
+                        Request::BeginLongMessage(..) | Request::Piece(..) => from.node.0 != 2,
                         _ => matches!(request, Request::Publish(..)),
                     };
                     PubSubReply { subscribers: counts.into(), ..PubSubReply::default() }
@@ -241,7 +241,7 @@ fn a_long_message_stays_in_order_and_is_sent_only_to_subscribers() {
         for (core, received) in &network.received {
             assert_eq!(received, &["before", "long", "after"], "seed {seed}");
             let expected = if core.node.0 == 2 { &[][..] } else { &message };
-            assert!(network.received_chunks[core] == expected, "seed {seed}: {core}");
+            assert!(network.received_pieces[core] == expected, "seed {seed}: {core}");
         }
     }
 }
@@ -252,17 +252,17 @@ fn a_long_message_goes_on_after_a_short_outage_and_is_reported_lost_after_a_long
         let (mut network, message) = (Network::new(), long_message());
         network.submit(peer(1, 0), Some(0), Request::Publish(Kind::Channel, b"long", &message));
         network.run_for(SHORT_WAIT);
-        let partial_len = network.received_chunks[&peer(3, 1)].len();
+        let partial_len = network.received_pieces[&peer(3, 1)].len();
         assert!((1..message.len() / 2).contains(&partial_len), "{partial_len}");
         network.partitioned_node_status = Some(NodeStatus::Down);
         network.run_for(outage);
         network.reconnect(3);
         network.submit(peer(1, 0), Some(0), Request::Publish(Kind::Channel, b"next", &message));
         network.run_for(UNREACHABLE_QUEUE_TTL);
-        let (received, chunks) =
-            (network.received[&peer(3, 1)].join(" "), &network.received_chunks[&peer(3, 1)]);
+        let (received, pieces) =
+            (network.received[&peer(3, 1)].join(" "), &network.received_pieces[&peer(3, 1)]);
         assert_eq!(received, if is_lost { "long lost next" } else { "long next" });
-        assert!(chunks.ends_with(&message) && is_lost != (*chunks == message.repeat(2)));
+        assert!(pieces.ends_with(&message) && is_lost != (*pieces == message.repeat(2)));
         assert_eq!(network.receiver_counts, [1, 4]);
     }
 }

@@ -2,17 +2,17 @@
 //! whole, made durable here, and only then installed.
 //!
 //! ```text
-//!  piece ──▶ arrived ──a piece a turn, of all groups──▶ restored ──the last──▶ whole: written, installed
+//!  chunk ──▶ arrived ──a chunk a turn, of all groups──▶ restored ──the last──▶ whole: written, installed
 //!                                              └──── acknowledged ────┘              └─ acknowledged ─┘
 //! ```
 //!
-//! A state of millions of keys takes long to restore. That is done piece by piece as they come, and
+//! A state of millions of keys takes long to restore. That is done chunk by chunk as they come, and
 //! other groups of the core are served in between. Nothing reads a partly restored state, and none
 //! of it is on the disk before it is whole: if the process ends halfway, the leader sends it again.
 //!
-//! A piece is acknowledged when it is restored, so no more pieces wait here than the sender's
-//! window allows. A repeated piece, or one after a gap, is answered with the bytes that have
-//! arrived, and the sender goes on from there (`outgoing`). The last piece is acknowledged when the
+//! A chunk is acknowledged when it is restored, so no more chunks wait here than the sender's
+//! window allows. A repeated chunk, or one after a gap, is answered with the bytes that have
+//! arrived, and the sender goes on from there (`outgoing`). The last chunk is acknowledged when the
 //! state is installed, so that the snapshot is not sent again meanwhile.
 
 use sunstar_base::{GroupId, NodeId, Term, Time};

@@ -29,7 +29,7 @@ use crate::movement::paths::MessageOrigin;
 use crate::planted::{PlantedBug, is_planted};
 use crate::storage::disk_full::disk_health;
 
-/// The approximate bytes of slot chunks that one event-loop turn exports or imports.
+/// The approximate bytes of slot pieces that one event-loop turn exports or imports.
 const MIGRATION_BYTES_PER_TURN: usize = 1 << 20;
 
 impl Reactor {

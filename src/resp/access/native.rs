@@ -1,8 +1,8 @@
 //! Checks ACLs for native-protocol requests. Each operation needs the permissions of the equivalent Redis command.
 //!
-//! A large command is uploaded in chunks, so it cannot be checked on arrival. Instead, a restricted user's permissions
-//! are attached to the request that runs it, and the group checks them. Chunks carry their user's owner ID, so that
-//! such a user cannot use another's chunks.
+//! A large command is uploaded in pieces, so it cannot be checked on arrival. Instead, a restricted user's permissions
+//! are attached to the request that runs it, and the group checks them. Pieces carry their user's owner ID, so that
+//! such a user cannot use another's pieces.
 
 use std::net::SocketAddr;
 
@@ -149,7 +149,7 @@ impl NativeClient {
     }
 
     /// Rewrites the request of a user with ACL restrictions: decrypts the session ID, and tags commands that are
-    /// uploaded in chunks with the user's owner ID.
+    /// uploaded in pieces with the user's owner ID.
     fn rewrite_request(&self, request: Request<'_>) -> Result<FrameDecision, WireError> {
         let Some(cipher) = &self.session_id_cipher else { return Ok(FrameDecision::Allowed) };
         let (mut frame, user, owner) = (Vec::new(), self.login.user(), upload_owner_id(cipher));
@@ -195,7 +195,7 @@ fn reject_frame(
     FrameDecision::Refused(reply)
 }
 
-/// Returns the owner ID attached to the chunks in which an ACL-restricted user uploads a large command. The ID is
+/// Returns the owner ID attached to the pieces in which an ACL-restricted user uploads a large command. The ID is
 /// unique to the user, and the same on every node.
 fn upload_owner_id(cipher: &SessionCipher) -> Owner {
     (cipher.encrypt(GroupId(0), SessionId(0)).0 | 1).to_le_bytes()

@@ -151,7 +151,7 @@ pub(super) fn encode_permissions(user: &User) -> Vec<u8> {
     grants
 }
 
-/// Checks the permissions for an encoded transaction: `EXEC count (key version)* call*`.
+/// Checks the permissions for an encoded transaction: `EXEC count (key sign)* call*`.
 fn check_transaction(user: &User, args: &[&[u8]]) -> Result<(), AclViolation> {
     authorize(user, Id::EXEC.command(), &args[..1])?;
     let count = args.get(1).and_then(|count| str::from_utf8(count).ok()?.parse::<usize>().ok());

@@ -84,10 +84,10 @@ fn build_once_command(
         | Traits::ANY_KEYS.only_if(inner.runs_script())
         | Traits::from_command(inner, own) & (Traits::ANY_KEYS | Traits::BLOCKS | Traits::KEYSPACE)
         | Traits::from_key_slots(inner, own, &slots[1..]);
-    let primary_slot = Some(slots[0]);
+    let home_slot = Some(slots[0]);
     let work =
         OwnedCommand::from_call(build_call(call, rest), slots, traits).with_script_source(source);
-    Ok(OwnedCommand { primary_slot, ..work })
+    Ok(OwnedCommand { home_slot, ..work })
 }
 
 /// `SESSION OPEN`. Its token is valid for every slot, so the call goes to any available slot.

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A script in one group runs on every replica, so none may cut it short. But a runaway is soon stopped by its limit,
-//! and undone. A read of each group waits for that. The gateways come first, because a rehearsal (trial run at a
+//! and undone. A read of each group waits for that. The gateways come first, because a rehearsal (a run at a
 //! gateway) may have locked the slots of those reads.
 
 use std::collections::BTreeMap;

@@ -1,10 +1,10 @@
 //! `WATCH` and `UNWATCH`: keys whose change fails the next `EXEC`.
 //!
-//! A key's *version token* shows whether it has changed. Only groups know what it means. A missing key has none until a
+//! A key's *sign* shows whether it has changed. Only groups know what it means. A missing key has none until a
 //! log entry in its slot creates one:
 //!
 //! ```text
-//! WATCH a b ──VERSION a b──▶ token, null ──WATCH b──▶ token ──▶ +OK
+//! WATCH a b ──VERSION a b──▶ sign, null ──WATCH b──▶ sign ──▶ +OK
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,8 +24,8 @@ use crate::routing::MultiStepJob;
 /// The maximum bytes of watched keys that are exempt from the memory budget.
 const UNCHARGED_WATCHED_KEY_BYTES: usize = 192 << 10;
 
-/// The tags of the two requests of `WATCH`: reading the keys' versions, and storing placeholders for missing keys.
-const READ_VERSIONS_TAG: u32 = 0;
+/// The tags of the two requests of `WATCH`: reading the keys' signs, and storing placeholders for missing keys.
+const READ_SIGNS_TAG: u32 = 0;
 
 const WATCH_MISSING_KEYS_TAG: u32 = 1;
 
@@ -38,7 +38,7 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     if state.multi.queued.is_some() {
         return state.fail("ERR WATCH inside MULTI is not allowed");
     }
-    // Run `WATCH` with no other command in flight, so that no later read sees data older than the watched versions.
+    // Run `WATCH` with no other command in flight, so that no later read sees data older than the watched signs.
     if !state.all_answered() {
         return Verdict::Wait;
     }
@@ -57,10 +57,9 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     if let Some(error) = error {
         return gateway.cx.reject(state, command, &error);
     }
-    // A key that is watched already keeps its first version token.
+    // A key that is watched already keeps its first sign.
     let (watched, database) = (&mut state.multi.watched, state.client_modes.database);
-    let (mut new, mut named, mut bytes) =
-        (BTreeMap::<Slot, KeyVersions>::new(), BTreeSet::new(), 0);
+    let (mut new, mut named, mut bytes) = (BTreeMap::<Slot, Signs>::new(), BTreeSet::new(), 0);
     let requested = args.iter_from(1);
     for key in requested.filter(|key| !watched.contains(database, key) && named.insert(*key)) {
         bytes += Watchlist::watched_key_bytes(key);
@@ -78,38 +77,38 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     if new.is_empty() {
         return state.reply_ok();
     }
-    let watching = PendingWatch { key_versions_by_slot: new.clone() };
+    let watching = PendingWatch { signs_by_slot: new.clone() };
     gateway.begin_multi_step_command(state, AccessMode::Exclusive, watching, |steps| {
-        for (slot, versions) in new {
-            let keys = versions.iter().map(|(key, _)| &key[..]);
+        for (slot, signs) in new {
+            let keys = signs.iter().map(|(key, _)| &key[..]);
             let words = iter::once(&b"VERSION"[..]).chain(keys);
-            steps.queue_read(StepId { slot, tag: READ_VERSIONS_TAG }, words);
+            steps.queue_read(StepId { slot, tag: READ_SIGNS_TAG }, words);
         }
     })
 }
 
-/// Watched keys, each with its version token once the group has returned it.
-type KeyVersions = Vec<(Vec<u8>, Option<Vec<u8>>)>;
+/// Watched keys, each with its sign once the group has returned it.
+type Signs = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 #[derive(Debug)]
 struct PendingWatch {
-    key_versions_by_slot: BTreeMap<Slot, KeyVersions>,
+    signs_by_slot: BTreeMap<Slot, Signs>,
 }
 
 impl MultiStepJob for PendingWatch {
     fn take(&mut self, step: StepId, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let Some(Reply::Array(found)) = Reply::read(&outcome?) else { return Err(BAD_REPLY) };
-        let versions = self.key_versions_by_slot.get_mut(&step.slot).expect("it was asked");
-        let unknown = versions.iter_mut().filter(|(_, token)| token.is_none());
-        for ((_, token), found) in unknown.zip(found) {
-            *token = match found {
-                Reply::Bulk(token) => Some(token),
-                // Groups of the first cluster version return numbers as version tokens.
+        let signs = self.signs_by_slot.get_mut(&step.slot).expect("it was asked");
+        let unknown = signs.iter_mut().filter(|(_, sign)| sign.is_none());
+        for ((_, sign), found) in unknown.zip(found) {
+            *sign = match found {
+                Reply::Bulk(sign) => Some(sign),
+                // Groups of the first cluster version return numbers as signs.
                 Reply::Integer(version) => Some(version.to_string().into_bytes()),
                 _ => None,
             };
         }
-        let unknown = versions.iter().filter(|(_, token)| token.is_none());
+        let unknown = signs.iter().filter(|(_, sign)| sign.is_none());
         let mut unknown = unknown.map(|(key, _)| &key[..]).peekable();
         match unknown.peek() {
             Some(_) if step.tag == WATCH_MISSING_KEYS_TAG => return Err(BAD_REPLY),
@@ -124,9 +123,9 @@ impl MultiStepJob for PendingWatch {
 
     fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
         let database = state.client_modes.database;
-        for (key, version) in mem::take(&mut self.key_versions_by_slot).into_values().flatten() {
-            let version = version.expect("no step has failed");
-            state.multi.watched.add(WatchedKey { database, key, version });
+        for (key, sign) in mem::take(&mut self.signs_by_slot).into_values().flatten() {
+            let sign = sign.expect("no step has failed");
+            state.multi.watched.add(WatchedKey { database, key, sign });
         }
         Some(ExecReply::ok())
     }

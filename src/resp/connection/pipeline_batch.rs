@@ -234,7 +234,7 @@ impl PipelineBatch {
         let queued = self.queue.as_ref().map_or(0, |queue| queue.len());
         let waiting = queued + self.deferred_publishes.len();
         assert!(waiting <= self.in_flight, "{waiting} of {} commands wait", self.in_flight);
-        assert!(self.in_flight > 0 || self.queue.is_none(), "a queue has outlived its burst");
+        assert!(self.in_flight > 0 || self.queue.is_none(), "a queue has outlived its batch");
         assert!(self.unsent_work().is_none(), "no outcome will come that lets {self:?} go on");
         if let Some(queue) = &self.queue {
             queue.check_invariants(self.routing == BatchRouting::LockKeysFirst);

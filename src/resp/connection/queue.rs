@@ -232,7 +232,7 @@ impl CommandQueue {
         assert!(is_ordered, "queued commands are out of order: {positions:?}");
         for command in self.iter() {
             let is_batched = matches!(command.queue_reason, QueueReason::AwaitsLocks { .. });
-            assert_eq!(is_batched, is_locked, "{command:?} is in the wrong kind of burst");
+            assert_eq!(is_batched, is_locked, "{command:?} is in the wrong kind of batch");
             assert_eq!(is_batched, !self.locks_of(command).is_empty(), "the locks of {command:?}");
         }
     }

@@ -55,7 +55,7 @@ impl Connections {
     /// Returns the unsent commands of a connection whose pipeline spans groups, and locks its keys to stay in order.
     pub(crate) fn command_queue(&mut self, id: ConnectionId) -> &mut CommandQueue {
         let state = self.get_mut(id).expect("a connection stays while commands are in flight");
-        state.batch.queue.as_mut().expect("a queue stays until its burst ends")
+        state.batch.queue.as_mut().expect("a queue stays until its batch ends")
     }
 
     /// Reports a failed request to the connection's queued commands, as they may be bound for the same failing group.

@@ -1,4 +1,4 @@
-//! Calls that are too long for one frame. The client core takes each as one buffer, and sends it in chunks.
+//! Calls that are too long for one frame. The client core takes each as one buffer, and sends it in pieces.
 //!
 //! A call that is mostly one long buffer is handed over without copying, once its command has released that buffer. Any
 //! other call is first copied together, a few MiB per event-loop turn.

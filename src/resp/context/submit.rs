@@ -18,7 +18,7 @@ use crate::node::{Parameter, ParameterChange};
 use crate::plan::{AccessMode, Plan, ScriptSource, SlotAccess, WatchedKey};
 use crate::protocol::{Args, NOT_AN_INTEGER, Rope, Verdict};
 
-/// Marks a `WATCH` version token as that of a missing key, for which the group stores a placeholder record.
+/// Marks a `WATCH` sign as that of a missing key, for which the group stores a placeholder record.
 const MISSING_KEY_MARK: u8 = b'.';
 
 /// A placeholder connection ID that no client ever has.
@@ -165,7 +165,7 @@ impl Context {
         Verdict::InFlight
     }
 
-    /// Submits a call that needs no chunking to the client core, and returns the ticket of its outcome.
+    /// Submits a call that fits one frame to the client core, and returns the ticket of its outcome.
     pub(crate) fn submit_short_call(
         &mut self,
         slot: Slot,
@@ -206,11 +206,11 @@ impl Context {
     /// requests are fire-and-forget: if one is lost, its placeholders expire.
     pub(crate) fn unwatch(&mut self, watched: &[WatchedKey]) {
         let mut calls = BTreeMap::new();
-        let missing_keys = watched.iter().filter(|it| it.version.contains(&MISSING_KEY_MARK));
-        for WatchedKey { key, version, .. } in missing_keys {
+        let missing_keys = watched.iter().filter(|it| it.sign.contains(&MISSING_KEY_MARK));
+        for WatchedKey { key, sign, .. } in missing_keys {
             let call = calls.entry(Slot::of_key(key)).or_insert_with(|| call_of(["UNWATCH"]));
             push_argument(call, key);
-            push_argument(call, version);
+            push_argument(call, sign);
         }
         for (slot, call) in calls {
             self.fire_and_forget(slot, &call);

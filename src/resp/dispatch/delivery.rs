@@ -151,7 +151,7 @@ impl Gateway {
         }
     }
 
-    /// Completes a command whose long reply was fetched in chunks, taking the buffer over from the client core.
+    /// Completes a command whose long reply was fetched in pieces, taking the buffer over from the client core.
     #[cold]
     fn complete_long_reply(
         &mut self,

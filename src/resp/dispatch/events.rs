@@ -54,7 +54,7 @@ impl Gateway {
     pub fn set_cluster_version(&mut self, version: ClusterVersion) {
         self.cx.rules = version.rules();
         if self.cx.rules.has_rehearsals() {
-            self.router.txn_context.trial_run_rules.set(self.cx.rules);
+            self.router.txn_context.rehearsal_rules.set(self.cx.rules);
         }
         self.cx.calls.client.mark_chains(self.cx.rules.stops_chains());
         let own = PeerCore { node: self.cx.topology.node, core: CoreId(self.cx.settings.core) };
@@ -73,11 +73,11 @@ impl Gateway {
         }
     }
 
-    /// For tests: splits requests above `call_max` bytes into chunks as small as `piece_min`. A blocking command must
+    /// For tests: splits requests above `call_max` bytes into pieces as small as `piece_min`. A blocking command must
     /// fit in `call_max`.
     ///
     /// Does nothing while requests are queued: they were routed as unsplit, so splitting them could reorder them.
-    pub fn set_chunk_limits(&mut self, call_max: usize, piece_min: usize) {
+    pub fn set_piece_limits(&mut self, call_max: usize, piece_min: usize) {
         if self.router.is_idle() {
             self.cx.calls.client.shrink_pieces(call_max, piece_min);
         }

@@ -41,7 +41,7 @@ pub(crate) struct PlanContext<'a> {
     pub(crate) rules: Rules,
     pub(crate) routing_policy: RoutingPolicy,
     pub(crate) listener_mode: RedisMode,
-    /// The longest call that fits a frame. A longer one is sent in chunks, and is not ordered with other calls.
+    /// The longest call that fits a frame. A longer one is sent in pieces, and is not ordered with other calls.
     pub(crate) call_bytes_max: usize,
     pub(crate) batch_routing: BatchRouting,
     /// Whether the client uses `CLIENT TRACKING`. Its transactions then never share a two-phase commit with others,
@@ -274,7 +274,7 @@ impl PlanContext<'_> {
         self.topology.map.groups.len() > 1
     }
 
-    /// Whether the command plus [`CALL_OVERHEAD_MAX`] bytes exceeds one frame, and so would be sent in chunks.
+    /// Whether the command plus [`CALL_OVERHEAD_MAX`] bytes exceeds one frame, and so would be sent in pieces.
     #[inline]
     const fn exceeds_frame(self, work: CommandSummary<'_>) -> bool {
         work.size + CALL_OVERHEAD_MAX > self.call_bytes_max

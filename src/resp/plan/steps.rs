@@ -42,7 +42,7 @@ pub(crate) struct Steps<'a> {
     /// No later command of the connection may begin before this one ends.
     pub(crate) is_exclusive: bool,
     pub(crate) rules: Rules,
-    /// The largest request that fits one frame. A larger one is uploaded in chunks through the Raft log, even a read.
+    /// The largest request that fits one frame. A larger one is uploaded in pieces through the Raft log, even a read.
     pub(crate) call_bytes_max: usize,
     /// How many earlier steps of the command have no outcome yet.
     pub(crate) in_flight_count: usize,
@@ -73,7 +73,7 @@ pub(crate) struct CommitBatchingInfo {
     /// Whether the transaction uses `WATCH` or the at-most-once wrapper `ONCE`. If so, it cannot be batched with other
     /// transactions that the gateway executes on copies of their keys.
     pub(crate) has_watch_or_once: bool,
-    pub(crate) primary_slot: Option<Slot>,
+    pub(crate) home_slot: Option<Slot>,
     pub(crate) shares_pipeline_commit: bool,
 }
 

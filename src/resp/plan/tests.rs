@@ -76,7 +76,7 @@ fn each_kind_of_work_has_its_route() {
         writeln!(table, "| `{line}`{label} | {} |", cells.join(" | ")).expect("a string");
     }
     table.push_str(
-        "\n`a` and `d` are keys of one group, and `b` is of another. A route with `!` is exclusive: alone in its burst.\n",
+        "\n`a` and `d` are keys of one group, and `b` is of another. A route with `!` is exclusive: alone in its batch.\n",
     );
     expect_file!["routes.md"].assert_eq(&table);
 }
@@ -94,7 +94,7 @@ fn an_oversized_command_is_never_batched_with_others() {
 /// Only cluster version 4 runs a cross-group script in the slot that decides its commit, since that relies on guessing
 /// the script's keys. Later versions run it at the gateway.
 #[test]
-fn only_an_old_cluster_runs_a_script_at_the_primary_slot() {
+fn only_an_old_cluster_runs_a_script_at_the_home_slot() {
     use sunstar_txn::coordinator::Method;
 
     for form in [Traits::empty(), Traits::TRANSACTION, Traits::ONCE] {
@@ -152,7 +152,7 @@ fn describe_plan(plan: Plan) -> String {
         Route::OneGroup(OneGroupCallKind::Optimistic { .. }) => "optimistic call",
         Route::LockedBatch => "locked batch",
         Route::CheckedMultiGroupRead(ReadConsistencyCheck::KeysUnchanged) => "stamped read",
-        Route::CheckedMultiGroupRead(ReadConsistencyCheck::KeySetUnchanged) => "census",
+        Route::CheckedMultiGroupRead(ReadConsistencyCheck::KeySetUnchanged) => "consistent scan",
         Route::CheckedMultiGroupRead(ReadConsistencyCheck::WaitForLocks) => "survey",
         Route::Commit if plan.commit_sharing == Piggybacked => "rides in the commit",
         Route::Commit if plan.commit_sharing == SingleGroupScript => "in its group, in the commit",

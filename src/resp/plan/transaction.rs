@@ -1,7 +1,7 @@
 //! `MULTI`, `EXEC`, `DISCARD`.
 //!
 //! Queued commands stay at the gateway until `EXEC`. Then it is one call, and so one entry of one group's log, which
-//! has the *signs* (version tokens) of the watched keys with it: whether they changed is decided where the entry is
+//! has the *signs* of the watched keys with it: whether they changed is decided where the entry is
 //! applied. Keys of several slots take the routes that the planner chooses.
 //!
 //! ```text

@@ -7,23 +7,23 @@ use sunstar_base::call::exec_head;
 
 use crate::protocol::{MemoryBudget, MemoryCharge};
 
-/// The most bytes of keys that one client may watch, with their version tokens.
+/// The most bytes of keys that one client may watch, with their signs.
 pub(crate) const WATCHED_BYTES_MAX: usize = 64 << 20;
 
-/// The bytes that each watched key takes besides its name: its version token, and the lengths of both.
+/// The bytes that each watched key takes besides its name: its sign, and the lengths of both.
 const KEY_OVERHEAD: usize = 48;
 
 /// Encodes the header of a transaction's call, with the watched keys. Each command follows as one argument.
 pub(super) fn encode_exec_header(watched: &[WatchedKey]) -> Vec<u8> {
-    exec_head(watched.iter().map(|it| [&it.key[..], &it.version]))
+    exec_head(watched.iter().map(|it| [&it.key[..], &it.sign]))
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct WatchedKey {
     pub(crate) database: u8,
     pub(crate) key: Vec<u8>,
-    /// The key's version token at the time of `WATCH`. Only groups know what it means.
-    pub(crate) version: Vec<u8>,
+    /// The key's sign at the time of `WATCH`. Only groups know what it means.
+    pub(crate) sign: Vec<u8>,
 }
 
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ pub(crate) struct Watchlist {
     keys: Vec<WatchedKey>,
     /// An index of `keys` by database and name, so that `WATCH` does not slow down with the keys watched before.
     index: BTreeSet<(u8, Vec<u8>)>,
-    /// The size of the keys with their version tokens, which [`WATCHED_BYTES_MAX`] limits.
+    /// The size of the keys with their signs, which [`WATCHED_BYTES_MAX`] limits.
     pub(crate) bytes: usize,
     memory_charge: MemoryCharge,
 }

@@ -26,7 +26,7 @@ pub(crate) struct OwnedCommand {
     /// Set when a woken blocking command is retried: the time it first blocked. It may then pop from keys held for it.
     pub(crate) waiting_since: Option<WallTime>,
     /// The slot in whose Raft log a cross-group transaction's commit decision must be written; `None` for any slot.
-    pub(crate) primary_slot: Option<Slot>,
+    pub(crate) home_slot: Option<Slot>,
     /// Counts this copy of a large transaction's commands against the gateway's memory budget.
     pub(crate) memory_charge: MemoryCharge,
 }
@@ -80,7 +80,7 @@ impl OwnedCommand {
 
     /// Returns an upper bound on the bytes of the command or transaction, encoded as one request.
     pub(crate) fn size(&self) -> usize {
-        let watched = self.watched_keys.iter().map(|it| it.key.len() + it.version.len() + 8);
+        let watched = self.watched_keys.iter().map(|it| it.key.len() + it.sign.len() + 8);
         self.calls.len() + self.script_sources.encoded_size() + watched.sum::<usize>() + 32
     }
 

@@ -92,7 +92,7 @@ impl<'a> Args<'a> {
         if all.len() - value.len() > BYTES_AROUND_PAYLOAD_MAX / 2 {
             return call.push(buffer.slice(all));
         }
-        // Reference the longest argument and copy the others, so that it alone is uploaded in chunks. The group can
+        // Reference the longest argument and copy the others, so that it alone is uploaded in pieces. The group can
         // then store it as a value without copying it.
         call.tail_buffer().extend_from_slice(&buffer[all.start..value.start]);
         call.push(buffer.slice(value.clone()));

@@ -59,8 +59,8 @@ impl PubSub {
                 let is_wanted = self.begin_long_message(cx, id, kind, channel, length, budget);
                 answer.subscribers = is_wanted.into();
             }
-            Request::Chunk(id, offset, bytes) => {
-                answer.subscribers = self.add_chunk(cx, id, offset as usize, bytes, left);
+            Request::Piece(id, offset, bytes) => {
+                answer.subscribers = self.add_piece(cx, id, offset as usize, bytes, left);
             }
             Request::CountSubscribers(kind, channel) => {
                 let count = self.subscribers[kind as usize].get(channel).map_or(0, BTreeSet::len);

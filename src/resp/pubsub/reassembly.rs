@@ -1,4 +1,4 @@
-//! Reassembles long Pub/Sub messages from their chunks.
+//! Reassembles long Pub/Sub messages from their pieces.
 //!
 //! Only cores with subscribers do this. A message that would disconnect its subscribers anyway is not buffered.
 
@@ -13,8 +13,8 @@ use super::state::{PartialMessage, PubSub};
 use crate::context::{Context, DropReason};
 use crate::node::Parameter;
 
-/// The gap between two chunks after which a message is dropped. Senders time out much sooner, so its sender has stopped.
-const CHUNK_TIMEOUT: Micros = Micros::from_secs(30);
+/// The gap between two pieces after which a message is dropped. Senders time out much sooner, so its sender has stopped.
+const PIECE_TIMEOUT: Micros = Micros::from_secs(30);
 
 impl PubSub {
     /// Begins to collect a long message. Returns whether it may have a receiver on this core, and so is collected.
@@ -43,15 +43,15 @@ impl PubSub {
             _ if (held + length) as u64 > fanout_bytes_max(cx) => Err(FANOUT_TOO_LARGE),
             _ => Ok(Vec::with_capacity(length)),
         };
-        let (channel, last_chunk_at) = (channel.to_vec(), cx.now);
+        let (channel, last_piece_at) = (channel.to_vec(), cx.now);
         let message =
-            PartialMessage { kind, channel, length, received_bytes: 0, bytes, last_chunk_at };
+            PartialMessage { kind, channel, length, received_bytes: 0, bytes, last_piece_at };
         self.partial_messages.insert(id, message);
         true
     }
 
-    /// Adds a chunk to a long message. After the last one, publishes the message and returns the number of receivers.
-    pub(super) fn add_chunk(
+    /// Adds a piece to a long message. After the last one, publishes the message and returns the number of receivers.
+    pub(super) fn add_piece(
         &mut self,
         cx: &mut Context,
         id: BatchId,
@@ -66,7 +66,7 @@ impl PubSub {
             Ok(bytes) => bytes.extend_from_slice(piece),
             Err(_) => {}
         }
-        (arrival.received_bytes, arrival.last_chunk_at) = (offset + piece.len(), cx.now);
+        (arrival.received_bytes, arrival.last_piece_at) = (offset + piece.len(), cx.now);
         if arrival.received_bytes < arrival.length {
             return 0;
         }
@@ -78,7 +78,7 @@ impl PubSub {
     /// Drops the partly received messages whose senders have stopped.
     pub(crate) fn expire_partial_messages(&mut self, cx: &mut Context) {
         let is_over =
-            |_: &BatchId, it: &mut PartialMessage| cx.now.since(it.last_chunk_at) >= CHUNK_TIMEOUT;
+            |_: &BatchId, it: &mut PartialMessage| cx.now.since(it.last_piece_at) >= PIECE_TIMEOUT;
         for (_, arrival) in self.partial_messages.extract_if(.., is_over).collect::<Vec<_>>() {
             let budget = &mut FanoutBudget::new(cx);
             self.deliver(cx, arrival.kind, &arrival.channel, Err(MISSED_MESSAGES_REASON), budget);

@@ -44,7 +44,7 @@ pub(super) struct PartialMessage {
     pub(super) received_bytes: usize,
     /// The message's bytes so far, or why its subscribers will be disconnected instead.
     pub(super) bytes: Result<Vec<u8>, DropReason>,
-    pub(super) last_chunk_at: Time,
+    pub(super) last_piece_at: Time,
 }
 
 impl PubSub {

@@ -103,7 +103,7 @@ impl AtomicCommandJob {
 
     fn try_in_single_group(&self, steps: &mut Steps<'_>) {
         let work = &self.command;
-        // Scripts are normally sent by hash, and resent in full if the group lacks them. A request uploaded in chunks
+        // Scripts are normally sent by hash, and resent in full if the group lacks them. A request uploaded in pieces
         // cannot be resent that way, so it includes the sources from the start.
         let is_staged = work.size() + CALL_OVERHEAD_MAX > steps.call_bytes_max;
         let by_hash = if is_staged { Vec::new() } else { work.script_sources.unique_sources() };
@@ -127,14 +127,14 @@ impl AtomicCommandJob {
         let is_delegated = sharing == CommitSharing::SingleGroupScript;
         let commit_method =
             if is_delegated { Method::Delegated } else { work.commit_method(steps.rules) };
-        let primary_slot = work.primary_slot;
+        let home_slot = work.home_slot;
         if sharing != CommitSharing::Never {
             let merge = CommitBatchingInfo {
                 slots: work.slots.clone(),
                 script_sources: work.script_sources.clone(),
                 commit_method,
-                has_watch_or_once: primary_slot.is_some() || !work.watched_keys.is_empty(),
-                primary_slot,
+                has_watch_or_once: home_slot.is_some() || !work.watched_keys.is_empty(),
+                home_slot,
                 shares_pipeline_commit: self.plan.shares_pipeline_commit(),
             };
             steps.queue_batchable_txn(encoded_txn, merge);
@@ -143,14 +143,14 @@ impl AtomicCommandJob {
         }
         work.calls = Rope::default();
         // A command such as `FLUSHALL` locks ranges of slots, which only the slot that decides the commit can arrange.
-        // So choose that primary slot now.
+        // So choose that home slot now.
         let is_keyspace = work.has_any_trait(Traits::KEYSPACE);
-        let primary_slot =
-            primary_slot.or(is_keyspace.then(|| self.txn_context.most_contested_slot(&work.slots)));
+        let home_slot =
+            home_slot.or(is_keyspace.then(|| self.txn_context.most_contested_slot(&work.slots)));
         let encoded_txn = (work.script_sources.encode_as_call_prefix(), encoded_txn);
         let clients = work.waiting_since.map_or(OneClient, BlockedClientRetry);
         let request =
-            CommitRequest { encoded_txn, slots: &work.slots, primary_slot, commit_method, clients };
+            CommitRequest { encoded_txn, slots: &work.slots, home_slot, commit_method, clients };
         let commit = CommitDriver::begin(self.txn_context.clone(), request, steps);
         self.phase = AtomicCommandPhase::Committing(Box::new(commit));
     }

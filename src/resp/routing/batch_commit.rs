@@ -54,7 +54,7 @@ impl Router {
             let request = CommitRequest {
                 encoded_txn: batch.take_request_if_changed().expect("it is new"),
                 slots: &slots,
-                primary_slot: batch.primary_slot,
+                home_slot: batch.home_slot,
                 commit_method: batch.commit_method,
                 clients: batch.clients_sharing_commit(),
             };

@@ -156,7 +156,7 @@ fn send_no_touch_read(
 ) -> Verdict {
     let mut head = Vec::new();
     write_scope_and_name(scope, command, &mut head);
-    // Omit `NO-TOUCH` for an exclusive request: it goes through the Raft log in chunks, where that is unsupported.
+    // Omit `NO-TOUCH` for an exclusive request: it goes through the Raft log in pieces, where that is unsupported.
     cx.calls.head_buffer = [call_of((!plan.is_exclusive).then_some(UNTOUCHED)), head].concat();
     let ticket = cx.submit_buffered_call(slot, args.skip(1), plan.access.mode);
     cx.mark_call_in_flight(state, command, plan, ReplyShape::Raw, ticket)

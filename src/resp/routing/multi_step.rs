@@ -94,9 +94,9 @@ impl Router {
         let mut steps = cx.new_steps(in_flight.listener_mode, in_flight.database);
         let state = cx.connections.get(pending.connection);
         let is_tracking = state.is_some_and(|state| state.tracking.is_some());
-        let burst = state.map(|state| &state.batch.used_slots);
+        let batch = state.map(|state| &state.batch.used_slots);
         steps.has_next_command_started =
-            burst.is_some_and(|burst| burst.len() > in_flight.commands_in_flight_at_start);
+            batch.is_some_and(|batch| batch.len() > in_flight.commands_in_flight_at_start);
         steps.in_flight_count = in_flight.pending_steps;
         in_flight.handle_step(step, outcome, &mut steps);
         let Steps { script_events, is_exclusive, requests, .. } = steps;

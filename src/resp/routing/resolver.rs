@@ -1,7 +1,7 @@
 //! Finishes cross-group transactions whose coordinator seems gone, because their prepare or decision records in this
 //! core's replicas have outlived their leases.
 //!
-//! Wrong clocks are harmless: they only change when the deciding slot is asked, and it always gives the same answer.
+//! Wrong clocks are harmless: they only change when the home slot is asked, and it always gives the same answer.
 
 use sunstar_base::backoff::Backoff;
 use sunstar_base::{Micros, SlotSet};

@@ -57,7 +57,7 @@ impl VersionCheckedRead {
         let reads = per_group_reads.take_slot_calls();
         let reads_and_versions = reads.map(|(slot, call)| (slot, (call, 0))).collect();
         let mut read = Self { per_group_reads, reads_and_versions, ..Self::default() };
-        // Give up if a read exceeds one frame. It would have to go through the Raft log in chunks, and that path does
+        // Give up if a read exceeds one frame. It would have to go through the Raft log in pieces, and that path does
         // not return the key versions that are needed to detect concurrent writes.
         let head = Kind::Stamp.head().len();
         let calls = &read.reads_and_versions;

@@ -56,7 +56,7 @@ fn reads_are_not_logged_unless_that_saves_a_round_trip() {
     env.send(client, &"SET a 1\r\nGET b\r\n".repeat(100));
     assert_eq!(env.cluster.logged_reads, 0);
     env.send(client, &format!("GET k\r\nINCR k\r\n{}", "GET b\r\n".repeat(1_000)));
-    assert_eq!(env.cluster.logged_reads, 128, "one burst expects writes in vain");
+    assert_eq!(env.cluster.logged_reads, 128, "one batch expects writes in vain");
 }
 
 #[test]

@@ -119,11 +119,11 @@ fn pieces_of_several_messages_are_put_together() {
     env.send(client, "SUBSCRIBE a\r\nPSUBSCRIBE b*\r\n");
     for (number, channel) in [(1, b"a"), (2, b"b"), (3, b"c")] {
         env.serve(Request::BeginLongMessage(batch_id(number), Kind::Channel, channel, 4));
-        env.serve(Request::Chunk(batch_id(number), 0, &channel.repeat(3)));
+        env.serve(Request::Piece(batch_id(number), 0, &channel.repeat(3)));
     }
     env.check(client, "", "");
     for number in [3, 2, 1, 1] {
-        env.serve(Request::Chunk(batch_id(number), 3, b"!"));
+        env.serve(Request::Piece(batch_id(number), 3, b"!"));
     }
     env.check(client, "", "*4 pmessage b* b bbb! *3 message a aaa!");
 }
@@ -136,11 +136,11 @@ fn a_long_message_that_cannot_be_delivered_closes_its_subscribers() {
         env.send(other, "SUBSCRIBE b\r\n");
         env.send(client, "SUBSCRIBE a\r\n");
         env.serve(Request::BeginLongMessage(batch_id(1), Kind::Channel, b"a", length));
-        env.serve(Request::Chunk(batch_id(1), 0, &[0; 99]));
+        env.serve(Request::Piece(batch_id(1), 0, &[0; 99]));
         env.gateway.tick(env.now + Micros::from_secs(wait));
         env.drain_outputs();
         assert_eq!(env.closed.len(), usize::from(wait > 0));
-        env.serve(Request::Chunk(batch_id(1), offset, b"!!"));
+        env.serve(Request::Piece(batch_id(1), offset, b"!!"));
         assert_eq!(env.closed, [client]);
     }
 }

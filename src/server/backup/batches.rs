@@ -37,10 +37,10 @@ impl SlotFileIndex {
         Self(vec![SlotFiles::default(); SLOT_COUNT.into()])
     }
 
-    /// Records that backup file number `part` holds a chunk of `slot`. Files must be added in ascending order.
-    pub(super) fn add(&mut self, slot: Slot, part: u64, chunk_bytes: u64) {
+    /// Records that backup file number `part` holds a piece of `slot`. Files must be added in ascending order.
+    pub(super) fn add(&mut self, slot: Slot, part: u64, piece_bytes: u64) {
         let SlotFiles { bytes, file_number_ranges: file_ranges } = &mut self.0[slot.position()];
-        *bytes += chunk_bytes;
+        *bytes += piece_bytes;
         push_or_merge_range(file_ranges, part..part + 1);
         if file_ranges.len() > INDEXED_FILE_RANGES_MAX {
             let nearest = (1..file_ranges.len())

@@ -7,7 +7,7 @@ use sunstar_base::{ClusterVersion, GroupId, Index, Sequence, Slot, SlotSet, Term
 use sunstar_cli::failure::Failure;
 use sunstar_kv::{Command, LogPosition, Machine, Operation, SlotContent, SlotExport};
 
-const LOAD_CHUNK_BYTES: usize = 512 << 10;
+const LOAD_PIECE_BYTES: usize = 512 << 10;
 
 pub(super) struct DryRun {
     /// A local state machine into which each slot is test-loaded, and then discarded again.
@@ -100,9 +100,9 @@ pub(super) fn loadslot_commands(
     export: &SlotExport,
     date_ahead: i64,
 ) -> impl Iterator<Item = (Vec<u8>, bool)> {
-    let (mut pieces, date_ahead) = (export.all_chunks(Index::ZERO), date_ahead.to_string());
+    let (mut pieces, date_ahead) = (export.all_pieces(Index::ZERO), date_ahead.to_string());
     std::iter::from_fn(move || {
-        let piece = pieces.next_chunk(LOAD_CHUNK_BYTES)?;
+        let piece = pieces.next_piece(LOAD_PIECE_BYTES)?;
         Some((call_of([b"LOADSLOT", date_ahead.as_bytes(), &piece]), pieces.is_finished()))
     })
 }

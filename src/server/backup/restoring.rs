@@ -168,7 +168,7 @@ struct PendingSlotLoad {
     ticket: Ticket,
     slot: Slot,
     bytes: usize,
-    /// The content hash that the slot must have once this chunk is loaded. Set only for the slot's last chunk.
+    /// The content hash that the slot must have once this piece is loaded. Set only for the slot's last piece.
     expected_hash: Option<u64>,
     /// The number of keys in the whole slot.
     key_count: u64,
@@ -356,7 +356,7 @@ impl TargetCluster {
                 PendingSlotLoad { ticket, slot, bytes, expected_hash, key_count, first_expiry };
             self.in_flight.push_back(load);
             self.in_flight_bytes += bytes;
-            // Wait after each chunk but the last: concurrent commands are unordered, and a slot's chunks must apply in
+            // Wait after each piece but the last: concurrent commands are unordered, and a slot's pieces must apply in
             // order.
             self.drain_in_flight(if is_last { IN_FLIGHT_BYTES_MAX } else { 0 })?;
         }

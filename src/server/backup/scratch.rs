@@ -23,7 +23,7 @@ pub(super) struct ScratchSpace {
     bytes_max: u64,
     /// Whether the user set `bytes_max`. The default limit may be exceeded by a single large slot.
     is_limit_explicit: bool,
-    /// The temporary disk space that all chunks so far would need. No more are stored once it exceeds `bytes_max`.
+    /// The temporary disk space that all pieces so far would need. No more are stored once it exceeds `bytes_max`.
     needed_bytes: u64,
     backup_files_by_slot: SlotFileIndex,
     /// The checksum of each backup file read so far, used to detect a file that changes after verification.
@@ -51,12 +51,12 @@ impl ScratchSpace {
         })
     }
 
-    /// Records which slots the next backup file holds, and copies its chunks to the temporary file while they fit.
+    /// Records which slots the next backup file holds, and copies its pieces to the temporary file while they fit.
     pub(super) fn push(&mut self, part: &BackupFile<'_>) -> Result<(), Failure> {
         let file_number = self.file_checksums.len() as u64;
-        for &(slot, piece) in &part.chunks {
-            self.backup_files_by_slot.add(slot, file_number, SpoolFile::stored_chunk_size(piece));
-            self.needed_bytes += SpoolFile::stored_chunk_size(piece);
+        for &(slot, piece) in &part.pieces {
+            self.backup_files_by_slot.add(slot, file_number, SpoolFile::stored_piece_size(piece));
+            self.needed_bytes += SpoolFile::stored_piece_size(piece);
             if self.is_within_limit() {
                 self.spool.push(slot, piece)?;
             } else {
@@ -140,9 +140,9 @@ impl ScratchSpace {
             };
             let bytes = download.map_err(|error| failed(error.cause))?.content.map_err(changed)?;
             let checksum = self.file_checksums[usize::try_from(number).expect("below a length")];
-            for (slot, piece) in BackupFile::reread_chunks(&bytes, checksum).map_err(changed)? {
+            for (slot, piece) in BackupFile::reread_pieces(&bytes, checksum).map_err(changed)? {
                 if slots.contains(slot) {
-                    self.spool.push_pre_restore_point_chunk(slot, piece)?;
+                    self.spool.push_pre_restore_point_piece(slot, piece)?;
                 }
             }
             let count = self.slot_batches_to_reread.len();

@@ -1,4 +1,4 @@
-//! Sorts a backup's pieces (chunks of slot data) by slot in a temporary file, so that only a few slots are in memory at
+//! Sorts a backup's pieces by slot in a temporary file, so that only a few slots are in memory at
 //! a time.
 //!
 //! Each range of slots, a *bucket*, gathers its pieces in a buffer, and appends that to the file as an *extent*. So one
@@ -17,21 +17,21 @@ use sunstar_kv::{
 const BUCKET_COUNT: usize = 256;
 pub(super) const SLOTS_PER_BUCKET: usize = SLOT_COUNT as usize / BUCKET_COUNT;
 
-/// The write buffer size of each bucket (range of slots). A larger chunk is written to the file on its own.
+/// The write buffer size of each bucket (range of slots). A larger piece is written to the file on its own.
 const BUFFER_BYTES: usize = 16 << 10;
 
-/// The size of the chunks in which a slot is written back to the temporary file after its changes are merged.
-const CHUNK_BYTES: usize = 512 << 10;
+/// The size of the pieces in which a slot is written back to the temporary file after its changes are merged.
+const PIECE_BYTES: usize = 512 << 10;
 
-/// The size of each chunk's header: the chunk's length and its slot's index in the bucket.
-const CHUNK_HEADER_BYTES: usize = 5;
+/// The size of each piece's header: the piece's length and its slot's index in the bucket.
+const PIECE_HEADER_BYTES: usize = 5;
 
 pub(super) struct SpoolFile {
     /// An anonymous temporary file, which is deleted when the process exits.
     file: File,
     length: u64,
     slot_buckets: Vec<SlotBucket>,
-    /// The decisions on cross-group transactions found in all chunks, even those after the last restore point.
+    /// The decisions on cross-group transactions found in all pieces, even those after the last restore point.
     txn_outcomes: CommitDecisions,
     restore_point_txn_outcomes: CommitDecisions,
 }
@@ -40,9 +40,9 @@ pub(super) struct SpoolFile {
 struct SlotBucket {
     extents: Vec<Extent>,
     buffer: Vec<u8>,
-    chunk_count: usize,
-    /// How many of this bucket's data chunks belong to the backup up to its last complete restore point.
-    restore_point_chunk_count: usize,
+    piece_count: usize,
+    /// How many of this bucket's data pieces belong to the backup up to its last complete restore point.
+    restore_point_piece_count: usize,
 }
 
 #[derive(Clone, Copy)]
@@ -51,10 +51,10 @@ struct Extent {
     length: usize,
 }
 
-/// The chunks needed to rebuild one slot as of the last restore point.
+/// The pieces needed to rebuild one slot as of the last restore point.
 #[derive(Clone, Default)]
-struct SlotChunks {
-    chunk_spans: Vec<Extent>,
+struct SlotPieces {
+    piece_spans: Vec<Extent>,
     /// Whether incremental changes follow the slot's full copy.
     has_incremental_changes: bool,
 }
@@ -68,8 +68,8 @@ impl SpoolFile {
     }
 
     /// Returns the number of bytes that `piece` occupies in the file.
-    pub(super) const fn stored_chunk_size(piece: &[u8]) -> u64 {
-        (CHUNK_HEADER_BYTES + piece.len()) as u64
+    pub(super) const fn stored_piece_size(piece: &[u8]) -> u64 {
+        (PIECE_HEADER_BYTES + piece.len()) as u64
     }
 
     /// Returns the free space in the file system, or `None` if it does not report a size.
@@ -79,13 +79,13 @@ impl SpoolFile {
     }
 
     pub(super) fn push(&mut self, slot: Slot, piece: &[u8]) -> Result<(), Failure> {
-        self.txn_outcomes.collect_from_backup_chunk(piece);
-        self.buffer_chunk(slot, piece)
+        self.txn_outcomes.collect_from_backup_piece(piece);
+        self.buffer_piece(slot, piece)
     }
 
-    /// Extracts the commit decisions from a backup chunk, since other slots may need them, without storing its keys.
+    /// Extracts the commit decisions from a backup piece, since other slots may need them, without storing its keys.
     pub(super) fn record_txn_outcomes(&mut self, piece: &[u8]) {
-        self.txn_outcomes.collect_from_backup_chunk(piece);
+        self.txn_outcomes.collect_from_backup_piece(piece);
     }
 
     /// Discards all slot data, so that the temporary file can be reused, but keeps the recorded transaction outcomes.
@@ -94,23 +94,23 @@ impl SpoolFile {
         self.length = 0;
     }
 
-    /// Adds a chunk of slot data that precedes the last restore point. Used to refill the temporary file after `clear`.
-    pub(super) fn push_pre_restore_point_chunk(
+    /// Adds a piece of slot data that precedes the last restore point. Used to refill the temporary file after `clear`.
+    pub(super) fn push_pre_restore_point_piece(
         &mut self,
         slot: Slot,
         piece: &[u8],
     ) -> Result<(), Failure> {
-        self.slot_buckets[slot.position() / SLOTS_PER_BUCKET].restore_point_chunk_count += 1;
-        self.buffer_chunk(slot, piece)
+        self.slot_buckets[slot.position() / SLOTS_PER_BUCKET].restore_point_piece_count += 1;
+        self.buffer_piece(slot, piece)
     }
 
-    fn buffer_chunk(&mut self, slot: Slot, piece: &[u8]) -> Result<(), Failure> {
-        let (bucket, size) = (slot.position() / SLOTS_PER_BUCKET, CHUNK_HEADER_BYTES + piece.len());
+    fn buffer_piece(&mut self, slot: Slot, piece: &[u8]) -> Result<(), Failure> {
+        let (bucket, size) = (slot.position() / SLOTS_PER_BUCKET, PIECE_HEADER_BYTES + piece.len());
         if self.slot_buckets[bucket].buffer.len() + size > BUFFER_BYTES {
             self.flush_bucket(bucket)?;
         }
-        let SlotBucket { buffer, chunk_count, .. } = &mut self.slot_buckets[bucket];
-        *chunk_count += 1;
+        let SlotBucket { buffer, piece_count, .. } = &mut self.slot_buckets[bucket];
+        *piece_count += 1;
         buffer.reserve_exact(size.max(BUFFER_BYTES) - buffer.len());
         buffer.extend(u32::try_from(piece.len()).expect("it fits a part").to_le_bytes());
         let position = slot.position() % SLOTS_PER_BUCKET;
@@ -119,12 +119,12 @@ impl SpoolFile {
         if size > BUFFER_BYTES { self.flush_bucket(bucket) } else { Ok(()) }
     }
 
-    /// Marks the chunks pushed so far as a complete restore point.
+    /// Marks the pieces pushed so far as a complete restore point.
     pub(super) fn mark_restore_point(&mut self) {
         self.restore_point_txn_outcomes.clone_from(&self.txn_outcomes);
         self.slot_buckets
             .iter_mut()
-            .for_each(|bucket| bucket.restore_point_chunk_count = bucket.chunk_count);
+            .for_each(|bucket| bucket.restore_point_piece_count = bucket.piece_count);
     }
 
     /// Rebuilds the `slots` in `bucket` as of the last restore point, checking each against the source's hashes.
@@ -133,7 +133,7 @@ impl SpoolFile {
         bucket: usize,
         slots: &SlotSet,
     ) -> Result<impl Iterator<Item = Result<SlotContent, Failure>>, Failure> {
-        let histories = self.locate_slot_chunks(bucket)?.filter(|it| slots.contains(it.0));
+        let histories = self.locate_slot_pieces(bucket)?.filter(|it| slots.contains(it.0));
         Ok(histories.map(|(slot, history)| self.rebuild_slot(slot, &history)))
     }
 
@@ -144,10 +144,10 @@ impl SpoolFile {
         mut visit: impl FnMut(Slot, &StreamingSlotExport<'_>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         for bucket in 0..BUCKET_COUNT {
-            for (slot, history) in self.locate_slot_chunks(bucket)? {
+            for (slot, history) in self.locate_slot_pieces(bucket)? {
                 if !history.has_incremental_changes {
-                    let piece = |number| self.read_chunk(&history.chunk_spans, number);
-                    let round = with_tmpdir_hint(StreamingSlotExport::from_chunks(slot, &piece))?;
+                    let piece = |number| self.read_piece(&history.piece_spans, number);
+                    let round = with_tmpdir_hint(StreamingSlotExport::from_pieces(slot, &piece))?;
                     if !self.restore_point_txn_outcomes.affects_slot(round.internal_records()) {
                         visit(slot, &round)?;
                         continue;
@@ -155,8 +155,8 @@ impl SpoolFile {
                 }
                 let length = self.length;
                 let pieces = self.compact_slot(slot, &history)?;
-                let piece = |number| self.read_chunk(&pieces, number);
-                visit(slot, &with_tmpdir_hint(StreamingSlotExport::from_chunks(slot, &piece))?)?;
+                let piece = |number| self.read_piece(&pieces, number);
+                visit(slot, &with_tmpdir_hint(StreamingSlotExport::from_pieces(slot, &piece))?)?;
                 self.length = length;
             }
         }
@@ -164,16 +164,16 @@ impl SpoolFile {
     }
 
     /// Rebuilds a slot as of the last restore point, and appends it to the file as one full copy.
-    fn compact_slot(&mut self, slot: Slot, history: &SlotChunks) -> Result<Vec<Extent>, Failure> {
+    fn compact_slot(&mut self, slot: Slot, history: &SlotPieces) -> Result<Vec<Extent>, Failure> {
         let content = self.rebuild_slot(slot, history)?;
         let mut round =
-            SlotExport::for_backup(slot, Some(content.key_table())).all_chunks(Index::ZERO);
-        std::iter::from_fn(|| round.next_chunk(CHUNK_BYTES)).map(|it| self.append(&it)).collect()
+            SlotExport::for_backup(slot, Some(content.key_table())).all_pieces(Index::ZERO);
+        std::iter::from_fn(|| round.next_piece(PIECE_BYTES)).map(|it| self.append(&it)).collect()
     }
 
-    fn rebuild_slot(&self, slot: Slot, history: &SlotChunks) -> Result<SlotContent, Failure> {
+    fn rebuild_slot(&self, slot: Slot, history: &SlotPieces) -> Result<SlotContent, Failure> {
         let mut content = SlotContent::new(slot);
-        for &span in &history.chunk_spans {
+        for &span in &history.piece_spans {
             content.apply(&with_tmpdir_hint(self.read(span))?).map_err(|_| {
                 Failure::general(format!(
                     "the backup is damaged: slot {slot} does not have the hash that it had in the cluster; try an earlier cut"
@@ -184,31 +184,31 @@ impl SpoolFile {
         Ok(content)
     }
 
-    /// Locates each slot's chunks for one bucket (slot range). A full copy of a slot supersedes its earlier chunks.
-    fn locate_slot_chunks(
+    /// Locates each slot's pieces for one bucket (slot range). A full copy of a slot supersedes its earlier pieces.
+    fn locate_slot_pieces(
         &mut self,
         bucket: usize,
-    ) -> Result<impl Iterator<Item = (Slot, SlotChunks)> + use<>, Failure> {
+    ) -> Result<impl Iterator<Item = (Slot, SlotPieces)> + use<>, Failure> {
         self.flush_bucket(bucket)?;
-        let SlotBucket { extents, restore_point_chunk_count, .. } = &self.slot_buckets[bucket];
+        let SlotBucket { extents, restore_point_piece_count, .. } = &self.slot_buckets[bucket];
         let (mut histories, mut left) =
-            (vec![SlotChunks::default(); SLOTS_PER_BUCKET], *restore_point_chunk_count);
+            (vec![SlotPieces::default(); SLOTS_PER_BUCKET], *restore_point_piece_count);
         for &extent in extents {
             let (bytes, mut at) = (with_tmpdir_hint(self.read(extent))?, 0);
             while left > 0
                 && let Some(&[a, b, c, d, position]) =
-                    bytes[at..].first_chunk::<CHUNK_HEADER_BYTES>()
+                    bytes[at..].first_chunk::<PIECE_HEADER_BYTES>()
             {
                 let (start, length) =
-                    (at + CHUNK_HEADER_BYTES, u32::from_le_bytes([a, b, c, d]) as usize);
+                    (at + PIECE_HEADER_BYTES, u32::from_le_bytes([a, b, c, d]) as usize);
                 (at, left) = (start + length, left - 1);
                 let history = &mut histories[usize::from(position)];
                 match incremental_base_hash(&bytes[start..at]) {
-                    Some(0) => *history = SlotChunks::default(),
+                    Some(0) => *history = SlotPieces::default(),
                     Some(_) => history.has_incremental_changes = true,
                     None => {}
                 }
-                history.chunk_spans.push(Extent { offset: extent.offset + start as u64, length });
+                history.piece_spans.push(Extent { offset: extent.offset + start as u64, length });
             }
         }
         Ok(Slot::all().skip(bucket * SLOTS_PER_BUCKET).zip(histories))
@@ -230,7 +230,7 @@ impl SpoolFile {
         Ok(Extent { offset, length: bytes.len() })
     }
 
-    fn read_chunk(&self, pieces: &[Extent], number: usize) -> io::Result<Option<Vec<u8>>> {
+    fn read_piece(&self, pieces: &[Extent], number: usize) -> io::Result<Option<Vec<u8>>> {
         pieces.get(number).map(|&span| self.read(span)).transpose()
     }
 

@@ -92,7 +92,7 @@ impl BackupIo for SnapshotSpooler {
 
     fn store(&mut self, _: u64, bytes: Vec<u8>) -> Result<(), BackupError> {
         let part = self.verifier.read(&bytes).map_err(|it| BackupError::Fatal(it.to_string()))?;
-        let pushed = part.chunks.iter().try_for_each(|&(slot, piece)| self.spool.push(slot, piece));
+        let pushed = part.pieces.iter().try_for_each(|&(slot, piece)| self.spool.push(slot, piece));
         pushed.map_err(|failure| BackupError::Fatal(failure.text))
     }
 

@@ -133,8 +133,8 @@ impl CoreFiles {
             self.snapshots.unfinished_files.insert(*snapshot, file);
         }
         let file = self.snapshots.unfinished_files.get(snapshot);
-        let file = self.volume.file_mut(*file.expect("a snapshot's first piece is at offset 0"));
-        assert!(*offset == file.length(), "a piece for {offset} of {} bytes", file.length());
+        let file = self.volume.file_mut(*file.expect("a snapshot's first chunk is at offset 0"));
+        assert!(*offset == file.length(), "a chunk for {offset} of {} bytes", file.length());
         file.write(*offset, bytes);
     }
 

@@ -136,8 +136,8 @@ impl Run<'_, '_> {
             ..Options::default()
         };
         let (client, now) = (self.add_client(options, NEVER), self.world.now());
-        // Do not split requests into chunks: chunks need server memory, so a full node could reject a chunked `DEL`.
-        self.client(client).use_default_chunks();
+        // Do not split requests into pieces: pieces need server memory, so a full node could reject a piecewise `DEL`.
+        self.client(client).use_default_pieces();
         for (number, (key, call)) in calls.iter().enumerate() {
             self.client(client).submit_limit_test(number, key, call, reads, now);
         }

@@ -7,8 +7,8 @@
 //! time of the slot = log time of its group + offset of the slot
 //! ```
 //!
-//! Each migration chunk carries the slot's time when it was sent, a lower bound on its time when the chunk is applied.
-//! So the highest offset from any chunk is the best, and TTLs grow by the fastest chunk's transit time.
+//! Each migration piece carries the slot's time when it was sent, a lower bound on its time when the piece is applied.
+//! So the highest offset from any piece is the best, and TTLs grow by the fastest piece's transit time.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ const OFFSET_HASH_SEED: u64 = 0x51c7_e2a9_0b64_d83f;
 
 /// If a migrating slot's timestamp is at most this many milliseconds behind the destination's clock, that counts as
 /// network delay and the slot gets no clock offset. Otherwise each migration would set its clock back a little.
-const CHUNK_TRANSIT_MAX_MS: i64 = 20;
+const PIECE_TRANSIT_MAX_MS: i64 = 20;
 
 /// A migrated slot keeps its own clock for key expiry. This is how many ms each is ahead of its new group's clock.
 #[derive(Clone, Debug, Default)]
@@ -32,11 +32,11 @@ pub struct SlotClockOffsets {
 }
 
 impl SlotClockOffsets {
-    /// Estimates how far a migrating slot's expiry clock is ahead of this group's. One of its chunks was sent at
+    /// Estimates how far a migrating slot's expiry clock is ahead of this group's. One of its pieces was sent at
     /// `sent_ms` by the slot's clock, and is applied at `now_ms` by the group's.
     pub fn estimate_offset(sent_ms: u64, now_ms: u64) -> i64 {
         let offset = sent_ms.wrapping_sub(now_ms).cast_signed();
-        if (-CHUNK_TRANSIT_MAX_MS..0).contains(&offset) { 0 } else { offset }
+        if (-PIECE_TRANSIT_MAX_MS..0).contains(&offset) { 0 } else { offset }
     }
 
     /// Returns how far the slot's clock is ahead of the group's log time, in milliseconds.

@@ -123,14 +123,14 @@ impl Lock {
 
 impl LockIndex {
     /// Updates the index after the stored lock `name` was written with `expiry`, or deleted (`None`).
-    pub(crate) fn update(&mut self, home_slot: Slot, name: Name<'_>, expiry: Option<u64>) {
+    pub(crate) fn update(&mut self, record_slot: Slot, name: Name<'_>, expiry: Option<u64>) {
         self.may_have_unblocked_waiters |= expiry.is_none();
         if !name.is_internal || name.key.first() != Some(&KEY_LOCK_PREFIX) {
             return;
         }
-        self.remove(home_slot, name.key);
+        self.remove(record_slot, name.key);
         if let Some(lock) =
-            expiry.and_then(|expiry| Lock::from_record_name(home_slot, name.key, expiry))
+            expiry.and_then(|expiry| Lock::from_record_name(record_slot, name.key, expiry))
         {
             self.counts_by_kind[lock.kind as usize] += 1;
             self.insert(lock);
@@ -155,16 +155,16 @@ impl LockIndex {
         self.multi_slot_locks.insert(at, (lock, slots.unwrap_or_else(SlotSet::full)));
     }
 
-    fn remove(&mut self, home_slot: Slot, name: &[u8]) {
+    fn remove(&mut self, record_slot: Slot, name: &[u8]) {
         if let Ok(at) =
-            self.multi_slot_locks.binary_search_by(|it| it.0.record_key().cmp(&(home_slot, name)))
+            self.multi_slot_locks.binary_search_by(|it| it.0.record_key().cmp(&(record_slot, name)))
         {
             self.counts_by_kind[self.multi_slot_locks.remove(at).0.kind as usize] -= 1;
-        } else if let Some(lock) = self.remove_from_slot(home_slot, (name, home_slot)) {
+        } else if let Some(lock) = self.remove_from_slot(record_slot, (name, record_slot)) {
             self.counts_by_kind[lock.kind as usize] -= 1;
             let count =
-                self.lock_record_count_by_slot.remove(&home_slot).expect("the lock was listed");
-            self.lock_record_count_by_slot.extend((count > 1).then_some((home_slot, count - 1)));
+                self.lock_record_count_by_slot.remove(&record_slot).expect("the lock was listed");
+            self.lock_record_count_by_slot.extend((count > 1).then_some((record_slot, count - 1)));
             for slot in lock.other_slots() {
                 self.remove_from_slot(slot, lock.sort_key());
             }
@@ -183,19 +183,19 @@ impl LockIndex {
     }
 
     /// Removes the locks whose records are in this slot.
-    pub(crate) fn clear(&mut self, home_slot: Slot) {
-        let locks = self.locks_on(home_slot, LockMode::Exclusive);
-        let stored = locks.filter(|it| it.stored_in_slot == home_slot);
+    pub(crate) fn clear(&mut self, record_slot: Slot) {
+        let locks = self.locks_on(record_slot, LockMode::Exclusive);
+        let stored = locks.filter(|it| it.stored_in_slot == record_slot);
         // Remove the locks in reverse order, to avoid shifting the remaining ones.
         for name in stored.map(|it| it.name.clone()).collect::<Vec<_>>().iter().rev() {
-            self.remove(home_slot, name);
+            self.remove(record_slot, name);
         }
     }
 
     /// Undoes [`Self::clear`].
-    pub(crate) fn undo_clear(&mut self, home_slot: Slot, table: &Table) {
+    pub(crate) fn undo_clear(&mut self, record_slot: Slot, table: &Table) {
         if table.totals().transient_record_count > 0 {
-            table.entries().for_each(|it| self.update(home_slot, it.name(), Some(it.expiry())));
+            table.entries().for_each(|it| self.update(record_slot, it.name(), Some(it.expiry())));
         }
     }
 

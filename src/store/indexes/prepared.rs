@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use sunstar_base::Slot;
 
 use crate::table::records::{
-    PREPARE_RECORD_NAME, TXN_DECISION_PREFIX, TXN_FENCE_RECORD_NAME, prepare_record_name,
+    HOLD_RECORD_NAME, TXN_DECISION_PREFIX, TXN_FENCE_RECORD_NAME, hold_record_name,
     txn_decision_record_name,
 };
 use crate::table::{Name, Table};
@@ -30,10 +30,10 @@ pub(crate) struct PreparedTxnIndex {
 fn record_key(slot: Slot, name: Name<'_>) -> Option<TxnRecordKey> {
     match *name.key {
         _ if !name.is_internal => None,
-        [tag @ (PREPARE_RECORD_NAME | TXN_FENCE_RECORD_NAME)] => Some((tag, slot, 0)),
-        [PREPARE_RECORD_NAME, low, high] => {
+        [tag @ (HOLD_RECORD_NAME | TXN_FENCE_RECORD_NAME)] => Some((tag, slot, 0)),
+        [HOLD_RECORD_NAME, low, high] => {
             let last = Slot::new(u16::from_le_bytes([low, high]))?;
-            Some((PREPARE_RECORD_NAME, slot, u64::from(last.number()) + 1))
+            Some((HOLD_RECORD_NAME, slot, u64::from(last.number()) + 1))
         }
         [TXN_DECISION_PREFIX, ref nonce @ ..] => {
             Some((TXN_DECISION_PREFIX, slot, u64::from_le_bytes(nonce.try_into().ok()?)))
@@ -44,7 +44,7 @@ fn record_key(slot: Slot, name: Name<'_>) -> Option<TxnRecordKey> {
 
 /// If the record is that of a transaction prepared on a range of slots, returns the last slot of that range.
 fn range_end((tag, _, end): TxnRecordKey) -> Option<Slot> {
-    Slot::new(u16::try_from(end.checked_sub(1)?).ok()?).filter(|_| tag == PREPARE_RECORD_NAME)
+    Slot::new(u16::try_from(end.checked_sub(1)?).ok()?).filter(|_| tag == HOLD_RECORD_NAME)
 }
 
 fn record_key_range(tag: u8, slot: Slot) -> RangeInclusive<TxnRecordKey> {
@@ -55,7 +55,7 @@ impl PreparedTxnIndex {
     /// Updates the index after a record was added or removed.
     pub(crate) fn update(&mut self, slot: Slot, name: Name<'_>, exists: bool) {
         let Some(key) = record_key(slot, name) else { return };
-        let is_hold = key.0 == PREPARE_RECORD_NAME;
+        let is_hold = key.0 == HOLD_RECORD_NAME;
         match range_end(key) {
             Some(last) if exists => _ = self.locked_ranges.insert(slot, last),
             Some(_) => _ = self.locked_ranges.remove(&slot),
@@ -69,10 +69,9 @@ impl PreparedTxnIndex {
     }
 
     pub(crate) fn clear(&mut self, slot: Slot) {
-        self.prepared_count -=
-            self.records.range(record_key_range(PREPARE_RECORD_NAME, slot)).count();
+        self.prepared_count -= self.records.range(record_key_range(HOLD_RECORD_NAME, slot)).count();
         self.locked_ranges.remove(&slot);
-        for tag in [PREPARE_RECORD_NAME, TXN_DECISION_PREFIX, TXN_FENCE_RECORD_NAME] {
+        for tag in [HOLD_RECORD_NAME, TXN_DECISION_PREFIX, TXN_FENCE_RECORD_NAME] {
             self.records.extract_if(record_key_range(tag, slot), |_| true).for_each(drop);
         }
     }
@@ -91,7 +90,7 @@ impl PreparedTxnIndex {
 
     #[inline(never)]
     fn covers_slot(&self, slot: Slot) -> bool {
-        self.records.contains(&(PREPARE_RECORD_NAME, slot, 0))
+        self.records.contains(&(HOLD_RECORD_NAME, slot, 0))
             || self.overlapping_range(slot..=slot).is_some()
     }
 
@@ -105,9 +104,9 @@ impl PreparedTxnIndex {
 
     /// Returns whether a transaction has prepared (two-phase commit) in one of `slots` alone, not in a slot range.
     pub(crate) fn has_single_slot_prepare(&self, slots: &RangeInclusive<Slot>) -> bool {
-        let mut keys = self.records.range((PREPARE_RECORD_NAME, *slots.start(), 0)..);
+        let mut keys = self.records.range((HOLD_RECORD_NAME, *slots.start(), 0)..);
         let single = keys.find(|&&key| range_end(key).is_none());
-        single.is_some_and(|(tag, slot, _)| *tag == PREPARE_RECORD_NAME && slots.contains(slot))
+        single.is_some_and(|(tag, slot, _)| *tag == HOLD_RECORD_NAME && slots.contains(slot))
     }
 
     /// Iterates over the stored prepares and commit decisions of unfinished transactions, as slot range and record name.
@@ -118,7 +117,7 @@ impl PreparedTxnIndex {
         keys.map(|&key @ (tag, slot, nonce)| {
             let last = range_end(key);
             let name = match tag {
-                PREPARE_RECORD_NAME => prepare_record_name(last),
+                HOLD_RECORD_NAME => hold_record_name(last),
                 _ => txn_decision_record_name(nonce).into(),
             };
             (slot..=last.unwrap_or(slot), name)

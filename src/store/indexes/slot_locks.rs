@@ -50,14 +50,14 @@ impl SlotLockIndex {
         }
     }
 
-    pub(crate) fn clear(&mut self, home_slot: Slot) {
-        self.locks.retain(|lock| lock.stored_in_slot != home_slot);
+    pub(crate) fn clear(&mut self, record_slot: Slot) {
+        self.locks.retain(|lock| lock.stored_in_slot != record_slot);
     }
 
     /// Undoes [`Self::clear`].
-    pub(crate) fn undo_clear(&mut self, home_slot: Slot, table: &Table) {
+    pub(crate) fn undo_clear(&mut self, record_slot: Slot, table: &Table) {
         if table.totals().transient_record_count > 0 {
-            table.entries().for_each(|it| self.update(home_slot, it.name(), Some(it.expiry())));
+            table.entries().for_each(|it| self.update(record_slot, it.name(), Some(it.expiry())));
         }
     }
 

@@ -246,7 +246,7 @@ impl SlotTables {
         };
         let level = match &tracker.protected_keys {
             protected if protected.contains(slot, entry, now_ms) => 0,
-            protected if protected.is_chunked_upload_active(slot, now_ms) => 1,
+            protected if protected.is_piecewise_upload_active(slot, now_ms) => 1,
             _ => level.max(2),
         };
         let rank = level << TIE_BREAK_BITS | (chance % EVICTION_RANK_MIN);

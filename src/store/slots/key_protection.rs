@@ -26,9 +26,9 @@ impl SlotTables {
 
     /// Records that a large command is being uploaded to `slot`. Its keys are not known yet, so eviction prefers other
     /// slots, but may still evict from this one.
-    pub fn record_chunked_upload(&self, slot: Slot) {
+    pub fn record_piecewise_upload(&self, slot: Slot) {
         if let Some(tracker) = &self.usage_tracker {
-            tracker.borrow_mut().protected_keys.record_chunked_upload(slot, self.read_time_ms());
+            tracker.borrow_mut().protected_keys.record_piecewise_upload(slot, self.read_time_ms());
         }
     }
 

@@ -36,18 +36,18 @@ pub enum SlotState {
     Arriving(ImportProgress),
 }
 
-/// The progress of an incoming slot migration. [`SlotChunkProducer`](crate::transfer::SlotChunkProducer) describes the rounds.
+/// The progress of an incoming slot migration. [`SlotPieceProducer`](crate::transfer::SlotPieceProducer) describes the rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ImportProgress {
-    /// The log index that started, and identifies, this migration. Chunks for another migration are rejected.
+    /// The log index that started, and identifies, this migration. Pieces for another migration are rejected.
     pub id: Index,
-    /// The sequence number of the next expected chunk. It keeps counting across all rounds of copying the slot.
+    /// The sequence number of the next expected piece. It keeps counting across all rounds of copying the slot.
     pub next: u64,
     /// The content hash that the slot must have after the current transfer round.
     pub hash: u64,
     /// Whether the arriving copy is the final one, which the source exported after freezing the slot.
     pub is_final: bool,
-    /// Whether all chunks of the current full or incremental copy have arrived. Also true before the first copy.
+    /// Whether all pieces of the current full or incremental copy have arrived. Also true before the first copy.
     pub is_round_done: bool,
 }
 

@@ -7,7 +7,7 @@ use sunstar_base::{SLOT_COUNT, Slot};
 
 use super::tables::SlotTables;
 use crate::indexes::LockKind;
-use crate::table::records::PREPARE_RECORD_NAME;
+use crate::table::records::HOLD_RECORD_NAME;
 use crate::table::{Entry, Name};
 
 impl SlotTables {
@@ -51,13 +51,13 @@ impl SlotTables {
     }
 
     /// Returns the records of unfinished transactions, even in migrating slots. Each comes with its slots, and with
-    /// `true` for a prepare record or `false` for a commit decision.
+    /// `true` for a hold record or `false` for a commit decision.
     pub fn unfinished_txn_records(
         &self,
     ) -> impl Iterator<Item = (RangeInclusive<Slot>, bool, &Entry)> {
         let slot_records = self.prepared_txns.unfinished_records().filter_map(|(slots, name)| {
             let record = self.live_entry(*slots.start(), Name::of_internal_record(&name))?;
-            Some((slots, name[0] == PREPARE_RECORD_NAME, record))
+            Some((slots, name[0] == HOLD_RECORD_NAME, record))
         });
         let locks = self.locks.all().filter(|lock| lock.kind == LockKind::Prepared);
         let records = locks.filter_map(|it| Some((it.stored_in_slot, self.lock_record(it)?)));

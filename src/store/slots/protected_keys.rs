@@ -31,8 +31,8 @@ pub(super) struct EvictionProtectedKeys {
     key_count_after_cleanup: usize,
     /// The cached total size of the protected keys, and the time until which it is valid.
     cached_size: (u64, u64),
-    /// The slot of a call that is being uploaded in chunks, and whose keys are therefore unknown.
-    chunked_upload_slot: Option<(Slot, u64)>,
+    /// The slot of a call that is being uploaded in pieces, and whose keys are therefore unknown.
+    piecewise_upload_slot: Option<(Slot, u64)>,
     /// The recent log entry that added the most data, whose keys are protected from eviction.
     largest_recent_write: EvictionProtectedWrite,
     /// The size of the user data after the previous log entry.
@@ -73,9 +73,9 @@ impl EvictionProtectedKeys {
                 && protected_until().is_some_and(|&until_ms| now_ms < until_ms)
     }
 
-    /// Returns whether a large command, whose keys are still unknown, is being uploaded to `slot` in chunks.
-    pub(super) fn is_chunked_upload_active(&self, slot: Slot, now_ms: u64) -> bool {
-        self.chunked_upload_slot
+    /// Returns whether a large command, whose keys are still unknown, is being uploaded to `slot` in pieces.
+    pub(super) fn is_piecewise_upload_active(&self, slot: Slot, now_ms: u64) -> bool {
+        self.piecewise_upload_slot
             .is_some_and(|(target, until_ms)| target == slot && now_ms < until_ms)
     }
 
@@ -93,8 +93,8 @@ impl EvictionProtectedKeys {
         }
     }
 
-    pub(super) const fn record_chunked_upload(&mut self, slot: Slot, now_ms: u64) {
-        self.chunked_upload_slot = Some((slot, now_ms + EVICTION_PROTECTION_MS));
+    pub(super) const fn record_piecewise_upload(&mut self, slot: Slot, now_ms: u64) {
+        self.piecewise_upload_slot = Some((slot, now_ms + EVICTION_PROTECTION_MS));
     }
 
     /// Remembers which recent write added the most data, so that its keys are not evicted. `key_version` identifies the

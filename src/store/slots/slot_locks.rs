@@ -59,10 +59,10 @@ impl SlotTables {
         self.slot_locks.slot_locked_by_caller.get()
     }
 
-    /// Returns the name of the internal record that stores the slot lock with ID `nonce`, if that is in `home_slot`.
-    pub fn slot_lock_record_name(&self, nonce: u64, home_slot: Slot) -> Option<Vec<u8>> {
+    /// Returns the name of the internal record that stores the slot lock with ID `nonce`, if that is in `record_slot`.
+    pub fn slot_lock_record_name(&self, nonce: u64, record_slot: Slot) -> Option<Vec<u8>> {
         let locks = &self.slot_locks.locks;
-        let lock = locks.iter().find(|it| it.nonce == nonce && it.stored_in_slot == home_slot)?;
+        let lock = locks.iter().find(|it| it.nonce == nonce && it.stored_in_slot == record_slot)?;
         Some(lock.name.clone())
     }
 
@@ -77,9 +77,9 @@ impl SlotTables {
         let found =
             self.slot_locks.locks.iter().find(|it| it.nonce == nonce && it.slots.contains(slot));
         if let Some(lock) = found.filter(is_short) {
-            let (home_slot, name) = (lock.stored_in_slot, lock.name.clone());
-            let expiry = self.now_ms(home_slot) + lease_ms;
-            self.live_key_cursor(home_slot, Name::of_internal_record(&name))
+            let (record_slot, name) = (lock.stored_in_slot, lock.name.clone());
+            let expiry = self.now_ms(record_slot) + lease_ms;
+            self.live_key_cursor(record_slot, Name::of_internal_record(&name))
                 .put_with_expiry(&[], expiry);
         }
     }

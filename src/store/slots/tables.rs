@@ -181,12 +181,12 @@ impl SlotTables {
         (expiry != 0).then(|| self.offsets().to_log_time(slot, expiry))
     }
 
-    /// Returns whether a lock stored in `home_slot` is in force: unexpired, and not in a slot still being imported.
+    /// Returns whether a lock stored in `record_slot` is in force: unexpired, and not in a slot still being imported.
     #[inline]
-    pub(super) fn is_lock_active(&self, home_slot: Slot, expiry: u64) -> bool {
+    pub(super) fn is_lock_active(&self, record_slot: Slot, expiry: u64) -> bool {
         let due =
-            if expiry == 0 { u64::MAX } else { self.offsets().to_log_time(home_slot, expiry) };
-        let counts = self.log_context.now_ms < due && self.owns(home_slot);
+            if expiry == 0 { u64::MAX } else { self.offsets().to_log_time(record_slot, expiry) };
+        let counts = self.log_context.now_ms < due && self.owns(record_slot);
         // The lock has expired by the read's clock, but not by the log's, so its holder may still write. Make the read
         // wait for a log entry with a later timestamp. On a full disk, one is appended only if a request waits for it.
         if counts && due <= self.read_clock.now_ms.get() {

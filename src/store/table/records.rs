@@ -8,8 +8,8 @@ use sunstar_base::locked_key::{LockedKey, bytes_of};
 
 pub(crate) const WATCH_PREFIX: u8 = b'?';
 
-/// The name prefix of a call, reply or value that is stored temporarily for a chunked transfer.
-pub const CHUNKED_TRANSFER_PREFIX: u8 = b'&';
+/// The name prefix of a call, reply or value that is stored temporarily for a piecewise transfer.
+pub const PIECEWISE_TRANSFER_PREFIX: u8 = b'&';
 
 /// The name prefix of a blocked client's record.
 pub const WAITER_PREFIX: u8 = b'!';
@@ -19,7 +19,7 @@ pub const WAITER_QUEUE_PREFIX: u8 = b'>';
 
 /// The name of the hidden entry that stores a slot's prepared (two-phase commit) transaction. For a range of slots, it
 /// is stored in the first, with the last slot's number appended to the name.
-pub const PREPARE_RECORD_NAME: u8 = b'#';
+pub const HOLD_RECORD_NAME: u8 = b'#';
 
 /// The name prefix of a transaction's commit decision. The transaction's nonce follows.
 pub const TXN_DECISION_PREFIX: u8 = b'^';
@@ -42,10 +42,10 @@ pub(crate) fn is_transient_record(name: &[u8]) -> bool {
         name,
         [
             WATCH_PREFIX
-                | CHUNKED_TRANSFER_PREFIX
+                | PIECEWISE_TRANSFER_PREFIX
                 | WAITER_PREFIX
                 | WAITER_QUEUE_PREFIX
-                | PREPARE_RECORD_NAME
+                | HOLD_RECORD_NAME
                 | TXN_DECISION_PREFIX
                 | TXN_FENCE_RECORD_NAME
                 | SLOT_LOCK_PREFIX
@@ -64,13 +64,13 @@ pub fn txn_decision_record_name(nonce: u64) -> [u8; 9] {
 
 /// Returns the name of the record that temporarily holds large value `number` of the transaction with ID `nonce`.
 pub fn temp_txn_value_record_name(nonce: u64, number: u32) -> Vec<u8> {
-    [&[CHUNKED_TRANSFER_PREFIX][..], &nonce.to_le_bytes(), &number.to_le_bytes()].concat()
+    [&[PIECEWISE_TRANSFER_PREFIX][..], &nonce.to_le_bytes(), &number.to_le_bytes()].concat()
 }
 
 /// Returns the name under which a prepared transaction is stored, for one slot or a slot range that ends at `last`.
-pub fn prepare_record_name(last: Option<Slot>) -> Vec<u8> {
+pub fn hold_record_name(last: Option<Slot>) -> Vec<u8> {
     let last_slot = last.into_iter().flat_map(|it| it.number().to_le_bytes());
-    [PREPARE_RECORD_NAME].into_iter().chain(last_slot).collect()
+    [HOLD_RECORD_NAME].into_iter().chain(last_slot).collect()
 }
 
 /// Returns the name of the internal record that stores a lock on `keys`, a sorted list of keys and whole slots.

@@ -2,7 +2,7 @@
 
 use sunstar_base::{Index, Slot};
 
-use super::piece::SlotChunkError;
+use super::piece::SlotPieceError;
 use crate::slots::SlotState;
 
 /// Why a slot migration step was rejected.
@@ -26,25 +26,25 @@ pub enum SlotError {
         /// The log index of the slot's current migration or freeze.
         since: Index,
     },
-    /// A chunk of slot data is malformed.
+    /// A piece of slot data is malformed.
     #[error("a piece of a slot cannot be read: {0}")]
-    BadChunk(#[from] SlotChunkError),
-    /// A chunk of slot data arrived before its predecessors.
+    BadPiece(#[from] SlotPieceError),
+    /// A piece of slot data arrived before its predecessors.
     #[error("slot {slot}: piece {found} came in the place of piece {expected}")]
-    ChunkOutOfOrder {
+    PieceOutOfOrder {
         /// The slot being migrated.
         slot: Slot,
-        /// The number of the expected chunk.
+        /// The number of the expected piece.
         expected: u64,
-        /// The number of the received chunk.
+        /// The number of the received piece.
         found: u64,
     },
-    /// A slot is copied in several passes (rounds), and this chunk is not from the same pass as those before it.
+    /// A slot is copied in several passes (rounds), and this piece is not from the same pass as those before it.
     #[error("slot {slot}: piece {number} is of another round than those before it")]
     WrongTransferRound {
         /// The slot being migrated.
         slot: Slot,
-        /// The chunk's sequence number.
+        /// The piece's sequence number.
         number: u64,
     },
     /// The slot's content hash is wrong at the start or end of a transfer round, so the migration must restart.
@@ -57,7 +57,7 @@ pub enum SlotError {
         /// The actual content hash.
         found: u64,
     },
-    /// The migration is incomplete: chunks are missing, or the source was not frozen and may have changed since.
+    /// The migration is incomplete: pieces are missing, or the source was not frozen and may have changed since.
     #[error("slot {slot} has not arrived: the last piece of a frozen source did not come")]
     MigrationIncomplete {
         /// The slot being migrated.

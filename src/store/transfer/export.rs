@@ -1,8 +1,8 @@
-//! Exports a slot to another group in chunks (*pieces*), while the slot keeps accepting writes.
+//! Exports a slot to another group in *pieces*, while the slot keeps accepting writes.
 //!
 //! ```text
 //! source   export A ──────── export B ──────── freeze, export C
-//!          A.all_chunks()    B.changes_since(A)  C.changes_since(B)
+//!          A.all_pieces()    B.changes_since(A)  C.changes_since(B)
 //!              │ pieces 0‥8      │ 9‥10              │ 11
 //! arrival  empty ──────▶ = A ────────────▶ = B ──────────▶ = C, final: can be served
 //! ```
@@ -21,7 +21,7 @@
 
 use sunstar_base::{Index, Rules, Slot, WallTime};
 
-use super::piece::{EntryChange, SlotChunkHeader, mark_last_chunk};
+use super::piece::{EntryChange, SlotPieceHeader, mark_last_piece};
 use crate::collection::ValueDiffCursor;
 use crate::slots::{HasSlotTables, unshared_bytes};
 use crate::table::Table;
@@ -75,32 +75,32 @@ impl SlotExport {
         self.table.totals().content_hash
     }
 
-    /// Returns the chunks of a full transfer for the migration that started at log index `import_id`.
-    pub fn all_chunks(&self, import_id: Index) -> SlotChunkProducer {
-        SlotChunkProducer::new(import_id, 0, Table::new(), self)
+    /// Returns the pieces of a full transfer for the migration that started at log index `import_id`.
+    pub fn all_pieces(&self, import_id: Index) -> SlotPieceProducer {
+        SlotPieceProducer::new(import_id, 0, Table::new(), self)
     }
 
-    /// Returns the chunks of the diff from `earlier`, numbered from `first`, for the migration `import_id`.
+    /// Returns the pieces of the diff from `earlier`, numbered from `first`, for the migration `import_id`.
     ///
     /// # Panics
     /// If `earlier` belongs to another slot.
-    pub fn changes_since(&self, earlier: &Self, import_id: Index, first: u64) -> SlotChunkProducer {
+    pub fn changes_since(&self, earlier: &Self, import_id: Index, first: u64) -> SlotPieceProducer {
         let (slot, other) = (self.slot, earlier.slot);
         assert!(slot == other, "changes of slot {slot} asked for since an export of slot {other}");
-        SlotChunkProducer::new(import_id, first, earlier.table.clone(), self)
+        SlotPieceProducer::new(import_id, first, earlier.table.clone(), self)
     }
 }
 
-/// Produces the chunks of one slot transfer round. Cheap to clone; a clone yields the same remaining chunks.
+/// Produces the pieces of one slot transfer round. Cheap to clone; a clone yields the same remaining pieces.
 #[derive(Clone)]
-pub struct SlotChunkProducer {
-    /// The header of the next chunk.
-    header: SlotChunkHeader,
+pub struct SlotPieceProducer {
+    /// The header of the next piece.
+    header: SlotPieceHeader,
     /// The slot's content that the destination already has. Only the differences from it are sent.
     old_table: Table,
-    /// The slot's content that the destination will have once it has applied all these chunks.
+    /// The slot's content that the destination will have once it has applied all these pieces.
     new_table: Table,
-    /// Where the comparison of the old and new table resumes, or `None` after the last chunk.
+    /// Where the comparison of the old and new table resumes, or `None` after the last piece.
     position: Option<DiffPhase>,
 }
 
@@ -114,9 +114,9 @@ enum DiffPhase {
     NewKeys(usize, usize, ValueDiffCursor),
 }
 
-impl SlotChunkProducer {
+impl SlotPieceProducer {
     fn new(import_id: Index, sequence: u64, old_table: Table, export: &SlotExport) -> Self {
-        let header = SlotChunkHeader {
+        let header = SlotPieceHeader {
             slot: export.slot,
             ends_round: false,
             is_final: export.is_frozen,
@@ -130,7 +130,7 @@ impl SlotChunkProducer {
         Self { header, old_table, new_table: export.table.clone(), position }
     }
 
-    /// Returns the sequence number of the next chunk.
+    /// Returns the sequence number of the next piece.
     pub const fn next_sequence(&self) -> u64 {
         self.header.sequence
     }
@@ -142,14 +142,14 @@ impl SlotChunkProducer {
             + unshared_bytes(&self.new_table, present)
     }
 
-    /// Returns whether the last chunk has been produced.
+    /// Returns whether the last piece has been produced.
     pub const fn is_finished(&self) -> bool {
         self.position.is_none()
     }
 
-    /// Returns the next chunk, or `None` after the last; a round has at least one. A chunk usually reaches
+    /// Returns the next piece, or `None` after the last; a round has at least one. A piece usually reaches
     /// `about_bytes`, and exceeds it by at most one key with a small value, one element or one block.
-    pub fn next_chunk(&mut self, about_bytes: usize) -> Option<Vec<u8>> {
+    pub fn next_piece(&mut self, about_bytes: usize) -> Option<Vec<u8>> {
         self.position?;
         let mut piece = Vec::with_capacity(about_bytes.min(INITIAL_CAPACITY_MAX));
         self.header.write(&mut piece);
@@ -159,7 +159,7 @@ impl SlotChunkProducer {
         {
             self.position =
                 self.write_change(next, about_bytes.saturating_sub(piece.len()), &mut piece);
-            // End the chunk if a large value was only partly encoded, because a size or comparison limit was reached.
+            // End the piece if a large value was only partly encoded, because a size or comparison limit was reached.
             if matches!(self.position, Some(DiffPhase::NewKeys(.., at)) if at != ValueDiffCursor::default())
             {
                 break;
@@ -167,7 +167,7 @@ impl SlotChunkProducer {
         }
         self.header.sequence += 1;
         if self.position.is_none() {
-            mark_last_chunk(&mut piece);
+            mark_last_piece(&mut piece);
             (self.old_table, self.new_table) = (Table::new(), Table::new());
         }
         Some(piece)

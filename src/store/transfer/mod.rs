@@ -1,4 +1,4 @@
-//! Exports a slot's content in chunks (*pieces*) for migration or backup, and rebuilds it from them.
+//! Exports a slot's content in *pieces* for migration or backup, and rebuilds it from them.
 
 mod error;
 mod export;
@@ -7,10 +7,10 @@ mod slot_content;
 mod streamed_slot;
 
 pub use self::error::SlotError;
-pub use self::export::{SlotChunkProducer, SlotExport};
+pub use self::export::{SlotExport, SlotPieceProducer};
 pub use self::piece::{
-    ChunkRoutingHeader, EntryChange, SlotChunk, SlotChunkError, SlotChunkHeader, format_version,
-    incremental_base_hash, set_chunk_slot_time,
+    EntryChange, PieceRoutingHeader, SlotPiece, SlotPieceError, SlotPieceHeader, format_version,
+    incremental_base_hash, set_piece_slot_time,
 };
-pub use self::slot_content::{SlotChunkSummary, SlotContent};
-pub use self::streamed_slot::{SlotChunkSource, StreamingSlotExport};
+pub use self::slot_content::{SlotContent, SlotPieceSummary};
+pub use self::streamed_slot::{SlotPieceSource, StreamingSlotExport};

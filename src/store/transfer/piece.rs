@@ -1,4 +1,4 @@
-//! The format of a *piece*: one chunk of a slot's content in a transfer. See `schema/slot.md`.
+//! The format of a *piece*: one part of a slot's content in a transfer. See `schema/slot.md`.
 //!
 //! Pieces come from another node, so each is validated completely before any of it is applied.
 
@@ -28,21 +28,21 @@ const FLAGS_OFFSET: usize = 4;
 
 const SLOT_TIME_OFFSET: usize = FLAGS_OFFSET + 1 + 4 * size_of::<u64>();
 
-const LAST_CHUNK_FLAG: u8 = 1;
+const LAST_PIECE_FLAG: u8 = 1;
 
-/// The header flag for chunks of a migration's final copy pass, which is exported after the slot is frozen.
+/// The header flag for pieces of a migration's final copy pass, which is exported after the slot is frozen.
 const FINAL_ROUND_FLAG: u8 = 2;
 
-/// The type tags of the records in a chunk of slot data.
+/// The type tags of the records in a piece of slot data.
 const PUT_TAG: u8 = 1;
 const REMOVE_TAG: u8 = 2;
 
 const EXPIRES_FLAG: u8 = 2;
 
-/// Why a chunk of slot data is malformed.
+/// Why a piece of slot data is malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SlotChunkError {
-    /// The chunk ends within its header or within a record.
+pub enum SlotPieceError {
+    /// The piece ends within its header or within a record.
     #[error("it is cut short")]
     Truncated,
     /// The format version is not supported.
@@ -51,7 +51,7 @@ pub enum SlotChunkError {
     /// The slot number is out of range.
     #[error("it is of slot {0}, which does not exist")]
     BadSlot(u16),
-    /// The chunk of slot data contains an unknown flag.
+    /// The piece of slot data contains an unknown flag.
     #[error("it has unknown flags {0:#04x}")]
     BadFlags(u8),
     /// A record of unknown kind.
@@ -60,7 +60,7 @@ pub enum SlotChunkError {
     /// A key or value exceeds its size limit.
     #[error("it has a key or a value of {0} bytes, more than there may be")]
     TooLong(u32),
-    /// A key does not belong to the chunk's slot.
+    /// A key does not belong to the piece's slot.
     #[error("it has a key that is not of slot {0}")]
     BadKey(Slot),
     /// A collection is malformed.
@@ -69,42 +69,42 @@ pub enum SlotChunkError {
     /// A key has an invalid version or expiry.
     #[error("it has a key of version {version} and expiry {expiry}, which cannot be")]
     InvalidVersionOrExpiry {
-        /// The key's version, as found in the chunk.
+        /// The key's version, as found in the piece.
         version: u64,
-        /// The key's expiry, as found in the chunk.
+        /// The key's expiry, as found in the piece.
         expiry: u64,
     },
 }
 
-impl From<UnexpectedEnd> for SlotChunkError {
+impl From<UnexpectedEnd> for SlotPieceError {
     fn from(_: UnexpectedEnd) -> Self {
         Self::Truncated
     }
 }
 
-/// The header of a chunk of slot data.
+/// The header of a piece of slot data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SlotChunkHeader {
-    /// The slot whose data the chunk carries.
+pub struct SlotPieceHeader {
+    /// The slot whose data the piece carries.
     pub slot: Slot,
-    /// Whether this is the last chunk of its transfer round.
+    /// Whether this is the last piece of its transfer round.
     pub ends_round: bool,
-    /// Whether the chunk belongs to the final copy of the slot, which is exported after the source has frozen it.
+    /// Whether the piece belongs to the final copy of the slot, which is exported after the source has frozen it.
     pub is_final: bool,
     /// The log index that identifies the migration at the destination.
     pub import_id: Index,
-    /// The chunk's sequence number within the migration.
+    /// The piece's sequence number within the migration.
     pub sequence: u64,
     /// The slot's content hash before this transfer round.
     pub hash_before: u64,
     /// The slot's content hash after this transfer round.
     pub hash_after: u64,
-    /// The time at the source when the chunk was sent, on the clock by which the slot's keys expire.
+    /// The time at the source when the piece was sent, on the clock by which the slot's keys expire.
     pub slot_time: WallTime,
 }
 
-impl SlotChunkHeader {
-    /// Encodes the header without `ends_round`, which [`mark_last_chunk`] sets afterwards.
+impl SlotPieceHeader {
+    /// Encodes the header without `ends_round`, which [`mark_last_piece`] sets afterwards.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&OLDEST_FORMAT.to_le_bytes());
         out.extend_from_slice(&self.slot.number().to_le_bytes());
@@ -116,18 +116,18 @@ impl SlotChunkHeader {
         }
     }
 
-    fn read(reader: &mut Reader<'_>) -> Result<Self, SlotChunkError> {
+    fn read(reader: &mut Reader<'_>) -> Result<Self, SlotPieceError> {
         let format = u16::from_le_bytes(reader.take_array()?);
         if !(OLDEST_FORMAT..=FORMAT_V6).contains(&format) {
-            return Err(SlotChunkError::Format(format));
+            return Err(SlotPieceError::Format(format));
         }
         let slot = u16::from_le_bytes(reader.take_array()?);
-        let slot = Slot::new(slot).ok_or(SlotChunkError::BadSlot(slot))?;
+        let slot = Slot::new(slot).ok_or(SlotPieceError::BadSlot(slot))?;
         let flags = u8::from_le_bytes(reader.take_array()?);
-        if flags & !(LAST_CHUNK_FLAG | FINAL_ROUND_FLAG) != 0 {
-            return Err(SlotChunkError::BadFlags(flags));
+        if flags & !(LAST_PIECE_FLAG | FINAL_ROUND_FLAG) != 0 {
+            return Err(SlotPieceError::BadFlags(flags));
         }
-        let (ends_round, is_final) = (flags & LAST_CHUNK_FLAG != 0, flags & FINAL_ROUND_FLAG != 0);
+        let (ends_round, is_final) = (flags & LAST_PIECE_FLAG != 0, flags & FINAL_ROUND_FLAG != 0);
         let (import_id, sequence) = (Index(reader.u64()?), reader.u64()?);
         let (hash_before, hash_after) = (reader.u64()?, reader.u64()?);
         let slot_time = WallTime(reader.u64()?);
@@ -144,29 +144,29 @@ impl SlotChunkHeader {
     }
 }
 
-/// The header fields needed to forward a chunk of slot data.
+/// The header fields needed to forward a piece of slot data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ChunkRoutingHeader {
-    /// The slot whose data the chunk carries.
+pub struct PieceRoutingHeader {
+    /// The slot whose data the piece carries.
     pub slot: Slot,
     /// The log index that identifies the migration at the destination.
     pub import_id: Index,
-    /// The chunk's sequence number within the migration.
+    /// The piece's sequence number within the migration.
     pub sequence: u64,
-    /// Whether the slot can be served once this chunk and all earlier ones are applied.
+    /// Whether the slot can be served once this piece and all earlier ones are applied.
     pub makes_slot_servable: bool,
     /// Whether the source group had already stopped serving (frozen) the slot, so that no group serves it now.
     pub is_final: bool,
 }
 
-impl ChunkRoutingHeader {
-    /// Parses only the header of a chunk.
+impl PieceRoutingHeader {
+    /// Parses only the header of a piece.
     ///
     /// # Errors
     /// If the header is malformed.
-    pub fn parse(piece: &[u8]) -> Result<Self, SlotChunkError> {
-        let SlotChunkHeader { slot, ends_round, is_final, import_id, sequence, .. } =
-            SlotChunkHeader::read(&mut Reader(piece))?;
+    pub fn parse(piece: &[u8]) -> Result<Self, SlotPieceError> {
+        let SlotPieceHeader { slot, ends_round, is_final, import_id, sequence, .. } =
+            SlotPieceHeader::read(&mut Reader(piece))?;
         Ok(Self {
             slot,
             import_id,
@@ -179,21 +179,21 @@ impl ChunkRoutingHeader {
 
 /// If `piece` begins a slot's backup, returns the hash of the earlier content that it is a diff against (0: none).
 pub fn incremental_base_hash(piece: &[u8]) -> Option<u64> {
-    let header = SlotChunkHeader::read(&mut Reader(piece)).ok()?;
+    let header = SlotPieceHeader::read(&mut Reader(piece)).ok()?;
     (header.sequence == 0).then_some(header.hash_before)
 }
 
-/// Returns the format version that an encoded chunk declares.
+/// Returns the format version that an encoded piece declares.
 pub fn format_version(piece: &[u8]) -> Option<u16> {
     piece.first_chunk().copied().map(u16::from_le_bytes)
 }
 
-pub(crate) fn mark_last_chunk(piece: &mut [u8]) {
-    piece[FLAGS_OFFSET] |= LAST_CHUNK_FLAG;
+pub(crate) fn mark_last_piece(piece: &mut [u8]) {
+    piece[FLAGS_OFFSET] |= LAST_PIECE_FLAG;
 }
 
-/// Overwrites the timestamp in an encoded chunk.
-pub fn set_chunk_slot_time(piece: &mut [u8], time: WallTime) {
+/// Overwrites the timestamp in an encoded piece.
+pub fn set_piece_slot_time(piece: &mut [u8], time: WallTime) {
     piece[SLOT_TIME_OFFSET..][..size_of::<u64>()].copy_from_slice(&time.0.to_le_bytes());
 }
 
@@ -219,7 +219,7 @@ pub enum EntryChange<'a> {
 }
 
 impl<'a> EntryChange<'a> {
-    /// Appends this change to an encoded chunk, raising the chunk's format version if needed.
+    /// Appends this change to an encoded piece, raising the piece's format version if needed.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         let length = |length: usize| {
             let length = u32::try_from(length).expect("keys and values are far below 4 GiB");
@@ -249,7 +249,7 @@ impl<'a> EntryChange<'a> {
         }
     }
 
-    fn read(reader: &mut Reader<'a>, format: u16) -> Result<Self, SlotChunkError> {
+    fn read(reader: &mut Reader<'a>, format: u16) -> Result<Self, SlotPieceError> {
         let (is_typed, is_long) = (format >= FORMAT_V3, format >= FORMAT_V4);
         let [kind, flags] = reader.take_array()?;
         let known = match kind {
@@ -257,12 +257,12 @@ impl<'a> EntryChange<'a> {
             PUT_TAG => Name::INTERNAL_RECORD_FLAG | EXPIRES_FLAG,
             REMOVE_TAG if is_typed => Name::FLAGS_MASK,
             REMOVE_TAG => Name::INTERNAL_RECORD_FLAG,
-            kind => return Err(SlotChunkError::UnknownRecord(kind)),
+            kind => return Err(SlotPieceError::UnknownRecord(kind)),
         };
         if flags & !known != 0 {
-            return Err(SlotChunkError::BadFlags(flags));
+            return Err(SlotPieceError::BadFlags(flags));
         }
-        let name_of = |bytes| Name::decode(flags, bytes).ok_or(SlotChunkError::BadFlags(flags));
+        let name_of = |bytes| Name::decode(flags, bytes).ok_or(SlotPieceError::BadFlags(flags));
         let key_max = if is_long { LONG_KEY_MAX } else { KEY_MAX };
         let database_bytes = usize::from(flags & Name::FLAGS_MASK > Name::INTERNAL_RECORD_FLAG);
         let key_length = read_length(reader, key_max + database_bytes)?;
@@ -275,7 +275,7 @@ impl<'a> EntryChange<'a> {
         let version = reader.u64()?;
         let expiry = if flags & EXPIRES_FLAG == 0 { 0 } else { reader.u64()? };
         if version >= KEY_VERSION_END || (flags & EXPIRES_FLAG != 0) != (expiry != 0) {
-            return Err(SlotChunkError::InvalidVersionOrExpiry { version, expiry });
+            return Err(SlotPieceError::InvalidVersionOrExpiry { version, expiry });
         }
         let name = name_of(reader.take(key_length)?)?;
         let meta = KeyMeta { version, expiry };
@@ -284,7 +284,7 @@ impl<'a> EntryChange<'a> {
             .filter(|form| is_long || !form.needs_cluster_version_4(value));
         let form = form.filter(|form| format >= FORMAT_V5 || !form.needs_cluster_version_5(value));
         let form = form.filter(|form| format >= FORMAT_V6 || !form.needs_cluster_version_6(value));
-        let form = form.ok_or(SlotChunkError::BadCollection)?;
+        let form = form.ok_or(SlotPieceError::BadCollection)?;
         if matches!(form, ValueFormat::FirstStringPart | ValueFormat::NextStringPart)
             && !name.is_internal
         {
@@ -320,44 +320,44 @@ impl<'a> EntryChange<'a> {
 }
 
 /// Reads a length, and rejects it if it exceeds `max`.
-fn read_length(reader: &mut Reader<'_>, max: usize) -> Result<usize, SlotChunkError> {
+fn read_length(reader: &mut Reader<'_>, max: usize) -> Result<usize, SlotPieceError> {
     let length = u32::from_le_bytes(reader.take_array()?);
     match usize::try_from(length) {
         Ok(length) if length <= max => Ok(length),
-        _ => Err(SlotChunkError::TooLong(length)),
+        _ => Err(SlotPieceError::TooLong(length)),
     }
 }
 
-/// A fully validated chunk of slot data.
-pub struct SlotChunk<'a> {
-    /// The chunk's slot and position in the transfer.
-    pub header: SlotChunkHeader,
+/// A fully validated piece of slot data.
+pub struct SlotPiece<'a> {
+    /// The piece's slot and position in the transfer.
+    pub header: SlotPieceHeader,
     format: u16,
     /// The concatenated, encoded changes.
     encoded_changes: &'a [u8],
 }
 
-impl<'a> SlotChunk<'a> {
-    /// Parses and validates a whole chunk.
+impl<'a> SlotPiece<'a> {
+    /// Parses and validates a whole piece.
     ///
     /// # Errors
-    /// If the chunk is malformed.
-    pub fn parse(bytes: &'a [u8]) -> Result<Self, SlotChunkError> {
+    /// If the piece is malformed.
+    pub fn parse(bytes: &'a [u8]) -> Result<Self, SlotPieceError> {
         let mut reader = Reader(bytes);
-        let header = SlotChunkHeader::read(&mut reader)?;
+        let header = SlotPieceHeader::read(&mut reader)?;
         let (encoded_changes, format) =
             (reader.0, format_version(bytes).expect("the header was read"));
         while !reader.0.is_empty() {
             let change = EntryChange::read(&mut reader, format)?;
             let name = change.name();
             if !name.is_internal && Slot::of_key(name.key) != header.slot {
-                return Err(SlotChunkError::BadKey(header.slot));
+                return Err(SlotPieceError::BadKey(header.slot));
             }
         }
         Ok(Self { header, format, encoded_changes })
     }
 
-    /// Returns the minimum cluster version that can apply this chunk.
+    /// Returns the minimum cluster version that can apply this piece.
     pub const fn min_cluster_version(&self) -> ClusterVersion {
         match self.format {
             OLDEST_FORMAT => ClusterVersion::FIRST,
@@ -368,7 +368,7 @@ impl<'a> SlotChunk<'a> {
         }
     }
 
-    /// Returns the chunk's changes, in order.
+    /// Returns the piece's changes, in order.
     pub fn entry_changes(&self) -> impl Iterator<Item = EntryChange<'a>> {
         let (mut reader, format) = (Reader(self.encoded_changes), self.format);
         std::iter::from_fn(move || EntryChange::read(&mut reader, format).ok())
@@ -382,12 +382,12 @@ mod tests {
 
     use super::*;
 
-    fn sample_header() -> SlotChunkHeader {
+    fn sample_header() -> SlotPieceHeader {
         let (slot, import_id) = (Slot::of_key(b"{a}"), Index(0x42));
         let (hash_before, hash_after) = (0x0102_0304_0506_0708, 0x1112_1314_1516_1718);
         let slot_time = WallTime(0x2122_2324_2526_2728);
         let (ends_round, is_final, sequence) = (false, true, 3);
-        SlotChunkHeader {
+        SlotPieceHeader {
             slot,
             ends_round,
             is_final,
@@ -419,7 +419,7 @@ mod tests {
         for change in SAMPLE_KEY_CHANGES {
             change.write(&mut bytes);
         }
-        mark_last_chunk(&mut bytes);
+        mark_last_piece(&mut bytes);
         bytes
     }
 
@@ -428,21 +428,21 @@ mod tests {
         expect_file!["../../../schema/slot.hex"].assert_eq(&hex_dump::of(&sample_encoded_piece()));
         let bytes =
             hex_dump::bytes(include_str!("../../../schema/slot.hex"), sample_encoded_piece().len());
-        let piece = SlotChunk::parse(&bytes).expect("as it was written");
-        assert_eq!(piece.header, SlotChunkHeader { ends_round: true, ..sample_header() });
+        let piece = SlotPiece::parse(&bytes).expect("as it was written");
+        assert_eq!(piece.header, SlotPieceHeader { ends_round: true, ..sample_header() });
         assert!(piece.entry_changes().eq(SAMPLE_KEY_CHANGES));
     }
 
     #[test]
     fn a_piece_truncated_within_a_record_is_rejected() {
         let bytes = sample_encoded_piece();
-        let error = |bytes: &[u8]| SlotChunk::parse(bytes).err();
-        // Truncation between records gives a valid, shorter chunk. The content hash detects the missing records.
+        let error = |bytes: &[u8]| SlotPiece::parse(bytes).err();
+        // Truncation between records gives a valid, shorter piece. The content hash detects the missing records.
         let boundaries = [45, 70, 82, 103];
         assert_eq!(boundaries.map(|at| error(&bytes[..at])), [None; 4]);
         let cuts = (0..bytes.len()).filter(|at| !boundaries.contains(at));
         for cut in cuts {
-            assert_eq!(error(&bytes[..cut]), Some(SlotChunkError::Truncated), "cut at {cut}");
+            assert_eq!(error(&bytes[..cut]), Some(SlotPieceError::Truncated), "cut at {cut}");
         }
     }
 
@@ -451,19 +451,19 @@ mod tests {
         let error = |at: usize, patch: &[u8]| {
             let mut bytes = sample_encoded_piece();
             bytes[at..at + patch.len()].copy_from_slice(patch);
-            SlotChunk::parse(&bytes).err()
+            SlotPiece::parse(&bytes).err()
         };
-        assert_eq!(error(0, &[1]), Some(SlotChunkError::Format(1)));
-        assert_eq!(error(2, &[0, 0x40]), Some(SlotChunkError::BadSlot(16_384)));
-        assert_eq!(error(FLAGS_OFFSET, &[4]), Some(SlotChunkError::BadFlags(4)));
-        assert_eq!(error(45, &[0]), Some(SlotChunkError::UnknownRecord(0)));
-        assert_eq!(error(46, &[4]), Some(SlotChunkError::BadFlags(4)));
-        assert_eq!(error(47, &[0xff; 4]), Some(SlotChunkError::TooLong(u32::MAX)));
-        assert_eq!(error(51, &[1, 0, 0x10]), Some(SlotChunkError::TooLong((1 << 20) + 1)));
-        assert_eq!(error(64, b"b"), Some(SlotChunkError::BadKey(sample_header().slot)));
+        assert_eq!(error(0, &[1]), Some(SlotPieceError::Format(1)));
+        assert_eq!(error(2, &[0, 0x40]), Some(SlotPieceError::BadSlot(16_384)));
+        assert_eq!(error(FLAGS_OFFSET, &[4]), Some(SlotPieceError::BadFlags(4)));
+        assert_eq!(error(45, &[0]), Some(SlotPieceError::UnknownRecord(0)));
+        assert_eq!(error(46, &[4]), Some(SlotPieceError::BadFlags(4)));
+        assert_eq!(error(47, &[0xff; 4]), Some(SlotPieceError::TooLong(u32::MAX)));
+        assert_eq!(error(51, &[1, 0, 0x10]), Some(SlotPieceError::TooLong((1 << 20) + 1)));
+        assert_eq!(error(64, b"b"), Some(SlotPieceError::BadKey(sample_header().slot)));
         let invalid =
-            SlotChunkError::InvalidVersionOrExpiry { version: 0x4000_0000_0000_0031, expiry: 0 };
+            SlotPieceError::InvalidVersionOrExpiry { version: 0x4000_0000_0000_0031, expiry: 0 };
         assert_eq!(error(62, &[0x40]), Some(invalid));
-        assert_eq!(error(63, b"b"), Some(SlotChunkError::BadKey(sample_header().slot)));
+        assert_eq!(error(63, b"b"), Some(SlotPieceError::BadKey(sample_header().slot)));
     }
 }

@@ -1,4 +1,4 @@
-//! A slot's content outside any Raft group, rebuilt from the chunks in a backup.
+//! A slot's content outside any Raft group, rebuilt from the pieces in a backup.
 
 use std::borrow::Cow;
 
@@ -8,7 +8,7 @@ use sunstar_base::{Slot, WallTime};
 
 use super::error::SlotError;
 use super::export::SlotExport;
-use super::piece::{EntryChange, SlotChunk, SlotChunkError, SlotChunkHeader};
+use super::piece::{EntryChange, SlotPiece, SlotPieceError, SlotPieceHeader};
 use crate::indexes::{DATABASE_MAP_RECORD, DatabaseMap};
 use crate::slots::SlotTables;
 use crate::table::records::LIBRARIES_RECORD_NAME;
@@ -18,37 +18,37 @@ use crate::tree::LazyFreeHandle;
 /// Key versions below this were written under cluster version 1. Later ones include a group ID, and so are higher.
 const V1_KEY_VERSION_END: u64 = 1 << 42;
 
-/// A summary of a chunk of slot data, computed without the slot's earlier content.
+/// A summary of a piece of slot data, computed without the slot's earlier content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SlotChunkSummary {
-    /// The slot whose data the chunk carries.
+pub struct SlotPieceSummary {
+    /// The slot whose data the piece carries.
     pub slot: Slot,
-    /// The chunk's sequence number.
+    /// The piece's sequence number.
     pub sequence: u64,
-    /// Whether this is the last chunk of its transfer round (one full or incremental copy of the slot).
+    /// Whether this is the last piece of its transfer round (one full or incremental copy of the slot).
     pub is_last_in_round: bool,
-    /// The hash of the slot's content before this chunk's full or incremental backup is applied; 0 for an empty slot.
+    /// The hash of the slot's content before this piece's full or incremental backup is applied; 0 for an empty slot.
     pub hash_before: u64,
-    /// The slot's content hash after the full or incremental copy that this chunk is part of.
+    /// The slot's content hash after the full or incremental copy that this piece is part of.
     pub hash_after: u64,
-    /// The wrapping sum of the hashes of the entries that the chunk writes.
+    /// The wrapping sum of the hashes of the entries that the piece writes.
     pub written_entries_hash: u64,
 }
 
-impl SlotChunkSummary {
-    /// Validates and summarises a chunk of slot data.
+impl SlotPieceSummary {
+    /// Validates and summarises a piece of slot data.
     ///
     /// # Errors
-    /// If the chunk is malformed.
-    pub fn parse(bytes: &[u8]) -> Result<Self, SlotChunkError> {
-        let piece = SlotChunk::parse(bytes)?;
+    /// If the piece is malformed.
+    pub fn parse(bytes: &[u8]) -> Result<Self, SlotPieceError> {
+        let piece = SlotPiece::parse(bytes)?;
         let hashes = piece.entry_changes().map(|change| match change {
             EntryChange::Put { name, meta, format, value } => {
                 name.content_hash_delta(format, value, meta)
             }
             EntryChange::Remove { .. } => 0,
         });
-        let SlotChunkHeader {
+        let SlotPieceHeader {
             slot, sequence, ends_round: is_last, hash_before, hash_after, ..
         } = piece.header;
         Ok(Self {
@@ -90,12 +90,12 @@ impl SlotContent {
         &self.key_table
     }
 
-    /// Applies the next chunk of a full or incremental copy of the slot. A full copy replaces the content.
+    /// Applies the next piece of a full or incremental copy of the slot. A full copy replaces the content.
     ///
     /// # Errors
-    /// If the chunk is malformed, or it is the copy's last and the content hash is then wrong.
+    /// If the piece is malformed, or it is the copy's last and the content hash is then wrong.
     pub fn apply(&mut self, bytes: &[u8]) -> Result<(), SlotError> {
-        let piece = SlotChunk::parse(bytes)?;
+        let piece = SlotPiece::parse(bytes)?;
         if (piece.header.sequence, piece.header.hash_before) == (0, 0) {
             self.key_table = Table::new();
         }
@@ -179,7 +179,7 @@ impl SlotContent {
         let first = first.map(|(key, value)| (Name { database, ..Name::of_user_key(key) }, value));
         let mut restored = Self::new(self.slot);
         // Export the `SWAPDB` mapping ahead of the key `first`. Otherwise that key would appear in the wrong database
-        // until the slot's last chunk is restored.
+        // until the slot's last piece is restored.
         if let Some(order) = self.key_table.get(DATABASE_MAP_RECORD) {
             restored.put(DATABASE_MAP_RECORD, |new| *new = clone_with_key_version(order, version));
         }

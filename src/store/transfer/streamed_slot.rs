@@ -1,4 +1,4 @@
-//! Writes a slot to an RDB file straight from its transfer chunks, without rebuilding its keys in memory.
+//! Writes a slot to an RDB file straight from its transfer pieces, without rebuilding its keys in memory.
 //!
 //! A node that answers `SYNC` may lack memory for a second copy, since one slot may hold nearly all its data. Only
 //! internal records are rebuilt. A large value's parts are consecutive, and are read twice: to count and to write.
@@ -9,7 +9,7 @@ use sunstar_base::Slot;
 use sunstar_base::limits::DATABASES;
 use sunstar_rdb::Writer;
 
-use super::piece::{EntryChange, SlotChunk};
+use super::piece::{EntryChange, SlotPiece};
 use super::slot_content::SlotContent;
 use crate::collection::{ForEachValuePartFn, ValueFormat, write_collection};
 use crate::indexes::DatabaseMap;
@@ -17,30 +17,30 @@ use crate::string::StringPart;
 use crate::table::{Entry, KeyMeta};
 use crate::tree::LazyFreeHandle;
 
-/// A repeatable callback that returns an exported slot's chunk by number, or `None` after the last.
-pub type SlotChunkSource<'a> = &'a dyn Fn(usize) -> io::Result<Option<Vec<u8>>>;
+/// A repeatable callback that returns an exported slot's piece by number, or `None` after the last.
+pub type SlotPieceSource<'a> = &'a dyn Fn(usize) -> io::Result<Option<Vec<u8>>>;
 
-/// A full slot export whose keys are streamed from its chunks instead of being loaded into memory.
+/// A full slot export whose keys are streamed from its pieces instead of being loaded into memory.
 pub struct StreamingSlotExport<'a> {
-    chunk_source: SlotChunkSource<'a>,
+    piece_source: SlotPieceSource<'a>,
     internal_records: SlotContent,
     key_count: usize,
     restorable_digest: u64,
 }
 
 impl<'a> StreamingSlotExport<'a> {
-    /// Scans the chunks once to load the internal records and count the keys. Their hashes must have been checked.
+    /// Scans the pieces once to load the internal records and count the keys. Their hashes must have been checked.
     ///
     /// # Errors
     /// If a piece cannot be read.
-    pub fn from_chunks(slot: Slot, chunk_source: SlotChunkSource<'a>) -> io::Result<Self> {
+    pub fn from_pieces(slot: Slot, piece_source: SlotPieceSource<'a>) -> io::Result<Self> {
         let mut round = Self {
-            chunk_source,
+            piece_source,
             internal_records: SlotContent::new(slot),
             key_count: 0,
             restorable_digest: 0,
         };
-        for_each_slot_chunk(chunk_source, 0, |_, changes| {
+        for_each_slot_piece(piece_source, 0, |_, changes| {
             for &change in changes {
                 let EntryChange::Put { name, meta, format, value } = change else { continue };
                 if name.is_internal {
@@ -79,7 +79,7 @@ impl<'a> StreamingSlotExport<'a> {
     /// of each stream whose encoding depends on the Redis version ([`sunstar_rdb::Element::differs_by_redis_version`]).
     ///
     /// # Errors
-    /// If a chunk cannot be read, or the writer fails.
+    /// If a piece cannot be read, or the writer fails.
     pub fn write_rdb(
         &self,
         writer: &mut Writer<impl Write>,
@@ -87,7 +87,7 @@ impl<'a> StreamingSlotExport<'a> {
         mut on_versioned: impl FnMut(&[u8]),
     ) -> io::Result<()> {
         let order = DatabaseMap::from_table(self.internal_records.key_table());
-        for_each_slot_chunk(self.chunk_source, 0, |number, changes| {
+        for_each_slot_piece(self.piece_source, 0, |number, changes| {
             for (at, &change) in changes.iter().enumerate() {
                 let EntryChange::Put { name, meta: KeyMeta { expiry, .. }, format, value } = change
                 else {
@@ -99,7 +99,7 @@ impl<'a> StreamingSlotExport<'a> {
                 let parts: ForEachValuePartFn<'_> = &|visit| {
                     visit(value)?;
                     if visit_continuation_parts(format, &changes[at + 1..], visit)? {
-                        for_each_slot_chunk(self.chunk_source, number + 1, |_, later| {
+                        for_each_slot_piece(self.piece_source, number + 1, |_, later| {
                             visit_continuation_parts(format, later, visit)
                         })?;
                     }
@@ -129,16 +129,16 @@ impl<'a> StreamingSlotExport<'a> {
     }
 }
 
-/// Passes each chunk's number and changed keys to `visit`, starting at chunk `first`, until it returns false.
-fn for_each_slot_chunk(
-    pieces: SlotChunkSource<'_>,
+/// Passes each piece's number and changed keys to `visit`, starting at piece `first`, until it returns false.
+fn for_each_slot_piece(
+    pieces: SlotPieceSource<'_>,
     first: usize,
     mut visit: impl FnMut(usize, &[EntryChange<'_>]) -> io::Result<bool>,
 ) -> io::Result<()> {
     let mut number = first;
     while let Some(bytes) = pieces(number)? {
         let piece =
-            SlotChunk::parse(&bytes).map_err(|it| io::Error::new(ErrorKind::InvalidData, it))?;
+            SlotPiece::parse(&bytes).map_err(|it| io::Error::new(ErrorKind::InvalidData, it))?;
         if !visit(number, &piece.entry_changes().collect::<Vec<_>>())? {
             break;
         }

@@ -25,11 +25,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         if sends_scripts_to_key_owners {
             self.planning_method = Method::Drafted;
         }
-        self.group_prepare = Some(GroupPrepare {
-            slots: Vec::new(),
-            delegate_slots: None,
-            sends_scripts_to_key_owners,
-        });
+        self.group_prepare =
+            Some(GroupPrepare { slots: Vec::new(), keepers: None, sends_scripts_to_key_owners });
         let needs_per_slot = self.params.was_blocked || self.planning_method == Method::Tried;
         if !host.prepares_groups() || needs_per_slot {
             self.stop_group_prepare();
@@ -69,21 +66,21 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     /// Chooses, once per attempt, the slot in each group that receives the group's prepare and commit.
-    pub(super) fn choose_delegates(&mut self, host: &impl Host<B>) {
-        let primary = self.transaction.home;
+    pub(super) fn choose_keepers(&mut self, host: &impl Host<B>) {
+        let home = self.transaction.home;
         let state = &mut self.group_prepare;
-        if let Some(GroupPrepare { slots, delegate_slots: delegates @ None, .. }) = state {
-            let delegates = delegates.insert(Keepers::new(primary, host.group_of(primary)));
+        if let Some(GroupPrepare { slots, keepers: unset @ None, .. }) = state {
+            let keepers = unset.insert(Keepers::new(home, host.group_of(home)));
             // If the gateway runs the transaction itself, add slots only as it uses them. It may skip declared keys,
             // and the slot that receives a group's prepare should be one that is used.
             for &slot in slots.iter().filter(|_| self.planning_method != Method::Rehearsed) {
-                delegates.add(slot, host.group_of(slot));
+                keepers.add(slot, host.group_of(slot));
             }
         }
     }
 
-    pub(super) fn delegate_slots(&self) -> Option<&Keepers> {
-        self.group_prepare.as_ref()?.delegate_slots.as_ref()
+    pub(super) fn keepers(&self) -> Option<&Keepers> {
+        self.group_prepare.as_ref()?.keepers.as_ref()
     }
 
     /// Returns whether other groups run whole scripts, so that each prepare request must carry the scripts' source.
@@ -110,20 +107,19 @@ impl<B: Buffer, E> Coordinator<B, E> {
         if plan.payloads.len() > Keepers::SLOTS_PER_TXN_MAX || bytes > GROUP_PREPARE_BYTES_MAX {
             return self.try_stop_group_prepare();
         }
-        self.choose_delegates(host);
+        self.choose_keepers(host);
         let Some(state) = &mut self.group_prepare else { return true };
-        let Some(delegates) = &mut state.delegate_slots else { return true };
+        let Some(keepers) = &mut state.keepers else { return true };
         let mut joined = BTreeMap::<_, Vec<u8>>::new();
         for (slot, body) in &plan.payloads {
-            let payload = joined.entry(delegates.add(*slot, host.group_of(*slot))).or_default();
+            let payload = joined.entry(keepers.add(*slot, host.group_of(*slot))).or_default();
             push_argument(payload, &slot.number().to_le_bytes());
             push_argument(payload, body);
         }
         plan.payloads = joined.into_iter().collect();
         // The commit record needs the slot that acts for each group. Add the written slots too, for operators to see.
-        let pairs =
-            plan.writers.iter().filter_map(|&slot| Some([slot, delegates.delegate_of(slot)?]));
-        plan.writers = pairs.filter(|it| it[1] != delegates.primary()).flatten().collect();
+        let pairs = plan.writers.iter().filter_map(|&slot| Some([slot, keepers.keeper_of(slot)?]));
+        plan.writers = pairs.filter(|it| it[1] != keepers.home()).flatten().collect();
         plan.writers.sort_unstable();
         plan.writers.dedup();
         true

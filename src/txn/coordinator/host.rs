@@ -21,8 +21,8 @@ pub trait Host<B: Buffer> {
     /// Returns a globally unique ID for a transaction attempt.
     fn nonce(&mut self) -> u64;
 
-    /// Chooses which of `slots` decides the commit (the primary slot). After a lock conflict, the choice is between the
-    /// slot with the conflict and the previous primary.
+    /// Chooses which of `slots` decides the commit (the home slot). After a lock conflict, the choice is between the
+    /// slot with the conflict and the previous home.
     fn choose_home(&self, slots: &[Slot]) -> Slot;
 
     /// A random pause of up to `longest`, so that transactions which have collided do not collide again.
@@ -58,7 +58,7 @@ pub trait Host<B: Buffer> {
     /// locked.
     fn begin_rehearsal(&mut self, _call: &B, _: &Transaction, _: Option<&SlotRanges>) {}
 
-    /// Continues the trial run, in which the gateway executes the transaction on copies of its keys, passing in the
+    /// Continues the rehearsal, in which the gateway executes the transaction on copies of its keys, passing in the
     /// results of the reads that it asked for. If this returns `Pause`, the coordinator sends an empty request as a
     /// timer: the host must complete it, with any outcome, when the pause is over.
     fn rehearse(&mut self, _receipts: MessagesBySlot, _has_locks: bool) -> Cue {
@@ -184,7 +184,7 @@ pub enum Failure<E> {
     Uncertain(E),
     /// A group's cluster version does not support the transaction's steps.
     TooOld,
-    /// The transaction may have committed: the primary slot's answer cannot be decoded.
+    /// The transaction may have committed: the home slot's answer cannot be decoded.
     Unreadable,
     /// Another transaction kept a key locked for too long.
     Held,
@@ -199,7 +199,7 @@ pub enum Failure<E> {
 /// An event that the coordinator reports to its host.
 #[derive(Clone, Copy, Debug)]
 pub enum Event {
-    /// The primary slot has committed the transaction.
+    /// The home slot has committed the transaction.
     Committed,
     /// Another node's transaction recovery has aborted an attempt.
     Aborted,
@@ -209,7 +209,7 @@ pub enum Event {
     Dated(u64, Time),
     /// The slot has reported its current fencing token, which a transaction needs in order to commit there.
     Fenced(Slot, u64),
-    /// The primary slot has answered a query for the transaction's decision.
+    /// The home slot has answered a query for the transaction's decision.
     Resolved,
 }
 

@@ -25,7 +25,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         );
 
         match self.phase {
-            Phase::TryingAtPrimary => self.check_commit_invariants(),
+            Phase::TryingAtHome => self.check_commit_invariants(),
             Phase::Preparing => self.check_round_invariants(),
             Phase::Backoff(_)
             | Phase::Probing(_)

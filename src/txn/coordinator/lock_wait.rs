@@ -45,7 +45,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         if yields {
             self.abort_participants(host);
         }
-        // Suggest the contested slot as the retry's deciding (primary) slot, which commits without a prepare phase.
+        // Suggest the contested slot as the retry's home slot, which commits without a prepare phase.
         self.phase = if yields { Phase::Backoff(slot) } else { Phase::AwaitingLocks };
         let has_locks = !yields || self.params.was_blocked;
         let calls = self.conflicts.join_queues(self.params.lock_queue_ticket, has_locks);

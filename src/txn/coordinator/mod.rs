@@ -1,16 +1,16 @@
-//! Drives one transaction through two-phase commit. It does not interpret commands: the primary slot lists its requests
+//! Drives one transaction through two-phase commit. It does not interpret commands: the home slot lists its requests
 //! to other slots, and they answer with *receipts* (prepare results).
 //!
 //! ```text
 //!          ┌───────────── receipts ──────────────┐
-//! begin ─▶ TryingAtPrimary ─── Needs ─▶ Preparing┘─┬ a younger one has a key ─▶ AwaitingLocks ─▶ ask again
+//! begin ─▶ TryingAtHome ────── Needs ─▶ Preparing┘─┬ a younger one has a key ─▶ AwaitingLocks ─▶ ask again
 //!            │                                     └ an older one ─▶ Backoff: release all, and queue ─▶ begin again
 //!            └─ Committed ─▶ the reply; ApplyingDecision (RUN) ─▶ RemovingDecision (FORGET)
 //! ```
 //!
-//! A host that can *draft* the call, by running it without keys, finds its requests without asking the primary. Then only
-//! the last `TryingAtPrimary` is left. A host that rehearses the call decides what each round is to ask (`trial_rounds`),
-//! and `TryingAtPrimary` is the commit. In both cases one slot may stand for all of its group (`grouping`).
+//! A host that can *draft* the call, by running it without keys, finds its requests without asking the home. Then only
+//! the last `TryingAtHome` is left. A host that rehearses the call decides what each round is to ask (`rehearsal_rounds`),
+//! and `TryingAtHome` is the commit. In both cases one slot may stand for all of its group (`grouping`).
 //!
 //! A transaction that has locks waits only for a younger one. So nothing deadlocks, and the oldest gets through
 //! (wait-die: Rosenkrantz, Stearns and Lewis, 1978). It waits for a group that seems down only without locks (`outage`).
@@ -26,9 +26,9 @@ mod large_replies;
 mod lock_wait;
 mod outage;
 mod prepare;
+mod rehearsal_rounds;
 #[cfg(test)]
 mod tests;
-mod trial_rounds;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -83,14 +83,14 @@ pub struct Coordinator<B: Buffer, E> {
     /// The encoded script sources (`SOURCES` prefix) that are sent ahead of the call, and the transaction's call.
     scripts: Vec<u8>,
     call: B,
-    /// Whether retries must keep the same deciding (primary) slot, for example since the command stores a record there.
-    is_primary_fixed: bool,
+    /// Whether retries must keep the same home slot, for example since the command stores a record there.
+    is_home_fixed: bool,
     /// The ranges that a call on the whole keyspace locks instead of slots. Each is named by its first slot.
     slot_ranges: Option<SlotRanges>,
     /// How the coordinator finds out which commands each slot must prepare: it works them out itself if it can
     /// (`Drafted`), and otherwise asks the slot that decides the commit (`Tried`).
     planning_method: Method,
-    trial_run: TrialRunState,
+    rehearsal: RehearsalState,
     large_reply_strategy: LargeReplyStrategy,
     /// The state for preparing once per group, or `None` if the transaction prepares slot by slot.
     group_prepare: Option<GroupPrepare>,
@@ -127,8 +127,8 @@ pub struct Coordinator<B: Buffer, E> {
 struct GroupPrepare {
     /// The slots of the keys in the transaction's call.
     slots: Vec<Slot>,
-    /// For each group, the slot that receives its prepare and commit. Chosen once the primary slot is known.
-    delegate_slots: Option<Keepers>,
+    /// For each group, the slot that receives its prepare and commit. Chosen once the home slot is known.
+    keepers: Option<Keepers>,
     /// Whether a script is sent whole to the group that has its keys. Requires groups to prepare all slots at once.
     sends_scripts_to_key_owners: bool,
 }
@@ -139,17 +139,17 @@ enum LargeReplyStrategy {
     /// The initial mode: no reply has been large enough to need special handling.
     SmallReplies,
     /// To keep its large replies out of the Raft log, the transaction runs at the gateway on copies of its keys.
-    TrialRun,
+    Rehearsal,
     /// Large replies go through the Raft log, because avoiding that by running the transaction at the gateway hit a limit.
     ThroughLog,
 }
 
 #[derive(Debug, Default)]
-struct TrialRunState {
+struct RehearsalState {
     has_begun: bool,
     /// The groups' replies to reads, for which the gateway's execution of the transaction is paused.
     read_results: MessagesBySlot,
-    /// What to commit, as computed by running the transaction at the gateway. Only the primary slot's request is kept.
+    /// What to commit, as computed by running the transaction at the gateway. Only the home slot's request is kept.
     commit_plan: Option<CommitPlan>,
     /// When the transaction's locks were last renewed, to keep them from expiring while the gateway executes it.
     lock_leases_renewed_at: Time,
@@ -159,21 +159,21 @@ struct TrialRunState {
 
 #[derive(Debug)]
 enum Phase<E> {
-    TryingAtPrimary,
+    TryingAtHome,
     Preparing,
-    /// The trial run has yielded, so that the host can do other work.
-    TrialRunYielded,
+    /// The rehearsal has yielded, so that the host can do other work.
+    RehearsalYielded,
     /// The transaction has run at the gateway and produced its reply, and has no writes to commit.
-    TrialRunDone,
+    RehearsalDone,
     /// The attempt ends once its in-flight steps complete. With an error the transaction fails; otherwise it restarts.
     Failing(Option<Failure<E>>, Slot),
     /// The transaction keeps its own locks while it waits for conflicting ones.
     AwaitingLocks,
-    /// The transaction releases its locks and waits to restart. Holds the suggested primary slot for the next attempt.
+    /// The transaction releases its locks and waits to restart. Holds the suggested home slot for the next attempt.
     Backoff(Slot),
     /// The transaction releases its locks, and checks that the groups it needs are reachable before locking again.
     Probing(OutageProbe<E>),
-    /// The primary slot is being asked whether the transaction has committed.
+    /// The home slot is being asked whether the transaction has committed.
     QueryingDecision,
     /// The slots are being committed or aborted. If `true`, the decision record can be removed afterwards.
     ApplyingDecision(bool),
@@ -191,17 +191,17 @@ struct OutageProbe<E> {
 }
 
 impl<B: Buffer, E> Coordinator<B, E> {
-    /// Begins a transaction. `slots` are the slots known to be needed, and `primary` fixes the primary slot if set.
+    /// Begins a transaction. `slots` are the slots known to be needed, and `home` fixes the home slot if set.
     pub fn begin(
         (scripts, call): (Vec<u8>, B),
-        (slots, primary): (&[Slot], Option<Slot>),
+        (slots, home): (&[Slot], Option<Slot>),
         Start { since, method: planning_method, is_woken, is_shared }: Start,
         host: &mut impl Host<B>,
     ) -> Self {
         let transaction = Transaction {
             since: since.0,
             nonce: host.nonce(),
-            home: primary.unwrap_or_else(|| host.choose_home(slots)),
+            home: home.unwrap_or_else(|| host.choose_home(slots)),
             fence: NO_FENCE,
             lease_ms: 0,
             joins: 0,
@@ -214,9 +214,9 @@ impl<B: Buffer, E> Coordinator<B, E> {
             is_multi_client: is_shared,
             ..idle.params
         };
-        let is_primary_fixed = primary.is_some();
+        let is_home_fixed = home.is_some();
         let mut coordinator =
-            Self { scripts, call, is_primary_fixed, planning_method, params, lease, ..idle };
+            Self { scripts, call, is_home_fixed, planning_method, params, lease, ..idle };
         coordinator.choose_prepare_mode(slots, host);
         coordinator.propose_timestamp(host);
         coordinator.begin_round(Micros(0), host);
@@ -235,10 +235,10 @@ impl<B: Buffer, E> Coordinator<B, E> {
         Self {
             scripts: Vec::new(),
             call: B::default(),
-            is_primary_fixed: false,
+            is_home_fixed: false,
             slot_ranges: None,
             planning_method: Method::Tried,
-            trial_run: TrialRunState::default(),
+            rehearsal: RehearsalState::default(),
             large_reply_strategy: LargeReplyStrategy::SmallReplies,
             group_prepare: None,
             round_step: Step::Hold,
@@ -248,7 +248,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             steps_sent_at: now,
             started_at: now,
             lease: BASE_LEASE,
-            phase: Phase::TryingAtPrimary,
+            phase: Phase::TryingAtHome,
             restarts: 0,
             prepare_rounds: 0,
             participants: BTreeSet::new(),
@@ -272,7 +272,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     /// Whether the transaction is in its first attempt and waits only for responses, not for a lock or a back-off.
     pub const fn is_prompt(&self) -> bool {
-        self.restarts == 0 && matches!(self.phase, Phase::Preparing | Phase::TryingAtPrimary)
+        self.restarts == 0 && matches!(self.phase, Phase::Preparing | Phase::TryingAtHome)
     }
 
     /// Whether the transaction has committed or aborted, and none of its unlock requests is still in flight.
@@ -305,7 +305,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     ) -> Option<Told<B, E>> {
         self.steps_in_flight -= 1;
         match &mut self.phase {
-            Phase::TryingAtPrimary => return self.on_try_reply(outcome, host),
+            Phase::TryingAtHome => return self.on_try_reply(outcome, host),
             Phase::QueryingDecision => self.on_decision_reply(outcome, host),
             Phase::Preparing => self.on_prepare_reply(slot, outcome, host),
             Phase::Probing(_) => self.on_probe_reply(slot, outcome, host),
@@ -316,8 +316,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 self.conflicts.on_wait_reply(outcome.ok().as_deref());
             }
             Phase::Failing(..)
-            | Phase::TrialRunYielded
-            | Phase::TrialRunDone
+            | Phase::RehearsalYielded
+            | Phase::RehearsalDone
             | Phase::RemovingDecision => {}
         }
         self.advance_phase(host)
@@ -327,13 +327,13 @@ impl<B: Buffer, E> Coordinator<B, E> {
     fn advance_phase(&mut self, host: &mut impl Host<B>) -> Option<Told<B, E>> {
         while self.steps_in_flight == 0 {
             match std::mem::replace(&mut self.phase, Phase::ApplyingDecision(false)) {
-                Phase::Preparing | Phase::TryingAtPrimary
+                Phase::Preparing | Phase::TryingAtHome
                     if let Some(slot) = self.conflicts.first_contested_slot() =>
                 {
                     self.wait_for_locks(slot, host);
                 }
-                Phase::Preparing | Phase::TrialRunYielded => self.begin_round(Micros(0), host),
-                Phase::TrialRunDone => {
+                Phase::Preparing | Phase::RehearsalYielded => self.begin_round(Micros(0), host),
+                Phase::RehearsalDone => {
                     self.finish(&[], host);
                     return Some(Ok(Vec::new().into()));
                 }
@@ -342,19 +342,19 @@ impl<B: Buffer, E> Coordinator<B, E> {
                     self.finish(&[], host);
                     return Some(Err(error));
                 }
-                Phase::Failing(None, primary) => {
+                Phase::Failing(None, home) => {
                     self.abort_participants(host);
                     self.conflicts.discard_current_conflicts();
-                    self.phase = Phase::Backoff(primary);
+                    self.phase = Phase::Backoff(home);
                 }
-                Phase::Backoff(primary) => self.restart(primary, host),
+                Phase::Backoff(home) => self.restart(home, host),
                 Phase::Probing(probe) => self.phase = self.end_probe(probe),
                 Phase::ApplyingDecision(true) => {
                     self.phase = Phase::RemovingDecision;
                     self.send(self.transaction.home, Step::Forget, host);
                 }
                 Phase::ApplyingDecision(false) | Phase::RemovingDecision => break,
-                Phase::TryingAtPrimary | Phase::QueryingDecision => {
+                Phase::TryingAtHome | Phase::QueryingDecision => {
                     unreachable!("their one step is in flight")
                 }
             }
@@ -363,30 +363,30 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     /// Starts the next round of requests. Depending on `planning_method`, it resumes executing the transaction at the
-    /// gateway, sends prepares derived from the command alone, or asks the deciding (primary) slot to execute it.
+    /// gateway, sends prepares derived from the command alone, or asks the home slot to execute it.
     fn begin_round(&mut self, pause: Micros, host: &mut impl Host<B>) {
         let planned = self.plan_requests_locally(host);
         if self.planning_method == Method::Rehearsed {
-            return self.advance_trial_run(pause, host);
+            return self.advance_rehearsal(pause, host);
         }
-        self.choose_delegates(host);
-        let Some(mut needs) = planned else { return self.send_try_to_primary(pause, host) };
-        let may_change_primary = self.restarts == 0 && !self.is_primary_fixed;
-        if may_change_primary && self.group_prepare.is_none() && !needs.is_empty() {
+        self.choose_keepers(host);
+        let Some(mut needs) = planned else { return self.send_try_to_home(pause, host) };
+        let may_change_home = self.restarts == 0 && !self.is_home_fixed;
+        if may_change_home && self.group_prepare.is_none() && !needs.is_empty() {
             let slots: Vec<_> = needs.iter().map(|&(slot, _)| slot).collect();
             self.transaction.home = host.choose_home(&slots);
         }
-        let primary = self.transaction.home;
-        needs.retain(|&(slot, _)| slot != primary);
+        let home = self.transaction.home;
+        needs.retain(|&(slot, _)| slot != home);
         if needs.is_empty() {
-            return self.send_try_to_primary(pause, host);
+            return self.send_try_to_home(pause, host);
         }
-        if needs.iter().map(|&(slot, _)| slot).chain([primary]).any(|slot| host.seems_down(slot)) {
+        if needs.iter().map(|&(slot, _)| slot).chain([home]).any(|slot| host.seems_down(slot)) {
             // A needed group seems down. Do not prepare yet, or keys in healthy groups could stay locked until it recovers.
-            self.leave_planning_to_primary();
-            return self.send_try_to_primary(pause, host);
+            self.leave_planning_to_home();
+            return self.send_try_to_home(pause, host);
         }
-        self.transaction.fence = host.fence_of(primary);
+        self.transaction.fence = host.fence_of(home);
         self.send_step_to_slots(Step::Hold, needs, pause, host);
     }
 
@@ -395,26 +395,26 @@ impl<B: Buffer, E> Coordinator<B, E> {
             return None;
         }
         let fits = self.call.size() <= LOCAL_PLAN_CALL_BYTES_MAX;
-        self.choose_delegates(host);
-        let needs = if fits { host.draft(&self.call, self.delegate_slots()) } else { None };
+        self.choose_keepers(host);
+        let needs = if fits { host.draft(&self.call, self.keepers()) } else { None };
         if needs.is_none() {
-            self.leave_planning_to_primary();
+            self.leave_planning_to_home();
             self.stop_group_prepare();
         }
         needs
     }
 
-    fn leave_planning_to_primary(&mut self) {
+    fn leave_planning_to_home(&mut self) {
         if self.planning_method == Method::Drafted {
             self.planning_method = Method::Tried;
         }
     }
 
-    fn send_try_to_primary(&mut self, pause: Micros, host: &mut impl Host<B>) {
+    fn send_try_to_home(&mut self, pause: Micros, host: &mut impl Host<B>) {
         if self.abort_if_replies_too_large(host) || self.probe_if_group_down(host) {
             return;
         }
-        // The primary slot computes the other slots' requests from its own keys. Later rounds also lock those keys,
+        // The home slot computes the other slots' requests from its own keys. Later rounds also lock those keys,
         // or concurrent writes could keep changing the requests and the transaction would never commit.
         let step = if self.prepare_rounds > 0 { Step::TryHolding } else { Step::Try };
         self.renew_lease(host.now());
@@ -428,14 +428,14 @@ impl<B: Buffer, E> Coordinator<B, E> {
             push_argument_length(&mut call, result.len());
             call.add_piece(result);
         }
-        if let Some(delegates) = self.delegate_slots() {
-            call.add_bytes(&call_of([delegates.to_bytes()]));
+        if let Some(keepers) = self.keepers() {
+            call.add_bytes(&call_of([keepers.to_bytes()]));
         }
         if let Some(ranges) = &self.slot_ranges {
             call.add_bytes(&call_of([RUNS, &ranges.to_bytes()]));
         }
         call.add_all(&self.call);
-        (self.phase, self.steps_sent_at) = (Phase::TryingAtPrimary, host.now());
+        (self.phase, self.steps_sent_at) = (Phase::TryingAtHome, host.now());
         self.steps_in_flight += 1;
         host.send(pause, self.transaction.home, call);
     }
@@ -460,9 +460,9 @@ impl<B: Buffer, E> Coordinator<B, E> {
         self.timestamp_taken_at = host.now();
     }
 
-    /// Adopts the timestamp at which the deciding (primary) slot ran the transaction. Discards the other slots' prepare
+    /// Adopts the timestamp at which the home slot ran the transaction. Discards the other slots' prepare
     /// results if they do not hold at that time.
-    fn adopt_primary_timestamp(
+    fn adopt_home_timestamp(
         &mut self,
         StepTimes { now, ran_at, validity }: StepTimes,
         host: &mut impl Host<B>,
@@ -479,19 +479,19 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     fn on_try_reply(&mut self, outcome: Told<B, E>, host: &mut impl Host<B>) -> Option<Told<B, E>> {
-        let primary = self.transaction.home;
+        let home = self.transaction.home;
         let bytes = match outcome {
             Ok(bytes) => bytes,
             Err(error @ Failure::Uncertain(_)) => return Some(self.on_unknown_commit(error, host)),
             Err(error) => {
-                self.on_step_rejected(error, primary, host);
+                self.on_step_rejected(error, home, host);
                 return self.advance_phase(host);
             }
         };
         match Answer::read(&bytes) {
             Some(Answer::Committed(slots, reply)) => {
                 host.note(Event::Committed);
-                self.participants.remove(&primary);
+                self.participants.remove(&home);
                 self.free_temporary_key_copies(true, host);
                 self.finish(&slots, host);
                 return Some(Ok(B::share(&bytes, reply)));
@@ -499,26 +499,26 @@ impl<B: Buffer, E> Coordinator<B, E> {
             // The transaction asks for yet another prepare round. Its work limits reset each round, so only this check
             // stops it from going on forever.
             Some(Answer::Needs(..)) if self.exceeds_round_limit(host.now()) => {
-                self.participants.insert(primary);
-                self.phase = Phase::Failing(Some(Failure::Endless), primary);
+                self.participants.insert(home);
+                self.phase = Phase::Failing(Some(Failure::Endless), home);
             }
             Some(Answer::Needs(fence, needs)) => {
-                self.participants.extend((self.prepare_rounds > 0).then_some(primary));
-                self.locked_slots.extend((self.prepare_rounds > 0).then_some(primary));
-                self.leave_planning_to_primary();
+                self.participants.extend((self.prepare_rounds > 0).then_some(home));
+                self.locked_slots.extend((self.prepare_rounds > 0).then_some(home));
+                self.leave_planning_to_home();
                 if let Some(timing) = StepTimes::from_answer(&bytes) {
-                    self.adopt_primary_timestamp(timing, host);
+                    self.adopt_home_timestamp(timing, host);
                 }
                 self.transaction.fence = fence;
-                host.note(Event::Fenced(primary, fence));
+                host.note(Event::Fenced(home, fence));
                 let needs = needs.into_iter().map(|(slot, it)| (slot, B::share(&bytes, it)));
                 self.send_step_to_slots(Step::Hold, needs, Micros(0), host);
             }
             Some(Answer::Receipt(KEYS_CHANGED_REPLY)) => {
-                self.participants.insert(primary);
-                self.locked_slots.insert(primary);
-                host.note(Event::Met(primary));
-                (self.trial_run.commit_plan, self.phase) = (None, Phase::Preparing);
+                self.participants.insert(home);
+                self.locked_slots.insert(home);
+                host.note(Event::Met(home));
+                (self.rehearsal.commit_plan, self.phase) = (None, Phase::Preparing);
             }
             Some(Answer::NeedsRuns) if self.slot_ranges.is_none() => {
                 self.restart_locking_all_slots(host);
@@ -526,18 +526,18 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Some(Answer::Foreign) if self.group_prepare.is_some() => {
                 self.on_group_request_rejected(&bytes, host);
             }
-            Some(Answer::Busy(_)) => self.on_lock_conflict(primary, &bytes, host),
+            Some(Answer::Busy(_)) => self.on_lock_conflict(home, &bytes, host),
             Some(Answer::Aborted) => {
                 host.note(Event::Aborted);
                 match Answer::fence(&bytes) {
-                    Some(fence) => host.note(Event::Fenced(primary, fence)),
+                    Some(fence) => host.note(Event::Fenced(home, fence)),
                     // The abort reply lacks the fencing token that a commit needs, so start the retry with `TRY`, which
                     // returns it.
-                    None => self.leave_planning_to_primary(),
+                    None => self.leave_planning_to_home(),
                 }
                 self.lease = Micros(2 * self.lease.0);
                 let error = (self.lease > LEASE_MAX).then_some(Failure::TimedOut);
-                self.phase = Phase::Failing(error, primary);
+                self.phase = Phase::Failing(error, home);
             }
             _ => return Some(self.on_unknown_commit(Failure::Unreadable, host)),
         }
@@ -547,10 +547,10 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// Restarts the transaction so that it locks the whole keyspace. It gets top priority, because it waits for every
     /// other lock holder, and would deadlock with one that waited for it.
     fn restart_locking_all_slots(&mut self, host: &mut impl Host<B>) {
-        let primary = self.transaction.home;
-        (self.is_primary_fixed, self.transaction.since) = (true, 0);
-        self.slot_ranges = Some(SlotRanges::new([], primary));
-        self.leave_planning_to_primary();
+        let home = self.transaction.home;
+        (self.is_home_fixed, self.transaction.since) = (true, 0);
+        self.slot_ranges = Some(SlotRanges::new([], home));
+        self.leave_planning_to_home();
         self.stop_group_prepare();
         self.probe_all_groups(host);
     }
@@ -563,7 +563,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 && now.since(self.started_at) >= time_max
     }
 
-    /// Reports an unknown commit outcome to the client at once, and asks the primary slot for the decision.
+    /// Reports an unknown commit outcome to the client at once, and asks the home slot for the decision.
     fn on_unknown_commit(&mut self, error: Failure<E>, host: &mut impl Host<B>) -> Told<B, E> {
         self.phase = Phase::ApplyingDecision(false);
         if is_planted(PlantedBug::DoubtDropsHolds) {
@@ -605,24 +605,23 @@ impl<B: Buffer, E> Coordinator<B, E> {
         if !self.pending_requests.is_empty() {
             self.begin_prepare_round(pause, host);
         } else if self.planning_method == Method::Rehearsed {
-            self.advance_trial_run(pause, host);
+            self.advance_rehearsal(pause, host);
         } else {
-            self.send_try_to_primary(pause, host);
+            self.send_try_to_home(pause, host);
         }
     }
 
-    fn restart(&mut self, primary: Slot, host: &mut impl Host<B>) {
+    fn restart(&mut self, home: Slot, host: &mut impl Host<B>) {
         let own = self.transaction.home;
-        let primary = if self.is_primary_fixed { own } else { host.choose_home(&[primary, own]) };
+        let home = if self.is_home_fixed { own } else { host.choose_home(&[home, own]) };
         let nonce = host.nonce();
-        self.transaction =
-            Transaction { nonce, home: primary, fence: NO_FENCE, ..self.transaction };
-        (self.prepare_rounds, self.trial_run, self.prepare_results, self.pending_requests) =
+        self.transaction = Transaction { nonce, home, fence: NO_FENCE, ..self.transaction };
+        (self.prepare_rounds, self.rehearsal, self.prepare_results, self.pending_requests) =
             Default::default();
-        self.group_prepare.iter_mut().for_each(|it| it.delegate_slots = None);
+        self.group_prepare.iter_mut().for_each(|it| it.keepers = None);
         self.propose_timestamp(host);
         if let Some(ranges) = &mut self.slot_ranges {
-            *ranges = SlotRanges::new(host.range_starts(), primary);
+            *ranges = SlotRanges::new(host.range_starts(), home);
         }
         let longest = (RETRY_PAUSE.0 << self.restarts.min(BACKOFF_DOUBLINGS_MAX)) - RETRY_PAUSE.0;
         self.restarts += 1;
@@ -649,12 +648,11 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// Ends the transaction: commits `slots` and aborts all other participants.
     fn finish(&mut self, slots: &[Slot], host: &mut impl Host<B>) {
         self.phase = Phase::ApplyingDecision(!slots.is_empty());
-        (self.call, self.trial_run, self.prepare_results, self.pending_requests) =
+        (self.call, self.rehearsal, self.prepare_results, self.pending_requests) =
             Default::default();
-        let delegates = self.group_prepare.take().and_then(|it| it.delegate_slots);
-        let delegate_of =
-            |slot| delegates.as_ref().and_then(|it| it.delegate_of(slot)).unwrap_or(slot);
-        for &slot in slots.iter().filter(|&&slot| delegate_of(slot) == slot) {
+        let keepers = self.group_prepare.take().and_then(|it| it.keepers);
+        let keeper_of = |slot| keepers.as_ref().and_then(|it| it.keeper_of(slot)).unwrap_or(slot);
+        for &slot in slots.iter().filter(|&&slot| keeper_of(slot) == slot) {
             self.participants.remove(&slot);
             self.send(slot, Step::Run, host);
         }

@@ -8,7 +8,7 @@
 //! The probe is a `DROP`. That changes nothing where the attempt has no lock, waits for no lock, and is answered only by a
 //! group that can commit. A wrong suspicion thus costs one attempt, and a change of leader causes no error.
 //!
-//! Nothing can be released once the commit has been sent, because the primary may have executed it.
+//! Nothing can be released once the commit has been sent, because the home may have executed it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -67,14 +67,14 @@ impl<B: Buffer, E> Coordinator<B, E> {
         if !host.has_outages() {
             return false;
         }
-        // While the transaction has only read, another slot can still be chosen to decide it (as its primary). So it
-        // does not matter yet if the current primary's group is down.
+        // While the transaction has only read, another slot can still be chosen to decide it (as its home). So it
+        // does not matter yet if the current home's group is down.
         let is_reading = self.round_step == Step::Ask && self.participants.is_empty();
-        let primary = (!is_reading).then_some(self.transaction.home);
+        let home = (!is_reading).then_some(self.transaction.home);
         let ranges = self.slot_ranges.iter().flat_map(|_| host.range_starts());
         let needed = self.pending_requests.keys().chain(&self.participants).copied();
         let suspects: BTreeMap<_, _> = needed
-            .chain(primary)
+            .chain(home)
             .chain(ranges)
             .filter(|&slot| host.seems_down(slot))
             .map(|slot| (host.group_of(slot), slot))
@@ -106,7 +106,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         host: &mut impl Host<B>,
     ) {
         let (started_at, is_stalled) = (host.now(), !possibly_down_groups.is_empty());
-        let error = match std::mem::replace(&mut self.phase, Phase::TrialRunYielded) {
+        let error = match std::mem::replace(&mut self.phase, Phase::RehearsalYielded) {
             Phase::Failing(error, _) => error,
             Phase::Probing(probe) => probe.error,
             _ => None,

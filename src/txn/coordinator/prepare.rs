@@ -3,7 +3,7 @@
 use sunstar_base::call::call_of;
 use sunstar_base::{Micros, Slot};
 
-use super::LargeReplyStrategy::TrialRun;
+use super::LargeReplyStrategy::Rehearsal;
 use super::host::{Buffer, Event, Failure, Host, Method};
 use super::{Coordinator, Phase, Told, push_argument_length};
 use crate::answer::Answer;
@@ -54,7 +54,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         self.renew_lease(host.now());
         let head = match self.round_step {
             Step::Ask => {
-                let allows_stale_read = self.trial_run.allows_stale_reads;
+                let allows_stale_read = self.rehearsal.allows_stale_reads;
                 let params = StepParams { allows_stale_read, ..self.params };
                 Step::Ask.on_terms(&self.transaction, &params)
             }
@@ -92,19 +92,19 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Ok(bytes) => bytes,
             // A prepare with an unknown outcome has executed no write, so the transaction can fail with a definite timeout.
             Err(Failure::Uncertain(_)) => return self.fail_attempt(Failure::TimedOut, slot, host),
-            // The coordinator only guessed this request, so retry and let the primary slot work out the real ones. For
+            // The coordinator only guessed this request, so retry and let the home slot work out the real ones. For
             // example, a guessed write that ran out of memory may be one that the transaction never makes.
             Err(Failure::Refused(_))
                 if self.planning_method == Method::Drafted
                     && self.group_prepare.is_none()
                     && self.can_try_other_method(host) =>
             {
-                self.leave_planning_to_primary();
+                self.leave_planning_to_home();
                 self.phase = Phase::Failing(None, self.transaction.home);
                 return;
             }
             Err(Failure::Refused(_))
-                if self.large_reply_strategy == TrialRun && self.can_try_other_method(host) =>
+                if self.large_reply_strategy == Rehearsal && self.can_try_other_method(host) =>
             {
                 return self.fall_back_to_run_in_log();
             }
@@ -117,7 +117,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Some(Answer::Receipt(result)) => {
                 self.bytes_in_flight -=
                     self.pending_requests.remove(&slot).map_or(0, |it| it.len());
-                match (self.round_step, &mut self.trial_run.commit_plan) {
+                match (self.round_step, &mut self.rehearsal.commit_plan) {
                     (Step::Hold, _) => {
                         _ = self.prepare_results.insert(slot, B::share(&bytes, result));
                     }
@@ -126,7 +126,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                         plan.has_stale_reads = true;
                         host.note(Event::Met(slot));
                     }
-                    (_, None) => self.trial_run.read_results.push((slot, result.to_vec())),
+                    (_, None) => self.rehearsal.read_results.push((slot, result.to_vec())),
                 }
                 self.locked_slots.extend((self.round_step != Step::Ask).then_some(slot));
                 if let Some(timing) = StepTimes::from_answer(&bytes) {

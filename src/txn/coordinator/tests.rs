@@ -83,7 +83,7 @@ fn the_invariants_hold_to_the_end_and_catch_each_breach() {
         (1, |it| it.steps_in_flight = 0, "no step in flight"),
         (2, |it| it.phase = Phase::Backoff(Slot::default()), "has let go"),
         (2, |it| it.steps_in_flight = 2, "beside other steps"),
-        (1, |it| it.phase = Phase::TryingAtPrimary, "without all receipts"),
+        (1, |it| it.phase = Phase::TryingAtHome, "without all receipts"),
         (2, |it| it.locked_slots.clear(), "without a lock"),
         (1, |it| it.transaction.fence = NO_FENCE, "without a fence"),
         (1, |it| it.bytes_in_flight = 0, "bytes as sent"),

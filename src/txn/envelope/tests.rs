@@ -3,7 +3,7 @@
 use sunstar_base::call::{arguments_of, call_of};
 
 use super::StepCall::{
-    Commit, Prepare, PrepareCommands, ReadAfterLockRelease, ReadForTrialRun, RunUnderLock,
+    Commit, Prepare, PrepareCommands, ReadAfterLockRelease, ReadForRehearsal, RunUnderLock,
     TryExecute,
 };
 use super::*;
@@ -43,11 +43,11 @@ fn step_prefix(step: Step) -> Vec<u8> {
 
 #[test]
 fn every_step_round_trips() {
-    let attempt = |header, locks_primary_slot_keys| TryExecute {
+    let attempt = |header, locks_home_slot_keys| TryExecute {
         header,
-        locks_primary_slot_keys,
+        locks_home_slot_keys,
         prepare_results: b"r",
-        delegate_slots: b"",
+        keepers: b"",
         call: GET,
     };
     let commit = |slots_to_lock| Commit {
@@ -73,7 +73,7 @@ fn every_step_round_trips() {
         (step_prefix(Step::TryHolding), &[b"r", b"GET", b"k"], attempt(HEADER, true)),
         (step_prefix(Step::Hold), &[b"r"], PrepareCommands(HEADER, b"r", CoveredSlots::Slot)),
         (step_prefix(Step::Hold), &[b"r", ENCODED_LAST_SLOT], PrepareCommands(HEADER, b"r", range)),
-        (step_prefix(Step::Ask), &[b"b"], ReadForTrialRun(HEADER, b"b", CoveredSlots::Slot)),
+        (step_prefix(Step::Ask), &[b"b"], ReadForRehearsal(HEADER, b"b", CoveredSlots::Slot)),
         (step_prefix(Step::Prepare), &[b"b", ENCODED_LAST_SLOT], Prepare(HEADER, b"b", range)),
         (step_prefix(Step::Commit), &[b"w", b"c", b"b"], commit(CoveredSlots::Slot)),
         (step_prefix(Step::Commit), &[b"w", b"c", b"b", b"\xff\xff"], commit(malformed)),
@@ -180,9 +180,9 @@ fn only_locking_steps_cover_a_whole_group_and_never_a_slot_range() {
     let header = StepHeader { covers_all_slots_in_group: true, ..HEADER };
     let attempt = TryExecute {
         header,
-        locks_primary_slot_keys: true,
+        locks_home_slot_keys: true,
         prepare_results: b"r",
-        delegate_slots: b"k",
+        keepers: b"k",
         call: GET,
     };
     let cases: [(Step, CallArgs<'_>, StepCall<'_>); 5] = [
@@ -210,9 +210,8 @@ fn encoded_call_type_is_recognized_from_its_prefix() {
     assert_eq!(strip_cross_local_prefix(&local), Some(&get[..]));
     assert_eq!(strip_cross_local_prefix(&aged), None);
 
-    let provisional = StepParams { allows_stale_read: true, ..SAMPLE_TXN_STEP_PARAMS };
-    assert!(allows_stale_read(&Step::Ask.on_terms(&TRANSACTION, &provisional)));
-    let others =
-        [step_prefix(Step::Ask), Step::Hold.on_terms(&TRANSACTION, &provisional), aged, get];
+    let stale = StepParams { allows_stale_read: true, ..SAMPLE_TXN_STEP_PARAMS };
+    assert!(allows_stale_read(&Step::Ask.on_terms(&TRANSACTION, &stale)));
+    let others = [step_prefix(Step::Ask), Step::Hold.on_terms(&TRANSACTION, &stale), aged, get];
     assert!(!others.iter().any(|call| allows_stale_read(call)));
 }

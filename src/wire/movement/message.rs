@@ -47,7 +47,7 @@ pub enum Message<'a> {
         /// The refused slots.
         slots: Vec<SlotRun>,
     },
-    /// Requests the next chunk of a slot from the source group.
+    /// Requests the next piece of a slot from the source group.
     Pull {
         /// The shard map epoch of the migration.
         epoch: u64,
@@ -57,8 +57,8 @@ pub enum Message<'a> {
         slot: Slot,
         /// The log index that identifies this transfer of the slot.
         transfer: Index,
-        /// The number of the requested chunk.
-        chunk: u64,
+        /// The number of the requested piece.
+        piece: u64,
         /// The further bytes that the destination has reserved for the slot, in memory and on disk. Older releases send 0.
         quota: u64,
     },
@@ -80,7 +80,7 @@ pub enum Message<'a> {
         /// The approximate number of bytes to reserve.
         bytes: u64,
     },
-    /// A chunk of a slot, in response to `Pull`.
+    /// A piece of a slot, in response to `Pull`.
     PieceSent {
         /// The shard map epoch of the migration.
         epoch: u64,
@@ -88,7 +88,7 @@ pub enum Message<'a> {
         slot: Slot,
         /// The log index that identifies this transfer of the slot.
         transfer: Index,
-        /// The encoded chunk (`schema/slot.md`).
+        /// The encoded piece (`schema/slot.md`).
         bytes: &'a [u8],
     },
     /// The source group has lost track of this transfer, which must restart.
@@ -199,7 +199,7 @@ impl Message<'_> {
             Message::Transition { epoch, gained_slots: ref gained, lost_slots: ref lost } => {
                 AllFields { kind: Kind::Transition, epoch, gained, lost, ..none }
             }
-            Message::Pull { epoch, group, slot, transfer: name, chunk: next, quota: room } => {
+            Message::Pull { epoch, group, slot, transfer: name, piece: next, quota: room } => {
                 AllFields { kind: Kind::Pull, epoch, group, slot, name, next, room, ..none }
             }
             // `SlotQueued` is encoded as a `RoomWanted` for 0 bytes, which is harmless to older releases.
@@ -274,7 +274,7 @@ pub fn parse_message<'a>(frame: &Frame<'a>) -> Result<Option<Message<'a>>, WireE
         verify_flatbuffer::<schema::Step<'_>>(frame.body_if_kind_matches(FrameKind::Movement)?)?;
     let (epoch, name, slot) = (step.epoch(), Index(step.name()), parse_slot(&step)?);
     let (group, node) = (GroupId(step.group()), NodeId(name.0));
-    let (chunk, room) = (step.next(), step.room());
+    let (piece, room) = (step.next(), step.room());
     let data = step.data().map_or(&[][..], |data| data.bytes());
     let (gained, lost) = (|| parse_ranges(step.gained()), || parse_ranges(step.lost()));
     Ok(Some(match step.kind() {
@@ -282,7 +282,7 @@ pub fn parse_message<'a>(frame: &Frame<'a>) -> Result<Option<Message<'a>>, WireE
         Kind::Transition => {
             Message::Transition { epoch, gained_slots: gained()?, lost_slots: lost()? }
         }
-        Kind::Pull => Message::Pull { epoch, group, slot, transfer: name, chunk, quota: room },
+        Kind::Pull => Message::Pull { epoch, group, slot, transfer: name, piece, quota: room },
         Kind::RoomWanted if room == 0 => Message::SlotQueued { epoch, slot },
         Kind::RoomWanted => Message::RoomWanted { epoch, slot, transfer: name, bytes: room },
         Kind::PieceSent => Message::PieceSent { epoch, slot, transfer: name, bytes: data },
@@ -298,13 +298,13 @@ pub fn parse_message<'a>(frame: &Frame<'a>) -> Result<Option<Message<'a>>, WireE
         Kind::LinkBroken => Message::LinkBroken { node, unreachable: data.as_chunks().0 },
         Kind::DiskHasRoom => Message::DiskHasRoom { node },
         Kind::DiskFull => Message::DiskFull { node },
-        Kind::Census => Message::Census { round: chunk },
+        Kind::Census => Message::Census { round: piece },
         Kind::Award => Message::Award(SlotAssignment::decode(&step)?),
         Kind::Inventory => Message::Inventory(SlotInventoryReport {
             group,
             epoch,
             map_epoch: room,
-            round: chunk,
+            round: piece,
             migration_halt_log_index: name,
             lost_groups: parse_groups(&step)?,
             inventory: SlotInventory {

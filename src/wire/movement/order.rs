@@ -47,11 +47,11 @@ pub enum Order<'a> {
         /// The index of the log entry that froze the slot (stopped serving it) for this migration.
         freeze_index: Index,
     },
-    /// Stores a chunk of an incoming slot.
+    /// Stores a piece of an incoming slot.
     Piece {
         /// The shard map epoch of the migration.
         epoch: u64,
-        /// The encoded chunk (`schema/slot.md`).
+        /// The encoded piece (`schema/slot.md`).
         bytes: &'a [u8],
     },
     /// Starts serving a slot that has been fully received.

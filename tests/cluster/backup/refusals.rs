@@ -162,7 +162,7 @@ fn a_full_cache_is_restored_with_its_settings() {
 #[test]
 fn a_full_cache_is_restored_under_its_limit_if_the_policy_can_evict_the_excess() {
     let (cluster, mut redis) = start_connected(ONE, true);
-    // The common hash tag puts the keys into one slot, which takes many chunks.
+    // The common hash tag puts the keys into one slot, which takes many pieces.
     fill(&mut redis, "{a}", 0..40);
     let (limit, lasting) = (just_below_data(&mut redis), back_up(&cluster, "lasting"));
     for key in 0..40 {
@@ -232,15 +232,15 @@ fn a_restore_fails_and_stays_marked_if_a_client_flushes_early_or_late() {
         client.put(key.to_string().as_bytes(), &vec![b'v'; 100_000]).unwrap();
     }
     let restore = ["restore", &back_up(&source, "backup"), "--replace"];
-    let (door, node, front) =
+    let (gateway, node, front) =
         (target.serve_resp()[0], target.all()[0].config().client, free_address());
     target.introduce_as(|config| (config.peer, front));
     target.start_all();
-    let mut redis = Connection::connect(door);
+    let mut redis = Connection::connect(gateway);
     for bytes in [2_000_000, 28_000_000] {
         let flush = move |from: &TcpStream, mut to: &TcpStream| {
             if io::copy(&mut from.take(bytes), &mut to)? == bytes {
-                assert_eq!(Connection::connect(door).ask("FLUSHALL"), "+OK");
+                assert_eq!(Connection::connect(gateway).ask("FLUSHALL"), "+OK");
             }
             proxy::copy(from, to)
         };

@@ -39,8 +39,8 @@ pub(crate) fn start_native(shape: Shape, arguments: &[&str]) -> (Cluster, Client
 
 /// Starts a cluster with Redis ports, and connects to the first node's.
 pub(crate) fn start_redis(shape: Shape, arguments: &[&str]) -> (Cluster, Connection) {
-    let (cluster, doors) = testbed().start_resp(shape, arguments);
-    (cluster, Connection::connect(doors[0]))
+    let (cluster, gateways) = testbed().start_resp(shape, arguments);
+    (cluster, Connection::connect(gateways[0]))
 }
 
 /// Returns the flag that keeps a cluster from upgrading beyond `version`.

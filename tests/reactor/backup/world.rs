@@ -92,7 +92,7 @@ impl World {
         let (mut chain, mut slots, mut cuts) = (Verifier::default(), BTreeMap::new(), 0);
         for bytes in &self.parts {
             let part = chain.read(bytes).expect("as written");
-            for (slot, piece) in part.chunks {
+            for (slot, piece) in part.pieces {
                 let content = slots.entry(slot).or_insert_with(|| SlotContent::new(slot));
                 content.apply(piece).expect("it leads to the source's hash");
             }

@@ -4,7 +4,7 @@ use sunstar::base::ClusterVersion;
 use tracing::Level;
 
 use super::{A, B, Cluster, Past, ROUNDS, history, is_at_rest};
-use crate::front_door::Door;
+use crate::gateways::Gateways;
 use crate::logged::logged;
 
 /// The images of the survivors: before the transaction, between its commit and its `RUN`, and after its end.
@@ -12,34 +12,34 @@ const BEFORE: usize = 0;
 const COMMITTED: usize = 1;
 const ENDED: usize = 2;
 
-fn door_before(cluster: Cluster) -> Door {
-    let mut door = Door::before(cluster, true, ClusterVersion::NEWEST);
-    door.gateway.enable_cross_group_txns();
-    door
+fn gateways_before(cluster: Cluster) -> Gateways {
+    let mut gateways = Gateways::before(cluster, true, ClusterVersion::NEWEST);
+    gateways.first.enable_cross_group_txns();
+    gateways
 }
 
-/// Commits a transaction whose primary slot is B's slot 15495, and leaves A's slot 3300 locked.
+/// Commits a transaction whose home slot is B's slot 15495, and leaves A's slot 3300 locked.
 fn committed() -> Past {
     let Past { cluster, images } = Past::new();
-    let (mut door, client) = door_before(cluster).with_client();
-    door.lost = Some(b"\x03\0\0\0RUN");
-    assert_eq!(door.say_within(client, "MSET a 1 b 1", 300), "+OK");
-    let mut past = Past { cluster: door.cluster, images };
+    let (mut gateways, client) = gateways_before(cluster).with_client();
+    gateways.lost = Some(b"\x03\0\0\0RUN");
+    assert_eq!(gateways.say_within(client, "MSET a 1 b 1", 300), "+OK");
+    let mut past = Past { cluster: gateways.cluster, images };
     past.rest();
     past
 }
 
 /// Finishes all transactions, as the gateways of all nodes would.
-fn resolved(cluster: Cluster) -> Door {
-    let mut door = door_before(cluster);
+fn resolved(cluster: Cluster) -> Gateways {
+    let mut gateways = gateways_before(cluster);
     for _ in 0..100 {
-        let nodes = door.cluster.nodes.values();
+        let nodes = gateways.cluster.nodes.values();
         let unfinished: Vec<_> = nodes.flat_map(|node| node.reactor.open_txns()).collect();
         if unfinished.is_empty() {
-            return door;
+            return gateways;
         }
-        door.gateway.resolve_abandoned_txns(&unfinished, door.cluster.now);
-        door.pass(100);
+        gateways.first.resolve_abandoned_txns(&unfinished, gateways.cluster.now);
+        gateways.pass(100);
     }
     panic!("something stays held");
 }
@@ -56,8 +56,8 @@ fn assert_outcome(mut cluster: Cluster, line: Option<&str>, values: &str) {
     let epoch = history(&mut cluster).remove(0);
     let slots = epoch.split_once("left in part: ").map(|(_, slots)| slots);
     assert_eq!(slots, line.map(|_| "3300,15495"), "{epoch}");
-    let (mut door, client) = resolved(cluster).with_client();
-    assert_eq!(door.say(client, "MGET a b"), values);
+    let (mut gateways, client) = resolved(cluster).with_client();
+    assert_eq!(gateways.say(client, "MGET a b"), values);
 }
 
 #[test]

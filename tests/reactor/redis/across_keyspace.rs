@@ -4,27 +4,27 @@ use sunstar::base::{ClusterVersion, GroupId, NodeId, Slot};
 use sunstar::reactor::PlacementOperation;
 
 use super::across::{TRANSFER, WHOLE, outcome};
-use crate::front_door::Door;
+use crate::gateways::Gateways;
 
 const REPLACE: &str = "MULTI\r\nFLUSHDB\r\nDECR a\r\nINCR b\r\nRPUSH c x\r\nEXEC";
 
 #[test]
 fn they_take_their_places_in_transactions_and_scripts() {
-    let (mut door, client) = Door::atomic(1).with_client();
-    // The empty key belongs to slot 0, which is the primary slot of keyspace-wide transactions.
-    door.say(client, "MSET a 1 b 2 c 3 \"\" 4");
+    let (mut gateways, client) = Gateways::atomic(1).with_client();
+    // The empty key belongs to slot 0, which is the home slot of keyspace-wide transactions.
+    gateways.say(client, "MSET a 1 b 2 c 3 \"\" 4");
     let commands = "MULTI\r\nDBSIZE\r\nSWAPDB 0 1\r\nDBSIZE\r\nSET b 5\r\nKEYS *\r\nRANDOMKEY\r\nFLUSHDB\r\nGET b\r\n\
          SELECT 1\r\nMGET a b\r\nFLUSHDB NOW\r\nSWAPDB 0 16\r\nEXEC";
-    let reply = door.say(client, commands);
+    let reply = gateways.say(client, commands);
     let expected = "*12 :4 +OK :0 +OK *1 $1 b $1 b +OK $-1 +OK *2 $1 1 $1 2 -ERR syntax error \
                     -ERR DB index is out of range";
     assert!(reply.ends_with(expected), "{reply}");
     let scan = "local at, count = '0', 0 repeat local step = redis.call('scan', at) \
                 at, count = step[1], count + #step[2] until at == '0' return count";
-    assert_eq!(door.say(client, &format!("EVAL_RO \"{scan}\" 0")), ":4");
+    assert_eq!(gateways.say(client, &format!("EVAL_RO \"{scan}\" 0")), ":4");
     let purge = "local keys = redis.call('keys', '[ab]') \
                  for _, key in ipairs(keys) do redis.call('del', key) end return redis.call('dbsize')";
-    assert_eq!(door.say(client, &format!("EVAL \"{purge}\" 0")), ":2");
+    assert_eq!(gateways.say(client, &format!("EVAL \"{purge}\" 0")), ":2");
     let script = "SWAPDB 1 2 => +OK
          DBSIZE => :0
          SET a 1 => +OK
@@ -35,13 +35,13 @@ fn they_take_their_places_in_transactions_and_scripts() {
          GET a => $1 1
          FLUSHALL ASYNC => +OK
          GET a => $-1";
-    door.script(client, script);
+    gateways.script(client, script);
 }
 
 #[test]
 fn in_once_they_are_executed_once() {
-    let (mut door, client) = Door::atomic(1).with_client();
-    let token = door.open_session(client);
+    let (mut gateways, client) = Gateways::atomic(1).with_client();
+    let token = gateways.open_session(client);
     let script = "SELECT 1 => +OK
          MSET a 1 b 1 c 1 => +OK
          ONCE b TOKEN 1 SWAPDB 1 2 => +OK
@@ -63,20 +63,20 @@ fn in_once_they_are_executed_once() {
          ONCE b TOKEN 5 FLUSHALL ASYNC => +OK
          ONCE b TOKEN 1 SWAPDB 1 2 => +OK
          KEYS * => *1 $1 c";
-    door.script(client, &script.replace("TOKEN", &token));
+    gateways.script(client, &script.replace("TOKEN", &token));
 }
 
 #[test]
 fn a_swap_in_once_whose_gateway_dies_at_any_step_is_repeated_safely() {
     for rounds in (0..36).step_by(6) {
-        let (mut door, client) = Door::atomic(3).with_client();
-        let session = door.say(client, &format!("{TRANSFER}\r\nSWAPDB 0 1\r\nSESSION OPEN"));
+        let (mut gateways, client) = Gateways::atomic(3).with_client();
+        let session = gateways.say(client, &format!("{TRANSFER}\r\nSWAPDB 0 1\r\nSESSION OPEN"));
         let swap = format!("ONCE a {} 1 SWAPDB 0 1", session.rsplit(' ').next().expect("a token"));
-        door.ask_and_pass(client, &swap, rounds);
-        door.restart(true);
-        let client = door.connect(2);
-        assert_eq!(door.say(client, &swap), "+OK", "{rounds}");
-        assert_eq!(outcome(&mut door), WHOLE, "{rounds}");
+        gateways.ask_and_pass(client, &swap, rounds);
+        gateways.restart(true);
+        let client = gateways.connect(2);
+        assert_eq!(gateways.say(client, &swap), "+OK", "{rounds}");
+        assert_eq!(outcome(&mut gateways), WHOLE, "{rounds}");
     }
 }
 
@@ -84,33 +84,34 @@ fn a_swap_in_once_whose_gateway_dies_at_any_step_is_repeated_safely() {
 fn a_script_swaps_databases_from_version_4_on() {
     let swap = "EVAL \"redis.call('set', 'c', 3) redis.call('swapdb', 0, 1) redis.call('set', 'b', 4) \
                 return redis.call('exists', 'a', 'b', 'c')\" 0";
-    let (mut door, client) = Door::atomic(1).with_setup("MSET a 1 b 2");
-    assert_eq!(door.say(client, &format!("{swap}\r\nMGET a b c")), ":1 *3 $-1 $1 4 $-1");
-    assert_eq!(door.say(client, "SELECT 1\r\nMGET a b c"), "+OK *3 $1 1 $1 2 $1 3");
+    let (mut gateways, client) = Gateways::atomic(1).with_setup("MSET a 1 b 2");
+    assert_eq!(gateways.say(client, &format!("{swap}\r\nMGET a b c")), ":1 *3 $-1 $1 4 $-1");
+    assert_eq!(gateways.say(client, "SELECT 1\r\nMGET a b c"), "+OK *3 $1 1 $1 2 $1 3");
 
-    let (mut door, client) = Door::of_version(1, true, ClusterVersion::THIRD).with_client();
-    let refused = door.say(client, "EVAL \"return redis.call('swapdb', 0, 1)\" 0");
+    let (mut gateways, client) = Gateways::of_version(1, true, ClusterVersion::THIRD).with_client();
+    let refused = gateways.say(client, "EVAL \"return redis.call('swapdb', 0, 1)\" 0");
     assert!(refused.starts_with("-ERR This Redis command is not allowed from script"), "{refused}");
 }
 
 #[test]
 fn a_watched_key_stops_a_flush_and_a_flush_stops_a_watcher() {
-    let (mut door, [one, other]) = Door::atomic(1).with_clients();
-    door.say(one, "MSET a 1 b 1\r\nWATCH b");
-    door.say(other, "INCR b");
-    assert!(door.say(one, "MULTI\r\nFLUSHALL\r\nEXEC\r\nGET a").ends_with("*-1 $1 1"));
-    door.say(one, "WATCH b");
-    door.say(other, "FLUSHALL");
-    assert!(door.say(one, "MULTI\r\nSET a 1\r\nEXEC").ends_with("*-1"));
+    let (mut gateways, [one, other]) = Gateways::atomic(1).with_clients();
+    gateways.say(one, "MSET a 1 b 1\r\nWATCH b");
+    gateways.say(other, "INCR b");
+    assert!(gateways.say(one, "MULTI\r\nFLUSHALL\r\nEXEC\r\nGET a").ends_with("*-1 $1 1"));
+    gateways.say(one, "WATCH b");
+    gateways.say(other, "FLUSHALL");
+    assert!(gateways.say(one, "MULTI\r\nSET a 1\r\nEXEC").ends_with("*-1"));
 }
 
 #[test]
 fn a_gateway_that_dies_at_any_step_leaves_all_flushed_or_nothing() {
     let outcomes = (0..36).step_by(4).map(|rounds| {
-        let (mut door, client) = Door::atomic(3).with_setup(&format!("{TRANSFER}\r\n{TRANSFER}"));
-        door.ask_and_pass(client, REPLACE, rounds);
-        door.restart(rounds % 8 == 0);
-        outcome(&mut door)
+        let (mut gateways, client) =
+            Gateways::atomic(3).with_setup(&format!("{TRANSFER}\r\n{TRANSFER}"));
+        gateways.ask_and_pass(client, REPLACE, rounds);
+        gateways.restart(rounds % 8 == 0);
+        outcome(&mut gateways)
     });
     let mut outcomes: Vec<_> = outcomes.collect();
     outcomes.dedup();
@@ -119,51 +120,51 @@ fn a_gateway_that_dies_at_any_step_leaves_all_flushed_or_nothing() {
 
 #[test]
 fn a_held_run_waits_for_held_slots_and_lets_no_slot_leave() {
-    let (mut door, [first, second]) = Door::atomic(1).with_clients();
-    door.lost = Some(b"\x03\0\0\0RUN");
-    door.say_briefly(first, &format!("SET {{b}}old 1\r\n{TRANSFER}"));
-    assert!(door.say_briefly(second, REPLACE).ends_with("+QUEUED"));
-    door.settle_without_loss();
-    assert_eq!(door.heard(second), "*4 +OK :-1 :1 :1");
+    let (mut gateways, [first, second]) = Gateways::atomic(1).with_clients();
+    gateways.lost = Some(b"\x03\0\0\0RUN");
+    gateways.say_briefly(first, &format!("SET {{b}}old 1\r\n{TRANSFER}"));
+    assert!(gateways.say_briefly(second, REPLACE).ends_with("+QUEUED"));
+    gateways.settle_without_loss();
+    assert_eq!(gateways.heard(second), "*4 +OK :-1 :1 :1");
 
-    door.say(first, "SET {b}old 1");
-    door.lost = Some(b"\x03\0\0\0RUN");
-    assert!(door.say_briefly(second, REPLACE).ends_with("*4 +OK :-1 :1 :1"));
+    gateways.say(first, "SET {b}old 1");
+    gateways.lost = Some(b"\x03\0\0\0RUN");
+    assert!(gateways.say_briefly(second, REPLACE).ends_with("*4 +OK :-1 :1 :1"));
     let slot = Slot::of_key(b"b");
-    let to = GroupId(door.cluster.map().group_of(slot).0 % 3 + 1);
-    door.cluster.move_slot(slot, to);
-    door.pass(3_000);
-    door.lost = None;
-    assert_eq!(outcome(&mut door), WHOLE);
-    assert_eq!(door.say(first, "DBSIZE"), ":3");
-    assert!(door.cluster.serves(to, slot));
+    let to = GroupId(gateways.cluster.map().group_of(slot).0 % 3 + 1);
+    gateways.cluster.move_slot(slot, to);
+    gateways.pass(3_000);
+    gateways.lost = None;
+    assert_eq!(outcome(&mut gateways), WHOLE);
+    assert_eq!(gateways.say(first, "DBSIZE"), ":3");
+    assert!(gateways.cluster.serves(to, slot));
 }
 
 #[test]
 fn a_flush_finds_the_slots_that_are_on_their_way() {
-    let (mut door, client) = Door::atomic(1).with_client();
+    let (mut gateways, client) = Gateways::atomic(1).with_client();
     let keys: Vec<_> = (0..300).map(|number| format!("k{number} 1")).collect();
-    door.say(client, &format!("MSET {}", keys.join(" ")));
-    let to = door.cluster.map().group_of(Slot::of_key(b"a"));
-    door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots: vec![(0, 2_000)], to });
-    assert!(door.say(client, "MULTI\r\nDBSIZE\r\nFLUSHALL\r\nEXEC").ends_with("*2 :300 +OK"));
-    assert_eq!(door.say(client, "DBSIZE"), ":0");
+    gateways.say(client, &format!("MSET {}", keys.join(" ")));
+    let to = gateways.cluster.map().group_of(Slot::of_key(b"a"));
+    gateways.cluster.governed(NodeId(1), &PlacementOperation::Move { slots: vec![(0, 2_000)], to });
+    assert!(gateways.say(client, "MULTI\r\nDBSIZE\r\nFLUSHALL\r\nEXEC").ends_with("*2 :300 +OK"));
+    assert_eq!(gateways.say(client, "DBSIZE"), ":0");
 }
 
 #[test]
 fn a_script_adds_up_the_replies_of_many_keys_in_a_few_rounds() {
-    let (mut door, client) = Door::atomic(1).with_client();
+    let (mut gateways, client) = Gateways::atomic(1).with_client();
     let keys: Vec<_> = (0..1_200).map(|number| format!("k{number} 1")).collect();
-    door.say(client, &format!("MSET {}", keys.join(" ")));
+    gateways.say(client, &format!("MSET {}", keys.join(" ")));
     let purge = "local n = 0 for _, key in ipairs(redis.call('keys', '*')) do \
                  if redis.call('ttl', key) < 0 then n = n + redis.call('del', key) end end return n";
-    assert_eq!(door.say(client, &format!("EVAL \"{purge}\" 0")), ":1200");
+    assert_eq!(gateways.say(client, &format!("EVAL \"{purge}\" 0")), ":1200");
 }
 
 #[test]
 fn a_transaction_that_only_counts_keys_holds_nothing() {
-    let (mut door, client) = Door::atomic(1).with_setup("SET a 1");
-    let reply = door.say(client, "MULTI\r\nDBSIZE\r\nSELECT 1\r\nKEYS *\r\nPING\r\nEXEC");
+    let (mut gateways, client) = Gateways::atomic(1).with_setup("SET a 1");
+    let reply = gateways.say(client, "MULTI\r\nDBSIZE\r\nSELECT 1\r\nKEYS *\r\nPING\r\nEXEC");
     assert!(reply.ends_with("*4 :1 +OK *0 +PONG"), "{reply}");
-    assert_eq!(door.gateway.cross_group_totals().committed, 0);
+    assert_eq!(gateways.first.cross_group_totals().committed, 0);
 }

@@ -1,15 +1,17 @@
 //! Tests that pipelined commands share round trips, and that different keys of one slot do not block each other.
 
 use super::across_pipelines::lines;
-use super::rivals::{Repeater, doors, doors_with_clients, entries, multi, repeat};
+use super::rivals::{
+    Repeater, entries, gateway_setups, gateway_setups_with_clients, multi, repeat,
+};
 
 /// Asserts that 100 pipelined commands cost at most as much as 10 single ones. `#` is each command's number.
 fn assert_shares_rounds(pattern: &str, reply: &str) {
-    for (mut door, [client]) in doors_with_clients(1, [1]) {
+    for (mut gateways, [client]) in gateway_setups_with_clients(1, [1]) {
         let mut cost = |commands: &str| {
-            let before = entries(&door);
-            let (ms, replies) = door.time(client, commands);
-            (ms, entries(&door) - before, replies)
+            let before = entries(&gateways);
+            let (ms, replies) = gateways.time(client, commands);
+            (ms, entries(&gateways) - before, replies)
         };
         let (one_ms, one_entries, _) = cost("MSET {a}1 1 {b}1 1 {c}1 1");
         let numbered = |text: &str| lines(1..101, |number| text.replace('#', &number.to_string()));
@@ -35,15 +37,15 @@ fn pipelined_transactions_share_their_rounds() {
 
 /// A client keeps two thirds of its rate beside six that repeat `others`, in which `#` is the number of each.
 fn assert_undisturbed(own: &str, others: &str) {
-    for mut door in doors(3) {
-        let mut all = vec![Repeater::start(&mut door, 1, own)];
-        repeat(&mut door, &mut all, 150);
+    for mut gateways in gateway_setups(3) {
+        let mut all = vec![Repeater::start(&mut gateways, 1, own)];
+        repeat(&mut gateways, &mut all, 150);
         let alone = std::mem::take(&mut all[0].answered);
         for number in 0..6 {
             let commands = others.replace('#', &number.to_string());
-            all.push(Repeater::start(&mut door, 1 + number % 3, &commands));
+            all.push(Repeater::start(&mut gateways, 1 + number % 3, &commands));
         }
-        repeat(&mut door, &mut all, 150);
+        repeat(&mut gateways, &mut all, 150);
         let rates: Vec<_> = all.iter().map(|it| it.answered).collect();
         assert!(3 * rates[0] >= 2 * alone && !rates.contains(&0), "{alone} alone, then {rates:?}");
     }

@@ -3,29 +3,35 @@
 use sunstar::base::NodeId;
 
 use super::rivals::{
-    begin_move, cluster, doors, doors_with_clients, multi, owner, serves, warm_door, warmed,
+    begin_move, cluster, gateway_setups, gateway_setups_with_clients, multi, owner, serves,
+    warm_gateways, warmed,
 };
-use crate::front_door::Door;
+use crate::gateways::Gateways;
 
 /// Starts five groups, with the clocks of `nodes` ahead by `ms`. Nodes 4 and 5 together set the date of `c`, not of `f`.
-pub(super) fn skewed(nodes: &[u64], ms: u32) -> Door {
+pub(super) fn skewed(nodes: &[u64], ms: u32) -> Gateways {
     let mut cluster = cluster(5, 5);
     cluster.wall_ahead.extend(nodes.iter().map(|&node| (NodeId(node), (1_000 * ms).into())));
     cluster.restart_blank();
-    warmed(Door::on_every_node(cluster, 0))
+    warmed(Gateways::on_every_node(cluster, 0))
 }
 
 /// Clusters whose groups hear of a transaction at different times. In the last, one gateway's clock is two minutes ahead.
-fn uneven_doors() -> impl Iterator<Item = Door> {
-    doors(3).chain(std::iter::once_with(|| skewed(&[4], 120_000))).map(|mut door| {
-        door.delay_max = 8;
-        door
+fn uneven_gateway_setups() -> impl Iterator<Item = Gateways> {
+    gateway_setups(3).chain(std::iter::once_with(|| skewed(&[4], 120_000))).map(|mut gateways| {
+        gateways.delay_max = 8;
+        gateways
     })
 }
 
 /// Each node, with two keys in either order.
-fn cases(door: &Door) -> Vec<(u64, &'static str, &'static str)> {
-    door.cluster.ids().iter().flat_map(|node| [(node.0, "f", "c"), (node.0, "c", "f")]).collect()
+fn cases(gateways: &Gateways) -> Vec<(u64, &'static str, &'static str)> {
+    gateways
+        .cluster
+        .ids()
+        .iter()
+        .flat_map(|node| [(node.0, "f", "c"), (node.0, "c", "f")])
+        .collect()
 }
 
 pub(super) fn integers(replies: &str) -> Vec<i64> {
@@ -34,17 +40,17 @@ pub(super) fn integers(replies: &str) -> Vec<i64> {
 
 #[test]
 fn keys_that_get_one_lifetime_get_one_deadline() {
-    for mut door in uneven_doors() {
-        for (node, one, other) in cases(&door) {
-            let client = door.connect_to(node);
-            let since = door.now_ms();
+    for mut gateways in uneven_gateway_setups() {
+        for (node, one, other) in cases(&gateways) {
+            let client = gateways.connect_to(node);
+            let since = gateways.now_ms();
             let both = format!(
                 "SET {one} 1 PX 9000; SET {other} 1 PX 9000; PEXPIRETIME f; PEXPIRETIME c; PTTL f; PTTL c"
             );
-            let told = integers(&door.call(client, &multi(&both)));
+            let told = integers(&gateways.call(client, &multi(&both)));
             assert_eq!(told, [told[0], told[0], 9_000, 9_000], "node {node}, {one} first");
-            let left = integers(&door.call(client, "PTTL f\r\nPTTL c"));
-            let passed = (door.now_ms() - since).cast_signed();
+            let left = integers(&gateways.call(client, "PTTL f\r\nPTTL c"));
+            let passed = (gateways.now_ms() - since).cast_signed();
             let are_on_time = left.iter().all(|ms| (9_000 - ms).abs() <= passed);
             assert!(are_on_time, "{left:?} after {passed} ms");
         }
@@ -53,11 +59,11 @@ fn keys_that_get_one_lifetime_get_one_deadline() {
 
 #[test]
 fn a_group_whose_date_is_far_off_gives_its_keys_their_lifetimes() {
-    let mut door = skewed(&[4, 5], 120_000);
-    for (node, one, other) in cases(&door) {
-        let client = door.connect_to(node);
-        door.call(client, &multi(&format!("SET {one} 1 PX 9000; SET {other} 1 PX 9000")));
-        let left = integers(&door.call(client, "PTTL f\r\nPTTL c"));
+    let mut gateways = skewed(&[4, 5], 120_000);
+    for (node, one, other) in cases(&gateways) {
+        let client = gateways.connect_to(node);
+        gateways.call(client, &multi(&format!("SET {one} 1 PX 9000; SET {other} 1 PX 9000")));
+        let left = integers(&gateways.call(client, "PTTL f\r\nPTTL c"));
         let are_on_time = left.len() == 2 && left.iter().all(|ms| (8_900..=9_000).contains(ms));
         assert!(are_on_time, "node {node}: {left:?}");
     }
@@ -65,13 +71,18 @@ fn a_group_whose_date_is_far_off_gives_its_keys_their_lifetimes() {
 
 #[test]
 fn no_read_finds_one_of_them_alone_or_finds_them_again() {
-    for mut door in uneven_doors().chain([skewed(&[4, 5], 80)]) {
-        for (node, one, other) in cases(&door) {
-            let (writer, reader) = (door.connect_to(node), door.connect_to(node % 3 + 1));
-            door.call(writer, &multi(&format!("SET {one} 1 PX 60; SET {other} 1 PX 60")));
-            let end = (0..60).map(|_| door.call(reader, "EXISTS f c")).find(|count| count != ":2");
+    for mut gateways in uneven_gateway_setups().chain([skewed(&[4, 5], 80)]) {
+        for (node, one, other) in cases(&gateways) {
+            let (writer, reader) = (gateways.connect_to(node), gateways.connect_to(node % 3 + 1));
+            gateways.call(writer, &multi(&format!("SET {one} 1 PX 60; SET {other} 1 PX 60")));
+            let end =
+                (0..60).map(|_| gateways.call(reader, "EXISTS f c")).find(|count| count != ":2");
             assert_eq!(end.as_deref(), Some(":0"), "node {node}, {one} first");
-            assert_eq!(door.call(writer, "GET f\r\nGET c"), "$-1 $-1", "node {node}, {one} first");
+            assert_eq!(
+                gateways.call(writer, "GET f\r\nGET c"),
+                "$-1 $-1",
+                "node {node}, {one} first"
+            );
         }
     }
 }
@@ -83,10 +94,10 @@ fn all_commands_of_a_script_see_the_time_that_it_is_told() {
         seen[#seen + 1] = tonumber(redis.call('xadd', key, '*', 'f', 'v'):match('%d+')) \
         redis.call('pexpire', key, 9000) seen[#seen + 1] = redis.call('pexpiretime', key) - 9000 end \
         seen[#seen + 1] = now() return seen";
-    for mut door in uneven_doors() {
-        for (node, one, other) in cases(&door) {
-            let client = door.connect_to(node);
-            let reply = door.call(client, &format!("EVAL \"{SCRIPT}\" 2 {one} {other}"));
+    for mut gateways in uneven_gateway_setups() {
+        for (node, one, other) in cases(&gateways) {
+            let client = gateways.connect_to(node);
+            let reply = gateways.call(client, &format!("EVAL \"{SCRIPT}\" 2 {one} {other}"));
             let times = integers(&reply);
             let are_equal = times.len() == 6 && times == [times[0]; 6];
             assert!(are_equal, "node {node}, {one} first: {reply}");
@@ -99,21 +110,21 @@ fn the_times_and_draws_in_a_reply_are_those_that_were_committed() {
     const DRAW: &str = "local drawn = {} for i, key in ipairs(KEYS) do \
         local time = redis.call('time') drawn[i] = time[1] .. time[2] .. math.random(1000000) \
         redis.call('set', key, drawn[i]) end return drawn";
-    for mut door in uneven_doors() {
-        for (node, one, other) in cases(&door) {
-            let client = door.connect_to(node);
-            let drawn = door.call(client, &format!("EVAL \"{DRAW}\" 2 {one} {other}"));
-            assert_eq!(door.call(client, &format!("MGET {one} {other}")), drawn);
+    for mut gateways in uneven_gateway_setups() {
+        for (node, one, other) in cases(&gateways) {
+            let client = gateways.connect_to(node);
+            let drawn = gateways.call(client, &format!("EVAL \"{DRAW}\" 2 {one} {other}"));
+            assert_eq!(gateways.call(client, &format!("MGET {one} {other}")), drawn);
 
             let writes = format!(
                 "DEL {one} {other} {{{other}}}log; SADD {other} 1 2 3 4 5 6 7 8 9; SPOP {other}; XADD {{{other}}}log * f v"
             );
-            let reply = door.call(client, &multi(&writes));
+            let reply = gateways.call(client, &multi(&writes));
             let words: Vec<_> = reply.split(' ').collect();
             let [.., member, _, id] = words[..] else { panic!("{reply}") };
             let checks =
                 format!("SCARD {other}\r\nSISMEMBER {other} {member}\r\nXDEL {{{other}}}log {id}");
-            assert_eq!(door.call(client, &checks), ":8 :0 :1", "{reply}");
+            assert_eq!(gateways.call(client, &checks), ":8 :0 :1", "{reply}");
         }
     }
 }
@@ -123,22 +134,23 @@ fn the_times_and_draws_in_a_reply_are_those_that_were_committed() {
 fn a_slot_that_moves_keeps_its_dates_unless_it_is_slow_and_then_they_are_later_by_the_transit() {
     const DATE: i64 = 4_102_444_800_000;
     for delay_max in [0, 50] {
-        let mut door = warm_door(3, 3);
-        let (client, [from, to]) = (door.connect_to(1), ["a", "b"].map(|key| owner(&door, key)));
-        let keys = (0..).map(|it| format!("key{it}")).filter(|key| owner(&door, key) == from);
+        let mut gateways = warm_gateways(3, 3);
+        let (client, [from, to]) =
+            (gateways.connect_to(1), ["a", "b"].map(|key| owner(&gateways, key)));
+        let keys = (0..).map(|it| format!("key{it}")).filter(|key| owner(&gateways, key) == from);
         let keys: Vec<_> = keys.take(12).collect();
         let mut shifts = Vec::new();
         for key in &keys {
-            assert_eq!(door.call(client, &format!("SET {key} v PXAT {DATE}")), "+OK");
-            door.cluster.faults.delay_max = delay_max;
-            begin_move(&mut door, key, to);
+            assert_eq!(gateways.call(client, &format!("SET {key} v PXAT {DATE}")), "+OK");
+            gateways.cluster.faults.delay_max = delay_max;
+            begin_move(&mut gateways, key, to);
             assert!((0..1_000).any(|_| {
-                door.pass(10);
-                serves(&door, to, key)
+                gateways.pass(10);
+                serves(&gateways, to, key)
             }));
-            door.cluster.faults.delay_max = 0;
-            door.pass(100);
-            shifts.push(integers(&door.call(client, &format!("PEXPIRETIME {key}")))[0] - DATE);
+            gateways.cluster.faults.delay_max = 0;
+            gateways.pass(100);
+            shifts.push(integers(&gateways.call(client, &format!("PEXPIRETIME {key}")))[0] - DATE);
         }
         let transit_max = delay_max.cast_signed() + 10;
         let is_explained = |shift: &i64| *shift == 0 || (21..=transit_max).contains(shift);
@@ -152,8 +164,8 @@ fn equal_sets_in_different_groups_give_different_members() {
     const DEAL: &str = "local hands = {} for i, key in ipairs(KEYS) do \
         redis.call('del', key) for card = 1, 52 do redis.call('sadd', key, card) end \
         hands[i] = table.concat(redis.call('spop', key, 9), ',') end return hands[1] ~= hands[2]";
-    for (mut door, [client]) in doors_with_clients(3, [1]) {
-        assert_eq!(door.call(client, &format!("EVAL \"{DEAL}\" 2 f c")), ":1");
+    for (mut gateways, [client]) in gateway_setups_with_clients(3, [1]) {
+        assert_eq!(gateways.call(client, &format!("EVAL \"{DEAL}\" 2 f c")), ":1");
     }
 }
 
@@ -161,15 +173,15 @@ fn equal_sets_in_different_groups_give_different_members() {
 fn no_transaction_reads_a_longer_lifetime_than_a_rival_has_just_given() {
     let undeclared =
         "EVAL \"return {redis.call('pttl', 'f'), redis.call('pttl', 'c')}\" 2 {f}x {c}x";
-    for mut door in doors(3) {
-        door.delay_max = 8;
-        let (writer, reader) = (door.connect_to(1), door.connect_to(2));
+    for mut gateways in gateway_setups(3) {
+        gateways.delay_max = 8;
+        let (writer, reader) = (gateways.connect_to(1), gateways.connect_to(2));
         for read in [multi("INCR {f}n; PTTL f; PTTL c"), undeclared.to_owned()] {
             for _ in 0..20 {
-                door.ask(reader, &read);
-                door.call(writer, "SET c 1 PX 9000");
-                door.call(writer, "SET f 1 PX 9000");
-                let told = door.await_replies(reader, read.lines().count());
+                gateways.ask(reader, &read);
+                gateways.call(writer, "SET c 1 PX 9000");
+                gateways.call(writer, "SET f 1 PX 9000");
+                let told = gateways.await_replies(reader, read.lines().count());
                 assert!(integers(&told).iter().max().is_some_and(|&ms| ms <= 9_000), "{told}");
             }
         }

@@ -5,9 +5,10 @@ use sunstar::wire::frame::trusted_frames;
 
 use super::histories::recorder::Recorder;
 use super::rivals::{
-    QUIET, STEPS, doors, doors_with_clients, entries, interrupt, multi, three_groups, warm_client,
+    QUIET, STEPS, entries, gateway_setups, gateway_setups_with_clients, interrupt, multi,
+    three_groups, warm_client,
 };
-use crate::front_door::Door;
+use crate::gateways::Gateways;
 
 /// A wait for `b` and for a key of another group, a write that serves it, and its reply. All but the last take what
 /// they get. `#` is the timeout in seconds and `%` in milliseconds.
@@ -23,30 +24,30 @@ const WAITS: [(&str, &str, &str); 7] = [
 
 /// The client blocks without a timeout.
 #[track_caller]
-fn block(door: &mut Door, client: ConnectionId, wait: &str) {
-    door.ask(client, &wait.replace(['#', '%'], "0"));
-    assert_eq!(soon(door, client), "", "{wait}");
+fn block(gateways: &mut Gateways, client: ConnectionId, wait: &str) {
+    gateways.ask(client, &wait.replace(['#', '%'], "0"));
+    assert_eq!(soon(gateways, client), "", "{wait}");
 }
 
-fn soon(door: &mut Door, client: ConnectionId) -> String {
-    door.hear_after(client, QUIET)
+fn soon(gateways: &mut Gateways, client: ConnectionId) -> String {
+    gateways.hear_after(client, QUIET)
 }
 
 /// Asserts that a finished blocking command consumes no element and delays no other command.
 #[track_caller]
-fn assert_withdrawn(door: &mut Door, client: ConnectionId, write: &str) {
-    door.call(client, write);
-    door.ask(client, "DEL b");
-    assert_eq!(soon(door, client), ":1", "{write}");
+fn assert_withdrawn(gateways: &mut Gateways, client: ConnectionId, write: &str) {
+    gateways.call(client, write);
+    gateways.ask(client, "DEL b");
+    assert_eq!(soon(gateways, client), ":1", "{write}");
 }
 
 #[test]
 fn the_write_serves_a_waiter_before_the_next_command_runs() {
-    for (mut door, [worker, writer]) in doors_with_clients(3, [1, 2]) {
+    for (mut gateways, [worker, writer]) in gateway_setups_with_clients(3, [1, 2]) {
         for (wait, write, reply) in WAITS {
-            block(&mut door, worker, wait);
-            door.call(writer, &format!("{write}\r\nDEL b"));
-            assert_eq!(soon(&mut door, worker), reply, "{wait}");
+            block(&mut gateways, worker, wait);
+            gateways.call(writer, &format!("{write}\r\nDEL b"));
+            assert_eq!(soon(&mut gateways, worker), reply, "{wait}");
         }
     }
 }
@@ -61,14 +62,14 @@ fn so_it_does_in_a_pipeline_across_groups() {
         multi("RPUSH b x; INCR c"),
         "SET c 1\r\nSET d 1\r\nRPUSH b x\r\nSET e 1\r\nDEL b\r\nSET f 1\r\nSET g 1".to_owned(),
     ];
-    for (mut door, [worker, writer]) in doors_with_clients(3, [1, 2]) {
+    for (mut gateways, [worker, writer]) in gateway_setups_with_clients(3, [1, 2]) {
         for wait in ["BLPOP a b 0", "BLPOP b 0"] {
             for pipeline in &pipelines {
-                block(&mut door, worker, wait);
-                let replies = door.call(writer, &format!("{pipeline}\r\nEXISTS b {{a}}none"));
+                block(&mut gateways, worker, wait);
+                let replies = gateways.call(writer, &format!("{pipeline}\r\nEXISTS b {{a}}none"));
                 assert!(replies.ends_with(" :0"), "{wait}: {pipeline}: {replies}");
                 assert!(!replies.split(' ').any(|it| it.starts_with('-')), "{replies}");
-                assert_eq!(soon(&mut door, worker), "*2 $1 b $1 x", "{wait}: {pipeline}");
+                assert_eq!(soon(&mut gateways, worker), "*2 $1 b $1 x", "{wait}: {pipeline}");
             }
         }
     }
@@ -77,71 +78,76 @@ fn so_it_does_in_a_pipeline_across_groups() {
 #[test]
 fn so_it_does_before_a_read_in_a_shared_rehearsal() {
     let pipeline = [multi("RPUSH b x; RENAME a c"), multi("LLEN b; SET a 2")].join("\r\n");
-    for (mut door, [worker, writer]) in doors_with_clients(3, [1, 2]) {
+    for (mut gateways, [worker, writer]) in gateway_setups_with_clients(3, [1, 2]) {
         for wait in ["BLPOP a b 0", "BLPOP b 0"] {
-            door.call(writer, "DEL a");
-            block(&mut door, worker, wait);
-            door.call(writer, "SET a 1");
-            let replies = door.call(writer, &pipeline);
+            gateways.call(writer, "DEL a");
+            block(&mut gateways, worker, wait);
+            gateways.call(writer, "SET a 1");
+            let replies = gateways.call(writer, &pipeline);
             assert!(replies.ends_with("*2 :0 +OK"), "{wait}: {replies}");
-            assert_eq!(soon(&mut door, worker), "*2 $1 b $1 x", "{wait}");
+            assert_eq!(soon(&mut gateways, worker), "*2 $1 b $1 x", "{wait}");
         }
     }
 }
 
 #[test]
 fn so_it_does_under_once() {
-    for (mut door, [worker, writer]) in doors_with_clients(1, [1, 1]) {
-        let session = door.call(worker, "SESSION OPEN");
+    for (mut gateways, [worker, writer]) in gateway_setups_with_clients(1, [1, 1]) {
+        let session = gateways.call(worker, "SESSION OPEN");
         let token = session.rsplit(' ').next().expect("a token");
         for (sequence, (wait, write, reply)) in (1..).zip(WAITS) {
             let once = format!("ONCE c {token} {sequence} {}", wait.replace(['#', '%'], "0"));
-            block(&mut door, worker, &once);
-            door.call(writer, &format!("{write}\r\nDEL b"));
-            assert_eq!(soon(&mut door, worker), reply, "{wait}");
-            assert_eq!(door.call(writer, &once), reply, "a copy of {wait}");
+            block(&mut gateways, worker, &once);
+            gateways.call(writer, &format!("{write}\r\nDEL b"));
+            assert_eq!(soon(&mut gateways, worker), reply, "{wait}");
+            assert_eq!(gateways.call(writer, &once), reply, "a copy of {wait}");
         }
     }
 }
 
 #[test]
 fn an_element_has_moved_before_its_source_is_used_again() {
-    for (mut door, [worker, writer]) in doors_with_clients(3, [1, 2]) {
-        block(&mut door, worker, "BLMOVE a b LEFT LEFT 0");
-        door.call(writer, "RPUSH a x");
-        assert_eq!(door.call(writer, "LLEN a\r\nLLEN b"), ":0 :1");
+    for (mut gateways, [worker, writer]) in gateway_setups_with_clients(3, [1, 2]) {
+        block(&mut gateways, worker, "BLMOVE a b LEFT LEFT 0");
+        gateways.call(writer, "RPUSH a x");
+        assert_eq!(gateways.call(writer, "LLEN a\r\nLLEN b"), ":0 :1");
     }
 }
 
 #[test]
 fn a_moved_element_serves_the_waiter_of_its_destination() {
-    for (mut door, [first, second, third, writer]) in doors_with_clients(3, [1, 2, 3, 1]) {
-        block(&mut door, first, "BLMOVE a b LEFT LEFT 0");
-        block(&mut door, second, "BLMOVE b c LEFT LEFT 0");
-        block(&mut door, third, "BLPOP a c 0");
-        assert_eq!(door.call(writer, "RPUSH a x\r\nDEL a b c"), ":1 :0");
-        let replies = [first, second, third].map(|it| soon(&mut door, it));
+    for (mut gateways, [first, second, third, writer]) in
+        gateway_setups_with_clients(3, [1, 2, 3, 1])
+    {
+        block(&mut gateways, first, "BLMOVE a b LEFT LEFT 0");
+        block(&mut gateways, second, "BLMOVE b c LEFT LEFT 0");
+        block(&mut gateways, third, "BLPOP a c 0");
+        assert_eq!(gateways.call(writer, "RPUSH a x\r\nDEL a b c"), ":1 :0");
+        let replies = [first, second, third].map(|it| soon(&mut gateways, it));
         assert_eq!(replies, ["$1 x", "$1 x", "*2 $1 c $1 x"]);
     }
 }
 
 /// Jobs come one by one to `b`, and then one for each worker at once. A worker waits again after each job.
 fn assert_take_turns(waits: &[&str]) {
-    for (mut door, [writer]) in doors_with_clients(3, [1]) {
+    for (mut gateways, [writer]) in gateway_setups_with_clients(3, [1]) {
         let workers: Vec<_> =
-            (0..).zip(waits).map(|(at, &wait)| (door.connect_to(1 + at % 3), wait)).collect();
+            (0..).zip(waits).map(|(at, &wait)| (gateways.connect_to(1 + at % 3), wait)).collect();
         for &(worker, wait) in &workers {
-            block(&mut door, worker, wait);
+            block(&mut gateways, worker, wait);
         }
         for (job, (worker, wait)) in workers.repeat(2).into_iter().enumerate() {
-            door.call(writer, &format!("RPUSH b job{job}"));
-            assert!(soon(&mut door, worker).ends_with(&format!("job{job}")), "job {job}: {wait}");
-            block(&mut door, worker, wait);
+            gateways.call(writer, &format!("RPUSH b job{job}"));
+            assert!(
+                soon(&mut gateways, worker).ends_with(&format!("job{job}")),
+                "job {job}: {wait}"
+            );
+            block(&mut gateways, worker, wait);
         }
         let jobs: Vec<_> = (0..waits.len()).map(|job| format!("job{job}")).collect();
-        door.call(writer, &format!("RPUSH b {}", jobs.join(" ")));
+        gateways.call(writer, &format!("RPUSH b {}", jobs.join(" ")));
         for (job, (worker, wait)) in jobs.iter().zip(workers) {
-            assert!(soon(&mut door, worker).ends_with(job), "{job} of one push: {wait}");
+            assert!(soon(&mut gateways, worker).ends_with(job), "{job} of one push: {wait}");
         }
     }
 }
@@ -159,47 +165,47 @@ fn waiters_of_one_group_and_of_several_stand_in_one_queue() {
 #[test]
 fn one_entry_serves_all_readers_of_a_stream() {
     let [.., (wait, write, reply)] = WAITS;
-    for mut door in doors(3) {
-        let [writer, readers @ ..] = [1, 1, 2, 2, 3].map(|node| door.connect_to(node));
+    for mut gateways in gateway_setups(3) {
+        let [writer, readers @ ..] = [1, 1, 2, 2, 3].map(|node| gateways.connect_to(node));
         for reader in readers {
-            block(&mut door, reader, wait);
+            block(&mut gateways, reader, wait);
         }
-        door.call(writer, &format!("{write}\r\nDEL b"));
-        assert_eq!(readers.map(|it| soon(&mut door, it)), [reply; 4]);
+        gateways.call(writer, &format!("{write}\r\nDEL b"));
+        assert_eq!(readers.map(|it| soon(&mut gateways, it)), [reply; 4]);
     }
 }
 
 #[test]
 fn a_reader_with_an_id_finds_its_entry_whenever_that_comes() {
-    for (mut door, [reader, writer]) in doors_with_clients(3, [1, 2]) {
+    for (mut gateways, [reader, writer]) in gateway_setups_with_clients(3, [1, 2]) {
         for step in 0..QUIET / 2 {
-            door.ask_and_pass(reader, "XREAD BLOCK 0 STREAMS a b $ 0", step);
-            door.call(writer, "XADD b 1-1 f v");
+            gateways.ask_and_pass(reader, "XREAD BLOCK 0 STREAMS a b $ 0", step);
+            gateways.call(writer, "XADD b 1-1 f v");
             let reply = "*1 *2 $1 b *1 *2 $3 1-1 *2 $1 f $1 v";
-            assert_eq!(soon(&mut door, reader), reply, "after {step} rounds");
-            assert_withdrawn(&mut door, writer, "XADD b 2-1 f v");
+            assert_eq!(soon(&mut gateways, reader), reply, "after {step} rounds");
+            assert_withdrawn(&mut gateways, writer, "XADD b 2-1 f v");
         }
     }
 }
 
 #[test]
 fn a_woken_waiter_takes_the_key_that_it_has_named_first() {
-    for (mut door, [worker, writer]) in doors_with_clients(1, [1, 1]) {
+    for (mut gateways, [worker, writer]) in gateway_setups_with_clients(1, [1, 1]) {
         for (first, second) in [("a", "b"), ("b", "a"), ("c", "b")] {
-            block(&mut door, worker, &format!("BLPOP {first} {second} 0"));
-            door.call(writer, &multi("RPUSH a x; RPUSH b x; RPUSH c x"));
-            assert_eq!(door.call(writer, "DEL a b c"), ":2");
-            assert_eq!(soon(&mut door, worker), format!("*2 $1 {first} $1 x"));
+            block(&mut gateways, worker, &format!("BLPOP {first} {second} 0"));
+            gateways.call(writer, &multi("RPUSH a x; RPUSH b x; RPUSH c x"));
+            assert_eq!(gateways.call(writer, "DEL a b c"), ":2");
+            assert_eq!(soon(&mut gateways, worker), format!("*2 $1 {first} $1 x"));
         }
     }
 }
 
 #[test]
 fn two_writes_in_two_groups_wake_one_waiter_and_the_next_gets_the_rest() {
-    for mut door in doors(3) {
+    for mut gateways in gateway_setups(3) {
         for next in ["BLPOP b a 0.3", "BLPOP b 0.2"] {
             for lead in [0, 2, 5, 9] {
-                let mut recorder = Recorder::new(&mut door, &[1, 2, 3, 1]);
+                let mut recorder = Recorder::new(&mut gateways, &[1, 2, 3, 1]);
                 for (worker, wait) in [(0, "BLPOP a b 0.3"), (1, next)] {
                     recorder.send_and_rest(worker, wait);
                 }
@@ -220,15 +226,15 @@ fn two_writes_in_two_groups_wake_one_waiter_and_the_next_gets_the_rest() {
 /// The renewal of the second worker queues behind the transaction, whose commit then reserves `f` for that worker.
 #[test]
 fn a_waiter_in_the_queue_of_a_lock_does_not_wait_for_its_own_reservation() {
-    for mut door in doors(3) {
+    for mut gateways in gateway_setups(3) {
         for step in STEPS {
-            let [across, within] = [1, 2].map(|node| door.connect_to(node));
-            block(&mut door, across, "BLPOP a b 0");
-            block(&mut door, within, "BLPOP b f 0");
-            interrupt(&mut door, &multi("SET c 1; RPUSH b x; RPUSH f y"), step);
-            door.unstall_after(1_100);
-            door.pass(3 * QUIET);
-            let replies = [across, within].map(|it| door.heard(it));
+            let [across, within] = [1, 2].map(|node| gateways.connect_to(node));
+            block(&mut gateways, across, "BLPOP a b 0");
+            block(&mut gateways, within, "BLPOP b f 0");
+            interrupt(&mut gateways, &multi("SET c 1; RPUSH b x; RPUSH f y"), step);
+            gateways.unstall_after(1_100);
+            gateways.pass(3 * QUIET);
+            let replies = [across, within].map(|it| gateways.heard(it));
             assert_eq!(replies, ["*2 $1 b $1 x", "*2 $1 f $1 y"], "stalled after {step} rounds");
         }
     }
@@ -237,46 +243,46 @@ fn a_waiter_in_the_queue_of_a_lock_does_not_wait_for_its_own_reservation() {
 /// The older worker is passed over while its gateway stalls, and its timeout ends while the key is reserved for the younger one.
 #[test]
 fn a_wait_does_not_time_out_beside_an_element_that_a_younger_one_will_leave() {
-    let mut door = three_groups();
+    let mut gateways = three_groups();
     for (wait, write, reply) in &WAITS[..6] {
-        let [older, younger, writer] = [1, 3, 2].map(|node| door.connect_to(node));
-        door.ask_and_pass(older, &wait.replace('#', "3.5"), QUIET);
-        door.stall(NodeId(1));
-        door.pass(3_300);
-        block(&mut door, younger, wait);
-        door.stall(NodeId(3));
+        let [older, younger, writer] = [1, 3, 2].map(|node| gateways.connect_to(node));
+        gateways.ask_and_pass(older, &wait.replace('#', "3.5"), QUIET);
+        gateways.stall(NodeId(1));
+        gateways.pass(3_300);
+        block(&mut gateways, younger, wait);
+        gateways.stall(NodeId(3));
         let push_two = format!("{write}{}", if write.starts_with('Z') { " 1 y" } else { " x" });
-        door.call_and_pass(writer, &push_two, 300);
-        door.stalled.retain(|&(gateway, _)| gateway != NodeId(1));
-        door.unstall_after(1_100);
-        let replies = [older, younger].map(|it| door.hear(it).replace('y', "x"));
+        gateways.call_and_pass(writer, &push_two, 300);
+        gateways.stalled.retain(|&(gateway, _)| gateway != NodeId(1));
+        gateways.unstall_after(1_100);
+        let replies = [older, younger].map(|it| gateways.hear(it).replace('y', "x"));
         assert_eq!(replies, [*reply; 2], "{wait}");
     }
 }
 
 #[test]
 fn opposed_moves_that_are_woken_together_both_end() {
-    for (mut door, [one, other, writer]) in doors_with_clients(3, [1, 2, 3]) {
-        block(&mut door, one, "BLMOVE a b LEFT RIGHT 0");
-        block(&mut door, other, "BLMOVE b a LEFT RIGHT 0");
-        door.call(writer, &multi("RPUSH a x; RPUSH b y"));
-        assert_eq!([door.hear(one), door.heard(other)], ["$1 x", "$1 y"]);
-        assert_eq!(door.call(writer, "LPOP a 9\r\nLPOP b 9"), "*1 $1 y *1 $1 x");
+    for (mut gateways, [one, other, writer]) in gateway_setups_with_clients(3, [1, 2, 3]) {
+        block(&mut gateways, one, "BLMOVE a b LEFT RIGHT 0");
+        block(&mut gateways, other, "BLMOVE b a LEFT RIGHT 0");
+        gateways.call(writer, &multi("RPUSH a x; RPUSH b y"));
+        assert_eq!([gateways.hear(one), gateways.heard(other)], ["$1 x", "$1 y"]);
+        assert_eq!(gateways.call(writer, "LPOP a 9\r\nLPOP b 9"), "*1 $1 y *1 $1 x");
     }
 }
 
 #[test]
 fn client_unblock_ends_a_wait() {
-    for (mut door, [worker, other]) in doors_with_clients(1, [1, 1]) {
-        let unblock = door.call(worker, "CLIENT ID").replace(':', "CLIENT UNBLOCK ");
+    for (mut gateways, [worker, other]) in gateway_setups_with_clients(1, [1, 1]) {
+        let unblock = gateways.call(worker, "CLIENT ID").replace(':', "CLIENT UNBLOCK ");
         for (wait, write, _) in WAITS {
             let cases =
                 [("TIMEOUT", "*-1"), ("ERROR", "-UNBLOCKED client unblocked via CLIENT UNBLOCK")];
             for (how, reply) in cases {
-                block(&mut door, worker, wait);
-                assert_eq!(door.call(other, &format!("{unblock} {how}")), ":1", "{wait}");
-                assert_eq!(soon(&mut door, worker), reply, "{wait}");
-                assert_withdrawn(&mut door, other, write);
+                block(&mut gateways, worker, wait);
+                assert_eq!(gateways.call(other, &format!("{unblock} {how}")), ":1", "{wait}");
+                assert_eq!(soon(&mut gateways, worker), reply, "{wait}");
+                assert_withdrawn(&mut gateways, other, write);
             }
         }
     }
@@ -284,59 +290,62 @@ fn client_unblock_ends_a_wait() {
 
 #[test]
 fn a_key_that_changes_its_type_ends_no_wait() {
-    for (mut door, [worker, writer]) in doors_with_clients(1, [1, 1]) {
+    for (mut gateways, [worker, writer]) in gateway_setups_with_clients(1, [1, 1]) {
         for (wait, write, reply) in WAITS {
-            block(&mut door, worker, wait);
-            door.call(writer, "SET a text\r\nSADD b member");
-            assert_eq!(door.hear(worker), "", "{wait}");
-            door.call(writer, &format!("FLUSHDB\r\n{write}"));
-            assert_eq!(door.hear(worker), reply, "{wait}");
+            block(&mut gateways, worker, wait);
+            gateways.call(writer, "SET a text\r\nSADD b member");
+            assert_eq!(gateways.hear(worker), "", "{wait}");
+            gateways.call(writer, &format!("FLUSHDB\r\n{write}"));
+            assert_eq!(gateways.hear(worker), reply, "{wait}");
         }
     }
 }
 
 #[test]
 fn a_wait_whose_key_has_got_another_type_times_out() {
-    for (mut door, [worker, writer]) in doors_with_clients(3, [1, 2]) {
+    for (mut gateways, [worker, writer]) in gateway_setups_with_clients(3, [1, 2]) {
         for (wait, ..) in &WAITS[..6] {
-            door.ask_and_pass(worker, &wait.replace('#', "0.1"), QUIET);
-            door.call(writer, "SET b text");
-            assert_eq!(door.await_replies(worker, 1), "*-1", "{wait}");
-            door.call(writer, "DEL b");
+            gateways.ask_and_pass(worker, &wait.replace('#', "0.1"), QUIET);
+            gateways.call(writer, "SET b text");
+            assert_eq!(gateways.await_replies(worker, 1), "*-1", "{wait}");
+            gateways.call(writer, "DEL b");
         }
     }
 }
 
 #[test]
 fn a_move_to_another_type_fails_and_leaves_the_element_to_the_next_waiter() {
-    for (mut door, [mover, next, writer]) in doors_with_clients(1, [1; 3]) {
-        block(&mut door, mover, "BLMOVE a b LEFT LEFT 0");
-        block(&mut door, next, "BLPOP a 0");
-        door.call(writer, "SET b text\r\nRPUSH a x");
-        assert!(soon(&mut door, mover).starts_with("-WRONGTYPE"));
-        assert_eq!(soon(&mut door, next), "*2 $1 a $1 x");
+    for (mut gateways, [mover, next, writer]) in gateway_setups_with_clients(1, [1; 3]) {
+        block(&mut gateways, mover, "BLMOVE a b LEFT LEFT 0");
+        block(&mut gateways, next, "BLPOP a 0");
+        gateways.call(writer, "SET b text\r\nRPUSH a x");
+        assert!(soon(&mut gateways, mover).starts_with("-WRONGTYPE"));
+        assert_eq!(soon(&mut gateways, next), "*2 $1 a $1 x");
     }
 }
 
 #[test]
 fn a_wait_times_out_on_time() {
-    for (mut door, [worker]) in doors_with_clients(1, [1]) {
+    for (mut gateways, [worker]) in gateway_setups_with_clients(1, [1]) {
         for (wait, write, _) in WAITS {
-            let since = door.now_ms();
-            assert_eq!(door.call(worker, &wait.replace('#', "0.11").replace('%', "110")), "*-1");
-            let waited = door.now_ms() - since;
+            let since = gateways.now_ms();
+            assert_eq!(
+                gateways.call(worker, &wait.replace('#', "0.11").replace('%', "110")),
+                "*-1"
+            );
+            let waited = gateways.now_ms() - since;
             assert!((110..135).contains(&waited), "{wait}: {waited} ms");
-            assert_withdrawn(&mut door, worker, write);
+            assert_withdrawn(&mut gateways, worker, write);
         }
     }
 }
 
 #[test]
 fn an_element_that_comes_at_the_timeout_is_delivered_or_stays() {
-    for mut door in doors(3) {
+    for mut gateways in gateway_setups(3) {
         for wait in ["BLPOP a b 0.05", "BLMOVE b a LEFT RIGHT 0.05"] {
             for lead in (0..18).step_by(3) {
-                let mut recorder = Recorder::new(&mut door, &[1, 2]);
+                let mut recorder = Recorder::new(&mut gateways, &[1, 2]);
                 recorder.send_and_rest(0, wait);
                 recorder.pass(lead);
                 recorder.send(1, "RPUSH b 1");
@@ -348,16 +357,19 @@ fn an_element_that_comes_at_the_timeout_is_delivered_or_stays() {
 
 #[test]
 fn idle_waiters_cost_each_group_no_more_than_they_cost_the_only_one() {
-    let costs = doors(1).map(|mut door| {
+    let costs = gateway_setups(1).map(|mut gateways| {
         for (wait, ..) in WAITS.repeat(3) {
-            let worker = door.connect_to(1);
-            door.ask(worker, &wait.replace(['#', '%'], "0"));
+            let worker = gateways.connect_to(1);
+            gateways.ask(worker, &wait.replace(['#', '%'], "0"));
         }
-        door.pass(500);
-        door.frames.clear();
-        let before = entries(&door);
-        door.pass(3_000);
-        (entries(&door) - before, trusted_frames(&AlignedBuf::copy_of(&door.frames)).count())
+        gateways.pass(500);
+        gateways.frames.clear();
+        let before = entries(&gateways);
+        gateways.pass(3_000);
+        (
+            entries(&gateways) - before,
+            trusted_frames(&AlignedBuf::copy_of(&gateways.frames)).count(),
+        )
     });
     let costs: Vec<_> = costs.collect();
     let [one, three] = costs[..] else { unreachable!("there are two clusters") };
@@ -367,17 +379,17 @@ fn idle_waiters_cost_each_group_no_more_than_they_cost_the_only_one() {
 
 #[test]
 fn the_element_of_a_worker_that_leaves_at_any_step_goes_to_the_next() {
-    for (mut door, [next, writer]) in doors_with_clients(3, [1, 2]) {
+    for (mut gateways, [next, writer]) in gateway_setups_with_clients(3, [1, 2]) {
         for (wait, write, reply) in [WAITS[0], WAITS[2]] {
             for step in STEPS {
-                let worker = door.connect_to(3);
-                door.stuck.push(worker);
-                block(&mut door, worker, wait);
-                block(&mut door, next, wait);
-                door.ask_and_pass(writer, write, step);
-                door.disconnect(worker);
-                assert_eq!(door.hear(next), reply, "{wait}, step {step}");
-                assert_eq!(door.say(writer, "EXISTS a b"), ":1 :0", "{wait}, step {step}");
+                let worker = gateways.connect_to(3);
+                gateways.stuck.push(worker);
+                block(&mut gateways, worker, wait);
+                block(&mut gateways, next, wait);
+                gateways.ask_and_pass(writer, write, step);
+                gateways.disconnect(worker);
+                assert_eq!(gateways.hear(next), reply, "{wait}, step {step}");
+                assert_eq!(gateways.say(writer, "EXISTS a b"), ":1 :0", "{wait}, step {step}");
             }
         }
     }
@@ -386,29 +398,29 @@ fn the_element_of_a_worker_that_leaves_at_any_step_goes_to_the_next() {
 /// A single group keeps popping for a client until it detects the dead gateway, so this test needs several groups.
 #[test]
 fn a_worker_whose_gateway_has_died_takes_no_element() {
-    let mut door = three_groups();
-    let [next, writer, dead @ ..] = [1, 2, 3, 3, 3, 3].map(|node| door.connect_to(node));
+    let mut gateways = three_groups();
+    let [next, writer, dead @ ..] = [1, 2, 3, 3, 3, 3].map(|node| gateways.connect_to(node));
     for worker in dead.into_iter().chain([next]) {
-        block(&mut door, worker, "BLPOP a b 0");
+        block(&mut gateways, worker, "BLPOP a b 0");
     }
-    door.kill_gateway(NodeId(3), false);
-    assert_eq!(door.call(writer, "RPUSH b x y\r\nLRANGE b -1 -1"), ":2 *1 $1 y");
-    assert_eq!(door.await_replies(next, 1), "*2 $1 b $1 x");
+    gateways.kill_gateway(NodeId(3), false);
+    assert_eq!(gateways.call(writer, "RPUSH b x y\r\nLRANGE b -1 -1"), ":2 *1 $1 y");
+    assert_eq!(gateways.await_replies(next, 1), "*2 $1 b $1 x");
 }
 
 #[test]
 fn a_move_whose_gateway_dies_at_any_step_leaves_its_element_in_one_list() {
-    for mut door in doors(3) {
+    for mut gateways in gateway_setups(3) {
         for step in STEPS {
-            let (worker, writer) = (warm_client(&mut door, 3), door.connect_to(1));
-            block(&mut door, worker, &format!("BLMOVE {{a}}{step} {{b}}{step} LEFT LEFT 0"));
-            door.ask_and_pass(writer, &format!("RPUSH {{a}}{step} x"), step + 3);
-            door.kill_gateway(NodeId(3), step % 2 == 0);
-            door.start_gateway(NodeId(3));
+            let (worker, writer) = (warm_client(&mut gateways, 3), gateways.connect_to(1));
+            block(&mut gateways, worker, &format!("BLMOVE {{a}}{step} {{b}}{step} LEFT LEFT 0"));
+            gateways.ask_and_pass(writer, &format!("RPUSH {{a}}{step} x"), step + 3);
+            gateways.kill_gateway(NodeId(3), step % 2 == 0);
+            gateways.start_gateway(NodeId(3));
         }
-        let reader = door.connect_to(2);
+        let reader = gateways.connect_to(2);
         for step in STEPS {
-            let removed = door.call(reader, &format!("DEL {{a}}{step} {{b}}{step}"));
+            let removed = gateways.call(reader, &format!("DEL {{a}}{step} {{b}}{step}"));
             assert_eq!(removed, ":1", "step {step}");
         }
     }
@@ -416,22 +428,25 @@ fn a_move_whose_gateway_dies_at_any_step_leaves_its_element_in_one_list() {
 
 #[test]
 fn consumers_of_a_group_take_turns_and_learn_of_its_end() {
-    for (mut door, [first, second, writer]) in doors_with_clients(3, [1, 2, 3]) {
-        door.call(writer, "XGROUP CREATE a g $ MKSTREAM\r\nXGROUP CREATE b g $ MKSTREAM");
+    for (mut gateways, [first, second, writer]) in gateway_setups_with_clients(3, [1, 2, 3]) {
+        gateways.call(writer, "XGROUP CREATE a g $ MKSTREAM\r\nXGROUP CREATE b g $ MKSTREAM");
         let wait = |name| format!("XREADGROUP GROUP g {name} COUNT 1 BLOCK 0 STREAMS a b > >");
-        block(&mut door, first, &wait("block"));
-        block(&mut door, second, &wait("streams"));
-        let pending = door
+        block(&mut gateways, first, &wait("block"));
+        block(&mut gateways, second, &wait("streams"));
+        let pending = gateways
             .call(writer, &format!("{}\r\nXPENDING b g", multi("XADD b 1-1 f v; XADD b 2-1 f v")));
         assert!(pending.ends_with("$5 block $1 1 *2 $7 streams $1 1"), "{pending}");
         for (consumer, id) in [(first, "1-1"), (second, "2-1")] {
-            assert_eq!(soon(&mut door, consumer), format!("*1 *2 $1 b *1 *2 $3 {id} *2 $1 f $1 v"));
+            assert_eq!(
+                soon(&mut gateways, consumer),
+                format!("*1 *2 $1 b *1 *2 $3 {id} *2 $1 f $1 v")
+            );
         }
         for end in ["XGROUP DESTROY b g", "DEL b"] {
-            block(&mut door, first, &wait("last"));
-            door.call(writer, end);
-            assert!(soon(&mut door, first).starts_with("-NOGROUP"), "{end}");
-            door.call(writer, "XGROUP CREATE b g $ MKSTREAM");
+            block(&mut gateways, first, &wait("last"));
+            gateways.call(writer, end);
+            assert!(soon(&mut gateways, first).starts_with("-NOGROUP"), "{end}");
+            gateways.call(writer, "XGROUP CREATE b g $ MKSTREAM");
         }
     }
 }

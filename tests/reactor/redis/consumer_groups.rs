@@ -3,7 +3,7 @@
 use sunstar::base::{ClusterVersion, GroupId, Slot};
 
 use super::rivals::owner;
-use crate::front_door::Door;
+use crate::gateways::Gateways;
 
 const CREATE: &str = "XGROUP CREATE {t}s g 0 MKSTREAM";
 const READ: &str = "XREADGROUP GROUP g c COUNT 1 BLOCK 0 STREAMS {t}s >";
@@ -14,25 +14,28 @@ fn delivery(id: u8) -> String {
 
 #[test]
 fn neither_a_failover_nor_a_move_forgets_a_delivery() {
-    let (mut door, slot) = (Door::new(3, true), Slot::of_key(b"t"));
-    let (client, producer) = (door.connect(1), door.connect(2));
-    door.say(client, &format!("{CREATE}\r\nXADD {{t}}s 1 f v\r\nXADD {{t}}s 2 f v"));
-    assert_eq!([door.say(client, READ), door.say(client, READ)], [delivery(1), delivery(2)]);
-    assert_eq!(door.say(client, "XACK {t}s g 1"), ":1");
-    door.crash_leader_of(slot);
-    assert_eq!(door.say(client, "XREADGROUP GROUP g c STREAMS {t}s 0"), delivery(2));
-    assert_eq!(door.say_briefly(client, READ), "");
-    door.cluster.move_slot(slot, GroupId(1));
-    door.pass(2_500);
-    assert_eq!(owner(&door, "t"), GroupId(1));
-    door.say(producer, "XADD {t}s 3 f v");
-    assert_eq!(door.heard(client), delivery(3));
-    door.script(client, "XPENDING {t}s g => *4 :2 $3 2-0 $3 3-0 *1 *2 $1 c $1 2");
+    let (mut gateways, slot) = (Gateways::new(3, true), Slot::of_key(b"t"));
+    let (client, producer) = (gateways.connect(1), gateways.connect(2));
+    gateways.say(client, &format!("{CREATE}\r\nXADD {{t}}s 1 f v\r\nXADD {{t}}s 2 f v"));
+    assert_eq!(
+        [gateways.say(client, READ), gateways.say(client, READ)],
+        [delivery(1), delivery(2)]
+    );
+    assert_eq!(gateways.say(client, "XACK {t}s g 1"), ":1");
+    gateways.crash_leader_of(slot);
+    assert_eq!(gateways.say(client, "XREADGROUP GROUP g c STREAMS {t}s 0"), delivery(2));
+    assert_eq!(gateways.say_briefly(client, READ), "");
+    gateways.cluster.move_slot(slot, GroupId(1));
+    gateways.pass(2_500);
+    assert_eq!(owner(&gateways, "t"), GroupId(1));
+    gateways.say(producer, "XADD {t}s 3 f v");
+    assert_eq!(gateways.heard(client), delivery(3));
+    gateways.script(client, "XPENDING {t}s g => *4 :2 $3 2-0 $3 3-0 *1 *2 $1 c $1 2");
 }
 
 #[test]
 fn a_waiter_hears_at_once_that_its_stream_or_group_is_gone() {
-    let (mut door, [waiter, other]) = Door::new(1, true).with_clients();
+    let (mut gateways, [waiter, other]) = Gateways::new(1, true).with_clients();
     for (command, error) in [
         ("DEL {t}s", "-NOGROUP"),
         ("PEXPIRE {t}s 5", "-NOGROUP"),
@@ -41,23 +44,24 @@ fn a_waiter_hears_at_once_that_its_stream_or_group_is_gone() {
         ("XGROUP DESTROY {t}s g", "-NOGROUP"),
         ("SET {t}s text", "-WRONGTYPE"),
     ] {
-        door.say(other, CREATE);
-        assert_eq!(door.say_briefly(waiter, READ), "");
-        door.ask(other, command);
-        assert!(door.hear(waiter).starts_with(error), "{command}");
+        gateways.say(other, CREATE);
+        assert_eq!(gateways.say_briefly(waiter, READ), "");
+        gateways.ask(other, command);
+        assert!(gateways.hear(waiter).starts_with(error), "{command}");
     }
 }
 
 #[test]
 fn subcommands_run_in_transactions_scripts_and_once() {
-    let (mut door, client) = Door::new(1, false).with_client();
-    let session = door.open_session(client);
-    let twice = |door: &mut Door, sequence: u8, command: &str| {
-        [(); 2].map(|()| door.say(client, &format!("ONCE {{t}} {session} {sequence} {command}")))
+    let (mut gateways, client) = Gateways::new(1, false).with_client();
+    let session = gateways.open_session(client);
+    let twice = |gateways: &mut Gateways, sequence: u8, command: &str| {
+        [(); 2]
+            .map(|()| gateways.say(client, &format!("ONCE {{t}} {session} {sequence} {command}")))
     };
-    assert_eq!(twice(&mut door, 1, CREATE), ["+OK"; 2]);
-    door.say(client, "XADD {t}s 1 f v\r\nXADD {t}s 2 f v");
-    assert_eq!(twice(&mut door, 2, READ), [delivery(1), delivery(1)]);
+    assert_eq!(twice(&mut gateways, 1, CREATE), ["+OK"; 2]);
+    gateways.say(client, "XADD {t}s 1 f v\r\nXADD {t}s 2 f v");
+    assert_eq!(twice(&mut gateways, 2, READ), [delivery(1), delivery(1)]);
     let script = "EVAL_RO \"return redis.call('xinfo', 'groups', KEYS[1])[1][6]\" 1 {t}s => :1
          EVAL_RO \"return redis.pcall('xgroup', 'destroy', KEYS[1], 'g')\" 1 {t}s => -ERR Write commands are not allowed from read-only scripts.
          XGROUP DESTROY {t}s => -ERR wrong number of arguments for 'xgroup|destroy' command
@@ -65,33 +69,33 @@ fn subcommands_run_in_transactions_scripts_and_once() {
          xgroup delconsumer {t}s g c => +QUEUED
          XINFO CONSUMERS {t}s g => +QUEUED
          EXEC => *2 :1 *0";
-    door.script(client, script);
-    assert!(door.say(client, "XINFO HELP").contains("CONSUMERS <key>"));
+    gateways.script(client, script);
+    assert!(gateways.say(client, "XINFO HELP").contains("CONSUMERS <key>"));
 }
 
 /// `a`, `b` and `c` belong to three groups.
 #[test]
 fn streams_of_several_groups_deliver_together_or_not_at_all() {
-    let (mut door, client) = Door::atomic(1).with_client();
+    let (mut gateways, client) = Gateways::atomic(1).with_client();
     for key in ["a", "b"] {
         let setup = format!("XADD {key} 1 f v\r\nXADD {key} 2 f v\r\nXGROUP CREATE {key} g 0");
-        door.say(client, &setup);
+        gateways.say(client, &setup);
     }
     let script = "XREADGROUP GROUP g c STREAMS a b c > > > => -NOGROUP No such key 'c' or consumer group 'g' in XREADGROUP with GROUP option
          XREADGROUP GROUP g c STREAMS a b > x => -ERR Invalid stream ID specified as stream command argument
          XREADGROUP GROUP g c COUNT 1 STREAMS a b > > => *2 *2 $1 a *1 *2 $3 1-0 *2 $1 f $1 v *2 $1 b *1 *2 $3 1-0 *2 $1 f $1 v
          XACK a g 1 2 => :1";
-    door.script(client, script);
-    assert!(!door.has_sent(b"DUMP"));
-    door.script(client, "RENAME b c => +OK\nXACK c g 1 2 => :1");
+    gateways.script(client, script);
+    assert!(!gateways.has_sent(b"DUMP"));
+    gateways.script(client, "RENAME b c => +OK\nXACK c g 1 2 => :1");
 }
 
 #[test]
 fn each_stream_gives_as_many_entries_as_were_asked_for() {
-    let (mut door, client) = Door::new(1, false).with_client();
+    let (mut gateways, client) = Gateways::new(1, false).with_client();
     let fill = "EVAL \"for i = 1, 4 do redis.call('xadd', KEYS[1], i, 'f', ('x'):rep(3e5)) end\" 1 {t}long";
-    door.say(client, &format!("{fill}\r\nXADD {{t}}s 1 f v\r\nXADD {{t}}s 2 f v"));
-    let reply = door.say(client, "XREAD COUNT 3 STREAMS {t}long {t}s 0 +");
+    gateways.say(client, &format!("{fill}\r\nXADD {{t}}s 1 f v\r\nXADD {{t}}s 2 f v"));
+    let reply = gateways.say(client, "XREAD COUNT 3 STREAMS {t}long {t}s 0 +");
     assert_eq!(reply.matches('x').count(), 900_000);
     assert!(reply.ends_with(&delivery(2)[3..]));
 }
@@ -110,17 +114,17 @@ fn old_stream(last: u8) -> Vec<u8> {
 
 #[test]
 fn a_dump_without_counters_gets_the_counts_that_redis_works_out() {
-    let group_after = |door: &mut Door, last| {
-        let (client, payload) = (door.connect(u64::from(last) + 1), old_stream(last));
+    let group_after = |gateways: &mut Gateways, last| {
+        let (client, payload) = (gateways.connect(u64::from(last) + 1), old_stream(last));
         let head =
             format!("*4\r\n$7\r\nRESTORE\r\n$1\r\n{last}\r\n$1\r\n0\r\n${}\r\n", payload.len());
-        let reply = door.exchange(client, &[head.as_bytes(), &payload, b"\r\n"].concat());
+        let reply = gateways.exchange(client, &[head.as_bytes(), &payload, b"\r\n"].concat());
         assert_eq!(reply, b"+OK\r\n");
-        let info = door.say(client, &format!("XINFO GROUPS {last}"));
+        let info = gateways.say(client, &format!("XINFO GROUPS {last}"));
         info.split_once("entries-read ").expect(&info).1.replace(" $3 lag", "")
     };
-    let mut door = Door::new(1, true);
-    let counts = [0, 1, 2, 3, 4].map(|last| group_after(&mut door, last));
+    let mut gateways = Gateways::new(1, true);
+    let counts = [0, 1, 2, 3, 4].map(|last| group_after(&mut gateways, last));
     assert_eq!(counts, [":0 :3", ":1 :2", "$-1 $-1", ":3 :0", "$-1 $-1"]);
-    assert_eq!(group_after(&mut Door::of_version(1, true, ClusterVersion::FIFTH), 1), "$-1 :2");
+    assert_eq!(group_after(&mut Gateways::of_version(1, true, ClusterVersion::FIFTH), 1), "$-1 :2");
 }

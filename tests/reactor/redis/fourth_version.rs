@@ -2,36 +2,36 @@
 
 use sunstar::base::{ClusterVersion, ConnectionId};
 
-use crate::front_door::Door;
+use crate::gateways::Gateways;
 
 const REFUSAL: &str = "-ERR before cluster version 5";
 
 /// A client that has run `body` for each `i` below 501, in the slot of `b`.
-fn filled(body: &str) -> (Door, ConnectionId) {
-    let (mut door, client) = Door::atomic_of(3, ClusterVersion::FOURTH).with_client();
+fn filled(body: &str) -> (Gateways, ConnectionId) {
+    let (mut gateways, client) = Gateways::atomic_of(3, ClusterVersion::FOURTH).with_client();
     for number in 0..501 {
         let script = format!("EVAL \"local i, t = ARGV[1], {{}} {body}\" 1 b {number}");
-        assert_eq!(door.say(client, &script), "$-1");
+        assert_eq!(gateways.say(client, &script), "$-1");
     }
-    (door, client)
+    (gateways, client)
 }
 
 #[test]
 fn small_work_is_atomic() {
-    let (mut door, client) = Door::atomic_of(3, ClusterVersion::FOURTH).with_client();
-    door.say(client, "SELECT 2\r\nRPUSH b x y z");
+    let (mut gateways, client) = Gateways::atomic_of(3, ClusterVersion::FOURTH).with_client();
+    gateways.say(client, "SELECT 2\r\nRPUSH b x y z");
     let commands = "MULTI\r\nSET a 1\r\nLTRIM b 1 2\r\nRENAME b c\r\nLLEN c\r\nDBSIZE\r\nFLUSHDB\r\nSET b 1\r\nEXEC\r\n\
          KEYS *\r\nFLUSHALL\r\nGET b";
-    let heard = door.say(client, commands);
+    let heard = gateways.say(client, commands);
     assert!(heard.ends_with("*7 +OK +OK +OK :2 :2 +OK +OK *1 $1 b +OK $-1"), "{heard}");
-    assert_eq!(door.gateway.cross_group_totals().committed, 2);
+    assert_eq!(gateways.first.cross_group_totals().committed, 2);
 }
 
 #[test]
 fn a_large_flush_works_by_itself_and_is_refused_in_a_transaction() {
     let body = "for j = 1, 2000, 2 do t[j], t[j + 1] = '{b}' .. i .. ':' .. j, '' end redis.call('mset', unpack(t))";
-    let (mut door, client) = filled(body);
-    let heard = door.say(client, "MULTI\r\nSET a 1\r\nFLUSHALL\r\nEXEC");
+    let (mut gateways, client) = filled(body);
+    let heard = gateways.say(client, "MULTI\r\nSET a 1\r\nFLUSHALL\r\nEXEC");
     assert!(heard.contains(REFUSAL), "{heard}");
     let script = "SWAPDB 0 1 => +OK
          SET {b}other 1 => +OK
@@ -43,18 +43,18 @@ fn a_large_flush_works_by_itself_and_is_refused_in_a_transaction() {
          FLUSHALL => +OK
          SELECT 0 => +OK
          DBSIZE => :0";
-    door.script(client, script);
+    gateways.script(client, script);
 }
 
 #[test]
 fn a_large_write_beside_a_keyspace_command_is_refused_and_loses_nothing() {
-    let (mut door, client) =
+    let (mut gateways, client) =
         filled("for j = 1, 1000 do t[j] = 'x' end redis.call('rpush', 'b', unpack(t))");
     for write in ["RENAME b c", "LREM b 0 x"] {
-        let heard = door.say(client, &format!("MULTI\r\nSET a 1\r\nDBSIZE\r\n{write}\r\nEXEC"));
+        let heard = gateways.say(client, &format!("MULTI\r\nSET a 1\r\nDBSIZE\r\n{write}\r\nEXEC"));
         assert!(heard.contains(REFUSAL), "{write}: {heard}");
-        assert_eq!(door.say(client, "LLEN b\r\nEXISTS a c"), ":501000 :0");
+        assert_eq!(gateways.say(client, "LLEN b\r\nEXISTS a c"), ":501000 :0");
     }
-    let heard = door.say(client, "MULTI\r\nSET a 1\r\nDBSIZE\r\nRPUSH b y\r\nEXEC\r\nLLEN b");
+    let heard = gateways.say(client, "MULTI\r\nSET a 1\r\nDBSIZE\r\nRPUSH b y\r\nEXEC\r\nLLEN b");
     assert!(heard.ends_with("*3 +OK :2 :501001 :501001"), "{heard}");
 }

@@ -24,7 +24,7 @@ use self::search::Served;
 use self::workload::Workload;
 use super::rivals::{begin_move, owner, warmed};
 use crate::cluster::{self, Cluster};
-use crate::front_door::Door;
+use crate::gateways::Gateways;
 
 const HISTORIES_PER_SEED: usize = 8;
 
@@ -84,11 +84,11 @@ fn a_line_that_cannot_be_changed_is_served_to_its_end() {
 
 #[test]
 fn a_gateway_that_splits_its_work_is_found_out() {
-    let mut door = door(3, 0);
-    door.gateway.disable_cross_group_txns();
-    door.delay_max = 12;
+    let mut gateways = gateways(3, 0);
+    gateways.first.disable_cross_group_txns();
+    gateways.delay_max = 12;
     let is_torn = |number| {
-        let mut recorder = Recorder::new(&mut door, &[1, 2]);
+        let mut recorder = Recorder::new(&mut gateways, &[1, 2]);
         recorder.send(0, &format!("MSET a {number} b {number}"));
         recorder.send(1, "MSET b 0 a 0");
         recorder.finish(&["MGET a b"]).is_err_and(|it| it.contains("MGET a b would get"))
@@ -100,8 +100,8 @@ fn seeds() -> Range<u64> {
     cluster::seeds("SUNSTAR_HISTORIES", 0..5)
 }
 
-fn door(groups: u32, seed: u64) -> Door {
-    warmed(Door::on_every_node(Cluster::new(3, groups, 4 << 20, seed), seed))
+fn gateways(groups: u32, seed: u64) -> Gateways {
+    warmed(Gateways::on_every_node(Cluster::new(3, groups, 4 << 20, seed), seed))
 }
 
 fn run(groups: u32, blocks: bool) {
@@ -117,36 +117,36 @@ fn run_each(groups: u32, seeds: Range<u64>, draw: impl Fn(Rng) -> Workload) {
         };
         // Printed first, because the server may panic too.
         println!("SUNSTAR_HISTORIES={seed}..{}: {change:?} changes", seed + 1);
-        let mut door = door(groups, seed);
+        let mut gateways = gateways(groups, seed);
         let mut random = Rng::with_seed(seed ^ u64::from(groups) << 56);
-        let before = placement(&door);
+        let before = placement(&gateways);
         for number in 0..HISTORIES_PER_SEED / extent(4, 1) {
             let mut workload = draw(random.fork());
-            if let Err(report) = history(&mut door, &mut workload, change, &mut random) {
-                let place = |key: &&str| format!("{key} in {}", owner(&door, key));
+            if let Err(report) = history(&mut gateways, &mut workload, change, &mut random) {
+                let place = |key: &&str| format!("{key} in {}", owner(&gateways, key));
                 let places: Vec<_> = workload.keys().iter().map(place).collect();
                 panic!("seed {seed}, history {number}; {}\n{report}", places.join(", "));
             }
         }
-        assert_eq!(placement(&door) == before, change == Change::Nothing, "{change:?} changes");
+        assert_eq!(placement(&gateways) == before, change == Change::Nothing, "{change:?} changes");
     }
 }
 
 /// Returns the terms and the shard map, which change with any election or move.
-fn placement(door: &Door) -> (Vec<Term>, ShardMap) {
-    let terms = door.cluster.brief(NodeId(1)).iter().map(|group| group.term).collect();
-    (terms, door.cluster.map_of(NodeId(1)))
+fn placement(gateways: &Gateways) -> (Vec<Term>, ShardMap) {
+    let terms = gateways.cluster.brief(NodeId(1)).iter().map(|group| group.term).collect();
+    (terms, gateways.cluster.map_of(NodeId(1)))
 }
 
 fn history(
-    door: &mut Door,
+    gateways: &mut Gateways,
     workload: &mut Workload,
     change: Change,
     random: &mut Rng,
 ) -> Result<(), String> {
     let (waits, busy) = (workload.first_waits(), random.usize(2..=5));
     let nodes: Vec<_> = (0..busy + waits.len()).map(|_| random.u64(1..=3)).collect();
-    let mut recorder = Recorder::new(door, &nodes);
+    let mut recorder = Recorder::new(gateways, &nodes);
     if change != Change::Nothing {
         recorder.served = Served::Eventually;
     }
@@ -154,8 +154,8 @@ fn history(
     for (client, wait) in (busy..).zip(&waits) {
         recorder.send_and_rest(client, wait);
     }
-    recorder.door.delay_max = [0, 4, 12][random.usize(..3)];
-    recorder.door.cluster.faults.delay_max = random.u64(0..=2);
+    recorder.gateways.delay_max = [0, 4, 12][random.usize(..3)];
+    recorder.gateways.cluster.faults.delay_max = random.u64(0..=2);
 
     let mut plans: Vec<_> = (0..busy).map(|_| workload.pipelines().into_iter()).collect();
     let changes_at = random.u32(0..30);
@@ -167,33 +167,35 @@ fn history(
             }
         }
         if round == changes_at {
-            change.begin(recorder.door, random.choice(workload.keys()).expect("a key"), random);
+            change.begin(recorder.gateways, random.choice(workload.keys()).expect("a key"), random);
         } else if round == noticed_at {
-            recorder.door.update_view();
+            recorder.gateways.update_view();
         }
         recorder.pass(1);
         round += 1;
     }
     let verdict = recorder.finish(&workload.last_reads());
-    (door.delay_max, door.cluster.faults.delay_max) = (0, 0);
-    door.update_view();
+    (gateways.delay_max, gateways.cluster.faults.delay_max) = (0, 0);
+    gateways.update_view();
     verdict
 }
 
 impl Change {
-    fn begin(self, door: &mut Door, key: &str, random: &mut Rng) {
-        let group = owner(door, key);
+    fn begin(self, gateways: &mut Gateways, key: &str, random: &mut Rng) {
+        let group = owner(gateways, key);
         match self {
             Self::Nothing => {}
             Self::Leader => {
-                let Some(leader) = door.cluster.leader(group) else { return };
+                let Some(leader) = gateways.cluster.leader(group) else { return };
                 let operation = GroupOperation::Transfer { node: NodeId(leader.0 % 3 + 1) };
-                door.cluster.step(leader, Input::AdminGroup { ticket: leader.0, group, operation });
+                gateways
+                    .cluster
+                    .step(leader, Input::AdminGroup { ticket: leader.0, group, operation });
             }
             Self::Slot => {
-                let all = door.cluster.map().groups.iter().map(|it| it.id);
+                let all = gateways.cluster.map().groups.iter().map(|it| it.id);
                 let others: Vec<GroupId> = all.filter(|&it| it != group).collect();
-                begin_move(door, key, random.choice(others).expect("another group"));
+                begin_move(gateways, key, random.choice(others).expect("another group"));
             }
         }
     }

@@ -5,67 +5,69 @@ use sunstar::base::{ClusterVersion, ConnectionId, GroupId, NodeId, SLOT_COUNT, S
 use sunstar::reactor::PlacementOperation;
 
 use super::across_pipelines::lines;
-use crate::front_door::Door;
+use crate::gateways::Gateways;
 
 const RUN: &[u8] = b"\x03\0\0\0RUN";
 
 /// Moves a range of slots without updating the gateway's shard map.
-fn move_slots(door: &mut Door, (first, last): (u16, u16), to: GroupId) {
-    door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots: vec![(first, last)], to });
-    door.cluster.run_until(20_000, |cluster| {
+fn move_slots(gateways: &mut Gateways, (first, last): (u16, u16), to: GroupId) {
+    gateways
+        .cluster
+        .governed(NodeId(1), &PlacementOperation::Move { slots: vec![(first, last)], to });
+    gateways.cluster.run_until(20_000, |cluster| {
         let served = cluster.reactor(NodeId(1)).served_slots(to).expect("a group");
         (first..=last).rev().all(|slot| served.contains(Slot::new(slot).expect("a slot")))
     });
 }
 
 /// Three groups, of which the first has all slots.
-fn gathered() -> Door {
-    let mut door = Door::atomic(1);
-    move_slots(&mut door, (0, SLOT_COUNT - 1), GroupId(1));
-    door.update_view();
-    door
+fn gathered() -> Gateways {
+    let mut gateways = Gateways::atomic(1);
+    move_slots(&mut gateways, (0, SLOT_COUNT - 1), GroupId(1));
+    gateways.update_view();
+    gateways
 }
 
 /// Returns a client of a gateway that does not know that the slot of `b` has moved.
-fn deserted() -> (Door, ConnectionId) {
-    let mut door = gathered();
-    let (client, slot) = (door.connect(1), Slot::of_key(b"b").number());
-    door.say(client, "MSET a 0 b 0");
-    move_slots(&mut door, (slot, slot), GroupId(2));
-    (door, client)
+fn deserted() -> (Gateways, ConnectionId) {
+    let mut gateways = gathered();
+    let (client, slot) = (gateways.connect(1), Slot::of_key(b"b").number());
+    gateways.say(client, "MSET a 0 b 0");
+    move_slots(&mut gateways, (slot, slot), GroupId(2));
+    (gateways, client)
 }
 
-/// Returns two clients while a committed flush still locks all slots except its primary slot, the slot of `h`.
-fn held() -> (Door, ConnectionId, ConnectionId) {
-    let mut door = Door::atomic(1);
-    move_slots(&mut door, (0, SLOT_COUNT - 1), GroupId(1));
-    let (client, other) = (door.connect(1), door.connect(2));
-    let session = door.say(other, "SET h 0\r\nSELECT 9\r\nSESSION OPEN");
+/// Returns two clients while a committed flush still locks all slots except its home slot, the slot of `h`.
+fn held() -> (Gateways, ConnectionId, ConnectionId) {
+    let mut gateways = Gateways::atomic(1);
+    move_slots(&mut gateways, (0, SLOT_COUNT - 1), GroupId(1));
+    let (client, other) = (gateways.connect(1), gateways.connect(2));
+    let session = gateways.say(other, "SET h 0\r\nSELECT 9\r\nSESSION OPEN");
     let token = session.rsplit(' ').next().expect("a token");
-    door.lost = Some(RUN);
-    assert_eq!(door.say_briefly(other, &format!("ONCE h {token} 1 FLUSHDB")), "+OK");
-    assert!(door.has_sent(RUN));
-    door.update_view();
-    (door, client, other)
+    gateways.lost = Some(RUN);
+    assert_eq!(gateways.say_briefly(other, &format!("ONCE h {token} 1 FLUSHDB")), "+OK");
+    assert!(gateways.has_sent(RUN));
+    gateways.update_view();
+    (gateways, client, other)
 }
 
-fn released(door: &mut Door, client: ConnectionId) -> String {
-    door.settle_without_loss();
-    door.heard(client)
+fn released(gateways: &mut Gateways, client: ConnectionId) -> String {
+    gateways.settle_without_loss();
+    gateways.heard(client)
 }
 
 #[test]
 fn writes_that_have_waited_for_a_hold_run_in_their_order() {
     let cases = [(ClusterVersion::FOURTH, "FLUSHDB"), (ClusterVersion::NEWEST, "SWAPDB 8 9")];
     for (version, command) in cases {
-        let (mut door, [client, other]) = Door::atomic_of(1, version).with_clients();
-        door.say(other, "SELECT 9");
+        let (mut gateways, [client, other]) = Gateways::atomic_of(1, version).with_clients();
+        gateways.say(other, "SELECT 9");
         let pair = |number| format!("MSET x{number} old y {number}\r\nINCR y");
         let pairs = lines(0..10, pair);
         let replies: Vec<_> = (1..=10).map(|number| format!("+OK :{number}")).collect();
         for lead in 0..12 {
-            door.ask_and_pass(other, command, lead);
-            assert_eq!(door.say(client, &pairs), replies.join(" "), "{command}: {lead}");
+            gateways.ask_and_pass(other, command, lead);
+            assert_eq!(gateways.say(client, &pairs), replies.join(" "), "{command}: {lead}");
         }
     }
 }
@@ -78,9 +80,9 @@ fn a_write_of_a_free_slot_waits_behind_one_that_has_met_a_hold() {
         "MULTI\r\nSET h 1\r\nSET x 1\r\nEXEC",
         "EVAL \"return redis.call('mset', 'h', 1, 'x', 1)\" 1 h",
     ] {
-        let (mut door, client, _) = held();
-        door.ask_and_pass(client, &format!("{first}\r\nINCR h"), 100);
-        let heard = released(&mut door, client);
+        let (mut gateways, client, _) = held();
+        gateways.ask_and_pass(client, &format!("{first}\r\nINCR h"), 100);
+        let heard = released(&mut gateways, client);
         assert!(heard.ends_with("+OK :2"), "{first}: {heard}");
     }
 }
@@ -88,20 +90,20 @@ fn a_write_of_a_free_slot_waits_behind_one_that_has_met_a_hold() {
 #[test]
 fn a_read_of_a_free_slot_is_not_older_than_one_before_it_that_has_met_a_hold() {
     for first in ["GET x", "MGET {h}a x"] {
-        let (mut door, client, other) = held();
-        assert_eq!(door.say_briefly(client, &format!("{first}\r\nGET h")), "");
-        assert_eq!(door.say_briefly(other, "SELECT 0\r\nSET h 1"), "+OK +OK");
-        let heard = released(&mut door, client);
+        let (mut gateways, client, other) = held();
+        assert_eq!(gateways.say_briefly(client, &format!("{first}\r\nGET h")), "");
+        assert_eq!(gateways.say_briefly(other, "SELECT 0\r\nSET h 1"), "+OK +OK");
+        let heard = released(&mut gateways, client);
         assert!(heard.ends_with("$-1 $1 1"), "{first}: {heard}");
     }
 }
 
 #[test]
 fn another_connection_goes_on_beside_one_that_has_met_a_hold() {
-    let (mut door, client, other) = held();
-    door.ask(client, "SET x 1\r\nINCR h");
-    assert_eq!(door.say_briefly(other, "SELECT 0\r\nINCR h"), "+OK :1");
-    assert_eq!(released(&mut door, client), "+OK :2");
+    let (mut gateways, client, other) = held();
+    gateways.ask(client, "SET x 1\r\nINCR h");
+    assert_eq!(gateways.say_briefly(other, "SELECT 0\r\nINCR h"), "+OK :1");
+    assert_eq!(released(&mut gateways, client), "+OK :2");
 }
 
 /// Pipelines of 40 commands on the keys that `key` names.
@@ -118,18 +120,18 @@ fn pipelines(key: impl Fn(usize) -> String) -> [String; 7] {
     ]
 }
 
-fn assert_costs_as_one_group(mut door: Door, work: &[String]) {
-    let mut single = Door::atomic_of(1, ClusterVersion::NEWEST);
-    let (client, _) = (door.connect(1), single.connect(1));
+fn assert_costs_as_one_group(mut gateways: Gateways, work: &[String]) {
+    let mut single = Gateways::atomic_of(1, ClusterVersion::NEWEST);
+    let (client, _) = (gateways.connect(1), single.connect(1));
     for commands in work {
         // The first run opens sessions and registers scripts.
-        assert_eq!(door.say(client, commands), single.say(client, commands), "{commands}");
-        let (frames, replies) = door.count_frames(client, commands);
+        assert_eq!(gateways.say(client, commands), single.say(client, commands), "{commands}");
+        let (frames, replies) = gateways.count_frames(client, commands);
         assert_eq!((frames, replies), single.count_frames(client, commands), "{commands:?}");
         assert!(frames <= 4, "{frames} for {commands:?}");
     }
     for step in ["CLAIM", "HOLD", "TRY"] {
-        assert!(!door.has_sent(&call_of(["CROSS", step])), "{step}");
+        assert!(!gateways.has_sent(&call_of(["CROSS", step])), "{step}");
     }
 }
 
@@ -144,10 +146,10 @@ fn the_owner_of_all_slots_works_as_the_only_group_does() {
 
 #[test]
 fn so_does_the_owner_of_all_keys_of_a_pipeline() {
-    let door = Door::atomic(1);
-    let is_owned = |key: &String| door.cluster.group_of(key) == GroupId(2);
+    let gateways = Gateways::atomic(1);
+    let is_owned = |key: &String| gateways.cluster.group_of(key) == GroupId(2);
     let keys: Vec<_> = (0..500).map(|n| format!("k{n}")).filter(is_owned).collect();
-    assert_costs_as_one_group(door, &pipelines(|n| keys[n].clone()));
+    assert_costs_as_one_group(gateways, &pipelines(|n| keys[n].clone()));
 }
 
 #[test]
@@ -158,8 +160,8 @@ fn a_write_waits_behind_one_whose_slot_has_left() {
         "MULTI\r\nSET a 1\r\nSET b 1\r\nEXEC",
         "EVAL \"return redis.call('mset', 'a', 1, 'b', 1)\" 1 a",
     ] {
-        let (mut door, client) = deserted();
-        let heard = door.say(client, &format!("SET c 1\r\n{first}\r\nINCR a\r\nINCR b"));
+        let (mut gateways, client) = deserted();
+        let heard = gateways.say(client, &format!("SET c 1\r\n{first}\r\nINCR a\r\nINCR b"));
         assert!(heard.ends_with("+OK :2 :2"), "{first}: {heard}");
     }
 }
@@ -167,85 +169,85 @@ fn a_write_waits_behind_one_whose_slot_has_left() {
 /// A script is sent as a plain call, and the gateway makes a transaction of it only when its group lacks a key.
 #[test]
 fn a_script_that_strays_keeps_its_source_its_database_and_its_place() {
-    let (mut door, client) = deserted();
+    let (mut gateways, client) = deserted();
     let code = "redis.call('incr', KEYS[1]) return redis.call('incr', ARGV[1])";
     let source = format!("{code} --{}", ".".repeat(99));
     let eval = |key| format!("EVAL \"{source}\" 1 a {key}");
-    assert_eq!(door.say(client, "SELECT 2\r\nSET d x"), "+OK +OK");
-    let heard = door.say(client, &["c", "b", "a", "b", "d"].map(eval).join("\r\n"));
+    assert_eq!(gateways.say(client, "SELECT 2\r\nSET d x"), "+OK +OK");
+    let heard = gateways.say(client, &["c", "b", "a", "b", "d"].map(eval).join("\r\n"));
     assert!(heard.starts_with(":1 :1 :4 :2 -ERR value is not an integer"), "{heard}");
-    assert_eq!(door.say(client, "GET a\r\nSELECT 0\r\nMGET a b"), "$1 6 +OK *2 $1 0 $1 0");
+    assert_eq!(gateways.say(client, "GET a\r\nSELECT 0\r\nMGET a b"), "$1 6 +OK *2 $1 0 $1 0");
 }
 
 #[test]
 fn a_read_is_not_older_than_one_before_it_whose_slot_has_left() {
-    let (mut door, client) = deserted();
-    let other = door.connect(2);
-    door.ask(client, "MGET c b\r\nGET a");
-    door.lost = Some(b"HOLD");
-    assert_eq!(door.hear(client), "");
-    assert_eq!(door.say_briefly(other, "SET a 1"), "+OK");
-    assert_eq!(released(&mut door, client), "*2 $-1 $1 0 $1 1");
+    let (mut gateways, client) = deserted();
+    let other = gateways.connect(2);
+    gateways.ask(client, "MGET c b\r\nGET a");
+    gateways.lost = Some(b"HOLD");
+    assert_eq!(gateways.hear(client), "");
+    assert_eq!(gateways.say_briefly(other, "SET a 1"), "+OK");
+    assert_eq!(released(&mut gateways, client), "*2 $-1 $1 0 $1 1");
 }
 
 #[test]
 fn a_chain_that_stops_at_every_command_is_not_sent_whole_each_time() {
-    let (mut door, client) = deserted();
-    let replies = door.say(client, &lines(0..64, |n| format!("MSET a {n} b {n}")));
+    let (mut gateways, client) = deserted();
+    let replies = gateways.say(client, &lines(0..64, |n| format!("MSET a {n} b {n}")));
     assert_eq!(replies, ["+OK"; 64].join(" "));
-    let sent = door.count_sent(b"LOCAL");
+    let sent = gateways.count_sent(b"LOCAL");
     assert!(sent < 64 * 11, "{sent}");
-    assert_eq!(door.say(client, "MGET a b"), "*2 $2 63 $2 63");
+    assert_eq!(gateways.say(client, "MGET a b"), "*2 $2 63 $2 63");
 }
 
 #[test]
 fn select_and_publish_do_not_cut_a_pipeline() {
-    for mut door in [gathered(), Door::atomic(1)] {
-        let (client, subscriber) = (door.connect(1), door.connect(2));
-        door.say(subscriber, "SUBSCRIBE news");
+    for mut gateways in [gathered(), Gateways::atomic(1)] {
+        let (client, subscriber) = (gateways.connect(1), gateways.connect(2));
+        gateways.say(subscriber, "SUBSCRIBE news");
         let step = |n| format!("SELECT {}\r\nSET k{n} {n}\r\nPUBLISH news {n}", n % 2);
-        let (rounds, replies) = door.time(client, &lines(100..300, step));
+        let (rounds, replies) = gateways.time(client, &lines(100..300, step));
         assert_eq!(replies, ["+OK +OK :1"; 200].join(" "));
         assert!(rounds < 100, "{rounds}");
         let messages = lines(100..300, |n| format!("*3 $7 message $4 news $3 {n}"));
-        assert_eq!(door.heard(subscriber), messages.replace("\r\n", " "));
-        assert_eq!(door.say(client, "DBSIZE\r\nGET k101\r\nGET k100"), ":100 $3 101 $-1");
+        assert_eq!(gateways.heard(subscriber), messages.replace("\r\n", " "));
+        assert_eq!(gateways.say(client, "DBSIZE\r\nGET k101\r\nGET k100"), ":100 $3 101 $-1");
     }
 }
 
 #[test]
 fn a_message_waits_for_the_writes_before_it_even_if_its_client_leaves() {
-    let (mut door, client, subscriber) = held();
-    door.say_briefly(subscriber, "SUBSCRIBE news");
-    door.say_briefly(client, "SET x 1\r\nSET h 1\r\nPUBLISH news 1");
-    door.gateway.on_close(client);
-    assert_eq!(door.hear(subscriber), "");
-    assert_eq!(released(&mut door, subscriber), "*3 $7 message $4 news $1 1");
+    let (mut gateways, client, subscriber) = held();
+    gateways.say_briefly(subscriber, "SUBSCRIBE news");
+    gateways.say_briefly(client, "SET x 1\r\nSET h 1\r\nPUBLISH news 1");
+    gateways.first.on_close(client);
+    assert_eq!(gateways.hear(subscriber), "");
+    assert_eq!(released(&mut gateways, subscriber), "*3 $7 message $4 news $1 1");
 }
 
 #[test]
 fn a_blocked_client_goes_on_waiting_when_its_keys_part() {
-    let mut door = gathered();
-    let writer = door.connect(9);
-    door.say(writer, "SELECT 3\r\nXADD {b}s 1-1 f old");
+    let mut gateways = gathered();
+    let writer = gateways.connect(9);
+    gateways.say(writer, "SELECT 3\r\nXADD {b}s 1-1 f old");
     let waits = [
         ("BLPOP a b 0", "*2 $1 b $1 x"),
         ("BLMOVE c {b}to LEFT LEFT 0", "$1 y"),
         ("XREAD BLOCK 0 STREAMS d {b}s $ $", "*1 *2 $4 {b}s *1 *2 $3 2-1 *2 $1 f $3 new"),
         ("BZPOPMIN e {b}z 2", "*-1"),
     ];
-    let clients = [1, 2, 3, 4].map(|number| door.connect(number));
+    let clients = [1, 2, 3, 4].map(|number| gateways.connect(number));
     for (client, (command, _)) in clients.into_iter().zip(waits) {
-        door.ask(client, &format!("SELECT 3\r\n{command}\r\nPING"));
+        gateways.ask(client, &format!("SELECT 3\r\n{command}\r\nPING"));
     }
-    let (began, slot) = (door.cluster.now, Slot::of_key(b"b").number());
-    door.pass(50);
-    move_slots(&mut door, (slot, slot), GroupId(2));
-    door.say(writer, "RPUSH b x\r\nRPUSH c y\r\nXADD {b}s 2-1 f new");
+    let (began, slot) = (gateways.cluster.now, Slot::of_key(b"b").number());
+    gateways.pass(50);
+    move_slots(&mut gateways, (slot, slot), GroupId(2));
+    gateways.say(writer, "RPUSH b x\r\nRPUSH c y\r\nXADD {b}s 2-1 f new");
     for (client, (command, reply)) in clients.into_iter().zip(waits) {
-        assert_eq!(door.heard(client), format!("+OK {reply} +PONG"), "{command}");
+        assert_eq!(gateways.heard(client), format!("+OK {reply} +PONG"), "{command}");
     }
-    assert!(door.cluster.now.since(began).0 < 2_150_000, "the timeout has begun anew");
+    assert!(gateways.cluster.now.since(began).0 < 2_150_000, "the timeout has begun anew");
 }
 
 /// 0/0 has its sign bit set on x86-64, and clear on aarch64. `os.clock` shows what a script was charged.
@@ -257,9 +259,9 @@ fn the_sign_of_nan_changes_no_charge_from_version_8_on() {
         for _, f in ipairs{tostring, cmsgpack.pack, cjson.encode, bit.tohex} do pcall(f, n) end \
         return tostring(os.clock())";
     for version in [ClusterVersion::SEVENTH, ClusterVersion::EIGHTH] {
-        let (mut door, client) = Door::of_version(1, true, version).with_client();
+        let (mut gateways, client) = Gateways::of_version(1, true, version).with_client();
         let [positive, negative] = [127, 255].map(|byte| {
-            door.exchange(client, format!("EVAL \"{script}\" 0 {byte}\r\n").as_bytes())
+            gateways.exchange(client, format!("EVAL \"{script}\" 0 {byte}\r\n").as_bytes())
         });
         assert_eq!(positive == negative, version.rules().ignores_sign_of_nan(), "{version}");
     }

@@ -4,8 +4,8 @@
 
 use sunstar::base::{ConnectionId, NodeId, Slot};
 
-use super::rivals::{multi, warm_door};
-use crate::front_door::Door;
+use super::rivals::{multi, warm_gateways};
+use crate::gateways::Gateways;
 
 const LOST: [NodeId; 2] = [NodeId(4), NodeId(5)];
 
@@ -38,19 +38,19 @@ struct Stubborn {
 }
 
 impl Stubborn {
-    fn start(door: &mut Door, commands: String) -> Self {
-        let client = door.connect_to(1);
-        door.ask(client, &commands);
+    fn start(gateways: &mut Gateways, commands: String) -> Self {
+        let client = gateways.connect_to(1);
+        gateways.ask(client, &commands);
         Self { client, commands, failures: 0 }
     }
 
-    fn turn(&mut self, door: &mut Door) {
+    fn turn(&mut self, gateways: &mut Gateways) {
         let commands = &self.commands;
-        if let Some(replies) = door.take_replies(self.client, commands.lines().count()) {
+        if let Some(replies) = gateways.take_replies(self.client, commands.lines().count()) {
             let is_refused = replies.contains("-CLUSTERDOWN") || replies.contains("-TRYAGAIN");
             assert!(is_refused, "{commands}: {replies}");
             self.failures += 1;
-            door.ask(self.client, commands);
+            gateways.ask(self.client, commands);
         }
     }
 }
@@ -62,18 +62,18 @@ struct Bystanders {
 }
 
 impl Bystanders {
-    fn new(door: &mut Door) -> Self {
-        Self { clients: [1, 2].map(|node| door.connect_to(node)), increments: 0 }
+    fn new(gateways: &mut Gateways) -> Self {
+        Self { clients: [1, 2].map(|node| gateways.connect_to(node)), increments: 0 }
     }
 
     #[track_caller]
-    fn assert_served(&mut self, door: &mut Door) {
+    fn assert_served(&mut self, gateways: &mut Gateways) {
         let script = "EVAL \"redis.call('incr', 'f') return redis.call('incr', 'b')\" 2 f b";
         let pipeline = "INCR {f}p\r\nINCR {b}p\r\nINCR f\r\nINCR b";
         for commands in ["INCR b", &multi("INCR f; INCR b"), script, pipeline] {
             for client in self.clients {
-                let (before, replies) = (door.now_ms(), door.call(client, commands));
-                let waited = door.now_ms() - before;
+                let (before, replies) = (gateways.now_ms(), gateways.call(client, commands));
+                let waited = gateways.now_ms() - before;
                 self.increments += 1;
                 let has_counted = replies.ends_with(&format!(":{}", self.increments));
                 assert!(has_counted, "{commands}: {replies}");
@@ -84,36 +84,39 @@ impl Bystanders {
 }
 
 /// The surviving groups have leaders again, and no gateway has been told of the loss.
-fn after_the_loss() -> Door {
-    let mut door = warm_door(5, 5);
+fn after_the_loss() -> Gateways {
+    let mut gateways = warm_gateways(5, 5);
     for node in LOST {
-        door.crash(node);
+        gateways.crash(node);
     }
-    door.pass(300);
-    door
+    gateways.pass(300);
+    gateways
 }
 
-fn assert_nobody_else_waits(door: &mut Door, work: Vec<String>) {
-    let mut stubborn: Vec<_> = work.into_iter().map(|it| Stubborn::start(door, it)).collect();
-    let (mut bystanders, began) = (Bystanders::new(door), door.now_ms());
+fn assert_nobody_else_waits(gateways: &mut Gateways, work: Vec<String>) {
+    let mut stubborn: Vec<_> = work.into_iter().map(|it| Stubborn::start(gateways, it)).collect();
+    let (mut bystanders, began) = (Bystanders::new(gateways), gateways.now_ms());
     while let Some(Stubborn { commands, .. }) = stubborn.iter().find(|it| it.failures == 0) {
         // A command whose shared transaction has failed is retried once on its own.
-        assert!(door.now_ms() < began + 2 * OUTAGE_MS, "{commands} has no reply");
-        door.pass(400);
+        assert!(gateways.now_ms() < began + 2 * OUTAGE_MS, "{commands} has no reply");
+        gateways.pass(400);
         for client in &mut stubborn {
-            client.turn(door);
+            client.turn(gateways);
         }
-        door.pass(20);
-        bystanders.assert_served(door);
+        gateways.pass(20);
+        bystanders.assert_served(gateways);
     }
 }
 
 #[test]
 fn work_that_is_retried_for_a_dead_group_holds_up_no_other() {
-    let mut door = after_the_loss();
-    door.update_view();
+    let mut gateways = after_the_loss();
+    gateways.update_view();
     let pipeline = "GET f\r\nSET {b}p 1\r\nSET {c}p 1\r\nSET {f}p 1\r\nSET {b}p 1".to_owned();
-    assert_nobody_else_waits(&mut door, [wide_work("1 b"), keyed_work(), vec![pipeline]].concat());
+    assert_nobody_else_waits(
+        &mut gateways,
+        [wide_work("1 b"), keyed_work(), vec![pipeline]].concat(),
+    );
 }
 
 #[test]
@@ -123,49 +126,49 @@ fn the_whole_keyspace_is_not_locked_for_a_group_that_nobody_misses_yet() {
 
 #[test]
 fn a_group_that_has_failed_a_call_counts_as_down_whatever_the_view_says() {
-    let (mut door, [client]) = after_the_loss().with_clients_at([1]);
-    door.ask_and_pass(client, "GET c", usize::try_from(OUTAGE_MS).unwrap());
-    assert!(door.heard(client).starts_with("-CLUSTERDOWN"));
-    assert_nobody_else_waits(&mut door, keyed_work());
+    let (mut gateways, [client]) = after_the_loss().with_clients_at([1]);
+    gateways.ask_and_pass(client, "GET c", usize::try_from(OUTAGE_MS).unwrap());
+    assert!(gateways.heard(client).starts_with("-CLUSTERDOWN"));
+    assert_nobody_else_waits(&mut gateways, keyed_work());
 }
 
 #[test]
 fn locks_go_as_soon_as_the_outage_is_noticed_and_the_work_goes_on_when_it_ends() {
-    let mut door = after_the_loss();
-    let (client, mut bystanders) = (door.connect_to(1), Bystanders::new(&mut door));
-    door.ask_and_pass(client, "MSET {b}1 1 f 1000 c 1", 100);
-    door.update_view();
-    door.pass(20);
-    bystanders.assert_served(&mut door);
-    assert_eq!(door.heard(client), "");
-    door.cluster.start_each(LOST);
-    assert_eq!(door.await_replies(client, 1), "+OK");
-    assert_eq!(door.call(client, "MGET {b}1 f c"), "*3 $1 1 $4 1000 $1 1");
+    let mut gateways = after_the_loss();
+    let (client, mut bystanders) = (gateways.connect_to(1), Bystanders::new(&mut gateways));
+    gateways.ask_and_pass(client, "MSET {b}1 1 f 1000 c 1", 100);
+    gateways.update_view();
+    gateways.pass(20);
+    bystanders.assert_served(&mut gateways);
+    assert_eq!(gateways.heard(client), "");
+    gateways.cluster.start_each(LOST);
+    assert_eq!(gateways.await_replies(client, 1), "+OK");
+    assert_eq!(gateways.call(client, "MGET {b}1 f c"), "*3 $1 1 $4 1000 $1 1");
 }
 
 #[test]
 fn a_new_script_does_not_wait_for_the_group_of_slot_0() {
-    let mut door = warm_door(5, 5);
-    let map = door.cluster.map().clone();
+    let mut gateways = warm_gateways(5, 5);
+    let map = gateways.cluster.map().clone();
     let first = &map.group(map.group_of(Slot::default())).unwrap().members;
-    first.iter().filter(|&&node| node != NodeId(1)).for_each(|&node| door.crash(node));
-    door.update_view_after(300);
-    let client = door.connect_to(1);
-    assert_eq!(door.say_briefly(client, "EVAL \"return 7\" 0"), ":7");
+    first.iter().filter(|&&node| node != NodeId(1)).for_each(|&node| gateways.crash(node));
+    gateways.update_view_after(300);
+    let client = gateways.connect_to(1);
+    assert_eq!(gateways.say_briefly(client, "EVAL \"return 7\" 0"), ":7");
 }
 
 #[test]
 fn commands_that_wait_for_a_silent_leader_go_to_the_successor_that_the_view_names() {
-    let (mut door, [writer, reader]) = Door::new(3, true).with_clients();
-    assert_eq!(door.say(writer, "INCR {t}n"), ":1");
-    door.update_view();
-    let group = door.cluster.map().group_of(Slot::of_key(b"t"));
-    let silent = door.cluster.leader(group).expect("it has answered");
-    door.stalled.insert((NodeId(1), silent));
-    door.ask(writer, "INCR {t}n");
-    door.ask(reader, "EXISTS {t}n");
-    door.cluster.crash(silent);
-    assert_eq!(door.hear_after(writer, 1_000), "");
-    door.update_view();
-    assert_eq!([door.hear(writer), door.heard(reader)], [":2", ":1"]);
+    let (mut gateways, [writer, reader]) = Gateways::new(3, true).with_clients();
+    assert_eq!(gateways.say(writer, "INCR {t}n"), ":1");
+    gateways.update_view();
+    let group = gateways.cluster.map().group_of(Slot::of_key(b"t"));
+    let silent = gateways.cluster.leader(group).expect("it has answered");
+    gateways.stalled.insert((NodeId(1), silent));
+    gateways.ask(writer, "INCR {t}n");
+    gateways.ask(reader, "EXISTS {t}n");
+    gateways.cluster.crash(silent);
+    assert_eq!(gateways.hear_after(writer, 1_000), "");
+    gateways.update_view();
+    assert_eq!([gateways.hear(writer), gateways.heard(reader)], [":2", ":1"]);
 }

@@ -3,7 +3,7 @@
 use sunstar::base::limits::LONG_KEY_MAX;
 use sunstar::base::{ClusterVersion, ConnectionId};
 
-use crate::front_door::Door;
+use crate::gateways::Gateways;
 
 const MIB: usize = 1 << 20;
 
@@ -25,57 +25,57 @@ fn text(seed: usize, length: usize) -> String {
     text
 }
 
-impl Door {
+impl Gateways {
     /// Sends commands, and checks the replies and that nothing of either is held afterwards.
     #[track_caller]
     fn check(&mut self, client: ConnectionId, commands: &[&str], replies: &[&str]) {
         let heard = String::from_utf8(self.exchange(client, commands.concat().as_bytes()));
         let heard = heard.expect("text");
         assert!(heard == replies.concat(), "{} bytes: {heard:.200}", heard.len());
-        assert_eq!(self.gateway.sync_memory_usage(0), 0);
+        assert_eq!(self.first.sync_memory_usage(0), 0);
     }
 }
 
 #[test]
 fn a_long_value_keeps_its_place_in_a_pipeline() {
-    let (mut door, client) = Door::new(1, true).with_client();
+    let (mut gateways, client) = Gateways::new(1, true).with_client();
     for length in [2_000_000, 5 * MIB] {
         let value = text(1, length);
         let (set, get) = (array(["SET", "k", &value, "EX", "100"]), "GET k\r\n");
         let replies = ["+OK\r\n+OK\r\n", &bulk(&value), "+PONG\r\n$-1\r\n+OK\r\n$1\r\nb\r\n"];
         let commands = ["SET k a\r\n", &set, get, "PING\r\nGET none\r\nSET k b\r\n", get];
-        door.check(client, &commands, &replies);
+        gateways.check(client, &commands, &replies);
     }
 }
 
 #[test]
 fn long_values_pass_through_transactions_scripts_and_once() {
-    let (mut door, client) = Door::new(1, true).with_client();
+    let (mut gateways, client) = Gateways::new(1, true).with_client();
     let (one, two) = (text(1, 5 * MIB), text(2, 2 * MIB));
     let sets = array(["SET", "{t}a", &one]) + &array(["SET", "{t}b", &two]);
     let replies =
         ["+OK\r\n", &"+QUEUED\r\n".repeat(4), "*4\r\n+OK\r\n+OK\r\n+PONG\r\n", &bulk(&one)];
-    door.check(client, &["MULTI\r\n", &sets, "PING\r\nGETDEL {t}a\r\nEXEC\r\n"], &replies);
+    gateways.check(client, &["MULTI\r\n", &sets, "PING\r\nGETDEL {t}a\r\nEXEC\r\n"], &replies);
     let script = array(["EVAL", "return #ARGV[1]", "1", "{t}a", &one]);
-    door.check(client, &[&script], &[&format!(":{}\r\n", one.len())]);
-    let session = door.open_session(client);
+    gateways.check(client, &[&script], &[&format!(":{}\r\n", one.len())]);
+    let session = gateways.open_session(client);
     let append = array(["ONCE", "{t}b", &session, "1", "APPEND", "{t}b", &two]);
     let length = format!(":{}\r\n", 2 * two.len());
-    door.check(client, &[&append, &append], &[&length, &length]);
+    gateways.check(client, &[&append, &append], &[&length, &length]);
 }
 
 #[test]
 fn many_keys_are_written_listed_read_and_removed_in_one_slot_or_in_all() {
     for tag in ["{t}", ""] {
-        let (mut door, client) = Door::new(1, true).with_client();
+        let (mut gateways, client) = Gateways::new(1, true).with_client();
         let keys: Vec<String> = (0..1_100).map(|at| format!("{tag}{at:04000}")).collect();
         let values: Vec<String> = (0..keys.len()).map(|at| text(at, 4_000)).collect();
         let with_keys = |name| array([name].into_iter().chain(keys.iter().map(String::as_str)));
         let pairs = keys.iter().zip(&values).flat_map(|(key, value)| [&key[..], value]);
         let set = array(["MSET"].into_iter().chain(pairs));
-        door.check(client, &[&set, &with_keys("MGET")], &["+OK\r\n", &array(&values)]);
+        gateways.check(client, &[&set, &with_keys("MGET")], &["+OK\r\n", &array(&values)]);
 
-        let listed = String::from_utf8(door.exchange(client, b"KEYS *\r\n")).expect("text");
+        let listed = String::from_utf8(gateways.exchange(client, b"KEYS *\r\n")).expect("text");
         let mut listed: Vec<&str> = listed.lines().skip(2).step_by(2).collect();
         listed.sort_unstable();
         assert!(listed == keys, "{} keys", listed.len());
@@ -83,39 +83,39 @@ fn many_keys_are_written_listed_read_and_removed_in_one_slot_or_in_all() {
         let gets: String = keys.iter().map(|key| array(["GET", key])).collect();
         let queued = "+QUEUED\r\n".repeat(keys.len());
         let commands = ["MULTI\r\n", &gets, "EXEC\r\n"];
-        door.check(client, &commands, &["+OK\r\n", &queued, &array(&values)]);
-        door.check(client, &[&with_keys("DEL"), "DBSIZE\r\n"], &[":1100\r\n:0\r\n"]);
+        gateways.check(client, &commands, &["+OK\r\n", &queued, &array(&values)]);
+        gateways.check(client, &[&with_keys("DEL"), "DBSIZE\r\n"], &[":1100\r\n:0\r\n"]);
     }
 }
 
 #[test]
 fn any_of_many_watched_keys_fails_the_transaction() {
-    let (mut door, client) = Door::new(1, true).with_client();
+    let (mut gateways, client) = Gateways::new(1, true).with_client();
     let keys: Vec<String> = (0..5_000).map(|at| format!("{{t}}{at:0800}")).collect();
     let watch = array(["WATCH"].into_iter().chain(keys.iter().map(String::as_str)));
     let transaction = "MULTI\r\nINCR {t}n\r\nEXEC\r\n";
-    door.check(client, &[&watch, transaction], &["+OK\r\n+OK\r\n+QUEUED\r\n*1\r\n:1\r\n"]);
+    gateways.check(client, &[&watch, transaction], &["+OK\r\n+OK\r\n+QUEUED\r\n*1\r\n:1\r\n"]);
     let change = array(["SET", &keys[4_321], "v"]);
     let aborted = "+OK\r\n+OK\r\n+OK\r\n+QUEUED\r\n*-1\r\n";
-    door.check(client, &[&watch, &change, transaction], &[aborted]);
+    gateways.check(client, &[&watch, &change, transaction], &[aborted]);
 }
 
 #[test]
 fn a_long_element_is_delivered_or_goes_back() {
-    let (mut door, client) = Door::new(1, true).with_client();
+    let (mut gateways, client) = Gateways::new(1, true).with_client();
     let element = text(1, 5 * MIB);
-    door.check(client, &[&array(["RPUSH", "q", &element, "next"])], &[":2\r\n"]);
-    let leaving = door.connect(2);
-    door.stuck.push(leaving);
-    assert!(door.exchange(leaving, b"BLPOP q 0\r\n").len() < array(["q", &element]).len());
-    door.gateway.on_close(leaving);
-    door.settle();
-    door.check(client, &["BLPOP q 0\r\nLLEN q\r\n"], &[&array(["q", &element]), ":1\r\n"]);
+    gateways.check(client, &[&array(["RPUSH", "q", &element, "next"])], &[":2\r\n"]);
+    let leaving = gateways.connect(2);
+    gateways.stuck.push(leaving);
+    assert!(gateways.exchange(leaving, b"BLPOP q 0\r\n").len() < array(["q", &element]).len());
+    gateways.first.on_close(leaving);
+    gateways.settle();
+    gateways.check(client, &["BLPOP q 0\r\nLLEN q\r\n"], &[&array(["q", &element]), ":1\r\n"]);
 }
 
 #[test]
 fn keys_are_empty_or_long() {
-    let (mut door, client) = Door::new(1, true).with_client();
+    let (mut gateways, client) = Gateways::new(1, true).with_client();
     for key in [String::new(), "k".repeat(LONG_KEY_MAX)] {
         let commands = [
             array(["SET", &key, "1"]),
@@ -126,57 +126,60 @@ fn keys_are_empty_or_long() {
             array(["DEL", &key]),
         ];
         let replies = ["+OK\r\n:2\r\n*2\r\n$1\r\n2\r\n$-1\r\n:2\r\n", &array([&key]), ":1\r\n"];
-        door.check(client, &[&commands.concat()], &replies);
+        gateways.check(client, &[&commands.concat()], &replies);
     }
     let get = array(["GET", &"k".repeat(LONG_KEY_MAX + 1)]);
-    door.check(client, &[&get], &["-ERR the key has 61441 bytes: 61440 at most\r\n"]);
+    gateways.check(client, &[&get], &["-ERR the key has 61441 bytes: 61440 at most\r\n"]);
 }
 
 #[test]
 fn a_script_takes_long_data_among_its_keys_from_version_8_on() {
     let store = "redis.call('set', KEYS[2], #KEYS[1]) return #KEYS[1]";
     let refusal = |length| format!("-ERR the key has {length} bytes");
-    let (mut door, client) = Door::atomic(3).with_client();
+    let (mut gateways, client) = Gateways::atomic(3).with_client();
     // The data is in the key's slot, in its group, and in another group.
     for (tag, length) in [("a", LONG_KEY_MAX + 1), ("d", 70_000), ("b", 70_000), ("b", 2 * MIB)] {
         let (data, reply) = (format!("{{{tag}}}{}", text(1, length - 3)), format!(":{length}\r\n"));
         let script = array(["EVAL", store, "2", &data, "a"]);
         let read = array(["EVAL_RO", "return #KEYS[1]", "1", &data]);
-        door.check(client, &[&script, "DEL a b\r\n", &read], &[&reply, ":1\r\n", &reply]);
-        door.check(
+        gateways.check(client, &[&script, "DEL a b\r\n", &read], &[&reply, ":1\r\n", &reply]);
+        gateways.check(
             client,
             &["MULTI\r\n", &script, "EXEC\r\n"],
             &["+OK\r\n+QUEUED\r\n*1\r\n", &reply],
         );
-        let session = door.open_session(client);
+        let session = gateways.open_session(client);
         let once = array(["ONCE", "a", &session, "1", "EVAL", store, "2", &data, "a"]);
-        door.check(client, &[&once], &[&reply]);
+        gateways.check(client, &[&once], &[&reply]);
         let misuse = array(["EVAL", store, "2", "a", &data]);
-        assert!(door.exchange(client, misuse.as_bytes()).starts_with(refusal(length).as_bytes()));
+        assert!(
+            gateways.exchange(client, misuse.as_bytes()).starts_with(refusal(length).as_bytes())
+        );
     }
-    let (mut door, client) = Door::of_version(1, true, ClusterVersion::SEVENTH).with_client();
+    let (mut gateways, client) =
+        Gateways::of_version(1, true, ClusterVersion::SEVENTH).with_client();
     let script = array(["EVAL", "return 1", "1", &text(1, 70_000)]);
-    assert!(door.exchange(client, script.as_bytes()).starts_with(refusal(70_000).as_bytes()));
+    assert!(gateways.exchange(client, script.as_bytes()).starts_with(refusal(70_000).as_bytes()));
 }
 
 /// A gateway may learn of a cluster version before a group has adopted it.
 #[test]
 fn groups_of_an_earlier_version_refuse_the_new_sizes() {
-    let (mut door, client) = Door::of_version(1, true, ClusterVersion::THIRD).with_client();
+    let (mut gateways, client) = Gateways::of_version(1, true, ClusterVersion::THIRD).with_client();
     for length in [2 * MIB, 4 * MIB] {
         let refusal = "-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n:0\r\n";
-        door.check(client, &[&array(["SET", "k", &text(1, length)]), "DBSIZE\r\n"], &[refusal]);
+        gateways.check(client, &[&array(["SET", "k", &text(1, length)]), "DBSIZE\r\n"], &[refusal]);
     }
     let set = array(["SET", &"k".repeat(20_000), "v"]);
-    door.check(client, &[&set], &["-ERR the key has 20000 bytes: 16384 at most\r\n"]);
+    gateways.check(client, &[&set], &["-ERR the key has 20000 bytes: 16384 at most\r\n"]);
 }
 
 #[test]
 fn a_lowered_limit_holds_for_every_way_to_extend_a_string() {
     const TOO_LONG: &str = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
     const BAD_OFFSET: &str = "ERR bit offset is not an integer or out of range";
-    let (mut door, client) = Door::new(1, true).with_client();
-    let session = door.open_session(client);
+    let (mut gateways, client) = Gateways::new(1, true).with_client();
+    let session = gateways.open_session(client);
     for (said, heard) in [
         ("CONFIG SET proto-max-bulk-len 2mb", "+OK"),
         ("SETRANGE k 2097151 ab", TOO_LONG),
@@ -194,7 +197,7 @@ fn a_lowered_limit_holds_for_every_way_to_extend_a_string() {
         ("CONFIG SET proto-max-bulk-len 512mb", "+OK"),
         ("APPEND k c", ":2097153"),
     ] {
-        let reply = door.exchange(client, format!("{said}\r\n").as_bytes());
+        let reply = gateways.exchange(client, format!("{said}\r\n").as_bytes());
         let reply = String::from_utf8_lossy(&reply);
         assert!(reply.contains(heard), "{said}: {reply}");
     }
@@ -203,28 +206,28 @@ fn a_lowered_limit_holds_for_every_way_to_extend_a_string() {
 #[test]
 fn long_replies_wait_for_room_and_are_refused_only_if_none_comes() {
     const BUDGET: usize = 512 * MIB;
-    let (mut door, client) = Door::new(1, true).with_client();
+    let (mut gateways, client) = Gateways::new(1, true).with_client();
     let value = text(1, 5 * MIB);
-    door.check(client, &[&array(["SET", "k", &value])], &["+OK\r\n"]);
-    door.gateway.sync_memory_usage(BUDGET - 4 * MIB);
-    assert_eq!(door.say_briefly(client, "GET k"), "");
-    door.gateway.sync_memory_usage(BUDGET - 6 * MIB);
-    assert!(door.exchange(client, b"") == bulk(&value).as_bytes());
-    door.check(client, &[&"GET k\r\n".repeat(6)], &[&bulk(&value).repeat(6)]);
-    door.gateway.sync_memory_usage(BUDGET - 4 * MIB);
-    let heard = door.say_within(client, "GET k", 5_500);
+    gateways.check(client, &[&array(["SET", "k", &value])], &["+OK\r\n"]);
+    gateways.first.sync_memory_usage(BUDGET - 4 * MIB);
+    assert_eq!(gateways.say_briefly(client, "GET k"), "");
+    gateways.first.sync_memory_usage(BUDGET - 6 * MIB);
+    assert!(gateways.exchange(client, b"") == bulk(&value).as_bytes());
+    gateways.check(client, &[&"GET k\r\n".repeat(6)], &[&bulk(&value).repeat(6)]);
+    gateways.first.sync_memory_usage(BUDGET - 4 * MIB);
+    let heard = gateways.say_within(client, "GET k", 5_500);
     assert!(heard.starts_with("-OOM long commands and replies"), "{heard:.100}");
-    door.ask_and_pass(client, "GETDEL k", 5_500);
-    assert!(door.exchange(client, b"") == bulk(&value).as_bytes(), "a write's reply is owed");
+    gateways.ask_and_pass(client, "GETDEL k", 5_500);
+    assert!(gateways.exchange(client, b"") == bulk(&value).as_bytes(), "a write's reply is owed");
 }
 
 #[test]
 fn a_command_waits_for_two_of_the_longest_keys() {
-    let (mut door, waiter) = Door::new(1, true).with_client();
+    let (mut gateways, waiter) = Gateways::new(1, true).with_client();
     let [from, to] = ["f", "t"].map(|it| format!("{{k}}{}", it.repeat(LONG_KEY_MAX - 3)));
-    door.ask_with(waiter, &["BLMOVE", &from, &to, "LEFT", "LEFT", "0"]);
-    assert_eq!(door.hear(waiter), "");
-    let pusher = door.connect(2);
-    door.ask_with(pusher, &["LPUSH", &from, "job"]);
-    assert_eq!(door.hear(waiter), "$3 job");
+    gateways.ask_with(waiter, &["BLMOVE", &from, &to, "LEFT", "LEFT", "0"]);
+    assert_eq!(gateways.hear(waiter), "");
+    let pusher = gateways.connect(2);
+    gateways.ask_with(pusher, &["LPUSH", &from, "job"]);
+    assert_eq!(gateways.hear(waiter), "$3 job");
 }

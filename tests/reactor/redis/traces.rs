@@ -11,40 +11,40 @@ use sunstar::base::{AlignedBuf, ClusterVersion, ConnectionId, GroupId, Slot};
 use sunstar::wire::client::{FLAG_ORDERED, Operation, OperationKind, Request, parse_request};
 use sunstar::wire::frame::{FrameKind, trusted_frames};
 
-use crate::front_door::Door;
+use crate::gateways::Gateways;
 
 /// A line of a case is one pipeline, with `;` between its commands. Lines that begin with `~` prepare, and leave no trace.
 const CASES: &str = include_str!("traces/cases.txt");
 
-type Setup = (&'static str, fn() -> Door);
+type Setup = (&'static str, fn() -> Gateways);
 
 const SETUPS: [Setup; 8] = [
-    ("cluster-mode", || Door::new(1, false)),
-    ("one-group", || Door::atomic_of(1, ClusterVersion::NEWEST)),
-    ("three-groups", || Door::atomic(1)),
+    ("cluster-mode", || Gateways::new(1, false)),
+    ("one-group", || Gateways::atomic_of(1, ClusterVersion::NEWEST)),
+    ("three-groups", || Gateways::atomic(1)),
     ("stale-map", with_stale_map),
     ("unordered", || {
-        let mut door = Door::atomic(1);
-        door.gateway.relax_pipeline_order();
-        door
+        let mut gateways = Gateways::atomic(1);
+        gateways.first.relax_pipeline_order();
+        gateways
     }),
-    ("split", || Door::new(1, true)),
+    ("split", || Gateways::new(1, true)),
     ("refuse", || {
-        let mut door = Door::new(1, true);
-        door.gateway.refuse_cross_group();
-        door
+        let mut gateways = Gateways::new(1, true);
+        gateways.first.refuse_cross_group();
+        gateways
     }),
-    ("version-4", || Door::atomic_of(3, ClusterVersion::FOURTH)),
+    ("version-4", || Gateways::atomic_of(3, ClusterVersion::FOURTH)),
 ];
 
 #[test]
 fn each_kind_of_work_sends_the_recorded_calls() {
-    let mut doors = SETUPS.map(|(name, make)| (name, make()));
+    let mut gateway_setups = SETUPS.map(|(name, make)| (name, make()));
     let mut traces = String::new();
     for (case, number) in CASES.split("\n\n").zip(1..) {
         let mut alike = Vec::<(String, Vec<&str>)>::new();
-        for (name, door) in &mut doors {
-            let trace = trace_of(door, number, case);
+        for (name, gateways) in &mut gateway_setups {
+            let trace = trace_of(gateways, number, case);
             match alike.iter_mut().find(|(other, _)| *other == trace) {
                 Some((_, names)) => names.push(name),
                 None => alike.push((trace, vec![name])),
@@ -59,54 +59,54 @@ fn each_kind_of_work_sends_the_recorded_calls() {
 }
 
 /// The gateway believes that the group of `a` has the slot of `b`, which has moved back to its own.
-fn with_stale_map() -> Door {
-    let mut door = Door::atomic(1);
-    let [a, b] = [b"a", b"b"].map(|key| door.cluster.map().group_of(Slot::of_key(key)));
-    move_slot_of_b(&mut door, a);
-    door.update_view();
-    move_slot_of_b(&mut door, b);
-    door
+fn with_stale_map() -> Gateways {
+    let mut gateways = Gateways::atomic(1);
+    let [a, b] = [b"a", b"b"].map(|key| gateways.cluster.map().group_of(Slot::of_key(key)));
+    move_slot_of_b(&mut gateways, a);
+    gateways.update_view();
+    move_slot_of_b(&mut gateways, b);
+    gateways
 }
 
-fn move_slot_of_b(door: &mut Door, to: GroupId) {
+fn move_slot_of_b(gateways: &mut Gateways, to: GroupId) {
     let slot = Slot::of_key(b"b");
-    door.cluster.move_slot(slot, to);
-    door.cluster.run_until(20_000, |cluster| cluster.serves(to, slot));
+    gateways.cluster.move_slot(slot, to);
+    gateways.cluster.run_until(20_000, |cluster| cluster.serves(to, slot));
 }
 
-fn trace_of(door: &mut Door, number: u64, case: &str) -> String {
-    let (client, mut trace) = (door.connect(number), String::new());
-    let session = door.say(client, "FLUSHALL\r\nSESSION OPEN");
+fn trace_of(gateways: &mut Gateways, number: u64, case: &str) -> String {
+    let (client, mut trace) = (gateways.connect(number), String::new());
+    let session = gateways.say(client, "FLUSHALL\r\nSESSION OPEN");
     let token = session.rsplit(' ').next().expect("a token");
     for line in case.lines().skip(1) {
         let commands = line.trim_start_matches("~ ").replace("; ", "\r\n").replace("TOKEN", token);
         if line.starts_with('~') {
-            door.say(client, &commands);
+            gateways.say(client, &commands);
         } else {
             writeln!(trace, "> {line}").expect("a string");
-            follow(door, client, &commands, &mut trace);
+            follow(gateways, client, &commands, &mut trace);
         }
     }
-    door.gateway.on_close(client);
-    door.settle();
+    gateways.first.on_close(client);
+    gateways.settle();
     trace
 }
 
 /// Writes a line for each frame, with the number of its round, and then the replies.
-fn follow(door: &mut Door, client: ConnectionId, commands: &str, trace: &mut String) {
-    door.frames.clear();
-    door.ask_and_pass(client, commands, 0);
+fn follow(gateways: &mut Gateways, client: ConnectionId, commands: &str, trace: &mut String) {
+    gateways.frames.clear();
+    gateways.ask_and_pass(client, commands, 0);
     let mut round = 0;
     for _ in 0..5_000 {
-        let frames = frames_in(&std::mem::take(&mut door.frames));
+        let frames = frames_in(&std::mem::take(&mut gateways.frames));
         round += usize::from(!frames.is_empty());
         for frame in frames {
             writeln!(trace, "  {round} {frame}").expect("a string");
         }
-        if !door.gateway.is_busy() {
-            return writeln!(trace, "< {}", door.heard(client)).expect("a string");
+        if !gateways.first.is_busy() {
+            return writeln!(trace, "< {}", gateways.heard(client)).expect("a string");
         }
-        door.pass(1);
+        gateways.pass(1);
     }
     panic!("{commands} has no end");
 }

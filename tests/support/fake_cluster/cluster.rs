@@ -410,7 +410,7 @@ impl FakeCluster {
         let is_new = |operation: Operation<'_>| !results.contains_key(&operation.sequence.0);
         let new = batch.operations().filter(|operation| is_new(*operation)).count();
         assert!(!batch.atomic || new == 0 || new == batch.len(), "{new} of {}", batch.len());
-        let failure = if batch.atomic && new > 0 { self.rehearse(id, batch) } else { None };
+        let failure = if batch.atomic && new > 0 { self.dry_run(id, batch) } else { None };
         let mut is_full = false;
         for (position, operation) in (0..).zip(batch.operations()) {
             is_full |= position > 0 && !batch.atomic && self.happens(self.faults.replies_full);
@@ -454,8 +454,8 @@ impl FakeCluster {
         reply
     }
 
-    /// Trial-runs an atomic batch, and returns the position and result of the first failing command.
-    fn rehearse(&mut self, group: GroupId, batch: &WriteBatch<'_>) -> Option<(u32, Status, i64)> {
+    /// Dry-runs an atomic batch, and returns the position and result of the first failing command.
+    fn dry_run(&mut self, group: GroupId, batch: &WriteBatch<'_>) -> Option<(u32, Status, i64)> {
         let before = self.store.clone();
         let failure = (0..).zip(batch.operations()).find_map(|(at, operation)| {
             let (status, number) = self.apply(group, &operation);

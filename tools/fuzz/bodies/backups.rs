@@ -1,9 +1,9 @@
-//! Fuzzes backup parts and their slot chunks, with corrected checksums and hashes.
+//! Fuzzes backup parts and their slot pieces, with corrected checksums and hashes.
 
 use sunstar::base::call::{call_of, push_argument};
 use sunstar::base::checksum::crc32c;
 use sunstar::base::{Slot, WallTime};
-use sunstar::kv::{SlotChunkSummary, SlotContent, SlotError};
+use sunstar::kv::{SlotContent, SlotError, SlotPieceSummary};
 use sunstar::wire::backup::SlotClockOffsets;
 use sunstar_backup::{Verifier, file_name, parse_file_number};
 
@@ -15,7 +15,7 @@ pub(super) fn part(input: &[u8]) {
     assert!(parse_file_number(&name).is_none_or(|number| file_name(number) == name));
     let sealed = [input, &crc32c(input).to_le_bytes()].concat();
     let Ok(part) = Verifier::default().read(&sealed) else { return };
-    for (slot, piece) in part.chunks {
+    for (slot, piece) in part.pieces {
         let _ = SlotContent::new(slot).apply(piece);
     }
     if let Some(cut) = part.restore_point {
@@ -30,7 +30,7 @@ pub(super) fn part_seeds() -> Vec<Vec<u8>> {
     let piece = piece_seeds().remove(0);
     let mut part = [&b"SUNSTARB\x01\0\0\0"[..], &[7; 16], &[0; 12], &[1]].concat();
     push_argument(&mut part, &piece);
-    let content = SlotChunkSummary::parse(&piece).expect("of our own writing").hash_after;
+    let content = SlotPieceSummary::parse(&piece).expect("of our own writing").hash_after;
     let mut cut = [1, 9, content].map(u64::to_le_bytes).concat();
     Slot::all().map(|slot| (slot, -2)).collect::<SlotClockOffsets>().encode(&mut cut);
     part.push(2);
@@ -40,7 +40,7 @@ pub(super) fn part_seeds() -> Vec<Vec<u8>> {
     vec![part, file_name(7).into()]
 }
 
-/// Checks that an accepted slot chunk can be exported, restored and read.
+/// Checks that an accepted slot piece can be exported, restored and read.
 pub(super) fn piece(input: &[u8]) {
     let mut piece = input.to_vec();
     if let Err(SlotError::WrongContent { expected, found, .. }) =
@@ -67,5 +67,5 @@ pub(super) fn piece(input: &[u8]) {
 
 pub(super) fn piece_seeds() -> Vec<Vec<u8>> {
     let image = Replica::filled().machine.backup_view();
-    vec![image.slot_chunks(slot(), None).next_chunk(1 << 16).expect("the slot has keys")]
+    vec![image.slot_pieces(slot(), None).next_piece(1 << 16).expect("the slot has keys")]
 }

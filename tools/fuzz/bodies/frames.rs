@@ -2,7 +2,7 @@
 
 use sunstar::base::limits::{CLIENT_FRAME_BODY_MAX, PEER_FRAME_BODY_MAX};
 use sunstar::base::{AlignedBuf, GroupId, Index, NodeId, Sequence, SessionId, Slot, Term};
-use sunstar::wire::allowance::{OnMemoryFull, StateSizeLimitView, encode_size_limit};
+use sunstar::wire::allowance::{AllowanceView, OnMemoryFull, encode_allowance};
 use sunstar::wire::backup::{BackupRequest, BackupStep, FetchRequest};
 use sunstar::wire::client::{
     Answer, Operation, OperationKind, Outcome, ReplyBuilder, ReplyHead, Request, RequestBuilder,
@@ -72,8 +72,7 @@ pub(super) fn control(input: &[u8]) {
             request.encode(&mut again);
             as_written(&again, |frame| assert_eq!(BackupRequest::parse(frame).ok(), Some(request)));
         }
-        let _ = StateSizeLimitView::parse(frame)
-            .map(|allowance| allowance.node_memory_limit(NodeId(1)));
+        let _ = AllowanceView::parse(frame).map(|allowance| allowance.node_memory_limit(NodeId(1)));
         let _ = (Order::new_cluster_version(frame.bytes), Order::wall_time_offset(frame.bytes));
     });
 }
@@ -183,11 +182,11 @@ pub(super) fn control_seeds() -> Vec<Vec<u8>> {
     add(&|out| {
         Message::Transition { epoch, gained_slots: runs(0), lost_slots: runs(50) }.encode(out);
     });
-    add(&|out| Message::Pull { epoch, group, slot, transfer, chunk: 1, quota: 99 }.encode(out));
+    add(&|out| Message::Pull { epoch, group, slot, transfer, piece: 1, quota: 99 }.encode(out));
     add(&|out| Message::PieceSent { epoch, slot, transfer, bytes: b"piece" }.encode(out));
     let memory = [(NodeId(1), 1 << 30)];
-    add(&|out| encode_size_limit(1 << 20, OnMemoryFull::Reject, None, memory.into_iter(), out));
-    let fetch = FetchRequest { index: transfer, bytes: 99, next_chunk: 0, slots: vec![(slot, 7)] };
+    add(&|out| encode_allowance(1 << 20, OnMemoryFull::Reject, None, memory.into_iter(), out));
+    let fetch = FetchRequest { index: transfer, bytes: 99, next_piece: 0, slots: vec![(slot, 7)] };
     let step = BackupStep::Fetch(fetch);
     add(&|out| {
         BackupRequest { request_id: 1, group, backup_id: 2, step: step.clone() }.encode(out);

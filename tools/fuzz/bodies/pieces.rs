@@ -1,4 +1,4 @@
-//! Fuzzes the import of a moving slot's chunks, each of which must be applied or rejected atomically.
+//! Fuzzes the import of a moving slot's pieces, each of which must be applied or rejected atomically.
 
 use sunstar::base::{GroupId, Index, Sequence, Slot, SlotSet, Term, WallTime};
 use sunstar::kv::{Command, LogPosition, Machine, Operation, SlotState};
@@ -9,14 +9,14 @@ use super::cursor::Cursor;
 /// The group that gets the slot.
 const GROUP: GroupId = GroupId(2);
 
-/// The approximate size of a chunk, in bytes.
+/// The approximate size of a piece, in bytes.
 const PIECE_BYTES: usize = 120;
 
 fn slot() -> Slot {
     Slot::of_key(b"{a}")
 }
 
-/// Returns the chunks for the import that entry 1 began: a copy from before the slot was frozen, and then the
+/// Returns the pieces for the import that entry 1 began: a copy from before the slot was frozen, and then the
 /// changes since.
 fn pieces() -> Vec<Vec<u8>> {
     let mut source = Machine::new(GroupId(1), &SlotSet::full());
@@ -38,20 +38,20 @@ fn pieces() -> Vec<Vec<u8>> {
     put(&mut source, 10..25, 30, b"another");
     source.freeze_slot(slot()).expect("it is served");
     let last = source.export_slot(slot()).expect("it is frozen");
-    let mut rounds = open.all_chunks(Index(1));
-    let mut pieces: Vec<_> = std::iter::from_fn(|| rounds.next_chunk(PIECE_BYTES)).collect();
+    let mut rounds = open.all_pieces(Index(1));
+    let mut pieces: Vec<_> = std::iter::from_fn(|| rounds.next_piece(PIECE_BYTES)).collect();
     let mut rounds = last.changes_since(&open, Index(1), pieces.len() as u64);
-    pieces.extend(std::iter::from_fn(|| rounds.next_chunk(PIECE_BYTES)));
+    pieces.extend(std::iter::from_fn(|| rounds.next_piece(PIECE_BYTES)));
     pieces
 }
 
-/// Returns a destination group that has imported the first `taken` chunks.
+/// Returns a destination group that has imported the first `taken` pieces.
 fn group(taken: usize) -> Machine {
     let mut machine = Machine::new(GROUP, &SlotSet::new());
     machine.begin_entry(Index(1), Term(1), WallTime(5));
     machine.begin_import(slot()).expect("the slot is not here");
     for piece in pieces().iter().take(taken) {
-        machine.import_chunk(piece).expect("the next one");
+        machine.import_piece(piece).expect("the next one");
     }
     machine
 }
@@ -61,13 +61,13 @@ pub(super) fn take(input: &[u8]) {
     let mut cursor = Cursor(input);
     let mut machine = group(cursor.byte().into());
     let before = machine.state_hash();
-    let Ok(arrival) = machine.import_chunk(cursor.0) else {
+    let Ok(arrival) = machine.import_piece(cursor.0) else {
         assert_eq!(machine.state_hash(), before, "refused, and yet something changed");
         return;
     };
     let after = machine.state_hash();
     assert_eq!(after, machine.recomputed_state_hash());
-    assert_eq!(machine.import_chunk(cursor.0), Ok(arrival), "again");
+    assert_eq!(machine.import_piece(cursor.0), Ok(arrival), "again");
     assert_eq!(machine.state_hash(), after, "taken in twice");
     through_snapshot(&machine, GROUP);
     if machine.serve_imported_slot(slot(), arrival.id).is_ok() {

@@ -74,7 +74,7 @@ impl Host {
             live_segments_max: 2,
             entry_cache_bytes_max: 1 << 20,
             memory_max: 1 << 20,
-            slot_chunk_bytes: 256 << 10,
+            slot_piece_bytes: 256 << 10,
         };
         let log = Recovery::new(config.log_config()).finish().expect("a blank disk");
         let recovered = Recovered { log, ..Recovered::default() };

@@ -26,9 +26,9 @@ pub(super) fn read(input: &[u8]) {
             assert_eq!(PinnedSnapshotInfo::parse(&pinned.encode()).ok(), Some(pinned));
         }
         2 => {
-            let Ok(FetchReply { slots_done, chunks }) = FetchReply::parse(bytes) else { return };
-            let chunks = chunks.into_iter().map(Vec::from).collect();
-            assert_eq!(FetchReply { slots_done, chunks }.encode(), bytes);
+            let Ok(FetchReply { slots_done, pieces }) = FetchReply::parse(bytes) else { return };
+            let pieces = pieces.into_iter().map(Vec::from).collect();
+            assert_eq!(FetchReply { slots_done, pieces }.encode(), bytes);
         }
         3 => {
             let Ok(cut) = Cut::decode(bytes) else { return };
@@ -61,7 +61,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         b"news",
         2 << 20,
     ));
-    batch.push(Request::Chunk(BatchId { run_id: 3, number: 4 }, 0, b"bytes"));
+    batch.push(Request::Piece(BatchId { run_id: 3, number: 4 }, 0, b"bytes"));
     let answer =
         PubSubReply { subscribers: 2, names: [b"news".to_vec()].into(), is_partial: false };
     let served_slots = Slot::all().step_by(5_000).zip(-1..).collect();
@@ -74,7 +74,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         (0, Packet::Batch(id, batch).encode()),
         (0, Packet::Ack(id, vec![answer]).encode()),
         (1, pinned.encode()),
-        (2, FetchReply { slots_done: 1, chunks: vec![b"one".to_vec(), b"two".to_vec()] }.encode()),
+        (2, FetchReply { slots_done: 1, pieces: vec![b"one".to_vec(), b"two".to_vec()] }.encode()),
         (3, cut.encode()),
         (4, configuration.encode().to_vec()),
         (5, ShardMapFile { cluster: ClusterId(7), epoch: 3, map: b"a map".to_vec() }.encode()),

@@ -196,7 +196,7 @@ impl Cluster {
     }
 
     /// Returns the Redis addresses of the nodes that have joined.
-    pub(crate) fn doors(&self) -> Vec<SocketAddr> {
+    pub(crate) fn gateways(&self) -> Vec<SocketAddr> {
         let joined = self.nodes.iter().filter(|(_, node)| !node.is_joining());
         joined.map(|(position, _)| node::redis_address(*position)).collect()
     }

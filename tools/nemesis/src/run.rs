@@ -82,9 +82,9 @@ impl Run<'_> {
         let history = self.room.join(HISTORY);
         let plan = Plan { targets, rate: self.options.rate, seed, history: history.clone() };
         let clients = Clients::start(plan)?;
-        let transactions = Transactions::start(seed, &cluster.doors())?;
+        let transactions = Transactions::start(seed, &cluster.gateways())?;
         let workers =
-            Workers::start(seed, &cluster.doors(), transactions.clock(), self.options.flushes)?;
+            Workers::start(seed, &cluster.gateways(), transactions.clock(), self.options.flushes)?;
         let mut tally = Tally::default();
         let storm =
             self.storm(cluster, &mut governor, &clients, &transactions, &workers, &mut tally);
@@ -97,10 +97,10 @@ impl Run<'_> {
                 return Err(trouble);
             }
         };
-        workers.tell(&cluster.doors());
+        workers.tell(&cluster.gateways());
         let of_workers = workers.finish();
         let told = clients.finish()?;
-        transactions.tell(&cluster.doors());
+        transactions.tell(&cluster.gateways());
         let transactions = transactions.finish()?;
         let replicas_equal = compare_replicas(cluster, &map, self.pace)?;
         let (epochs, changes) = governor.into_parts();
@@ -138,8 +138,8 @@ impl Run<'_> {
         while since() < *duration && tally.faults() < *faults_max {
             let known = governor.look(cluster, self.pace)?;
             let probe = Probe::new(cluster.targets(), &known.map);
-            transactions.tell(&cluster.doors());
-            workers.tell(&cluster.doors());
+            transactions.tell(&cluster.gateways());
+            workers.tell(&cluster.gateways());
             let round = schedule.next_round(&known);
             eprintln!("{:>7.1} s  {round}", since().as_secs_f64());
             let before = clients.answered();

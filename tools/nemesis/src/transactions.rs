@@ -50,7 +50,7 @@ struct Client {
     number: i64,
     random: Rng,
     clock: Clock,
-    doors: Vec<SocketAddr>,
+    gateways: Vec<SocketAddr>,
     connection: Option<Connection>,
     appends: i64,
     history: Vec<Transaction>,
@@ -72,12 +72,12 @@ impl Transactions {
     ///
     /// # Errors
     /// If a thread cannot be started.
-    pub(crate) fn start(seed: u64, doors: &[SocketAddr]) -> Result<Self> {
+    pub(crate) fn start(seed: u64, gateways: &[SocketAddr]) -> Result<Self> {
         let (clock, mut random) = (Clock::new(), Rng::with_seed(seed));
         let start = |number| {
-            let (random, doors, history) = (random.fork(), doors.to_vec(), Vec::new());
+            let (random, gateways, history) = (random.fork(), gateways.to_vec(), Vec::new());
             let client =
-                Client { number, random, clock, doors, connection: None, appends: 0, history };
+                Client { number, random, clock, gateways, connection: None, appends: 0, history };
             let (sender, receiver) = mpsc::channel();
             let thread = std::thread::Builder::new().spawn(move || client.run(&receiver));
             Ok((sender, thread.map_err(at("start a thread of", Path::new("transactions")))?))
@@ -91,9 +91,9 @@ impl Transactions {
     }
 
     /// Sends the nodes' current Redis addresses to all clients.
-    pub(crate) fn tell(&self, doors: &[SocketAddr]) {
+    pub(crate) fn tell(&self, gateways: &[SocketAddr]) {
         for (sender, _) in &self.threads {
-            sender.send(doors.to_vec()).expect("a client runs until it is told to end");
+            sender.send(gateways.to_vec()).expect("a client runs until it is told to end");
         }
     }
 
@@ -125,11 +125,11 @@ impl Transactions {
 }
 
 impl Client {
-    fn run(mut self, doors: &Receiver<Vec<SocketAddr>>) -> Self {
+    fn run(mut self, gateways: &Receiver<Vec<SocketAddr>>) -> Self {
         let mut pause = Duration::ZERO;
         loop {
-            match doors.recv_timeout(pause) {
-                Ok(doors) => self.doors = doors,
+            match gateways.recv_timeout(pause) {
+                Ok(gateways) => self.gateways = gateways,
                 Err(RecvTimeoutError::Disconnected) => return self,
                 Err(RecvTimeoutError::Timeout) => {
                     let forms = [Form::Multi, Form::Script, Form::Pipeline];
@@ -151,8 +151,8 @@ impl Client {
 
     /// Sends `accesses`, records their results, and returns whether all succeeded.
     fn perform(&mut self, form: Form, accesses: &[Access]) -> bool {
-        let door = self.doors[self.random.usize(..self.doors.len())];
-        let connection = self.connection.take().or_else(|| Connection::try_connect(door).ok());
+        let gateway = self.gateways[self.random.usize(..self.gateways.len())];
+        let connection = self.connection.take().or_else(|| Connection::try_connect(gateway).ok());
         let Some(mut connection) = connection else { return false };
         let start = self.micros();
         let replies = exchange(&mut connection, form, accesses).unwrap_or_default();

@@ -62,7 +62,7 @@ struct Worker {
 struct Link {
     worker: u64,
     random: Rng,
-    doors: Vec<SocketAddr>,
+    gateways: Vec<SocketAddr>,
     connection: Option<Connection>,
     serials: u64,
 }
@@ -74,14 +74,14 @@ impl Workers {
     /// If a thread cannot be started.
     pub(crate) fn start(
         seed: u64,
-        doors: &[SocketAddr],
+        gateways: &[SocketAddr],
         clock: Clock,
         flushes: bool,
     ) -> Result<Self> {
         let mut random = Rng::with_seed(!seed);
         let start = |worker| {
-            let (random, doors) = (random.fork(), doors.to_vec());
-            let link = Link { worker, random, doors, connection: None, serials: 0 };
+            let (random, gateways) = (random.fork(), gateways.to_vec());
+            let link = Link { worker, random, gateways, connection: None, serials: 0 };
             let (jobs, laps) = Default::default();
             let worker = Worker { link, jobs, laps, survivors: flushes.then(Vec::new) };
             let (sender, receiver) = mpsc::channel();
@@ -92,9 +92,9 @@ impl Workers {
     }
 
     /// Sends the nodes' current Redis addresses to all workers.
-    pub(crate) fn tell(&self, doors: &[SocketAddr]) {
+    pub(crate) fn tell(&self, gateways: &[SocketAddr]) {
         for (sender, _) in &self.threads {
-            sender.send(doors.to_vec()).expect("a worker runs until it is told to end");
+            sender.send(gateways.to_vec()).expect("a worker runs until it is told to end");
         }
     }
 
@@ -133,10 +133,10 @@ impl Workers {
 }
 
 impl Worker {
-    fn run(mut self, clock: Clock, doors: &Receiver<Vec<SocketAddr>>) -> Self {
+    fn run(mut self, clock: Clock, gateways: &Receiver<Vec<SocketAddr>>) -> Self {
         loop {
-            match doors.recv_timeout(Duration::from_micros(BEAT_US - clock.now().0 % BEAT_US)) {
-                Ok(doors) => self.link.doors = doors,
+            match gateways.recv_timeout(Duration::from_micros(BEAT_US - clock.now().0 % BEAT_US)) {
+                Ok(gateways) => self.link.gateways = gateways,
                 Err(RecvTimeoutError::Disconnected) => return self,
                 Err(RecvTimeoutError::Timeout) => self.work(generation_at(clock)),
             }
@@ -192,7 +192,7 @@ impl Link {
     }
 
     fn take_connection(&mut self) -> Option<Connection> {
-        let door = self.doors[self.random.usize(..self.doors.len())];
-        self.connection.take().or_else(|| Connection::try_connect(door).ok())
+        let gateway = self.gateways[self.random.usize(..self.gateways.len())];
+        self.connection.take().or_else(|| Connection::try_connect(gateway).ok())
     }
 }

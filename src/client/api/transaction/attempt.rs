@@ -9,12 +9,12 @@ use sunstar_commands::Command as Row;
 use super::exchange::Call;
 use super::result::TransactionError;
 
-/// The version of each key, taken before the key was first read.
-pub(super) type KeyVersions = BTreeMap<Vec<u8>, Vec<u8>>;
+/// The sign of each key, taken before the key was first read.
+pub(super) type Signs = BTreeMap<Vec<u8>, Vec<u8>>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Attempt {
-    pub(super) watched: BTreeMap<Slot, KeyVersions>,
+    pub(super) watched: BTreeMap<Slot, Signs>,
     /// The number of reads sent.
     pub(super) read_count: usize,
     /// The queued calls, and the slots of their keys.
@@ -57,26 +57,22 @@ impl Attempt {
 
     /// Returns one `UNWATCH` per slot, to release the server-side records of the absent keys that this attempt watched.
     pub(crate) fn unwatch_calls(&self) -> impl Iterator<Item = Call> {
-        self.watched.iter().filter(|(_, versions)| watches_absent_key(versions)).map(
-            |(&slot, versions)| {
-                let pairs = key_version_pairs(versions).flatten();
-                let bytes = call_of([&b"UNWATCH"[..]].into_iter().chain(pairs));
-                Call { slot, bytes, read_only: false }
-            },
-        )
+        self.watched.iter().filter(|(_, signs)| watches_absent_key(signs)).map(|(&slot, signs)| {
+            let pairs = sign_pairs(signs).flatten();
+            let bytes = call_of([&b"UNWATCH"[..]].into_iter().chain(pairs));
+            Call { slot, bytes, read_only: false }
+        })
     }
 }
 
 /// Returns whether any watched key did not exist. The server stores a placeholder for such a key, and reports its
-/// version with a `.position` suffix.
-pub(super) fn watches_absent_key(versions: &KeyVersions) -> bool {
-    versions.values().any(|version| version.contains(&b'.'))
+/// sign with a `.position` suffix.
+pub(super) fn watches_absent_key(signs: &Signs) -> bool {
+    signs.values().any(|sign| sign.contains(&b'.'))
 }
 
-pub(super) fn key_version_pairs(
-    versions: &KeyVersions,
-) -> impl Iterator<Item = [&[u8]; 2]> + Clone {
-    versions.iter().map(|(key, version)| [&key[..], version])
+pub(super) fn sign_pairs(signs: &Signs) -> impl Iterator<Item = [&[u8]; 2]> + Clone {
+    signs.iter().map(|(key, sign)| [&key[..], sign])
 }
 
 /// Returns the command-table row and the keys of an encoded command. Fails if it has no key.

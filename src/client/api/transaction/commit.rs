@@ -1,10 +1,10 @@
 //! Commits a transaction attempt with the cheapest applicable protocol.
 //!
 //! ```text
-//! nothing to write ──▶ each slot compares versions          one slot ──▶ EXEC          several ──▶ EXEC, in two phases
+//! nothing to write ──▶ each slot compares signs          one slot ──▶ EXEC          several ──▶ EXEC, in two phases
 //! ```
 //!
-//! Comparing needs no locks: all versions were taken before any is compared, so at a moment in between every key was as
+//! Comparing needs no locks: all signs were taken before any is compared, so at a moment in between every key was as
 //! it was read. Watch marks on absent keys that no `EXEC` has released are released last.
 //!
 //! Two-phase commit would keep keys locked in healthy groups while waiting for one that is down. So the slots that the
@@ -17,7 +17,7 @@ use sunstar_base::signal::Signal;
 use sunstar_base::{Micros, Slot, Time, WallTime};
 use sunstar_txn::coordinator::{Coordinator, Failure, Host, Method, Start, Told};
 
-use super::attempt::{Attempt, key_version_pairs, watches_absent_key};
+use super::attempt::{Attempt, sign_pairs, watches_absent_key};
 use super::exchange::{Call, Exchange, RequestRound, error_from_reply, reply_of};
 use super::result::TransactionError;
 use crate::api::answer::{Answer, ClientError};
@@ -166,7 +166,7 @@ impl Exchange for Commit {
 }
 
 fn start_exec(mut attempt: Attempt, wall: WallTime, host: &mut CoordinatorHost) -> CommitPhase {
-    let mut call = exec_head(attempt.watched.values().flat_map(key_version_pairs));
+    let mut call = exec_head(attempt.watched.values().flat_map(sign_pairs));
     for queued in &attempt.queued_calls {
         push_argument(&mut call, queued);
     }
@@ -202,15 +202,15 @@ const fn is_group_unavailable(error: &ClientError) -> bool {
 
 fn start_read_set_validation(attempt: Attempt, host: &mut CoordinatorHost) -> CommitPhase {
     let mut unchanged = BTreeMap::new();
-    for (slot, versions) in attempt.watched {
+    for (slot, signs) in attempt.watched {
         // Check the watched keys with `VERSION`, a plain read. If one was absent, only a logged `EXEC` can check it.
-        let read_only = !watches_absent_key(&versions);
+        let read_only = !watches_absent_key(&signs);
         let (bytes, reply) = if read_only {
-            let keys = versions.keys().map(Vec::as_slice);
+            let keys = signs.keys().map(Vec::as_slice);
             let bytes = call_of([&b"VERSION"[..]].into_iter().chain(keys));
-            (bytes, versions.into_values().map(Reply::Bulk).collect())
+            (bytes, signs.into_values().map(Reply::Bulk).collect())
         } else {
-            (exec_head(key_version_pairs(&versions)), Vec::new())
+            (exec_head(sign_pairs(&signs)), Vec::new())
         };
         host.next_round.calls.push(Call { slot, bytes, read_only });
         unchanged.insert(slot, Reply::Array(reply));
@@ -221,7 +221,7 @@ fn start_read_set_validation(attempt: Attempt, host: &mut CoordinatorHost) -> Co
 fn step_outcome(outcome: Result<Answer, ClientError>) -> Told<Vec<u8>, TransactionError> {
     match outcome {
         Ok(answer) => match &answer.value[..] {
-            // A chunked command's permissions are checked by the group, so the denial arrives as a reply.
+            // A piecewise command's permissions are checked by the group, so the denial arrives as a reply.
             value if Signal::in_reply(value) == Some(Signal::Denied) => {
                 Err(Failure::Refused(TransactionError::NeedsAllRights))
             }

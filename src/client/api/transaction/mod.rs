@@ -1,8 +1,8 @@
 //! Optimistic transactions on any keys, without I/O. Each client runs the caller's closure and drives the [`Exchange`]s.
 //!
 //! ```text
-//! read ──▶ its keys' versions, then the read itself (`watched_read`)      write ──▶ queued (`attempt`)
-//! the closure returns ──▶ versions are compared and the writes executed (`commit`) ── a version differs ──▶ retry (`retries`)
+//! read ──▶ its keys' signs, then the read itself (`watched_read`)      write ──▶ queued (`attempt`)
+//! the closure returns ──▶ signs are compared and the writes executed (`commit`) ── a sign differs ──▶ retry (`retries`)
 //! ```
 
 mod attempt;

@@ -66,12 +66,12 @@ fn no_slot_is_locked_while_a_write_only_group_is_down() {
     }
     let mut commit = Commit::begin(attempt, true, Time(0), WallTime(0), LOCK_TIMEOUT);
     let calls = commit.round().unwrap().calls;
-    let [primary, healthy, down] = [0, 1, 2].map(|at| calls[at].slot);
+    let [home, healthy, down] = [0, 1, 2].map(|at| calls[at].slot);
     let answer =
         |value| Ok(Answer { effect: Effect::Done, number: 0, value, place: Place::default() });
     let needs = sunstar_txn::Answer::Needs(0, vec![(healthy, b""), (down, b"")]);
     let silence = ClientError::Rejected(Rejection::NoLeader);
-    commit.take(primary, answer(needs.to_bytes()), Time(0));
+    commit.take(home, answer(needs.to_bytes()), Time(0));
     commit.take(healthy, answer(b"*1\r\n_\r\n".to_vec()), Time(0));
     commit.take(down, Err(silence), Time(0));
     assert!(commit.round().is_none());

@@ -1,6 +1,6 @@
 //! One read in a transaction: `VERSION` for new keys, `WATCH` for new keys that are absent, then the read.
 //!
-//! Versions are fetched first, so a key with the same version at commit has not changed since it was read.
+//! Signs are fetched first, so a key with the same sign at commit has not changed since it was read.
 
 use sunstar_base::call::call_of;
 use sunstar_base::{Slot, Time};
@@ -17,17 +17,17 @@ pub(crate) struct WatchedRead<'a> {
     attempt: &'a mut Attempt,
     slot: Slot,
     call: Vec<u8>,
-    /// The keys whose versions must still be fetched. `found_keys_absent` is set once `VERSION` finds them missing.
-    unversioned_keys: Vec<Vec<u8>>,
+    /// The keys whose signs must still be fetched. `found_keys_absent` is set once `VERSION` finds them missing.
+    keys_without_sign: Vec<Vec<u8>>,
     found_keys_absent: bool,
     outcome: Option<Result<Answer, TransactionError>>,
 }
 
 impl<'a> WatchedRead<'a> {
     pub(crate) fn begin(attempt: &'a mut Attempt, call: Vec<u8>) -> Result<Self, TransactionError> {
-        let (slot, unversioned_keys) =
+        let (slot, keys_without_sign) =
             plan_read(attempt, &call).map_err(|error| attempt.record_failure(error))?;
-        Ok(Self { attempt, slot, call, unversioned_keys, found_keys_absent: false, outcome: None })
+        Ok(Self { attempt, slot, call, keys_without_sign, found_keys_absent: false, outcome: None })
     }
 
     /// The answer to the read, which may be an error of its command.
@@ -37,18 +37,18 @@ impl<'a> WatchedRead<'a> {
             .map_err(|error| self.attempt.record_failure(error))
     }
 
-    fn record_versions(&mut self, reply: Reply) -> Result<(), TransactionError> {
-        let versions = match reply {
-            Reply::Array(versions) if versions.len() == self.unversioned_keys.len() => versions,
+    fn record_signs(&mut self, reply: Reply) -> Result<(), TransactionError> {
+        let signs = match reply {
+            Reply::Array(signs) if signs.len() == self.keys_without_sign.len() => signs,
             _ => return Err(ClientError::Rejected(Rejection::Malformed).into()),
         };
-        for (key, version) in std::mem::take(&mut self.unversioned_keys).into_iter().zip(versions) {
-            match version {
-                Reply::Bulk(version) => {
-                    self.attempt.watched.entry(self.slot).or_default().insert(key, version);
+        for (key, sign) in std::mem::take(&mut self.keys_without_sign).into_iter().zip(signs) {
+            match sign {
+                Reply::Bulk(sign) => {
+                    self.attempt.watched.entry(self.slot).or_default().insert(key, sign);
                 }
-                Reply::Null if !self.found_keys_absent => self.unversioned_keys.push(key),
-                // Cluster version 1 reports key versions as integers, which cannot reveal that a key was created and
+                Reply::Null if !self.found_keys_absent => self.keys_without_sign.push(key),
+                // Cluster version 1 reports signs as integers, which cannot reveal that a key was created and
                 // deleted.
                 _ => return Err(TransactionError::ClusterTooOld),
             }
@@ -63,22 +63,22 @@ impl Exchange for WatchedRead<'_> {
         if self.outcome.is_some() {
             return None;
         }
-        let (bytes, read_only) = if self.unversioned_keys.is_empty() {
+        let (bytes, read_only) = if self.keys_without_sign.is_empty() {
             self.attempt.read_count += 1;
             (std::mem::take(&mut self.call), true)
         } else {
             let name: &[u8] = if self.found_keys_absent { b"WATCH" } else { b"VERSION" };
-            let keys = self.unversioned_keys.iter().map(Vec::as_slice);
+            let keys = self.keys_without_sign.iter().map(Vec::as_slice);
             (call_of([name].into_iter().chain(keys)), !self.found_keys_absent)
         };
         Some(RequestRound::from_calls([Call { slot: self.slot, bytes, read_only }]))
     }
 
     fn take(&mut self, _: Slot, outcome: Result<Answer, ClientError>, _: Time) {
-        self.outcome = if self.unversioned_keys.is_empty() {
+        self.outcome = if self.keys_without_sign.is_empty() {
             Some(outcome.map_err(TransactionError::Client))
         } else {
-            reply_of(outcome).and_then(|reply| self.record_versions(reply)).err().map(Err)
+            reply_of(outcome).and_then(|reply| self.record_signs(reply)).err().map(Err)
         };
     }
 }

@@ -1,4 +1,4 @@
-//! Detects answers that belong to a chunked transfer: replies to its steps, and notices that a result does not fit in
+//! Detects answers that belong to a piecewise transfer: replies to its steps, and notices that a result does not fit in
 //! the frame.
 
 use sunstar_base::stage::{CROWDED, Handle};
@@ -17,7 +17,7 @@ pub(super) fn may_need_download(row: Answer, value: &[u8]) -> bool {
 }
 
 /// Returns the outcome of command number `at` in `batch`, if its answer concerns a large command or reply that is sent
-/// in chunks. `commands` caches the batch's decoded commands.
+/// in pieces. `commands` caches the batch's decoded commands.
 #[cold]
 pub(super) fn transfer_step_outcome(
     batch: &Batch,

@@ -29,7 +29,7 @@ use super::lock_waiters::LockWaiters;
 use super::map_fetch::MapFetch;
 use super::redirects::SlotRedirects;
 use super::shared::{Counters, SharedState};
-use super::transfer::ChunkedTransfers;
+use super::transfer::PiecewiseTransfers;
 use super::unrouted::{Caller, Parked, UnroutedCommand};
 use super::wire_fields::{Tail, WireFields, check_batch};
 use crate::api::{Command, CommandError, Completion, Credentials, Options, Rejection};
@@ -60,7 +60,7 @@ pub struct Core {
     awaiting_map: Vec<UnroutedCommand>,
     /// With `Options::in_order`, the slots in `awaiting_map`. New commands for them also wait, to preserve order.
     unmapped_slots: BTreeSet<Slot>,
-    transfers: ChunkedTransfers,
+    transfers: PiecewiseTransfers,
     last_submit_order: u64,
     /// The ID of the newest ordered command sequence (`Caller::order_stream`), and whether new commands join it.
     last_order_stream: u64,
@@ -101,7 +101,7 @@ impl Core {
             redirects: SlotRedirects::default(),
             awaiting_map: Vec::new(),
             unmapped_slots: BTreeSet::new(),
-            transfers: ChunkedTransfers::default(),
+            transfers: PiecewiseTransfers::default(),
             last_submit_order: 0,
             chains_commands: false,
             parked_commands: VecDeque::new(),
@@ -150,7 +150,7 @@ impl Core {
             self.shared.completions.reject(ticket, Rejection::Closed);
             return Ok(());
         }
-        if fields.fits_frame(self.transfers.chunk_threshold) {
+        if fields.fits_frame(self.transfers.piece_threshold) {
             let is_call = fields.kind == OperationKind::Call;
             let stripped =
                 is_call.then(|| self.shared.scripts.strip_sources(ticket, fields.value)).flatten();
@@ -165,7 +165,7 @@ impl Core {
     }
 
     /// Keeps a Lua script's source until the call with `ticket`, which only names the script, completes. Even with its
-    /// scripts included, the call must not be so [long](Self::is_long) that it needs chunks.
+    /// scripts included, the call must not be so [long](Self::is_long) that it needs pieces.
     #[doc(hidden)]
     pub fn lend_source(&mut self, ticket: u64, name: &Name, source: &Arc<[u8]>) {
         self.shared.scripts.retain(ticket, name, || source.clone());
@@ -349,7 +349,7 @@ impl Core {
     /// Returns the next I/O action for the driver, if any.
     #[inline]
     pub fn poll_action(&mut self) -> Option<Action> {
-        self.transfers.last_chunked_write = None;
+        self.transfers.last_piecewise_write = None;
         self.last_order_stream += 1;
         let is_idle = self.shared.actions.is_empty()
             && self.shared.completions.internal_outcomes.is_empty()

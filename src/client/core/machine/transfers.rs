@@ -1,4 +1,4 @@
-//! Chunked transfers of commands and replies that do not fit in a frame (`schema/values.md`).
+//! Piecewise transfers of commands and replies that do not fit in a frame (`schema/values.md`).
 //!
 //! ```text
 //! long call ─▶ Opening ─▶ Uploading … ─▶ Running ─┬─ a reply ────────────────────────────────────▶ outcome
@@ -25,7 +25,8 @@ use crate::core::long_call::{
     CallReply, CommandKind, INLINE_BYTES_MAX, LongCall, error_to_rejection,
 };
 use crate::core::transfer::{
-    CHUNK_BYTES_MAX, ChunkedTransfer, ChunkedTransfers, ReplyMetadata, TransferPhase, reply_length,
+    PIECE_BYTES_MAX, PiecewiseTransfer, PiecewiseTransfers, ReplyMetadata, TransferPhase,
+    reply_length,
 };
 use crate::core::unrouted::{Caller, UnroutedCommand};
 use crate::core::wire_fields::WireFields;
@@ -46,15 +47,15 @@ impl TransferOutcome {
 
 #[doc(hidden)]
 impl Core {
-    /// Returns whether a call of `call_bytes` bytes is uploaded in chunks, which takes many round trips.
+    /// Returns whether a call of `call_bytes` bytes is uploaded in pieces, which takes many round trips.
     #[inline]
     pub const fn is_long(&self, call_bytes: usize) -> bool {
-        call_bytes > self.transfers.chunk_threshold
+        call_bytes > self.transfers.piece_threshold
     }
 
-    /// Returns the size in bytes of the longest call that is sent without chunking.
+    /// Returns the size in bytes of the longest call that is sent whole.
     pub const fn call_max(&self) -> usize {
-        self.transfers.chunk_threshold
+        self.transfers.piece_threshold
     }
 
     /// Submits a call without copying it. If it is [long](Self::is_long), it is not ordered with other commands.
@@ -82,7 +83,7 @@ impl Core {
         Ok(())
     }
 
-    /// Takes the buffer and range of the last completion's value, if it was fetched in chunks.
+    /// Takes the buffer and range of the last completion's value, if it was fetched in pieces.
     #[inline]
     pub fn take_long_value(&mut self) -> Option<(Vec<u8>, Range<usize>)> {
         self.shared.completions.take_long_value()
@@ -120,7 +121,7 @@ impl Core {
         self.awaits_room() && self.transfers.fetching_bytes == 0
     }
 
-    /// Sets the maximum length to which a command sent in chunks, or by `submit_with_tail`, may grow a string value.
+    /// Sets the maximum length to which a command sent in pieces, or by `submit_with_tail`, may grow a string value.
     pub fn limit_strings(&mut self, bytes: usize) {
         let lowered = u32::try_from(bytes).ok().filter(|_| bytes < LONG_VALUE_MAX);
         self.transfers.string_bytes_max = lowered.map(u32::to_le_bytes);
@@ -132,25 +133,25 @@ impl Core {
         self.transfers.string_bytes_max.is_some()
     }
 
-    /// Lowers the chunking threshold to `call_max` and the minimum chunk size to `piece_min`, for tests.
+    /// Lowers the threshold for pieces to `call_max` and the minimum piece size to `piece_min`, for tests.
     pub fn shrink_pieces(&mut self, call_max: usize, piece_min: usize) {
-        self.transfers.chunk_threshold = call_max.min(CALL_MAX);
-        self.transfers.chunk_bytes_min = piece_min.clamp(1, CHUNK_BYTES_MAX);
+        self.transfers.piece_threshold = call_max.min(CALL_MAX);
+        self.transfers.piece_bytes_min = piece_min.clamp(1, PIECE_BYTES_MAX);
     }
 }
 
 impl Core {
-    /// Routes a command or atomic batch, unless it must wait for an earlier chunked write.
+    /// Routes a command or atomic batch, unless it must wait for an earlier piecewise write.
     #[inline]
     pub(super) fn submit_in_order(&mut self, commands: &[WireFields<'_>], caller: Caller) {
-        let ChunkedTransfers { active, last_chunked_write, chunk_threshold, .. } =
+        let PiecewiseTransfers { active, last_piecewise_write, piece_threshold, .. } =
             &mut self.transfers;
         let writes = !commands[0].is_read();
-        if writes && let Some(first) = last_chunked_write.and_then(|id| active.get_mut(&id)) {
+        if writes && let Some(first) = last_piecewise_write.and_then(|id| active.get_mut(&id)) {
             return first.held_back_writes.push(UnroutedCommand::new(commands, caller));
         }
         let fits = if let [command] = commands {
-            command.fits_frame(*chunk_threshold)
+            command.fits_frame(*piece_threshold)
         } else {
             let bytes = commands.iter().map(WireFields::size).sum();
             commands.iter().all(|command| command.fits_frame(CALL_MAX))
@@ -162,21 +163,21 @@ impl Core {
             && writes
             && self.shared.options.in_order
         {
-            self.transfers.last_chunked_write = Some(self.transfers.last_ticket);
+            self.transfers.last_piecewise_write = Some(self.transfers.last_ticket);
         }
     }
 
-    /// Sends commands that do not fit an ordinary request frame. Returns whether they need a chunked upload.
+    /// Sends commands that do not fit an ordinary request frame. Returns whether they need a piecewise upload.
     #[cold]
     pub(super) fn submit_oversized_commands(
         &mut self,
         ticket: u64,
         commands: &[WireFields<'_>],
     ) -> bool {
-        let (call, shape) = LongCall::new(commands, self.transfers.chunk_threshold);
+        let (call, shape) = LongCall::new(commands, self.transfers.piece_threshold);
         let is_staged = self.is_long(call.len());
         if shape == CommandKind::Call && !is_staged {
-            // The command needs no chunks: it is here only because its key is empty or too long. Route it by slot.
+            // The command needs no pieces: it is here only because its key is empty or too long. Route it by slot.
             self.send_internal_call(ticket, call.slot, call.reads, &call.buffer);
         } else {
             self.begin_transfer(ticket, call, shape);
@@ -195,9 +196,9 @@ impl Core {
         Caller { ticket, submit_order, .. }: Caller,
         call: LongCall,
         kind: CommandKind,
-    ) -> (u64, ChunkedTransfer) {
+    ) -> (u64, PiecewiseTransfer) {
         self.transfers.last_ticket += 1;
-        let transfer = ChunkedTransfer {
+        let transfer = PiecewiseTransfer {
             ticket,
             submit_order,
             kind,
@@ -211,11 +212,11 @@ impl Core {
     }
 
     /// Sends the first step of `transfer`, and registers the transfer as active.
-    fn send_first_step(&mut self, id: u64, mut transfer: ChunkedTransfer) {
+    fn send_first_step(&mut self, id: u64, mut transfer: PiecewiseTransfer) {
         let call = &transfer.call;
         if self.is_long(call.len()) {
             (transfer.phase, transfer.is_logged) = (TransferPhase::Opening, true);
-            self.send_chunk_request(id, call.slot, Stage::Open(call.body.len() as u64));
+            self.send_piece_request(id, call.slot, Stage::Open(call.body.len() as u64));
         } else {
             transfer.phase = TransferPhase::Running(None);
             self.send_internal_call(id, call.slot, call.reads, &call.to_vec());
@@ -223,7 +224,7 @@ impl Core {
         self.transfers.active.insert(id, transfer);
     }
 
-    fn send_chunk_request(&mut self, id: u64, slot: Slot, stage: Stage<'_>) {
+    fn send_piece_request(&mut self, id: u64, slot: Slot, stage: Stage<'_>) {
         self.send_internal_call(id, slot, matches!(stage, Stage::Get(..)), &stage.to_call());
     }
 
@@ -250,7 +251,7 @@ impl Core {
             return self.on_lock_queue_reply(&step);
         }
         let (id, mut transfer) = if let Some(command) = step.long_reply_command.take() {
-            let (call, kind) = LongCall::new(&command.fields(), self.transfers.chunk_threshold);
+            let (call, kind) = LongCall::new(&command.fields(), self.transfers.piece_threshold);
             let caller = Caller { ticket: step.ticket, ..command.caller };
             let (id, transfer) = self.new_transfer(caller, call, kind);
             if transfer.kind == CommandKind::Get {
@@ -272,36 +273,36 @@ impl Core {
     fn advance_transfer(
         &mut self,
         id: u64,
-        transfer: &mut ChunkedTransfer,
+        transfer: &mut PiecewiseTransfer,
         step: InternalOutcome,
     ) -> Option<TransferOutcome> {
         let slot = transfer.call.slot;
         match std::mem::replace(&mut transfer.phase, TransferPhase::Opening) {
             TransferPhase::Opening => match (step.outcome, Handle::read(&step.value)) {
-                (_, Some(Handle { token, .. })) => self.upload_chunk(id, transfer, token, 0),
+                (_, Some(Handle { token, .. })) => self.upload_piece(id, transfer, token, 0),
                 (outcome, None) => {
                     return Some(TransferOutcome::rejected(step_rejection(outcome, &step.value)));
                 }
             },
             TransferPhase::Uploading(token, sent) if step.value.starts_with(b"+") => {
-                self.upload_chunk(id, transfer, token, sent);
+                self.upload_piece(id, transfer, token, sent);
             }
             TransferPhase::Uploading(token, _) => {
-                self.send_chunk_request(IGNORED_TICKET, slot, Stage::Drop(&token));
+                self.send_piece_request(IGNORED_TICKET, slot, Stage::Drop(&token));
                 return Some(TransferOutcome::rejected(step_rejection(step.outcome, &step.value)));
             }
             TransferPhase::Running(token) => {
-                // A failed call's chunks are still stored, so drop them. If the outcome is unknown, let them expire
+                // A failed call's pieces are still stored, so drop them. If the outcome is unknown, let them expire
                 // instead.
                 let has_failed =
                     matches!(step.outcome, Outcome::Rejected(_)) || step.value.starts_with(b"-");
                 if let Some(token) = token.filter(|_| has_failed) {
-                    self.send_chunk_request(IGNORED_TICKET, slot, Stage::Drop(&token));
+                    self.send_piece_request(IGNORED_TICKET, slot, Stage::Drop(&token));
                 }
                 return self.on_call_reply(id, transfer, step);
             }
             TransferPhase::Fetching(handle, result, bytes) => {
-                return self.on_reply_chunk(id, transfer, handle, result, bytes, &step);
+                return self.on_reply_piece(id, transfer, handle, result, bytes, &step);
             }
             phase @ (TransferPhase::AwaitingMemory(..) | TransferPhase::BackingOff(_)) => {
                 unreachable!("no step is in flight in {phase:?}")
@@ -310,20 +311,26 @@ impl Core {
         None
     }
 
-    /// Uploads the chunk at offset `sent`, or runs the call if the upload is complete.
-    fn upload_chunk(&mut self, id: u64, transfer: &mut ChunkedTransfer, token: Token, sent: usize) {
+    /// Uploads the piece at offset `sent`, or runs the call if the upload is complete.
+    fn upload_piece(
+        &mut self,
+        id: u64,
+        transfer: &mut PiecewiseTransfer,
+        token: Token,
+        sent: usize,
+    ) {
         let call = &mut transfer.call;
         let rest = &call.body()[sent..];
         if rest.is_empty() {
             let envelope = Envelope { before: &call.before, after: &call.after, grants: &[] };
-            self.send_chunk_request(id, call.slot, Stage::Run(&token, envelope));
+            self.send_piece_request(id, call.slot, Stage::Run(&token, envelope));
             transfer.phase = TransferPhase::Running(Some(token));
             if !call.reads {
                 (call.buffer, call.body) = (Vec::new(), 0..0);
             }
         } else {
-            let piece = &rest[..rest.len().min(self.transfers.chunk_size(call.body.len()))];
-            self.send_chunk_request(id, call.slot, Stage::Put(&token, sent as u64, piece));
+            let piece = &rest[..rest.len().min(self.transfers.piece_size(call.body.len()))];
+            self.send_piece_request(id, call.slot, Stage::Put(&token, sent as u64, piece));
             transfer.phase = TransferPhase::Uploading(token, sent + piece.len());
         }
     }
@@ -331,7 +338,7 @@ impl Core {
     fn on_call_reply(
         &mut self,
         id: u64,
-        transfer: &mut ChunkedTransfer,
+        transfer: &mut PiecewiseTransfer,
         step: InternalOutcome,
     ) -> Option<TransferOutcome> {
         let InternalOutcome { outcome, evidence, value: bytes, .. } = step;
@@ -349,7 +356,7 @@ impl Core {
             return self.retry_read(transfer, Rejection::Overloaded);
         }
         let Some(handle) = Handle::read(&bytes) else {
-            let reply = CallReply { bytes, integer_result, evidence, is_chunked: false };
+            let reply = CallReply { bytes, integer_result, evidence, is_piecewise: false };
             return Some(TransferOutcome::Replied(reply));
         };
         if transfer.call.reads && handle.length > self.transfers.fetch_budget_max as u64 {
@@ -367,7 +374,7 @@ impl Core {
     fn fetch_queued_replies(&mut self) {
         let now = self.shared.now;
         while let Some((id, length)) = self.transfers.next_reply_to_fetch(now) {
-            let ChunkedTransfers { fetching_bytes, fetch_budget_max, fetch_budget, .. } =
+            let PiecewiseTransfers { fetching_bytes, fetch_budget_max, fetch_budget, .. } =
                 self.transfers;
             let queued = &self.transfers.active[&id];
             let (total, is_write) = (fetching_bytes.saturating_add(length), !queued.call.reads);
@@ -395,29 +402,29 @@ impl Core {
             }
             transfer.deadline = now + self.shared.options.operation_timeout;
             self.transfers.fetching_bytes += length;
-            self.fetch_next_chunk(id, &mut transfer, handle, result, bytes);
+            self.fetch_next_piece(id, &mut transfer, handle, result, bytes);
             self.transfers.active.insert(id, transfer);
         }
     }
 
-    fn fetch_next_chunk(
+    fn fetch_next_piece(
         &mut self,
         id: u64,
-        transfer: &mut ChunkedTransfer,
+        transfer: &mut PiecewiseTransfer,
         handle: Handle,
         result: ReplyMetadata,
         bytes: Vec<u8>,
     ) {
-        let piece = self.transfers.chunk_size(reply_length(handle));
+        let piece = self.transfers.piece_size(reply_length(handle));
         let get = Stage::Get(&handle.token, bytes.len() as u64, piece as u64);
-        self.send_chunk_request(id, transfer.call.slot, get);
+        self.send_piece_request(id, transfer.call.slot, get);
         transfer.phase = TransferPhase::Fetching(handle, result, bytes);
     }
 
-    fn on_reply_chunk(
+    fn on_reply_piece(
         &mut self,
         id: u64,
-        transfer: &mut ChunkedTransfer,
+        transfer: &mut PiecewiseTransfer,
         handle: Handle,
         result: ReplyMetadata,
         mut bytes: Vec<u8>,
@@ -430,7 +437,7 @@ impl Core {
             bytes.extend_from_slice(piece);
             transfer.deadline = self.shared.now + self.shared.options.operation_timeout;
             if bytes.len() < length {
-                self.fetch_next_chunk(id, transfer, handle, result, bytes);
+                self.fetch_next_piece(id, transfer, handle, result, bytes);
                 return None;
             }
         }
@@ -445,7 +452,7 @@ impl Core {
                 self.transfers.fetch_budget = self.transfers.fetch_budget.saturating_sub(length);
             }
             self.transfers.fetch_queue_deadline = transfer.deadline;
-            let reply = CallReply { bytes, integer_result, evidence, is_chunked: true };
+            let reply = CallReply { bytes, integer_result, evidence, is_piecewise: true };
             Some(TransferOutcome::Replied(reply))
         } else if transfer.call.reads && step.value == GONE {
             // The channel has switched away from the replica that stored the reply, so repeat the read.
@@ -456,18 +463,18 @@ impl Core {
         }
     }
 
-    /// Tells the server to free a long reply that it stores for chunked download. For a read, which bypasses the log,
+    /// Tells the server to free a long reply that it stores for piecewise download. For a read, which bypasses the log,
     /// the signal is a request for zero bytes at the reply's end.
-    fn free_reply_on_server(&mut self, transfer: &ChunkedTransfer, handle: Handle) {
+    fn free_reply_on_server(&mut self, transfer: &PiecewiseTransfer, handle: Handle) {
         let Handle { token, length } = handle;
         let is_logged = transfer.is_logged;
         let stage = if is_logged { Stage::Drop(&token) } else { Stage::Get(&token, length, 0) };
-        self.send_chunk_request(IGNORED_TICKET, transfer.call.slot, stage);
+        self.send_piece_request(IGNORED_TICKET, transfer.call.slot, stage);
     }
 
     fn retry_read(
         &mut self,
-        transfer: &mut ChunkedTransfer,
+        transfer: &mut PiecewiseTransfer,
         rejection: Rejection,
     ) -> Option<TransferOutcome> {
         let progressed_at = transfer.deadline - self.shared.options.operation_timeout;
@@ -478,8 +485,8 @@ impl Core {
         (resume_at >= transfer.deadline).then(|| TransferOutcome::rejected(rejection))
     }
 
-    fn finish_transfer(&mut self, transfer: ChunkedTransfer, end: TransferOutcome) {
-        let ChunkedTransfer { ticket, kind, held_back_writes, .. } = transfer;
+    fn finish_transfer(&mut self, transfer: PiecewiseTransfer, end: TransferOutcome) {
+        let PiecewiseTransfer { ticket, kind, held_back_writes, .. } = transfer;
         let completions = &mut self.shared.completions;
         match end {
             TransferOutcome::Replied(reply) => kind.complete_from_reply(ticket, reply, completions),
@@ -487,16 +494,16 @@ impl Core {
                 kind.fail_all_commands(ticket, outcome, evidence, completions);
             }
         }
-        let newest = self.transfers.last_chunked_write.take();
+        let newest = self.transfers.last_piecewise_write.take();
         for follower in held_back_writes {
             self.submit_validated(self.shared.now, follower.caller.ticket, &follower.fields());
         }
-        self.transfers.last_chunked_write = newest;
+        self.transfers.last_piecewise_write = newest;
     }
 
     /// Restarts the reads whose back-off has elapsed.
     pub(super) fn resume_due_reads(&mut self) {
-        let pausing = |(&id, transfer): (&u64, &ChunkedTransfer)| match transfer.phase {
+        let pausing = |(&id, transfer): (&u64, &PiecewiseTransfer)| match transfer.phase {
             TransferPhase::BackingOff(until) => Some((id, until)),
             _ => None,
         };
@@ -538,7 +545,7 @@ fn step_rejection(outcome: Outcome<'_>, reply: &[u8]) -> Rejection {
 
 /// Returns the result of a call that executed but whose reply could not be fetched.
 fn lost_reply_outcome(
-    transfer: &ChunkedTransfer,
+    transfer: &PiecewiseTransfer,
     cause: Rejection,
     evidence: Evidence,
 ) -> TransferOutcome {

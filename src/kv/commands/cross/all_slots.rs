@@ -60,9 +60,9 @@ fn run_on_all_slot_ranges(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
         reply.push_raw(response.as_deref().unwrap_or(b"*2\r\n$1\r\n0\r\n*0\r\n"));
         return reply.check_size();
     }
-    // The primary slot comes first: if the command is malformed, no other slot is asked.
-    let (primary, mut replies) = (space.slot, Vec::new());
-    for first in [primary].into_iter().chain(ranges.firsts().filter(|&first| first != primary)) {
+    // The home slot comes first: if the command is malformed, no other slot is asked.
+    let (home, mut replies) = (space.slot, Vec::new());
+    for first in [home].into_iter().chain(ranges.firsts().filter(|&first| first != home)) {
         replies.extend(run_on_slot_range(space, first, args)?);
     }
     merge_range_replies(space, args.id(), &replies, reply)

@@ -112,11 +112,10 @@ fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
 /// Forwards a transaction's script to the group that owns its keys. Aborts this attempt if `MONITOR` is on, because the
 /// script's commands would be shown out of order.
 fn send_script_to_group(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let delegates =
-        space.cross_slot_requests.as_ref().and_then(|remote| remote.prepare_record_slots.as_ref());
-    let delegate_of = |slot| delegates.and_then(|it| it.delegate_of(slot));
+    let keepers = space.cross_slot_requests.as_ref().and_then(|remote| remote.keepers.as_ref());
+    let keeper_of = |slot| keepers.and_then(|it| it.keeper_of(slot));
     let mut slots = args.keys().map(Slot::of_key);
-    let slot = slots.next().filter(|&first| slots.all(|it| delegate_of(it) == delegate_of(first)));
+    let slot = slots.next().filter(|&first| slots.all(|it| keeper_of(it) == keeper_of(first)));
     let is_monitored = args[1].split(|&byte| byte == b' ').any(|word| word == MONITOR_FLAG);
     let Some(slot) = slot.filter(|_| !is_monitored) else {
         return Err(space.abort_group_txn_step());
@@ -190,7 +189,7 @@ fn begin_next_txn_command(space: &mut Keyspace<'_>) -> u32 {
     ordinal
 }
 
-/// Appends a write that has just run in the current slot to the transaction's prepare record.
+/// Appends a write that has just run in the current slot to the transaction's hold record.
 fn record_write(space: &mut Keyspace<'_>, ordinal: u32, write: &[u8]) -> Outcome {
     let (slot, context) = (space.slot, ExecutionContext::from_keyspace(space));
     let group_step = space.lock_state.group_txn_step.as_mut();

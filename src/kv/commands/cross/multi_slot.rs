@@ -1,7 +1,7 @@
 //! Commands that combine whole values of several slots, such as `ZUNIONSTORE`, `BITOP` and `SORT`. The values are
 //! copied into scratch tables, the usual handler runs on those, and the results are written back.
 //!
-//! This runs in the primary slot, for the Rust client's transactions. Gateways use `trial_run/multi_slot` instead.
+//! This runs in the home slot, for the Rust client's transactions. Gateways use `rehearsal/multi_slot` instead.
 
 use std::collections::BTreeSet;
 

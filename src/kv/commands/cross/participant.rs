@@ -1,4 +1,4 @@
-//! A participant in two-phase commit: any of a transaction's slots except the one that decides it (the primary). It
+//! A participant in two-phase commit: any of a transaction's slots except the one that decides it (the home). It
 //! dry-runs its requests at the prepare, and executes them at the commit.
 
 use std::ops::Range;
@@ -13,7 +13,7 @@ use sunstar_txn::envelope::CoveredSlots;
 use sunstar_txn::{Answer, Transaction};
 
 use super::answers::{reply_lock_conflict, write_answer};
-use super::prepared::{ExecutionContext, LOG2_RNG_DRAWS_PER_REQUEST, PrepareRecord, WriteSet};
+use super::prepared::{ExecutionContext, HoldRecord, LOG2_RNG_DRAWS_PER_REQUEST, WriteSet};
 use super::txn_step::{StepRejection, TxnStep, validity_window};
 use super::{grouped, legacy, prefetch, transfers};
 use crate::api::memory_budget::MemoryBudget;
@@ -53,7 +53,7 @@ pub(crate) fn begin_prepare(
     step: &TxnStep,
     extent: CoveredSlots,
     reply: &mut Reply,
-) -> Outcome<Option<PrepareRecord>> {
+) -> Outcome<Option<HoldRecord>> {
     match extent {
         CoveredSlots::Slot => {}
         CoveredSlots::Range(last) if last >= space.slot => {
@@ -61,8 +61,8 @@ pub(crate) fn begin_prepare(
         }
         _ => return Err(MALFORMED),
     }
-    match PrepareRecord::find(space, &step.transaction) {
-        Ok(existing) => Ok(Some(PrepareRecord::new(space, step.transaction, existing.as_ref()))),
+    match HoldRecord::find(space, &step.transaction) {
+        Ok(existing) => Ok(Some(HoldRecord::new(space, step.transaction, existing.as_ref()))),
         Err(busy) => {
             reply_lock_conflict(space, &busy, Conflict::with_locked_slot(space.slot), reply)
                 .map(|()| None)
@@ -77,9 +77,9 @@ fn begin_slot_range_prepare(
     step: &TxnStep,
     last: Slot,
     reply: &mut Reply,
-) -> Outcome<Option<PrepareRecord>> {
+) -> Outcome<Option<HoldRecord>> {
     let (range, tables) = (space.slot..=last, space.tables());
-    let existing = match PrepareRecord::find_for_slot_range(space, &step.transaction, last) {
+    let existing = match HoldRecord::find_for_slot_range(space, &step.transaction, last) {
         Ok(Some(existing)) if existing.locked_range_end != Some(last) => return Err(MALFORMED),
         Ok(existing) => existing,
         Err(busy) => {
@@ -102,8 +102,8 @@ fn begin_slot_range_prepare(
     {
         return step.refuse(space, StepRejection::Locked(conflict), reply).map(|()| None);
     }
-    let base = PrepareRecord::new(space, step.transaction, existing.as_ref());
-    let mut prepared = PrepareRecord { locked_range_end: Some(last), locked_keys: None, ..base };
+    let base = HoldRecord::new(space, step.transaction, existing.as_ref());
+    let mut prepared = HoldRecord { locked_range_end: Some(last), locked_keys: None, ..base };
     let holder = conflict_in_slots(tables, &range, |it| {
         matches!(it.kind, LockKind::Prepared | LockKind::Pipeline)
     });
@@ -124,11 +124,11 @@ fn begin_slot_range_prepare(
 fn finish_prepare(
     space: &mut Keyspace<'_>,
     step: &TxnStep,
-    mut prepared: PrepareRecord,
+    mut prepared: HoldRecord,
     requests: &[u8],
     reply: &mut Reply,
 ) -> Outcome {
-    // The requests are in memory twice: in the call, and in the prepare record.
+    // The requests are in memory twice: in the call, and in the hold record.
     let bytes = 2 * requests.len();
     space.check_working_memory(bytes)?;
     let requests = arguments_of(requests).ok_or(MALFORMED)?;
@@ -172,14 +172,14 @@ fn finish_prepare(
     space.adds_data = adds_data;
     prepared.encoded_writes = tried?;
     fits?;
-    store_prepare_record(space, &prepared, before..before + growth)
+    store_hold_record(space, &prepared, before..before + growth)
 }
 
 /// Stores a prepared transaction, and reserves the memory that its commit will need. `bytes` runs from the data's size
 /// before the transaction's writes to its size after them.
-pub(crate) fn store_prepare_record(
+pub(crate) fn store_hold_record(
     space: &mut Keyspace<'_>,
-    prepared: &PrepareRecord,
+    prepared: &HoldRecord,
     bytes: Range<u64>,
 ) -> Outcome {
     space.budget.check(bytes.end, space.adds_data)?;
@@ -194,7 +194,7 @@ pub(crate) fn store_prepare_record(
     Ok(())
 }
 
-/// Returns whether `writes` only remove keys, so that their prepare record contains no values.
+/// Returns whether `writes` only remove keys, so that their hold record contains no values.
 fn only_removes_keys(space: &Keyspace<'_>, mut writes: &[u8]) -> bool {
     std::iter::from_fn(|| take_argument(&mut writes).and_then(arguments_of)).all(|args| {
         let call = Call::from_args(space, &args);
@@ -296,7 +296,7 @@ fn stays_in_locked_slots(call: Call<'_>, has_range: bool) -> bool {
 
 /// Aborts the transaction in this slot and releases its locks (`DROP`). Idempotent, and harmless after the commit.
 pub(crate) fn abort(space: &mut Keyspace<'_>, it: &Transaction, reply: &mut Reply) -> Outcome {
-    if let Ok(Some(prepared)) = PrepareRecord::find(space, it) {
+    if let Ok(Some(prepared)) = HoldRecord::find(space, it) {
         prepared.remove(space);
         transfers::remove_uploaded_values(space, it.nonce);
     }
@@ -310,7 +310,7 @@ pub(crate) fn abort(space: &mut Keyspace<'_>, it: &Transaction, reply: &mut Repl
 /// Fails if a write still cannot run, which is a bug. The call is then undone, so the record keeps its writes and the
 /// health check `slot_held` reports it.
 pub(crate) fn commit_prepared(space: &mut Keyspace<'_>, transaction: &Transaction) -> Outcome {
-    let Ok(Some(mut prepared)) = PrepareRecord::find(space, transaction) else { return Ok(()) };
+    let Ok(Some(mut prepared)) = HoldRecord::find(space, transaction) else { return Ok(()) };
     prepared.remove(space);
     if is_planted(PlantedBug::HeldRunsLater) {
         prepared.execution_context = ExecutionContext::from_keyspace(space);
@@ -326,7 +326,7 @@ pub(crate) fn commit_prepared(space: &mut Keyspace<'_>, transaction: &Transactio
 
 /// Commits the writes that a transaction has prepared in the current slot. Skips writes to slots that this group does
 /// not own, which occur after disaster recovery has reassigned slots, or when a backup commits one slot at a time.
-pub(crate) fn apply_prepared(space: &mut Keyspace<'_>, prepared: &PrepareRecord) -> Outcome {
+pub(crate) fn apply_prepared(space: &mut Keyspace<'_>, prepared: &HoldRecord) -> Outcome {
     if !is_planted(PlantedBug::RunNeedsRoom) {
         space.budget = MemoryBudget::UNLIMITED;
     }

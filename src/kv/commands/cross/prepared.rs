@@ -6,7 +6,7 @@ use sunstar_base::{Index, Slot};
 use sunstar_store::indexes::{KeyLock, Lock, LockKind};
 use sunstar_store::slots::LogEntryContext;
 use sunstar_store::table::Entry;
-use sunstar_store::table::records::prepare_record_name;
+use sunstar_store::table::records::hold_record_name;
 use sunstar_txn::encoding::{take, take_argument, take_slot, take_word};
 use sunstar_txn::{Answer, Transaction};
 
@@ -34,7 +34,7 @@ pub(crate) struct ExecutionContext {
     string_bytes_max: u64,
 }
 
-pub(crate) struct PrepareRecord {
+pub(crate) struct HoldRecord {
     pub(crate) transaction: Transaction,
     /// The time on the slot's clock until which the transaction's coordinator is assumed to be alive.
     pub(crate) lease_end_ms: u64,
@@ -69,7 +69,7 @@ impl<'a> WriteSet<'a> {
         out.extend_from_slice(encoded_writes);
     }
 
-    /// Appends a single write to a prepare record, with its slot, execution context and command number.
+    /// Appends a single write to a hold record, with its slot, execution context and command number.
     pub(crate) fn encode_single_write(
         slot: Slot,
         context: ExecutionContext,
@@ -116,7 +116,7 @@ impl ExecutionContext {
     /// Creates the context for running a transaction tentatively at a gateway. The slot's clock is `log_to_wall_ms`
     /// behind `unix_ms`. `seed` must be random and differ per slot, to give good random numbers in every cluster
     /// version.
-    pub(crate) const fn for_trial_run(
+    pub(crate) const fn for_rehearsal(
         unix_ms: u64,
         wall_offset_ms: i64,
         seed: u64,
@@ -196,8 +196,8 @@ impl ExecutionContext {
     }
 }
 
-impl PrepareRecord {
-    /// Creates an empty prepare record. It inherits the locks of `own`, the transaction's earlier record, if there is one.
+impl HoldRecord {
+    /// Creates an empty hold record. It inherits the locks of `own`, the transaction's earlier record, if there is one.
     pub(crate) fn new(space: &Keyspace<'_>, transaction: Transaction, own: Option<&Self>) -> Self {
         let lease_end_ms = space.slot_ms() + u64::from(transaction.lease_ms);
         let same_calls = own.filter(|it| it.transaction.joins == transaction.joins);
@@ -276,7 +276,7 @@ impl PrepareRecord {
         transaction: &Transaction,
         last: Option<Slot>,
     ) -> Result<Option<Self>, Answer<'static>> {
-        let name = prepare_record_name(last);
+        let name = hold_record_name(last);
         let Some(record) = space.internal_record(&name) else { return Ok(None) };
         match transaction_of(record) {
             Some(holder) if holder.nonce != transaction.nonce => {
@@ -288,7 +288,7 @@ impl PrepareRecord {
 
     pub(crate) fn remove(&self, space: &mut Keyspace<'_>) {
         let name = match self.locked_keys {
-            None => Some(prepare_record_name(self.locked_range_end)),
+            None => Some(hold_record_name(self.locked_range_end)),
             Some(_) => find_txn_lock(space, &self.transaction).map(|it| it.name.clone()),
         };
         if let Some(name) = name {
@@ -326,7 +326,7 @@ impl PrepareRecord {
         // Lock a dummy key if no key was used. Otherwise a transaction that locks a slot range would not wait for this one.
         let any = [dummy_key_lock(space.slot)];
         let name = self.locked_keys.as_ref().map_or_else(
-            || prepare_record_name(self.locked_range_end),
+            || hold_record_name(self.locked_range_end),
             |keys| LockKind::Prepared.name(nonce, since, if keys.is_empty() { &any } else { keys }),
         );
         let mut cursor = space.internal_record_cursor(&name);

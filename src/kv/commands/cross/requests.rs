@@ -23,7 +23,7 @@ pub(super) fn run_in_slot_of(
     words: &[&[u8]],
 ) -> Outcome<MaybeReply> {
     let slot = Slot::of_key(key);
-    if slot == space.slot || space.trial_run_state.is_some() {
+    if slot == space.slot || space.rehearsal_state.is_some() {
         return run_locally(space, words);
     }
     request_from_slot(space, slot, words)
@@ -37,11 +37,7 @@ fn run_locally(space: &mut Keyspace<'_>, words: &[&[u8]]) -> Outcome<MaybeReply>
 
 /// Executes a request for another slot in the group that decides the transaction. The request needs no prepare phase,
 /// because it runs in the same log entry as the commit.
-fn run_in_primary_group(
-    space: &mut Keyspace<'_>,
-    slot: Slot,
-    words: &[&[u8]],
-) -> Outcome<MaybeReply> {
+fn run_in_home_group(space: &mut Keyspace<'_>, slot: Slot, words: &[&[u8]]) -> Outcome<MaybeReply> {
     if space.cross_slot_requests.as_ref().is_some_and(|remote| remote.is_dry_run) {
         return Ok(None);
     }
@@ -55,7 +51,7 @@ fn run_in_primary_group(
     response
 }
 
-/// Issues a request to a slot other than the primary slot.
+/// Issues a request to a slot other than the home slot.
 pub(super) fn request_from_slot(
     space: &mut Keyspace<'_>,
     slot: Slot,
@@ -75,14 +71,14 @@ pub(super) fn request_allowing_error_reply(
     args: &[&[u8]],
 ) -> Outcome<MaybeReply> {
     let remote = space.cross_slot_requests.as_ref();
-    let slot = match remote.and_then(|remote| remote.prepare_record_slots.as_ref()) {
+    let slot = match remote.and_then(|remote| remote.keepers.as_ref()) {
         None => slot,
-        Some(delegates) => match delegates.delegate_of(slot) {
+        Some(keepers) => match keepers.keeper_of(slot) {
             None => return Err(space.abort_group_txn_step()),
-            Some(record_slot) if record_slot == delegates.primary() => {
-                return run_in_primary_group(space, slot, args);
+            Some(keeper) if keeper == keepers.home() => {
+                return run_in_home_group(space, slot, args);
             }
-            Some(record_slot) => record_slot,
+            Some(keeper) => keeper,
         },
     };
     let bytes = args.iter().map(|word| size_of::<u32>() + word.len()).sum();

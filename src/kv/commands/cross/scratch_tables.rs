@@ -23,7 +23,7 @@ pub(super) fn run_on_scratch<T>(
     let dispatcher = space.original_dispatcher;
     let mut copies = Keyspace::for_write(state, dispatcher, Slot::default(), space.call_context());
     copies.scope = Scope { is_across: true, ..space.scope };
-    (copies.chunk_owner, copies.is_in_script) = (space.chunk_owner, space.is_in_script);
+    (copies.piece_owner, copies.is_in_script) = (space.piece_owner, space.is_in_script);
     copies.working_memory_bytes = to_usize(space.used_bytes());
     work(&mut copies)
 }

@@ -21,7 +21,7 @@ use crate::commands::keys::sort;
 use crate::commands::streams::validate_group_read;
 use crate::commands::strings::mset::MsetArgs;
 
-/// Executes a transaction's command that has a key outside the slot that decides the commit (the primary slot).
+/// Executes a transaction's command that has a key outside the home slot.
 #[cold]
 pub(crate) fn run_cross_slot(
     space: &mut Keyspace<'_>,
@@ -36,7 +36,7 @@ pub(crate) fn run_cross_slot(
     let sorts_here = is_nonlocal_sort(space, args);
     let has_one_slot = keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(keys[0]));
     if sorts_here || !has_one_slot && !can_split_without_reading(args.id()) {
-        space.cross_slot_requests.iter_mut().for_each(|it| it.should_run_in_primary_slot = true);
+        space.cross_slot_requests.iter_mut().for_each(|it| it.should_run_in_home_slot = true);
     }
     match args.id() {
         _ if sorts_here => multi_slot::run_on_fetched_values(space, args, reply),
@@ -98,7 +98,7 @@ const fn can_split_without_reading(id: Id) -> bool {
     }
 }
 
-/// Returns whether a watched key in another slot still has the version token that `WATCH` returned.
+/// Returns whether a watched key in another slot still has the sign that `WATCH` returned.
 pub(crate) fn is_watched_key_unchanged(
     space: &mut Keyspace<'_>,
     key: &[u8],
@@ -211,7 +211,7 @@ fn move_member(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> O
 fn add_moved_element(space: &mut Keyspace<'_>, [name, key, element]: [&[u8]; 3]) -> Outcome {
     // A moved element needs a special push that a full node accepts. When the gateway runs the command on key copies,
     // it marks the push itself if the cluster version allows, so an ordinary one will do.
-    if !space.rules().carries_elements() || space.trial_run_state.is_some() {
+    if !space.rules().carries_elements() || space.rehearsal_state.is_some() {
         return run_in_key_slot(space, &[name, key, element]).map(drop);
     }
     if Slot::of_key(key) != space.slot {

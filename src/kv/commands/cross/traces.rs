@@ -9,7 +9,7 @@ use sunstar_txn::Transaction;
 use sunstar_txn::encoding::slots_of;
 use sunstar_txn::traces::Trace;
 
-use super::prepared::PrepareRecord;
+use super::prepared::HoldRecord;
 use crate::commands::describe::describe_requests;
 use crate::state::transactions::transaction_of;
 
@@ -19,7 +19,7 @@ pub(crate) fn describe_unfinished_txns(
     tables.unfinished_txn_records().flat_map(|(slots, is_prepared, record)| {
         let bytes = record.as_string().unwrap_or_default().bytes();
         let traces = if is_prepared {
-            PrepareRecord::decode(&bytes, None).map(|it| describe_prepare_record(&it, &slots))
+            HoldRecord::decode(&bytes, None).map(|it| describe_hold_record(&it, &slots))
         } else {
             bytes.get(Transaction::BYTES..).and_then(slots_of).map(|it| vec![Trace::Decision(it)])
         };
@@ -29,7 +29,7 @@ pub(crate) fn describe_unfinished_txns(
 }
 
 /// Describes a prepared transaction for an operator: one item for `slots`, and one per other slot that it writes.
-fn describe_prepare_record(prepared: &PrepareRecord, slots: &RangeInclusive<Slot>) -> Vec<Trace> {
+fn describe_hold_record(prepared: &HoldRecord, slots: &RangeInclusive<Slot>) -> Vec<Trace> {
     let mut writes = BTreeMap::<_, Vec<u8>>::new();
     for part in prepared.all_writes(*slots.start()) {
         writes.entry(part.slot).or_default().extend_from_slice(part.encoded_writes);

@@ -1,14 +1,14 @@
 //! Internal commands with which `RENAME` and the like store a value in another slot, or remove its source key. They are
 //! not in the command table, so clients cannot nest them. Each carries the client's command, for keyspace events.
 //!
-//! A small value is sent inline. A larger one is uploaded in chunks (*staged*) under a temporary name, then renamed.
+//! A small value is sent inline. A larger one is uploaded in pieces (*staged*) under a temporary name, then renamed.
 
 use sunstar_base::Slot;
 use sunstar_commands::{Command, Flags, KeyspaceEventRule};
 use sunstar_store::collection::ValueFormat;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::table::Entry;
-use sunstar_store::table::records::{CHUNKED_TRANSFER_PREFIX, temp_txn_value_record_name};
+use sunstar_store::table::records::{PIECEWISE_TRANSFER_PREFIX, temp_txn_value_record_name};
 use sunstar_txn::encoding::take_word;
 
 use crate::calls::call::Call;
@@ -92,7 +92,7 @@ fn decode_moved_value(
     sunstar_meter::charge_bytes(30, value.len());
     match form {
         [] => Ok(None),
-        UPLOADED_VALUE_ENCODING if value.first() == Some(&CHUNKED_TRANSFER_PREFIX) => {
+        UPLOADED_VALUE_ENCODING if value.first() == Some(&PIECEWISE_TRANSFER_PREFIX) => {
             let (entry, before) =
                 (space.internal_record(value).cloned(), space.tables().journal_bytes());
             let entry = entry.ok_or(MALFORMED)?;

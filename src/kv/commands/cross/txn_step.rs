@@ -8,7 +8,7 @@ use sunstar_txn::locks::lock_queue_ticket;
 use sunstar_txn::{Answer, REPLY_TOO_LARGE, Transaction};
 
 use super::answers::{reply_lock_conflict, write_answer};
-use super::prepared::PrepareRecord;
+use super::prepared::HoldRecord;
 use crate::calls::key_usage::{CallLockState, LockBehavior};
 use crate::calls::{Keyspace, Outcome, Reply};
 use crate::locks::conflicts::{Conflict, LockRequester};
@@ -57,7 +57,7 @@ impl TxnStep {
 
     /// Returns the initial lock-tracking state for the transaction's commands. A transaction that locks a slot range
     /// has waited for existing locks, and ignores keys reserved later for blocked clients.
-    pub(crate) fn initial_lock_state(&self, prepared: &PrepareRecord) -> CallLockState {
+    pub(crate) fn initial_lock_state(&self, prepared: &HoldRecord) -> CallLockState {
         let priority = (self.is_for_woken_waiter() || prepared.locked_range_end.is_some())
             .then_some(self.transaction.since);
         let lock_requester = LockRequester { owner_id: Some(self.transaction.nonce), priority };
@@ -72,9 +72,9 @@ impl TxnStep {
         }
     }
 
-    /// Gives the prepare record the coordinator's proposed timestamp, unless the clock skew is too large. Returns
+    /// Gives the hold record the coordinator's proposed timestamp, unless the clock skew is too large. Returns
     /// whether the record now has that timestamp.
-    pub(crate) fn adopt_time(&self, space: &Keyspace<'_>, prepared: &mut PrepareRecord) -> bool {
+    pub(crate) fn adopt_time(&self, space: &Keyspace<'_>, prepared: &mut HoldRecord) -> bool {
         let params = self.params.filter(|_| !is_planted(PlantedBug::OwnDates));
         let Some(params) = params else { return false };
         if params.is_clock_skew_acceptable(space.unix_ms())
@@ -86,11 +86,11 @@ impl TxnStep {
     }
 
     /// Returns why the transaction's commands must be rejected, if they must, such as for a lock conflict. Otherwise,
-    /// if `locks` is set, locks their keys in the prepare record.
+    /// if `locks` is set, locks their keys in the hold record.
     pub(crate) fn validate_and_lock(
         &self,
         space: &Keyspace<'_>,
-        prepared: &mut PrepareRecord,
+        prepared: &mut HoldRecord,
         usage: CallLockState,
         locks: bool,
     ) -> Option<StepRejection> {
@@ -126,11 +126,11 @@ impl TxnStep {
             || usage.used_keys.borrow().iter().any(|key| key.slot().is_none_or(is_kept_elsewhere))
     }
 
-    /// Adds the keys in `usage` to the prepare record's locks. Fails if another client is queued ahead for one of them.
+    /// Adds the keys in `usage` to the hold record's locks. Fails if another client is queued ahead for one of them.
     fn lock_used_keys(
         &self,
         space: &Keyspace<'_>,
-        prepared: &mut PrepareRecord,
+        prepared: &mut HoldRecord,
         usage: CallLockState,
     ) -> Result<(), StepRejection> {
         let Some(locked) = &mut prepared.locked_keys else { return Ok(()) };
@@ -189,7 +189,7 @@ impl TxnStep {
     pub(crate) fn end_answer(
         &self,
         space: &Keyspace<'_>,
-        prepared: &PrepareRecord,
+        prepared: &HoldRecord,
         validity: ValidityWindow,
         reply: &mut Reply,
     ) {

@@ -14,9 +14,9 @@ use crate::commands::blocking;
 use crate::commands::cross::answers::write_answer;
 use crate::commands::cross::legacy::slot_locks;
 use crate::commands::cross::txn_step::TxnStep;
-use crate::commands::cross::{local, participant, pipelines, primary};
+use crate::commands::cross::{home, local, participant, pipelines};
+use crate::commands::rehearsal::prepare;
 use crate::commands::transactions::once;
-use crate::commands::trial_run::prepare;
 use crate::locks::queue::{self, WantedLocks};
 
 /// Runs a two-phase commit request. Rejects it if the cluster version is too old for it, or it is in the wrong slot.
@@ -27,7 +27,7 @@ pub(super) fn run_txn_step(
 ) -> Outcome {
     let (rules, slot) = (space.rules(), space.slot);
     let txn_step = |header| TxnStep::new(header, rules);
-    let is_primary = |transaction: Transaction| transaction.home == slot;
+    let is_home = |transaction: Transaction| transaction.home == slot;
     if step.header().is_some_and(|it| it.covers_all_slots_in_group) && !rules.prepares_groups() {
         return Err(MALFORMED);
     }
@@ -39,14 +39,14 @@ pub(super) fn run_txn_step(
         ReleasePipelineLock(nonce) => pipelines::release_lock(space, nonce, reply),
         TryExecute {
             header,
-            locks_primary_slot_keys,
+            locks_home_slot_keys,
             prepare_results: participant_replies,
-            delegate_slots,
+            keepers,
             call,
-        } if is_primary(header.transaction) => {
-            let prepare_record_slots = header.covers_all_slots_in_group.then_some(delegate_slots);
-            let work = primary::CommitRequest { participant_replies, prepare_record_slots, call };
-            primary::try_commit(space, txn_step(header), locks_primary_slot_keys, work, reply)
+        } if is_home(header.transaction) => {
+            let keepers = header.covers_all_slots_in_group.then_some(keepers);
+            let work = home::CommitRequest { participant_replies, keepers, call };
+            home::try_commit(space, txn_step(header), locks_home_slot_keys, work, reply)
         }
         PrepareCommands(header, requests, slots_to_lock) => {
             participant::prepare(space, &txn_step(header), requests, slots_to_lock, reply)
@@ -55,17 +55,15 @@ pub(super) fn run_txn_step(
             prepare::handle_prepare_request(space, &txn_step(header), body, slots_to_lock, reply)
         }
         Commit { header, other_written_slots, calls_to_run_at_commit, body, slots_to_lock }
-            if rules.has_rehearsals() && is_primary(header.transaction) =>
+            if rules.has_rehearsals() && is_home(header.transaction) =>
         {
             let parts = [other_written_slots, calls_to_run_at_commit, body];
             prepare::commit(space, &txn_step(header), parts, slots_to_lock, reply)
         }
         CommitPrepared(it) => participant::commit_prepared(space, &it).map(|()| reply.ok()),
         Abort(it) => participant::abort(space, &it, reply),
-        ResolveDecision(it) if is_primary(it) => {
-            write_answer(reply, &primary::resolve_txn(space, &it))
-        }
-        RemoveDecision(it) if is_primary(it) => primary::forget_decision(space, &it, reply),
+        ResolveDecision(it) if is_home(it) => write_answer(reply, &home::resolve_txn(space, &it)),
+        RemoveDecision(it) if is_home(it) => home::forget_decision(space, &it, reply),
         _ => Err(MALFORMED),
     }
 }

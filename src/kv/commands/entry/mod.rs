@@ -9,7 +9,7 @@ use sunstar_base::Slot;
 use sunstar_base::stage::{OPERATIONS, Owner, STAGE};
 use sunstar_txn::Step;
 use sunstar_txn::envelope::StepCall::{
-    Malformed, ReadAfterLockRelease, ReadForTrialRun, ReadKeyVersion, ReadWithKeyVersion,
+    Malformed, ReadAfterLockRelease, ReadForRehearsal, ReadKeyVersion, ReadWithKeyVersion,
     ReadWithLastChangeIndex, RunIfKeysInGroup, RunUnderLock,
 };
 use sunstar_txn::envelope::{CallArgs, Envelope};
@@ -19,8 +19,8 @@ use super::cross::lock_free_reads::{self, read_with_last_change_index, read_with
 use super::cross::{local, pipelines};
 use super::dispatch::run_command;
 use super::native::operations;
+use super::rehearsal::query_handler;
 use super::scripts::by_hash;
-use super::trial_run::query_handler;
 use crate::api::command::Status;
 use crate::api::limits::Limits;
 use crate::api::memory_budget::OutOfMemory;
@@ -110,12 +110,12 @@ fn answer_read(
         return finish_reply(&space, Err(MALFORMED), reply);
     };
     if args[0] == STAGE
-        && let Some(chunk) = stage::fetch_chunk(&space, args)
+        && let Some(piece) = stage::fetch_piece(&space, args)
     {
-        return (Status::Ok, chunk);
+        return (Status::Ok, piece);
     }
     let mut envelope = Envelope::read(args);
-    if let Some(Envelope::TxnStep(step @ (ReadForTrialRun(..) | Malformed(Some(Step::Ask))))) =
+    if let Some(Envelope::TxnStep(step @ (ReadForRehearsal(..) | Malformed(Some(Step::Ask))))) =
         &envelope
     {
         let outcome = query_handler::handle_queries(&mut space, step, &mut reply);
@@ -188,7 +188,7 @@ fn unwrap_envelopes<'a>(
     mut args: CallArgs<'a>,
     envelope: &mut Option<Envelope<'a>>,
 ) -> Outcome<CallArgs<'a>> {
-    // A chunked upload (`STAGE`) may contain a `ScriptSources` wrapper. So that wrapper must not contain a `STAGE`, or
+    // A piecewise upload (`STAGE`) may contain a `ScriptSources` wrapper. So that wrapper must not contain a `STAGE`, or
     // the two could nest without limit.
     if let Some(Envelope::ScriptSources(list, call @ [name, ..])) = *envelope
         && *name != STAGE
@@ -206,10 +206,10 @@ fn unwrap_envelopes<'a>(
     }
 }
 
-/// Creates an empty reply. It may exceed a frame if `owner` is given and the cluster version supports chunked replies.
+/// Creates an empty reply. It may exceed a frame if `owner` is given and the cluster version supports piecewise replies.
 #[inline]
 fn begin_reply(space: &mut Keyspace<'_>, owner: Option<Owner>, buffer: Vec<u8>) -> Reply {
-    space.chunk_owner = owner.filter(|_| space.rules().has_long_values());
+    space.piece_owner = owner.filter(|_| space.rules().has_long_values());
     space.new_client_reply(buffer)
 }
 
@@ -226,7 +226,7 @@ fn unwrap_and_run(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -
             envelopes::run_lock_call(space, call, reply)
         }
         (_, [STAGE, ..]) if rules.has_long_values() => {
-            stage::handle_chunked_upload(space, args, unwrap_and_run, reply)
+            stage::handle_piecewise_upload(space, args, unwrap_and_run, reply)
         }
         _ if space.tables().is_slot_locked(space.slot) => {
             Err(space.fail_locked(Conflict::with_locked_slot(space.slot)))

@@ -1,6 +1,6 @@
-//! Chunked transfer of commands and replies that are too long for one message (`schema/values.md`).
+//! Piecewise transfer of commands and replies that are too long for one message (`schema/values.md`).
 //!
-//! A command's chunks are collected in an internal record of its slot, as is a long reply to a logged command. The
+//! A command's pieces are collected in an internal record of its slot, as is a long reply to a logged command. The
 //! record is hashed, snapshotted, counted, undone and moved like a key, and has a TTL. So a new leader, or the slot's
 //! next group, can resume the transfer. Running the command also deletes the record, so it cannot run twice.
 
@@ -12,7 +12,7 @@ use sunstar_commands::{Command, Id};
 use sunstar_meter as meter;
 use sunstar_store::string::StrRef;
 use sunstar_store::table::Entry;
-use sunstar_store::table::records::CHUNKED_TRANSFER_PREFIX;
+use sunstar_store::table::records::PIECEWISE_TRANSFER_PREFIX;
 
 use super::staged_acl;
 use crate::calls::failure::{Failure, MALFORMED, limit_error};
@@ -20,32 +20,32 @@ use crate::calls::{Keyspace, Outcome, Reply, atomicity};
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::long_replies::reply_handle;
 
-/// The TTL of a staged call after its latest chunk, in milliseconds. A staged reply gets one more second per MiB.
-const CHUNKS_TTL_MS: u64 = 60_000;
+/// The TTL of a staged call after its latest piece, in milliseconds. A staged reply gets one more second per MiB.
+const PIECES_TTL_MS: u64 = 60_000;
 
-/// The size limit in bytes of a write's reply that is stored for its client to fetch in chunks.
-const CHUNKED_REPLY_BYTES_MAX: usize = 2 << 30;
+/// The size limit in bytes of a write's reply that is stored for its client to fetch in pieces.
+const PIECEWISE_REPLY_BYTES_MAX: usize = 2 << 30;
 
 /// The most bytes of a long reply that a client can fetch with one request.
-const CHUNK_BYTES_MAX: usize = 1 << 20;
+const PIECE_BYTES_MAX: usize = 1 << 20;
 
 /// A replica buffers long read replies up to this many bytes or half its state's size, whichever is larger.
 const READ_REPLY_BUDGET_MIN: u64 = 256 << 20;
 
-/// The function that executes a call once its chunks are reassembled.
+/// The function that executes a call once its pieces are reassembled.
 type CallExecutor = fn(&mut Keyspace<'_>, &[&[u8]], &mut Reply) -> Outcome;
 
-/// Handles `STAGE`, the internal call that uploads and runs a large command in chunks, within a log entry.
-pub(super) fn handle_chunked_upload(
+/// Handles `STAGE`, the internal call that uploads and runs a large command in pieces, within a log entry.
+pub(super) fn handle_piecewise_upload(
     space: &mut Keyspace<'_>,
     args: &[&[u8]],
     execute: CallExecutor,
     reply: &mut Reply,
 ) -> Outcome {
     let stage = Stage::read(args).ok_or(MALFORMED)?;
-    let owner = space.chunk_owner.ok_or(MALFORMED)?;
+    let owner = space.piece_owner.ok_or(MALFORMED)?;
     if matches!(stage, Stage::Open(_) | Stage::Put(..)) {
-        space.tables().record_chunked_upload(space.slot);
+        space.tables().record_piecewise_upload(space.slot);
     }
     match stage {
         Stage::Open(length) => {
@@ -56,20 +56,20 @@ pub(super) fn handle_chunked_upload(
             space.budget.check(space.tables().memory() + length, false)?;
             let token = new_transfer_token(space, owner);
             space.put_internal_record(
-                &chunk_record_name(&token),
+                &piece_record_name(&token),
                 &[],
-                space.slot_ms() + CHUNKS_TTL_MS,
+                space.slot_ms() + PIECES_TTL_MS,
             );
             reply.push_raw(&Handle { token, length }.to_reply());
         }
         Stage::Put(token, offset, bytes) => {
-            return append_uploaded_chunk(space, token, offset, bytes, reply);
+            return append_uploaded_piece(space, token, offset, bytes, reply);
         }
         Stage::Run(token, envelope) => {
             return run_uploaded_call(space, token, envelope, execute, reply);
         }
         Stage::Drop(token) => {
-            space.internal_record_cursor(&chunk_record_name(token)).remove();
+            space.internal_record_cursor(&piece_record_name(token)).remove();
             reply.ok();
         }
         _ => return Err(MALFORMED),
@@ -77,15 +77,15 @@ pub(super) fn handle_chunked_upload(
     Ok(())
 }
 
-fn append_uploaded_chunk(
+fn append_uploaded_piece(
     space: &mut Keyspace<'_>,
     token: &Token,
     offset: u64,
     bytes: &[u8],
     reply: &mut Reply,
 ) -> Outcome {
-    let name = chunk_record_name(token);
-    let Some(length) = stored_chunk_data(space, &name).map(StrRef::len) else {
+    let name = piece_record_name(token);
+    let Some(length) = stored_piece_data(space, &name).map(StrRef::len) else {
         reply.push_raw(GONE);
         return Ok(());
     };
@@ -95,7 +95,7 @@ fn append_uploaded_chunk(
     if length + bytes.len() > LONG_CALL_MAX {
         return Err(Failure::ValueTooLarge);
     }
-    let expiry = space.slot_ms() + CHUNKS_TTL_MS;
+    let expiry = space.slot_ms() + PIECES_TTL_MS;
     let mut cursor = space.internal_record_cursor(&name);
     if !is_planted(PlantedBug::PieceDropped) || length == 0 {
         cursor.append(bytes);
@@ -114,8 +114,8 @@ fn run_uploaded_call(
     execute: CallExecutor,
     reply: &mut Reply,
 ) -> Outcome {
-    let name = chunk_record_name(token);
-    let Some(text) = stored_chunk_data(space, &name) else {
+    let name = piece_record_name(token);
+    let Some(text) = stored_piece_data(space, &name) else {
         reply.push_raw(GONE);
         return Ok(());
     };
@@ -127,7 +127,7 @@ fn run_uploaded_call(
         }
         _ => (reassemble_call(before, after, text), None),
     };
-    // Delete the uploaded chunks first, because the command's memory growth is measured without them.
+    // Delete the uploaded pieces first, because the command's memory growth is measured without them.
     let bytes_before = space.tables().memory();
     space.internal_record_cursor(&name).remove();
     space.budget.charge_uploaded_bytes(bytes_before - space.tables().memory());
@@ -170,17 +170,17 @@ fn reassemble_call(before: &[u8], after: &[u8], text: StrRef<'_>) -> Vec<u8> {
     call
 }
 
-/// Stores a write's reply if it exceeds a frame, and replies with a handle by which the client fetches it in chunks.
+/// Stores a write's reply if it exceeds a frame, and replies with a handle by which the client fetches it in pieces.
 pub(super) fn store_long_reply(space: &mut Keyspace<'_>, reply: &mut Reply) -> Outcome {
     let length = reply.len();
-    let Some(owner) = space.chunk_owner.filter(|_| length > space.limits.inline_reply_bytes_max)
+    let Some(owner) = space.piece_owner.filter(|_| length > space.limits.inline_reply_bytes_max)
     else {
         return Ok(());
     };
     atomicity::check_work_and_reply_limits(space, length)?;
-    if length > CHUNKED_REPLY_BYTES_MAX {
+    if length > PIECEWISE_REPLY_BYTES_MAX {
         return Err(limit_error(format!(
-            "ERR the reply would exceed {CHUNKED_REPLY_BYTES_MAX} bytes: read outside of a transaction"
+            "ERR the reply would exceed {PIECEWISE_REPLY_BYTES_MAX} bytes: read outside of a transaction"
         )));
     }
     // Undercount the reply by 1/64, so that the memory freed by removing a value always suffices to return it.
@@ -188,8 +188,8 @@ pub(super) fn store_long_reply(space: &mut Keyspace<'_>, reply: &mut Reply) -> O
     space.budget.check(space.tables().memory() + counted_bytes, false)?;
     let string = reply.take_buffers().into_string();
     let (token, expiry) =
-        (new_transfer_token(space, owner), space.slot_ms() + CHUNKS_TTL_MS + length as u64 / 1_024);
-    space.internal_record_cursor(&chunk_record_name(&token)).put_long_string(string, expiry);
+        (new_transfer_token(space, owner), space.slot_ms() + PIECES_TTL_MS + length as u64 / 1_024);
+    space.internal_record_cursor(&piece_record_name(&token)).put_long_string(string, expiry);
     reply.push_raw(&Handle { token, length: length as u64 }.to_reply());
     Ok(())
 }
@@ -197,7 +197,7 @@ pub(super) fn store_long_reply(space: &mut Keyspace<'_>, reply: &mut Reply) -> O
 /// Buffers a read's reply in this replica's memory if it exceeds a frame, and replies with a handle instead.
 pub(super) fn buffer_read_reply(space: &Keyspace<'_>, reply: &mut Reply) {
     let Some(owner) =
-        space.chunk_owner.filter(|_| reply.len() > space.limits.inline_reply_bytes_max)
+        space.piece_owner.filter(|_| reply.len() > space.limits.inline_reply_bytes_max)
     else {
         return;
     };
@@ -213,30 +213,30 @@ pub(super) fn buffer_read_reply(space: &Keyspace<'_>, reply: &mut Reply) {
     }
 }
 
-/// Handles `STAGE GET`: returns a chunk of a long reply. `None` for any other call.
-pub(super) fn fetch_chunk(space: &Keyspace<'_>, args: &[&[u8]]) -> Option<Vec<u8>> {
+/// Handles `STAGE GET`: returns a piece of a long reply. `None` for any other call.
+pub(super) fn fetch_piece(space: &Keyspace<'_>, args: &[&[u8]]) -> Option<Vec<u8>> {
     let Stage::Get(token, offset, length) = Stage::read(args)? else { return None };
     let [offset, length] = [offset, length].map(|it| usize::try_from(it).unwrap_or(usize::MAX));
-    let (tables, length) = (space.tables(), length.min(CHUNK_BYTES_MAX));
-    let mut chunk = Vec::with_capacity(1 + length);
-    chunk.push(RAW);
+    let (tables, length) = (space.tables(), length.min(PIECE_BYTES_MAX));
+    let mut piece = Vec::with_capacity(1 + length);
+    piece.push(RAW);
     let now_ms = tables.read_time_ms();
-    if !space.state().long_replies.borrow_mut().fetch(token, offset, length, now_ms, &mut chunk) {
-        let Some(text) = stored_chunk_data(space, &chunk_record_name(token)) else {
+    if !space.state().long_replies.borrow_mut().fetch(token, offset, length, now_ms, &mut piece) {
+        let Some(text) = stored_piece_data(space, &piece_record_name(token)) else {
             return Some(GONE.to_vec());
         };
         let range = offset.min(text.len())..offset.saturating_add(length).min(text.len());
-        text.slices(range).for_each(|block| chunk.extend_from_slice(block));
+        text.slices(range).for_each(|block| piece.extend_from_slice(block));
     }
-    meter::charge_bytes(0, chunk.len());
-    Some(chunk)
+    meter::charge_bytes(0, piece.len());
+    Some(piece)
 }
 
-fn stored_chunk_data<'a>(space: &'a Keyspace<'_>, name: &[u8]) -> Option<StrRef<'a>> {
+fn stored_piece_data<'a>(space: &'a Keyspace<'_>, name: &[u8]) -> Option<StrRef<'a>> {
     space.internal_record(name).and_then(Entry::as_string)
 }
 
-/// Creates the ID of a chunked upload or reply. The command's group and log position make it unique.
+/// Creates the ID of a piecewise upload or reply. The command's group and log position make it unique.
 fn new_transfer_token(space: &Keyspace<'_>, owner: Owner) -> Token {
     let (group, position) = (space.group_position.group.0, space.group_position.log_position);
     let parts = [&owner[..], &group.to_le_bytes(), &position.index.0.to_le_bytes()];
@@ -244,8 +244,8 @@ fn new_transfer_token(space: &Keyspace<'_>, owner: Owner) -> Token {
     token.try_into().expect("24 bytes")
 }
 
-fn chunk_record_name(token: &Token) -> [u8; 25] {
-    let mut name = [CHUNKED_TRANSFER_PREFIX; 25];
+fn piece_record_name(token: &Token) -> [u8; 25] {
+    let mut name = [PIECEWISE_TRANSFER_PREFIX; 25];
     name[1..].copy_from_slice(token);
     name
 }

@@ -1,4 +1,4 @@
-//! Checks ACL permissions for a large command that a native client uploaded in chunks, once it is reassembled.
+//! Checks ACL permissions for a large command that a native client uploaded in pieces, once it is reassembled.
 
 use sunstar_base::Rules;
 use sunstar_base::call::arguments_of;
@@ -15,7 +15,7 @@ use crate::calls::{Outcome, work};
 
 const DENIED_ERROR: Failure = static_error(sunstar_base::signal::DENIED);
 
-/// Checks the permissions for a command that was uploaded in chunks. Only native operations and commands on keys
+/// Checks the permissions for a command that was uploaded in pieces. Only native operations and commands on keys
 /// (alone, in a transaction or in `ONCE`) can be allowed.
 pub(super) fn check_permissions(grants: &[u8], args: &[&[u8]], rules: Rules) -> Outcome {
     let permissions =

@@ -9,7 +9,7 @@ use crate::calls::{Keyspace, Outcome};
 use crate::state::sources::script_sha1;
 
 /// The error for an unknown script hash. [`has_missing_source`] normally catches that earlier, but cannot look into a
-/// command that is uploaded in chunks.
+/// command that is uploaded in pieces.
 const SOURCE_MISSING: Failure =
     static_error("NOSCRIPT the group does not have the source: send it with the call");
 

@@ -131,7 +131,7 @@ fn getex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
 
 fn mget(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let bytes = args[1..].iter().map(|key| space.string_len(key).unwrap_or(0) + 16);
-    let is_long = space.chunk_owner.is_some();
+    let is_long = space.piece_owner.is_some();
     if !is_long && bytes.sum::<usize>() > CALL_REPLY_MAX {
         return Err(static_limit_error("ERR the values together exceed what one reply may hold"));
     }

@@ -1,7 +1,7 @@
 //! Tests that a call which exceeds a limit changes nothing, and that suspending a call does not affect its result.
 
 use super::*;
-use crate::{Limits, SizeLimit, TimeSliceResult};
+use crate::{Allowance, Limits, TimeSliceResult};
 
 /// Limits that are small enough to reach quickly in an unoptimised build.
 pub(super) const SMALL_LIMITS: Limits = Limits { work_max: 2_000_000, ..Limits::STANDARD };
@@ -105,7 +105,7 @@ impl TestHost {
         let lowest = Sequence(self.last_command_sequence + 1);
         // Discard the session's old results first, so that freeing them does not add headroom.
         self.machine.begin_batch(self.session, lowest).expect("open");
-        self.machine.set_size_limit(SizeLimit { bytes_max: self.machine.bytes() + more, is_hard });
+        self.machine.set_allowance(Allowance { bytes_max: self.machine.bytes() + more, is_hard });
         let mut batch = self.machine.begin_batch(self.session, lowest).expect("open");
         let apply = |(&operation, position)| {
             self.last_command_sequence += 1;

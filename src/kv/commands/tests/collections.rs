@@ -3,7 +3,7 @@
 use sunstar_base::hex_dump;
 
 use super::*;
-use crate::{SlotChunkProducer, SlotChunkSummary, SlotContent};
+use crate::{SlotContent, SlotPieceProducer, SlotPieceSummary};
 
 const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
 
@@ -13,8 +13,8 @@ fn send_with_numbers(host: &mut TestHost, command: &str, numbers: std::ops::Rang
     host.call(&words.collect::<Vec<_>>())
 }
 
-fn collect_chunks(mut round: SlotChunkProducer) -> Vec<Vec<u8>> {
-    std::iter::from_fn(|| round.next_chunk(2_000)).collect()
+fn collect_pieces(mut round: SlotPieceProducer) -> Vec<Vec<u8>> {
+    std::iter::from_fn(|| round.next_piece(2_000)).collect()
 }
 
 fn random_write(host: &mut TestHost, rng: &mut fastrand::Rng) {
@@ -58,9 +58,9 @@ fn replicas_moves_and_backups_agree_whatever_the_shapes_of_their_trees() {
             let replica_hash = replica.machine.recomputed_state_hash();
             assert_eq!(host.machine.state_hash(), replica_hash, "seed {seed}");
             let later = host.export();
-            for chunk in collect_chunks(later.changes_since(&earlier, import_id, next)) {
-                next = destination.import_chunk(&chunk).unwrap().next;
-                backup.apply(&chunk).unwrap();
+            for piece in collect_pieces(later.changes_since(&earlier, import_id, next)) {
+                next = destination.import_piece(&piece).unwrap().next;
+                backup.apply(&piece).unwrap();
             }
             for database in 0..3 {
                 let keys = backup.strings(database).count() + backup.collections(database).count();
@@ -78,9 +78,9 @@ fn replicas_moves_and_backups_agree_whatever_the_shapes_of_their_trees() {
         assert_eq!(upgraded_to, ClusterVersion::SIXTH, "it has taken packed entries");
         let (export, mut target, mut sum) =
             (backup.export_for_restore(1, None), TestHost::new(), 0_u64);
-        for chunk in collect_chunks(export.all_chunks(Index::ZERO)) {
-            sum = sum.wrapping_add(SlotChunkSummary::parse(&chunk).unwrap().written_entries_hash);
-            assert!(target.load_chunk(&chunk).starts_with("*3"), "seed {seed}");
+        for piece in collect_pieces(export.all_pieces(Index::ZERO)) {
+            sum = sum.wrapping_add(SlotPieceSummary::parse(&piece).unwrap().written_entries_hash);
+            assert!(target.load_piece(&piece).starts_with("*3"), "seed {seed}");
         }
         assert_eq!([target.machine.content_hash(), sum], [export.content_hash(); 2], "seed {seed}");
     }
@@ -185,9 +185,9 @@ fn encoding_matches_the_schema_example() {
     }
     send_with_numbers(&mut host, "RPUSH {t}q", 0..600);
     host.send("LTRIM {t}q 0 1");
-    let chunk = collect_chunks(host.export().all_chunks(Index::ZERO)).concat();
+    let piece = collect_pieces(host.export().all_pieces(Index::ZERO)).concat();
     expect_test::expect_file!["../../../../schema/collections.hex"]
-        .assert_eq(&hex_dump::of(&chunk));
+        .assert_eq(&hex_dump::of(&piece));
 }
 
 #[test]
@@ -199,6 +199,6 @@ fn importing_collections_without_streams_needs_only_version_3() {
     host.assert_replies("HSET {t}hash f v => :1\nZADD {t}sorted 1 m => :1");
     let mut target = Machine::with_version(ClusterVersion::SECOND, GroupId(8), &SlotSet::new());
     let import_id = target.begin_import(slot()).unwrap();
-    target.import_all(host.export().all_chunks(import_id), 2_000);
+    target.import_all(host.export().all_pieces(import_id), 2_000);
     assert_eq!(target.cluster_version(), ClusterVersion::THIRD);
 }

@@ -184,13 +184,13 @@ fn version_4_rejects_consumer_group_commands() {
     let reply =
         host.call(&[&b"RESTORE"[..], b"{t}copy", b"0", &host_with_pending_entries().dump("{t}s")]);
     assert_eq!(reply, "-ERR the type stream with consumer groups is not supported");
-    let (chunk, mut newest) = (host_with_pending_entries().backup_chunk(), TestHost::new());
-    assert!(host.load_chunk(&chunk).starts_with("-ERR bad piece: it has format 6"));
-    newest.load_chunk(&chunk);
+    let (piece, mut newest) = (host_with_pending_entries().backup_piece(), TestHost::new());
+    assert!(host.load_piece(&piece).starts_with("-ERR bad piece: it has format 6"));
+    newest.load_piece(&piece);
     assert_eq!(newest.send(XINFO_FULL), host_with_pending_entries().send(XINFO_FULL));
     let mut fifth = TestHost::at_version(ClusterVersion::FIFTH);
     fifth.assert_replies("XGROUP CREATE {t}s g 0 MKSTREAM => +OK");
-    let chunk = fifth.backup_chunk();
-    let reply = host.load_chunk(&chunk);
+    let piece = fifth.backup_piece();
+    let reply = host.load_piece(&piece);
     assert!(reply.starts_with("-ERR bad piece: it has format 5"), "{reply}");
 }

@@ -6,7 +6,7 @@ use sunstar_txn::{Answer as Told, NO_FENCE, Step, Transaction};
 use super::*;
 use crate::CommitDecisions;
 
-/// A minimal transaction coordinator, whose primary slot is that of `{t}`.
+/// A minimal transaction coordinator, whose home slot is that of `{t}`.
 struct Coordinator {
     transaction: Transaction,
     call: Vec<u8>,
@@ -48,7 +48,7 @@ impl Coordinator {
         host.call_slot(slot(), &[call, self.call.clone()].concat())
     }
 
-    /// Prepares the requests that the primary slot asks for. Returns the last participant's answer.
+    /// Prepares the requests that the home slot asks for. Returns the last participant's answer.
     fn prepare(&mut self, host: &mut TestHost) -> Vec<u8> {
         let (bytes, mut last) = (self.send_try_commit(host), Vec::new());
         let Some(Told::Needs(fence, needs)) = Told::read(&bytes) else { panic!("{bytes:?}") };
@@ -121,7 +121,7 @@ fn a_transaction_that_was_aborted_never_commits() {
 }
 
 #[test]
-fn abandoned_primary_lock_expires_despite_repeated_resolves() {
+fn abandoned_home_lock_expires_despite_repeated_resolves() {
     let (mut host, leader) = (TestHost::new(), Coordinator::new(5, &["SET {t}a 1", "SET o 1"]));
     let head = Step::TryHolding.of(&leader.transaction);
     host.call_slot(slot(), &[head, call_of([""]), leader.call.clone()].concat());
@@ -246,11 +246,11 @@ fn blocking_command_is_resent_if_its_second_slot_is_locked() {
     }
 }
 
-/// Runs a command as a full transaction, with the primary slot on `primary` and all other slots on `remote`.
-fn run_across_groups(primary: &mut TestHost, remote: &mut TestHost, command: &str) -> String {
+/// Runs a command as a full transaction, with the home slot on `home` and all other slots on `remote`.
+fn run_across_groups(home: &mut TestHost, remote: &mut TestHost, command: &str) -> String {
     let mut leader = Coordinator::new(5, &[command]);
     loop {
-        let bytes = leader.send_try_commit(primary);
+        let bytes = leader.send_try_commit(home);
         match Told::read(&bytes) {
             Some(Told::Needs(fence, needs)) => {
                 leader.transaction.fence = fence;
@@ -270,22 +270,22 @@ fn run_across_groups(primary: &mut TestHost, remote: &mut TestHost, command: &st
 #[test]
 fn a_key_keeps_its_lifetime_between_groups_whose_clocks_differ() {
     for skew_ms in [-120_000, -5_000, 5_000, 120_000] {
-        let (mut primary, mut remote) = (TestHost::new(), TestHost::new());
-        (primary.now_ms, remote.now_ms) = (200_000, 200_000_u64.saturating_add_signed(skew_ms));
-        primary.assert_replies("SADD {t}a m => :1 \n EXPIRE {t}a 60 => :1");
-        assert_eq!(run_across_groups(&mut primary, &mut remote, "RENAME {t}a o"), "*1 +OK");
+        let (mut home, mut remote) = (TestHost::new(), TestHost::new());
+        (home.now_ms, remote.now_ms) = (200_000, 200_000_u64.saturating_add_signed(skew_ms));
+        home.assert_replies("SADD {t}a m => :1 \n EXPIRE {t}a 60 => :1");
+        assert_eq!(run_across_groups(&mut home, &mut remote, "RENAME {t}a o"), "*1 +OK");
         assert_eq!(remote.in_other_slot("PTTL o"), ":60000", "{skew_ms}");
-        assert_eq!(run_across_groups(&mut primary, &mut remote, "SUNION {t}a o"), "*1 ~1 $1 m");
-        assert_eq!(run_across_groups(&mut primary, &mut remote, "COPY o {t}b"), "*1 :1");
-        assert_eq!(primary.send("PTTL {t}b"), ":60000", "{skew_ms}");
+        assert_eq!(run_across_groups(&mut home, &mut remote, "SUNION {t}a o"), "*1 ~1 $1 m");
+        assert_eq!(run_across_groups(&mut home, &mut remote, "COPY o {t}b"), "*1 :1");
+        assert_eq!(home.send("PTTL {t}b"), ":60000", "{skew_ms}");
     }
 }
 
 #[test]
 fn moved_key_keeps_its_expiry_time_if_the_clocks_agree() {
-    let (mut primary, mut remote) = (TestHost::new(), TestHost::new());
+    let (mut home, mut remote) = (TestHost::new(), TestHost::new());
     remote.now_ms += 20;
-    primary.send("SET {t}a 1 PXAT 77777");
-    run_across_groups(&mut primary, &mut remote, "RENAME {t}a o");
+    home.send("SET {t}a 1 PXAT 77777");
+    run_across_groups(&mut home, &mut remote, "RENAME {t}a o");
     assert_eq!(remote.in_other_slot("PEXPIRETIME o"), ":77777");
 }

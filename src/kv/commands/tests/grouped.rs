@@ -1,4 +1,4 @@
-//! Tests transactions that prepare several slots of a group at once. The slot of key `o` stores the prepare record.
+//! Tests transactions that prepare several slots of a group at once. The slot of key `o` stores the hold record.
 
 use sunstar_txn::dating::{StepParams, StepTimes};
 use sunstar_txn::traces::{self, Trace};
@@ -30,12 +30,12 @@ impl TestHost {
 
     /// Commits a transaction as if the keys `o`, `p` and `q` were in one group, and `{t}` and `u` in another.
     fn commit_two_group_txn(&mut self, receipt: &[u8], commands: &[&str]) -> (Vec<Slot>, String) {
-        let mut delegates = Keepers::new(slot(), 1);
+        let mut keepers = Keepers::new(slot(), 1);
         for (key, group) in [("o", 2), ("p", 2), ("q", 2), ("u", 1)] {
-            delegates.add(slot_of(key), group);
+            keepers.add(slot_of(key), group);
         }
         let head = Step::TryHolding.grouped(&new_cross_group_txn(5), &StepParams::default());
-        let rest = call_of([&call_of([receipt])[..], &delegates.to_bytes(), b"EXEC", b"0"]);
+        let rest = call_of([&call_of([receipt])[..], &keepers.to_bytes(), b"EXEC", b"0"]);
         let answer = self.call_slot(slot(), &[head, rest, encode_all(commands)].concat());
         let Some(Told::Committed(slots, reply)) = Told::read(&answer) else { panic!("{answer:?}") };
         (slots, reply_text(reply))
@@ -58,10 +58,10 @@ impl TestHost {
     ) -> [SlotContent; N] {
         let (view, mut contents) = (self.machine.backup_view(), slots.map(SlotContent::new));
         for content in &mut contents {
-            let mut chunks = view.slot_chunks(content.slot(), None);
-            while let Some(chunk) = chunks.next_chunk(100) {
-                decisions.collect_from_backup_chunk(&chunk);
-                content.apply(&chunk).expect("as it was made");
+            let mut pieces = view.slot_pieces(content.slot(), None);
+            while let Some(piece) = pieces.next_piece(100) {
+                decisions.collect_from_backup_piece(&piece);
+                content.apply(&piece).expect("as it was made");
             }
         }
         for content in &mut contents {
@@ -76,7 +76,7 @@ impl TestHost {
 }
 
 #[test]
-fn one_prepare_record_locks_keys_of_all_slots_until_commit() {
+fn one_hold_record_locks_keys_of_all_slots_until_commit() {
     let mut host = TestHost::new();
     let receipt = host.prepare_group("o", &encode_all(&["INCR o", "INCR p", "INCR p"])).unwrap();
     let (slots, reply) =
@@ -86,7 +86,7 @@ fn one_prepare_record_locks_keys_of_all_slots_until_commit() {
 
     let mut host = host.clone_via_snapshot();
     assert_eq!(host.machine.open_txns().count(), 2, "one prepare, and the decision");
-    assert_eq!(host.run_in_key_slot("GET u"), "$1 1", "the primary's group has needed no prepare");
+    assert_eq!(host.run_in_key_slot("GET u"), "$1 1", "the home's group has needed no prepare");
     // Recovery sends the commit to all slots. It does nothing at `p`, whose prepared write is stored at `o`.
     host.send_step(Step::Run, "p");
     assert!(host.is_locked("o") && host.is_locked("p") && !host.is_locked("{p}free"));
@@ -96,7 +96,7 @@ fn one_prepare_record_locks_keys_of_all_slots_until_commit() {
 }
 
 #[test]
-fn slots_cannot_migrate_while_a_prepare_record_spans_them() {
+fn slots_cannot_migrate_while_a_hold_record_spans_them() {
     let mut host = TestHost::new();
     host.prepare_group("o", &encode_all(&["INCR o", "INCR p"])).unwrap();
     for key in ["o", "p"] {
@@ -114,7 +114,7 @@ fn slots_cannot_migrate_while_a_prepare_record_spans_them() {
 }
 
 #[test]
-fn two_prepare_records_in_one_group_cannot_share_a_slot() {
+fn two_hold_records_in_one_group_cannot_share_a_slot() {
     let mut host = TestHost::new();
     host.prepare_group("p", &encode_all(&["INCR p"])).unwrap();
     let increment = |key| encode_one_key_script(&format!("return redis.call('incr', '{key}')"));
@@ -171,7 +171,7 @@ fn a_backup_has_all_of_the_transaction_or_nothing_in_every_slot() {
     let mut backed_up = |host: &TestHost| {
         host.backup_contents(slots, &mut decisions).map(|it| it.restorable_digest())
     };
-    // The write to `q` covers two edge cases: an empty slot, and a prepare record large enough to be a long string.
+    // The write to `q` covers two edge cases: an empty slot, and a hold record large enough to be a long string.
     let commands = ["INCR o", "SPOP p", "PEXPIRE p 900", "SETRANGE q 3000000 x", "INCR u"];
     let mut host = TestHost::new();
     host.run_in_key_slot("SADD p 1 2 3 4 5 6 7 8 9");
@@ -208,7 +208,7 @@ fn recovered_slot_copy_commits_only_its_own_writes() {
     let export = host.machine.export_slot(other_slot()).unwrap();
     host.send_step(Step::Run, "o");
     host.machine.discard_slot(other_slot());
-    let round = export.all_chunks(host.machine.begin_import(other_slot()).unwrap());
+    let round = export.all_pieces(host.machine.begin_import(other_slot()).unwrap());
     host.machine.import_all(round, 1_000);
     assert!(host.machine.has_complete_copy(other_slot()) && !host.is_locked("p"));
     host.machine.force_serve_slot(other_slot());

@@ -35,7 +35,7 @@ fn long_elements_of_every_type_move_and_are_backed_up() {
          XADD {t}x 1-1 f A => $3 1-1",
     );
     let earlier = source.export();
-    assert!(target.import_slot_chunks(earlier.all_chunks(import_id)) < 5 * VALUE_MAX + 10_000);
+    assert!(target.import_slot_pieces(earlier.all_pieces(import_id)) < 5 * VALUE_MAX + 10_000);
     source.assert_long_replies(
         "LPUSH {t}l first => :4
          SREM {t}s A => :1
@@ -46,7 +46,7 @@ fn long_elements_of_every_type_move_and_are_backed_up() {
     );
     let SlotState::Arriving(state) = target.machine.slot_state(slot()) else { panic!() };
     let round = source.export().changes_since(&earlier, import_id, state.next);
-    assert!(target.import_slot_chunks(round) < 2 * VALUE_MAX + 10_000, "a member and a value");
+    assert!(target.import_slot_pieces(round) < 2 * VALUE_MAX + 10_000, "a member and a value");
     target.machine.force_serve_slot(slot());
     for mut host in [source.clone_via_snapshot(), source.restored_from_backup(), target] {
         host.assert_long_replies(
@@ -63,7 +63,7 @@ fn long_elements_of_every_type_move_and_are_backed_up() {
 fn snapshot_keeps_a_partly_imported_long_element() {
     let (mut source, (mut target, import_id)) = (TestHost::new(), TestHost::with_import_started());
     source.assert_long_replies("RPUSH {t}l A => :1");
-    target.import_slot_chunks(source.export().all_chunks(import_id));
+    target.import_slot_pieces(source.export().all_pieces(import_id));
     target.machine.force_serve_slot(slot());
     target.assert_long_replies("LPOP {t}l => $1048577 A\nEXISTS {t}l => :0");
 }

@@ -5,9 +5,9 @@ use sunstar_meter as meter;
 use sunstar_store::table::Name;
 
 use super::*;
-use crate::{SlotChunkSummary, SlotContent, SlotExport};
+use crate::{SlotContent, SlotExport, SlotPieceSummary};
 
-const CHUNK_BYTES: usize = 100_000;
+const PIECE_BYTES: usize = 100_000;
 
 impl TestHost {
     /// Creates a host that has begun importing the test slot. Also returns the import's ID.
@@ -22,16 +22,16 @@ impl TestHost {
         self.machine.export_slot(slot()).unwrap()
     }
 
-    /// Imports one round of chunks, restarting from a snapshot after the first chunk. Returns the total bytes.
-    pub(super) fn import_slot_chunks(&mut self, mut round: crate::SlotChunkProducer) -> usize {
+    /// Imports one round of pieces, restarting from a snapshot after the first piece. Returns the total bytes.
+    pub(super) fn import_slot_pieces(&mut self, mut round: crate::SlotPieceProducer) -> usize {
         let mut bytes = 0;
-        while let Some(chunk) = round.next_chunk(CHUNK_BYTES) {
-            assert!(chunk.len() < CHUNK_BYTES + LONG_KEY_MAX + (65 << 10), "{}", chunk.len());
-            self.machine.import_chunk(&chunk).unwrap();
+        while let Some(piece) = round.next_piece(PIECE_BYTES) {
+            assert!(piece.len() < PIECE_BYTES + LONG_KEY_MAX + (65 << 10), "{}", piece.len());
+            self.machine.import_piece(&piece).unwrap();
             if bytes == 0 {
                 *self = self.clone_via_snapshot();
             }
-            bytes += chunk.len();
+            bytes += piece.len();
         }
         self.check_invariants();
         assert!(self.machine.has_complete_copy(slot()));
@@ -40,16 +40,16 @@ impl TestHost {
 
     pub(super) fn restored_from_backup(&self) -> Self {
         let (mut content, mut sum) = (SlotContent::new(slot()), 0_u64);
-        let mut chunks = self.machine.backup_view().slot_chunks(slot(), None);
-        while let Some(chunk) = chunks.next_chunk(CHUNK_BYTES) {
-            content.apply(&chunk).unwrap();
-            sum = sum.wrapping_add(SlotChunkSummary::parse(&chunk).unwrap().written_entries_hash);
+        let mut pieces = self.machine.backup_view().slot_pieces(slot(), None);
+        while let Some(piece) = pieces.next_piece(PIECE_BYTES) {
+            content.apply(&piece).unwrap();
+            sum = sum.wrapping_add(SlotPieceSummary::parse(&piece).unwrap().written_entries_hash);
         }
         assert_eq!(sum, self.export().content_hash());
         let (mut other, export) = (Self::new(), content.export_for_restore(5, None));
-        let mut chunks = export.all_chunks(Index::ZERO);
-        while let Some(chunk) = chunks.next_chunk(CHUNK_BYTES) {
-            let reply = other.load_chunk(&chunk);
+        let mut pieces = export.all_pieces(Index::ZERO);
+        while let Some(piece) = pieces.next_piece(PIECE_BYTES) {
+            let reply = other.load_piece(&piece);
             assert!(reply.starts_with("*3"), "{reply}");
         }
         other.check_invariants();
@@ -155,13 +155,13 @@ fn migration_sends_a_long_string_once_despite_appends() {
     source.call(&["SET", "{t}log", &"x".repeat(3 << 20)]);
     source.call(&["SETBIT", &key, "99999999", "1"]);
     let mut earlier = source.export();
-    assert!(target.import_slot_chunks(earlier.all_chunks(import_id)) < (3 << 20) + 100_000);
+    assert!(target.import_slot_pieces(earlier.all_pieces(import_id)) < (3 << 20) + 100_000);
     assert_eq!(target.machine.cluster_version(), ClusterVersion::FOURTH);
     for change in ["APPEND {t}log more", "SETRANGE {t}log 70000 y", "EXPIRE {t}log 50"] {
         source.send(change);
         let crate::SlotState::Arriving(state) = target.machine.slot_state(slot()) else { panic!() };
         let round = source.export().changes_since(&earlier, import_id, state.next);
-        assert!(target.import_slot_chunks(round) < 17_000, "{change}");
+        assert!(target.import_slot_pieces(round) < 17_000, "{change}");
         earlier = source.export();
     }
     assert!(target.value("{t}log") == source.value("{t}log"));
@@ -174,8 +174,8 @@ fn migration_sends_a_long_string_once_despite_appends() {
 fn a_group_of_version_3_loads_no_long_string() {
     let mut source = TestHost::new();
     source.send("SETBIT {t}a 99999999 1");
-    let chunk = source.export().all_chunks(Index::ZERO).next_chunk(1).unwrap();
-    let reply = TestHost::at_version(ClusterVersion::THIRD).load_chunk(&chunk);
+    let piece = source.export().all_pieces(Index::ZERO).next_piece(1).unwrap();
+    let reply = TestHost::at_version(ClusterVersion::THIRD).load_piece(&piece);
     assert_eq!(reply, "-ERR bad piece: it has format 4; this version reads formats 2 and 3");
 }
 

@@ -21,7 +21,7 @@ fn host_with_list(version: ClusterVersion) -> TestHost {
 }
 
 impl TestHost {
-    /// Applies a call with `free` MiB of free memory and chunked replies enabled, and returns its status.
+    /// Applies a call with `free` MiB of free memory and piecewise replies enabled, and returns its status.
     pub(super) fn apply_with_free_mib(&mut self, free: u64, call: &[u8]) -> Status {
         self.begin_entry_with_limit(|used| used + (free << 20));
         let answer = self.apply_in_entry(Some([1; _]), call_op(call));
@@ -89,7 +89,7 @@ fn a_read_that_repeats_a_value_stops_at_the_share_of_its_group() {
     for (share, is_refused) in [(0, true), (100 << 20, false)] {
         host.machine.set_read_memory_limit(1 << 30, share);
         let (_, reply) =
-            host.machine.call_with_chunked_replies(Some([1; _]), slot(), &call).expect("served");
+            host.machine.call_with_piecewise_replies(Some([1; _]), slot(), &call).expect("served");
         assert_eq!(reply.starts_with(b"-OOM"), is_refused);
     }
 }

@@ -42,6 +42,6 @@ fn the_longest_key_keeps_its_database_in_snapshots_and_pieces() {
     host.machine.add_database_sizes(&mut sizes);
     assert_eq!((sizes[4], sizes[15]), ((1, 1), (0, 0)));
     let (mut content, export) = (SlotContent::new(slot()), host.export());
-    content.apply(&export.all_chunks(Index::ZERO).next_chunk(1 << 20).unwrap()).unwrap();
+    content.apply(&export.all_pieces(Index::ZERO).next_piece(1 << 20).unwrap()).unwrap();
     assert!(content.strings(4).eq([(key.as_bytes(), b"1".into(), 10_000)]));
 }

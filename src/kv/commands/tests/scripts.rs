@@ -6,7 +6,7 @@ use sunstar_commands::{BehaviorInScripts, Command as Row};
 
 use super::*;
 use crate::state::sources::script_sha1;
-use crate::{Limits, SizeLimit};
+use crate::{Allowance, Limits};
 
 fn run(host: &mut TestHost, grants: &[u8], source: &str) -> String {
     host.call(&[&b"RUN"[..], b"", grants, b"", source.as_bytes(), b"0"])
@@ -161,7 +161,7 @@ fn a_call_that_misses_its_source_is_put_off_for_good_with_those_behind_it() {
         (30, &calls[..], Status::Ok),
     ] {
         let (index, ..) = host.machine.begin_next_entry(WallTime(0)).applied();
-        host.machine.set_size_limit(SizeLimit::hard(0));
+        host.machine.set_allowance(Allowance::hard(0));
         let mut batch = host.machine.begin_batch(host.session, Sequence(1)).unwrap();
         for (sequence, call) in (first..).zip(calls) {
             assert_eq!(batch.apply_op(0, sequence, call_op(call)).status, status);

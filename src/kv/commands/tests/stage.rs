@@ -1,4 +1,4 @@
-//! Tests of calls and replies that are transferred in chunks.
+//! Tests of calls and replies that are transferred in pieces.
 
 use sunstar_base::call::call_of;
 use sunstar_base::limits::{CALL_REPLY_MAX, LONG_CALL_MAX, VALUE_MAX};
@@ -20,8 +20,8 @@ fn bulk(value: &[u8]) -> Vec<u8> {
 }
 
 impl TestHost {
-    /// Applies a call with chunked replies enabled, in a log entry that limits the state to `bytes_max`.
-    fn call_chunked_with_size_limit(
+    /// Applies a call with piecewise replies enabled, in a log entry that limits the state to `bytes_max`.
+    fn call_piecewise_with_allowance(
         &mut self,
         bytes_max: u64,
         call: &[u8],
@@ -31,35 +31,37 @@ impl TestHost {
         answer.reply.map(|reply| reply.to_vec()).ok_or(answer.status)
     }
 
-    fn call_chunked(&mut self, call: &[u8]) -> Vec<u8> {
-        self.call_chunked_with_size_limit(u64::MAX, call).unwrap()
+    fn call_piecewise(&mut self, call: &[u8]) -> Vec<u8> {
+        self.call_piecewise_with_allowance(u64::MAX, call).unwrap()
     }
 
-    fn read_chunked(&self, call: &[u8]) -> Vec<u8> {
-        self.machine.call_with_chunked_replies(Some(UPLOAD_OWNER_ID), slot(), call).unwrap().1
+    fn read_piecewise(&self, call: &[u8]) -> Vec<u8> {
+        self.machine.call_with_piecewise_replies(Some(UPLOAD_OWNER_ID), slot(), call).unwrap().1
     }
 
-    fn upload_in_chunks(&mut self, body: &[u8]) -> Token {
-        let opened = self.call_chunked(&Stage::Open(body.len() as u64).to_call());
+    fn upload_in_pieces(&mut self, body: &[u8]) -> Token {
+        let opened = self.call_piecewise(&Stage::Open(body.len() as u64).to_call());
         let token = Handle::read(&opened).unwrap().token;
-        for (number, chunk) in body.chunks(300_000).enumerate() {
-            let put = Stage::Put(&token, number as u64 * 300_000, chunk);
-            assert_eq!(self.call_chunked(&put.to_call()), b"+OK\r\n");
+        for (number, piece) in body.chunks(300_000).enumerate() {
+            let put = Stage::Put(&token, number as u64 * 300_000, piece);
+            assert_eq!(self.call_piecewise(&put.to_call()), b"+OK\r\n");
         }
         token
     }
 
     fn run_staged(&mut self, call: &[u8], grants: &[u8]) -> Vec<u8> {
-        let token = self.upload_in_chunks(call);
-        self.call_chunked(&Stage::Run(&token, Envelope { grants, ..Envelope::default() }).to_call())
+        let token = self.upload_in_pieces(call);
+        self.call_piecewise(
+            &Stage::Run(&token, Envelope { grants, ..Envelope::default() }).to_call(),
+        )
     }
 
     fn fetch_reply(&self, reply: &[u8]) -> Vec<u8> {
         let (handle, mut all) = (Handle::read(reply).unwrap(), Vec::new());
         while (all.len() as u64) < handle.length {
-            let chunk =
-                self.read_chunked(&Stage::Get(&handle.token, all.len() as u64, 700_000).to_call());
-            all.extend_from_slice(chunk.strip_prefix(&[RAW]).unwrap());
+            let piece = self
+                .read_piecewise(&Stage::Get(&handle.token, all.len() as u64, 700_000).to_call());
+            all.extend_from_slice(piece.strip_prefix(&[RAW]).unwrap());
         }
         all
     }
@@ -68,14 +70,14 @@ impl TestHost {
 #[test]
 fn a_staged_call_runs_once_also_after_a_restart() {
     let (mut host, value) = (TestHost::new(), random_bytes(2 * VALUE_MAX));
-    let token = host.upload_in_chunks(&call_of([&b"APPEND"[..], b"{t}k", &value]));
+    let token = host.upload_in_pieces(&call_of([&b"APPEND"[..], b"{t}k", &value]));
     assert_eq!((host.send("EXISTS {t}k"), host.machine.key_count()), (":0".to_owned(), 0));
     host.machine = host.machine.clone_via_snapshot(1 << 16);
     let run = Stage::Run(&token, Envelope::default()).to_call();
-    assert_eq!(host.call_chunked(&run), format!(":{}\r\n", value.len()).into_bytes());
-    assert_eq!(host.call_chunked(&run), GONE);
-    assert_eq!(host.call_chunked(&Stage::Put(&token, 0, b"late").to_call()), GONE);
-    assert!(host.fetch_reply(&host.read_chunked(&call_of(["GET", "{t}k"]))) == bulk(&value));
+    assert_eq!(host.call_piecewise(&run), format!(":{}\r\n", value.len()).into_bytes());
+    assert_eq!(host.call_piecewise(&run), GONE);
+    assert_eq!(host.call_piecewise(&Stage::Put(&token, 0, b"late").to_call()), GONE);
+    assert!(host.fetch_reply(&host.read_piecewise(&call_of(["GET", "{t}k"]))) == bulk(&value));
 }
 
 #[test]
@@ -99,10 +101,10 @@ fn a_staged_value_is_stored_as_its_command_would_store_it() {
         let results =
             hosts.iter_mut().zip([end - value.len()..end, 0..call.len()]).map(|(host, body)| {
                 host.send("SET {t}k old EX 100");
-                let token = host.upload_in_chunks(&call[body.clone()]);
+                let token = host.upload_in_pieces(&call[body.clone()]);
                 let envelope =
                     Envelope { before: &call[..body.start], after: &call[body.end..], grants: b"" };
-                let reply = host.call_chunked(&Stage::Run(&token, envelope).to_call());
+                let reply = host.call_piecewise(&Stage::Run(&token, envelope).to_call());
                 host.send("SET {t}next small");
                 host.check_invariants();
                 let state =
@@ -115,15 +117,15 @@ fn a_staged_value_is_stored_as_its_command_would_store_it() {
 }
 
 #[test]
-fn abandoned_chunks_expire_and_do_not_count_as_keys() {
+fn abandoned_pieces_expire_and_do_not_count_as_keys() {
     let mut host = TestHost::new();
     let before = host.machine.tables().memory();
-    let token = host.upload_in_chunks(&random_bytes(2 * VALUE_MAX));
+    let token = host.upload_in_pieces(&random_bytes(2 * VALUE_MAX));
     host.send("FLUSHSLOT");
     assert!(host.machine.tables().memory() > 2 * VALUE_MAX as u64);
     assert_eq!((host.machine.key_count(), host.machine.exactly_once_record_count()), (0, 0));
     host.now_ms += 61_000;
-    assert_eq!(host.call_chunked(&Stage::Run(&token, Envelope::default()).to_call()), GONE);
+    assert_eq!(host.call_piecewise(&Stage::Run(&token, Envelope::default()).to_call()), GONE);
     assert_eq!(host.machine.tables().memory(), before);
 }
 
@@ -131,14 +133,17 @@ fn abandoned_chunks_expire_and_do_not_count_as_keys() {
 fn upload_without_enough_memory_is_rejected_at_open() {
     let mut host = TestHost::new();
     let open = |length: usize| Stage::Open(length as u64).to_call();
-    assert_eq!(host.call_chunked_with_size_limit(8 << 20, &open(9 << 20)), Err(Status::MemoryFull));
+    assert_eq!(
+        host.call_piecewise_with_allowance(8 << 20, &open(9 << 20)),
+        Err(Status::MemoryFull)
+    );
     let too_long = open(LONG_CALL_MAX + 1);
-    assert_eq!(host.call_chunked_with_size_limit(u64::MAX, &too_long), Err(Status::ValueTooLarge));
+    assert_eq!(host.call_piecewise_with_allowance(u64::MAX, &too_long), Err(Status::ValueTooLarge));
     // The upload may exceed the memory limit by using the reserve, but running the `SET` must stay within it.
-    let token = host.upload_in_chunks(&call_of([&b"SET"[..], b"{t}k", &random_bytes(100_000)]));
+    let token = host.upload_in_pieces(&call_of([&b"SET"[..], b"{t}k", &random_bytes(100_000)]));
     let run = Stage::Run(&token, Envelope::default()).to_call();
-    assert_eq!(host.call_chunked_with_size_limit(50_000, &run), Err(Status::MemoryFull));
-    assert_eq!(host.call_chunked_with_size_limit(200_000, &run).unwrap(), b"+OK\r\n");
+    assert_eq!(host.call_piecewise_with_allowance(50_000, &run), Err(Status::MemoryFull));
+    assert_eq!(host.call_piecewise_with_allowance(200_000, &run).unwrap(), b"+OK\r\n");
 }
 
 #[test]
@@ -148,10 +153,10 @@ fn the_long_reply_to_a_write_is_part_of_the_state() {
     let take = call_of(["GETDEL", "{t}k"]);
     let refused = host.apply(call_op(&take)).reply.unwrap();
     assert!(refused.starts_with(b"-ERR the reply would exceed"), "a client that takes none");
-    let reply = host.call_chunked_with_size_limit(host.machine.bytes(), &take).unwrap();
+    let reply = host.call_piecewise_with_allowance(host.machine.bytes(), &take).unwrap();
     host.machine = host.machine.clone_via_snapshot(1 << 16);
     assert!(host.fetch_reply(&reply) == bulk(&value));
-    host.call_chunked(&Stage::Drop(&Handle::read(&reply).unwrap().token).to_call());
+    host.call_piecewise(&Stage::Drop(&Handle::read(&reply).unwrap().token).to_call());
     assert_eq!(host.machine.tables().entry_count(), 0);
 }
 
@@ -162,7 +167,8 @@ fn the_long_reply_to_a_read_is_what_was_there_then() {
         host.call(&[&[&b"RPUSH"[..], b"{t}log"], &[&line[..]; 500][..]].concat());
     }
     let range = call_of(["LRANGE", "{t}log", "0", "-1"]);
-    let (hash, replies) = (host.machine.state_hash(), [(); 3].map(|()| host.read_chunked(&range)));
+    let (hash, replies) =
+        (host.machine.state_hash(), [(); 3].map(|()| host.read_piecewise(&range)));
     assert_eq!(host.machine.state_hash(), hash);
     host.send("DEL {t}log");
     let expected = [&b"*10000\r\n"[..], &bulk(&line).repeat(10_000)].concat();
@@ -170,22 +176,22 @@ fn the_long_reply_to_a_read_is_what_was_there_then() {
     host.now_ms += 31_000;
     host.send("DEL {t}log");
     let get = Stage::Get(&Handle::read(&replies[2]).unwrap().token, 0, 1).to_call();
-    assert_eq!(host.read_chunked(&get), GONE);
+    assert_eq!(host.read_piecewise(&get), GONE);
 }
 
 #[test]
-fn long_pop_reply_is_chunked_or_pushed_back_for_old_clients() {
+fn long_pop_reply_is_piecewise_or_pushed_back_for_old_clients() {
     let (mut host, value) = (TestHost::new(), random_bytes(CALL_REPLY_MAX / 2));
     let step =
         |step| call_of(["BLOCK", step, "w", "BLMPOP", "0", "1", "{t}q", "LEFT", "COUNT", "3"]);
     let push = call_of([&b"RPUSH"[..], b"{t}q", &value, &value, &value]);
-    assert!(host.call_chunked(&step("START")).starts_with(b"+WAITING"));
-    host.call_chunked(&push);
+    assert!(host.call_piecewise(&step("START")).starts_with(b"+WAITING"));
+    host.call_piecewise(&push);
     assert!(host.machine.take_wakeups()[0].1.ends_with(b" 0\r\n"), "it is to renew at once");
     let refused = host.apply(call_op(&step("RENEW"))).reply.unwrap();
     assert!(refused.starts_with(b"-ERR the reply would exceed"));
     assert_eq!(host.send("LLEN {t}q"), ":3");
-    let reply = host.call_chunked(&step("START"));
+    let reply = host.call_piecewise(&step("START"));
     assert!(host.fetch_reply(&reply).ends_with(&bulk(&value).repeat(3)));
 }
 
@@ -200,17 +206,17 @@ fn operations_happen_all_or_not_at_all() {
         call
     };
     let failing = operations(&[(1, "{t}a", "1"), (6, "{t}a", "")]);
-    assert_eq!(host.call_chunked(&failing), b"-ABORTED 1 2\r\n");
-    let reply = host.call_chunked(&operations(&[(1, "{t}a", "1"), (1, "{u}", "")]));
+    assert_eq!(host.call_piecewise(&failing), b"-ABORTED 1 2\r\n");
+    let reply = host.call_piecewise(&operations(&[(1, "{t}a", "1"), (1, "{u}", "")]));
     assert!(reply.starts_with(b"-CROSSSLOT"));
     assert_eq!(host.machine.key_count(), 0);
     let done =
-        host.call_chunked(&operations(&[(1, "{t}a", "x"), (4, "{t}a", "y"), (2, "{t}a", "z")]));
+        host.call_piecewise(&operations(&[(1, "{t}a", "x"), (4, "{t}a", "y"), (2, "{t}a", "z")]));
     assert_eq!((done.len(), done[20], host.send("STRLEN {t}a")), (28, 2, ":2".to_owned()));
 }
 
 #[test]
-fn command_uploaded_in_chunks_is_checked_against_acl_permissions() {
+fn command_uploaded_in_pieces_is_checked_against_acl_permissions() {
     let (mut host, mut grants) = (TestHost::new(), call_of(["alice"]));
     let allowed = ["set", "exec"].map(str::to_owned);
     Grants::push_selector(&mut grants, &allowed, &vec![String::new(); 3], &[b"~{t}own*".to_vec()]);
@@ -231,12 +237,12 @@ fn command_uploaded_in_chunks_is_checked_against_acl_permissions() {
     assert_eq!(host.machine.key_count(), 2);
 }
 
-/// If a call uploaded in chunks could run another such call, a client could overflow every replica's stack.
+/// If a call uploaded in pieces could run another such call, a client could overflow every replica's stack.
 #[test]
-fn a_command_uploaded_in_chunks_cannot_run_another_uploaded_command() {
+fn a_command_uploaded_in_pieces_cannot_run_another_uploaded_command() {
     for head in [&[][..], &["SOURCES", ""], &["SOURCES", "", "SOURCES", ""], &["ACROSS"]] {
         let mut host = TestHost::new();
-        let token = host.upload_in_chunks(&call_of(["SET", "{t}k", "v"]));
+        let token = host.upload_in_pieces(&call_of(["SET", "{t}k", "v"]));
         let inner = Stage::Run(&token, Envelope::default()).to_call();
         let reply = host.run_staged(&[call_of(head), inner].concat(), &[]);
         assert!(reply.starts_with(b"-ERR"), "{head:?}: {}", reply.escape_ascii());
@@ -245,13 +251,13 @@ fn a_command_uploaded_in_chunks_cannot_run_another_uploaded_command() {
 }
 
 #[test]
-fn cluster_version_3_rejects_chunked_transfer_commands() {
+fn cluster_version_3_rejects_piecewise_transfer_commands() {
     let mut host = TestHost::at_version(ClusterVersion::THIRD);
     for call in [Stage::Open(1).to_call(), call_of(["OPERATIONS"])] {
-        assert!(host.call_chunked(&call).starts_with(b"-ERR unknown command"));
+        assert!(host.call_piecewise(&call).starts_with(b"-ERR unknown command"));
     }
     host.send("SETRANGE {t}k 1048575 x");
-    let reply = host.call_chunked(&call_of(["MGET", "{t}k", "{t}k"]));
+    let reply = host.call_piecewise(&call_of(["MGET", "{t}k", "{t}k"]));
     assert!(reply.starts_with(b"-ERR the values together"));
 }
 
@@ -262,17 +268,17 @@ fn stream_is_read_in_full_even_if_its_reply_far_exceeds_its_stored_size() {
     assert_eq!(host.call(&["RUN", "", "", "", fill, "0", &"n".repeat(2_000)]), "_");
     let is_whole = |reply: Vec<u8>| Handle::read(&reply).is_some_and(|it| it.length > 80_000_000);
     let (dump, range) = (call_of(["DUMP", "{t}s"]), call_of(["XRANGE", "{t}s", "-", "+"]));
-    assert!(!host.read_chunked(&dump).starts_with(b"-"));
+    assert!(!host.read_piecewise(&dump).starts_with(b"-"));
     host.machine.set_read_memory_limit(1 << 20, 1 << 20);
-    assert!(host.read_chunked(&range).starts_with(b"-OOM"), "memory still bounds the reply");
+    assert!(host.read_piecewise(&range).starts_with(b"-OOM"), "memory still bounds the reply");
     host.machine.set_read_memory_limit(100 << 20, 1 << 20);
-    assert!(is_whole(host.read_chunked(&range)));
+    assert!(is_whole(host.read_piecewise(&range)));
     host.machine.split_read_budget_by_groups(16);
-    assert!(host.read_chunked(&range).starts_with(b"-OOM"), "other groups may unpack as much");
+    assert!(host.read_piecewise(&range).starts_with(b"-OOM"), "other groups may unpack as much");
 
-    let reply = host.call_chunked(&dump);
+    let reply = host.call_piecewise(&dump);
     assert!(reply.starts_with(b"-ERR the reply"), "released entries replay as they ran");
     host.machine.raise_cluster_version(ClusterVersion::NEWEST);
     let script = "return redis.call('xrange', '{t}s', '-', '+')";
-    assert!(is_whole(host.call_chunked(&call_of(["RUN", "", "", "", script, "0"]))));
+    assert!(is_whole(host.call_piecewise(&call_of(["RUN", "", "", "", script, "0"]))));
 }

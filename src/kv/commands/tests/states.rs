@@ -12,7 +12,7 @@ mod allocations;
 mod blocked_clients;
 mod gateway;
 mod groups;
-mod trial_runs;
+mod rehearsals;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -69,7 +69,7 @@ fn per_group_transactions_match_a_single_group() {
             let mut groups = request.set_up_groups(Route::OneGroup, setups);
             groups.advance_clock();
             let call = request.encode_call(&groups, 0);
-            let reply = trial_runs::try_in_groups_then_gateway(&mut groups, call, is_colocated)
+            let reply = rehearsals::try_in_groups_then_gateway(&mut groups, call, is_colocated)
                 .expect("nothing is in its way");
             let seen = setups
                 .map(|setup| if setup == KeySetup::Expired { KeySetup::Absent } else { setup });

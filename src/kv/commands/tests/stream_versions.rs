@@ -2,7 +2,7 @@
 
 use fastrand::Rng;
 use sunstar_store::effects::PubSubEvent;
-use sunstar_store::transfer::SlotChunk;
+use sunstar_store::transfer::SlotPiece;
 
 use super::*;
 
@@ -145,11 +145,11 @@ fn version_6_replies_state_and_work_costs_are_unchanged() {
     assert_eq!(found, [3_029_444_863, 384_513, 14_543_529_236_352_385_591]);
 }
 
-/// Importing a chunk raises the destination group to the cluster version that the chunk requires.
+/// Importing a piece raises the destination group to the cluster version that the piece requires.
 #[test]
-fn only_chunks_with_new_encodings_require_version_6() {
+fn only_pieces_with_new_encodings_require_version_6() {
     let version_of =
-        |host: &TestHost| SlotChunk::parse(&host.backup_chunk()).unwrap().min_cluster_version();
+        |host: &TestHost| SlotPiece::parse(&host.backup_piece()).unwrap().min_cluster_version();
     for command in ["XADD {t}s * f v", "XGROUP CREATE {t}s new $", "XAUTOCLAIM {t}s g0 c 0 -"] {
         let mut host = host_with_mixed_stream(false);
         host.machine.raise_cluster_version(ClusterVersion::SIXTH);
@@ -163,12 +163,12 @@ fn only_chunks_with_new_encodings_require_version_6() {
 fn stream_with_mixed_encodings_survives_dump_copy_and_backup() {
     let (mut host, expected) =
         (host_with_mixed_stream(true), host_with_mixed_stream(false).send(XINFO_FULL));
-    let chunk = host.backup_chunk();
-    let (load, payload) = ([&b"LOADSLOT"[..], b"0", &chunk], host.dump("{t}s"));
+    let piece = host.backup_piece();
+    let (load, payload) = ([&b"LOADSLOT"[..], b"0", &piece], host.dump("{t}s"));
     let refusal = TestHost::at_version(ClusterVersion::FIFTH).call(&load);
     assert_eq!(refusal, "-ERR bad piece: it has format 6; this version reads formats 2 to 5");
     let mut loaded = TestHost::new();
-    let relabelled = [&[5], &chunk[1..]].concat();
+    let relabelled = [&[5], &piece[1..]].concat();
     assert!(loaded.call(&[load[0], load[1], &relabelled]).ends_with("a malformed collection"));
     loaded.call(&load);
     assert_eq!(loaded.send(XINFO_FULL), expected);

@@ -35,22 +35,22 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         calls.try_for_each(|args| Call::from_args(space, &args).check_keys_served(space))?;
     }
     let (mut unchanged, mut local_keys) = (true, Vec::new());
-    for pair @ [key, token] in watched {
+    for pair @ [key, sign] in watched {
         sunstar_meter::charge_bytes(100, key.len());
         unchanged &= match space.check_key(key) {
             Err(failure) if space.cross_slot_requests.is_none() || failure.is_limit_error() => {
                 return Err(failure);
             }
-            Err(_) => split::is_watched_key_unchanged(space, key, token)?,
+            Err(_) => split::is_watched_key_unchanged(space, key, sign)?,
             Ok(()) => {
                 space.check_key_lock(key, LockMode::Exclusive)?;
                 local_keys.push(pair);
-                is_unchanged(space, key, token)?
+                is_unchanged(space, key, sign)?
             }
         };
     }
-    for [key, token] in local_keys {
-        release_watch(space, key, token);
+    for [key, sign] in local_keys {
+        release_watch(space, key, sign);
     }
     if !unchanged && !is_planted(PlantedBug::WatchIgnored) {
         reply.null();

@@ -4,7 +4,7 @@ use sunstar_base::{GroupId, Sequence, SessionId, SlotSet, WallTime};
 use sunstar_store::table::CHUNK_LEN;
 
 use super::*;
-use crate::{Answer, Operation, Restorer, SlotChunkError, SlotChunkProducer, Status, WrongSlot};
+use crate::{Answer, Operation, Restorer, SlotPieceError, SlotPieceProducer, Status, WrongSlot};
 
 struct TestGroup {
     machine: Machine,
@@ -77,7 +77,7 @@ struct RandomMigration {
     key_count: u32,
     /// The ID of the running slot import, and the newest snapshot of the slot that it has received or is receiving.
     current_import: Option<(Index, SlotExport)>,
-    remaining_chunks: Option<SlotChunkProducer>,
+    remaining_pieces: Option<SlotPieceProducer>,
     is_round_done: bool,
 }
 
@@ -93,7 +93,7 @@ impl RandomMigration {
             model: KeyValueMap::new(),
             key_count,
             current_import: None,
-            remaining_chunks: None,
+            remaining_pieces: None,
             is_round_done: false,
         }
     }
@@ -126,21 +126,21 @@ impl RandomMigration {
         let import_id = import_id.expect("the slot is not here");
         let export = self.source.machine.export_slot(test_slot()).expect("served or frozen");
         assert_eq!(export.key_count(), self.model.len() as u64);
-        (self.remaining_chunks, self.is_round_done) = (Some(export.all_chunks(import_id)), false);
+        (self.remaining_pieces, self.is_round_done) = (Some(export.all_pieces(import_id)), false);
         self.current_import = Some((import_id, export));
     }
 
-    /// Imports the next chunk, or begins the next transfer round.
+    /// Imports the next piece, or begins the next transfer round.
     fn advance(&mut self) {
         let Some((import_id, newest)) = &mut self.current_import else {
             return self.begin_import();
         };
         let about_bytes = self.rng.usize(..900);
-        let chunk = self.remaining_chunks.as_mut().and_then(|round| round.next_chunk(about_bytes));
-        self.is_round_done = chunk.is_none();
-        if let Some(chunk) = chunk {
-            let import = self.target.entry().import_chunk(&chunk).expect("the next one");
-            let again = self.target.entry().import_chunk(&chunk);
+        let piece = self.remaining_pieces.as_mut().and_then(|round| round.next_piece(about_bytes));
+        self.is_round_done = piece.is_none();
+        if let Some(piece) = piece {
+            let import = self.target.entry().import_piece(&piece).expect("the next one");
+            let again = self.target.entry().import_piece(&piece);
             assert_eq!(again, Ok(import), "a piece that is there already");
             return;
         }
@@ -154,7 +154,7 @@ impl RandomMigration {
         assert_eq!(import.hash, newest.content_hash());
         let export = self.source.machine.export_slot(test_slot()).expect("served or frozen");
         let round = export.changes_since(newest, *import_id, import.next);
-        (self.remaining_chunks, self.is_round_done) = (Some(round), false);
+        (self.remaining_pieces, self.is_round_done) = (Some(round), false);
         *newest = export;
     }
 
@@ -218,7 +218,7 @@ fn incremental_round_sends_only_changed_keys() {
         source.put(format!("{{tag}}{key}").as_bytes(), b"a value of some length");
     }
     let earlier = source.machine.export_slot(test_slot()).expect("served");
-    let none = earlier.changes_since(&earlier, Index(1), 0).next_chunk(1 << 20);
+    let none = earlier.changes_since(&earlier, Index(1), 0).next_piece(1 << 20);
     assert_eq!(none.expect("one without records").len(), 45);
     source.put(b"{tag}7", b"changed");
     source.put(b"{tag}8", b"a value of some length");
@@ -226,11 +226,11 @@ fn incremental_round_sends_only_changed_keys() {
     source.put(b"{tag}new", b"new");
     let later = source.machine.export_slot(test_slot()).expect("served");
     let mut round = later.changes_since(&earlier, Index(1), 4);
-    let chunk = round.next_chunk(1 << 20).expect("the changes");
-    assert_eq!(round.next_chunk(1 << 20), None);
-    let chunk = SlotChunk::parse(&chunk).expect("a piece");
-    assert_eq!((chunk.header.sequence, chunk.header.ends_round), (4, true));
-    let mut changes: Vec<_> = chunk
+    let piece = round.next_piece(1 << 20).expect("the changes");
+    assert_eq!(round.next_piece(1 << 20), None);
+    let piece = SlotPiece::parse(&piece).expect("a piece");
+    assert_eq!((piece.header.sequence, piece.header.ends_round), (4, true));
+    let mut changes: Vec<_> = piece
         .entry_changes()
         .map(|change| match change {
             EntryChange::Put { name, value, .. } => (name.key, Some(value)),
@@ -272,9 +272,9 @@ fn migration_steps_are_idempotent_and_rejected_out_of_order() {
     let missing = Err(SlotError::MigrationIncomplete { slot });
     assert_eq!(target.entry().serve_imported_slot(slot, since), missing);
 
-    // Even with all chunks imported, the target cannot serve the slot until the source has frozen it.
+    // Even with all pieces imported, the target cannot serve the slot until the source has frozen it.
     let open = source.machine.export_slot(slot).expect("served");
-    target.machine.import_slot_chunks(&mut open.all_chunks(since), 1);
+    target.machine.import_slot_pieces(&mut open.all_pieces(since), 1);
     assert_eq!(target.entry().serve_imported_slot(slot, since), missing);
     assert_eq!(target.machine.get(b"{tag}1"), Err(WrongSlot), "nothing is read yet");
     let refused = target.machine.export_slot(slot).err().map(state);
@@ -286,7 +286,7 @@ fn migration_steps_are_idempotent_and_rejected_out_of_order() {
     assert_eq!(source.machine.get(b"{tag}1"), Err(WrongSlot));
     let last = source.machine.export_slot(slot).expect("frozen");
     let SlotState::Arriving(import) = target.machine.slot_state(slot) else { panic!("arriving") };
-    target.machine.import_slot_chunks(&mut last.changes_since(&open, since, import.next), 1);
+    target.machine.import_slot_pieces(&mut last.changes_since(&open, since, import.next), 1);
     target.entry().serve_imported_slot(slot, since).expect("it has arrived");
     assert_eq!(target.entry().serve_imported_slot(slot, since), Ok(()));
     assert_eq!(target.machine.get(b"{tag}1"), Ok(Some(&b"one"[..])));
@@ -302,7 +302,7 @@ fn migration_steps_are_idempotent_and_rejected_out_of_order() {
 }
 
 #[test]
-fn only_the_next_expected_chunk_is_imported() {
+fn only_the_next_expected_piece_is_imported() {
     let (mut source, mut target) = source_and_target();
     for key in 0..30 {
         source.put(format!("{{tag}}{key}").as_bytes(), b"some value");
@@ -310,46 +310,46 @@ fn only_the_next_expected_chunk_is_imported() {
     let slot = test_slot();
     let since = target.entry().begin_import(slot).expect("absent");
     let earlier = source.machine.export_slot(slot).expect("served");
-    let mut chunks = earlier.all_chunks(since);
-    let chunks: Vec<Vec<u8>> = std::iter::from_fn(|| chunks.next_chunk(300)).collect();
-    let early = SlotError::ChunkOutOfOrder { slot, expected: 0, found: 1 };
-    assert_eq!(target.entry().import_chunk(&chunks[1]), Err(early));
-    target.entry().import_chunk(&chunks[0]).expect("the next one");
+    let mut pieces = earlier.all_pieces(since);
+    let pieces: Vec<Vec<u8>> = std::iter::from_fn(|| pieces.next_piece(300)).collect();
+    let early = SlotError::PieceOutOfOrder { slot, expected: 0, found: 1 };
+    assert_eq!(target.entry().import_piece(&pieces[1]), Err(early));
+    target.entry().import_piece(&pieces[0]).expect("the next one");
 
-    // Chunks are rejected if they belong to another round, import or slot, or are truncated.
+    // Pieces are rejected if they belong to another round, import or slot, or are truncated.
     source.put(b"{tag}1", b"changed");
     let later = source.machine.export_slot(slot).expect("served");
-    let later_chunk = later.changes_since(&earlier, since, 1).next_chunk(200).expect("a piece");
+    let later_piece = later.changes_since(&earlier, since, 1).next_piece(200).expect("a piece");
     let other = SlotError::WrongTransferRound { slot, number: 1 };
-    assert_eq!(target.entry().import_chunk(&later_chunk), Err(other));
-    let other_import = later.all_chunks(Index(99)).next_chunk(200).expect("a piece");
+    assert_eq!(target.entry().import_piece(&later_piece), Err(other));
+    let other_import = later.all_pieces(Index(99)).next_piece(200).expect("a piece");
     let stale = SlotError::StaleMigration { slot, named: Index(99), since };
-    assert_eq!(target.entry().import_chunk(&other_import), Err(stale));
-    assert_eq!(source.entry().import_chunk(&chunks[1]).map_err(state), Err(SlotState::Served));
-    let cut = target.entry().import_chunk(&chunks[1][..50]);
-    assert_eq!(cut, Err(SlotError::BadChunk(SlotChunkError::Truncated)));
+    assert_eq!(target.entry().import_piece(&other_import), Err(stale));
+    assert_eq!(source.entry().import_piece(&pieces[1]).map_err(state), Err(SlotState::Served));
+    let cut = target.entry().import_piece(&pieces[1][..50]);
+    assert_eq!(cut, Err(SlotError::BadPiece(SlotPieceError::Truncated)));
 
-    // After a chunk with a missing record, the next round is rejected until the import restarts.
-    for chunk in &chunks[1..chunks.len() - 1] {
-        target.entry().import_chunk(chunk).expect("the next one");
+    // After a piece with a missing record, the next round is rejected until the import restarts.
+    for piece in &pieces[1..pieces.len() - 1] {
+        target.entry().import_piece(piece).expect("the next one");
     }
-    let last = &chunks[chunks.len() - 1];
-    let import = target.entry().import_chunk(&last[..45]).expect("the next one");
+    let last = &pieces[pieces.len() - 1];
+    let import = target.entry().import_piece(&last[..45]).expect("the next one");
     assert!(import.is_round_done);
     let mut changes = later.changes_since(&earlier, since, import.next);
-    let refused = target.entry().import_chunk(&changes.next_chunk(200).expect("a piece"));
+    let refused = target.entry().import_piece(&changes.next_piece(200).expect("a piece"));
     assert!(matches!(refused, Err(SlotError::WrongContent { .. })), "{refused:?}");
     let since = target.entry().restart_import(slot, since).expect("under way");
     assert_eq!(target.machine.key_count(), 0);
-    target.machine.import_slot_chunks(&mut later.all_chunks(since), 200);
+    target.machine.import_slot_pieces(&mut later.all_pieces(since), 200);
     target.check_invariants();
 
     // Content that differs from the source's is not served, even after the final round.
     source.entry().freeze_slot(slot).expect("served");
     let since = target.entry().restart_import(slot, since).expect("under way");
-    let mut whole = source.machine.export_slot(slot).expect("frozen").all_chunks(since);
-    let whole = whole.next_chunk(1 << 20).expect("all of it");
-    let import = target.entry().import_chunk(&whole[..45]).expect("a shorter one");
+    let mut whole = source.machine.export_slot(slot).expect("frozen").all_pieces(since);
+    let whole = whole.next_piece(1 << 20).expect("all of it");
+    let import = target.entry().import_piece(&whole[..45]).expect("a shorter one");
     assert!(import.is_round_done && import.is_final);
     let refused = target.entry().serve_imported_slot(slot, since);
     assert!(matches!(refused, Err(SlotError::WrongContent { .. })), "{refused:?}");
@@ -366,7 +366,7 @@ fn a_command_refused_by_a_frozen_slot_is_not_executed_when_the_slot_is_back() {
     let carry = |from: &mut TestGroup, to: &mut TestGroup, frozen: Index| {
         let import_id = to.entry().begin_import(slot).expect("absent");
         let export = from.machine.export_slot(slot).expect("frozen");
-        to.machine.import_slot_chunks(&mut export.all_chunks(import_id), 100);
+        to.machine.import_slot_pieces(&mut export.all_pieces(import_id), 100);
         to.entry().serve_imported_slot(slot, import_id).expect("it has arrived");
         from.entry().drop_slot(slot, frozen).expect("frozen");
     };

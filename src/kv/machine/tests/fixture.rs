@@ -1,7 +1,7 @@
 //! Helpers with which all of the crate's tests drive a state machine.
 
 use super::*;
-use crate::{Batch, SlotChunkProducer};
+use crate::{Batch, SlotPieceProducer};
 
 impl Machine {
     /// Begins the first log entry at `time`, and opens a session in it.
@@ -21,25 +21,25 @@ impl Machine {
         restore(self.group(), &snapshot_chunks(&mut self.snapshot(), chunk_bytes))
     }
 
-    /// Imports all chunks in `round`, one pass over a migrating slot's data, as part of the current log entry.
-    pub(crate) fn import_all(&mut self, mut round: SlotChunkProducer, chunk_bytes: usize) {
-        while let Some(chunk) = round.next_chunk(chunk_bytes) {
-            self.import_chunk(&chunk).expect("the chunks are in order");
+    /// Imports all pieces in `round`, one pass over a migrating slot's data, as part of the current log entry.
+    pub(crate) fn import_all(&mut self, mut round: SlotPieceProducer, piece_bytes: usize) {
+        while let Some(piece) = round.next_piece(piece_bytes) {
+            self.import_piece(&piece).expect("the pieces are in order");
         }
     }
 
-    /// Imports all chunks of one copy pass of a slot migration, each in its own log entry.
-    pub(crate) fn import_slot_chunks(&mut self, round: &mut SlotChunkProducer, chunk_bytes: usize) {
-        while let Some(chunk) = round.next_chunk(chunk_bytes) {
+    /// Imports all pieces of one copy pass of a slot migration, each in its own log entry.
+    pub(crate) fn import_slot_pieces(&mut self, round: &mut SlotPieceProducer, piece_bytes: usize) {
+        while let Some(piece) = round.next_piece(piece_bytes) {
             let (_, _, time) = self.applied();
-            self.begin_next_entry(time).import_chunk(&chunk).expect("the chunks are in order");
+            self.begin_next_entry(time).import_piece(&piece).expect("the pieces are in order");
         }
     }
 
     /// Limits reads to the memory that the current log entry may use, and their replies to the size of the stored data.
     pub(crate) fn apply_memory_budget_to_reads(&mut self) {
         let bytes = self.tables().memory();
-        let budget = MemoryBudget::new(self.memory_limits.size_limit, &self.limits, bytes, 0);
+        let budget = MemoryBudget::new(self.memory_limits.allowance, &self.limits, bytes, 0);
         (self.state_mut().read_memory_budget, self.state_mut().read_reply_bytes_max) =
             (budget, bytes);
     }
@@ -49,11 +49,11 @@ impl Machine {
         self.take_required_memory().map(|need| need.bytes)
     }
 
-    /// Like [`Self::call`], with chunked replies enabled if `owner` is given.
+    /// Like [`Self::call`], with piecewise replies enabled if `owner` is given.
     ///
     /// # Errors
     /// As [`Self::call`].
-    pub(crate) fn call_with_chunked_replies(
+    pub(crate) fn call_with_piecewise_replies(
         &self,
         owner: Option<Owner>,
         slot: Slot,

@@ -140,7 +140,7 @@ fn finish_import(machine: &mut Machine, slot: Slot, content: &BTreeMap<Vec<u8>, 
         batch.apply_op(0, sequence, Operation::Put { key, value });
     }
     source.freeze_slot(slot).expect("served");
-    machine.import_all(source.export_slot(slot).expect("frozen").all_chunks(id), 50);
+    machine.import_all(source.export_slot(slot).expect("frozen").all_pieces(id), 50);
     machine.serve_imported_slot(slot, id).is_ok()
 }
 

@@ -409,7 +409,7 @@ fn an_owner_without_a_majority_gets_no_further_slots() {
 }
 
 #[test]
-fn forced_slot_consolidation_accepts_unknown_group_sizes() {
+fn forced_slot_gathering_accepts_unknown_group_sizes() {
     let mut world = World::new_converged(7, 0);
     world.kill(world.members(4));
     world.placement_supervisor = Supervisor::default();

@@ -38,7 +38,7 @@ fn config() -> ReactorConfig {
         live_segments_max: 4,
         entry_cache_bytes_max: 1 << 20,
         memory_max: 1 << 30,
-        slot_chunk_bytes: 256 << 10,
+        slot_piece_bytes: 256 << 10,
     }
 }
 
@@ -145,7 +145,7 @@ fn each_turn_restores_one_chunk_and_schedules_the_next() {
     let bytes: u64 = chunks.iter().map(|chunk| chunk.1.len() as u64).sum();
     assert!(
         chunks.len() > 6 && bytes > 6 * RESTORE_BYTES_PER_TURN as u64,
-        "{} pieces",
+        "{} chunks",
         chunks.len()
     );
     follower.receive_chunks(GROUP_1, &chunks);

@@ -21,7 +21,7 @@ use crate::messages::requests::{Proposal, Waiter};
 const QUEUE_BYTES_MAX: usize = 32 << 20;
 
 /// Spare capacity for the memory limit appended to each entry, so that appending it does not reallocate.
-const SIZE_LIMIT_FRAME_BYTES: usize = 48;
+const ALLOWANCE_FRAME_BYTES: usize = 48;
 
 /// The size from which a frame keeps its own buffer instead of being appended to the previous frame's.
 const LARGE_FRAME: usize = 4 << 10;
@@ -50,7 +50,7 @@ impl MultiBufferProposal {
         if self.leading_payload_buffers.is_empty() {
             return self.proposal;
         }
-        let mut payload = AlignedBuf::with_capacity(self.bytes + SIZE_LIMIT_FRAME_BYTES);
+        let mut payload = AlignedBuf::with_capacity(self.bytes + ALLOWANCE_FRAME_BYTES);
         for part in self.leading_payload_buffers.iter().chain([&self.proposal.payload]) {
             payload.extend_from_slice(part);
         }
@@ -60,7 +60,7 @@ impl MultiBufferProposal {
 
 /// Copies a frame into a buffer that can become an entry's payload without another copy.
 pub(crate) fn payload_of(frame: &[u8]) -> AlignedBuf {
-    let mut payload = AlignedBuf::with_capacity(frame.len() + SIZE_LIMIT_FRAME_BYTES);
+    let mut payload = AlignedBuf::with_capacity(frame.len() + ALLOWANCE_FRAME_BYTES);
     payload.extend_from_slice(frame);
     payload
 }
@@ -152,7 +152,7 @@ mod tests {
         let address = frame.as_ptr();
         queue.push_owned(&[pending_request(1)], frame, ENTRY_BYTES_MAX);
         let mut payload = queue.pop().expect("a proposal").payload;
-        payload.extend_from_slice(&[2; SIZE_LIMIT_FRAME_BYTES]);
+        payload.extend_from_slice(&[2; ALLOWANCE_FRAME_BYTES]);
         assert_eq!(Bytes::from(payload).as_ptr(), address);
     }
 

@@ -8,7 +8,7 @@
 //! key that has expired by the clock, but not yet by the last applied entry, waits until the log has caught up
 //! (`expiring`).
 //!
-//! A leader skips the round trip if all reads are *provisional*: those of a trial run at the gateway, which validates
+//! A leader skips the round trip if all reads may be stale: those of a rehearsal at the gateway, which validates
 //! its keys later.
 //!
 //! Source: Ongaro's thesis, section 6.4.
@@ -83,10 +83,10 @@ impl PendingReads {
 
     /// Whether all reads queued for the next read-index round tolerate stale data.
     pub(crate) fn tolerates_stale_state(&self) -> bool {
-        let is_provisional =
+        let may_be_stale =
             |it: Operation<'_>| it.kind == OperationKind::Call && allows_stale_read(it.value);
         frame::trusted_frames(&self.next_round.request_frames).all(|frame| {
-            matches!(parse_request(&frame), Ok(Request::Read(batch)) if batch.operations().all(is_provisional))
+            matches!(parse_request(&frame), Ok(Request::Read(batch)) if batch.operations().all(may_be_stale))
         })
     }
 

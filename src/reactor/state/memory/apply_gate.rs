@@ -1,8 +1,8 @@
 //! The state that holds back committed entries while memory is short (`memory::applying`).
 
 use sunstar_base::Time;
-use sunstar_kv::{DataLimit, Evictable, Machine, SizeLimit};
-use sunstar_wire::allowance::{OnMemoryFull, StateSizeLimitView};
+use sunstar_kv::{Allowance, DataLimit, Evictable, Machine};
+use sunstar_wire::allowance::{AllowanceView, OnMemoryFull};
 
 /// The shortages of memory that keep a replica from applying entries.
 #[derive(Debug, Default)]
@@ -15,7 +15,7 @@ pub(crate) struct ApplyBackpressure {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MemoryStall {
     /// The size in bytes to which the stalled entries may grow the state machine.
-    pub size_limit: u64,
+    pub allowance: u64,
     /// When to next check this memory stall, in order to report it and try to resolve it.
     pub next_check_at: Time,
     /// Whether applying has been blocked for an election timeout. Shorter waits, for other cores' memory, are normal.
@@ -27,11 +27,11 @@ pub(crate) struct MemoryStall {
 /// Reads from a log entry how large it may grow the state, and sets that limit on `machine`. If the leader proposed the
 /// entry without a limit, not yet knowing it needs one, all its commands that grow the state must be retried.
 #[inline]
-pub(crate) fn apply_entry_size_limit(machine: &mut Machine, payload: &[u8]) {
-    let limit = StateSizeLimitView::from_entry(payload);
+pub(crate) fn apply_entry_allowance(machine: &mut Machine, payload: &[u8]) {
+    let limit = AllowanceView::from_entry(payload);
     let (bytes_max, excess) =
         limit.map_or((0, OnMemoryFull::Defer), |it| (it.bytes_max, it.on_full));
-    machine.set_size_limit(SizeLimit { bytes_max, is_hard: excess == OnMemoryFull::Reject });
+    machine.set_allowance(Allowance { bytes_max, is_hard: excess == OnMemoryFull::Reject });
     if excess == OnMemoryFull::DeferAndRenewLocks {
         machine.renew_pipeline_locks();
     }

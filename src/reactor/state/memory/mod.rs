@@ -73,7 +73,7 @@ pub(crate) struct ReplicaMemoryState {
     pub peak_bytes: u64,
     /// Whether the log entries found at startup carry memory limits. The state machine's cluster version cannot show
     /// that until the upgrade entry has been replayed.
-    pub log_has_size_limits: bool,
+    pub log_has_allowances: bool,
     /// The replica's entry in `CoreMemory::recheck_timers`.
     pub recheck_at: Option<Time>,
 }

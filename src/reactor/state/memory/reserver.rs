@@ -1,7 +1,7 @@
 //! The state of a proposer's memory requests to its group's members (`memory::reserver`).
 
 use sunstar_base::{AlignedBuf, Index, Term, Time};
-use sunstar_wire::allowance::{MaxmemoryLimit, OnMemoryFull, encode_size_limit};
+use sunstar_wire::allowance::{MaxmemoryLimit, OnMemoryFull, encode_allowance};
 use sunstar_wire::peer::{ReservationStatus, ReserveRequest};
 
 use super::offers::MemberMemoryOffers;
@@ -32,7 +32,7 @@ pub(crate) struct MemoryReserver {
     /// The size in bytes up to which every member has reserved memory for the group's state machine.
     pub reserved_size: u64,
     /// The size to which new entries may grow the state machine: the part of `reserved_size` that commands may use.
-    pub size_limit: u64,
+    pub allowance: u64,
     pub memory_refusal: Option<MemoryRefusal>,
     /// Whether the member that refused to reserve memory is now evicting keys to free that memory.
     pub awaits_eviction: bool,
@@ -43,8 +43,8 @@ pub(crate) struct MemoryReserver {
     pub slot_move_wait: Option<SlotMoveWait>,
     /// Whether new log entries keep pipelines' key locks from expiring while commands wait for slots to move away.
     pub renews_pipeline_key_locks: bool,
-    /// The encoded `size_limit`. Each new log entry carries it, to cap the state machine's size when it is applied.
-    pub size_limit_frame: AlignedBuf,
+    /// The encoded `allowance`. Each new log entry carries it, to cap the state machine's size when it is applied.
+    pub allowance_frame: AlignedBuf,
     /// While the state and queued commands total fewer bytes, the reserved memory needs no check. 0 forces a check.
     pub fast_path_threshold: u64,
     /// The state machine size, in bytes, below which the proposer gives back part of the reserved memory.
@@ -93,9 +93,9 @@ pub(crate) struct SlotMoveWait {
 }
 
 impl MemoryReserver {
-    /// Returns by how many bytes `size_limit` must grow to fit the command that ran out of memory.
+    /// Returns by how many bytes `allowance` must grow to fit the command that ran out of memory.
     pub(crate) fn missing_bytes(&self) -> u64 {
-        self.oom_size.map_or(0, |(min_size, _)| min_size.saturating_sub(self.size_limit))
+        self.oom_size.map_or(0, |(min_size, _)| min_size.saturating_sub(self.allowance))
     }
 
     /// Whether evicting keys would let the out-of-memory command run, given a state of `size` bytes. Not if it may need
@@ -107,7 +107,7 @@ impl MemoryReserver {
 
     /// Returns the group size in bytes at which to reserve more memory: when half of the reserved growth is used.
     pub(crate) fn refill_threshold(&self) -> u64 {
-        self.size_limit - self.size_limit.saturating_sub(self.last_request.size) / 2
+        self.allowance - self.allowance.saturating_sub(self.last_request.size) / 2
     }
 
     /// Forgets the state size that an out-of-memory command needed (`oom_size`), once `size` has reached it or the
@@ -124,11 +124,11 @@ impl MemoryReserver {
     pub(crate) fn clear_memory_refusal(&mut self) {
         if self.memory_refusal.take().is_some() {
             self.oom_size = None;
-            self.reencode_size_limit_frame();
+            self.reencode_allowance_frame();
         }
     }
 
-    /// Sets the group's memory limit (`size_limit`) from what its members have reserved, and ends the reservation
+    /// Sets the group's allowance from what its members have reserved, and ends the reservation
     /// request once all have answered. Records a refusal if a member is out of memory.
     pub(crate) fn finish_if_members_answered(&mut self, now: Time, other_states_bytes: u64) {
         let all_answered =
@@ -150,8 +150,8 @@ impl MemoryReserver {
         let offered = self.offers.smallest_offer(self.reserved_size);
         self.import_capacity_grew |= offered > self.reserved_size;
         self.reserved_size = offered;
-        self.size_limit = offered.saturating_sub(self.import_bytes).min(self.requested_size);
-        self.reencode_size_limit_frame();
+        self.allowance = offered.saturating_sub(self.import_bytes).min(self.requested_size);
+        self.reencode_allowance_frame();
     }
 
     /// Whether a member's `--memory` or this node's `maxmemory` has just stopped a command.
@@ -172,13 +172,13 @@ impl MemoryReserver {
         self.fast_path_threshold = if is_fast_path { self.refill_threshold() } else { 0 };
     }
 
-    pub(crate) fn reencode_size_limit_frame(&mut self) {
+    pub(crate) fn reencode_allowance_frame(&mut self) {
         self.update_fast_path_threshold();
-        self.size_limit_frame =
-            AlignedBuf::copy_of(&self.encode_limit(self.size_limit, self.rejects_excess(), None));
+        self.allowance_frame =
+            AlignedBuf::copy_of(&self.encode_limit(self.allowance, self.rejects_excess(), None));
     }
 
-    /// Whether commands that would grow the state beyond `size_limit` fail instead of waiting. They do if a member is
+    /// Whether commands that would grow the state beyond `allowance` fail instead of waiting. They do if a member is
     /// out of memory and will not free any soon.
     pub(crate) const fn rejects_excess(&self) -> bool {
         self.memory_refusal.is_some() && !self.awaits_eviction && !self.awaits_slot_moves
@@ -200,7 +200,7 @@ impl MemoryReserver {
                 (false, true) => OnMemoryFull::DeferAndRenewLocks,
                 (false, false) => OnMemoryFull::Defer,
             };
-            encode_size_limit(bytes_max, excess, data, self.offers.memory_limits(), &mut frame);
+            encode_allowance(bytes_max, excess, data, self.offers.memory_limits(), &mut frame);
         }
         frame
     }

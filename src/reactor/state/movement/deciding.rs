@@ -8,7 +8,7 @@ use sunstar_wire::movement::{Message, Order};
 
 use super::MigrationState;
 use super::effects::MigrationEffects;
-use super::exporter::{ChunkRequest, SlotExporter};
+use super::exporter::{PieceRequest, SlotExporter};
 use super::fetch::IMPORT_RECHECK_DELAY;
 use super::gaining::{SlotImporter, send_handover_results};
 use super::slot_moves::SlotMove;
@@ -70,10 +70,10 @@ impl MigrationState {
                     effects.propose(&Order::BeginEpoch { epoch, gained_slots, lost_slots });
                 }
             }
-            Message::Pull { epoch, group, slot, transfer: transfer_id, chunk, quota } => {
+            Message::Pull { epoch, group, slot, transfer: transfer_id, piece, quota } => {
                 let destination = SlotMove { group, epoch };
                 let wanted =
-                    ChunkRequest { slot, transfer_id, chunk_number: chunk, reserved_bytes: quota };
+                    PieceRequest { slot, transfer_id, piece_number: piece, reserved_bytes: quota };
                 self.exporter.handle_pull(view, destination, wanted, now, &mut effects);
             }
             Message::Offer { epoch, group, slots } => {
@@ -83,7 +83,7 @@ impl MigrationState {
             }
             Message::SlotQueued { slot, .. } => self.importer.handle_queued_at_source(slot, now),
             Message::PieceSent { epoch, bytes, .. } => {
-                self.importer.handle_chunk(view, epoch, bytes, now, &mut effects);
+                self.importer.handle_piece(view, epoch, bytes, now, &mut effects);
             }
             Message::RoomWanted { slot, transfer, bytes, .. } => {
                 self.importer.on_reserve_request(view, slot, transfer, bytes, now, &mut effects);
@@ -131,7 +131,7 @@ impl MigrationState {
             return effects.schedule_step(retry_at);
         }
         effects.schedule_step(now + IMPORT_RECHECK_DELAY);
-        // Wait for pending migration entries, except at the first attempt to jump to the newest map. Slot chunks may be
+        // Wait for pending migration entries, except at the first attempt to jump to the newest map. Slot pieces may be
         // in flight all the time, so that wait might never end.
         if view.has_pending_control_entry && (retry_at.is_some() || !skips_maps) {
             return;

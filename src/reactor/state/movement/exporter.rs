@@ -23,7 +23,7 @@ use std::ops::RangeInclusive;
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Index, Micros, Slot, Time};
-use sunstar_kv::{Machine, SlotChunkProducer, SlotExport, SlotState};
+use sunstar_kv::{Machine, SlotExport, SlotPieceProducer, SlotState};
 use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Message, Order};
 
@@ -46,7 +46,7 @@ const COPY_ROUNDS_MAX: u32 = 8;
 /// The maximum number of slots exported concurrently: for large slots, and for small slots. Frozen slots are exempt.
 const EXPORTS_MAX: RangeInclusive<usize> = 64..=512;
 
-/// How long an export is kept without a request for its chunks.
+/// How long an export is kept without a request for its pieces.
 const EXPORT_TTL: Micros = Micros::from_secs(5);
 
 /// How long an export that waits for its destination still counts against `EXPORTS_MAX`.
@@ -72,22 +72,22 @@ struct OutgoingSlotExport {
     /// The index in the destination's log that identifies the import attempt.
     import_id: Index,
     /// The log index at which this group stopped serving (froze) the slot, if it has. If it serves the slot again, the
-    /// export's final chunk is outdated.
+    /// export's final piece is outdated.
     frozen_at_log_index: Option<Index>,
-    /// The current copy round: the slot's content, or its changes since the last round. `None` before the first chunk.
+    /// The current copy round: the slot's content, or its changes since the last round. `None` before the first piece.
     round: Option<CopyRound>,
-    /// The number of the requested chunk that is not sent yet, because it waits for the freeze or the rate limit.
-    requested_chunk: Option<u64>,
+    /// The number of the requested piece that is not sent yet, because it waits for the freeze or the rate limit.
+    requested_piece: Option<u64>,
     /// The bytes that the destination has reserved; `u64::MAX` if it does not report them.
     reserved_bytes: u64,
     /// The space that the destination group was asked to reserve for the next pass of copying the slot, until it starts.
     needed_capacity: Option<CapacityNeeded>,
     /// When the command to freeze the slot was last proposed.
     freeze_asked_at: Option<Time>,
-    /// When a chunk was last requested.
+    /// When a piece was last requested.
     last_requested_at: Time,
-    /// When a chunk was sent last.
-    last_chunk_sent_at: Time,
+    /// When a piece was sent last.
+    last_piece_sent_at: Time,
     /// The bytes retained only by this export and no longer by the live state machine, at the last measurement.
     retained_bytes: u64,
 }
@@ -104,37 +104,37 @@ struct CapacityNeeded {
 struct CopyRound {
     /// The snapshot of the slot that the destination group will have once this pass of copying is complete.
     image: SlotExport,
-    /// The position before the last chunk sent, which may be requested again.
-    resend_chunk_cursor: SlotChunkProducer,
-    next_chunk_cursor: SlotChunkProducer,
+    /// The position before the last piece sent, which may be requested again.
+    resend_piece_cursor: SlotPieceProducer,
+    next_piece_cursor: SlotPieceProducer,
     bytes: u64,
     /// The number of copy rounds so far, including this one.
     number: u32,
 }
 
 enum ExportStep {
-    Chunk(Vec<u8>),
+    Piece(Vec<u8>),
     /// The slot must be frozen first. Its final copy pass has about this many bytes.
     NeedsFreeze(u64),
-    /// The group that receives the slot must reserve this many bytes before the next chunk is sent.
+    /// The group that receives the slot must reserve this many bytes before the next piece is sent.
     NeedsCapacity(u64),
-    /// There is nothing to send, for instance because a later chunk was requested since.
+    /// There is nothing to send, for instance because a later piece was requested since.
     NothingToSend,
-    /// The requested chunk belongs to a copy pass over the slot that this leader has no record of.
+    /// The requested piece belongs to a copy pass over the slot that this leader has no record of.
     UnknownCopyRound,
 }
 
-/// The chunk that a destination group asks for: the fields of the same names in its `Pull` message.
+/// The piece that a destination group asks for: the fields of the same names in its `Pull` message.
 #[derive(Clone, Copy)]
-pub(super) struct ChunkRequest {
+pub(super) struct PieceRequest {
     pub slot: Slot,
     pub transfer_id: Index,
-    pub chunk_number: u64,
+    pub piece_number: u64,
     pub reserved_bytes: u64,
 }
 
 impl SlotExporter {
-    /// Sends delayed chunks, drops abandoned exports, admits queued slots, and queries destinations about frozen slots.
+    /// Sends delayed pieces, drops abandoned exports, admits queued slots, and queries destinations about frozen slots.
     pub(super) fn advance_exports(
         &mut self,
         view: MigrationInputs<'_>,
@@ -144,12 +144,12 @@ impl SlotExporter {
         self.exports.retain(|slot, export| {
             export.is_still_needed(view, *slot) && now < export.last_requested_at + EXPORT_TTL
         });
-        self.send_window.drop_stale_chunks(now, |slot| self.exports.contains_key(slot));
-        let waiting = self.exports.iter().filter(|(_, export)| export.requested_chunk.is_some());
+        self.send_window.drop_stale_pieces(now, |slot| self.exports.contains_key(slot));
+        let waiting = self.exports.iter().filter(|(_, export)| export.requested_piece.is_some());
         let oldest_first: BTreeSet<_> =
-            waiting.map(|(slot, it)| (it.last_chunk_sent_at, *slot)).collect();
+            waiting.map(|(slot, it)| (it.last_piece_sent_at, *slot)).collect();
         for (_, slot) in oldest_first {
-            self.send_requested_chunk(view, slot, now, effects);
+            self.send_requested_piece(view, slot, now, effects);
         }
         if let Some(oldest) = self.exports.values().map(|export| export.last_requested_at).min() {
             effects.schedule_step(oldest + EXPORT_TTL);
@@ -164,12 +164,12 @@ impl SlotExporter {
         self.handover_queries.send_due_handover_queries(view, now, effects);
     }
 
-    /// Handles a request of the destination group's leader for a chunk.
+    /// Handles a request of the destination group's leader for a piece.
     pub(super) fn handle_pull(
         &mut self,
         view: MigrationInputs<'_>,
         destination: SlotMove,
-        ChunkRequest { slot, transfer_id: import_id, chunk_number: next, reserved_bytes: quota }: ChunkRequest,
+        PieceRequest { slot, transfer_id: import_id, piece_number: next, reserved_bytes: quota }: PieceRequest,
         now: Time,
         effects: &mut MigrationEffects,
     ) {
@@ -203,11 +203,11 @@ impl SlotExporter {
                 if export
                     .round
                     .as_ref()
-                    .is_some_and(|round| round.next_chunk_cursor.next_sequence() == next)
+                    .is_some_and(|round| round.next_piece_cursor.next_sequence() == next)
                 {
                     self.send_window.record_ack(now, slot, destination.group);
                 }
-                (export.requested_chunk, export.reserved_bytes, export.last_requested_at) =
+                (export.requested_piece, export.reserved_bytes, export.last_requested_at) =
                     (Some(next), reserved_bytes, now);
             }
             None if next > 0 => return reply_transfer_is_unknown(view, slot, import_id, effects),
@@ -215,17 +215,17 @@ impl SlotExporter {
                 let export = OutgoingSlotExport {
                     destination: destination.group,
                     import_id,
-                    requested_chunk: Some(next),
+                    requested_piece: Some(next),
                     reserved_bytes,
                     last_requested_at: now,
-                    last_chunk_sent_at: now,
+                    last_piece_sent_at: now,
                     ..OutgoingSlotExport::default()
                 };
                 self.exports.insert(slot, export);
             }
         }
         effects.schedule_step(now + EXPORT_TTL);
-        self.send_requested_chunk(view, slot, now, effects);
+        self.send_requested_piece(view, slot, now, effects);
     }
 
     pub(crate) fn has_exports(&self) -> bool {
@@ -243,7 +243,7 @@ impl SlotExporter {
         for (&slot, export) in served {
             let Some(round) = &export.round else { continue };
             if !machine.is_suspended() {
-                export.retained_bytes = round.resend_chunk_cursor.retained_bytes(machine);
+                export.retained_bytes = round.resend_piece_cursor.retained_bytes(machine);
             }
             costs.push(CowImageMemoryCost {
                 group: machine.group(),
@@ -251,7 +251,7 @@ impl SlotExporter {
                 bytes: export.retained_bytes,
                 worst_case_bytes: 2 * round.image.bytes(),
                 is_undroppable: self.once_dropped_slots.contains(&slot)
-                    && now.since(export.last_chunk_sent_at) < IDLE_TIMEOUT,
+                    && now.since(export.last_piece_sent_at) < IDLE_TIMEOUT,
             });
         }
     }
@@ -293,7 +293,7 @@ impl SlotExporter {
         }
     }
 
-    fn send_requested_chunk(
+    fn send_requested_piece(
         &mut self,
         view: MigrationInputs<'_>,
         slot: Slot,
@@ -312,20 +312,20 @@ impl SlotExporter {
         }
         let round = export.round.as_ref();
         let is_new = round
-            .is_none_or(|it| export.requested_chunk == Some(it.next_chunk_cursor.next_sequence()));
+            .is_none_or(|it| export.requested_piece == Some(it.next_piece_cursor.next_sequence()));
         match export.next_response(view, slot) {
-            ExportStep::Chunk(mut bytes) => {
+            ExportStep::Piece(mut bytes) => {
                 if is_new {
-                    export.last_chunk_sent_at = now;
+                    export.last_piece_sent_at = now;
                 }
-                view.machine.set_chunk_send_time(slot, &mut bytes, view.resources.log_time);
+                view.machine.set_piece_send_time(slot, &mut bytes, view.resources.log_time);
                 self.send_window.record_sent(now, slot, bytes.len() as u64);
-                self.concurrency_limiter.record_chunk_size(bytes.len());
+                self.concurrency_limiter.record_piece_size(bytes.len());
                 let bytes = &bytes[..];
                 effects.send(group, &Message::PieceSent { epoch, slot, transfer, bytes });
             }
             ExportStep::NeedsFreeze(bytes) => {
-                self.send_window.reserve(now, slot, bytes.min(view.resources.chunk_bytes as u64));
+                self.send_window.reserve(now, slot, bytes.min(view.resources.piece_bytes as u64));
                 let retry_at =
                     export.freeze_asked_at.map(|asked_at| asked_at + IMPORT_RECHECK_DELAY);
                 if retry_at.is_none_or(|at| now >= at && !view.has_pending_control_entry) {
@@ -343,7 +343,7 @@ impl SlotExporter {
                 return reply_transfer_is_unknown(view, slot, transfer, effects);
             }
         }
-        export.requested_chunk = None;
+        export.requested_piece = None;
     }
 
     /// Notifies each queued destination group whose slots can now be exported, so that it requests them.
@@ -379,7 +379,7 @@ impl SlotExporter {
     /// or full destination cannot hold up the exports to other groups.
     fn startable_export_count(&self, now: Time) -> usize {
         let is_active = |it: &&OutgoingSlotExport| {
-            it.requested_chunk.is_some() || now < it.last_chunk_sent_at + EXPORT_IDLE_AFTER
+            it.requested_piece.is_some() || now < it.last_piece_sent_at + EXPORT_IDLE_AFTER
         };
         let active = self.exports.values().filter(is_active).count();
         self.concurrency_limiter.concurrent_slots_max(EXPORTS_MAX).saturating_sub(active)
@@ -443,25 +443,25 @@ impl OutgoingSlotExport {
             && self.frozen_at_log_index.is_none_or(is_current)
     }
 
-    /// Returns the requested chunk, or what must happen before it can be sent.
+    /// Returns the requested piece, or what must happen before it can be sent.
     fn next_response(&mut self, view: MigrationInputs<'_>, slot: Slot) -> ExportStep {
-        let Some(wanted) = self.requested_chunk else { return ExportStep::NothingToSend };
-        let MigrationResources { chunk_bytes, .. } = view.resources;
+        let Some(wanted) = self.requested_piece else { return ExportStep::NothingToSend };
+        let MigrationResources { piece_bytes, .. } = view.resources;
         if let Some(round) = &mut self.round {
-            let last_sent = round.resend_chunk_cursor.next_sequence();
+            let last_sent = round.resend_piece_cursor.next_sequence();
             match wanted {
                 _ if wanted == last_sent => {
-                    let resent = round.resend_chunk_cursor.clone().next_chunk(chunk_bytes);
-                    return ExportStep::Chunk(resent.expect("it was sent before"));
+                    let resent = round.resend_piece_cursor.clone().next_piece(piece_bytes);
+                    return ExportStep::Piece(resent.expect("it was sent before"));
                 }
                 _ if wanted < last_sent => return ExportStep::NothingToSend,
-                _ if wanted > round.next_chunk_cursor.next_sequence() => {
+                _ if wanted > round.next_piece_cursor.next_sequence() => {
                     return ExportStep::UnknownCopyRound;
                 }
                 _ => {}
             }
-            if let Some(chunk) = round.next_chunk(chunk_bytes) {
-                return ExportStep::Chunk(chunk);
+            if let Some(piece) = round.next_piece(piece_bytes) {
+                return ExportStep::Piece(piece);
             }
         } else if wanted > 0 {
             return ExportStep::UnknownCopyRound;
@@ -469,31 +469,31 @@ impl OutgoingSlotExport {
         self.begin_copy_round(view, slot)
     }
 
-    /// Starts the next copy pass over the slot, once all chunks of the previous pass are sent.
+    /// Starts the next copy pass over the slot, once all pieces of the previous pass are sent.
     fn begin_copy_round(&mut self, view: MigrationInputs<'_>, slot: Slot) -> ExportStep {
         let Ok(image) = view.machine.export_slot(slot) else { return ExportStep::NothingToSend };
-        let MigrationResources { chunk_bytes, .. } = view.resources;
+        let MigrationResources { piece_bytes, .. } = view.resources;
         let number = self.round.as_ref().map_or(1, |round| round.number.saturating_add(1));
         if !image.is_frozen()
-            && let Some(first) = self.copy_round_prerequisite(image.bytes(), number, chunk_bytes)
+            && let Some(first) = self.copy_round_prerequisite(image.bytes(), number, piece_bytes)
         {
             return first;
         }
         self.needed_capacity = None;
-        let next_chunk_cursor = match &self.round {
-            None => image.all_chunks(self.import_id),
+        let next_piece_cursor = match &self.round {
+            None => image.all_pieces(self.import_id),
             Some(round) => {
                 let skips_round = is_planted(PlantedBug::SkipsLastRound);
                 let base = if skips_round { &image } else { &round.image };
-                image.changes_since(base, self.import_id, round.next_chunk_cursor.next_sequence())
+                image.changes_since(base, self.import_id, round.next_piece_cursor.next_sequence())
             }
         };
-        let resend_chunk_cursor = next_chunk_cursor.clone();
+        let resend_piece_cursor = next_piece_cursor.clone();
         let mut round =
-            CopyRound { image, resend_chunk_cursor, next_chunk_cursor, bytes: 0, number };
-        let chunk = round.next_chunk(chunk_bytes).expect("every round has a piece");
+            CopyRound { image, resend_piece_cursor, next_piece_cursor, bytes: 0, number };
+        let piece = round.next_piece(piece_bytes).expect("every round has a piece");
         self.round = Some(round);
-        ExportStep::Chunk(chunk)
+        ExportStep::Piece(piece)
     }
 
     /// A slot is copied in several passes while it still accepts writes. Returns what pass `number` must wait for, if
@@ -502,12 +502,12 @@ impl OutgoingSlotExport {
         &mut self,
         size: u64,
         number: u32,
-        chunk_bytes: usize,
+        piece_bytes: usize,
     ) -> Option<ExportStep> {
         // Assume that this copy round will be as large as the previous one.
         let (arrived, length) =
             self.round.as_ref().map_or((0, size), |round| (round.image.bytes(), round.bytes));
-        let is_last = length <= chunk_bytes as u64 || number > COPY_ROUNDS_MAX;
+        let is_last = length <= piece_bytes as u64 || number > COPY_ROUNDS_MAX;
         // Accept a reservation of the size requested earlier. Using the current size, a growing slot would never move.
         if let Some(met) = self.needed_capacity.filter(|it| it.bytes <= self.reserved_bytes) {
             return (met.freezes_slot && is_last).then_some(ExportStep::NeedsFreeze(length));
@@ -527,11 +527,11 @@ impl OutgoingSlotExport {
 }
 
 impl CopyRound {
-    fn next_chunk(&mut self, chunk_bytes: usize) -> Option<Vec<u8>> {
-        let before = self.next_chunk_cursor.clone();
-        let chunk = self.next_chunk_cursor.next_chunk(chunk_bytes)?;
-        self.resend_chunk_cursor = before;
-        self.bytes += chunk.len() as u64;
-        Some(chunk)
+    fn next_piece(&mut self, piece_bytes: usize) -> Option<Vec<u8>> {
+        let before = self.next_piece_cursor.clone();
+        let piece = self.next_piece_cursor.next_piece(piece_bytes)?;
+        self.resend_piece_cursor = before;
+        self.bytes += piece.len() as u64;
+        Some(piece)
     }
 }

@@ -1,4 +1,4 @@
-//! Tracks the import of one slot from another group: the chunk requested, its arrival, and the space reserved.
+//! Tracks the import of one slot from another group: the piece requested, its arrival, and the space reserved.
 
 use sunstar_base::backoff::Backoff;
 use sunstar_base::{GroupId, Index, Micros, Time};
@@ -20,11 +20,11 @@ const QUEUED_SLOT_RETRY_BACKOFF: Backoff = Backoff::from_millis(4_000, 16_000);
 /// The number of unanswered retries after which the source and destination groups' leaders are looked up again.
 const RETRIES_BEFORE_LEADER_LOOKUP: u32 = 3;
 
-/// How long a chunk may be overdue before its fetch is dropped in favour of other slots.
+/// How long a piece may be overdue before its fetch is dropped in favour of other slots.
 const OVERDUE_FETCH_TIMEOUT: Micros = Micros::from_secs(1);
 
-/// How often a logged chunk may be rejected by the state machine before the import restarts.
-const REJECTED_CHUNKS_MAX: u32 = 5;
+/// How often a logged piece may be rejected by the state machine before the import restarts.
+const REJECTED_PIECES_MAX: u32 = 5;
 
 #[derive(Debug, Default)]
 pub(super) struct IncomingSlotFetch {
@@ -32,41 +32,41 @@ pub(super) struct IncomingSlotFetch {
     pub source_group: GroupId,
     /// Whether the source group has frozen the slot, so that no group serves it.
     pub is_frozen: bool,
-    /// The shard map epoch of the slot's migration, as carried by the last chunk.
+    /// The shard map epoch of the slot's migration, as carried by the last piece.
     pub epoch: Option<u64>,
-    /// The chunk last requested, if any, as (import ID, chunk number). An import's ID is a log index.
-    requested_chunk: Option<(Index, u64)>,
-    /// When the chunk was last requested.
+    /// The piece last requested, if any, as (import ID, piece number). An import's ID is a log index.
+    requested_piece: Option<(Index, u64)>,
+    /// When the piece was last requested.
     pub asked_at: Time,
-    /// Since when the chunk has been overdue.
+    /// Since when the piece has been overdue.
     overdue_at: Option<Time>,
     /// Whether the source group has reported that the slot is in its export queue.
     is_queued_at_source: bool,
-    /// How often the chunk was requested.
+    /// How often the piece was requested.
     tries: u32,
-    /// Whether the requested chunk has arrived and was proposed.
-    is_chunk_received: bool,
-    /// How often the requested chunk was logged but rejected by the state machine.
+    /// Whether the requested piece has arrived and was proposed.
+    is_piece_received: bool,
+    /// How often the requested piece was logged but rejected by the state machine.
     rejections: u32,
     /// The bytes still to be received, according to the source group.
     remaining_bytes: u64,
     reserved_bytes: u64,
     /// The bytes by which the last reservation for the slot fell short.
     reservation_shortfall_bytes: u64,
-    /// How much of the space reserved for the slot is taken by a chunk that has arrived but is not applied yet.
+    /// How much of the space reserved for the slot is taken by a piece that has arrived but is not applied yet.
     unapplied_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FetchStep {
     Wait,
-    RequestChunk {
+    RequestPiece {
         /// Whether to send the request both directly and through relay nodes, because the source group is unresponsive.
         also_via_relay_nodes: bool,
         /// The bytes reserved for the slot.
         reserved_bytes: u64,
     },
-    /// Restart the import, because the state machine keeps rejecting the chunks.
+    /// Restart the import, because the state machine keeps rejecting the pieces.
     Restart,
     /// Serve the slot, which has arrived whole.
     ServeSlot,
@@ -77,7 +77,7 @@ impl IncomingSlotFetch {
         Self { source_group, ..Self::default() }
     }
 
-    /// Returns the bytes reserved for the slot, including those of the chunk being applied.
+    /// Returns the bytes reserved for the slot, including those of the piece being applied.
     pub(super) const fn total_reserved_bytes(&self) -> u64 {
         self.reserved_bytes + self.unapplied_bytes
     }
@@ -86,7 +86,7 @@ impl IncomingSlotFetch {
         self.reservation_shortfall_bytes
     }
 
-    /// Whether the slot's chunk has not come in time.
+    /// Whether the slot's piece has not come in time.
     pub(super) const fn is_overdue(&self) -> bool {
         self.overdue_at.is_some()
     }
@@ -96,9 +96,9 @@ impl IncomingSlotFetch {
         self.overdue_at.is_some_and(|at| now >= at + OVERDUE_FETCH_TIMEOUT)
     }
 
-    /// Records that the source group has queued the request for the first chunk.
+    /// Records that the source group has queued the request for the first piece.
     pub(super) fn mark_queued(&mut self) {
-        if !self.is_chunk_received && self.requested_chunk.is_some_and(|(_, number)| number == 0) {
+        if !self.is_piece_received && self.requested_piece.is_some_and(|(_, number)| number == 0) {
             (self.is_queued_at_source, self.overdue_at) = (true, None);
         }
     }
@@ -106,7 +106,7 @@ impl IncomingSlotFetch {
     /// Resets the retry backoff, because the group that has the slot has said that it is ready to be asked for it.
     pub(super) fn reset_backoff(&mut self) {
         if std::mem::take(&mut self.is_queued_at_source) {
-            self.requested_chunk = None;
+            self.requested_piece = None;
         }
         self.tries = self.tries.min(1);
     }
@@ -122,23 +122,23 @@ impl IncomingSlotFetch {
     }
 
     /// Tries to reserve the `bytes` that the source needs before it sends more. Returns whether they are newly
-    /// reserved, in which case the chunk must be requested again at once.
+    /// reserved, in which case the piece must be requested again at once.
     pub(super) fn try_reserve_bytes(&mut self, bytes: u64, budget: &mut ImportBudget) -> bool {
         let known = self.reserved_bytes >= bytes;
         (self.remaining_bytes, self.is_queued_at_source) = (bytes, false);
         let newly_reserved = !known && self.try_reserve(budget);
         if newly_reserved {
-            self.requested_chunk = None;
+            self.requested_piece = None;
         }
         newly_reserved
     }
 
-    /// Records a received chunk. Returns whether it is the requested one, which the caller then proposes.
-    pub(super) fn accept_chunk(&mut self, chunk_id: (Index, u64), bytes: u64) -> bool {
-        if self.requested_chunk != Some(chunk_id) || self.is_chunk_received {
+    /// Records a received piece. Returns whether it is the requested one, which the caller then proposes.
+    pub(super) fn accept_piece(&mut self, piece_id: (Index, u64), bytes: u64) -> bool {
+        if self.requested_piece != Some(piece_id) || self.is_piece_received {
             return false;
         }
-        (self.is_chunk_received, self.is_queued_at_source) = (true, false);
+        (self.is_piece_received, self.is_queued_at_source) = (true, false);
         // The source may send more than it announced. The copy continues as long as more capacity can be reserved.
         let unforeseen = bytes.saturating_sub(self.remaining_bytes);
         self.remaining_bytes = self.remaining_bytes.saturating_sub(bytes);
@@ -158,32 +158,32 @@ impl IncomingSlotFetch {
         now: Time,
         effects: &mut MigrationEffects,
     ) -> FetchStep {
-        let was_denied = self.reserved_bytes < self.remaining_bytes && !self.is_chunk_received;
+        let was_denied = self.reserved_bytes < self.remaining_bytes && !self.is_piece_received;
         if self.try_reserve(budget) && was_denied {
             // Memory for the slot is now reserved. Ask again at once, as the source sends nothing until it learns that.
-            self.requested_chunk = None;
+            self.requested_piece = None;
         }
         let has_room = self.reserved_bytes > 0;
         let is_urgent = self.is_frozen && !is_planted(PlantedBug::FrozenAwaitsMemory);
         if !is_urgent && (!has_room || view.resources.disk_full) {
-            // There is no memory or disk space for the slot, so check again later. Any arriving chunk also triggers a
+            // There is no memory or disk space for the slot, so check again later. Any arriving piece also triggers a
             // retry.
             effects.schedule_step(now + IMPORT_RECHECK_DELAY);
             return FetchStep::Wait;
         }
-        let chunk_id = (arrival.id, arrival.next);
+        let piece_id = (arrival.id, arrival.next);
         let (due, mut probe) = (self.asked_at + self.timeout(source), 0);
-        if self.requested_chunk != Some(chunk_id) {
-            (self.requested_chunk, self.tries, self.rejections, self.is_chunk_received) =
-                (Some(chunk_id), 0, 0, false);
+        if self.requested_piece != Some(piece_id) {
+            (self.requested_piece, self.tries, self.rejections, self.is_piece_received) =
+                (Some(piece_id), 0, 0, false);
             (self.unapplied_bytes, self.overdue_at, self.is_queued_at_source) = (0, None, false);
         } else if now < due {
             effects.schedule_step(due);
             return FetchStep::Wait;
-        } else if self.is_chunk_received && view.has_pending_control_entry {
+        } else if self.is_piece_received && view.has_pending_control_entry {
             effects.schedule_step(now + IMPORT_RECHECK_DELAY);
             return FetchStep::Wait;
-        } else if self.is_chunk_received {
+        } else if self.is_piece_received {
             self.rejections += 1;
         } else if !self.is_queued_at_source {
             self.overdue_at.get_or_insert(now);
@@ -195,7 +195,7 @@ impl IncomingSlotFetch {
                 }
             }
         }
-        (self.asked_at, self.is_chunk_received, self.is_queued_at_source) = (now, false, false);
+        (self.asked_at, self.is_piece_received, self.is_queued_at_source) = (now, false, false);
         self.tries = self.tries.saturating_add(1);
         effects.schedule_step(now + self.timeout(source));
         if probe > 0 && probe.is_multiple_of(RETRIES_BEFORE_LEADER_LOOKUP) {
@@ -203,21 +203,21 @@ impl IncomingSlotFetch {
             // Responses may be going to our group's previous leader. Looking up our own group announces the current one.
             effects.query_leader(view.group);
         }
-        if self.rejections >= REJECTED_CHUNKS_MAX {
+        if self.rejections >= REJECTED_PIECES_MAX {
             FetchStep::Restart
         } else if arrival.is_round_done && arrival.is_final {
-            self.is_chunk_received = true;
+            self.is_piece_received = true;
             FetchStep::ServeSlot
         } else {
             // Retries are also relayed through other nodes, in case a link is broken. The first is not if the source
             // group still serves the slot, because that group is usually just busy.
             let also_via_relay_nodes = probe > u32::from(!self.is_frozen);
             let reserved_bytes = self.reserved_bytes.max(1);
-            FetchStep::RequestChunk { also_via_relay_nodes, reserved_bytes }
+            FetchStep::RequestPiece { also_via_relay_nodes, reserved_bytes }
         }
     }
 
-    /// Returns the timeout of the last chunk request.
+    /// Returns the timeout of the last piece request.
     fn timeout(&self, source: &SourceGroup) -> Micros {
         let repeats = self.tries.saturating_sub(1);
         if self.is_queued_at_source {

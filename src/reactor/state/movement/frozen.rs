@@ -1,6 +1,6 @@
 //! Asks destination groups about migrating slots that this group stopped serving (froze) but has not yet handed over.
 //!
-//! It asks even while the destination fetches a slot, because the chunks may be rejected and the move never finish.
+//! It asks even while the destination fetches a slot, because the pieces may be rejected and the move never finish.
 
 use sunstar_base::backoff::Backoff;
 use sunstar_base::collections::VecMap;

@@ -17,7 +17,7 @@ use std::ops::RangeInclusive;
 
 use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{GroupId, Index, Slot, Time};
-use sunstar_kv::{ChunkRoutingHeader, ImportProgress, SlotState};
+use sunstar_kv::{ImportProgress, PieceRoutingHeader, SlotState};
 use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Message, Order};
 
@@ -70,7 +70,7 @@ impl MigrationInputs<'_> {
 }
 
 impl SlotImporter {
-    /// Asks for missing chunks, and tells the source groups which slots have arrived.
+    /// Asks for missing pieces, and tells the source groups which slots have arrived.
     pub(super) fn step(
         &mut self,
         view: MigrationInputs<'_>,
@@ -119,8 +119,8 @@ impl SlotImporter {
         }
     }
 
-    /// Handles a slot chunk sent for the move of `epoch`, and proposes it if it is the requested one.
-    pub(super) fn handle_chunk(
+    /// Handles a slot piece sent for the move of `epoch`, and proposes it if it is the requested one.
+    pub(super) fn handle_piece(
         &mut self,
         view: MigrationInputs<'_>,
         epoch: u64,
@@ -128,14 +128,14 @@ impl SlotImporter {
         now: Time,
         effects: &mut MigrationEffects,
     ) {
-        let Ok(header) = ChunkRoutingHeader::parse(bytes) else {
+        let Ok(header) = PieceRoutingHeader::parse(bytes) else {
             return tracing::warn!(group = %view.group, "what came is no piece of a slot");
         };
-        let ChunkRoutingHeader { slot, import_id, sequence, makes_slot_servable, is_final } =
+        let PieceRoutingHeader { slot, import_id, sequence, makes_slot_servable, is_final } =
             header;
         let Some(fetch) = self.fetches.get_mut(&slot) else { return };
-        if !view.slots.accepts_chunks(slot, epoch)
-            || !fetch.accept_chunk((import_id, sequence), bytes.len() as u64)
+        if !view.slots.accepts_pieces(slot, epoch)
+            || !fetch.accept_piece((import_id, sequence), bytes.len() as u64)
         {
             return;
         }
@@ -143,7 +143,7 @@ impl SlotImporter {
         source.record_message_received(now);
         source.record_latency(now.since(fetch.asked_at));
         if !fetch.is_overdue() {
-            self.concurrency_limiter.record_chunk_size(bytes.len());
+            self.concurrency_limiter.record_piece_size(bytes.len());
         }
         fetch.is_frozen |= is_final;
         fetch.epoch = Some(epoch);
@@ -173,7 +173,7 @@ impl SlotImporter {
         }
     }
 
-    /// Restarts a slot's import, because the source group's leader has no record of its earlier chunks.
+    /// Restarts a slot's import, because the source group's leader has no record of its earlier pieces.
     pub(super) fn restart_import(
         &self,
         view: MigrationInputs<'_>,
@@ -304,11 +304,11 @@ fn advance_slot_fetch(
     now: Time,
     effects: &mut MigrationEffects,
 ) {
-    let (epoch, group, chunk) = (view.slots.epoch(), view.group, arrival.next);
+    let (epoch, group, piece) = (view.slots.epoch(), view.group, arrival.next);
     match fetch.step(view, arrival, budget, source, now, effects) {
         FetchStep::Wait => {}
-        FetchStep::RequestChunk { also_via_relay_nodes, reserved_bytes: quota } => {
-            let message = Message::Pull { epoch, group, slot, transfer: arrival.id, chunk, quota };
+        FetchStep::RequestPiece { also_via_relay_nodes, reserved_bytes: quota } => {
+            let message = Message::Pull { epoch, group, slot, transfer: arrival.id, piece, quota };
             effects.send_or_resend(fetch.source_group, &message, also_via_relay_nodes);
         }
         FetchStep::Restart => {

@@ -5,7 +5,7 @@
 //! date.
 
 use sunstar_base::{ClusterVersion, GroupId, Slot, SlotSet};
-use sunstar_kv::{ChunkRoutingHeader, Machine, SlotError, SlotState};
+use sunstar_kv::{Machine, PieceRoutingHeader, SlotError, SlotState};
 use sunstar_placement::{LostSlots, META, ShardMap};
 use sunstar_wire::WireError;
 use sunstar_wire::frame::Frame;
@@ -104,12 +104,12 @@ impl ReplicatedGroupState<'_> {
                 self.save_slot_metadata();
             }
             Order::Piece { epoch, bytes } => {
-                let slot = ChunkRoutingHeader::parse(bytes).map_err(SlotError::from)?.slot;
-                if !self.slots.accepts_chunks(slot, epoch) {
+                let slot = PieceRoutingHeader::parse(bytes).map_err(SlotError::from)?.slot;
+                if !self.slots.accepts_pieces(slot, epoch) {
                     return Err(ControlCommandError::NotMoving(slot));
                 }
-                self.machine.import_chunk(bytes)?;
-                // No slot has changed its state, but signal a change anyway, so that the leader requests the next chunk.
+                self.machine.import_piece(bytes)?;
+                // No slot has changed its state, but signal a change anyway, so that the leader requests the next piece.
                 self.slots.mark_changed();
             }
             Order::Serve { epoch, slot, transfer } => {

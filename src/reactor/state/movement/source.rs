@@ -1,4 +1,4 @@
-//! Retry timing for the chunk requests that a slot's new owner sends to its old owner.
+//! Retry timing for the piece requests that a slot's new owner sends to its old owner.
 //!
 //! If the old owner has sent anything since a request, it is reachable, so just that request is resent. If it is
 //! silent, only one of the pending requests is resent, as a probe, both directly and relayed through other nodes.
@@ -6,7 +6,7 @@
 use sunstar_base::backoff::Backoff;
 use sunstar_base::{Micros, Time};
 
-/// The backoff between probes of an unresponsive group, and the minimum backoff between requests for one chunk.
+/// The backoff between probes of an unresponsive group, and the minimum backoff between requests for one piece.
 const RETRY_BACKOFF: Backoff = Backoff::from_millis(100, 1_600);
 
 /// The responsiveness of a group from which slots are being fetched.
@@ -16,7 +16,7 @@ pub(super) struct SourceGroup {
     /// The number of retries sent to the silent source group since `last_message_at`, and when the next may be sent.
     unanswered_probes: u32,
     next_probe_at: Time,
-    /// The longest response time of a recent chunk request.
+    /// The longest response time of a recent piece request.
     peak_latency: Micros,
 }
 
@@ -29,7 +29,7 @@ impl SourceGroup {
         self.peak_latency = took.max(Micros(self.peak_latency.0 - self.peak_latency.0 / 8));
     }
 
-    /// Returns the timeout of a chunk request that has been retried `repeats` times.
+    /// Returns the timeout of a piece request that has been retried `repeats` times.
     pub(super) fn timeout(&self, repeats: u32) -> Micros {
         Backoff { first: RETRY_BACKOFF.first.max(Micros(2 * self.peak_latency.0)), ..RETRY_BACKOFF }
             .after(repeats)

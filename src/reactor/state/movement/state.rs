@@ -218,7 +218,7 @@ impl GroupSlots {
     }
 
     /// Whether the group accepts incoming data for `slot` from a migration that belongs to shard map epoch `number`.
-    pub(super) fn accepts_chunks(&self, slot: Slot, number: u64) -> bool {
+    pub(super) fn accepts_pieces(&self, slot: Slot, number: u64) -> bool {
         let since = self.import_pending_since_epoch(slot);
         let since =
             since.map(|since| if is_planted(PlantedBug::RefusedIsTaken) { 0 } else { since });
@@ -245,7 +245,7 @@ impl GroupSlots {
         let is_served = machine.served_slots().contains(slot);
         if number < self.last_epoch_entered_in_order || is_served || passed_on {
             HandoverStatus::TakenByDestination
-        } else if self.accepts_chunks(slot, number) {
+        } else if self.accepts_pieces(slot, number) {
             HandoverStatus::Fetching
         } else {
             HandoverStatus::RefusedByDestination
@@ -346,7 +346,7 @@ impl GroupSlots {
         is_newer
     }
 
-    /// Increments `change_count` for a change outside this struct, such as an imported chunk or a version upgrade.
+    /// Increments `change_count` for a change outside this struct, such as an imported piece or a version upgrade.
     pub(super) const fn mark_changed(&mut self) {
         self.change_count += 1;
     }

@@ -27,8 +27,8 @@ pub(crate) struct MigrationResources {
     pub disk_full: bool,
     /// Whether copy-on-write snapshots use so much memory that slots must be sent at full speed, to free it sooner.
     pub is_cow_memory_high: bool,
-    /// The approximate chunk size in bytes. A migrating slot stops being served once at most this much is left to send.
-    pub chunk_bytes: usize,
+    /// The approximate piece size in bytes. A migrating slot stops being served once at most this much is left to send.
+    pub piece_bytes: usize,
     /// The current time on the clock that timestamps the group's log entries.
     pub log_time: WallTime,
     /// The epoch of the map that drives slot migration on this core.

@@ -6,14 +6,14 @@
 //!              └─────────────────── window ─────────┘
 //! ```
 //!
-//! Pieces are kept until the follower has them, so that a transfer survives its link: pieces that were in flight when
+//! Chunks are kept until the follower has them, so that a transfer survives its link: chunks that were in flight when
 //! the link was reset are resent. The follower's acknowledgements are authoritative. The number of transfers is
 //! limited, which bounds the bytes in flight, and so is the size of their states, which bounds the memory that they
 //! keep while it is overwritten. A follower beyond these limits asks again by itself.
 //!
-//! An event-loop turn sends a piece or two, whatever the number of transfers. A node that does not answer is sent no
-//! more than a window, because Raft's messages wait behind those pieces on the same link. The [`Window`] follows the
-//! link's speed, and the size of the pieces follows the window.
+//! An event-loop turn sends a chunk or two, whatever the number of transfers. A node that does not answer is sent no
+//! more than a window, because Raft's messages wait behind those chunks on the same link. The [`Window`] follows the
+//! link's speed, and the size of the chunks follows the window.
 
 use std::collections::VecDeque;
 use std::ops::{Range, RangeInclusive};

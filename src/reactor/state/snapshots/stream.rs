@@ -1,7 +1,7 @@
 //! Snapshots as streams of bytes: producing one, and loading one that was stored or received.
 //!
 //! A snapshot is the file of `schema/snapshot.md`, whether it goes to our disk or over a peer link: the receiver
-//! verifies it whole before it uses any of it. Contents come from copy-on-write clones, in pieces, between turns:
+//! verifies it whole before it uses any of it. Contents come from copy-on-write clones, in chunks, between turns:
 //! writes go on meanwhile.
 
 use std::fmt;

@@ -88,7 +88,7 @@ fn requeued_commands_keep_the_client_order() {
 }
 
 #[test]
-#[should_panic(expected = "wrong kind of burst")]
+#[should_panic(expected = "wrong kind of batch")]
 fn requeueing_into_a_locked_batch_breaks_an_invariant() {
     let mut queue = queue_of_writes(["a"]);
     queue.requeue(new_write("a", 1), Slot::default(), QueueReason::Refused(Rejection::DiskFull));

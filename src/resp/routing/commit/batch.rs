@@ -58,7 +58,7 @@ pub(crate) struct TxnBatch {
     pub(crate) commit_method: Method,
     has_watch_or_once: bool,
     /// The slot whose log must decide the commit, if any of the batch's transactions requires a specific one.
-    pub(crate) primary_slot: Option<Slot>,
+    pub(crate) home_slot: Option<Slot>,
     pub(crate) admission: BatchAdmission,
     /// Whether transactions were added since the batch was last encoded as a request.
     has_new_members: bool,
@@ -122,12 +122,12 @@ impl TxnBatch {
         let is_open = match self.admission {
             BatchAdmission::AnyTxnMayJoin => true,
             BatchAdmission::OnlyCompatibleTxns => {
-                (info.primary_slot.is_none() || self.primary_slot.is_some())
+                (info.home_slot.is_none() || self.home_slot.is_some())
                     && method == self.commit_method
             }
             BatchAdmission::Closed => false,
         };
-        let primaries = self.primary_slot.zip(info.primary_slot);
+        let primaries = self.home_slot.zip(info.home_slot);
         is_open
             && !(member.has_key_conflict
                 && self.pool_state.as_ref().is_some_and(|it| it.groups_needed_by_all != it.groups))
@@ -141,7 +141,7 @@ impl TxnBatch {
     pub(super) fn add(&mut self, member: BatchMember) {
         self.bytes += member.encoded_txn.len();
         self.weight += member.weight();
-        self.primary_slot = self.primary_slot.or(member.batching_info.primary_slot);
+        self.home_slot = self.home_slot.or(member.batching_info.home_slot);
         self.commit_method = self.commit_method.max(member.batching_info.commit_method);
         self.has_watch_or_once |= member.batching_info.has_watch_or_once;
         self.members.push(member);

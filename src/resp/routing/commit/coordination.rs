@@ -17,7 +17,7 @@ pub(crate) struct TxnContext {
     pub(crate) lock_timeout: Micros,
     random: RefCell<fastrand::Rng>,
     /// The number of lock conflicts per slot. A transaction prefers its most contended slot as the one that decides the
-    /// commit (the primary), because that slot rarely has to be locked.
+    /// commit (the home), because that slot rarely has to be locked.
     conflicts_by_slot: RefCell<BTreeMap<Slot, u64>>,
     /// An empty reservation, through which transactions that run at the gateway charge key copies to the memory budget.
     pub(crate) memory_budget_handle: MemoryCharge,
@@ -33,7 +33,7 @@ pub(crate) struct TxnContext {
     /// The rules under which the gateway runs scripts on copies of their keys: those of the last cluster version seen
     /// that supports this. The current version will not do, since in a new cluster it may fall back to 1 while a script
     /// waits for its commit. The script would then stop halfway, at its first newer command.
-    pub(crate) trial_run_rules: Cell<Rules>,
+    pub(crate) rehearsal_rules: Cell<Rules>,
     pub(crate) script_killer: ScriptKiller,
     /// Cached copies of keys, on which the gateway runs cross-group scripts; `key_cache_memory` accounts for their memory.
     pub(crate) key_copy_cache: KeyCopyCache,
@@ -57,7 +57,7 @@ impl TxnContext {
             newest_txn_start_us: Cell::default(),
             cross_group_totals: Cell::default(),
             supports_multi_slot: Cell::default(),
-            trial_run_rules: Cell::new(Rules::NEWEST),
+            rehearsal_rules: Cell::new(Rules::NEWEST),
             script_killer: ScriptKiller::default(),
             key_copy_cache: KeyCopyCache::default(),
             key_cache_memory: RefCell::default(),
@@ -100,7 +100,7 @@ impl TxnContext {
         WallTime(start)
     }
 
-    /// Chooses the slot that decides a commit (the primary): the one with the most lock conflicts, or else the first.
+    /// Chooses the home slot: the one with the most lock conflicts, or else the first.
     /// Ties go to the lowest slot, so that competing transactions choose the same one and do not lock each other's.
     pub(crate) fn most_contested_slot(&self, slots: &[Slot]) -> Slot {
         let conflicts = self.conflicts_by_slot.borrow();

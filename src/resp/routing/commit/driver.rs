@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use sunstar_base::{GroupId, Micros, Slot, Time, WallTime};
 use sunstar_client::Rejection;
-use sunstar_kv::{ResumeContext, TrialRun, TrialRunConfig};
+use sunstar_kv::{Rehearsal, RehearsalConfig, ResumeContext};
 use sunstar_txn::coordinator::{Buffer, Coordinator, Event, Failure as Cause, Host, Method, Start};
 use sunstar_txn::rehearsal::{Cue, MessagesBySlot};
 use sunstar_txn::{Answer, Keepers, SlotRanges, Transaction, Unfinished};
@@ -24,12 +24,12 @@ pub(crate) struct CommitDriver {
     txn_context: Rc<TxnContext>,
     coordinator: Coordinator<Rope, Failure>,
     /// The gateway's current execution of the transaction on copies of its keys, and the memory reserved for that.
-    trial_run: Option<(TrialRun, MemoryCharge)>,
+    rehearsal: Option<(Rehearsal, MemoryCharge)>,
     /// Extra reads that check that no write exceeds cluster version 4's limits. Set once whole slot ranges are locked.
     size_checks: Option<WriteSizeChecks>,
     /// The total size of the responses that prepared slots have returned so far.
     reply_bytes: usize,
-    /// The groups from which to choose the primary slot, whose log decides the transaction; empty if any will do.
+    /// The groups from which to choose the home slot, whose log decides the transaction; empty if any will do.
     preferred_groups: Vec<GroupId>,
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct CommitRequest<'a> {
     /// The slots that the transaction is known to use.
     pub(crate) slots: &'a [Slot],
     /// The slot that must decide the transaction; `None` if any may.
-    pub(crate) primary_slot: Option<Slot>,
+    pub(crate) home_slot: Option<Slot>,
     pub(crate) commit_method: Method,
     pub(crate) clients: CommitClients,
 }
@@ -60,13 +60,13 @@ struct CoordinatorEnv<'a, 'b> {
     txn_context: &'a TxnContext,
     preferred_groups: &'a [GroupId],
     steps: &'a mut Steps<'b>,
-    trial_run: &'a mut Option<(TrialRun, MemoryCharge)>,
+    rehearsal: &'a mut Option<(Rehearsal, MemoryCharge)>,
 }
 
 impl CommitDriver {
     pub(crate) fn begin(
         txn_context: Rc<TxnContext>,
-        CommitRequest { encoded_txn, slots, primary_slot, commit_method: method, clients }: CommitRequest<'_>,
+        CommitRequest { encoded_txn, slots, home_slot, commit_method: method, clients }: CommitRequest<'_>,
         steps: &mut Steps<'_>,
     ) -> Self {
         let (since, is_woken) = match clients {
@@ -78,16 +78,16 @@ impl CommitDriver {
         let start = Start { since, method, is_woken, is_shared };
         let preferred_groups =
             if let CommitClients::UnrelatedTxns(common) = clients { common } else { Vec::new() };
-        let mut trial_run = None;
+        let mut rehearsal = None;
         let mut host = CoordinatorEnv {
             txn_context: &txn_context,
             preferred_groups: &preferred_groups,
             steps,
-            trial_run: &mut trial_run,
+            rehearsal: &mut rehearsal,
         };
-        let coordinator = Coordinator::begin(encoded_txn, (slots, primary_slot), start, &mut host);
+        let coordinator = Coordinator::begin(encoded_txn, (slots, home_slot), start, &mut host);
         let size_checks = None;
-        Self { txn_context, coordinator, trial_run, size_checks, reply_bytes: 0, preferred_groups }
+        Self { txn_context, coordinator, rehearsal, size_checks, reply_bytes: 0, preferred_groups }
     }
 
     /// Creates a driver that takes over an unfinished transaction, whose gateway or client may have crashed.
@@ -100,11 +100,11 @@ impl CommitDriver {
             txn_context: &txn_context,
             preferred_groups: &[],
             steps,
-            trial_run: &mut None,
+            rehearsal: &mut None,
         };
         let coordinator = Coordinator::take_over(left, &mut host);
-        let (trial_run, size_checks, preferred_groups) = Default::default();
-        Self { txn_context, coordinator, trial_run, size_checks, reply_bytes: 0, preferred_groups }
+        let (rehearsal, size_checks, preferred_groups) = Default::default();
+        Self { txn_context, coordinator, rehearsal, size_checks, reply_bytes: 0, preferred_groups }
     }
 
     /// Handles the outcome of a step. Returns the transaction's reply, exactly once, when that is known.
@@ -118,7 +118,7 @@ impl CommitDriver {
             matches!(outcome.as_deref().ok().and_then(Answer::read), Some(Answer::Receipt(_)));
         // Prepare responses are kept, so charge them to the memory budget. The exception is a transaction that the
         // gateway runs itself on copies of the keys: it keeps no responses, and counts its own memory.
-        if is_receipt && self.trial_run.is_none() {
+        if is_receipt && self.rehearsal.is_none() {
             outcome = outcome.and_then(|it| steps.charge_reply_bytes(it, &mut self.reply_bytes));
         }
         if let Some(probes) = &mut self.size_checks {
@@ -128,14 +128,14 @@ impl CommitDriver {
         {
             self.size_checks = Some(WriteSizeChecks::default());
         }
-        let Self { txn_context, preferred_groups, trial_run, .. } = self;
-        let mut host = CoordinatorEnv { txn_context, preferred_groups, steps, trial_run };
+        let Self { txn_context, preferred_groups, rehearsal, .. } = self;
+        let mut host = CoordinatorEnv { txn_context, preferred_groups, steps, rehearsal };
         let result = self.coordinator.take(slot, outcome.map_err(failure_to_txn_error), &mut host);
-        self.trial_run.take_if(|_| !self.coordinator.needs_rehearsal());
+        self.rehearsal.take_if(|_| !self.coordinator.needs_rehearsal());
         let result = result?;
-        let trial_run = self.trial_run.take().filter(|_| result.is_ok());
+        let rehearsal = self.rehearsal.take().filter(|_| result.is_ok());
         let (killer, events) = (&self.txn_context.script_killer, &mut steps.script_events);
-        let own = trial_run.and_then(|(it, _)| killer.take_reply(it, steps.now, events));
+        let own = rehearsal.and_then(|(it, _)| killer.take_reply(it, steps.now, events));
         let own = own.map(|it| it.map(Into::into).map_err(Failure::from_error));
         Some(own.unwrap_or(result.map_err(txn_error_to_failure)))
     }
@@ -146,8 +146,8 @@ impl CommitDriver {
 
     /// Releases the transaction's locks if it needs a group that now seems down.
     pub(crate) fn release_locks_if_group_down(&mut self, steps: &mut Steps<'_>) {
-        let Self { txn_context, preferred_groups, trial_run, .. } = self;
-        let mut host = CoordinatorEnv { txn_context, preferred_groups, steps, trial_run };
+        let Self { txn_context, preferred_groups, rehearsal, .. } = self;
+        let mut host = CoordinatorEnv { txn_context, preferred_groups, steps, rehearsal };
         self.coordinator.review_outages(&mut host);
     }
 
@@ -163,8 +163,8 @@ impl CommitDriver {
 
     /// Aborts the transaction, unless its commit request was already sent. Returns whether it was aborted.
     pub(crate) fn maybe_abandon(&mut self, steps: &mut Steps<'_>) -> bool {
-        let Self { txn_context, preferred_groups, trial_run, .. } = self;
-        let mut host = CoordinatorEnv { txn_context, preferred_groups, steps, trial_run };
+        let Self { txn_context, preferred_groups, rehearsal, .. } = self;
+        let mut host = CoordinatorEnv { txn_context, preferred_groups, steps, rehearsal };
         self.coordinator.maybe_abandon(&mut host)
     }
 
@@ -263,28 +263,28 @@ impl Host<Rope> for CoordinatorEnv<'_, '_> {
 
     fn begin_rehearsal(&mut self, call: &Rope, it: &Transaction, ranges: Option<&SlotRanges>) {
         let &mut Steps { bulk_len_max, call_bytes_max, .. } = self.steps;
-        let setting = TrialRunConfig {
+        let setting = RehearsalConfig {
             nonce: it.nonce,
-            primary_slot: it.home,
+            home_slot: it.home,
             slot_ranges: ranges.cloned(),
             string_bytes_max: bulk_len_max,
             call_bytes_max,
-            rules: self.txn_context.trial_run_rules.get(),
+            rules: self.txn_context.rehearsal_rules.get(),
             cache: self.txn_context.key_copy_cache.clone(),
         };
-        let trial = TrialRun::new(call.with_bytes(<[u8]>::to_vec), setting);
-        *self.trial_run = Some((trial, MemoryCharge::default()));
+        let rehearsal = Rehearsal::new(call.with_bytes(<[u8]>::to_vec), setting);
+        *self.rehearsal = Some((rehearsal, MemoryCharge::default()));
     }
 
     fn rehearse(&mut self, receipts: MessagesBySlot, txn_holds_locks: bool) -> Cue {
-        let (trial, charge) = self.trial_run.as_mut().expect("it has begun");
+        let (rehearsal, charge) = self.rehearsal.as_mut().expect("it has begun");
         let &mut Steps { now, free_memory_bytes, .. } = self.steps;
-        if self.txn_context.script_killer.maybe_kill(trial, now) {
+        if self.txn_context.script_killer.maybe_kill(rehearsal, now) {
             return Cue::Done;
         }
         let next =
-            trial.resume(receipts, ResumeContext { now, txn_holds_locks, free_memory_bytes });
-        *charge = self.txn_context.memory_budget_handle.new_charge(trial.memory_bytes());
+            rehearsal.resume(receipts, ResumeContext { now, txn_holds_locks, free_memory_bytes });
+        *charge = self.txn_context.memory_budget_handle.new_charge(rehearsal.memory_bytes());
         self.txn_context.charge_key_cache_memory();
         if matches!(next, Cue::Done) {
             self.txn_context.update_cross_group_totals(|it| it.lock_free_reads += 1);
@@ -293,7 +293,7 @@ impl Host<Rope> for CoordinatorEnv<'_, '_> {
     }
 
     fn has_rehearsal_failed(&self) -> bool {
-        self.trial_run.as_ref().is_some_and(|(it, _)| it.exceeded_limit())
+        self.rehearsal.as_ref().is_some_and(|(it, _)| it.exceeded_limit())
     }
 
     fn receipts_max(&self) -> Option<usize> {
@@ -304,8 +304,10 @@ impl Host<Rope> for CoordinatorEnv<'_, '_> {
     }
 
     fn end_rehearsal(&mut self, has_committed: bool) -> MessagesBySlot {
-        let Some((trial, _)) = self.trial_run.as_mut() else { return MessagesBySlot::default() };
-        trial.take_release_requests(has_committed)
+        let Some((rehearsal, _)) = self.rehearsal.as_mut() else {
+            return MessagesBySlot::default();
+        };
+        rehearsal.take_release_requests(has_committed)
     }
 
     fn seems_down(&self, slot: Slot) -> bool {

@@ -31,9 +31,9 @@ use crate::plan::StepRequest;
 use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::{CallResult, Failure, Refusal, UNANSWERED_WRITE_FAILURE};
 
-/// The maximum number of transactions that the gateway runs on copies of their keys at once (trial runs). Each has a
+/// The maximum number of transactions that the gateway runs on copies of their keys at once (rehearsals). Each has a
 /// stack, and may have a Lua interpreter.
-const TRIAL_RUNS_MAX: usize = 256;
+const REHEARSALS_MAX: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct TxnCommitBatcher {
@@ -46,9 +46,9 @@ pub(crate) struct TxnCommitBatcher {
     batch_pool: TxnBatchPool,
     /// For each connection, how many of its transaction batches are paused because a group is down.
     suspended_batches_by_client: Map<ConnectionId, usize>,
-    /// How many transaction batches in flight may need a trial run, in which the gateway executes them on copies of
+    /// How many transaction batches in flight may need a rehearsal, in which the gateway executes them on copies of
     /// their keys. Suspended batches do not count.
-    trial_run_count: usize,
+    rehearsal_count: usize,
     /// Whether `take_batches` must look at `unbatched_txns` again: one was added, or a running batch is taking too long.
     has_new_or_overdue_txns: bool,
     pub(crate) commit_events: Rc<CommitProgressEvents>,
@@ -91,7 +91,7 @@ impl TxnCommitBatcher {
             .then_some(KeyOrPipeline::ClientPipeline(pending_command.connection));
         let used_keys_and_pipelines = keys.chain(pipeline).collect();
         let may_pool = work.commit_method == Method::Drafted
-            && work.primary_slot.is_none()
+            && work.home_slot.is_none()
             && !work.slots.iter().any(|&slot| cx.slot_seems_down(slot));
         let groups = (may_pool && cx.rules.prepares_groups()).then(|| {
             let mut groups: Vec<_> =
@@ -141,7 +141,7 @@ impl TxnCommitBatcher {
         }
         *self.suspended_batches_by_client.entry(member.pending_command.connection).or_default() +=
             1;
-        self.trial_run_count -= usize::from(batch.commit_method.may_rehearse());
+        self.rehearsal_count -= usize::from(batch.commit_method.may_rehearse());
         batch.is_suspended = true;
     }
 
@@ -164,7 +164,7 @@ impl TxnCommitBatcher {
                 self.suspended_batches_by_client.remove(&connection).expect("it was set aside");
             self.suspended_batches_by_client.extend((count > 1).then_some((connection, count - 1)));
         } else {
-            self.trial_run_count -= usize::from(batch.commit_method.may_rehearse());
+            self.rehearsal_count -= usize::from(batch.commit_method.may_rehearse());
         }
         for resource in batch.used_keys_and_pipelines() {
             self.batch_by_key_or_pipeline.remove(&resource);
@@ -232,7 +232,7 @@ impl TxnCommitBatcher {
             };
             let may_rehearse = member.batching_info.commit_method.may_rehearse();
             let is_locked = |it: &KeyOrPipeline| self.locks_of_decided_commits.contains_key(it);
-            let is_early = may_rehearse && self.trial_run_count >= TRIAL_RUNS_MAX
+            let is_early = may_rehearse && self.rehearsal_count >= REHEARSALS_MAX
                 || member.batching_info.commit_method == Method::Rehearsed
                     && needs.iter().any(is_locked);
             if found.as_ref().is_none_or(fits)
@@ -243,7 +243,7 @@ impl TxnCommitBatcher {
                 batches.extend(batch.borrow().members.is_empty().then(|| batch.clone()));
                 self.batch_by_key_or_pipeline.extend(needs.iter().map(|&it| (it, batch.clone())));
                 let mut batch = batch.borrow_mut();
-                self.trial_run_count +=
+                self.rehearsal_count +=
                     usize::from(may_rehearse && !batch.commit_method.may_rehearse());
                 batch.add(member);
             } else {

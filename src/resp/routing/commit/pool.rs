@@ -2,7 +2,7 @@
 //! of its groups, so ten transactions on twelve groups then cost little more than two.
 //!
 //! Strangers must not suffer from each other's groups:
-//! - A prepared key stays locked while the primary slot's group is down. So that group is one that all of them need.
+//! - A prepared key stays locked while the home slot's group is down. So that group is one that all of them need.
 //! - A batch that is late is split, unless its commit was sent. It may be waiting for a group that is down, or for a dead gateway's lock.
 //! - Work on a contested key goes only with work on the same groups. A batch with many such keys would conflict with all others.
 //!

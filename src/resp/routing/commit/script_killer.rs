@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use sunstar_base::signal::Signal;
 use sunstar_base::{Micros, Time};
-use sunstar_kv::TrialRun;
+use sunstar_kv::Rehearsal;
 
 const KILLED_ERROR: &str = "ERR Script killed by user with SCRIPT KILL...";
 
@@ -54,14 +54,15 @@ impl ScriptKiller {
     }
 
     /// Aborts a paused script that runs at the gateway, if a recent `SCRIPT KILL` applies to it. Returns whether it did.
-    pub(super) fn maybe_kill(&self, trial: &mut TrialRun, now: Time) -> bool {
+    pub(super) fn maybe_kill(&self, rehearsal: &mut Rehearsal, now: Time) -> bool {
         let request = self.kill_request.get().filter(|it| now.since(it.0) < KILL_REQUEST_TTL);
         let Some((at, threshold)) = request else { return false };
         // A script that started after the kill request is not killed.
-        let is_due =
-            trial.script_running_time().is_some_and(|time| time >= threshold.max(now.since(at)));
+        let is_due = rehearsal
+            .script_running_time()
+            .is_some_and(|time| time >= threshold.max(now.since(at)));
         if is_due {
-            trial.abandon(KILLED_ERROR);
+            rehearsal.abandon(KILLED_ERROR);
         }
         is_due
     }
@@ -69,12 +70,12 @@ impl ScriptKiller {
     /// Returns the reply of a script run at the gateway. If it was stopped for good, notes the time for `SCRIPT KILL`.
     pub(super) fn take_reply(
         &self,
-        trial: TrialRun,
+        rehearsal: Rehearsal,
         now: Time,
         events: &mut Vec<u8>,
     ) -> Option<Result<Vec<u8>, String>> {
-        let (is_shared, is_killed) = (trial.has_multiple_clients(), trial.is_abandoned());
-        let reply = trial.into_reply(events);
+        let (is_shared, is_killed) = (rehearsal.has_multiple_clients(), rehearsal.is_abandoned());
+        let reply = rehearsal.into_reply(events);
         let error = reply.as_ref().and_then(|it| it.as_ref().err());
         let signal = error.and_then(|it| Signal::read(it.as_bytes()));
         if !is_shared && (is_killed || signal == Some(Signal::ScriptExceeded)) {

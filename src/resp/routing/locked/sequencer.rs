@@ -41,7 +41,7 @@ pub(crate) struct PipelineSequencer {
 impl PipelineSequencer {
     pub(crate) fn add_pipeline(&mut self, connection: ConnectionId) {
         let earlier = self.pipelines.insert(connection, Pipeline::default());
-        assert!(earlier.is_none(), "{connection:?} has begun a burst before the last one ended");
+        assert!(earlier.is_none(), "{connection:?} has begun a batch before the last one ended");
         self.ready_connections.push(connection);
         self.has_work = true;
     }
@@ -285,7 +285,7 @@ impl PipelineSequencer {
         }
         for (&id, pipeline) in &self.pipelines {
             let routing = connections.get(id).map(|state| state.batch.routing());
-            assert_eq!(routing, Some(BatchRouting::LockKeysFirst), "the burst of {id:?}");
+            assert_eq!(routing, Some(BatchRouting::LockKeysFirst), "the batch of {id:?}");
             let members = self.locks.values().flat_map(|lock| &lock.connections).map(|it| it.0);
             let waiters = self.lock_waiters.iter().map(|it| it.0);
             let all = self.ready_connections.iter().copied().chain(waiters);
@@ -302,6 +302,6 @@ fn with_connection_queue(
     act: impl FnOnce(&mut Context, &mut CommandQueue),
 ) {
     let mut state = cx.connections.take_out(id).expect("it has commands in flight");
-    act(cx, state.batch.queue.as_mut().expect("a queue stays until its burst ends"));
+    act(cx, state.batch.queue.as_mut().expect("a queue stays until its batch ends"));
     cx.connections.put_back(state);
 }

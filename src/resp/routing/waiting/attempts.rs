@@ -76,7 +76,7 @@ impl Router {
         use WaitPhase::{Executing, SharedPop};
         if command.is_move() && serves {
             let work = command_with_all_keys(cross_group_wait_mut(state), command);
-            let work = OwnedCommand { primary_slot: Some(work.slots[0]), ..work };
+            let work = OwnedCommand { home_slot: Some(work.slots[0]), ..work };
             return self.submit_attempt(cx, state, command, SharedPop(position), work);
         }
         if !command.is_pop() {
@@ -92,10 +92,10 @@ impl Router {
         }
         // Make the popped key's slot the one that decides the two-phase commit. The requests to the other slots are
         // then known in advance, so many pops can share one commit.
-        let primary_slot = slots.last().copied();
+        let home_slot = slots.last().copied();
         let phase = if serves { SharedPop(position) } else { phase };
         let work =
-            OwnedCommand { primary_slot, ..OwnedCommand::from_call(call, slots, Traits::empty()) };
+            OwnedCommand { home_slot, ..OwnedCommand::from_call(call, slots, Traits::empty()) };
         self.submit_attempt(cx, state, command, phase, work)
     }
 
@@ -115,7 +115,7 @@ impl Router {
             work.calls.append(&inner);
             work.slots.insert(0, Slot::of_key(key));
             work = OwnedCommand::from_call(work.calls, work.slots, Traits::ONCE);
-            work.primary_slot = Some(work.slots[0]);
+            work.home_slot = Some(work.slots[0]);
         } else if !command.is_move() && !command.command.is_read() {
             // Track the popped element so that it can be pushed back. A move needs no tracking: its element is safe in
             // the destination.

@@ -1,4 +1,4 @@
-//! Tests that an RDB file streamed from spooled chunks matches one written from the rebuilt slots.
+//! Tests that an RDB file streamed from spooled pieces matches one written from the rebuilt slots.
 
 use std::collections::BTreeMap;
 use std::io::Cursor;
@@ -56,10 +56,10 @@ fn push_snapshot(
     spool: &mut SpoolFile,
     image: &BackupView,
     earlier: Option<&BackupView>,
-    chunk_bytes: usize,
+    piece_bytes: usize,
 ) {
-    let mut round = image.slot_chunks(slot(), earlier);
-    while let Some(piece) = round.next_chunk(chunk_bytes) {
+    let mut round = image.slot_pieces(slot(), earlier);
+    while let Some(piece) = round.next_piece(piece_bytes) {
         assert!(spool.push(slot(), &piece).is_ok());
     }
 }
@@ -126,11 +126,11 @@ fn assert_matches_rebuild(spool: &mut SpoolFile) -> SlotContent {
 }
 
 #[test]
-fn streamed_slot_matches_rebuilt_slot_for_any_chunk_size() {
+fn streamed_slot_matches_rebuilt_slot_for_any_piece_size() {
     let image = populated_machine().backup_view();
-    for chunk_bytes in [300, 512 << 10] {
+    for piece_bytes in [300, 512 << 10] {
         let mut spool = SpoolFile::new().ok().unwrap();
-        push_snapshot(&mut spool, &image, None, chunk_bytes);
+        push_snapshot(&mut spool, &image, None, piece_bytes);
         spool.mark_restore_point();
         assert_eq!(assert_matches_rebuild(&mut spool).content_hash(), image.content_hash(slot()));
     }
@@ -140,7 +140,7 @@ fn streamed_slot_matches_rebuilt_slot_for_any_chunk_size() {
 fn uncommitted_changes_and_incomplete_copies_are_ignored() {
     let (mut machine, mut spool) = (populated_machine(), SpoolFile::new().ok().unwrap());
     let first = machine.backup_view();
-    assert!(spool.push(slot(), &first.slot_chunks(slot(), None).next_chunk(100).unwrap()).is_ok());
+    assert!(spool.push(slot(), &first.slot_pieces(slot(), None).next_piece(100).unwrap()).is_ok());
     push_snapshot(&mut spool, &first, None, 9_000);
     for line in ["LPOP {a}list 9", "DEL {a}hash", "APPEND {a}long more"] {
         run_command(&mut machine, line);

@@ -25,7 +25,7 @@ pub(super) struct ReplayMachine {
     commands_executed: u64,
 }
 
-const EXPORT_CHUNK_BYTES: usize = 1 << 20;
+const EXPORT_PIECE_BYTES: usize = 1 << 20;
 
 impl ReplayMachine {
     pub(super) fn new() -> Self {
@@ -62,8 +62,8 @@ impl ReplayMachine {
     ) -> Result<(), Failure> {
         let image = self.state_machine.backup_view();
         for slot in Slot::all().filter(|&slot| image.content_hash(slot) != 0) {
-            let (mut content, mut pieces) = (SlotContent::new(slot), image.slot_chunks(slot, None));
-            while let Some(piece) = pieces.next_chunk(EXPORT_CHUNK_BYTES) {
+            let (mut content, mut pieces) = (SlotContent::new(slot), image.slot_pieces(slot, None));
+            while let Some(piece) = pieces.next_piece(EXPORT_PIECE_BYTES) {
                 content.apply(&piece).expect("the piece never left this process");
             }
             for database in content.databases() {
@@ -98,7 +98,7 @@ impl ReplayMachine {
         let operation = Operation::Call { slot, args: &scope.around(call) };
         let mut batch =
             self.state_machine.begin_batch(self.session, sequence).expect("no time passes");
-        batch.set_chunk_owner(Some(Owner::default()));
+        batch.set_piece_owner(Some(Owner::default()));
         let answer = batch
             .apply(LogPosition { index, within_entry: 0 }, Some(Command { sequence, operation }));
         self.state_machine.free_dropped_keys(usize::MAX);

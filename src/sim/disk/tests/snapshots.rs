@@ -40,7 +40,7 @@ fn a_snapshot_is_durable_once_complete_and_renamed() {
         writer.disk.all_core_files_mut()[0].sync_for_recovery();
         let found = snapshot_indexes(&writer.disk);
         let newest = *found.last().expect("one of them");
-        assert!(newest == 7 || done < 2, "{seed}: {found:?} after {done} pieces");
+        assert!(newest == 7 || done < 2, "{seed}: {found:?} after {done} chunks");
         let file =
             writer.disk.all_core_files()[0].volume.open(FileName::Snapshot(GROUP, Index(newest)));
         let file = writer.disk.all_core_files()[0].volume.file(file.expect("listed"));

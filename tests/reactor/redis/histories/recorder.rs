@@ -5,14 +5,14 @@ use sunstar::base::ConnectionId;
 use super::super::rivals::QUIET;
 use super::model::{array, bulk, with_sources};
 use super::search::{Call, NEVER, Served, check, listing};
-use crate::front_door::Door;
+use crate::gateways::Gateways;
 
 /// The reply timeout. It exceeds the gateway's command timeout, so that the gateway's error is recorded.
 const WAIT_MS_MAX: u64 = 6_000;
 
 /// Records one history. It begins without keys and leaves none.
 pub(crate) struct Recorder<'a> {
-    pub(crate) door: &'a mut Door,
+    pub(crate) gateways: &'a mut Gateways,
     pub(super) served: Served,
     nodes: Vec<u64>,
     connections: Vec<ConnectionId>,
@@ -23,17 +23,17 @@ pub(crate) struct Recorder<'a> {
 
 impl<'a> Recorder<'a> {
     /// Connects a client to each of these nodes. The clients are numbered from 0.
-    pub(crate) fn new(door: &'a mut Door, nodes: &[u64]) -> Self {
-        let connections = nodes.iter().map(|&node| door.connect_to(node)).collect();
-        let (calls, start_ms) = (vec![Vec::new(); nodes.len()], door.now_ms());
-        let is_one_group = door.cluster.map().groups.len() == 1;
+    pub(crate) fn new(gateways: &'a mut Gateways, nodes: &[u64]) -> Self {
+        let connections = nodes.iter().map(|&node| gateways.connect_to(node)).collect();
+        let (calls, start_ms) = (vec![Vec::new(); nodes.len()], gateways.now_ms());
+        let is_one_group = gateways.cluster.map().groups.len() == 1;
         let served = if is_one_group { Served::ByTheWrite } else { Served::BeforeTheKeyIsUsed };
-        Self { door, served, nodes: nodes.to_vec(), connections, calls, start_ms }
+        Self { gateways, served, nodes: nodes.to_vec(), connections, calls, start_ms }
     }
 
     /// Sends a command that the model knows, or a transaction with `; ` between its lines.
     pub(crate) fn send(&mut self, client: usize, command: &str) {
-        self.door.ask(self.connections[client], &with_sources(command));
+        self.gateways.ask(self.connections[client], &with_sources(command));
         let call = Call::new(command, self.now());
         self.calls[client].push(call);
     }
@@ -44,7 +44,7 @@ impl<'a> Recorder<'a> {
 
     pub(crate) fn pass(&mut self, rounds: usize) {
         for _ in 0..rounds {
-            self.door.pass(1);
+            self.gateways.pass(1);
             (0..self.calls.len()).for_each(|client| self.listen(client));
         }
     }
@@ -75,8 +75,8 @@ impl<'a> Recorder<'a> {
         }
         self.await_all();
         for &connection in &self.connections {
-            assert_eq!(self.door.heard(connection), "", "a reply too many\n{}", self.report());
-            self.door.disconnect(connection);
+            assert_eq!(self.gateways.heard(connection), "", "a reply too many\n{}", self.report());
+            self.gateways.disconnect(connection);
         }
         check(&self.calls, self.served).map_err(|dead_end| {
             let mut weaker = [Served::BeforeTheKeyIsUsed, Served::Eventually].into_iter();
@@ -98,7 +98,7 @@ impl<'a> Recorder<'a> {
         let now = self.now();
         while let Some(call) = self.calls[client].iter_mut().find(|call| call.answered == NEVER) {
             let count = call.command.split("; ").count();
-            let Some(replies) = self.door.take_replies(self.connections[client], count) else {
+            let Some(replies) = self.gateways.take_replies(self.connections[client], count) else {
                 assert!(now - call.sent < WAIT_MS_MAX, "a reply is missing\n{}", self.report());
                 return;
             };
@@ -107,7 +107,7 @@ impl<'a> Recorder<'a> {
     }
 
     fn now(&self) -> u64 {
-        self.door.now_ms() - self.start_ms
+        self.gateways.now_ms() - self.start_ms
     }
 
     fn report(&self) -> String {

@@ -34,38 +34,38 @@ const CLUSTER: &[Row] = &[
 /// If they cannot be run.
 pub(crate) fn check(
     layout: Layout,
-    door: SocketAddr,
+    gateway: SocketAddr,
     is_wanted: &impl Fn(&str) -> bool,
     tally: &mut Tally,
 ) -> Result<(), Trouble> {
     if is_wanted("redis-benchmark") {
-        benchmark(layout, door, tally)?;
+        benchmark(layout, gateway, tally)?;
     }
     if is_wanted("redis-cli") {
         let follow: &[&str] = if layout == Layout::Cluster { &["-c"] } else { &[] };
         for (name, resp3) in [("a session", None), ("a session in RESP3", Some("-3"))] {
             let flags: Vec<&str> = follow.iter().copied().chain(resp3).collect();
-            match session(door, &flags)? {
+            match session(gateway, &flags)? {
                 None => println!("  redis-cli: {name}"),
                 Some(difference) => tally.deviates("redis-cli", &format!("{name}: {difference}")),
             }
         }
-        pipe(layout, door, tally)?;
+        pipe(layout, gateway, tally)?;
         let of_clusters = if layout == Layout::Cluster { CLUSTER } else { &[] };
         for (name, arguments, wanted) in ANYWHERE.iter().chain(of_clusters) {
-            single(door, name, arguments, wanted, tally);
+            single(gateway, name, arguments, wanted, tally);
         }
     }
     Ok(())
 }
 
 /// One call of `redis-cli`.
-fn single(door: SocketAddr, name: &str, arguments: &[&str], wanted: &str, tally: &mut Tally) {
+fn single(gateway: SocketAddr, name: &str, arguments: &[&str], wanted: &str, tally: &mut Tally) {
     let mut program = Command::new("redis-cli");
     if arguments[0] == "--cluster" {
-        program.args(arguments).arg(door.to_string());
+        program.args(arguments).arg(gateway.to_string());
     } else {
-        program.args(["-p", &door.port().to_string()]).args(arguments);
+        program.args(["-p", &gateway.port().to_string()]).args(arguments);
     }
     match run(&mut program) {
         Ok(said) if said.contains(wanted) => println!("  redis-cli: {name}"),
@@ -75,10 +75,10 @@ fn single(door: SocketAddr, name: &str, arguments: &[&str], wanted: &str, tally:
 }
 
 /// Replays the recorded session, and returns the first difference from Redis, if any.
-fn session(door: SocketAddr, flags: &[&str]) -> Result<Option<String>, Trouble> {
+fn session(gateway: SocketAddr, flags: &[&str]) -> Result<Option<String>, Trouble> {
     let commands: Vec<&str> = SESSION.lines().filter_map(|line| line.strip_prefix("> ")).collect();
     let mut program = Command::new("redis-cli");
-    program.args(["-p", &door.port().to_string(), "--no-raw"]).args(flags);
+    program.args(["-p", &gateway.port().to_string(), "--no-raw"]).args(flags);
     let said = talk(&mut program, &commands.join("\n"))?;
     let mut said = said.lines();
     let mut command = "";
@@ -109,14 +109,15 @@ fn talk(program: &mut Command, input: &str) -> Result<String, Trouble> {
 }
 
 /// Checks mass insertion of a thousand commands with `redis-cli --pipe`.
-fn pipe(layout: Layout, door: SocketAddr, tally: &mut Tally) -> Result<(), Trouble> {
+fn pipe(layout: Layout, gateway: SocketAddr, tally: &mut Tally) -> Result<(), Trouble> {
     if layout == Layout::Cluster {
         // `--pipe` does not follow redirects, and counts `MOVED` as an error.
         return Ok(());
     }
     let commands: Vec<_> = (0..1000).map(|number| format!("SET piped:{number} x\r\n")).collect();
     let mut program = Command::new("redis-cli");
-    let said = talk(program.args(["-p", &door.port().to_string(), "--pipe"]), &commands.concat())?;
+    let said =
+        talk(program.args(["-p", &gateway.port().to_string(), "--pipe"]), &commands.concat())?;
     if said.contains("errors: 0, replies: 1000") {
         println!("  redis-cli: --pipe");
     } else {
@@ -126,12 +127,22 @@ fn pipe(layout: Layout, door: SocketAddr, tally: &mut Tally) -> Result<(), Troub
 }
 
 /// Checks that the string tests of `redis-benchmark` finish without errors.
-fn benchmark(layout: Layout, door: SocketAddr, tally: &mut Tally) -> Result<(), Trouble> {
+fn benchmark(layout: Layout, gateway: SocketAddr, tally: &mut Tally) -> Result<(), Trouble> {
     let tests = ["ping_inline", "ping_mbulk", "set", "get", "incr", "mset"];
     // With `--cluster`, `redis-benchmark` has no `PING` tests.
     let tests = if layout == Layout::Cluster { &tests[2..] } else { &tests[..] };
     let mut program = Command::new("redis-benchmark");
-    program.args(["-p", &door.port().to_string(), "-n", "10000", "-c", "50", "-P", "16", "--csv"]);
+    program.args([
+        "-p",
+        &gateway.port().to_string(),
+        "-n",
+        "10000",
+        "-c",
+        "50",
+        "-P",
+        "16",
+        "--csv",
+    ]);
     program.args(["-t", &tests.join(",")]);
     if layout == Layout::Cluster {
         program.arg("--cluster");

@@ -95,8 +95,8 @@ pub(crate) fn check(
 ) {
     let stage = Stage::new(Some(nodes.witness()));
     nodes.await_settled_leaders();
-    let (door, victim) = (nodes.door(), nodes.victim());
-    let records = observe(door, clients, libraries, &stage, |progress| {
+    let (gateway, victim) = (nodes.gateway(), nodes.victim());
+    let records = observe(gateway, clients, libraries, &stage, |progress| {
         progress.await_more("at first", 1);
         stage.next();
         nodes.cluster.node(victim).kill();
@@ -112,13 +112,13 @@ pub(crate) fn check(
 
 /// Runs all families once, without killing a node.
 pub(crate) fn check_calmly(
-    door: SocketAddr,
+    gateway: SocketAddr,
     clients: &[&Client],
     libraries: &Libraries,
     tally: &mut Tally,
 ) {
     let stage = Stage::new(None);
-    let records = observe(door, clients, libraries, &stage, |progress| {
+    let records = observe(gateway, clients, libraries, &stage, |progress| {
         progress.await_more("in calm", 1);
     });
     report(clients, records, tally);
@@ -126,7 +126,7 @@ pub(crate) fn check_calmly(
 
 /// Lets all clients go through all families until `nemesis` returns.
 fn observe(
-    door: SocketAddr,
+    gateway: SocketAddr,
     clients: &[&Client],
     libraries: &Libraries,
     stage: &Stage,
@@ -134,7 +134,7 @@ fn observe(
 ) -> Vec<Record> {
     let work = |position: usize, progress: &Progress| {
         let client = clients[position];
-        let program = libraries.program(client, &door.to_string());
+        let program = libraries.program(client, &gateway.to_string());
         let mut conversation = Conversation::begin(client.name, program);
         let mut record = Record::default();
         let (families, first) = match libraries.authority {

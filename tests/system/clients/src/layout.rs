@@ -36,7 +36,7 @@ pub(crate) struct Nodes {
     pub(crate) cluster: Cluster,
     /// The configuration file of all nodes, empty at first.
     pub(crate) config: PathBuf,
-    doors: Vec<SocketAddr>,
+    gateways: Vec<SocketAddr>,
     /// The proxies in front of the nodes; empty if clients connect directly.
     _proxies: Vec<Proxy>,
 }
@@ -73,16 +73,16 @@ impl Nodes {
             cluster.set("resp-forward", true);
             cluster.set("groups", NODES);
         }
-        let (mut doors, mut proxies) = (cluster.serve_resp(), Vec::new());
-        for (node, door) in cluster.nodes().iter_mut().zip(&mut doors) {
-            if let Some(proxy) = losses.map(|losses| losses.proxy(*door)) {
-                *door = proxy.address();
+        let (mut gateways, mut proxies) = (cluster.serve_resp(), Vec::new());
+        for (node, gateway) in cluster.nodes().iter_mut().zip(&mut gateways) {
+            if let Some(proxy) = losses.map(|losses| losses.proxy(*gateway)) {
+                *gateway = proxy.address();
                 proxies.push(proxy);
             }
-            node.config_mut().set("advertise-resp-addr", door);
+            node.config_mut().set("advertise-resp-addr", gateway);
         }
         cluster.start_all();
-        let mut nodes = Self { cluster, config, doors, _proxies: proxies };
+        let mut nodes = Self { cluster, config, gateways, _proxies: proxies };
         nodes.await_settled_leaders();
         if layout == Layout::Cluster {
             nodes.await_each_other();
@@ -93,9 +93,9 @@ impl Nodes {
     /// Waits until every node can name all others to clients.
     fn await_each_other(&self) {
         wait_until("every node knows where clients reach the others", || {
-            self.doors.iter().all(|door| {
-                let named = Connection::connect(*door).ask("CLUSTER NODES");
-                self.doors.iter().all(|door| named.contains(&format!(" {door}@")))
+            self.gateways.iter().all(|gateway| {
+                let named = Connection::connect(*gateway).ask("CLUSTER NODES");
+                self.gateways.iter().all(|gateway| named.contains(&format!(" {gateway}@")))
             })
         });
     }
@@ -111,8 +111,8 @@ impl Nodes {
     }
 
     /// Where clients connect first.
-    pub(crate) fn door(&self) -> SocketAddr {
-        self.doors[0]
+    pub(crate) fn gateway(&self) -> SocketAddr {
+        self.gateways[0]
     }
 
     /// Returns the admin address of the first node, which is never killed.

@@ -25,10 +25,11 @@ pub(crate) fn check(
         clients.iter().flat_map(|client| ["once", "plain", "expiring"].map(|way| key(client, way)));
     let losses = Losses::of(keys);
     let nodes = Nodes::start(testbed, layout, Some(&losses));
-    let door = nodes.door().to_string();
+    let gateway = nodes.gateway().to_string();
     let work = |position: usize, _: &_| {
         let client = clients[position];
-        let mut conversation = Conversation::begin(client.name, libraries.program(client, &door));
+        let mut conversation =
+            Conversation::begin(client.name, libraries.program(client, &gateway));
         let mut count = |name: &str, times: u64, way: &str| {
             conversation.order(&format!("count {} {times} {way}", key(client, name)))
         };

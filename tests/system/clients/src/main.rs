@@ -102,12 +102,12 @@ fn perform(arguments: &Arguments) -> Result<Tally, Trouble> {
         println!("\n{layout}");
         if arguments.against == Against::Redis {
             let redis = stock::start(&testbed, layout)?;
-            command_line::check(layout, redis.door(), &is_wanted, &mut tally)?;
-            families::check_calmly(redis.door(), &clients, &libraries, &mut tally);
+            command_line::check(layout, redis.gateway(), &is_wanted, &mut tally)?;
+            families::check_calmly(redis.gateway(), &clients, &libraries, &mut tally);
             continue;
         }
         let mut nodes = Nodes::start(&testbed, layout, None);
-        command_line::check(layout, nodes.door(), &is_wanted, &mut tally)?;
+        command_line::check(layout, nodes.gateway(), &is_wanted, &mut tally)?;
         if !clients.is_empty() {
             families::check(&mut nodes, &clients, &libraries, &mut tally);
             println!("With TLS and few rights");

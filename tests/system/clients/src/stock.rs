@@ -52,7 +52,7 @@ fn ask(server: SocketAddr, command: &[&str]) -> Result<String, Trouble> {
 
 impl Redis {
     /// Where clients connect first.
-    pub(crate) fn door(&self) -> SocketAddr {
+    pub(crate) fn gateway(&self) -> SocketAddr {
         self.servers[0].0
     }
 

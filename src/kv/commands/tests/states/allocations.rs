@@ -9,7 +9,7 @@ use sunstar_generator::{Fixture, GeneratedCommand, KEYS_MAX};
 
 use super::gateway::{CommandForm, Request, Route};
 use super::groups::{self, KeySetup, ResourceLimit, TestGroups};
-use super::trial_runs::run_at_gateway;
+use super::rehearsals::run_at_gateway;
 use super::{PrintOnPanic, SAMPLE_ATTEMPTS_MAX, for_each_command};
 
 const REPEAT_COUNT: usize = 400;

@@ -44,7 +44,7 @@ pub(super) enum Route {
     /// The command is sent whole to one group's Raft log (as `LOCAL`), in the hope that the group has all its keys.
     Optimistic,
     UnderPipelineLock,
-    /// Each key is in a separate group. The primary slot is that of the key with the given index.
+    /// Each key is in a separate group. The home slot is that of the key with the given index.
     CrossGroup(usize),
     /// The command runs as a transaction that locks slot ranges. The slot that decides its commit has none of its keys.
     TxnLockingSlotRanges,
@@ -126,13 +126,13 @@ impl Request {
     /// Sends the request by `route`. Returns the reply, or `None` if it was rejected without being executed.
     pub(super) fn send(&self, groups: &mut TestGroups, route: Route) -> Option<Vec<u8>> {
         groups.advance_clock();
-        let primary = match route {
+        let home = match route {
             Route::CrossGroup(key) => key,
             Route::TxnLockingSlotRanges => KEYS_MAX,
             _ => 0,
         };
         let (slot, call, command) =
-            (SLOTS[primary], self.encode_call(groups, primary), self.generated.command);
+            (SLOTS[home], self.encode_call(groups, home), self.generated.command);
         match route {
             Route::OneGroup if self.is_blocking() => block_then_cancel(groups, &call),
             Route::OneGroup if self.form == CommandForm::Plain && command.is_read() => {
@@ -152,7 +152,7 @@ impl Request {
                 }
             }
             Route::UnderPipelineLock => {
-                groups.try_pipeline_lock(NONCE, primary).then_some(())?;
+                groups.try_pipeline_lock(NONCE, home).then_some(())?;
                 let reply = groups.write(slot, &[Step::Within.of_claim(NONCE), call].concat());
                 groups.apply_final_step(slot, &Step::Release.of_claim(NONCE));
                 reply
@@ -173,8 +173,8 @@ impl Request {
                 || self.form == CommandForm::ExactlyOnce && self.key_count() == 1)
     }
 
-    /// Encodes the request as a call to the slot of key number `primary`.
-    pub(super) fn encode_call(&self, groups: &TestGroups, primary: usize) -> Vec<u8> {
+    /// Encodes the request as a call to the slot of key number `home`.
+    pub(super) fn encode_call(&self, groups: &TestGroups, home: usize) -> Vec<u8> {
         let GeneratedCommand { command, ref words, key_count, .. } = self.generated;
         let head = call_of(is_keyspace_wide(command).then_some("KEYSPACE"));
         let (own, count) = ([head, call_of(words)].concat(), call_of(["INCR", COUNTER_KEY]));
@@ -193,11 +193,10 @@ impl Request {
                 call_of(words),
             ],
             CommandForm::ExactlyOnce => {
-                vec![call_of(["ONCE", KEYS[primary], &format!("{START_MS}-1-1"), "1"]), own]
+                vec![call_of(["ONCE", KEYS[home], &format!("{START_MS}-1-1"), "1"]), own]
             }
         };
-        Scope { database: 0, is_across: self.key_count() > 1 || primary > 0 }
-            .around(&parts.concat())
+        Scope { database: 0, is_across: self.key_count() > 1 || home > 0 }.around(&parts.concat())
     }
 }
 

@@ -17,7 +17,7 @@ use sunstar_txn::{Answer, Step, Transaction};
 use self::KeyUnavailableReason::{Locked, MigratingIn, MigratingOut, PipelineLock, RangeLock};
 use crate::commands::tests::locks::encode_lock_call;
 use crate::state::transactions::unfinished_txns;
-use crate::{Limits, Machine, Operation, SizeLimit, SlotState, Status};
+use crate::{Allowance, Limits, Machine, Operation, SlotState, Status};
 
 /// The keys for test commands, followed by one that no command uses, in ascending slot order.
 pub(super) const KEYS: [&str; KEYS_MAX + 1] = ["{b}0", "{c}1", "{d}2", "{e}3", "{a}4"];
@@ -86,7 +86,7 @@ pub(super) struct TestGroups {
     now_ms: u64,
     pub(super) resource_limit: Option<ResourceLimit>,
     blocked_slot_and_cause: Option<(Slot, KeyUnavailableReason)>,
-    /// The keys that the client watches, each followed by its version token.
+    /// The keys that the client watches, each followed by its sign.
     pub(super) watched_keys: Vec<Vec<u8>>,
 }
 
@@ -198,7 +198,7 @@ impl TestGroups {
         let machine = self.begin_entry(slot);
         let sequence = Sequence(machine.applied().0.0);
         let mut batch = machine.begin_batch(session, sequence).expect("open");
-        batch.set_chunk_owner(Some(Owner::default()));
+        batch.set_piece_owner(Some(Owner::default()));
         if let Some(ResourceLimit::StringBytes(bytes)) = limit {
             batch.limit_string_length(bytes);
         }
@@ -209,7 +209,7 @@ impl TestGroups {
     /// Runs a call as a read, outside the log.
     pub(super) fn read(&mut self, slot: Slot, call: &[u8]) -> Option<Vec<u8>> {
         let answer =
-            self.begin_entry(slot).call_with_chunked_replies(Some(Owner::default()), slot, call);
+            self.begin_entry(slot).call_with_piecewise_replies(Some(Owner::default()), slot, call);
         answer.ok().filter(|(status, _)| *status == Status::Ok).map(|(_, reply)| reply)
     }
 
@@ -286,7 +286,7 @@ impl TestGroups {
         let freeze = machine.freeze_slot(slot).unwrap();
         let export = machine.export_slot(slot).unwrap();
         machine.drop_slot(slot, freeze).unwrap();
-        let round = export.all_chunks(machine.begin_import(slot).unwrap());
+        let round = export.all_pieces(machine.begin_import(slot).unwrap());
         machine.import_all(round, 1_000);
     }
 
@@ -296,25 +296,25 @@ impl TestGroups {
         // Advance the clock after `begin_entry`, so that the call sees expired keys that have not been removed.
         machine.begin_next_entry(machine.expiry_clock());
         machine.advance_clock(WallTime(self.now_ms * 1_000));
-        let full = SizeLimit::hard(1);
+        let full = Allowance::hard(1);
         match self.resource_limit {
-            Some(ResourceLimit::FullMemory) => machine.set_size_limit(full),
+            Some(ResourceLimit::FullMemory) => machine.set_allowance(full),
             Some(ResourceLimit::MemoryFullWithoutReserve) => {
                 (limits.memory_reserve_min, limits.undo_headroom_max) = (0, 0);
-                machine.set_size_limit(full);
+                machine.set_allowance(full);
             }
             Some(ResourceLimit::MemoryGrowthPerLogEntry(bytes)) => {
                 limits.memory_reserve_min = 0;
                 let bytes_max = machine.bytes() + bytes;
-                machine.set_size_limit(SizeLimit { bytes_max, is_hard: false });
+                machine.set_allowance(Allowance { bytes_max, is_hard: false });
             }
             Some(ResourceLimit::Instructions(instructions)) => limits.work_max = instructions,
-            Some(ResourceLimit::ReplyBytes(bytes)) => limits.chunked_reply_max = bytes,
+            Some(ResourceLimit::ReplyBytes(bytes)) => limits.piecewise_reply_max = bytes,
             Some(ResourceLimit::MemoryAndWork { memory_limit_bytes, instructions }) => {
                 (limits.undo_headroom_max, limits.work_max) = (memory_limit_bytes, instructions);
-                // These tests do not fetch chunked replies, so all replies stay inline.
+                // These tests do not fetch piecewise replies, so all replies stay inline.
                 limits.inline_reply_bytes_max = usize::MAX;
-                machine.set_size_limit(SizeLimit::hard(machine.bytes() + memory_limit_bytes));
+                machine.set_allowance(Allowance::hard(machine.bytes() + memory_limit_bytes));
             }
             Some(ResourceLimit::StringBytes(_)) | None => {}
         }

@@ -47,19 +47,19 @@ impl TestGroup {
         let call = call_of(std::iter::once("VERSION").chain(keys.iter().map(String::as_str)));
         let (status, reply) = self.machine.run_read(slot_of_test_keys(), &call).expect("served");
         assert_eq!(status, Status::Ok);
-        parse_tokens(&reply)
+        parse_signs(&reply)
     }
 }
 
 /// Returns the elements of an array of bulk strings and nulls.
-fn parse_tokens(reply: &[u8]) -> Vec<Option<String>> {
+fn parse_signs(reply: &[u8]) -> Vec<Option<String>> {
     let text = String::from_utf8(reply.to_vec()).expect("signs are text");
     let mut lines = text.lines().skip(1);
-    let mut tokens = Vec::new();
+    let mut signs = Vec::new();
     while let Some(line) = lines.next() {
-        tokens.push(if line == "_" { None } else { lines.next().map(str::to_owned) });
+        signs.push(if line == "_" { None } else { lines.next().map(str::to_owned) });
     }
-    tokens
+    signs
 }
 
 /// A model of Redis' keyspace: values with their expiries, 0 for none.
@@ -139,7 +139,7 @@ impl RedisModel {
 struct Watcher {
     /// Each watched key, with its version when it was watched; `None` if it is absent and `WATCH` is yet to be sent.
     keys: Vec<(String, Option<String>)>,
-    /// Whether a watched key was modified after its version token was obtained.
+    /// Whether a watched key was modified after its sign was obtained.
     is_touched: bool,
     /// Whether an absent key was written after the client found it missing, but before its `WATCH` took effect.
     changed_before_watch: bool,
@@ -147,14 +147,14 @@ struct Watcher {
 
 impl Watcher {
     fn has_all_versions(&self) -> bool {
-        self.keys.iter().all(|(_, token)| token.is_some())
+        self.keys.iter().all(|(_, sign)| sign.is_some())
     }
 
     fn record_changes(&mut self, touched: &[String]) {
-        for (key, token) in &self.keys {
+        for (key, sign) in &self.keys {
             let hit = touched.contains(key);
-            self.is_touched |= hit && token.is_some();
-            self.changed_before_watch |= hit && token.is_none();
+            self.is_touched |= hit && sign.is_some();
+            self.changed_before_watch |= hit && sign.is_none();
         }
     }
 }
@@ -207,11 +207,11 @@ impl WatchSimulation {
     fn start_watcher(&mut self) {
         let keys: BTreeSet<String> = (0..self.rng.usize(1..4)).map(|_| self.random_key()).collect();
         let keys: Vec<String> = keys.into_iter().collect();
-        let tokens = self.groups[self.owner_group].read_versions(&keys);
-        for (key, token) in keys.iter().zip(&tokens) {
-            assert!(token.is_some() || !self.redis_model.0.contains_key(key), "{key} is there");
+        let signs = self.groups[self.owner_group].read_versions(&keys);
+        for (key, sign) in keys.iter().zip(&signs) {
+            assert!(sign.is_some() || !self.redis_model.0.contains_key(key), "{key} is there");
         }
-        let keys = keys.into_iter().zip(tokens).collect();
+        let keys = keys.into_iter().zip(signs).collect();
         self.watchers.push(Watcher { keys, is_touched: false, changed_before_watch: false });
     }
 
@@ -270,14 +270,14 @@ impl WatchSimulation {
     fn watch_missing_keys(&mut self, at: usize) {
         let watcher = &mut self.watchers[at];
         let mut unknown: Vec<_> =
-            watcher.keys.iter_mut().filter(|(_, token)| token.is_none()).collect();
+            watcher.keys.iter_mut().filter(|(_, sign)| sign.is_none()).collect();
         let words = std::iter::once("WATCH").chain(unknown.iter().map(|(key, _)| &key[..]));
         let reply = self.groups[self.owner_group].call(&words.collect::<Vec<_>>());
-        let tokens = parse_tokens(&reply);
-        assert_eq!(tokens.len(), unknown.len());
-        for ((_, token), new_token) in unknown.iter_mut().zip(tokens) {
-            assert!(new_token.is_some());
-            *token = new_token;
+        let signs = parse_signs(&reply);
+        assert_eq!(signs.len(), unknown.len());
+        for ((_, sign), new_sign) in unknown.iter_mut().zip(signs) {
+            assert!(new_sign.is_some());
+            *sign = new_sign;
         }
     }
 
@@ -285,9 +285,8 @@ impl WatchSimulation {
         let Watcher { keys, is_touched, changed_before_watch: was_touched } =
             self.watchers.swap_remove(at);
         let count = keys.len().to_string();
-        let tokens =
-            keys.iter().flat_map(|(key, token)| [&key[..], token.as_deref().expect("ready")]);
-        let words: Vec<&str> = ["EXEC", &count].into_iter().chain(tokens).collect();
+        let signs = keys.iter().flat_map(|(key, sign)| [&key[..], sign.as_deref().expect("ready")]);
+        let words: Vec<&str> = ["EXEC", &count].into_iter().chain(signs).collect();
         let reply = self.groups[self.owner_group].call(&words);
         let failed = reply == b"_\r\n";
         assert!(failed || reply == b"*0\r\n");
@@ -298,10 +297,9 @@ impl WatchSimulation {
 
     fn unwatch(&mut self, at: usize) {
         let keys = self.watchers.swap_remove(at).keys;
-        let tokens =
-            keys.iter().flat_map(|(key, token)| [&key[..], token.as_deref().expect("ready")]);
+        let signs = keys.iter().flat_map(|(key, sign)| [&key[..], sign.as_deref().expect("ready")]);
         self.groups[self.owner_group]
-            .call(&std::iter::once("UNWATCH").chain(tokens).collect::<Vec<_>>());
+            .call(&std::iter::once("UNWATCH").chain(signs).collect::<Vec<_>>());
     }
 
     fn move_slot(&mut self) {
@@ -310,8 +308,8 @@ impl WatchSimulation {
         target.begin_entry(self.now);
         let import_id = target.machine.begin_import(slot_of_test_keys()).expect("absent");
         let first = source.machine.export_slot(slot_of_test_keys()).expect("served");
-        let mut chunks = first.all_chunks(import_id);
-        target.machine.import_slot_chunks(&mut chunks, 50);
+        let mut pieces = first.all_pieces(import_id);
+        target.machine.import_slot_pieces(&mut pieces, 50);
         // Writes during the migration are sent in a second round.
         source.begin_entry(self.now);
         let key = format!("{{t}}{}", self.rng.u8(..4));
@@ -322,8 +320,8 @@ impl WatchSimulation {
         }
         let frozen = source.machine.freeze_slot(slot_of_test_keys()).expect("served");
         let last = source.machine.export_slot(slot_of_test_keys()).expect("frozen");
-        let mut chunks = last.changes_since(&first, import_id, chunks.next_sequence());
-        target.machine.import_slot_chunks(&mut chunks, 50);
+        let mut pieces = last.changes_since(&first, import_id, pieces.next_sequence());
+        target.machine.import_slot_pieces(&mut pieces, 50);
         target.begin_entry(self.now);
         target.machine.serve_imported_slot(slot_of_test_keys(), import_id).expect("it has arrived");
         source.machine.drop_slot(slot_of_test_keys(), frozen).expect("frozen");
@@ -360,8 +358,8 @@ fn watch_mark_lasts_while_referenced_up_to_a_day() {
     let mut group = TestGroup::new(7, &SlotSet::full());
     let watch = |group: &mut TestGroup, now| {
         group.begin_entry(now);
-        let tokens = parse_tokens(&group.call(&["WATCH", "{t}a"]));
-        tokens.into_iter().next().flatten().expect("a sign")
+        let signs = parse_signs(&group.call(&["WATCH", "{t}a"]));
+        signs.into_iter().next().flatten().expect("a sign")
     };
     let marks = |group: &TestGroup| group.machine.tables().transient_record_count();
     let first = watch(&mut group, 1_000);

@@ -22,7 +22,7 @@ use crate::messages::requests::{ClientOrigin, Waiter};
 use crate::state::clients::blocked_clients::{self, SUSPEND_REQUEST_SESSION_ID};
 use crate::state::clients::replies::Replies;
 use crate::state::current_entry::{self, ApplyingEntryGuard};
-use crate::state::memory::apply_gate::apply_entry_size_limit;
+use crate::state::memory::apply_gate::apply_entry_allowance;
 use crate::state::movement::orders::ReplicatedGroupState;
 use crate::state::skipping::{EntryId, LoggedCommandId};
 
@@ -109,7 +109,7 @@ impl CommandExecutor {
         } else {
             hosted.machine.begin_entry(entry.index, entry.term, entry.timestamp);
         }
-        apply_entry_size_limit(hosted.machine, &entry.payload);
+        apply_entry_allowance(hosted.machine, &entry.payload);
         let start = FramePositionInEntry::default();
         self.apply_frames_from(hosted, entry_context, start, None, replies)
     }
@@ -369,7 +369,7 @@ fn execute_writes<'b>(
     let mut session = machine.begin_batch(batch.session, batch.lowest_awaited)?;
     session.set_command_dependencies(&follows);
     session.set_may_overtake_earlier(&may_overtake);
-    session.set_chunk_owner(owner_of(terms));
+    session.set_piece_owner(owner_of(terms));
     if let Some(bytes) = string_max_of(terms) {
         session.limit_string_length(bytes);
     }

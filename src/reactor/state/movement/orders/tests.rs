@@ -81,8 +81,8 @@ fn an_epoch_begins_only_after_the_previous_one_is_complete() {
         let mut source = Machine::new(OTHER_GROUP, &[slot(number)].into_iter().collect());
         source.begin_entry(Index(1), Term(1), WallTime(0));
         source.freeze_slot(slot(number)).expect("served");
-        let mut chunks = source.export_slot(slot(number)).expect("frozen").all_chunks(since);
-        let bytes = &chunks.next_chunk(100).expect("one at least")[..];
+        let mut pieces = source.export_slot(slot(number)).expect("frozen").all_pieces(since);
+        let bytes = &pieces.next_piece(100).expect("one at least")[..];
         assert!(!host.apply(&Order::Piece { epoch: 2, bytes }), "of another epoch");
         assert!(host.apply(&Order::Piece { epoch: 3, bytes }));
         assert!(!host.apply(&Order::Serve { epoch: 2, slot: slot(number), transfer: since }));

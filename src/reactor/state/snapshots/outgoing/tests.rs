@@ -49,7 +49,7 @@ fn ack(outgoing: &mut OutgoingSnapshots, next_offset: u64, now: Time) -> Transfe
 }
 
 #[test]
-fn pieces_follow_each_other_within_the_window_to_the_end() {
+fn chunks_follow_each_other_within_the_window_to_the_end() {
     let mut outgoing = with_transfer(12);
     let (mut next, mut ended) = (0, false);
     loop {

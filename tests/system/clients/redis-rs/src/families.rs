@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use redis::{Cmd, FromRedisValue, RedisResult, Value, cmd, from_redis_value, pipe};
 
 use crate::Failure;
-use crate::door::{Door, Way};
+use crate::endpoint::{Endpoint, Way};
 
 type Outcome = Result<(), Failure>;
 
 /// Runs a family of commands on keys that begin with a `{tag}`.
-type Family = fn(&mut Door, &str) -> Outcome;
+type Family = fn(&mut Endpoint, &str) -> Outcome;
 
 pub(crate) fn named(name: &str) -> Option<Family> {
     Some(match name {
@@ -60,7 +60,7 @@ fn words(words: &[&str]) -> Cmd {
 }
 
 /// Short for commands of words, and for answers.
-impl Door {
+impl Endpoint {
     fn say<T: FromRedisValue>(&mut self, command: &[&str]) -> RedisResult<T> {
         self.ask(&words(command))
     }
@@ -75,8 +75,8 @@ impl Door {
     }
 }
 
-fn connection(door: &mut Door, tag: &str) -> Outcome {
-    let mut node = door.node(&door.address)?;
+fn connection(endpoint: &mut Endpoint, tag: &str) -> Outcome {
+    let mut node = endpoint.node(&endpoint.address)?;
     expect("PING", node.text(&["PING"])?, "PONG")?;
     expect("ECHO", node.text(&["ECHO", "\r\n ü"])?, "\r\n ü")?;
     expect("CLIENT SETNAME", node.text(&["CLIENT", "SETNAME", tag])?, "OK")?;
@@ -90,13 +90,13 @@ fn connection(door: &mut Door, tag: &str) -> Outcome {
     expect("TIME", seconds > 1_700_000_000 && micros < 1_000_000, true)
 }
 
-fn server(door: &mut Door, tag: &str) -> Outcome {
-    let mut node = door.node(&door.address)?;
+fn server(endpoint: &mut Endpoint, tag: &str) -> Outcome {
+    let mut node = endpoint.node(&endpoint.address)?;
     let info = node.text(&["INFO"])?;
     for field in ["redis_version", "used_memory", "connected_clients", "role", "used_cpu_user"] {
         expect(field, info.contains(&format!("\r\n{field}:")), true)?;
     }
-    let is_cluster = format!("cluster_enabled:{}", u8::from(door.way.is_cluster()));
+    let is_cluster = format!("cluster_enabled:{}", u8::from(endpoint.way.is_cluster()));
     expect("INFO cluster", node.text(&["INFO", "cluster"])?.contains(&is_cluster), true)?;
     let policy: Vec<(String, String)> = node.say(&["CONFIG", "GET", "maxmemory-policy"])?;
     expect("CONFIG GET", policy[0].1.as_str(), "noeviction")?;
@@ -106,102 +106,123 @@ fn server(door: &mut Door, tag: &str) -> Outcome {
     expect("ACL WHOAMI", node.text(&["ACL", "WHOAMI"])?, "default")?;
     expect("SLOWLOG LEN", node.number(&["SLOWLOG", "LEN"])? >= 0, true)?;
     let a = format!("{tag}a");
-    door.ask::<()>(&Cmd::set(&a, "x".repeat(1000)))?;
-    expect("MEMORY USAGE", door.number(&["MEMORY", "USAGE", &a])? > 1000, true)?;
-    expect("OBJECT ENCODING", door.text(&["OBJECT", "ENCODING", &a])?, "raw")?;
-    expect("DBSIZE", door.number(&["DBSIZE"])? > 0, true)
+    endpoint.ask::<()>(&Cmd::set(&a, "x".repeat(1000)))?;
+    expect("MEMORY USAGE", endpoint.number(&["MEMORY", "USAGE", &a])? > 1000, true)?;
+    expect("OBJECT ENCODING", endpoint.text(&["OBJECT", "ENCODING", &a])?, "raw")?;
+    expect("DBSIZE", endpoint.number(&["DBSIZE"])? > 0, true)
 }
 
-fn strings(door: &mut Door, tag: &str) -> Outcome {
+fn strings(endpoint: &mut Endpoint, tag: &str) -> Outcome {
     let [a, b, c] = &["a", "b", "c"].map(|name| format!("{tag}{name}"));
-    expect("SET", door.text(&["SET", a, "hello"])?, "OK")?;
-    expect("GET", [door.text(&["GET", a])?, door.text(&["GET", b])?], ["hello", "nil"])?;
-    expect("APPEND", door.number(&["APPEND", a, ", world"])?, 12)?;
-    expect("STRLEN", door.number(&["STRLEN", a])?, 12)?;
-    expect("GETRANGE", door.text(&["GETRANGE", a, "-5", "-1"])?, "world")?;
-    expect("SUBSTR", door.text(&["SUBSTR", a, "0", "4"])?, "hello")?;
-    expect("SETRANGE", door.number(&["SETRANGE", b, "3", "x"])?, 4)?;
-    expect("GET after SETRANGE", door.text(&["GET", b])?, "\0\0\0x")?;
-    expect("SET NX", door.text(&["SET", a, "1", "NX"])?, "nil")?;
-    expect("SET XX", door.text(&["SET", c, "1", "XX"])?, "nil")?;
-    expect("SET GET", door.text(&["SET", a, "new", "GET"])?, "hello, world")?;
-    expect("SETNX", [door.number(&["SETNX", c, "c"])?, door.number(&["SETNX", c, "d"])?], [1, 0])?;
-    expect("GETSET", door.text(&["GETSET", c, "e"])?, "c")?;
-    expect("GETDEL", door.text(&["GETDEL", c])?, "e")?;
-    expect("MSET", door.text(&["MSET", a, "ohmytext", b, "mynewtext"])?, "OK")?;
-    let values: Vec<Option<String>> = door.ask(&Cmd::mget(&[a, c, b]))?;
+    expect("SET", endpoint.text(&["SET", a, "hello"])?, "OK")?;
+    expect("GET", [endpoint.text(&["GET", a])?, endpoint.text(&["GET", b])?], ["hello", "nil"])?;
+    expect("APPEND", endpoint.number(&["APPEND", a, ", world"])?, 12)?;
+    expect("STRLEN", endpoint.number(&["STRLEN", a])?, 12)?;
+    expect("GETRANGE", endpoint.text(&["GETRANGE", a, "-5", "-1"])?, "world")?;
+    expect("SUBSTR", endpoint.text(&["SUBSTR", a, "0", "4"])?, "hello")?;
+    expect("SETRANGE", endpoint.number(&["SETRANGE", b, "3", "x"])?, 4)?;
+    expect("GET after SETRANGE", endpoint.text(&["GET", b])?, "\0\0\0x")?;
+    expect("SET NX", endpoint.text(&["SET", a, "1", "NX"])?, "nil")?;
+    expect("SET XX", endpoint.text(&["SET", c, "1", "XX"])?, "nil")?;
+    expect("SET GET", endpoint.text(&["SET", a, "new", "GET"])?, "hello, world")?;
+    expect(
+        "SETNX",
+        [endpoint.number(&["SETNX", c, "c"])?, endpoint.number(&["SETNX", c, "d"])?],
+        [1, 0],
+    )?;
+    expect("GETSET", endpoint.text(&["GETSET", c, "e"])?, "c")?;
+    expect("GETDEL", endpoint.text(&["GETDEL", c])?, "e")?;
+    expect("MSET", endpoint.text(&["MSET", a, "ohmytext", b, "mynewtext"])?, "OK")?;
+    let values: Vec<Option<String>> = endpoint.ask(&Cmd::mget(&[a, c, b]))?;
     expect("MGET", values, [Some("ohmytext".to_owned()), None, Some("mynewtext".to_owned())])?;
-    expect("MSETNX", door.number(&["MSETNX", b, "1", c, "2"])?, 0)?;
-    expect("LCS", door.text(&["LCS", a, b])?, "mytext")?;
-    expect("LCS LEN", door.number(&["LCS", a, b, "LEN"])?, 6)?;
+    expect("MSETNX", endpoint.number(&["MSETNX", b, "1", c, "2"])?, 0)?;
+    expect("LCS", endpoint.text(&["LCS", a, b])?, "mytext")?;
+    expect("LCS LEN", endpoint.number(&["LCS", a, b, "LEN"])?, 6)?;
     let binary: Vec<u8> = (0..=255).collect();
-    door.ask::<()>(&Cmd::set(a, &binary))?;
-    expect("SET of any bytes", door.ask::<Vec<u8>>(&Cmd::get(a))?, binary)
+    endpoint.ask::<()>(&Cmd::set(a, &binary))?;
+    expect("SET of any bytes", endpoint.ask::<Vec<u8>>(&Cmd::get(a))?, binary)
 }
 
-fn numbers(door: &mut Door, tag: &str) -> Outcome {
+fn numbers(endpoint: &mut Endpoint, tag: &str) -> Outcome {
     let n = &format!("{tag}n");
-    expect("INCR", [door.number(&["INCR", n])?, door.number(&["INCRBY", n, "41"])?], [1, 42])?;
-    expect("DECR", [door.number(&["DECR", n])?, door.number(&["DECRBY", n, "50"])?], [41, -9])?;
-    expect("INCRBYFLOAT", door.text(&["INCRBYFLOAT", n, "0.5"])?, "-8.5")?;
-    refused("value is not an integer or out of range", door.say(&["INCR", n]))?;
-    door.say::<()>(&["SET", n, "9223372036854775807"])?;
-    refused("increment or decrement would overflow", door.say(&["INCR", n]))
+    expect(
+        "INCR",
+        [endpoint.number(&["INCR", n])?, endpoint.number(&["INCRBY", n, "41"])?],
+        [1, 42],
+    )?;
+    expect(
+        "DECR",
+        [endpoint.number(&["DECR", n])?, endpoint.number(&["DECRBY", n, "50"])?],
+        [41, -9],
+    )?;
+    expect("INCRBYFLOAT", endpoint.text(&["INCRBYFLOAT", n, "0.5"])?, "-8.5")?;
+    refused("value is not an integer or out of range", endpoint.say(&["INCR", n]))?;
+    endpoint.say::<()>(&["SET", n, "9223372036854775807"])?;
+    refused("increment or decrement would overflow", endpoint.say(&["INCR", n]))
 }
 
-fn bits(door: &mut Door, tag: &str) -> Outcome {
+fn bits(endpoint: &mut Endpoint, tag: &str) -> Outcome {
     let [a, b, c, f] = &["a", "b", "c", "f"].map(|name| format!("{tag}{name}"));
-    let before = [door.number(&["SETBIT", a, "7", "1"])?, door.number(&["SETBIT", a, "7", "0"])?];
+    let before =
+        [endpoint.number(&["SETBIT", a, "7", "1"])?, endpoint.number(&["SETBIT", a, "7", "0"])?];
     expect("SETBIT", before, [0, 1])?;
-    door.say::<()>(&["MSET", a, "foobar", b, "abcdef"])?;
+    endpoint.say::<()>(&["MSET", a, "foobar", b, "abcdef"])?;
     expect(
         "GETBIT",
-        [door.number(&["GETBIT", a, "0"])?, door.number(&["GETBIT", a, "1"])?],
+        [endpoint.number(&["GETBIT", a, "0"])?, endpoint.number(&["GETBIT", a, "1"])?],
         [0, 1],
     )?;
-    expect("BITCOUNT", door.number(&["BITCOUNT", a])?, 26)?;
-    expect("BITCOUNT BIT", door.number(&["BITCOUNT", a, "5", "30", "BIT"])?, 17)?;
-    expect("BITPOS", door.number(&["BITPOS", a, "0", "2"])?, 16)?;
-    expect("BITOP", door.number(&["BITOP", "AND", c, a, b])?, 6)?;
-    expect("GET after BITOP", door.text(&["GET", c])?, "`bc`ab")?;
+    expect("BITCOUNT", endpoint.number(&["BITCOUNT", a])?, 26)?;
+    expect("BITCOUNT BIT", endpoint.number(&["BITCOUNT", a, "5", "30", "BIT"])?, 17)?;
+    expect("BITPOS", endpoint.number(&["BITPOS", a, "0", "2"])?, 16)?;
+    expect("BITOP", endpoint.number(&["BITOP", "AND", c, a, b])?, 6)?;
+    expect("GET after BITOP", endpoint.text(&["GET", c])?, "`bc`ab")?;
     let change = ["BITFIELD", f, "INCRBY", "i5", "100", "1", "GET", "u4", "0"];
     let limited = [&change[..], &["OVERFLOW", "FAIL", "INCRBY", "u2", "102", "4"]].concat();
-    expect("BITFIELD", door.say::<Vec<Option<i64>>>(&limited)?, [Some(1), Some(0), None])?;
-    expect("BITFIELD_RO", door.say::<Vec<i64>>(&["BITFIELD_RO", f, "GET", "i5", "100"])?, [1])
+    expect("BITFIELD", endpoint.say::<Vec<Option<i64>>>(&limited)?, [Some(1), Some(0), None])?;
+    expect("BITFIELD_RO", endpoint.say::<Vec<i64>>(&["BITFIELD_RO", f, "GET", "i5", "100"])?, [1])
 }
 
-fn keys(door: &mut Door, tag: &str) -> Outcome {
+fn keys(endpoint: &mut Endpoint, tag: &str) -> Outcome {
     let mut names: Vec<String> = (0..20).map(|number| format!("{tag}{number}")).collect();
     let items: Vec<_> = names.iter().map(|name| (name, "x")).collect();
-    door.ask::<()>(&Cmd::mset(&items))?;
+    endpoint.ask::<()>(&Cmd::mset(&items))?;
     let (a, b, c) = (&names[0].clone(), &names[1].clone(), &format!("{tag}c"));
-    expect("EXISTS", door.number(&["EXISTS", a, a, c])?, 2)?;
-    expect("TYPE", [door.text(&["TYPE", a])?, door.text(&["TYPE", c])?], ["string", "none"])?;
-    expect("TOUCH", door.number(&["TOUCH", a, b, c])?, 2)?;
+    expect("EXISTS", endpoint.number(&["EXISTS", a, a, c])?, 2)?;
+    expect(
+        "TYPE",
+        [endpoint.text(&["TYPE", a])?, endpoint.text(&["TYPE", c])?],
+        ["string", "none"],
+    )?;
+    expect("TOUCH", endpoint.number(&["TOUCH", a, b, c])?, 2)?;
     names.sort_unstable();
-    expect("SCAN", scan(door, &format!("{tag}*"))?, names.clone())?;
-    let mut found: Vec<String> = door.ask(&Cmd::keys(format!("{tag}*")))?;
+    expect("SCAN", scan(endpoint, &format!("{tag}*"))?, names.clone())?;
+    let mut found: Vec<String> = endpoint.ask(&Cmd::keys(format!("{tag}*")))?;
     found.sort_unstable();
     expect("KEYS", found, names.clone())?;
-    door.say::<()>(&["SET", a, "first"])?;
-    let copies = [door.number(&["COPY", a, b])?, door.number(&["COPY", a, b, "REPLACE"])?];
+    endpoint.say::<()>(&["SET", a, "first"])?;
+    let copies = [endpoint.number(&["COPY", a, b])?, endpoint.number(&["COPY", a, b, "REPLACE"])?];
     expect("COPY", copies, [0, 1])?;
-    expect("RENAME", [door.text(&["RENAME", a, c])?, door.text(&["GET", c])?], ["OK", "first"])?;
+    expect(
+        "RENAME",
+        [endpoint.text(&["RENAME", a, c])?, endpoint.text(&["GET", c])?],
+        ["OK", "first"],
+    )?;
     expect(
         "RENAMENX",
-        [door.number(&["RENAMENX", b, c])?, door.number(&["RENAMENX", b, a])?],
+        [endpoint.number(&["RENAMENX", b, c])?, endpoint.number(&["RENAMENX", b, a])?],
         [0, 1],
     )?;
-    refused("no such key", door.say(&["RENAME", b, c]))?;
-    expect("DEL", door.number(&["DEL", a, b, c])?, 2)?;
-    expect("UNLINK", door.ask::<i64>(&Cmd::unlink(&names))?, 18)
+    refused("no such key", endpoint.say(&["RENAME", b, c]))?;
+    expect("DEL", endpoint.number(&["DEL", a, b, c])?, 2)?;
+    expect("UNLINK", endpoint.ask::<i64>(&Cmd::unlink(&names))?, 18)
 }
 
 /// All keys that match, of all nodes, in order.
-fn scan(door: &mut Door, pattern: &str) -> Result<Vec<String>, Failure> {
+fn scan(endpoint: &mut Endpoint, pattern: &str) -> Result<Vec<String>, Failure> {
     let mut found = Vec::new();
-    for address in nodes(door)? {
-        let mut node = door.node(&address)?;
+    for address in nodes(endpoint)? {
+        let mut node = endpoint.node(&address)?;
         let mut cursor = "0".to_owned();
         loop {
             let some: Vec<String>;
@@ -218,12 +239,12 @@ fn scan(door: &mut Door, pattern: &str) -> Result<Vec<String>, Failure> {
 }
 
 /// Returns the addresses of the nodes that own keys.
-fn nodes(door: &mut Door) -> RedisResult<Vec<String>> {
-    if !door.way.is_cluster() {
-        return Ok(vec![door.address.clone()]);
+fn nodes(endpoint: &mut Endpoint) -> RedisResult<Vec<String>> {
+    if !endpoint.way.is_cluster() {
+        return Ok(vec![endpoint.address.clone()]);
     }
     let mut addresses = Vec::new();
-    for range in door.say::<Vec<Vec<Value>>>(&["CLUSTER", "SLOTS"])? {
+    for range in endpoint.say::<Vec<Vec<Value>>>(&["CLUSTER", "SLOTS"])? {
         let owner: Vec<Value> = from_redis_value(range[2].clone())?;
         let host: String = from_redis_value(owner[0].clone())?;
         let port: u16 = from_redis_value(owner[1].clone())?;
@@ -242,39 +263,47 @@ fn expect_left(what: &str, since: Instant, left: i64, lifetime: i64, unit_ms: i6
     expect(what, left, left.clamp(least, lifetime))
 }
 
-fn lifetimes(door: &mut Door, tag: &str) -> Outcome {
+fn lifetimes(endpoint: &mut Endpoint, tag: &str) -> Outcome {
     let (a, b) = (&format!("{tag}a"), &format!("{tag}b"));
-    door.say::<()>(&["SET", a, "1"])?;
-    expect("TTL", [door.number(&["TTL", a])?, door.number(&["PTTL", b])?], [-1, -2])?;
-    expect("EXPIRE", door.number(&["EXPIRE", a, "100"])?, 1)?;
-    expect("EXPIRE NX", door.number(&["EXPIRE", a, "50", "NX"])?, 0)?;
+    endpoint.say::<()>(&["SET", a, "1"])?;
+    expect("TTL", [endpoint.number(&["TTL", a])?, endpoint.number(&["PTTL", b])?], [-1, -2])?;
+    expect("EXPIRE", endpoint.number(&["EXPIRE", a, "100"])?, 1)?;
+    expect("EXPIRE NX", endpoint.number(&["EXPIRE", a, "50", "NX"])?, 0)?;
     let since = Instant::now();
-    expect("EXPIRE GT", door.number(&["EXPIRE", a, "500", "GT"])?, 1)?;
-    expect_left("TTL after EXPIRE", since, door.number(&["TTL", a])?, 500, 1000)?;
-    expect("PERSIST", [door.number(&["PERSIST", a])?, door.number(&["PERSIST", a])?], [1, 0])?;
-    expect("EXPIREAT", door.number(&["EXPIREAT", a, "4102444800"])?, 1)?;
-    expect("EXPIRETIME", door.number(&["EXPIRETIME", a])?, 4_102_444_800)?;
-    expect("SET KEEPTTL", door.text(&["SET", a, "2", "KEEPTTL"])?, "OK")?;
-    expect("PEXPIRETIME", door.number(&["PEXPIRETIME", a])?, 4_102_444_800_000)?;
-    expect("GETEX", door.text(&["GETEX", a, "PERSIST"])?, "2")?;
-    expect("TTL after GETEX", door.number(&["TTL", a])?, -1)?;
-    expect("SETEX", door.text(&["SETEX", b, "100", "b"])?, "OK")?;
+    expect("EXPIRE GT", endpoint.number(&["EXPIRE", a, "500", "GT"])?, 1)?;
+    expect_left("TTL after EXPIRE", since, endpoint.number(&["TTL", a])?, 500, 1000)?;
+    expect(
+        "PERSIST",
+        [endpoint.number(&["PERSIST", a])?, endpoint.number(&["PERSIST", a])?],
+        [1, 0],
+    )?;
+    expect("EXPIREAT", endpoint.number(&["EXPIREAT", a, "4102444800"])?, 1)?;
+    expect("EXPIRETIME", endpoint.number(&["EXPIRETIME", a])?, 4_102_444_800)?;
+    expect("SET KEEPTTL", endpoint.text(&["SET", a, "2", "KEEPTTL"])?, "OK")?;
+    expect("PEXPIRETIME", endpoint.number(&["PEXPIRETIME", a])?, 4_102_444_800_000)?;
+    expect("GETEX", endpoint.text(&["GETEX", a, "PERSIST"])?, "2")?;
+    expect("TTL after GETEX", endpoint.number(&["TTL", a])?, -1)?;
+    expect("SETEX", endpoint.text(&["SETEX", b, "100", "b"])?, "OK")?;
     let since = Instant::now();
-    expect("PSETEX", door.text(&["PSETEX", b, "90000", "c"])?, "OK")?;
-    expect_left("PTTL after PSETEX", since, door.number(&["PTTL", b])?, 90_000, 1)?;
-    expect("PEXPIRE in the past", door.number(&["PEXPIRE", b, "-1"])?, 1)?;
-    expect("EXISTS", door.number(&["EXISTS", b])?, 0)?;
+    expect("PSETEX", endpoint.text(&["PSETEX", b, "90000", "c"])?, "OK")?;
+    expect_left("PTTL after PSETEX", since, endpoint.number(&["PTTL", b])?, 90_000, 1)?;
+    expect("PEXPIRE in the past", endpoint.number(&["PEXPIRE", b, "-1"])?, 1)?;
+    expect("EXISTS", endpoint.number(&["EXISTS", b])?, 0)?;
     let since = Instant::now();
-    door.say::<()>(&["SET", a, "short", "PX", "30"])?;
-    while door.text(&["GET", a])? != "nil" {
-        expect("PTTL of what is there", matches!(door.number(&["PTTL", a])?, -2 | 0..=30), true)?;
+    endpoint.say::<()>(&["SET", a, "short", "PX", "30"])?;
+    while endpoint.text(&["GET", a])? != "nil" {
+        expect(
+            "PTTL of what is there",
+            matches!(endpoint.number(&["PTTL", a])?, -2 | 0..=30),
+            true,
+        )?;
     }
     expect_left("What is gone", since, 0, 30, 1)
 }
 
-fn pipelines(door: &mut Door, tag: &str) -> Outcome {
+fn pipelines(endpoint: &mut Endpoint, tag: &str) -> Outcome {
     // The library's synchronous pipelines do not follow `MOVED`. A single command does, and renews its map.
-    expect("EXISTS", door.number(&["EXISTS", tag])?, 0)?;
+    expect("EXISTS", endpoint.number(&["EXISTS", tag])?, 0)?;
     let (mut writes, mut reads) = (pipe(), pipe());
     let (mut lengths, mut values) = (Vec::new(), Vec::new());
     for number in 0..50 {
@@ -284,25 +313,25 @@ fn pipelines(door: &mut Door, tag: &str) -> Outcome {
         reads.get(&name);
         values.push(value);
     }
-    expect("100 writes at once", door.ask_all::<Vec<String>>(&writes)?, lengths)?;
+    expect("100 writes at once", endpoint.ask_all::<Vec<String>>(&writes)?, lengths)?;
     // The reads are sent apart from the writes, because a redirected command runs after those that were not.
-    expect("50 reads at once", door.ask_all::<Vec<String>>(&reads)?, values)
+    expect("50 reads at once", endpoint.ask_all::<Vec<String>>(&reads)?, values)
 }
 
-fn transactions(door: &mut Door, tag: &str) -> Outcome {
+fn transactions(endpoint: &mut Endpoint, tag: &str) -> Outcome {
     let (a, b) = (&format!("{tag}a"), &format!("{tag}b"));
     // A transaction over several round trips has a connection of its own, to the node that has the key.
-    let mut own = owner(door, a)?;
+    let mut own = owner(endpoint, a)?;
     let mut commands = pipe();
     commands.atomic().set(a, 1).ignore().incr(a, 1).get(a).get(b);
-    let whole = if door.way == Way::Cluster { &mut own } else { &mut *door };
+    let whole = if endpoint.way == Way::Cluster { &mut own } else { &mut *endpoint };
     let answers: (i64, String, Option<String>) = whole.ask_all(&commands)?;
     expect("MULTI EXEC", answers, (2, "2".to_owned(), None))?;
     own.say::<()>(&["WATCH", a])?;
     let answers: Option<(i64,)> = own.ask_all(pipe().atomic().incr(a, 1))?;
     expect("WATCH of what stays", answers, Some((3,)))?;
     own.say::<()>(&["WATCH", a])?;
-    door.say::<()>(&["SET", a, "changed"])?;
+    endpoint.say::<()>(&["SET", a, "changed"])?;
     let answers: Option<(i64,)> = own.ask_all(pipe().atomic().incr(a, 1))?;
     expect("WATCH of what changed", answers, None::<(i64,)>)?;
     expect("MULTI", own.text(&["MULTI"])?, "OK")?;
@@ -311,10 +340,10 @@ fn transactions(door: &mut Door, tag: &str) -> Outcome {
 }
 
 /// A connection to the node that has a key. While its leader is elected none has, and the error is that of the last.
-fn owner(door: &mut Door, key: &str) -> Result<Door, Failure> {
+fn owner(endpoint: &mut Endpoint, key: &str) -> Result<Endpoint, Failure> {
     let mut failure = Failure::Wrong("CLUSTER SLOTS names no node".to_owned());
-    for address in nodes(door)? {
-        let mut node = door.node(&address)?;
+    for address in nodes(endpoint)? {
+        let mut node = endpoint.node(&address)?;
         match node.say::<Value>(&["GET", key]) {
             Ok(_) => return Ok(node),
             Err(error) => failure = error.into(),
@@ -323,42 +352,45 @@ fn owner(door: &mut Door, key: &str) -> Result<Door, Failure> {
     Err(failure)
 }
 
-fn refusals(door: &mut Door, tag: &str) -> Outcome {
+fn refusals(endpoint: &mut Endpoint, tag: &str) -> Outcome {
     let a = &format!("{tag}a");
-    let mut node = door.node(&door.address)?;
+    let mut node = endpoint.node(&endpoint.address)?;
     refused("unknown command 'NOSUCH'", node.say(&["NOSUCH", a]))?;
     refused("wrong number of arguments for 'get' command", node.say(&["GET"]))?;
-    refused("syntax error", door.say(&["SET", a, "1", "EX", "1", "PX", "1"]))?;
-    refused("invalid expire time in 'set' command", door.say(&["SET", a, "1", "EX", "0"]))?;
-    refused("bit offset is not an integer or out of range", door.say(&["SETBIT", a, "-1", "1"]))
+    refused("syntax error", endpoint.say(&["SET", a, "1", "EX", "1", "PX", "1"]))?;
+    refused("invalid expire time in 'set' command", endpoint.say(&["SET", a, "1", "EX", "0"]))?;
+    refused("bit offset is not an integer or out of range", endpoint.say(&["SETBIT", a, "-1", "1"]))
 }
 
-fn is_whole(door: &mut Door) -> RedisResult<bool> {
-    Ok(door.text(&["CLUSTER", "INFO"])?.starts_with("cluster_state:ok\r\n"))
+fn is_whole(endpoint: &mut Endpoint) -> RedisResult<bool> {
+    Ok(endpoint.text(&["CLUSTER", "INFO"])?.starts_with("cluster_state:ok\r\n"))
 }
 
-fn rights(door: &mut Door, tag: &str) -> Outcome {
-    expect("GET of what may be read", door.text(&["GET", "public"])?, "nil")?;
-    refused("No permissions to access a key", door.say(&["SET", "public", "1"]))?;
-    refused("no permissions to run the 'restore' command", door.say(&["RESTORE", tag, "0", "x"]))
+fn rights(endpoint: &mut Endpoint, tag: &str) -> Outcome {
+    expect("GET of what may be read", endpoint.text(&["GET", "public"])?, "nil")?;
+    refused("No permissions to access a key", endpoint.say(&["SET", "public", "1"]))?;
+    refused(
+        "no permissions to run the 'restore' command",
+        endpoint.say(&["RESTORE", tag, "0", "x"]),
+    )
 }
 
-fn cluster(door: &mut Door, _tag: &str) -> Outcome {
-    expect("CLUSTER KEYSLOT", door.number(&["CLUSTER", "KEYSLOT", "foo"])?, 12182)?;
+fn cluster(endpoint: &mut Endpoint, _tag: &str) -> Outcome {
+    expect("CLUSTER KEYSLOT", endpoint.number(&["CLUSTER", "KEYSLOT", "foo"])?, 12182)?;
     // The cluster is not reported as healthy during an election.
     let deadline = Instant::now() + Duration::from_secs(10);
-    while !is_whole(door)? {
+    while !is_whole(endpoint)? {
         expect("CLUSTER INFO: whole within ten seconds", Instant::now() < deadline, true)?;
         thread::sleep(Duration::from_millis(10));
     }
-    expect("CLUSTER NODES", door.text(&["CLUSTER", "NODES"])?.trim().lines().count(), 3)?;
-    let ranges: Vec<Vec<Value>> = door.say(&["CLUSTER", "SLOTS"])?;
+    expect("CLUSTER NODES", endpoint.text(&["CLUSTER", "NODES"])?.trim().lines().count(), 3)?;
+    let ranges: Vec<Vec<Value>> = endpoint.say(&["CLUSTER", "SLOTS"])?;
     let slots = ranges.iter().map(|range| match range[..] {
         [Value::Int(first), Value::Int(last), ..] => last - first + 1,
         _ => 0,
     });
     expect("CLUSTER SLOTS", slots.sum::<i64>(), 16384)?;
-    let mut node = door.node(&door.address)?;
+    let mut node = endpoint.node(&endpoint.address)?;
     let crossing = node.say(&["MGET", "a", "b"]);
     refused("Keys in request don't hash to the same slot", crossing)
 }

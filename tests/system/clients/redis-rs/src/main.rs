@@ -11,7 +11,7 @@
 //! Each answer is one line: `right` and any details, `wrong` and the reply that Redis would have given, or
 //! `broken` and the library's error.
 
-mod door;
+mod endpoint;
 mod families;
 
 use std::io::{BufRead, Write};
@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use redis::{Cmd, RedisError};
 
-use door::{Door, Way};
+use endpoint::{Endpoint, Way};
 
 /// Why an order was not carried out as Redis would.
 enum Failure {
@@ -47,11 +47,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut arguments = std::env::args().skip(1);
     let way = Way::named(&arguments.next().ok_or("how to connect is missing")?)?;
     let address = arguments.next().ok_or("HOST:PORT is missing")?;
-    let mut door = Door::open(way, &address)?;
+    let mut endpoint = Endpoint::open(way, &address)?;
     for line in std::io::stdin().lock().lines() {
         let line = line?;
         let order: Vec<&str> = line.split(' ').collect();
-        let answer = match carry_out(&mut door, &order) {
+        let answer = match carry_out(&mut endpoint, &order) {
             Ok(said) => format!("right {said}"),
             Err(Failure::Wrong(what)) => format!("wrong {}", what.escape_debug()),
             Err(Failure::Broken(error)) => format!("broken {}", error.escape_debug()),
@@ -61,35 +61,39 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-fn carry_out(door: &mut Door, order: &[&str]) -> Result<String, Failure> {
+fn carry_out(endpoint: &mut Endpoint, order: &[&str]) -> Result<String, Failure> {
     match *order {
         ["count", key, times, way] => {
             let times = times.parse().map_err(|_| Failure::Wrong(format!("count {times}")))?;
-            if way == "once" { count_once(door, key, times) } else { count(door, key, times) }
+            if way == "once" {
+                count_once(endpoint, key, times)
+            } else {
+                count(endpoint, key, times)
+            }
         }
         [family, number] => {
             let carry_out = families::named(family)
                 .ok_or_else(|| Failure::Wrong(format!("{family}: no such family")))?;
-            carry_out(door, &format!("{{{family}:{number}}}")).map(|()| String::new())
+            carry_out(endpoint, &format!("{{{family}:{number}}}")).map(|()| String::new())
         }
         _ => Err(Failure::Wrong(format!("not understood: {order:?}"))),
     }
 }
 
 /// Increments a key repeatedly, each time exactly once, and returns its final value.
-fn count_once(door: &mut Door, key: &str, times: u64) -> Result<String, Failure> {
-    let session: String = door.ask(redis::cmd("SESSION").arg("OPEN"))?;
+fn count_once(endpoint: &mut Endpoint, key: &str, times: u64) -> Result<String, Failure> {
+    let session: String = endpoint.ask(redis::cmd("SESSION").arg("OPEN"))?;
     for sequence in 1..=times {
-        let found: u64 = once(door, key, &session, sequence, &["INCR", key])?;
+        let found: u64 = once(endpoint, key, &session, sequence, &["INCR", key])?;
         families::expect("ONCE … INCR", found, sequence)?;
     }
-    Ok(door.ask(&Cmd::get(key))?)
+    Ok(endpoint.ask(&Cmd::get(key))?)
 }
 
 /// Increments a key with only the library's own retries, and also counts the errors.
-fn count(door: &mut Door, key: &str, times: u64) -> Result<String, Failure> {
-    let failed = (0..times).filter(|_| door.ask::<u64>(&Cmd::incr(key, 1)).is_err()).count();
-    let value: String = door.ask(&Cmd::get(key))?;
+fn count(endpoint: &mut Endpoint, key: &str, times: u64) -> Result<String, Failure> {
+    let failed = (0..times).filter(|_| endpoint.ask::<u64>(&Cmd::incr(key, 1)).is_err()).count();
+    let value: String = endpoint.ask(&Cmd::get(key))?;
     Ok(format!("{value}, {failed} errors"))
 }
 
@@ -103,7 +107,7 @@ enum OnceError {
 
 /// Executes a command at most once.
 fn once<T: redis::FromRedisValue>(
-    door: &mut Door,
+    endpoint: &mut Endpoint,
     key: &str,
     session: &str,
     sequence: u64,
@@ -113,7 +117,7 @@ fn once<T: redis::FromRedisValue>(
     once.arg(key).arg(session).arg(sequence).arg(command);
     let mut attempt = 0;
     loop {
-        match door.ask(&once) {
+        match endpoint.ask(&once) {
             Ok(reply) => return Ok(reply),
             Err(error) if is_own_error(&error) => return Err(OnceError::Failed(error)),
             Err(error) if attempt == 9 || error.code() == Some("SESSION_EXPIRED") => {

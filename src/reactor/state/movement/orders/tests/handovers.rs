@@ -6,7 +6,7 @@ use super::*;
 
 /// A message that a group has sent, with its recipient.
 enum SentMessage {
-    SlotChunk { to: GroupId, epoch: u64, bytes: Vec<u8>, import_id: Index },
+    SlotPiece { to: GroupId, epoch: u64, bytes: Vec<u8>, import_id: Index },
     HandoverReply { to: usize, handover: SlotMove, verdict: HandoverStatus },
 }
 
@@ -61,18 +61,18 @@ impl Model {
             destination.slots.handover_status(slot(0), handover.epoch, &destination.machine);
         self.messages.push(SentMessage::HandoverReply { to: at, handover, verdict });
         if let SlotState::Arriving(arrival) = destination.state(0) {
-            let mut chunks =
-                source.machine.export_slot(slot(0)).expect("frozen").all_chunks(arrival.id);
-            let bytes = chunks.next_chunk(100).expect("one at least");
+            let mut pieces =
+                source.machine.export_slot(slot(0)).expect("frozen").all_pieces(arrival.id);
+            let bytes = pieces.next_piece(100).expect("one at least");
             let SlotMove { group: to, epoch } = handover;
-            self.messages.push(SentMessage::SlotChunk { to, epoch, bytes, import_id: arrival.id });
+            self.messages.push(SentMessage::SlotPiece { to, epoch, bytes, import_id: arrival.id });
         }
     }
 
     fn deliver(&mut self, nth: usize) {
         let slot = slot(0);
         match self.messages[nth] {
-            SentMessage::SlotChunk { to, epoch, ref bytes, import_id } => {
+            SentMessage::SlotPiece { to, epoch, ref bytes, import_id } => {
                 let destination = &mut self.hosts[to.0 as usize - 1];
                 if destination.apply(&Order::Piece { epoch, bytes }) {
                     let serve = Order::Serve { epoch, slot, transfer: import_id };

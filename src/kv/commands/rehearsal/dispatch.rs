@@ -1,4 +1,4 @@
-//! Dispatches commands while the gateway runs a cross-group transaction on copies of its keys (a trial run). The usual
+//! Dispatches commands while the gateway runs a cross-group transaction on copies of its keys (a rehearsal). The usual
 //! handlers of scripts and transactions call this dispatcher for each of their commands.
 
 use sunstar_base::call::{call_of, push_argument};
@@ -10,7 +10,7 @@ use super::key_scan::KeyScanState;
 use super::multi_slot::run_multi_slot;
 use super::participants::{Queries, ReadSource, encode_query, push_query};
 use super::pushed_keys::PushedKeys;
-use super::run::Trial;
+use super::run::RehearsalRun;
 use crate::calls::arguments::split_watches_and_calls;
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::{Args, Keyspace, Outcome, Reply};
@@ -20,8 +20,8 @@ use crate::commands::transactions::{exec, once};
 use crate::commands::{keyspace, notifications, scripts};
 
 /// The state of a transaction while the gateway runs it on copies of its keys. It is stored in the `Keyspace`.
-pub(super) struct TrialRunState {
-    pub(super) run: Trial,
+pub(super) struct RehearsalState {
+    pub(super) run: RehearsalRun,
     pub(super) scan_state: KeyScanState,
     pub(super) pushed_keys: PushedKeys,
     /// Commands such as `PUBLISH` that are held back until the transaction commits, each prefixed with its length.
@@ -30,8 +30,8 @@ pub(super) struct TrialRunState {
 
 pub(super) fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     match args.id() {
-        // If `trial_run_state` is unset, the caller only checks the command's syntax, by running it on an empty keyspace.
-        _ if space.trial_run_state.is_none() || !args.command.arity_ok(args.len()) => {
+        // If `rehearsal_state` is unset, the caller only checks the command's syntax, by running it on an empty keyspace.
+        _ if space.rehearsal_state.is_none() || !args.command.arity_ok(args.len()) => {
             run_command(space, args, reply)
         }
         Id::CALL_RUN | Id::CALL_RUN_RO => run_script(space, args, reply),
@@ -39,7 +39,7 @@ pub(super) fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
         Id::CALL_ONCE => run_exactly_once(space, args, reply),
         Id::CALL_PUBLISH | Id::CALL_SPUBLISH => {
             notifications::publish(space, args, reply)?;
-            with_trial_run_state(space, |state, _| {
+            with_rehearsal_state(space, |state, _| {
                 push_argument(&mut state.calls_at_commit, &call_of(args.all));
                 state.run.check_memory(3 * state.calls_at_commit.len())
             })
@@ -48,11 +48,11 @@ pub(super) fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
             let (all, command) = (&args.all[1..], Command::for_client(args[1]));
             let command = command.filter(|it| it.arity_ok(all.len())).ok_or(MALFORMED)?;
             let inner = Args { command, all };
-            with_trial_run_state(space, |it, space| {
+            with_rehearsal_state(space, |it, space| {
                 it.scan_state.run(&mut it.run, space, args, inner, reply)
             })
         }
-        id if keyspace::handler(id).is_some() => with_trial_run_state(space, |it, space| {
+        id if keyspace::handler(id).is_some() => with_rehearsal_state(space, |it, space| {
             it.scan_state.run(&mut it.run, space, args, args, reply)
         }),
         _ if args.keys().next().is_none() => run_command(space, args, reply),
@@ -60,21 +60,21 @@ pub(super) fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
     }
 }
 
-fn with_trial_run_state<T>(
+fn with_rehearsal_state<T>(
     space: &mut Keyspace<'_>,
-    work: impl FnOnce(&mut TrialRunState, &Keyspace<'_>) -> T,
+    work: impl FnOnce(&mut RehearsalState, &Keyspace<'_>) -> T,
 ) -> T {
-    let mut any = space.trial_run_state.take().expect("it is a rehearsal's");
-    let state: &mut TrialRunState = any.downcast_mut().expect("nothing else is put there");
+    let mut any = space.rehearsal_state.take().expect("it is a rehearsal's");
+    let state: &mut RehearsalState = any.downcast_mut().expect("nothing else is put there");
     let result = work(state, space);
     space.state_mut().assumed_data_size_and_growth.1 = state.run.data_growth_bytes;
-    space.trial_run_state = Some(any);
+    space.rehearsal_state = Some(any);
     result
 }
 
 /// Runs a script, tracking its running time for `SCRIPT KILL`.
 fn run_script(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let link = with_trial_run_state(space, |state, _| state.run.groups.link.clone());
+    let link = with_rehearsal_state(space, |state, _| state.run.groups.link.clone());
     link.0.borrow_mut().script_running_time = Some(Micros(0));
     let outcome = scripts::run_script(space, args, reply);
     link.0.borrow_mut().script_running_time = None;
@@ -87,7 +87,7 @@ fn run_key_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let is_one_slot = keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(keys[0]))
         && !is_nonlocal_sort(space, args);
     let split_handler = per_slot_handler(args.id()).filter(|_| !is_one_slot);
-    with_trial_run_state(space, |TrialRunState { run, scan_state, pushed_keys, .. }, space| {
+    with_rehearsal_state(space, |RehearsalState { run, scan_state, pushed_keys, .. }, space| {
         run.peak_reply_bytes = run.peak_reply_bytes.max(start);
         scan_state.prefetch_listed_keys(run, &keys)?;
         pushed_keys.track_command_keys(run, args, is_one_slot)?;
@@ -104,11 +104,11 @@ fn run_key_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     if let Some(handler) = split_handler {
         // `LMOVE`, `SMOVE` and the like must mark the element that they add as moved, so that a full node accepts it.
         // Setting the flag for every command is harmless: no other one is split into a push or `SADD`.
-        with_trial_run_state(space, |TrialRunState { run, .. }, _| {
+        with_rehearsal_state(space, |RehearsalState { run, .. }, _| {
             run.is_moving_element = run.groups.config.rules.carries_elements();
         });
         let outcome = handler(space, args, reply);
-        with_trial_run_state(space, |state, _| state.run.is_moving_element = false);
+        with_rehearsal_state(space, |state, _| state.run.is_moving_element = false);
         outcome?;
     }
     if reply.len() == start {
@@ -122,7 +122,7 @@ fn run_key_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 fn run_transaction(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (watched, queued) = split_watches_and_calls(&args.all[1..]).ok_or(MALFORMED)?;
     let mut watched = watched.to_vec();
-    let is_unchanged = with_trial_run_state(space, |TrialRunState { run, .. }, _| {
+    let is_unchanged = with_rehearsal_state(space, |RehearsalState { run, .. }, _| {
         let (groups, mut queries, mut is_unchanged) = (&mut run.groups, Queries::new(), true);
         groups.link.0.borrow_mut().is_transaction = true;
         watched.sort_by_cached_key(|[key, _]| groups.slot_of(key));
@@ -152,7 +152,7 @@ fn run_transaction(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 /// decides the transaction checks for a retry again at commit.
 fn run_exactly_once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let &[_, key, token, sequence, ref call @ ..] = args.all else { return Err(MALFORMED) };
-    let remembered = with_trial_run_state(space, |TrialRunState { run, .. }, _| -> Response {
+    let remembered = with_rehearsal_state(space, |RehearsalState { run, .. }, _| -> Response {
         let queries =
             [(run.groups.slot_of(key), encode_query(&[QUERY_CACHED_REPLY, key, token, sequence]))];
         let mut replies = run.groups.query(ReadSource::Committed, queries.into())?;
@@ -167,6 +167,6 @@ fn run_exactly_once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     reply.catch_error(start, outcome)?;
     let call =
         call_of([CACHE_REPLY_COMMAND, token, sequence, &once::cacheable_reply(reply, start)]);
-    with_trial_run_state(space, |state, _| push_argument(&mut state.calls_at_commit, &call));
+    with_rehearsal_state(space, |state, _| push_argument(&mut state.calls_at_commit, &call));
     Ok(())
 }

@@ -27,18 +27,18 @@ pub(super) const QUERY_REPLAY_WRITES: &[u8] = b"REPLAY";
 pub(super) const QUERY_RUN_COMMAND: &[u8] = b"RUN";
 pub(super) const QUERY_RUN_WITHOUT_SLOT_CHECK: &[u8] = b"ASIDE";
 pub(super) const QUERY_DESCRIBE_KEY: &[u8] = b"DESCRIBE";
-pub(super) const QUERY_VALUE_CHUNK: &[u8] = b"PART";
+pub(super) const QUERY_VALUE_PIECE: &[u8] = b"PART";
 pub(super) const QUERY_LIST_KEYS: &[u8] = b"LIST";
 
-/// The tag of a `PREPARE` request that carries a trial run's reads and writes. An empty request only takes locks.
+/// The tag of a `PREPARE` request that carries a rehearsal's reads and writes. An empty request only takes locks.
 pub(super) const PREPARE_PLAN_TAG: &[u8] = b"PLAN";
-pub(super) const PREPARE_CHUNK_TAG: &[u8] = b"PUT";
+pub(super) const PREPARE_PIECE_TAG: &[u8] = b"PUT";
 
 /// The internal command that stores the reply of an exactly-once (`ONCE`) transaction at its commit, for retries.
 pub(super) const CACHE_REPLY_COMMAND: &[u8] = b"REMEMBER";
 
-/// The approximate size in bytes of each chunk in which a large value is transferred.
-pub(super) const VALUE_CHUNK_BYTES: usize = 512 << 10;
+/// The approximate size in bytes of each piece in which a large value is transferred.
+pub(super) const VALUE_PIECE_BYTES: usize = 512 << 10;
 
 pub(super) type Response = Outcome<Vec<u8>>;
 
@@ -56,7 +56,7 @@ pub(super) struct QueryHeader {
     pub(super) has_more: bool,
 }
 
-/// The header of a slot's response to a gateway that reads its keys to trial-run a cross-group transaction.
+/// The header of a slot's response to a gateway that reads its keys to rehearse a cross-group transaction.
 #[derive(Clone, Copy)]
 pub(super) struct QueryResponseHeader {
     pub(super) unix_ms: u64,
@@ -81,13 +81,13 @@ pub(super) struct KeySummary {
     pub(super) slot_clock_skew_ms: i64,
     pub(super) db_mask: u16,
     /// The key's whole values by database, if they fit the requested size.
-    pub(super) values_by_database: Vec<(u8, ValueChunk)>,
+    pub(super) values_by_database: Vec<(u8, ValuePiece)>,
 }
 
-/// A whole value, or one chunk of a large value, as sent between a slot and the gateway.
-pub(super) struct ValueChunk {
+/// A whole value, or one piece of a large value, as sent between a slot and the gateway.
+pub(super) struct ValuePiece {
     pub(super) expiry: u64,
-    /// The flags that identify the chunk's encoding.
+    /// The flags that identify the piece's encoding.
     pub(super) flags: u8,
     pub(super) is_last: bool,
     pub(super) bytes: Vec<u8>,
@@ -194,8 +194,8 @@ impl KeySummary {
             all.db_mask |= 1 << database;
         }
         if all.size <= bytes_max {
-            let first_chunk = |entry| ValueChunk::new(entry, ValueDiffCursor::default()).0;
-            let parts = entries.iter().map(|&(database, entry)| (database, first_chunk(entry)));
+            let first_piece = |entry| ValuePiece::new(entry, ValueDiffCursor::default()).0;
+            let parts = entries.iter().map(|&(database, entry)| (database, first_piece(entry)));
             all.values_by_database.extend(parts.filter(|(_, part)| part.is_last));
         }
         all
@@ -224,7 +224,7 @@ impl KeySummary {
             take_u64s(bytes)?;
         let (db_mask, mut values_by_database) = (u16::from_le_bytes(take(bytes)?), Vec::new());
         while let Some([database]) = take(bytes) {
-            values_by_database.push((database, ValueChunk::decode(bytes)?));
+            values_by_database.push((database, ValuePiece::decode(bytes)?));
         }
         Some(Self {
             state_hash,
@@ -238,10 +238,10 @@ impl KeySummary {
     }
 }
 
-impl ValueChunk {
-    /// Returns the chunk of a value at position `at`, and the position of the next chunk.
+impl ValuePiece {
+    /// Returns the piece of a value at position `at`, and the position of the next piece.
     pub(super) fn new(entry: &Entry, at: ValueDiffCursor) -> (Self, Option<ValueDiffCursor>) {
-        let (form, bytes, next) = entry.encode_next_part(None, at, VALUE_CHUNK_BYTES);
+        let (form, bytes, next) = entry.encode_next_part(None, at, VALUE_PIECE_BYTES);
         let (expiry, flags) = (entry.expiry(), form.flags());
         (Self { expiry, flags, is_last: next.is_none(), bytes: bytes.into_owned() }, next)
     }

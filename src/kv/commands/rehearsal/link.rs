@@ -1,4 +1,4 @@
-//! The channel between a trial run, which is a coroutine, and its gateway.
+//! The channel between a rehearsal, which is a coroutine, and its gateway.
 
 use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
@@ -44,7 +44,7 @@ pub(super) struct GatewayLinkState {
     pub(super) has_multiple_clients: bool,
     /// Whether the call has started executing an `EXEC`.
     pub(super) is_transaction: bool,
-    /// Whether the gateway has cancelled the trial run by dropping it.
+    /// Whether the gateway has cancelled the rehearsal by dropping it.
     pub(super) is_cancelled: bool,
 }
 

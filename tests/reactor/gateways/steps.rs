@@ -2,9 +2,9 @@
 
 use sunstar::base::{ConnectionId, Slot};
 
-use super::{Door, FIRST};
+use super::{FIRST, Gateways};
 
-impl Door {
+impl Gateways {
     /// Connects client 1 to the first node's gateway.
     pub(crate) fn with_client(mut self) -> (Self, ConnectionId) {
         let client = self.connect(1);

@@ -21,13 +21,13 @@ use sunstar_txn::encoding::take_word;
 use super::cache::CachedValues;
 use super::format::{
     KeySummary, QUERY_CHECK_KEY, QUERY_DESCRIBE_KEY, QUERY_FETCH_KEY, QUERY_LOAD_KEY,
-    QUERY_RUN_COMMAND, QUERY_VALUE_CHUNK, Response, VALUE_CHUNK_BYTES, ValueChunk, key_state_hash,
+    QUERY_RUN_COMMAND, QUERY_VALUE_PIECE, Response, VALUE_PIECE_BYTES, ValuePiece, key_state_hash,
 };
 use super::participants::{Participants, Queries, ReadSource, encode_query, push_query};
 use super::query_handler::execute_request;
 use super::read_ahead::KeyPrefetchQueue;
 use crate::api::limits::Limits;
-use crate::api::memory_budget::{MemoryBudget, SizeLimit};
+use crate::api::memory_budget::{Allowance, MemoryBudget};
 use crate::calls::failure::MALFORMED;
 use crate::calls::keyspace::{CallContext, DatabaseKey, GroupLogPosition};
 use crate::calls::memory::to_usize;
@@ -49,13 +49,13 @@ const FETCH_BUDGET_PER_KEY_MIN: u64 = 256;
 /// The memory overhead per tracked key, excluding its name.
 const KEY_INFO_BYTES: usize = 128;
 
-/// How many copies of a write the gateway holds: in the trial run, in the prepare request's body, and in the request.
+/// How many copies of a write the gateway holds: in the rehearsal, in the prepare request's body, and in the request.
 const WRITE_MEMORY_FACTOR: usize = 3;
 
 /// The limits for commands on a gateway's key copies. Their undo journal gets no extra room beyond the free memory.
 const SCRATCH_TABLE_LIMITS: Limits = Limits { undo_headroom_max: 0, ..Limits::STANDARD };
 
-pub(super) struct Trial {
+pub(super) struct RehearsalRun {
     pub(super) groups: Participants,
     keys: BTreeMap<Vec<u8>, KeyInfo>,
     key_info_bytes: usize,
@@ -109,12 +109,12 @@ pub(super) fn new_scratch_keyspace(
     budget: usize,
 ) -> Keyspace<'_> {
     let before = state.tables.memory();
-    let size_limit = SizeLimit::hard(before.saturating_add(budget as u64));
+    let allowance = Allowance::hard(before.saturating_add(budget as u64));
     let limits = &SCRATCH_TABLE_LIMITS;
-    let budget = MemoryBudget::new(size_limit, limits, before, 0);
+    let budget = MemoryBudget::new(allowance, limits, before, 0);
     let bounds = CallContext { position: GroupLogPosition::default(), limits, budget };
     let mut space = Keyspace::for_write(state, dispatcher, Slot::default(), bounds);
-    space.chunk_owner = Some(Owner::default());
+    space.piece_owner = Some(Owner::default());
     space
 }
 
@@ -126,7 +126,7 @@ pub(super) fn run_unmetered<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
-impl Trial {
+impl RehearsalRun {
     pub(super) fn new(groups: Participants) -> Self {
         Self {
             key_copies: empty_state(groups.config.rules, 0),
@@ -143,7 +143,7 @@ impl Trial {
         }
     }
 
-    /// Consumes the trial run, freeing its copies of keys, and returns its participant slots.
+    /// Consumes the rehearsal, freeing its copies of keys, and returns its participant slots.
     pub(super) fn into_participants(self) -> Participants {
         self.groups
     }
@@ -322,7 +322,7 @@ impl Trial {
             let (cost, rounds) = self.keys[key].size_and_round_trips?;
             (rounds == 0).then_some(cost)
         });
-        let described = self.fetch_key_summaries(keys, VALUE_CHUNK_BYTES as u64)?;
+        let described = self.fetch_key_summaries(keys, VALUE_PIECE_BYTES as u64)?;
         described.iter().try_for_each(|(key, found)| self.replace_local_key_copy(key, found))
     }
 
@@ -484,23 +484,23 @@ impl Trial {
         Ok(self.groups.query_remote_key_copies(self.groups.slot_of(keys[0]), queries)?.0)
     }
 
-    /// Fetches the next chunk of `key`'s value from the transaction's temporary copy, which is kept in the slot of the
+    /// Fetches the next piece of `key`'s value from the transaction's temporary copy, which is kept in the slot of the
     /// key `source`. Also returns the value's total size (0 if not reported). `None` if the key does not exist.
-    pub(super) fn fetch_value_chunk(
+    pub(super) fn fetch_value_piece(
         &mut self,
         source: &[u8],
         DatabaseKey { database, key }: DatabaseKey<'_>,
         is_first: bool,
-    ) -> Outcome<Option<(ValueChunk, u64)>> {
+    ) -> Outcome<Option<(ValuePiece, u64)>> {
         let slot = self.groups.slot_of(source);
         if is_first {
             self.queue_key_loads(&[source]);
         }
-        let query = encode_query(&[QUERY_VALUE_CHUNK, key, &[database]]);
+        let query = encode_query(&[QUERY_VALUE_PIECE, key, &[database]]);
         let (mut replies, scratch) = self.groups.query_remote_key_copies(slot, query)?;
         let response = replies.pop().ok_or(MALFORMED)??;
         let mut rest = &response[..];
-        let part = ValueChunk::decode(&mut rest);
+        let part = ValuePiece::decode(&mut rest);
         let has_more = part.as_ref().is_some_and(|it| !it.is_last);
         self.groups.track_scratch_copy(slot, has_more.then_some(scratch));
         Ok(part.map(|part| (part, take_word(&mut rest).unwrap_or(0))))
@@ -511,7 +511,7 @@ impl Trial {
         let Some(cost) = self.remote_key_bytes(key) else { return Ok(()) };
         self.check_memory(to_usize(cost))?;
         let described =
-            encode_query(&[QUERY_DESCRIBE_KEY, key, &(VALUE_CHUNK_BYTES as u64).to_le_bytes()]);
+            encode_query(&[QUERY_DESCRIBE_KEY, key, &(VALUE_PIECE_BYTES as u64).to_le_bytes()]);
         let response =
             self.query_remote_key_copies(&[key], described)?.pop().ok_or(MALFORMED)??;
         let found = KeySummary::decode(&response).ok_or(MALFORMED)?;
@@ -520,9 +520,9 @@ impl Trial {
         for database in (0..DATABASES).filter(|it| lacks_values && found.db_mask >> it & 1 == 1) {
             let mut is_first = true;
             while let Some((part, _)) =
-                self.fetch_value_chunk(key, DatabaseKey { database, key }, is_first)?
+                self.fetch_value_piece(key, DatabaseKey { database, key }, is_first)?
             {
-                self.store_value_chunk(key, database, &part)?;
+                self.store_value_piece(key, database, &part)?;
                 is_first = false;
                 if part.is_last {
                     break;
@@ -539,7 +539,7 @@ impl Trial {
         if found.has_value_for_each_db() {
             self.key_info_mut(key).size_and_round_trips = None;
             for (database, part) in &found.values_by_database {
-                self.store_value_chunk(key, *database, part)?;
+                self.store_value_piece(key, *database, part)?;
             }
         }
         self.check_memory(0)
@@ -559,7 +559,7 @@ impl Trial {
         }
     }
 
-    fn store_value_chunk(&mut self, key: &[u8], database: u8, part: &ValueChunk) -> Outcome {
+    fn store_value_piece(&mut self, key: &[u8], database: u8, part: &ValuePiece) -> Outcome {
         run_unmetered(|| {
             let form = ValueFormat::validate(part.flags, &part.bytes).ok_or(MALFORMED)?;
             let name = Name { database, ..Name::of_user_key(key) };

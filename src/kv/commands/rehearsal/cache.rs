@@ -1,4 +1,4 @@
-//! Caches the large collections fetched by a core's trial runs, so that later runs need not fetch them again.
+//! Caches the large collections fetched by a core's rehearsals, so that later runs need not fetch them again.
 //!
 //! Copies are never invalidated, and may hold uncommitted writes. A run uses a copy only if the key's slot reports the
 //! same content hash. Keys have no versions in a scratch copy or at the gateway, so both hashes depend on content

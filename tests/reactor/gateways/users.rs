@@ -9,7 +9,7 @@ use sunstar::base::{Freshness, NodeId, UserTable};
 use sunstar::reactor::{AdminOutcome, Input, MasterRequest};
 use sunstar::resp::has_subcommands;
 
-use super::Door;
+use super::Gateways;
 
 /// The ACL and the editor that connect a gateway to its node's user table. They are dropped with the gateway.
 pub(super) struct Keeper {
@@ -26,7 +26,7 @@ impl Default for Keeper {
     }
 }
 
-impl Door {
+impl Gateways {
     /// Sets whether updates of the user table are withheld from a node's gateway.
     pub(crate) fn set_lagging(&mut self, at: NodeId, lags: bool) {
         self.keepers.entry(at).or_default().lags = lags;

@@ -1,4 +1,4 @@
-//! The primary slot of a transaction: it runs the call, and its log decides the transaction.
+//! The home slot of a transaction: it runs the call, and its log decides the transaction.
 //!
 //! Recovery of an abandoned prepare queries this slot. If no decision exists, the slot raises its *fence* counter, and
 //! a transaction commits only if the fence is unchanged since it began. So an abort needs no record of its own, and no
@@ -13,7 +13,7 @@ use sunstar_txn::{Answer, Keepers, NO_FENCE, SlotRanges, Transaction};
 
 use super::answers::{write_answer, write_commit_header};
 use super::participant::begin_prepare;
-use super::prepared::PrepareRecord;
+use super::prepared::HoldRecord;
 use super::txn_step::{TxnStep, validity_window};
 use super::{grouped, prefetch, transfers};
 use crate::calls::failure::{Failure, MALFORMED};
@@ -25,7 +25,7 @@ use crate::calls::{Keyspace, Outcome, Reply, atomicity};
 use crate::commands::blocking::{AwaitedKeys, pop_and_serve_waiters};
 use crate::planted::{PlantedBug, is_planted};
 
-/// The result of executing a transaction's call once in its primary slot.
+/// The result of executing a transaction's call once in its home slot.
 struct CommitAttempt {
     outcome: Outcome,
     reply: Reply,
@@ -41,16 +41,16 @@ pub(crate) struct CommitRequest<'a> {
     pub(crate) participant_replies: &'a [u8],
     /// If each group prepares all its slots in a single record: an encoded map from each slot to the slot that stores
     /// that record. `None` if each slot is prepared separately.
-    pub(crate) prepare_record_slots: Option<&'a [u8]>,
+    pub(crate) keepers: Option<&'a [u8]>,
     pub(crate) call: &'a [&'a [u8]],
 }
 
-/// Runs a transaction in its primary slot (`TRY`, `TRYHOLD`), and commits it if the other slots have prepared all its
+/// Runs a transaction in its home slot (`TRY`, `TRYHOLD`), and commits it if the other slots have prepared all its
 /// requests.
 pub(crate) fn try_commit(
     space: &mut Keyspace<'_>,
     mut step: TxnStep,
-    locks_primary: bool,
+    locks_home: bool,
     work: CommitRequest<'_>,
     reply: &mut Reply,
 ) -> Outcome {
@@ -97,7 +97,7 @@ pub(crate) fn try_commit(
         .params
         .is_some_and(|it| !it.are_replies_valid_at(prepared.execution_context.unix_ms()));
     let needs = cross_slot_requests.requests_to_prepare(is_stale);
-    let takes_locks = locks_primary && !needs.is_empty();
+    let takes_locks = locks_home && !needs.is_empty();
     if let Some(refusal) = step.validate_and_lock(space, &mut prepared, lock_state, takes_locks) {
         space.roll_back(start);
         return step.refuse(space, refusal, reply);
@@ -111,7 +111,7 @@ pub(crate) fn try_commit(
         return commit(space, &step.transaction, &cross_slot_requests, outcome, reply);
     }
     space.roll_back(savepoint);
-    if locks_primary {
+    if locks_home {
         prepared.store(space, 0);
         space.exempt_from_memory_limit();
     }
@@ -124,14 +124,11 @@ impl<'a> CommitRequest<'a> {
     fn decode(self, space: &Keyspace<'_>) -> Outcome<(Box<CrossSlotRequests>, &'a [&'a [u8]])> {
         let mut remote =
             Box::new(CrossSlotRequests::new(self.participant_replies).ok_or(MALFORMED)?);
-        if let Some(delegates) = self.prepare_record_slots {
-            remote.prepare_record_slots =
-                Some(Keepers::read(delegates, space.slot).ok_or(MALFORMED)?);
+        if let Some(keepers) = self.keepers {
+            remote.keepers = Some(Keepers::read(keepers, space.slot).ok_or(MALFORMED)?);
         }
         let call = match Envelope::read(self.call) {
-            Some(Envelope::WholeKeyspace(range_starts, call))
-                if self.prepare_record_slots.is_none() =>
-            {
+            Some(Envelope::WholeKeyspace(range_starts, call)) if self.keepers.is_none() => {
                 remote.slot_ranges =
                     Some(SlotRanges::read(range_starts, space.slot).ok_or(MALFORMED)?);
                 call
@@ -146,7 +143,7 @@ impl CommitAttempt {
     fn execute(
         space: &mut Keyspace<'_>,
         step: &TxnStep,
-        prepared: &PrepareRecord,
+        prepared: &HoldRecord,
         remote: Box<CrossSlotRequests>,
         call: &[&[u8]],
     ) -> Self {
@@ -189,7 +186,7 @@ impl CommitAttempt {
     fn retry_timestamp(
         &self,
         space: &Keyspace<'_>,
-        prepared: &PrepareRecord,
+        prepared: &HoldRecord,
         validity: ValidityWindow,
     ) -> Option<u64> {
         let for_expiry = validity.has_key_expired_before_lock().then_some(validity.locked_at);
@@ -199,7 +196,7 @@ impl CommitAttempt {
     }
 }
 
-/// Commits a transaction in its deciding slot: keeps the local writes, and stores the decision for other slots.
+/// Commits a transaction in its home slot: keeps the local writes, and stores the decision for other slots.
 fn commit(
     space: &mut Keyspace<'_>,
     transaction: &Transaction,
@@ -270,7 +267,7 @@ pub(crate) fn resolve_txn(space: &mut Keyspace<'_>, transaction: &Transaction) -
         let slots = decision.short_value().get(Transaction::BYTES..).and_then(slots_of);
         return Answer::Committed(slots.unwrap_or_default(), &[]);
     }
-    if let Ok(Some(prepared)) = PrepareRecord::find(space, transaction) {
+    if let Ok(Some(prepared)) = HoldRecord::find(space, transaction) {
         // The transaction's own coordinator sends `lease_ms` 0, so it can abort before the lease ends.
         let has_lease =
             space.slot_ms() < prepared.lease_end_ms || is_planted(PlantedBug::AskingRenewsHold);

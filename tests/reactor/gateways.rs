@@ -1,6 +1,6 @@
 //! A test harness that connects Redis clients to real reactors, through a gateway on one node or on each.
 
-mod gateways;
+mod nodes;
 mod steps;
 mod users;
 
@@ -27,13 +27,13 @@ const NATIVE: u64 = 1 << 32;
 /// The base ID of the connections for barrier reads. Each gateway adds its node ID.
 const BARRIERS: u64 = 2 * NATIVE;
 
-/// The node of [`Door::gateway`].
+/// The node of [`Gateways::first`].
 const FIRST: NodeId = NodeId(1);
 
 /// A cluster with a gateway on its first node.
-pub(crate) struct Door {
+pub(crate) struct Gateways {
     pub(crate) cluster: Cluster,
-    pub(crate) gateway: Gateway,
+    pub(crate) first: Gateway,
     settings: Settings,
     /// The gateways of other nodes, and the node of each client that has chosen one.
     others: BTreeMap<NodeId, Gateway>,
@@ -74,7 +74,7 @@ struct Link {
     stalled_until: Time,
 }
 
-impl Door {
+impl Gateways {
     pub(crate) fn new(nodes: u64, forward: bool) -> Self {
         Self::of_version(nodes, forward, ClusterVersion::NEWEST)
     }
@@ -131,7 +131,7 @@ impl Door {
         cluster.gateways = [(FIRST, Vec::new())].into();
         Self {
             cluster,
-            gateway,
+            first: gateway,
             settings,
             others: BTreeMap::new(),
             homes: BTreeMap::new(),
@@ -164,16 +164,16 @@ impl Door {
     }
 
     fn committing(self) -> Self {
-        let mut door = Self { is_atomic: true, resolves: true, ..self };
-        door.gateway.enable_cross_group_txns();
-        door
+        let mut gateways = Self { is_atomic: true, resolves: true, ..self };
+        gateways.first.enable_cross_group_txns();
+        gateways
     }
 
     /// Gives each gateway its node's newest shard map, the current leaders, and the nodes that are down.
     pub(crate) fn update_view(&mut self) {
         let mut view = view(&self.cluster);
         view.nodes.iter_mut().for_each(|(&id, node)| node.is_up = self.cluster.is_up(id));
-        for node in self.gateways() {
+        for node in self.nodes() {
             let map = self.cluster.map_of(node).into();
             self.at(node).update_topology(TopologyView { node, map, ..view.clone() });
         }
@@ -228,7 +228,7 @@ impl Door {
     /// Sends raw bytes in chunks, as a socket would deliver them, and returns the raw replies.
     pub(crate) fn exchange(&mut self, client: ConnectionId, bytes: &[u8]) -> Vec<u8> {
         for piece in bytes.chunks(256 << 10) {
-            self.gateway.on_input(client, piece, self.cluster.now);
+            self.first.on_input(client, piece, self.cluster.now);
             self.pump();
         }
         self.settle();
@@ -252,7 +252,7 @@ impl Door {
     pub(crate) fn settle(&mut self) {
         for _ in 0..ROUNDS {
             self.pump();
-            if !self.gateway.is_busy() && !self.others.values().any(Gateway::is_busy) {
+            if !self.first.is_busy() && !self.others.values().any(Gateway::is_busy) {
                 return;
             }
             self.round();
@@ -271,7 +271,7 @@ impl Door {
         for argument in args {
             request.extend(format!("${}\r\n{argument}\r\n", argument.len()).as_bytes());
         }
-        self.gateway.on_input(client, &request, self.cluster.now);
+        self.first.on_input(client, &request, self.cluster.now);
     }
 
     /// Runs `rounds` rounds of one millisecond each.
@@ -299,11 +299,11 @@ impl Door {
         self.drop_links(FIRST, is_noticed);
         self.keepers.remove(&FIRST);
         self.settings.started_at = self.cluster.now;
-        self.gateway = Gateway::new(self.settings.clone(), view(&self.cluster));
-        self.gateway.set_cluster_version(self.cluster.reactor(NodeId(1)).cluster_version());
-        self.gateway.enable_invalidation_barriers();
+        self.first = Gateway::new(self.settings.clone(), view(&self.cluster));
+        self.first.set_cluster_version(self.cluster.reactor(NodeId(1)).cluster_version());
+        self.first.enable_invalidation_barriers();
         if self.is_atomic {
-            self.gateway.enable_cross_group_txns();
+            self.first.enable_cross_group_txns();
         }
         self.pass(20);
         self.cluster.replies.clear();
@@ -321,7 +321,7 @@ impl Door {
     fn round(&mut self) {
         self.cluster.round();
         self.is_deaf &= self.deaf_after.is_some();
-        for at in self.gateways() {
+        for at in self.nodes() {
             self.keep_users(at);
             self.turn(at);
         }
@@ -329,7 +329,7 @@ impl Door {
 
     fn turn(&mut self, at: NodeId) {
         let now = self.cluster.now;
-        let gateway = self.others.get_mut(&at).unwrap_or(&mut self.gateway);
+        let gateway = self.others.get_mut(&at).unwrap_or(&mut self.first);
         gateway.tick(now);
         if self.resolves {
             gateway.resolve_abandoned_txns(&self.cluster.reactor(at).open_txns(), now);
@@ -362,7 +362,7 @@ impl Door {
     }
 
     fn pump(&mut self) {
-        for at in self.gateways() {
+        for at in self.nodes() {
             self.perform(at);
         }
     }

@@ -1,4 +1,4 @@
-//! Drives a trial run, in which the gateway executes a cross-group transaction on copies of its keys before committing.
+//! Drives a rehearsal, in which the gateway executes a cross-group transaction on copies of its keys before committing.
 //! The run is retried on conflicts.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,18 +14,18 @@ use sunstar_meter::{Task, TimeSliceResult};
 use sunstar_txn::envelope::Envelope;
 use sunstar_txn::rehearsal::{CommitPlan, Cue, MessagesBySlot};
 
-use super::config::TrialRunConfig;
-use super::dispatch::{TrialRunState, dispatch};
+use super::config::RehearsalConfig;
+use super::dispatch::{RehearsalState, dispatch};
 use super::key_scan::KeyScanState;
 use super::link::{GatewayLink, ResumeContext};
 use super::participants::{Participants, Queries};
 use super::pushed_keys::PushedKeys;
-use super::run::{Trial, empty_state, new_scratch_keyspace};
+use super::run::{RehearsalRun, empty_state, new_scratch_keyspace};
 use crate::api::limits::Limits;
 use crate::calls::failure::{Failure, MALFORMED, static_limit_error};
 use crate::calls::named_keys::visit_keys;
 use crate::calls::{Outcome, atomicity, work};
-use crate::commands::cross::primary::run_call;
+use crate::commands::cross::home::run_call;
 use crate::planted::{PlantedBug, is_planted};
 
 /// The number of lock-free attempts of a read-only call before it locks its keys.
@@ -43,15 +43,15 @@ const TOO_MANY_CONFLICTS: Failure = static_limit_error(
 );
 
 /// The gateway's execution of a cross-group script or transaction on copies of its keys, before the commit.
-pub struct TrialRun {
+pub struct Rehearsal {
     /// The suspended coroutine. `None` before the first `resume`, and after the run has ended.
     coroutine: Option<Task<()>>,
-    input: Option<(Vec<u8>, TrialRunConfig)>,
+    input: Option<(Vec<u8>, RehearsalConfig)>,
     gateway_link: GatewayLink,
     is_abandoned: bool,
 }
 
-/// The input to each attempt of a trial run: the call's arguments, script sources and known keys.
+/// The input to each attempt of a rehearsal: the call's arguments, script sources and known keys.
 struct RunInput<'a> {
     args: Vec<&'a [u8]>,
     script_sources: BTreeMap<sources::Name, Rc<[u8]>>,
@@ -59,10 +59,10 @@ struct RunInput<'a> {
     known_keys: Vec<Vec<u8>>,
 }
 
-impl TrialRun {
-    /// Sets up a trial run, which executes the encoded `call` at the gateway on copies of its keys, without starting
+impl Rehearsal {
+    /// Sets up a rehearsal, which executes the encoded `call` at the gateway on copies of its keys, without starting
     /// it. `call` may begin with a list of script sources.
-    pub fn new(call: Vec<u8>, config: TrialRunConfig) -> Self {
+    pub fn new(call: Vec<u8>, config: RehearsalConfig) -> Self {
         let input = Some((call, config));
         Self { coroutine: None, input, gateway_link: GatewayLink::default(), is_abandoned: false }
     }
@@ -142,7 +142,7 @@ impl TrialRun {
     }
 }
 
-impl Drop for TrialRun {
+impl Drop for Rehearsal {
     fn drop(&mut self) {
         self.gateway_link.0.borrow_mut().is_cancelled = true;
         self.coroutine = None;
@@ -150,14 +150,14 @@ impl Drop for TrialRun {
     }
 }
 
-impl fmt::Debug for TrialRun {
+impl fmt::Debug for Rehearsal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Rehearsal").field("memory", &self.memory_bytes()).finish_non_exhaustive()
     }
 }
 
 /// Reruns a script or transaction at the gateway until its keys have not changed meanwhile, or it is cancelled.
-fn retry_loop(call: &[u8], config: &TrialRunConfig, link: &GatewayLink) {
+fn retry_loop(call: &[u8], config: &RehearsalConfig, link: &GatewayLink) {
     let (list, call) = sources::split(call).unwrap_or((&[], call));
     let script_sources = sources::read(list).map(|(name, text)| (*name, Rc::from(text))).collect();
     let args = arguments_of(call).unwrap_or_default();
@@ -174,7 +174,7 @@ fn retry_loop(call: &[u8], config: &TrialRunConfig, link: &GatewayLink) {
         if link.0.borrow().is_cancelled || release_scratch_copies(link).is_err() {
             return;
         }
-        let run = Trial::new(Participants::new(link.clone(), config.clone(), number));
+        let run = RehearsalRun::new(Participants::new(link.clone(), config.clone(), number));
         let (state, reply) = script.run_one_attempt(run);
         if config.slot_ranges.is_none() {
             script.known_keys.extend(state.run.used_keys().cloned());
@@ -201,7 +201,7 @@ fn release_scratch_copies(link: &GatewayLink) -> Outcome {
 
 /// Validates an attempt's keys and commits its writes. Returns false if another attempt is needed.
 fn validate_and_commit(
-    TrialRunState { mut run, calls_at_commit: mut calls_to_run_at_commit, .. }: TrialRunState,
+    RehearsalState { mut run, calls_at_commit: mut calls_to_run_at_commit, .. }: RehearsalState,
     reply: Outcome<Vec<u8>>,
     number: u32,
 ) -> bool {
@@ -234,7 +234,7 @@ fn validate_and_commit(
 
 impl RunInput<'_> {
     /// Runs the script or transaction once, on copies of its keys. Returns `Err` only if it exceeds a resource limit.
-    fn run_one_attempt(&self, mut run: Trial) -> (TrialRunState, Outcome<Vec<u8>>) {
+    fn run_one_attempt(&self, mut run: RehearsalRun) -> (RehearsalState, Outcome<Vec<u8>>) {
         meter::begin_call(u64::MAX);
         let fetched = self.fetch_known_keys(&mut run);
         let (mut copies, free_bytes) =
@@ -246,8 +246,8 @@ impl RunInput<'_> {
         space.group_position.log_position.index.0 = run.groups.config.nonce;
         let (scan_state, pushed_keys, calls_at_commit) =
             (KeyScanState::default(), PushedKeys::default(), Vec::new());
-        space.trial_run_state =
-            Some(Box::new(TrialRunState { run, scan_state, pushed_keys, calls_at_commit }));
+        space.rehearsal_state =
+            Some(Box::new(RehearsalState { run, scan_state, pushed_keys, calls_at_commit }));
         space.start_work_meter();
         let mut reply = space.new_client_reply(Vec::new());
         let args = space.maybe_track_reads(&self.args);
@@ -257,8 +257,8 @@ impl RunInput<'_> {
             .and_then(|()| work::check_work_limits(0))
             .and_then(|()| atomicity::check_reply_limits(&space, &reply));
         space.append_read_keys(&mut reply);
-        let state = space.trial_run_state.take().and_then(|it| it.downcast().ok());
-        let state: TrialRunState = *state.expect("it was put there");
+        let state = space.rehearsal_state.take().and_then(|it| it.downcast().ok());
+        let state: RehearsalState = *state.expect("it was put there");
         let mut activity = Vec::new();
         space.state_mut().script_activity.get_mut().drain_counts_and_events(Some(&mut activity));
         state.run.groups.link.0.borrow_mut().script_activity = activity;
@@ -266,11 +266,11 @@ impl RunInput<'_> {
     }
 
     /// Performs the first round trip, which fetches the known keys and determines the run's timestamp.
-    fn fetch_known_keys(&self, run: &mut Trial) -> Outcome {
+    fn fetch_known_keys(&self, run: &mut RehearsalRun) -> Outcome {
         let config = &run.groups.config;
         let slots: Vec<Slot> = match &config.slot_ranges {
             Some(ranges) => ranges.firsts().collect(),
-            None => self.known_keys.is_empty().then_some(config.primary_slot).into_iter().collect(),
+            None => self.known_keys.is_empty().then_some(config.home_slot).into_iter().collect(),
         };
         let keys: Vec<_> = self.known_keys.iter().map(Vec::as_slice).collect();
         let queries: Queries = slots.into_iter().map(|slot| (slot, Vec::new())).collect();

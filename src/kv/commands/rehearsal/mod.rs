@@ -1,4 +1,4 @@
-//! A *trial run* executes a cross-group call at its gateway, on copies of its keys. The groups then commit its
+//! A *rehearsal* executes a cross-group call at its gateway, on copies of its keys. The groups then commit its
 //! writes (`schema/across.md`). So a script sees only real replies, and no group runs it.
 //!
 //! ```text
@@ -29,6 +29,6 @@ mod run;
 mod value_transfer;
 
 pub use self::cache::KeyCopyCache;
-pub use self::config::TrialRunConfig;
-pub use self::driver::TrialRun;
+pub use self::config::RehearsalConfig;
+pub use self::driver::Rehearsal;
 pub use self::link::ResumeContext;

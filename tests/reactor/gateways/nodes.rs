@@ -4,21 +4,21 @@ use sunstar::base::resp::Reader;
 use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
 use sunstar::resp::{Gateway, Settings, TopologyView};
 
-use super::{Door, FIRST, ROUNDS, on_one_line, view};
+use super::{FIRST, Gateways, ROUNDS, on_one_line, view};
 use crate::cluster::Cluster;
 
-/// The first client ID that [`Door::connect_to`] assigns. The IDs that tests choose are lower.
+/// The first client ID that [`Gateways::connect_to`] assigns. The IDs that tests choose are lower.
 const UNNUMBERED: u64 = 1 << 16;
 
-impl Door {
+impl Gateways {
     /// Starts a gateway with cross-group commits on each node of a new cluster. `seed` decides when links stall.
     pub(crate) fn on_every_node(cluster: Cluster, seed: u64) -> Self {
-        let mut door = Self::once_ready(cluster, true, ClusterVersion::NEWEST).committing();
-        door.random.seed(seed);
-        for node in door.cluster.ids() {
-            door.start_gateway(node);
+        let mut gateways = Self::once_ready(cluster, true, ClusterVersion::NEWEST).committing();
+        gateways.random.seed(seed);
+        for node in gateways.cluster.ids() {
+            gateways.start_gateway(node);
         }
-        door
+        gateways
     }
 
     /// Starts a new gateway on `node`, which uses that node's wall clock.
@@ -37,7 +37,7 @@ impl Door {
         self.cluster.gateways.insert(node, Vec::new());
         self.keepers.remove(&node);
         if node == FIRST {
-            self.gateway = gateway;
+            self.first = gateway;
         } else {
             self.others.insert(node, gateway);
         }
@@ -101,12 +101,12 @@ impl Door {
     }
 
     /// The nodes that have a gateway.
-    pub(super) fn gateways(&self) -> Vec<NodeId> {
+    pub(super) fn nodes(&self) -> Vec<NodeId> {
         [FIRST].into_iter().chain(self.others.keys().copied()).collect()
     }
 
     pub(super) fn at(&mut self, node: NodeId) -> &mut Gateway {
-        if node == FIRST { &mut self.gateway } else { self.others.get_mut(&node).expect("it runs") }
+        if node == FIRST { &mut self.first } else { self.others.get_mut(&node).expect("it runs") }
     }
 
     pub(super) fn gateway_of(&mut self, client: ConnectionId) -> &mut Gateway {

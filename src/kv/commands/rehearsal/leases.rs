@@ -47,7 +47,7 @@ impl KeyCopyLeases {
         let bodies = std::mem::take(&mut self.0).into_iter().map(|(scratch_copy_id, lease)| {
             let mut body = Vec::new();
             QueryHeader {
-                execution_context: ExecutionContext::for_trial_run(0, 0, 0, 0),
+                execution_context: ExecutionContext::for_rehearsal(0, 0, 0, 0),
                 scratch_copy_id,
                 earlier_requests: 0,
                 keeps_scratch_copy: false,

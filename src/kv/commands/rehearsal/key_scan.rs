@@ -14,7 +14,7 @@ use sunstar_txn::rehearsal::Cue;
 
 use super::format::{QUERY_LIST_KEYS, QUERY_RUN_COMMAND};
 use super::participants::{Queries, ReadSource, encode_query};
-use super::run::{Trial, empty_state};
+use super::run::{RehearsalRun, empty_state};
 use crate::calls::failure::MALFORMED;
 use crate::calls::memory::to_usize;
 use crate::calls::{Args, Keyspace, Outcome, Reply};
@@ -48,7 +48,7 @@ impl KeyScanState {
     /// Runs a keyspace-wide command such as `SCAN`. `call` is the command, possibly wrapped in `KEYSPACE`.
     pub(super) fn run(
         &mut self,
-        run: &mut Trial,
+        run: &mut RehearsalRun,
         caller: &Keyspace<'_>,
         call: Args<'_>,
         args: Args<'_>,
@@ -90,7 +90,7 @@ impl KeyScanState {
 
     fn scan(
         &mut self,
-        run: &mut Trial,
+        run: &mut RehearsalRun,
         caller: &Keyspace<'_>,
         args: Args<'_>,
         reply: &mut Reply,
@@ -124,7 +124,7 @@ impl KeyScanState {
 
     fn read_ahead(
         &mut self,
-        run: &mut Trial,
+        run: &mut RehearsalRun,
         database: u8,
         cursor: u64,
         options: &[&[u8]],
@@ -145,7 +145,11 @@ impl KeyScanState {
 
     /// Prefetches keys for a command. If `keys[0]` was returned by the last `SCAN` or `KEYS` and is not fetched yet,
     /// the keys that follow it in that listing are fetched too.
-    pub(super) fn prefetch_listed_keys(&mut self, run: &mut Trial, keys: &[&[u8]]) -> Outcome {
+    pub(super) fn prefetch_listed_keys(
+        &mut self,
+        run: &mut RehearsalRun,
+        keys: &[&[u8]],
+    ) -> Outcome {
         if self.listed_keys.is_empty() || run.has_key_info(keys[0]) {
             return Ok(());
         }
@@ -162,7 +166,7 @@ impl KeyScanState {
 
 /// Returns the first slot of each slot range that the transaction has locked. If it has locked none, aborts this
 /// attempt, so that the transaction restarts with all slots locked.
-fn require_locked_slot_ranges(run: &Trial) -> Outcome<Vec<sunstar_base::Slot>> {
+fn require_locked_slot_ranges(run: &RehearsalRun) -> Outcome<Vec<sunstar_base::Slot>> {
     match &run.groups.config.slot_ranges {
         Some(ranges) => Ok(ranges.firsts().collect()),
         None => run.groups.link.await_gateway(Cue::Ranges).and(Err(MALFORMED)),
@@ -170,13 +174,13 @@ fn require_locked_slot_ranges(run: &Trial) -> Outcome<Vec<sunstar_base::Slot>> {
 }
 
 /// Returns whether a nonzero `SCAN` cursor points at the very start of one of the locked slot ranges.
-fn is_at_range_start(run: &Trial, cursor: u64) -> bool {
+fn is_at_range_start(run: &RehearsalRun, cursor: u64) -> bool {
     let (slot, position) = scan_page::split_cursor(cursor);
     cursor != 0 && position == 0 && run.groups.slot_receiving_queries_for(slot) == slot
 }
 
 /// Returns whether the script has deleted a key after the key was prefetched.
-fn is_deleted(run: &mut Trial, database: u8, key: &[u8]) -> bool {
+fn is_deleted(run: &mut RehearsalRun, database: u8, key: &[u8]) -> bool {
     run.has_key_info(key)
         && run.remote_key_bytes(key).is_none()
         && run.local_entry(database, key).is_none()

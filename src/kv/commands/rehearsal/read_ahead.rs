@@ -6,12 +6,12 @@
 
 use std::collections::VecDeque;
 
-use super::format::VALUE_CHUNK_BYTES;
+use super::format::VALUE_PIECE_BYTES;
 
 const PREFETCH_PER_REPLY_BYTE: u64 = 2;
 
 /// Values of this size or more are not prefetched: they are large enough to be worth a round trip of their own.
-const PREFETCH_VALUE_SIZE_LIMIT: u64 = VALUE_CHUNK_BYTES as u64 / 2;
+const PREFETCH_VALUE_SIZE_LIMIT: u64 = VALUE_PIECE_BYTES as u64 / 2;
 
 #[derive(Default)]
 pub(super) struct KeyPrefetchQueue {

@@ -19,7 +19,7 @@ use sunstar_store::table::{Entry, entry_cost};
 
 use super::format::{QUERY_RUN_WITHOUT_SLOT_CHECK, Response};
 use super::participants::encode_query;
-use super::run::{Trial, empty_state};
+use super::run::{RehearsalRun, empty_state};
 use super::value_transfer::{ValueLocation, encode_for_destination, remove_source, store_value};
 use crate::calls::arguments::arg_eq;
 use crate::calls::failure::MALFORMED;
@@ -38,7 +38,7 @@ const WRITTEN_KEY_MARKER_VERSION: u64 = 1;
 
 /// Temporary tables on which one multi-slot command runs at the gateway, with the transaction's timestamp.
 struct MultiSlotExecutor<'a> {
-    run: &'a mut Trial,
+    run: &'a mut RehearsalRun,
     state: State,
     database: u8,
     is_in_script: bool,
@@ -47,7 +47,7 @@ struct MultiSlotExecutor<'a> {
 /// Runs a command, such as `RENAME`, that needs the entire values of keys in different slots. `caller` is the keyspace
 /// in which the gateway runs the enclosing script or transaction.
 pub(super) fn run_multi_slot(
-    run: &mut Trial,
+    run: &mut RehearsalRun,
     caller: &Keyspace<'_>,
     args: Args<'_>,
     reply: &mut Reply,
@@ -253,10 +253,10 @@ impl MultiSlotExecutor<'_> {
         let members = members.filter(|it| matches!(it.kind(), Kind::Set | Kind::SortedSet));
         let members: Vec<_> = members.iter().flat_map(Collection::iter).map(|it| it.name).collect();
         let mut found = Collection::new(kind);
-        for chunk in members.chunks(SET_LOOKUPS_PER_ROUND_MAX) {
-            let response = self.run_on_key(self.database, &[&[name, key], chunk].concat())?;
+        for piece in members.chunks(SET_LOOKUPS_PER_ROUND_MAX) {
+            let response = self.run_on_key(self.database, &[&[name, key], piece].concat())?;
             let lines = skip_line(&response).split(|&byte| byte == b'\n');
-            for (member, line) in chunk.iter().zip(lines) {
+            for (member, line) in piece.iter().zip(lines) {
                 add_member_if_present(&mut found, member, line.trim_ascii_end())?;
             }
             self.keyspace().check_result_limits(&found)?;

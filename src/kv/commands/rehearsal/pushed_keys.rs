@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use sunstar_base::call::call_of;
 use sunstar_commands::Id;
 
-use super::run::Trial;
+use super::run::RehearsalRun;
 use crate::calls::{Args, Outcome};
 
 /// The keys that a transaction running at the gateway may have pushed elements to, and has not read since.
@@ -20,7 +20,7 @@ impl PushedKeys {
     /// sees it. `is_planned`: a write is sent to the commit as it is, and needs no such record.
     pub(super) fn track_command_keys(
         &mut self,
-        run: &mut Trial,
+        run: &mut RehearsalRun,
         args: Args<'_>,
         is_planned: bool,
     ) -> Outcome {

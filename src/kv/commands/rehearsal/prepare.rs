@@ -15,7 +15,7 @@ use sunstar_txn::envelope::CoveredSlots;
 use sunstar_txn::rehearsal::KEYS_CHANGED_REPLY;
 
 use super::format::{
-    CACHE_REPLY_COMMAND, PREPARE_CHUNK_TAG, PREPARE_PLAN_TAG, digest_of_write, key_state_hash,
+    CACHE_REPLY_COMMAND, PREPARE_PIECE_TAG, PREPARE_PLAN_TAG, digest_of_write, key_state_hash,
 };
 use crate::calls::failure::{MALFORMED, limit_error};
 use crate::calls::remote::LIMIT_ERROR_TAG;
@@ -23,9 +23,9 @@ use crate::calls::reply::ReplyLimit;
 use crate::calls::{Keyspace, Outcome, Reply};
 use crate::commands::blocking::AwaitedKeys;
 use crate::commands::cross::answers::write_answer;
-use crate::commands::cross::prepared::{ExecutionContext, PrepareRecord, WriteSet};
+use crate::commands::cross::prepared::{ExecutionContext, HoldRecord, WriteSet};
 use crate::commands::cross::txn_step::{StepRejection, TxnStep, validity_window};
-use crate::commands::cross::{participant, primary, transfers};
+use crate::commands::cross::{home, participant, transfers};
 use crate::commands::transactions::once;
 use crate::planted::{PlantedBug, is_planted};
 
@@ -50,13 +50,13 @@ enum CommitPlans<'a> {
 }
 
 /// The extra work of the slot that decides a commit: store the decision for `written_slots`, run `calls_at_commit`.
-struct PrimarySlotCommitTasks<'a> {
+struct HomeSlotCommitTasks<'a> {
     written_slots: Vec<Slot>,
     calls_at_commit: Vec<Vec<&'a [u8]>>,
 }
 
 /// Handles `PREPARE` for a transaction that the gateway has run on copies of its keys: locks and validates its reads
-/// and writes in one slot, or stores a chunk of a large value.
+/// and writes in one slot, or stores a piece of a large value.
 pub(crate) fn handle_prepare_request(
     space: &mut Keyspace<'_>,
     step: &TxnStep,
@@ -69,12 +69,12 @@ pub(crate) fn handle_prepare_request(
     let Some(prepared) = participant::begin_prepare(space, step, extent, reply)? else {
         return Ok(());
     };
-    let [PREPARE_CHUNK_TAG, head, &[flags], part] = body[..] else {
+    let [PREPARE_PIECE_TAG, head, &[flags], part] = body[..] else {
         return prepare_or_commit(space, step, prepared, &plans, None, reply);
     };
     prepared.remove(space);
-    participant::store_prepare_record(space, &prepared, 0..0)?;
-    let is_staged = append_uploaded_chunk(space, step.transaction.nonce, head, flags, part)?;
+    participant::store_hold_record(space, &prepared, 0..0)?;
+    let is_staged = append_uploaded_piece(space, step.transaction.nonce, head, flags, part)?;
     write_answer(reply, &Answer::Receipt(if is_staged { &[] } else { KEYS_CHANGED_REPLY }))
 }
 
@@ -90,13 +90,13 @@ pub(crate) fn commit(
     let written_slots = slots_of(written_slots).ok_or(MALFORMED)?;
     let plans = CommitPlans::decode(space, step, &arguments_of(body).unwrap_or_default())
         .ok_or(MALFORMED)?;
-    let fence = primary::txn_fence(space);
+    let fence = home::txn_fence(space);
     if step.transaction.fence != fence && !is_planted(PlantedBug::FenceIgnored) {
         reply.push_raw(&[&Answer::Aborted.to_bytes()[..], &fence.to_le_bytes()].concat());
         return Ok(());
     }
     let closing = std::iter::from_fn(|| take_argument(&mut closing).and_then(arguments_of));
-    let actions = PrimarySlotCommitTasks { written_slots, calls_at_commit: closing.collect() };
+    let actions = HomeSlotCommitTasks { written_slots, calls_at_commit: closing.collect() };
     let Some(prepared) = participant::begin_prepare(space, step, extent, reply)? else {
         return Ok(());
     };
@@ -106,9 +106,9 @@ pub(crate) fn commit(
 fn prepare_or_commit(
     space: &mut Keyspace<'_>,
     step: &TxnStep,
-    mut prepared: PrepareRecord,
+    mut prepared: HoldRecord,
     plans: &CommitPlans<'_>,
-    actions: Option<PrimarySlotCommitTasks<'_>>,
+    actions: Option<HomeSlotCommitTasks<'_>>,
     reply: &mut Reply,
 ) -> Outcome {
     // Count the writes' size twice, because both the request and the stored prepared transaction hold a copy.
@@ -156,11 +156,11 @@ fn prepare_or_commit(
     step.begin_answer(&Answer::Receipt(if is_same { &[] } else { KEYS_CHANGED_REPLY }), reply);
     step.end_answer(space, &prepared, validity, reply);
     space.adds_data = adds_data;
-    participant::store_prepare_record(space, &prepared, before..before + growth)
+    participant::store_hold_record(space, &prepared, before..before + growth)
 }
 
-/// Appends a chunk to a value being uploaded. Returns false if the transaction was aborted and earlier chunks are gone.
-fn append_uploaded_chunk(
+/// Appends a piece to a value being uploaded. Returns false if the transaction was aborted and earlier pieces are gone.
+fn append_uploaded_piece(
     space: &mut Keyspace<'_>,
     nonce: u64,
     mut head: &[u8],
@@ -174,7 +174,7 @@ fn append_uploaded_chunk(
     if earlier.is_some_and(|it| space.internal_record(&record_name(it)).is_none()) {
         return Ok(false);
     }
-    // If the whole value cannot fit in memory, reject its first chunk, so that no keys are evicted in vain.
+    // If the whole value cannot fit in memory, reject its first piece, so that no keys are evicted in vain.
     if let Some(cost) = take_word(&mut head).filter(|_| space.rules().announces_staged_cost()) {
         space.budget.check(space.tables().memory() + cost.min(DECLARED_VALUE_BYTES_MAX), false)?;
     }
@@ -208,7 +208,7 @@ impl<'a> CommitPlans<'a> {
 
     /// Gives the prepared transaction the timestamp at which the gateway computed its writes. Returns false if this
     /// group does not serve one of the slots involved, or if the writes' timestamps differ between slots.
-    fn set_prepare_timestamp(&self, space: &Keyspace<'_>, prepared: &mut PrepareRecord) -> bool {
+    fn set_prepare_timestamp(&self, space: &Keyspace<'_>, prepared: &mut HoldRecord) -> bool {
         match self {
             Self::SingleSlot(plan) => {
                 prepared.execution_context =
@@ -232,7 +232,7 @@ impl<'a> CommitPlans<'a> {
     fn validate(
         &self,
         space: &mut Keyspace<'_>,
-        prepared: &PrepareRecord,
+        prepared: &HoldRecord,
         is_shared: bool,
         is_final: bool,
     ) -> Outcome<bool> {
@@ -259,7 +259,7 @@ impl<'a> CommitPlans<'a> {
         all
     }
 
-    fn copy_writes_into_record(&self, prepared: &mut PrepareRecord) {
+    fn copy_writes_into_record(&self, prepared: &mut HoldRecord) {
         match self {
             Self::SingleSlot(plan) => prepared.encoded_writes = plan.encoded_writes.to_vec(),
             Self::PerSlot(plans) => {
@@ -279,7 +279,7 @@ impl<'a> CommitPlan<'a> {
     /// Decodes the reads to validate and writes to commit in one slot, and frees the transaction's temporary keys there.
     fn decode(space: &Keyspace<'_>, body: &[&'a [u8]]) -> Option<Self> {
         let [PREPARE_PLAN_TAG, mut head, read_set, encoded_writes] = *body else {
-            return matches!(body, [] | [PREPARE_CHUNK_TAG, ..]).then(Self::default);
+            return matches!(body, [] | [PREPARE_PIECE_TAG, ..]).then(Self::default);
         };
         let (context, replies_digest) =
             (ExecutionContext::decode(&mut head)?, take_word(&mut head)?);
@@ -325,7 +325,7 @@ impl<'a> CommitPlan<'a> {
     }
 }
 
-impl PrimarySlotCommitTasks<'_> {
+impl HomeSlotCommitTasks<'_> {
     /// Returns whether a duplicate of the transaction's `ONCE` has already run.
     fn is_duplicate(&self, space: &Keyspace<'_>) -> bool {
         self.calls_at_commit.iter().any(|call| {
@@ -345,6 +345,6 @@ impl PrimarySlotCommitTasks<'_> {
             .map_err(|failure| failure.into_limit_error(str::to_owned))?;
         }
         transfers::remove_uploaded_values(space, step.transaction.nonce);
-        primary::record_commit(space, &step.transaction, self.written_slots, reply)
+        home::record_commit(space, &step.transaction, self.written_slots, reply)
     }
 }

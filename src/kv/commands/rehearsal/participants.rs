@@ -10,7 +10,7 @@ use sunstar_store::encoding::content_hash;
 use sunstar_txn::dating::SKEW_MAX_MS;
 use sunstar_txn::rehearsal::{Cue, MessagesBySlot};
 
-use super::config::TrialRunConfig;
+use super::config::RehearsalConfig;
 use super::format::{
     PREPARE_PLAN_TAG, QUERY_REPLAY_WRITES, QueryHeader, QueryResponseHeader, Response,
     digest_of_write, take_response,
@@ -35,7 +35,7 @@ const ENVELOPE_BYTES: usize = 160;
 /// on each run could restart forever.
 const TIMESTAMP_RETRIES_MAX: u32 = 2;
 
-/// The failure that aborts a gateway's trial run so that it is retried.
+/// The failure that aborts a gateway's rehearsal so that it is retried.
 pub(super) const RESTART_RUN_ERROR: Failure = Failure::Locked;
 
 /// Encoded queries by target slot.
@@ -53,12 +53,12 @@ pub(super) enum ReadSource {
 
 pub(super) struct Participants {
     pub(super) link: GatewayLink,
-    pub(super) config: TrialRunConfig,
+    pub(super) config: RehearsalConfig,
     /// The transaction's state in each slot that it uses. A locked slot range has one entry, under its first slot.
     by_slot: BTreeMap<Slot, Participant>,
     /// The slots that have writes, in the order of their first write.
     pub(super) written_slots: Vec<Slot>,
-    /// The time at which the trial run's commands execute, and the clock sample used to measure other slots' skew.
+    /// The time at which the rehearsal's commands execute, and the clock sample used to measure other slots' skew.
     timestamp: Option<(u64, ClockSample)>,
     pub(super) write_bytes: usize,
     /// The strictest per-call limits that the groups have reported.
@@ -88,7 +88,7 @@ pub(super) struct Participant {
     scratch_id_and_requests: Option<(u64, u32)>,
     /// Whether the slot's temporary copies of keys have uncommitted changes, and so must be kept until this run ends.
     pub(super) must_keep_scratch_copy: bool,
-    /// The number of large values uploaded to the slot in chunks.
+    /// The number of large values uploaded to the slot in pieces.
     pub(super) uploaded_value_count: u32,
 }
 
@@ -114,7 +114,7 @@ impl ClockSample {
 
 impl Participants {
     /// Creates the participant set for a new attempt. `retry_count`: the count of earlier attempts.
-    pub(super) fn new(link: GatewayLink, config: TrialRunConfig, retry_count: u32) -> Self {
+    pub(super) fn new(link: GatewayLink, config: RehearsalConfig, retry_count: u32) -> Self {
         let last_scratch_copy_id = content_hash::of_words(config.nonce, &[retry_count.into()]);
         Self {
             link,
@@ -150,8 +150,8 @@ impl Participants {
     /// Chooses the run's timestamp: the latest clock reading of the slots queried so far, ignoring skewed clocks.
     pub(super) fn choose_txn_timestamp(&mut self) -> u64 {
         let clocks = || self.by_slot.values().filter_map(|it| it.first_clock_sample);
-        let primary = self.by_slot.get(&self.config.primary_slot);
-        let first = primary.and_then(|it| it.first_clock_sample).or(clocks().next());
+        let home = self.by_slot.get(&self.config.home_slot);
+        let first = home.and_then(|it| it.first_clock_sample).or(clocks().next());
         let first = first.expect("a slot was asked");
         let timestamps = clocks().filter(|it| it.agrees_with(first)).map(|it| it.unix_ms);
         self.timestamp.insert((timestamps.max().unwrap_or(first.unix_ms), first)).0
@@ -171,7 +171,7 @@ impl Participants {
             });
         // Give each slot its own random seed. All count their writes from 0, so one seed would repeat the same numbers.
         let seed = content_hash::of_words(0, &[self.config.nonce, slot.number().into()]);
-        ExecutionContext::for_trial_run(unix_ms, ahead, seed, self.config.string_bytes_max as u64)
+        ExecutionContext::for_rehearsal(unix_ms, ahead, seed, self.config.string_bytes_max as u64)
     }
 
     /// Returns how many milliseconds the last read of `slot` was later than the timestamp chosen for the transaction.
@@ -208,7 +208,7 @@ impl Participants {
         }
     }
 
-    /// Discards the trial run's pending writes, because it has exceeded a limit and must have no effect.
+    /// Discards the rehearsal's pending writes, because it has exceeded a limit and must have no effect.
     pub(super) fn discard_writes(&mut self) {
         for slot in std::mem::take(&mut self.written_slots) {
             let participant = self.participant(slot);
@@ -235,7 +235,7 @@ impl Participants {
         parts.collect()
     }
 
-    /// Records the ID of the temporary copy, if any, from which `slot` will send the remaining chunks of a large value.
+    /// Records the ID of the temporary copy, if any, from which `slot` will send the remaining pieces of a large value.
     pub(super) fn track_scratch_copy(&mut self, slot: Slot, scratch: Option<(u64, u32)>) {
         if let Some((number, _)) = scratch {
             self.link.key_copy_leases().track_copy_in_slot(slot, number);
@@ -295,7 +295,8 @@ impl Participants {
                 meter::charge_bytes(header.work_used, response.len());
                 let limits = &mut self.strictest_call_limits;
                 limits.work_max = limits.work_max.min(header.work_max);
-                limits.chunked_reply_max = limits.chunked_reply_max.min(to_usize(header.reply_max));
+                limits.piecewise_reply_max =
+                    limits.piecewise_reply_max.min(to_usize(header.reply_max));
                 let participant = self.participant(exchange.slot);
                 let QueryResponseHeader { unix_ms, wall_offset_ms, .. } = header;
                 let sample = ClockSample { unix_ms, wall_offset_ms, round_trip_start_and_end };

@@ -1,4 +1,4 @@
-//! Answers the queries (`ASK`) of a gateway's trial run: describes a slot's keys, and executes the run's commands on
+//! Answers the queries (`ASK`) of a gateway's rehearsal: describes a slot's keys, and executes the run's commands on
 //! temporary copies of them.
 //!
 //! A large value is copied on write, so a command costs the same on the copy. A run that has locked a range of slots
@@ -21,8 +21,8 @@ use sunstar_txn::envelope::{CoveredSlots, StepCall};
 use super::format::{
     KeySummary, QUERY_CACHED_REPLY, QUERY_CHECK_KEY, QUERY_CHECK_WATCH, QUERY_DESCRIBE_KEY,
     QUERY_FETCH_KEY, QUERY_LIST_KEYS, QUERY_LOAD_KEY, QUERY_LOAD_UPLOADED_VALUE,
-    QUERY_REPLAY_WRITES, QUERY_RUN_COMMAND, QUERY_RUN_WITHOUT_SLOT_CHECK, QUERY_VALUE_CHUNK,
-    QueryHeader, QueryResponseHeader, Response, ValueChunk, key_state_hash, write_response,
+    QUERY_REPLAY_WRITES, QUERY_RUN_COMMAND, QUERY_RUN_WITHOUT_SLOT_CHECK, QUERY_VALUE_PIECE,
+    QueryHeader, QueryResponseHeader, Response, ValuePiece, key_state_hash, write_response,
 };
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, unknown_command};
@@ -60,7 +60,7 @@ pub(crate) fn handle_queries(
     if !space.rules().has_rehearsals() {
         return Err(unknown_command(&[b"ASK"]));
     }
-    let StepCall::ReadForTrialRun(step_header, mut body, extent) = *step else {
+    let StepCall::ReadForRehearsal(step_header, mut body, extent) = *step else {
         return Err(MALFORMED);
     };
     let txn_step = TxnStep::new(step_header, space.rules());
@@ -99,7 +99,7 @@ pub(crate) fn handle_queries(
     match response {
         Ok(response) => {
             reply.push_raw(&response);
-            if header.keeps_scratch_copy || header.has_more || scratch.next_chunk_cursor.is_some() {
+            if header.keeps_scratch_copy || header.has_more || scratch.next_piece_cursor.is_some() {
                 let fragment = if header.has_more { body } else { &[] };
                 let repeats = scratch.served_request_count != header.earlier_requests;
                 scratch.partial_query_bytes.truncate(if header.has_more { usize::MAX } else { 0 });
@@ -154,7 +154,7 @@ impl QueryHandler<'_> {
             wall_offset_ms: space.wall_offset_ms(),
             work_max: space.limits.work_max,
             work_used: self.work_used,
-            reply_max: space.limits.chunked_reply_max as u64,
+            reply_max: space.limits.piecewise_reply_max as u64,
         };
         let mut body = Vec::new();
         header.encode(&mut body);
@@ -186,9 +186,9 @@ impl QueryHandler<'_> {
                 record_expiry_use(space, key);
                 describe_key(space, key, 0)
             }
-            [QUERY_CHECK_WATCH, key, version] => {
+            [QUERY_CHECK_WATCH, key, sign] => {
                 let is_unchanged = space.in_scope(Slot::of_key(key), Scope::default(), |space| {
-                    watch::is_unchanged(space, key, version)
+                    watch::is_unchanged(space, key, sign)
                 });
                 Ok(vec![is_unchanged?.into()])
             }
@@ -200,7 +200,7 @@ impl QueryHandler<'_> {
                 Ok(reply.into_bytes())
             }
             [QUERY_CACHED_REPLY, ..] => Ok(Vec::new()),
-            [QUERY_LOAD_KEY, key, version] if key_state_hash(tables, key) == number(version)? => {
+            [QUERY_LOAD_KEY, key, hash] if key_state_hash(tables, key) == number(hash)? => {
                 let copy = self.scratch_slot_tables(space);
                 for (database, entry) in tables.find_in_dbs(Slot::of_key(key), key) {
                     let name = Name { database, ..Name::of_user_key(key) };
@@ -219,7 +219,7 @@ impl QueryHandler<'_> {
                 for ordinal in number(first)?.. {
                     let Some(write) = take_argument(&mut writes) else { break };
                     space.start_work_meter();
-                    // This write already succeeded in the gateway's trial run, so an error means that a key has changed
+                    // This write already succeeded in the gateway's rehearsal, so an error means that a key has changed
                     // since.
                     self.run_on_key_copies(space, |copy| execute_request(copy, ordinal, write))
                         .map_err(|it| if it.is_limit_error() { it } else { STALE_QUERY_ERROR })?;
@@ -239,8 +239,8 @@ impl QueryHandler<'_> {
                 let copy = self.scratch_slot_tables(space);
                 Ok(KeySummary::new(copy, slot, key, number(bytes_max)?).to_bytes())
             }
-            [QUERY_VALUE_CHUNK, key, &[database]] => {
-                Ok(self.next_value_chunk(space, key, database))
+            [QUERY_VALUE_PIECE, key, &[database]] => {
+                Ok(self.next_value_piece(space, key, database))
             }
             [QUERY_LIST_KEYS, cursor, count, &[database], ref options @ ..] => {
                 let mut search = ScanArgs::parse(options, space.rules())?;
@@ -279,7 +279,7 @@ impl QueryHandler<'_> {
             State::from_tables(self.scratch_copy.tables.take().expect("they were just made"));
         let bounds = space.call_context();
         let mut copy = Keyspace::for_write(&mut state, space.dispatcher, space.slot, bounds);
-        (copy.chunk_owner, copy.scope.is_across) = (space.chunk_owner, self.locked_range.is_some());
+        (copy.piece_owner, copy.scope.is_across) = (space.piece_owner, self.locked_range.is_some());
         copy.slot_range.clone_from(&self.locked_range);
         // Count the key copies kept for other cross-group transactions as used memory, since all share one budget.
         copy.working_memory_bytes = to_usize(space.state().scratch_copies.borrow().bytes());
@@ -289,22 +289,22 @@ impl QueryHandler<'_> {
         result
     }
 
-    /// Returns the next chunk of a key's value; empty if the key does not exist. From cluster version 6 on, the whole
-    /// value's size in memory follows the chunk.
-    fn next_value_chunk(&mut self, space: &Keyspace<'_>, key: &[u8], database: u8) -> Vec<u8> {
+    /// Returns the next piece of a key's value; empty if the key does not exist. From cluster version 6 on, the whole
+    /// value's size in memory follows the piece.
+    fn next_value_piece(&mut self, space: &Keyspace<'_>, key: &[u8], database: u8) -> Vec<u8> {
         space.tables().protect_key_from_eviction(Slot::of_key(key), key);
         let (at, mut bytes) =
-            (self.scratch_copy.next_chunk_cursor.take().unwrap_or_default(), Vec::new());
+            (self.scratch_copy.next_piece_cursor.take().unwrap_or_default(), Vec::new());
         let mut entries = self.scratch_slot_tables(space).find_in_dbs(Slot::of_key(key), key);
         let entry = entries.find(|it| it.0 == database).map(|it| it.1);
-        let found = entry.map(|entry| (ValueChunk::new(entry, at), entry_cost(entry).bytes));
+        let found = entry.map(|entry| (ValuePiece::new(entry, at), entry_cost(entry).bytes));
         drop(entries);
         if let Some(((part, next), cost)) = found {
             part.write(&mut bytes);
             if space.rules().announces_staged_cost() {
                 bytes.extend(cost.to_le_bytes());
             }
-            self.scratch_copy.next_chunk_cursor = next;
+            self.scratch_copy.next_piece_cursor = next;
         }
         bytes
     }
@@ -321,8 +321,8 @@ pub(super) fn execute_request(space: &mut Keyspace<'_>, ordinal: u64, request: &
     Ok(reply.into_bytes())
 }
 
-/// Returns a key's encoded `KeySummary`. A lock conflict is recorded instead of failing the query, so that the trial
-/// run waits for all its keys at once.
+/// Returns a key's encoded `KeySummary`. A lock conflict is recorded instead of failing the query, so that the rehearsal
+/// waits for all its keys at once.
 fn describe_key(space: &Keyspace<'_>, key: &[u8], bytes_max: u64) -> Response {
     space.check_key(key)?;
     _ = space.check_key_lock(key, LockMode::Shared);

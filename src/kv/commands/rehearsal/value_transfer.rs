@@ -7,9 +7,9 @@ use sunstar_store::table::records::temp_txn_value_record_name;
 use sunstar_store::table::{Entry, entry_cost};
 use sunstar_txn::rehearsal::Cue;
 
-use super::format::{PREPARE_CHUNK_TAG, QUERY_LOAD_UPLOADED_VALUE, ValueChunk};
+use super::format::{PREPARE_PIECE_TAG, QUERY_LOAD_UPLOADED_VALUE, ValuePiece};
 use super::participants::{RESTART_RUN_ERROR, push_query};
-use super::run::{Trial, run_unmetered};
+use super::run::{RehearsalRun, run_unmetered};
 use crate::calls::keyspace::DatabaseKey;
 use crate::calls::{Args, Outcome};
 use crate::commands::cross::transfers::{
@@ -36,10 +36,10 @@ pub(super) struct EncodedValue {
     total_bytes: u64,
 }
 
-/// Encodes a value for storing at the key `target`. A large value is uploaded to that key's slot in chunks, so that the
+/// Encodes a value for storing at the key `target`. A large value is uploaded to that key's slot in pieces, so that the
 /// gateway never holds all of it.
 pub(super) fn encode_for_destination(
-    run: &mut Trial,
+    run: &mut RehearsalRun,
     source: &ValueLocation<'_>,
     target: &[u8],
 ) -> Outcome<EncodedValue> {
@@ -51,16 +51,16 @@ pub(super) fn encode_for_destination(
         let (part, now_ms) = match source {
             ValueLocation::Local(entry, now_ms) => {
                 let remaining = entry.as_ref().zip(at);
-                let found = remaining.map(|(it, at)| run_unmetered(|| ValueChunk::new(it, at)));
+                let found = remaining.map(|(it, at)| run_unmetered(|| ValuePiece::new(it, at)));
                 at = found.as_ref().and_then(|it| it.1);
                 (found.map(|it| it.0).zip(entry.as_ref().map(|it| entry_cost(it).bytes)), *now_ms)
             }
             ValueLocation::Remote(key, name) => (
-                run.fetch_value_chunk(key, *name, is_first)?,
+                run.fetch_value_piece(key, *name, is_first)?,
                 run.execution_context(key).slot_time_ms(),
             ),
         };
-        let Some((ValueChunk { expiry, flags, is_last, bytes }, cost)) = part else {
+        let Some((ValuePiece { expiry, flags, is_last, bytes }, cost)) = part else {
             return Ok(encoded);
         };
         sunstar_meter::charge_bytes(0, bytes.len());
@@ -73,7 +73,7 @@ pub(super) fn encode_for_destination(
         if is_first && run.groups.config.rules.announces_staged_cost() {
             head.extend(cost.to_le_bytes());
         }
-        let body = call_of([PREPARE_CHUNK_TAG, &head, &[flags], &bytes]);
+        let body = call_of([PREPARE_PIECE_TAG, &head, &[flags], &bytes]);
         if !run.groups.await_round_trip(Cue::Stage(slot, body))?.is_empty() {
             run.groups.must_restart_run = true;
             return Err(RESTART_RUN_ERROR);
@@ -89,7 +89,7 @@ pub(super) fn encode_for_destination(
 
 /// Stores a transferred value in its destination key, on behalf of the client's command `args`.
 pub(super) fn store_value(
-    run: &mut Trial,
+    run: &mut RehearsalRun,
     target: DatabaseKey<'_>,
     EncodedValue { source_time_and_expiry, encoding, value, total_bytes }: EncodedValue,
     args: Args<'_>,
@@ -108,13 +108,17 @@ pub(super) fn store_value(
     record_write_for_commit(run, target, &request, args)
 }
 
-pub(super) fn remove_source(run: &mut Trial, source: DatabaseKey<'_>, args: Args<'_>) -> Outcome {
+pub(super) fn remove_source(
+    run: &mut RehearsalRun,
+    source: DatabaseKey<'_>,
+    args: Args<'_>,
+) -> Outcome {
     record_write_for_commit(run, source, &[REMOVE_KEY_REQUEST, source.key], args)
 }
 
 /// Queues a write to run when the transaction commits. It always replies `OK`, so the key's group is not asked now.
 fn record_write_for_commit(
-    run: &mut Trial,
+    run: &mut RehearsalRun,
     target: DatabaseKey<'_>,
     head: &[&[u8]],
     args: Args<'_>,

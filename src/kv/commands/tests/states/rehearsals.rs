@@ -9,16 +9,16 @@ use sunstar_txn::rehearsal::{Cue, MessagesBySlot};
 use sunstar_txn::{Keepers, SlotRanges, Transaction};
 
 use super::groups::{SLOTS, TestGroups};
-use crate::{ResumeContext, TrialRun, TrialRunConfig};
+use crate::{Rehearsal, RehearsalConfig, ResumeContext};
 
 #[derive(Default)]
 struct TestGateway {
     /// The steps waiting to be sent: target slot, encoded call, and whether it is a read.
     pending_steps: VecDeque<(Slot, Vec<u8>, bool)>,
-    trial_run: Option<TrialRun>,
+    rehearsal: Option<Rehearsal>,
     last_nonce: u64,
-    /// The slots in the primary slot's group; all others form a second group. If empty, each slot is its own group.
-    primary_group_slots: Vec<Slot>,
+    /// The slots in the home slot's group; all others form a second group. If empty, each slot is its own group.
+    home_group_slots: Vec<Slot>,
 }
 
 /// Runs `call` at the gateway on copies of its keys, then commits. Returns the reply, or `None` if it hit a limit.
@@ -34,8 +34,8 @@ pub(super) fn try_in_groups_then_gateway(
     is_colocated: bool,
 ) -> Option<Vec<u8>> {
     let slots: Vec<_> = SLOTS.iter().rev().copied().collect();
-    let primary_group_slots = slots[..if is_colocated { slots.len() } else { 1 }].to_vec();
-    let gateway = TestGateway { primary_group_slots, ..TestGateway::default() };
+    let home_group_slots = slots[..if is_colocated { slots.len() } else { 1 }].to_vec();
+    let gateway = TestGateway { home_group_slots, ..TestGateway::default() };
     run_coordinator(groups, gateway, Method::Delegated, &slots, call)
 }
 
@@ -60,7 +60,7 @@ fn run_coordinator(
         final_reply = coordinator.take(slot, outcome, &mut gateway).or(final_reply);
     }
     let reply = final_reply.expect("the transaction has ended").ok()?;
-    gateway.trial_run.map_or(Some(reply), |it| it.into_reply(&mut Vec::new())?.ok())
+    gateway.rehearsal.map_or(Some(reply), |it| it.into_reply(&mut Vec::new())?.ok())
 }
 
 impl Host<Vec<u8>> for TestGateway {
@@ -77,14 +77,14 @@ impl Host<Vec<u8>> for TestGateway {
     }
 
     fn group_of(&self, slot: Slot) -> u32 {
-        match &self.primary_group_slots[..] {
+        match &self.home_group_slots[..] {
             [] => slot.number().into(),
             slots => slots.contains(&slot).into(),
         }
     }
 
-    fn draft(&mut self, call: &Vec<u8>, delegates: Option<&Keepers>) -> Option<MessagesBySlot> {
-        crate::predict_per_slot_requests(call, delegates)
+    fn draft(&mut self, call: &Vec<u8>, keepers: Option<&Keepers>) -> Option<MessagesBySlot> {
+        crate::predict_per_slot_requests(call, keepers)
     }
 
     fn nonce(&mut self) -> u64 {
@@ -109,25 +109,25 @@ impl Host<Vec<u8>> for TestGateway {
     }
 
     fn begin_rehearsal(&mut self, call: &Vec<u8>, it: &Transaction, ranges: Option<&SlotRanges>) {
-        let config = TrialRunConfig {
+        let config = RehearsalConfig {
             nonce: it.nonce,
-            primary_slot: it.home,
+            home_slot: it.home,
             slot_ranges: ranges.cloned(),
             string_bytes_max: usize::MAX,
             call_bytes_max: CALL_MAX,
             rules: sunstar_base::Rules::NEWEST,
             cache: crate::KeyCopyCache::default(),
         };
-        self.trial_run = Some(TrialRun::new(call.clone(), config));
+        self.rehearsal = Some(Rehearsal::new(call.clone(), config));
     }
 
     fn rehearse(&mut self, responses: MessagesBySlot, txn_holds_locks: bool) -> Cue {
         let context = ResumeContext { now: Time(0), txn_holds_locks, free_memory_bytes: 0 };
-        self.trial_run.as_mut().expect("it has begun").resume(responses, context)
+        self.rehearsal.as_mut().expect("it has begun").resume(responses, context)
     }
 
     fn end_rehearsal(&mut self, has_committed: bool) -> MessagesBySlot {
-        self.trial_run
+        self.rehearsal
             .as_mut()
             .map(|it| it.take_release_requests(has_committed))
             .unwrap_or_default()

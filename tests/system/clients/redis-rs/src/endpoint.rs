@@ -19,7 +19,7 @@ pub(crate) enum Way {
 }
 
 /// A connection to a server or a cluster.
-pub(crate) struct Door {
+pub(crate) struct Endpoint {
     pub(crate) way: Way,
     pub(crate) address: String,
     connection: Kind,
@@ -54,7 +54,7 @@ impl Way {
     }
 }
 
-impl Door {
+impl Endpoint {
     pub(crate) fn open(way: Way, address: &str) -> RedisResult<Self> {
         let url = match std::env::var_os("RESTRICTED") {
             Some(_) => format!("rediss://app:app-secret@{address}"),

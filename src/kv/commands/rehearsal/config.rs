@@ -1,4 +1,4 @@
-//! The configuration of a trial run, in which a gateway executes a cross-group transaction on copies of its keys.
+//! The configuration of a rehearsal, in which a gateway executes a cross-group transaction on copies of its keys.
 
 use sunstar_base::{Rules, Slot};
 use sunstar_txn::SlotRanges;
@@ -7,11 +7,11 @@ use super::cache::KeyCopyCache;
 
 /// The parameters for running a cross-group transaction at the gateway. They stay the same across retries.
 #[derive(Clone, Debug)]
-pub struct TrialRunConfig {
+pub struct RehearsalConfig {
     /// The unique ID of this transaction attempt, which also seeds its commands' random numbers.
     pub nonce: u64,
     /// The slot whose log decides the commit. A transaction that declares no keys takes its time from this slot.
-    pub primary_slot: Slot,
+    pub home_slot: Slot,
     /// If the transaction has locked the whole keyspace: the slot ranges into which that lock is divided.
     pub slot_ranges: Option<SlotRanges>,
     /// The gateway's `proto-max-bulk-len`.
