@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use sunstar_base::NodeId;
 use sunstar_base::collections::ColdSort;
 
-use crate::digest::Problem;
-use crate::rules::{self, join_truncated};
+use crate::problem::{Problem, join_truncated};
+use crate::rules;
 
 /// The rule name shown for problems found by `ctl health` itself, such as an unready node or silent shard master.
 pub const SYMPTOM_RULE: &str = "symptom";

@@ -3,15 +3,15 @@
 //! Nodes of different versions exchange this as JSON: add fields, but never change the type of one.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use sunstar_base::{GroupId, Index, Micros, NodeId, Term};
 use sunstar_placement::{LoadForecast, SlotRange};
 use sunstar_reactor::{GroupMembers, GroupStatus};
 
-use crate::report::CoreReport;
-use crate::rules::{self, Severity};
+use crate::problem::{Problem, Severity};
+use crate::report::{CoreReport, RedisListener};
+use crate::rules;
 use crate::sample::{DiskSpace, Sample, SampleInterval};
 use crate::usage::{GroupSlotUsage, KeyspaceUsage};
 
@@ -53,24 +53,6 @@ pub(crate) struct NodeStats {
     pub cross_group: Option<CrossGroupTxnStats>,
     /// The node's Redis listeners; `None` for nodes of older releases.
     pub redis_listeners: Option<Vec<RedisListener>>,
-}
-
-/// One of a node's addresses for Redis clients.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct RedisListener {
-    /// The listener's advertised address.
-    pub address: String,
-    /// Whether the listener serves every key instead of answering `MOVED`.
-    pub forward: bool,
-}
-
-impl RedisListener {
-    /// Creates a listener description.
-    pub const fn new(address: String, forward: bool) -> Self {
-        Self { address, forward }
-    }
 }
 
 /// Statistics of the cross-group transactions that the node coordinates, and of the prepared ones in groups that it leads.
@@ -119,29 +101,6 @@ pub(crate) type HistoryPoint = [u64; 6];
 
 /// The number of leading [`HistoryPoint`] elements that are summed across nodes. The rest use the maximum.
 pub(crate) const SUMMED_HISTORY_FIELD_COUNT: usize = 2;
-
-/// A health rule violation that has outlasted the rule's grace period.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Problem {
-    /// The name of the violated health rule.
-    pub rule: String,
-    /// The problem's urgency.
-    pub severity: Severity,
-    /// The affected object, such as a node or group. Rule and subject identify a problem across nodes.
-    pub subject: String,
-    /// A description of the problem.
-    pub message: String,
-    /// The suggested fix.
-    pub remedy: String,
-    /// How long the problem has lasted, in seconds.
-    pub for_s: u64,
-    /// The nodes that report the problem.
-    pub nodes: Vec<NodeId>,
-    /// The root-cause rule assigned by [`group_by_cause`](crate::causes::group_by_cause); empty before that runs.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub cause: String,
-}
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -259,11 +218,4 @@ pub(crate) fn point_of(span: &SampleInterval<'_>) -> HistoryPoint {
         micros(span.log_write_times().percentile(99)),
         span.to.report.cores.iter().map(|core| span.busy_percent(core)).max().unwrap_or(0),
     ]
-}
-
-impl fmt::Display for Problem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { message, rule, remedy, nodes, .. } = self;
-        write!(f, "{message} ({rule} on {}). {remedy}", rules::join_truncated(nodes))
-    }
 }

@@ -12,14 +12,13 @@
 //! from the tables in `families` and `rules`.
 
 pub mod causes;
-mod commands;
 mod dial_tracker;
 mod digest;
 mod exposition;
 mod families;
-mod keys;
 mod monitor;
 mod overview;
+mod problem;
 mod report;
 mod requests;
 pub mod rules;
@@ -31,13 +30,14 @@ mod unserved_slots;
 mod usage;
 
 pub use dial_tracker::DialTracker;
-pub use digest::{HealthDigest, Problem, RedisListener};
+pub use digest::HealthDigest;
 pub use exposition::Scrape;
-pub use keys::KeyPlacementReport;
 pub use monitor::{HealthMonitor, SAMPLE_INTERVAL};
 pub use overview::{ClusterHealth, Overview};
+pub use problem::Problem;
 pub use report::{
-    CoreMetrics, CoreReport, NodeReport, PeerReport, REMOVED_MESSAGE, RejectedNode, SecurityReport,
+    CoreMetrics, CoreReport, KeyPlacementReport, NodeReport, PeerReport, REMOVED_MESSAGE,
+    RedisListener, RejectedNode, SecurityReport,
 };
 pub use requests::{NativeCommandStats, RequestTracker};
 pub use sample::{DiskSpace, HostStats, Sample};

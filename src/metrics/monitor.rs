@@ -1,18 +1,19 @@
-//! Tracks one node's health over time: persistent rule violations, events, and recent rates.
+//! Tracks one node's health over time: persistent rule violations, events, rates, and its reports to the shard master.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use sunstar_base::collections::ColdSort;
 use sunstar_base::{ClusterVersion, Micros, NodeId, Time, WallTime};
-use sunstar_placement::{NodeLoad, NodeState};
+use sunstar_placement::{CoreLoad, GroupUsage, META, MemberMismatch, NodeLoad, NodeState};
+use sunstar_reactor::{GroupMembers, GroupStatus};
 
-use crate::digest::{HealthDigest, HealthEvent, HistoryPoint, Problem, RedisListener, point_of};
-use crate::keys::node_load;
-use crate::rules::{self, Finding, Rule, RuleInput, Severity};
+use crate::digest::{HealthDigest, HealthEvent, HistoryPoint, point_of};
+use crate::problem::{LISTED_ITEMS_MAX, Problem, Severity, join_truncated};
+use crate::report::{CoreReport, NodeReport, RedisListener};
+use crate::rules::{self, Finding, Rule, RuleInput};
 use crate::sample::{Sample, SampleInterval};
-use crate::supervision::node_state;
-use crate::usage::CommandRates;
+use crate::usage::{CommandRates, GroupSlotUsage};
 
 /// How often a node is sampled.
 pub const SAMPLE_INTERVAL: Micros = Micros::from_secs(2);
@@ -23,8 +24,6 @@ const LOOKBACK_WINDOW: Micros = Micros::from_secs(60);
 /// How often a metrics sample is saved. Health checks count recent events by comparing with these older samples.
 const BASELINE_SAMPLE_INTERVAL: Micros = Micros::from_secs(10);
 const EVENTS_MAX: usize = 50;
-/// The maximum number of problems or groups listed individually, as thousands may be alike.
-pub(crate) const LISTED_ITEMS_MAX: usize = 8;
 
 /// The state from which a node's [`HealthDigest`] is built. It uses monotonic time, so clock changes do not affect it.
 #[derive(Debug, Default)]
@@ -70,11 +69,9 @@ impl HealthMonitor {
         if let Some(sample) = sample {
             self.record_sample(now, wall, sample);
         } else {
-            self.update_findings(
-                now,
-                &rules::CORE_UNRESPONSIVE,
-                vec![rules::unresponsive_core_finding(self.node)],
-            );
+            let (rule, node) = (&rules::CORE_UNRESPONSIVE, self.node);
+            let finding = rule.new_finding(node, format!("a core of {node} does not answer"));
+            self.update_findings(now, rule, vec![finding]);
         }
         let mut digest = HealthDigest {
             at_ms: now.0 / 1_000,
@@ -151,7 +148,7 @@ impl HealthMonitor {
         let mut groups: Vec<_> = led.map(|members| members.group).collect();
         groups.cold_sort();
         if !groups.is_empty() {
-            let text = format!("became leader of {}", rules::join_truncated(&groups));
+            let text = format!("became leader of {}", join_truncated(&groups));
             self.record_event(now, Severity::Notice, text);
         }
     }
@@ -211,4 +208,90 @@ fn push_bounded<T>(queue: &mut VecDeque<T>, item: T, max: usize) {
         queue.pop_front();
     }
     queue.push_back(item);
+}
+
+/// Computes the node's load during `span`, for its report to the shard master.
+pub(crate) fn node_load(span: &SampleInterval<'_>) -> NodeLoad {
+    let rate = |count| u32::try_from(span.per_second(count)).unwrap_or(u32::MAX);
+    let core = |core| {
+        let rate_of =
+            |counter: fn(&CoreReport) -> u64| rate(span.counter_increase_on_core(core, counter));
+        CoreLoad {
+            cpu: rate_of(|it| it.meters.busy_time.0),
+            queued: rate_of(|it| it.meters.run_queue_time.0),
+            commands: rate_of(|it| it.status.commands + it.status.reads),
+            multi_slot: rate_of(|it| it.meters.slot_locality.multi_slot_calls),
+            samples: rate_of(|it| it.meters.slot_locality.samples),
+            repeats: rate_of(|it| it.meters.slot_locality.same_slot_samples),
+            new_keys: rate_of(|it| it.status.groups.iter().map(|group| group.keys).sum()),
+            new_bytes: rate_of(|it| it.status.state_bytes),
+        }
+    };
+    let Sample { report, host, .. } = span.to;
+    let allowed = host.cpu_quota.map_or(u64::MAX, |cpus| cpus as u64 * span.duration.0);
+    let unused = allowed.saturating_sub(span.increase(|it| it.host.cpu_time.0));
+    let idle = span.increase(|it| it.host.idle_time.0).min(unused);
+    NodeLoad {
+        cores: report.cores.iter().map(core).collect(),
+        machine: host.machine_id,
+        spare_cpu: rate(
+            idle + span.increase(|it| it.report.sum(|core| core.meters.busy_poll_time.0)),
+        ),
+        pipelined: rate(span.increase(|it| {
+            it.report.sum(|core| core.meters.txn_stats.cross_slot_ordered_commands)
+        })),
+    }
+}
+
+/// Builds the measured fields of a node's state report. The caller adds the configured fields.
+fn node_state(report: &NodeReport, digest: &HealthDigest) -> NodeState {
+    let group = |(members, replica): (&GroupMembers, &GroupStatus)| {
+        let slots = digest.usage.find_group(members.group);
+        let is_stable = replica.arriving + replica.leaving == 0 && slots.is_some();
+        (members.group.lane() == 0).then(|| GroupUsage {
+            group: members.group,
+            epoch: if is_stable { replica.epoch } else { 0 },
+            reached: members.replicas.iter().filter(|it| it.up).map(|it| it.node).collect(),
+            parts: slots.map(GroupSlotUsage::slot_ranges).unwrap_or_default(),
+        })
+    };
+    let refused = report.refused.iter().map(|it| it.node);
+    let is_alone = |node: &NodeId| report.refused.iter().filter(|it| it.node == *node).count() == 1;
+    let (maxmemory, evicts) =
+        report.cores.first().map(|it| it.status.data_limit).unwrap_or_default();
+    let replicas = || report.replicas().filter(|it| it.group.lane() == 0);
+    let is_partial = |it: &&GroupStatus| {
+        it.catching_up > 0 || it.doubt.is_some() || it.epoch == 0 && it.group != META
+    };
+    let deviations =
+        report.led_groups().filter_map(|(members, _)| membership_mismatch(report, members));
+    NodeState {
+        partial: replicas().filter(is_partial).map(|it| it.group).collect(),
+        program: report.version.to_owned(),
+        uptime_s: report.uptime_s,
+        memory: report.sum(|core| core.status.memory_max),
+        maxmemory: maxmemory.unwrap_or(0),
+        evicts,
+        replicas: replicas().map(|it| (it.group, it.state_bytes)).collect(),
+        kept: replicas().filter(|_| evicts).map(|it| (it.group, it.kept_bytes)).collect(),
+        busy_percent: digest.load.cores.iter().map(|core| core.busy_percent).max().unwrap_or(0),
+        down: report.peers.iter().filter(|it| !it.up).map(|it| (it.node, it.down_s)).collect(),
+        refused: refused.filter(is_alone).collect(),
+        groups: report.led_groups().filter_map(group).collect(),
+        reads: digest.usage.followed.iter().map(|it| (it.group, it.slot_ranges())).collect(),
+        deviations: deviations.collect(),
+        ..NodeState::default()
+    }
+}
+
+/// Returns how a group's members, as its leader sees them, differ from the shard map or have outdated data directory IDs.
+fn membership_mismatch(report: &NodeReport, members: &GroupMembers) -> Option<MemberMismatch> {
+    let GroupMembers { group, voters, learners, incarnations, .. } = members;
+    let has_another =
+        |node, named| report.peer(node).is_some_and(|it| it.up && it.incarnation != named);
+    let uncounted = incarnations.iter().filter(|&(&node, &named)| has_another(node, named));
+    let uncounted: Vec<NodeId> = uncounted.map(|(&node, _)| node).collect();
+    let differs = report.map.group(*group)?.members != *voters || !uncounted.is_empty();
+    let (voters, learners) = (voters.clone(), learners.clone());
+    differs.then_some(MemberMismatch { group: *group, voters, learners, uncounted })
 }

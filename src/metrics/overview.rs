@@ -11,13 +11,12 @@ use sunstar_placement::{GroupInfo, NodeInfo, PlanStatus, ShardMap, SlotRange};
 
 use crate::causes;
 use crate::digest::{
-    HealthDigest, HealthEvent, HistoryPoint, LeaderReport, NodeStats, Problem,
-    SUMMED_HISTORY_FIELD_COUNT,
+    HealthDigest, HealthEvent, HistoryPoint, LeaderReport, NodeStats, SUMMED_HISTORY_FIELD_COUNT,
 };
-use crate::keys::KeyPlacementReport;
-use crate::monitor::{HISTORY_MAX, LISTED_ITEMS_MAX, SAMPLE_INTERVAL};
-use crate::report::PeerReport;
-use crate::rules::{self, Severity};
+use crate::monitor::{HISTORY_MAX, SAMPLE_INTERVAL};
+use crate::problem::{LISTED_ITEMS_MAX, Problem, Severity};
+use crate::report::{KeyPlacementReport, PeerReport};
+use crate::rules;
 use crate::supervision::SupervisionReport;
 use crate::unserved_slots::{AllNodesHealth, UnservedSlots};
 use crate::usage::KeyspaceUsage;

@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use sunstar_base::histogram::Histogram;
 use sunstar_base::{ClusterVersion, GroupId, Incarnation, Micros, NodeId};
 use sunstar_peering::ClockOffset;
-use sunstar_placement::{PlanStatus, ShardMap};
+use sunstar_placement::{LoadForecast, PlanStatus, ShardMap};
 use sunstar_reactor::{
     CoreStatus, CoreUsage, GroupMembers, GroupStatus, SlotLocalityStats, readiness_replicas,
 };
 use sunstar_wire::map::SlotRun;
 
-use crate::keys::KeyPlacementReport;
+use crate::problem::join_truncated;
 use crate::requests::NativeCommandStats;
 
 /// The message for a node that is no longer in the shard map.
@@ -196,6 +196,59 @@ pub struct SecurityReport {
     pub denied_commands: u64,
     /// TLS handshakes that failed, and plain connections that were refused.
     pub failed_handshakes: u64,
+}
+
+/// One of a node's addresses for Redis clients.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RedisListener {
+    /// The listener's advertised address.
+    pub address: String,
+    /// Whether the listener serves every key instead of answering `MOVED`.
+    pub forward: bool,
+}
+
+impl RedisListener {
+    /// Creates a listener description.
+    pub const fn new(address: String, forward: bool) -> Self {
+        Self { address, forward }
+    }
+}
+
+/// A report of which groups own slots, and the reason for that placement.
+#[derive(Debug, Default, Serialize)]
+pub struct KeyPlacementReport {
+    /// The groups that own slots.
+    pub(crate) groups: Vec<GroupId>,
+    layout: &'static str,
+    pub(crate) forecast: Option<LoadForecast>,
+    /// A human-readable summary of which groups own slots, why, and the load forecast for spreading them.
+    text: String,
+}
+
+impl KeyPlacementReport {
+    /// Builds the report from `map` and the shard master's latest responses to this node's reports.
+    pub fn new(
+        map: &ShardMap,
+        forecast: Option<LoadForecast>,
+        outlook: Option<&PlanStatus>,
+    ) -> Self {
+        let (groups, layout) = (map.owning_groups(), map.layout);
+        let forecast = forecast.filter(|_| layout.is_automatic());
+        let memory = outlook.and_then(|it| it.spreading.as_ref()).filter(|_| layout.is_automatic());
+        let memory = memory.map(|text| format!(" {text}")).unwrap_or_default();
+        let load = match forecast {
+            Some(forecast) => format!(" As for load, {forecast}."),
+            None if layout.is_automatic() => {
+                " Load does not spread them while slots move, or a node is down or has --auto-placement=false."
+                    .to_owned()
+            }
+            None => String::new(),
+        };
+        let text = format!("Keys are in {}: {layout}.{memory}{load}", join_truncated(&groups));
+        Self { groups, layout: layout.name(), forecast, text }
+    }
 }
 
 impl NodeReport {

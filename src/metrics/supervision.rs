@@ -1,17 +1,10 @@
-//! Builds a node's state report for the shard master, and formats the response for operators.
+//! Formats the shard master's status for operators.
 
 use serde::Serialize;
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT, WallTime};
-use sunstar_placement::{
-    BackupStatus, GroupUsage, META, MemberMismatch, NodeState, PlanStatus, Policy, ZoneLossImpact,
-    format_duration,
-};
-use sunstar_reactor::{GroupMembers, GroupStatus};
+use sunstar_placement::{BackupStatus, META, PlanStatus, Policy, ZoneLossImpact, format_duration};
 
-use crate::digest::HealthDigest;
-use crate::report::NodeReport;
-use crate::rules::join_truncated;
-use crate::usage::GroupSlotUsage;
+use crate::problem::join_truncated;
 
 /// The status of automatic repair, balancing and backups, for the status page and `ctl`.
 #[derive(Debug, Default, Serialize)]
@@ -97,57 +90,4 @@ fn backup_summary(status: &BackupStatus, now: WallTime) -> String {
 
 pub(crate) fn backup_age_s(status: &BackupStatus, now: WallTime) -> Option<u64> {
     status.newest_ms.map(|ms| (now.0 / 1_000).saturating_sub(ms) / 1_000)
-}
-
-/// Builds the measured fields of a node's state report. The caller adds the configured fields.
-pub(crate) fn node_state(report: &NodeReport, digest: &HealthDigest) -> NodeState {
-    let group = |(members, replica): (&GroupMembers, &GroupStatus)| {
-        let slots = digest.usage.find_group(members.group);
-        let is_stable = replica.arriving + replica.leaving == 0 && slots.is_some();
-        (members.group.lane() == 0).then(|| GroupUsage {
-            group: members.group,
-            epoch: if is_stable { replica.epoch } else { 0 },
-            reached: members.replicas.iter().filter(|it| it.up).map(|it| it.node).collect(),
-            parts: slots.map(GroupSlotUsage::slot_ranges).unwrap_or_default(),
-        })
-    };
-    let refused = report.refused.iter().map(|it| it.node);
-    let is_alone = |node: &NodeId| report.refused.iter().filter(|it| it.node == *node).count() == 1;
-    let (maxmemory, evicts) =
-        report.cores.first().map(|it| it.status.data_limit).unwrap_or_default();
-    let replicas = || report.replicas().filter(|it| it.group.lane() == 0);
-    let is_partial = |it: &&GroupStatus| {
-        it.catching_up > 0 || it.doubt.is_some() || it.epoch == 0 && it.group != META
-    };
-    let deviations =
-        report.led_groups().filter_map(|(members, _)| membership_mismatch(report, members));
-    NodeState {
-        partial: replicas().filter(is_partial).map(|it| it.group).collect(),
-        program: report.version.to_owned(),
-        uptime_s: report.uptime_s,
-        memory: report.sum(|core| core.status.memory_max),
-        maxmemory: maxmemory.unwrap_or(0),
-        evicts,
-        replicas: replicas().map(|it| (it.group, it.state_bytes)).collect(),
-        kept: replicas().filter(|_| evicts).map(|it| (it.group, it.kept_bytes)).collect(),
-        busy_percent: digest.load.cores.iter().map(|core| core.busy_percent).max().unwrap_or(0),
-        down: report.peers.iter().filter(|it| !it.up).map(|it| (it.node, it.down_s)).collect(),
-        refused: refused.filter(is_alone).collect(),
-        groups: report.led_groups().filter_map(group).collect(),
-        reads: digest.usage.followed.iter().map(|it| (it.group, it.slot_ranges())).collect(),
-        deviations: deviations.collect(),
-        ..NodeState::default()
-    }
-}
-
-/// Returns how a group's members, as its leader sees them, differ from the shard map or have outdated data directory IDs.
-fn membership_mismatch(report: &NodeReport, members: &GroupMembers) -> Option<MemberMismatch> {
-    let GroupMembers { group, voters, learners, incarnations, .. } = members;
-    let has_another =
-        |node, named| report.peer(node).is_some_and(|it| it.up && it.incarnation != named);
-    let uncounted = incarnations.iter().filter(|&(&node, &named)| has_another(node, named));
-    let uncounted: Vec<NodeId> = uncounted.map(|(&node, _)| node).collect();
-    let differs = report.map.group(*group)?.members != *voters || !uncounted.is_empty();
-    let (voters, learners) = (voters.clone(), learners.clone());
-    differs.then_some(MemberMismatch { group: *group, voters, learners, uncounted })
 }

@@ -10,7 +10,7 @@ use sunstar_base::{GroupId, NodeId, SLOT_COUNT};
 use sunstar_placement::{GroupInfo, ShardMap};
 
 use crate::digest::HealthDigest;
-use crate::rules::join_truncated;
+use crate::problem::join_truncated;
 
 /// The slots that are currently unavailable, from one node's point of view.
 #[derive(Debug, Serialize)]

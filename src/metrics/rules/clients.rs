@@ -2,8 +2,8 @@
 
 use sunstar_base::limits::SESSIONS_MAX;
 
-use super::Severity::Warning;
-use super::{Check, Rule, RuleInput};
+use super::rule::{Check, Rule, RuleInput};
+use crate::problem::Severity::Warning;
 
 pub(super) const RULES: &[Rule] = &[
     Rule {

@@ -5,8 +5,9 @@ use sunstar_base::{Incarnation, NodeId};
 use sunstar_placement::{FIRST_EPOCH, GroupInfo, META};
 use sunstar_reactor::{GroupMembers, GroupStatus, MemberProgress};
 
-use super::Severity::{Critical, Notice, Warning};
-use super::{Check, LedGroup, Rule, RuleInput, Violations, join_truncated, violation_for};
+use super::rule::{Check, LedGroup, Rule, RuleInput, Violations, violation_for};
+use crate::problem::Severity::{Critical, Notice, Warning};
+use crate::problem::join_truncated;
 use crate::report::NodeReport;
 
 /// For this many seconds after startup, a node assumes that peers it has never reached are still starting.

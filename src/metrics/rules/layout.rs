@@ -4,8 +4,8 @@ use sunstar_base::{ClusterVersion, SLOT_COUNT};
 use sunstar_placement::{FIRST_EPOCH, Layout, META};
 use sunstar_reactor::GroupStatus;
 
-use super::Severity::Notice;
-use super::{Check, Rule, RuleInput, Violations, violation_for};
+use super::rule::{Check, Rule, RuleInput, Violations, violation_for};
+use crate::problem::Severity::Notice;
 use crate::report::{CoreReport, NodeReport};
 
 pub(super) const RULES: &[Rule] = &[

@@ -6,10 +6,10 @@ use sunstar_base::{ClusterVersion, NodeId};
 use sunstar_peering::clocks_apart;
 use sunstar_placement::ShardMap;
 
-use super::Severity::{Critical, Notice, Warning};
-use super::{Check, Finding, Rule, RuleInput, Violations, join_truncated, violation_for};
-use crate::digest::{Problem, RedisListener};
-use crate::report::{PeerReport, REMOVED_MESSAGE};
+use super::rule::{Check, Rule, RuleInput, Violations, violation_for};
+use crate::problem::Severity::{Critical, Notice, Warning};
+use crate::problem::{Problem, join_truncated};
+use crate::report::{PeerReport, REMOVED_MESSAGE, RedisListener};
 
 pub(super) const RULES: &[Rule] = &[
     NODE_REMOVED,
@@ -256,11 +256,6 @@ pub(crate) fn check_redis_modes_agree<'a>(
     let parts: Vec<_> = parts.collect();
     let message = format!("Redis commands are {} but {}", parts[0], parts[1..].join(" and "));
     Some(REDIS_MODES_DIFFER.new_problem(reporter, &odd[0].to_string(), &message))
-}
-
-pub(crate) fn unresponsive_core_finding(node: NodeId) -> Finding {
-    let message = format!("a core of {node} does not answer");
-    Finding { rule: CORE_UNRESPONSIVE.name, subject: node.to_string(), message }
 }
 
 pub(crate) fn missing_report_problem(reporter: NodeId, node: NodeId) -> Problem {

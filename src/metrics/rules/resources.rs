@@ -1,7 +1,7 @@
 //! Rules about a node's disk, memory, CPUs and file descriptors.
 
-use super::Severity::{Critical, Warning};
-use super::{Check, Rule, RuleInput, per_core, violation_for};
+use super::rule::{Check, Rule, RuleInput, per_core, violation_for};
+use crate::problem::Severity::{Critical, Warning};
 use crate::sample::DiskSpace;
 
 const DISK_FULL_MESSAGE: &str =

@@ -1,7 +1,7 @@
 //! Rules about passwords and certificates.
 
-use super::Severity::{Critical, Warning};
-use super::{Check, Rule, RuleInput};
+use super::rule::{Check, Rule, RuleInput};
+use crate::problem::Severity::{Critical, Warning};
 
 const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 

@@ -2,8 +2,8 @@
 
 use sunstar_placement::PlanStatus;
 
-use super::Severity::{Critical, Notice, Warning};
-use super::{Check, Rule, RuleInput, Violations, violation_for};
+use super::rule::{Check, Rule, RuleInput, Violations, violation_for};
+use crate::problem::Severity::{Critical, Notice, Warning};
 use crate::supervision::zone_loss_summary;
 
 /// The rule for a cluster that holds only a part of a backup.

@@ -3,7 +3,7 @@
 use sunstar_base::Micros;
 
 use super::{healthy_report, run_monitor, test_map};
-use crate::keys::node_load;
+use crate::monitor::node_load;
 use crate::sample::SampleInterval;
 use crate::{HostStats, KeyPlacementReport, Sample};
 
