@@ -11,8 +11,9 @@ use std::path::Path;
 use serde_json::json;
 
 use crate::child::{Interrupt, directory_in};
-use crate::compare::{Begin, Drove, Operation, Run, median, start_client};
+use crate::compare::{Begin, Operation, start_client};
 use crate::error::BenchError;
+use crate::figures::{Drove, Run, median};
 use crate::nodes::{self, Nodes, Placement};
 
 /// What to run.

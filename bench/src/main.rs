@@ -9,6 +9,7 @@ mod compare;
 mod cores;
 mod cpu;
 mod error;
+mod figures;
 #[cfg(feature = "server")]
 mod floor;
 mod groups;

@@ -1,6 +1,6 @@
 //! Tables and figures as the manual shows them.
 
-use crate::compare::Spread;
+use crate::figures::{RunSummary, Spread};
 
 /// A table of one column of names and then figures. In `head` and in each row, ` | ` separates the cells.
 pub(crate) fn table(head: &str, rows: impl IntoIterator<Item = String>) -> String {
@@ -33,6 +33,19 @@ pub(crate) fn range(spread: Spread) -> String {
 /// Like `range`, with two decimals: for ratios in which a few percent matter.
 pub(crate) fn fine_range(spread: Spread) -> String {
     format!("{:.2} ({:.2} to {:.2})", spread.median, spread.min, spread.max)
+}
+
+impl RunSummary {
+    /// For a table: thousands of operations per second, and the servers' CPU µs for each.
+    pub(crate) fn throughput(&self) -> String {
+        let (thousands, cpu_us) = (self.ops_per_s.median / 1e3, self.server_cpu_s_per_mop.median);
+        format!("{} ({})", figure(thousands), figure(cpu_us))
+    }
+
+    /// For a table: p50 and p99 in milliseconds.
+    pub(crate) fn latency(&self) -> String {
+        format!("{} / {}", figure(self.p50_us.median / 1e3), figure(self.p99_us.median / 1e3))
+    }
 }
 
 #[cfg(test)]

@@ -17,8 +17,8 @@ use sunstar::base::GroupId;
 use sunstar_testbed::Proxy;
 
 use crate::child::{Interrupt, directory_in};
-use crate::compare::{median, to_f64};
 use crate::error::BenchError;
+use crate::figures::{median, to_f64};
 use crate::nodes::{self, Nodes, Shape};
 use site::{Site, Work};
 

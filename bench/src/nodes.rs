@@ -1,7 +1,6 @@
 //! Three Sunstar nodes on loopback, as the README starts them.
 
-mod skew;
-
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -11,6 +10,7 @@ use std::time::{Duration, Instant};
 use serde::Deserialize;
 use serde_json::Value;
 use sunstar::base::SLOT_COUNT;
+use sunstar_disks::programs::faketime_library;
 use sunstar_test_authority::Authority;
 use sunstar_testbed::{Cluster, Node, Proxy, Signal, http};
 
@@ -471,7 +471,7 @@ fn prepare(program: &Path, directory: &Path, shape: Shape) -> Result<Cluster, Be
             config.set("tls-ca-file", directory.join("ca.pem").display());
         }
         if !shape.skew.is_zero() {
-            config.environment = skew::environment(shape, position)?;
+            config.environment = skewed_clock(shape, position)?;
         }
     }
     Ok(cluster)
@@ -560,6 +560,24 @@ const PATIENCE: Duration = Duration::from_mins(1);
 /// How long a placement must last to count as final.
 const AT_REST: Duration = Duration::from_millis(100);
 const ANSWER_PATIENCE: Duration = Duration::from_secs(5);
+
+/// The environment in which libfaketime sets this node's wall clock ahead.
+///
+/// # Errors
+/// If libfaketime is missing.
+fn skewed_clock(shape: Shape, node: usize) -> Result<BTreeMap<String, String>, BenchError> {
+    let library = faketime_library().map_err(|error| {
+        BenchError::Missing(format!("{error}; or leave clocks alone with --skew-ms 0"))
+    })?;
+    let gaps = u32::try_from(shape.nodes.max(2) - 1).expect("few nodes");
+    let ahead = shape.skew / gaps * u32::try_from(node).expect("few nodes");
+    let variables = [
+        ("LD_PRELOAD", library.display().to_string()),
+        ("FAKETIME", format!("+{}", ahead.as_secs_f64())),
+        ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
+    ];
+    Ok(variables.map(|(name, value)| (name.to_owned(), value)).into())
+}
 
 #[cfg(test)]
 mod tests {

@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::compare::median;
 use crate::error::BenchError;
+use crate::figures::median;
 
 const BLOCK: usize = 4096;
 const BLOCKS: usize = 64;

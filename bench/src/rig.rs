@@ -9,8 +9,8 @@ use serde::Serialize;
 use tempfile::TempDir;
 
 use crate::child::{Interrupt, consult, directory_in, version_in};
-use crate::compare::Drove;
 use crate::error::BenchError;
+use crate::figures::Drove;
 use crate::nodes::{self, Nodes, Shape};
 use crate::redis::benchmark::{self, Length};
 use crate::redis::bullmq::BullMq;

@@ -14,8 +14,8 @@ use sunstar::base::Micros;
 use sunstar::load::{self, LoadOptions, Workload};
 
 use crate::child::{Interrupt, directory_in};
-use crate::compare::Spread;
 use crate::error::BenchError;
+use crate::figures::Spread;
 use crate::nodes::{self, Nodes, Shape};
 
 /// What to run.

@@ -11,9 +11,10 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use crate::child::{Driver, Interrupt, Server, directory_in, own_program};
-use crate::compare::{Begin, Drove, Operation, start_client};
+use crate::compare::{Begin, Operation, start_client};
 use crate::cpu;
 use crate::error::BenchError;
+use crate::figures::Drove;
 use crate::nodes::{self, Nodes};
 
 /// What to run, and for how long.

@@ -9,10 +9,10 @@
 use std::time::Duration;
 
 use super::contestant::Contestant;
-use super::report::{Run, to_f64};
 use super::results::{Results, Row, Sample, System};
 use crate::cpu;
 use crate::error::BenchError;
+use crate::figures::{Run, to_f64};
 use crate::rig::{Load, Rig, SET, VALUE_SIZE};
 
 /// Measures every contestant under its loads. The first is the reference of the ratios, and the second the subject.

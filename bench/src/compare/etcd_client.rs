@@ -22,8 +22,9 @@ use tokio::task::LocalSet;
 
 use super::drive::{Begin, key};
 use super::protobuf;
-use super::report::{Drove, Operation};
+use super::report::Operation;
 use crate::error::BenchError;
+use crate::figures::{Drove, to_f64};
 
 /// One client of etcd, in a process of its own.
 #[derive(Clone, Debug, clap::Args)]
@@ -309,8 +310,8 @@ fn drove(tallies: Vec<Tally>, seconds: f64, client_cpu: Duration) -> Result<Drov
     Ok(Drove {
         ops: all.len(),
         seconds,
-        p50_us: super::report::to_f64(all.value_at_quantile(0.50)),
-        p99_us: super::report::to_f64(all.value_at_quantile(0.99)),
+        p50_us: to_f64(all.value_at_quantile(0.50)),
+        p99_us: to_f64(all.value_at_quantile(0.99)),
         errors,
         client_cpu_s: client_cpu.as_secs_f64(),
     })

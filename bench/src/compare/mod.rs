@@ -29,16 +29,14 @@ use serde_json::json;
 
 pub(crate) use self::drive::Begin;
 pub(crate) use self::etcd::Etcd;
-pub(crate) use self::ours::{Printed, measure as bench_natively, run_bench, start_client};
-pub(crate) use self::report::{Drove, Operation, Ratio, Run, Spread, Summary, median, to_f64};
-use self::report::{Pair, Work, summarize};
 #[cfg(feature = "server")]
-pub(crate) use self::{
-    ours::run_load,
-    report::{RatioSummary, RunSummary},
-};
+pub(crate) use self::ours::run_load;
+pub(crate) use self::ours::{Printed, measure as bench_natively, run_bench, start_client};
+pub(crate) use self::report::{Operation, Summary};
+use self::report::{Pair, Work, summarize};
 use crate::child::{self, Driver, Interrupt};
 use crate::error::BenchError;
+use crate::figures::{Drove, Ratio, Run};
 use crate::nodes::{self, Nodes, Shape};
 use crate::probe;
 use crate::rig::{self, Rig};

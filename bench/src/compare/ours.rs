@@ -9,10 +9,11 @@ use sunstar::base::{Micros, slot_runs};
 use sunstar::load::{self, LoadOptions, Report, Workload};
 
 use super::drive::{Begin, say};
-use super::report::{Drove, Operation, Run, to_f64};
+use super::report::Operation;
 use crate::child::{Driver, Interrupt};
 use crate::cpu;
 use crate::error::BenchError;
+use crate::figures::{Drove, Run, to_f64};
 use crate::nodes::Nodes;
 
 /// One client of Sunstar, in a process of its own.

@@ -18,11 +18,11 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use self::benchmark::{Benchmark, Task};
-use self::report::{Measured, Turn, summarize, table};
-use super::report::Run;
+use self::benchmark::{Benchmark, Command, Task};
+use self::report::{Measured, System, Turn, summarize, table};
 use crate::child::{self, Interrupt};
 use crate::error::BenchError;
+use crate::figures::Run;
 use crate::nodes::{self, Nodes, Shape};
 use crate::probe;
 use crate::redis::server::{self, Redis, find};
@@ -60,29 +60,6 @@ pub(crate) struct Options {
     /// Measures only some of them, for work on them; then there are no ratios.
     #[arg(long, value_delimiter = ',', value_enum)]
     only: Vec<System>,
-}
-
-/// Who is measured.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum System {
-    /// Redis that keeps nothing on a disk.
-    Redis,
-    /// Redis with a log that is synced before it answers.
-    RedisSynced,
-    /// Three nodes of ours.
-    Sunstar,
-}
-
-/// A command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, clap::ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Command {
-    /// Sets a key that is there.
-    Set,
-    /// Reads it.
-    Get,
-    /// Adds one to a counter.
-    Incr,
 }
 
 /// All of them, in the order of the first round.

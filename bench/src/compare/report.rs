@@ -1,64 +1,8 @@
-//! Figures: of one run, of a pair of runs, and the medians over all rounds.
+//! Pairs of runs, of etcd and of Sunstar, and their medians over all rounds.
 
 use serde::{Deserialize, Serialize};
 
-use crate::markdown::figure;
-
-/// What a client process measured.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Drove {
-    /// Operations completed in the measured window.
-    pub(crate) ops: u64,
-    /// Length of the window.
-    pub(crate) seconds: f64,
-    /// Median latency.
-    pub(crate) p50_us: f64,
-    /// 99th percentile of latency.
-    pub(crate) p99_us: f64,
-    /// Operations that did not succeed, of unknown outcome included.
-    pub(crate) errors: u64,
-    /// CPU time of the client process in the window.
-    pub(crate) client_cpu_s: f64,
-}
-
-/// One run of one system.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Run {
-    /// Operations per second.
-    pub(crate) ops_per_s: f64,
-    /// Median latency.
-    pub(crate) p50_us: f64,
-    /// 99th percentile of latency.
-    pub(crate) p99_us: f64,
-    /// CPU seconds of the three server processes per million operations.
-    pub(crate) server_cpu_s_per_mop: f64,
-    /// CPU seconds of the client process per million operations.
-    pub(crate) client_cpu_s_per_mop: f64,
-    /// Operations completed.
-    pub(crate) ops: u64,
-    /// Operations that did not succeed.
-    pub(crate) errors: u64,
-}
-
-impl Run {
-    /// From what the client measured and the CPU seconds the servers used meanwhile.
-    pub(crate) fn new(drove: &Drove, server_cpu_s: f64) -> Self {
-        let ops = to_f64(drove.ops.max(1));
-        Self {
-            ops_per_s: to_f64(drove.ops) / drove.seconds,
-            p50_us: drove.p50_us,
-            p99_us: drove.p99_us,
-            server_cpu_s_per_mop: server_cpu_s / ops * 1e6,
-            client_cpu_s_per_mop: drove.client_cpu_s / ops * 1e6,
-            ops: drove.ops,
-            errors: drove.errors,
-        }
-    }
-
-    fn cpu_s_per_mop(&self) -> f64 {
-        self.server_cpu_s_per_mop + self.client_cpu_s_per_mop
-    }
-}
+use crate::figures::{Ratio, RatioSummary, Run, RunSummary, Spread};
 
 /// Reads or writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
@@ -101,31 +45,6 @@ pub(crate) struct Pair {
     pub(crate) ratio: Ratio,
 }
 
-/// Ours over theirs.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-pub(crate) struct Ratio {
-    /// Of throughput: above 1 is better.
-    pub(crate) throughput: f64,
-    /// Of the median latency: below 1 is better.
-    pub(crate) p50: f64,
-    /// Of CPU time per operation, servers and client together: below 1 is better.
-    pub(crate) cpu: f64,
-    /// Of CPU time per operation, servers only.
-    pub(crate) server_cpu: f64,
-}
-
-impl Ratio {
-    /// Sets the one over the other.
-    pub(crate) fn of(ours: &Run, theirs: &Run) -> Self {
-        Self {
-            throughput: ours.ops_per_s / theirs.ops_per_s,
-            p50: ours.p50_us / theirs.p50_us,
-            cpu: ours.cpu_s_per_mop() / theirs.cpu_s_per_mop(),
-            server_cpu: ours.server_cpu_s_per_mop / theirs.server_cpu_s_per_mop,
-        }
-    }
-}
-
 /// Medians over the rounds of one work, with their spread.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Summary {
@@ -142,97 +61,6 @@ pub(crate) struct Summary {
     pub(crate) sunstar: RunSummary,
     /// Medians of each round's ratios.
     pub(crate) ratio: RatioSummary,
-}
-
-/// Medians of one system's runs.
-#[derive(Clone, Copy, Debug, Serialize)]
-pub(crate) struct RunSummary {
-    /// See [`Run`].
-    pub(crate) ops_per_s: Spread,
-    /// See [`Run`].
-    pub(crate) p50_us: Spread,
-    /// See [`Run`].
-    pub(crate) p99_us: Spread,
-    /// See [`Run`].
-    pub(crate) server_cpu_s_per_mop: Spread,
-    /// See [`Run`].
-    pub(crate) client_cpu_s_per_mop: Spread,
-}
-
-impl RunSummary {
-    /// # Panics
-    /// If there are none.
-    pub(crate) fn of<'a>(runs: &(impl Iterator<Item = &'a Run> + Clone)) -> Self {
-        let spread = |figure: fn(&Run) -> f64| Spread::of(runs.clone().map(figure));
-        Self {
-            ops_per_s: spread(|run| run.ops_per_s),
-            p50_us: spread(|run| run.p50_us),
-            p99_us: spread(|run| run.p99_us),
-            server_cpu_s_per_mop: spread(|run| run.server_cpu_s_per_mop),
-            client_cpu_s_per_mop: spread(|run| run.client_cpu_s_per_mop),
-        }
-    }
-
-    /// For a table: thousands of operations per second, and the servers' CPU µs for each.
-    pub(crate) fn throughput(&self) -> String {
-        let (thousands, cpu_us) = (self.ops_per_s.median / 1e3, self.server_cpu_s_per_mop.median);
-        format!("{} ({})", figure(thousands), figure(cpu_us))
-    }
-
-    /// For a table: p50 and p99 in milliseconds.
-    pub(crate) fn latency(&self) -> String {
-        format!("{} / {}", figure(self.p50_us.median / 1e3), figure(self.p99_us.median / 1e3))
-    }
-}
-
-/// Medians of ratios.
-#[derive(Clone, Copy, Debug, Serialize)]
-pub(crate) struct RatioSummary {
-    /// See [`Ratio`].
-    pub(crate) throughput: Spread,
-    /// See [`Ratio`].
-    pub(crate) p50: Spread,
-    /// See [`Ratio`].
-    pub(crate) cpu: Spread,
-    /// See [`Ratio`].
-    pub(crate) server_cpu: Spread,
-}
-
-impl RatioSummary {
-    /// # Panics
-    /// If there are none.
-    pub(crate) fn of(ratios: &(impl Iterator<Item = Ratio> + Clone)) -> Self {
-        let spread = |figure: fn(Ratio) -> f64| Spread::of(ratios.clone().map(figure));
-        Self {
-            throughput: spread(|ratio| ratio.throughput),
-            p50: spread(|ratio| ratio.p50),
-            cpu: spread(|ratio| ratio.cpu),
-            server_cpu: spread(|ratio| ratio.server_cpu),
-        }
-    }
-}
-
-/// A median with the least and the greatest figure beside it.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-pub(crate) struct Spread {
-    /// The middle one; of an even number, the mean of the two in the middle.
-    pub(crate) median: f64,
-    /// The least.
-    pub(crate) min: f64,
-    /// The greatest.
-    pub(crate) max: f64,
-}
-
-impl Spread {
-    /// # Panics
-    /// If there are no figures: every work has at least one round.
-    pub(crate) fn of(figures: impl Iterator<Item = f64> + Clone) -> Self {
-        Self {
-            median: median(figures.clone()),
-            min: figures.clone().fold(f64::INFINITY, f64::min),
-            max: figures.fold(f64::NEG_INFINITY, f64::max),
-        }
-    }
 }
 
 /// Returns one summary per work, in the order in which works first appear.
@@ -260,28 +88,10 @@ fn summary(work: Work, pairs: &[Pair]) -> Summary {
     }
 }
 
-/// Returns the middle figure; of an even number, the mean of the two in the middle.
-///
-/// # Panics
-/// If there are none.
-pub(crate) fn median(figures: impl Iterator<Item = f64>) -> f64 {
-    let mut sorted: Vec<f64> = figures.collect();
-    assert!(!sorted.is_empty(), "no figures to take the median of");
-    sorted.sort_by(f64::total_cmp);
-    let upper = sorted.len() / 2;
-    let lower = (sorted.len() - 1) / 2;
-    f64::midpoint(sorted[lower], sorted[upper])
-}
-
-/// Counts of operations stay far below 2⁵³.
-#[expect(clippy::cast_precision_loss, reason = "a run has fewer than 2^53 operations")]
-pub(crate) fn to_f64(count: u64) -> f64 {
-    count as f64
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::figures::{Drove, median};
 
     const WORK: Work = Work { operation: Operation::Write, value_size: 16, outstanding: 64 };
 

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::report::{Ratio, RatioSummary, Run, RunSummary, Spread};
+use crate::figures::{Ratio, RatioSummary, Run, RunSummary, Spread};
 use crate::markdown::{figure, fine_range, range, table};
 use crate::nodes::Shape;
 use crate::rig::Load;

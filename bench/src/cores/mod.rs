@@ -7,8 +7,9 @@ use std::num::NonZeroUsize;
 use serde_json::json;
 
 use self::throttle::Throttle;
-use crate::compare::{Begin, Operation, Spread, bench_natively, to_f64};
+use crate::compare::{Begin, Operation, bench_natively};
 use crate::error::BenchError;
+use crate::figures::{Spread, to_f64};
 use crate::markdown::{figure, range, table};
 use crate::nodes::{Nodes, Shape};
 use crate::rig::{self, Load, Rig, SET, VALUE_SIZE};

@@ -1,18 +1,26 @@
 //! The floor's client. It counts as the load generator does: every request that was due within the run is
 //! waited for, and at a fixed rate latency counts from the scheduled start.
 
+use std::fmt;
 use std::io;
 use std::net::{Ipv4Addr, TcpStream};
 use std::num::NonZeroU64;
+use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 use sunstar::io::bench::{BaselineRing, SocketBuffers};
 
-use super::Load;
 use super::protocol::{REQUEST, WORD};
-use crate::compare::{Drove, to_f64};
 use crate::cpu;
+use crate::figures::{Drove, to_f64};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Load {
+    pub(super) connections: usize,
+    /// Writes in flight on each connection.
+    pub(super) depth: usize,
+}
 
 /// Times are microseconds since the start of a run. Each request begins with the time at which it was due.
 pub(super) struct Client {
@@ -124,4 +132,23 @@ impl Client {
 
 pub(super) fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
+impl FromStr for Load {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let count = |text: &str| text.parse().ok().filter(|count| (1..=10_000).contains(count));
+        text.split_once('x')
+            .and_then(|(left, right)| {
+                Some(Self { connections: count(left)?, depth: count(right)? })
+            })
+            .ok_or("expected connections x writes in flight, each from 1 to 10000, as in 4x16")
+    }
+}
+
+impl fmt::Display for Load {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.pad(&format!("{}x{}", self.connections, self.depth))
+    }
 }

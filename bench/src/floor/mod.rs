@@ -14,10 +14,8 @@ mod node;
 mod protocol;
 mod report;
 
-use std::fmt;
 use std::num::{NonZeroU64, NonZeroUsize};
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -25,14 +23,15 @@ use serde_json::json;
 use sunstar::base::Micros;
 use sunstar::load::LoadOptions;
 
-use self::client::{Client, micros};
+use self::client::{Client, Load, micros};
 pub(crate) use self::library::Member;
 use self::library::Trio;
 pub(crate) use self::node::Node;
 use self::report::{Counters, Sample, Summary};
 use crate::child::{Driver, Interrupt, directory_in};
-use crate::compare::{Run, Spread, run_load};
+use crate::compare::run_load;
 use crate::error::BenchError;
+use crate::figures::{Run, Spread};
 use crate::nodes::{self, Core, Nodes, Shape};
 use crate::{cpu, probe};
 
@@ -70,13 +69,6 @@ pub(crate) struct Options {
     /// Logs and data directories go under it. It must support `O_DIRECT`.
     #[arg(long, default_value = "target")]
     dir: PathBuf,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Load {
-    connections: usize,
-    /// Writes in flight on each connection.
-    depth: usize,
 }
 
 /// The floor, the library, or one server with one number of groups.
@@ -294,25 +286,6 @@ fn counters(cluster: &Nodes) -> Result<Counters, BenchError> {
 fn seconds(text: &str) -> Result<Duration, &'static str> {
     let seconds = text.parse().ok().filter(|seconds| (0.001..=3600.0).contains(seconds));
     seconds.map(Duration::from_secs_f64).ok_or("expected seconds from 0.001 to 3600")
-}
-
-impl FromStr for Load {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let count = |text: &str| text.parse().ok().filter(|count| (1..=10_000).contains(count));
-        text.split_once('x')
-            .and_then(|(left, right)| {
-                Some(Self { connections: count(left)?, depth: count(right)? })
-            })
-            .ok_or("expected connections x writes in flight, each from 1 to 10000, as in 4x16")
-    }
-}
-
-impl fmt::Display for Load {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.pad(&format!("{}x{}", self.connections, self.depth))
-    }
 }
 
 const FILLING: Load = Load { connections: 4, depth: 128 };

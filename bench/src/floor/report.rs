@@ -4,7 +4,7 @@ use std::iter::Sum;
 
 use serde::{Deserialize, Serialize};
 
-use crate::compare::{Ratio, RatioSummary, Run, RunSummary, Spread, to_f64};
+use crate::figures::{Ratio, RatioSummary, Run, RunSummary, Spread, to_f64};
 
 /// What nodes count.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -122,7 +122,7 @@ pub(super) fn distance(loads: &[Summary]) -> Ratio {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compare::Drove;
+    use crate::figures::Drove;
 
     fn sample(ops: u64) -> Sample {
         let drove =

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use super::{Appender, Work};
+use super::work::{Appender, Work};
 use crate::error::BenchError;
 use crate::probe::open_direct;
 

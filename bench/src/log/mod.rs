@@ -7,14 +7,16 @@ mod bare;
 mod ours;
 mod report;
 mod theirs;
+mod work;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use self::bare::Bare;
 use self::ours::Ours;
-use self::report::{HEAD, Point};
+use self::report::{Cost, HEAD, Point};
 use self::theirs::Theirs;
+use self::work::{Appender, Work};
 use crate::child::{Interrupt, directory_in};
 use crate::cpu;
 use crate::error::BenchError;
@@ -56,28 +58,6 @@ enum Output {
 
 /// Bytes of a segment, and of the file that the bare loop writes.
 const SEGMENT_BYTES: u64 = 64 << 20;
-
-/// Something that batches are appended to.
-trait Appender {
-    /// Appends `batches` batches of `work`, `depth` of them under way at any time; returns once all
-    /// are durable.
-    fn append(&mut self, work: Work, batches: u64, depth: usize) -> Result<(), BenchError>;
-}
-
-/// What a batch holds.
-#[derive(Clone, Copy, Debug)]
-struct Work {
-    /// An entry of each.
-    groups: u32,
-    entry_size: usize,
-}
-
-/// What one measurement came to.
-#[derive(Clone, Copy, Debug)]
-struct Cost {
-    batches_per_s: f64,
-    cpu_us: f64,
-}
 
 /// Measures all three, prints as it goes.
 ///
@@ -122,16 +102,6 @@ impl Options {
                 println!("{}", serde_json::to_string(point).expect("numbers"));
             }
         }
-    }
-}
-
-impl Work {
-    /// Bytes that a batch takes in our log.
-    fn batch_bytes(self) -> usize {
-        const HEADER: usize = 64;
-        const DESCRIPTOR: usize = 40;
-        let entries = self.groups as usize * (DESCRIPTOR + self.entry_size);
-        (HEADER + entries).next_multiple_of(sunstar::wal::BLOCK)
     }
 }
 

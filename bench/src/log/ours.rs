@@ -5,7 +5,7 @@ use std::path::Path;
 use sunstar::base::Bytes;
 use sunstar::io::bench::LogAppender;
 
-use super::{Appender, Work};
+use super::work::{Appender, Work};
 use crate::error::BenchError;
 
 /// Our log.

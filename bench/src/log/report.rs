@@ -4,13 +4,20 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::{Cost, Work};
-use crate::compare::Spread;
+use super::work::Work;
+use crate::figures::Spread;
 
 /// What ours must reach of the bare loop's batches, one at a time.
 const BARE_MIN: f64 = 0.95;
 /// What ours may use of theirs' CPU time.
 const CPU_MAX: f64 = 0.5;
+
+/// What one measurement came to.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Cost {
+    pub(super) batches_per_s: f64,
+    pub(super) cpu_us: f64,
+}
 
 /// What a batch costs at one load.
 #[derive(Clone, Debug, Serialize)]

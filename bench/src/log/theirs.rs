@@ -6,7 +6,7 @@ use std::path::Path;
 use raft::eraftpb::Entry;
 use raft_engine::{Config, Engine, LogBatch, MessageExt, ReadableSize};
 
-use super::{Appender, Work};
+use super::work::{Appender, Work};
 use crate::error::BenchError;
 
 /// Their log.

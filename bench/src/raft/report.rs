@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::compare::Spread;
+use crate::figures::Spread;
 
 /// What ours may cost at most, over theirs.
 pub(super) const RATIO_MAX: f64 = 0.5;

@@ -6,9 +6,9 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::child::Interrupt;
-use crate::compare::{Drove, to_f64};
 use crate::cpu;
 use crate::error::BenchError;
+use crate::figures::{Drove, to_f64};
 
 /// When a run ends.
 #[derive(Clone, Copy, Debug)]

@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
-use crate::compare::Spread;
 use crate::error::BenchError;
+use crate::figures::Spread;
 use crate::markdown::range;
 use crate::nodes;
 use crate::rig::Rig;

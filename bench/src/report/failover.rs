@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use sunstar_testbed::Signal;
 use sunstar_testbed::resp::{Connection, Reply};
 
-use crate::compare::Spread;
 use crate::error::BenchError;
+use crate::figures::Spread;
 use crate::markdown::{range, table};
 use crate::nodes::Shape;
 use crate::rig::Rig;

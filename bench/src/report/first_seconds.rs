@@ -4,8 +4,9 @@ use std::ffi::OsStr;
 use std::time::Duration;
 
 use crate::child::{Server, directory_in};
-use crate::compare::{Printed, Spread, run_bench, to_f64};
+use crate::compare::{Printed, run_bench};
 use crate::error::BenchError;
+use crate::figures::{Spread, to_f64};
 use crate::markdown::{range, table};
 use crate::rig::Rig;
 

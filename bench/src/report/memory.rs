@@ -6,9 +6,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::compare::to_f64;
 use crate::cpu;
 use crate::error::BenchError;
+use crate::figures::to_f64;
 use crate::markdown::{figure, table};
 use crate::nodes::Shape;
 use crate::redis::server::{count, used_memory};

@@ -19,6 +19,7 @@ use std::time::Instant;
 use clap::ValueEnum;
 
 use self::caption::Caption;
+use self::page::Findings;
 use crate::compare::groups::Layout;
 use crate::compare::{Etcd, valkey};
 use crate::cores::{self, CORES};
@@ -105,17 +106,6 @@ enum Section {
     Restart,
     /// Bytes per key or element, beside Valkey.
     Memory,
-}
-
-/// What a section has measured.
-#[derive(Default)]
-struct Findings {
-    /// Markdown for the page.
-    tables: String,
-    /// Rows for the README's table, without their outer bars.
-    headlines: Vec<String>,
-    /// Raw durable writes that were timed between its runs, in µs.
-    probes_us: Vec<f64>,
 }
 
 impl Section {

@@ -5,11 +5,12 @@
 use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
-use super::Findings;
+use super::page::Findings;
 use crate::compare::contestant::{Contestant, Via};
-use crate::compare::{Printed, Spread, run_bench, to_f64};
+use crate::compare::{Printed, run_bench};
 use crate::cpu;
 use crate::error::BenchError;
+use crate::figures::{Spread, to_f64};
 use crate::markdown::{figure, range, table};
 use crate::nodes::Shape;
 use crate::procfs::{counter, reset_peak};

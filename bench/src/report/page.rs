@@ -5,6 +5,17 @@ use std::path::Path;
 
 use crate::error::BenchError;
 
+/// What a section has measured.
+#[derive(Default)]
+pub(super) struct Findings {
+    /// Markdown for the page.
+    pub(super) tables: String,
+    /// Rows for the README's table, without their outer bars.
+    pub(super) headlines: Vec<String>,
+    /// Raw durable writes that were timed between its runs, in µs.
+    pub(super) probes_us: Vec<f64>,
+}
+
 /// # Errors
 /// If the page cannot be read, or has no part called `name`.
 pub(super) fn check(page: &Path, name: &str) -> Result<(), BenchError> {

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use crate::compare::{Spread, to_f64};
 use crate::error::BenchError;
+use crate::figures::{Spread, to_f64};
 use crate::markdown::{figure, range, table};
 use crate::nodes::Shape;
 use crate::redis::server::key_count;

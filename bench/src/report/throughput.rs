@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
-use super::Findings;
+use super::page::Findings;
 use crate::compare::groups::{self, Layout};
 use crate::compare::valkey::{self, Workload};
-use crate::compare::{self, Operation, Summary, to_f64};
+use crate::compare::{self, Operation, Summary};
 use crate::error::BenchError;
+use crate::figures::to_f64;
 use crate::markdown::{figure, range, table};
 use crate::rig::{Load, Rig};
 

@@ -11,8 +11,8 @@ use sunstar::wire::client::{
     parse_reply,
 };
 
-use super::Options;
 use super::cluster::{Cluster, for_each_frame};
+use super::options::Options;
 use crate::error::BenchError;
 
 /// Keys that are written, of all groups together.

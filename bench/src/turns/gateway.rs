@@ -11,8 +11,8 @@ use sunstar::resp::{
 use sunstar::wire::frame::{FrameKind, PROTOCOL_VERSION, scan_trusted};
 use sunstar::wire::handshake::ClientHelloReply;
 
-use super::Options;
 use super::cluster::Cluster;
+use super::options::{Command, Options};
 use crate::error::BenchError;
 
 /// Keys that are written and read, at most.
@@ -20,14 +20,6 @@ const KEYS_MAX: usize = 12_000;
 
 /// Bytes of all their values, at most.
 const VALUES_MAX: usize = 8 << 20;
-
-/// What the clients send.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Command {
-    Set,
-    Get,
-    Hset,
-}
 
 struct Clients {
     /// Its sockets are named by their connections and the nodes that they reach.

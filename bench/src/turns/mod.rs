@@ -8,57 +8,19 @@
 mod client;
 mod cluster;
 mod gateway;
+mod options;
 
 use serde_json::{Value, json};
 
 use self::client::Clients;
 use self::cluster::{Cluster, NODES};
-use crate::compare::{Spread, median};
+pub(crate) use self::options::Options;
 use crate::cpu;
 use crate::error::BenchError;
+use crate::figures::{Spread, median};
 
 /// Bytes that a CPU's caches take in at once.
 const LINE_BYTES: usize = 64;
-
-/// What to measure.
-#[derive(Clone, Debug, clap::Args)]
-pub(crate) struct Options {
-    /// How many groups each core leads.
-    #[arg(long, value_delimiter = ',', default_value = "2,4,8")]
-    led_by_core: Vec<u32>,
-    /// Writes under way at any time, of all clients.
-    #[arg(long, default_value_t = 384)]
-    outstanding: usize,
-    /// Clients; each has one frame under way to each group.
-    #[arg(long, default_value_t = 4)]
-    clients: usize,
-    /// Bytes of a value.
-    #[arg(long, default_value_t = 16)]
-    value_size: usize,
-    /// Bytes of applied entries that each core keeps in memory.
-    #[arg(long, default_value_t = 32 << 20)]
-    entries_memory: u64,
-    /// Bytes of memory that something else goes through before each turn, as whoever shares a CPU's caches does.
-    #[arg(long, default_value_t = 0)]
-    crowd: usize,
-    /// Turns of each node in one measurement.
-    #[arg(long, default_value_t = 20_000)]
-    turns: u32,
-    /// Measurements.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
-    rounds: u32,
-    /// Only do the work of one measurement and say how much it was, without a look at the clock: for
-    /// programs that count instructions.
-    #[arg(long)]
-    uncounted: bool,
-    /// Send this command through a Redis gateway instead, from as many clients as `--outstanding` says.
-    #[arg(long, requires = "uncounted")]
-    redis: Option<gateway::Command>,
-    /// Use only keys that the gateway's own node leads, as a client of Redis Cluster does. Otherwise two thirds of the
-    /// commands are forwarded.
-    #[arg(long, requires = "redis")]
-    local: bool,
-}
 
 /// Measures clusters that differ in their number of groups, prints one JSON line for each.
 ///

@@ -3,11 +3,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::Command;
 use crate::child::Interrupt;
-use crate::compare::report::{Drove, Run, to_f64};
 use crate::cpu;
 use crate::error::BenchError;
+use crate::figures::{Drove, Run, to_f64};
 use crate::redis::benchmark::{self, Length};
 
 /// Commands that leave hardly a key out: of a cluster the program takes one for each slot, at random; of one
@@ -26,6 +25,18 @@ pub(super) struct Benchmark<'a> {
     pub(super) clients: usize,
     pub(super) value_size: usize,
     pub(super) interrupt: &'a Interrupt,
+}
+
+/// A command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Command {
+    /// Sets a key that is there.
+    Set,
+    /// Reads it.
+    Get,
+    /// Adds one to a counter.
+    Incr,
 }
 
 /// What it is to do.

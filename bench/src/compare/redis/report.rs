@@ -4,9 +4,19 @@ use std::fmt::Write as _;
 
 use serde::Serialize;
 
-use super::benchmark::Task;
-use super::{Command, System};
-use crate::compare::report::{Ratio, RatioSummary, Run, RunSummary, Spread};
+use super::benchmark::{Command, Task};
+use crate::figures::{Ratio, RatioSummary, Run, RunSummary, Spread};
+
+/// Who is measured.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum System {
+    /// Redis that keeps nothing on a disk.
+    Redis,
+    /// Redis with a log that is synced before it answers.
+    RedisSynced,
+    /// Three nodes of ours.
+    Sunstar,
+}
 
 /// One run of one system.
 #[derive(Clone, Debug)]
