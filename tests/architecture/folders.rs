@@ -11,6 +11,10 @@ use crate::source::{SourceFile, folder_of_crate, named_paths};
 /// A directory and its folders, lowest first: each may import only those before it. Single files beside the folders
 /// need no place in the order.
 pub(crate) const ORDERS: &[(&str, &[&str])] = &[
+    (
+        "bench/src",
+        &["redis", "compare", "cores", "floor", "log", "merged", "raft", "report", "turns"],
+    ),
     ("src/admin", &["replacement"]),
     ("src/cli", &[]),
     ("src/client", &["api", "core", "drivers"]),
@@ -36,6 +40,7 @@ pub(crate) const ORDERS: &[(&str, &[&str])] = &[
             "entry",
         ],
     ),
+    ("src/metrics", &["rules"]),
     (
         "src/placement",
         &["shard_map", "balance", "catalogue", "history", "draft", "master", "planning"],
@@ -184,7 +189,7 @@ struct Tree(BTreeMap<Module, Vec<(Module, String)>>);
 
 impl Tree {
     fn new(directory: &str, files: &[SourceFile]) -> Self {
-        let root: Vec<&str> = directory.split('/').skip(1).collect();
+        let root: Vec<&str> = directory.trim_start_matches("src/").split('/').collect();
         let is_test = |file: &SourceFile| file.module().iter().any(|name| name == "tests");
         let files = files.iter().filter(|file| !is_test(file) && !file.is_generated());
         let modules: BTreeSet<Module> = files.clone().map(SourceFile::module).collect();
@@ -272,10 +277,12 @@ fn a_folder_that_is_a_crate_keeps_its_place_in_the_order() {
 
 #[test]
 fn a_planted_circle_or_upward_import_is_caught() {
-    // `src/server` is a module of its crate, and `src/kv` is a crate.
-    for (directory, root, root_file) in
-        [("src/server", "crate::server", "mod.rs"), ("src/kv", "crate", "lib.rs")]
-    {
+    // `src/server` is a module of its crate, and the others are crates.
+    for (directory, root, root_file) in [
+        ("src/server", "crate::server", "mod.rs"),
+        ("src/kv", "crate", "lib.rs"),
+        ("bench/src", "crate", "main.rs"),
+    ] {
         let check = |planted_path: &str, planted: &str| {
             let files = [
                 (root_file, "pub use high::High; pub struct Top;"),

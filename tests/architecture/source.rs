@@ -30,11 +30,12 @@ impl SourceFile {
     }
 
     /// How many names at the front of [`Self::module`] are the folder of the file's crate: 0 in the crate `sunstar`, 1
-    /// in `src/raft`, 2 in `src/server/ctl`.
+    /// in `src/raft`, 2 in `src/server/ctl` and in `bench/src`.
     pub(crate) fn crate_depth(&self) -> usize {
         let mut folders = Path::new(&self.path).ancestors().skip(1);
         let root = folders.find(|folder| repository().join(folder).join("Cargo.toml").exists());
-        root.map_or(0, |folder| folder.components().count().saturating_sub(1))
+        let depth = root.map_or(0, |folder| folder.components().count());
+        if self.path.starts_with("src/") { depth.saturating_sub(1) } else { depth + 1 }
     }
 }
 
