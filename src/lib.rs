@@ -79,8 +79,6 @@ pub mod commands {
     #[cfg(feature = "simulation")]
     pub use sunstar_generator as generator;
 }
-#[doc(hidden)]
-pub mod planted;
 // `doc(hidden)` is off under clippy, because its missing-documentation lints would skip a hidden module.
 #[cfg(feature = "server")]
 #[cfg_attr(not(clippy), doc(hidden))]

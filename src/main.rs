@@ -4,6 +4,5 @@
 static ALLOCATOR: sunstar::io::Allocator = sunstar::io::Allocator;
 
 fn main() -> std::process::ExitCode {
-    sunstar::planted::check_choice();
     sunstar::server::main()
 }

@@ -22,7 +22,7 @@ pub mod stake {
 
 macro_rules! released_bugs {
     ($($name:ident)+) => {
-        /// The deliberate bugs for testing that release 9cf6eb69 had. `planted::names` lists the current ones.
+        /// The deliberate bugs for testing that release 9cf6eb69 had.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Mistake {
             $($name,)+
@@ -62,14 +62,7 @@ released_bugs! {
     KeyspaceIgnoresHolds RunOverHeldSlots HeldRunFrozen BackupIgnoresDecisions MergedRepliesSwapped
 }
 
-/// Whether the given deliberate test bug is enabled in this process.
-#[cfg(feature = "planted-bugs")]
-pub fn makes(mistake: Mistake) -> bool {
-    sunstar_base::planted::chosen().is_some_and(|name| name == format!("{mistake:?}"))
-}
-
-/// Always returns false, because this build contains no deliberately planted bugs.
-#[cfg(not(feature = "planted-bugs"))]
+/// Always returns false, because planted bugs are no part of the product.
 pub const fn makes(_: Mistake) -> bool {
     false
 }

@@ -30,8 +30,6 @@ pub mod limits;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod locked_key;
 #[cfg_attr(not(clippy), doc(hidden))]
-pub mod planted;
-#[cfg_attr(not(clippy), doc(hidden))]
 pub mod resp;
 mod rules;
 #[cfg_attr(not(clippy), doc(hidden))]

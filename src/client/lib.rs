@@ -45,8 +45,6 @@ pub(crate) mod api;
 pub mod core;
 pub(crate) mod drivers;
 
-#[doc(hidden)]
-pub use self::core::PLANTED_BUGS;
 pub use api::transaction::{Committed, TransactionError};
 pub use api::{
     Access, Answer, Applied, At, ClientError, Command, CommandError, Completion, Credentials,

@@ -54,11 +54,9 @@ mod calls;
 mod commands;
 mod locks;
 mod machine;
-mod planted;
 mod snapshot;
 mod state;
 
-pub use planted::PLANTED_BUGS;
 pub use sunstar_commands::rights::RESTORE_MARKER;
 pub use sunstar_meter::TimeSliceResult;
 pub use sunstar_store::effects::PubSubEvent;

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 
 use sunstar_base::{Index, WallTime};
 
-use super::planted::{PlantedBug, is_planted};
 use super::{Content, Entry, Point};
 
 /// How far this replica has merged one of the group's Raft logs (a lane) with the others.
@@ -50,13 +49,6 @@ impl LaneMergeProgress {
     /// Only committed entries count. If the leader fails, its uncommitted entries and announced clock readings may be
     /// lost, and its successor may assign lower timestamps.
     pub(super) fn entries_complete_until(&self) -> WallTime {
-        if is_planted(PlantedBug::FrontierFromUncommitted) {
-            return self.committed_timestamp.max(self.highest_log_timestamp);
-        }
-        if is_planted(PlantedBug::FrontierFromPromise) {
-            let leader_time = self.leader_clock_sample.map_or(WallTime(0), |(theirs, _)| theirs);
-            return self.committed_timestamp.max(leader_time);
-        }
         self.committed_timestamp
     }
 

@@ -68,7 +68,6 @@ mod cut;
 mod entry;
 mod lane;
 mod order;
-mod planted;
 mod requests;
 #[cfg(test)]
 mod tests;
@@ -79,6 +78,4 @@ pub use connectivity::Connectivity;
 pub use cut::{Cut, CutError, Point};
 pub use entry::{Content, Entry, Merged};
 pub use order::{Merge, MergeConfig};
-#[doc(hidden)]
-pub use planted::PLANTED_BUGS;
 pub use requests::{LaneView, Refusal};

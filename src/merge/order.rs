@@ -6,7 +6,6 @@ use sunstar_base::{GroupId, Index, Micros, WallTime};
 
 use super::clock::HybridClock;
 use super::lane::{LaneMergeProgress, QueuedEntry};
-use super::planted::{PlantedBug, is_planted};
 use super::{Content, Cut, Entry, Merged, Point};
 
 /// The settings for merging a multi-leader group's logs into one order.
@@ -111,10 +110,8 @@ impl Merge {
             Content::RemoveLane(lane) => self.remove_lane(lane),
             _ => {}
         }
-        let index =
-            if is_planted(PlantedBug::OncePerLane) { entry.index } else { self.merged_index };
         let waited = Micros(now.0.saturating_sub(queued_at.0));
-        Some(Merged { index, lane: id, entry, waited })
+        Some(Merged { index: self.merged_index, lane: id, entry, waited })
     }
 
     /// Returns the timestamp for a leader's next entry. `last` is that of its last entry, committed or not.
@@ -163,14 +160,7 @@ impl Merge {
 
     /// Returns the position in each of the group's Raft logs up to which `take_merged` has returned the entries.
     pub fn cut(&self) -> Cut {
-        let point = |(id, lane): (GroupId, &LaneMergeProgress)| {
-            let mut point = lane.last_merged.clone();
-            if id == self.highest_lane_id && is_planted(PlantedBug::CutOfSeveralMoments) {
-                point.index = lane.commit_index();
-            }
-            (id, point)
-        };
-        let lanes = self.active_lanes().map(point).collect();
+        let lanes = self.active_lanes().map(|(id, lane)| (id, lane.last_merged.clone())).collect();
         Cut { index: self.merged_index, newest: self.highest_lane_id, lanes }
     }
 
@@ -213,14 +203,7 @@ impl Merge {
     /// because all replicas must pick the same entry.
     fn earliest_entry(&self) -> Option<(GroupId, &QueuedEntry)> {
         let heads = self.active_lanes().filter_map(|(id, lane)| Some((id, lane.peek()?)));
-        heads.min_by_key(|(id, waiting)| {
-            let arrived = if is_planted(PlantedBug::TieBrokenByArrival) {
-                waiting.queued_at
-            } else {
-                WallTime(0)
-            };
-            (waiting.entry.timestamp, arrived, *id)
-        })
+        heads.min_by_key(|(id, waiting)| (waiting.entry.timestamp, *id))
     }
 
     /// If merging must wait for a Raft log (lane) that is being added, returns it and the timestamp that it must reach.
@@ -232,7 +215,7 @@ impl Merge {
         let frontier =
             self.lanes.get(&lane).map_or(WallTime(0), LaneMergeProgress::entries_complete_until);
         let waits = lane > self.highest_lane_id && frontier < entry.timestamp;
-        (waits && !is_planted(PlantedBug::LaneNotAwaited)).then_some((lane, entry.timestamp))
+        waits.then_some((lane, entry.timestamp))
     }
 
     fn add_lane(&mut self, id: GroupId, since: WallTime) {

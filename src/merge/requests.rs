@@ -3,7 +3,6 @@
 use sunstar_base::{GroupId, Index, Micros, WallTime};
 
 use super::lane::LaneMergeProgress;
-use super::planted::{PlantedBug, is_planted};
 use super::{Entry, Merge};
 
 /// Why one of a multi-leader group's Raft logs (a lane) rejects a command or a read.
@@ -64,9 +63,6 @@ impl Merge {
     /// Being committed is not enough: a lane whose clock is behind may still assign a lower timestamp.
     pub fn fixed_index(&self, lane: GroupId) -> Index {
         let Some(own) = self.lanes.get(&lane).filter(|it| it.is_active) else { return Index::ZERO };
-        if is_planted(PlantedBug::AnsweredWhenCommitted) {
-            return own.commit_index();
-        }
         let horizon = self.active_lanes().map(|(_, lane)| lane.entries_complete_until()).min();
         let horizon = horizon.unwrap_or_default();
         // A queued entry that adds or removes a log (lane) may change the merge order, so no position is final yet.
@@ -87,9 +83,6 @@ impl Merge {
     pub fn read_index(&self, lane: GroupId, index: Index) -> Result<Option<Index>, Refusal> {
         let own = self.lanes.get(&lane).filter(|lane| lane.is_active);
         let own = own.ok_or(Refusal::NoPart(lane))?;
-        if is_planted(PlantedBug::ReadOfOneLane) {
-            return Ok((index <= own.last_merged.index).then_some(self.merged_index));
-        }
         let Some(timestamp) = own.timestamp_at(index) else { return Ok(None) };
         let is_past = |lane: &LaneMergeProgress| {
             lane.entries_complete_until() >= timestamp

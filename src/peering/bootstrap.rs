@@ -36,7 +36,6 @@ use crate::detector::silence_max;
 use crate::dialer::RECONNECT_DELAY_MAX;
 use crate::identity::FoundingConfigHash;
 use crate::lane_counts::PossibleLaneCounts;
-use crate::planted::{PlantedBug, is_planted};
 
 /// The backoff between bootstrap inquiries to a node whose answer was inconclusive.
 const INQUIRY_BACKOFF: Backoff =
@@ -274,8 +273,7 @@ impl Bootstrap {
             }
             _ => return Ok(None),
         }
-        let is_forbidden = self.founding_config.state == InitialState::Existing
-            && !is_planted(PlantedBug::RetiredFounderBegins);
+        let is_forbidden = self.founding_config.state == InitialState::Existing;
         if is_forbidden || self.removed_by.is_some() {
             return Ok(None);
         }
@@ -425,9 +423,6 @@ impl Bootstrap {
         match reply.map {
             Some((_, map)) if has_met || is_only_founder => {
                 InquiryResult::ThisNodeWasMember(cluster, Some(map))
-            }
-            None if is_planted(PlantedBug::RetiredFounderBegins) => {
-                InquiryResult::AwaitsFirstStart(cluster)
             }
             None if sends_maps => InquiryResult::ThisNodeRemoved(cluster),
             _ if came_later || !contact.is_initial_node => InquiryResult::MembershipUnknown,

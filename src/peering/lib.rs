@@ -30,7 +30,6 @@ mod incarnations;
 mod lane_counts;
 mod machine;
 mod output;
-mod planted;
 mod registry;
 
 pub use bootstrap::{
@@ -52,6 +51,4 @@ pub use machine::{PeerNodeStatus, Peering, Settings};
 pub use output::{
     DialPurpose, InboundLink, Output, PeerCloseReason, PeerEvent, ReachedNode, RivalCluster,
 };
-#[doc(hidden)]
-pub use planted::PLANTED_BUGS;
 pub use registry::{IncarnationFile, NoSpace};

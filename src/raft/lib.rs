@@ -110,7 +110,6 @@ mod elections;
 #[doc(hidden)]
 pub mod hosting;
 mod membership;
-mod planted_hooks;
 mod reads;
 mod recovery;
 mod replication;

@@ -81,14 +81,12 @@ impl Raft {
         // Otherwise a deposed leader could overwrite or commit entries.
         match message.term.cmp(&self.hard_state.term) {
             Ordering::Less if message.body.is_valid_in_any_term() => {}
-            Ordering::Less if self.config.accepts_stale_term(&message) => {}
-            Ordering::Less if self.config.ignores_stale_term(&message.body) => return,
             Ordering::Less => return self.reject_stale_term(now, &message, output),
             Ordering::Greater => {
                 if self.ignores_vote_request(now, &message) {
                     return self.on_ignored_request(now, message.from, output);
                 }
-                if self.config.should_adopt_message_term(&message.body) {
+                if message.body.advances_term() {
                     let leader = message.body.is_from_leader().then_some(message.from);
                     self.adopt_term(now, message.term, leader, output);
                 }

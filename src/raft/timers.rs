@@ -3,7 +3,7 @@
 use sunstar_base::{Micros, NodeId, Time};
 
 use super::state::{Leader, NEVER, Progress, Raft, Role, quorum};
-use super::types::{Bug, Output};
+use super::types::Output;
 
 impl Raft {
     /// Returns when the next `Input::Tick` is due; `Time(u64::MAX)` if never.
@@ -96,8 +96,7 @@ impl Raft {
     /// Returns when the leader must step down unless more responses arrive (thesis, section 6.2).
     fn quorum_deadline(&self, leader: &Leader) -> Time {
         let config = &self.config;
-        let checks_quorum = config.check_quorum && !config.has_bug(Bug::SilenceKeepsTheLeader);
-        if !checks_quorum || leader.quiescent {
+        if !config.check_quorum || leader.quiescent {
             return NEVER;
         }
         let last_contact = |node| {

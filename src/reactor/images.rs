@@ -22,7 +22,6 @@ use crate::backups::Backups;
 use crate::host::Host;
 use crate::movement::SlotMover;
 use crate::movement::turn::drop_slot_export;
-use crate::planted::{PlantedBug, is_planted};
 use crate::snapshots::transfer::abort_snapshot_send;
 use crate::state::memory::image_cost::{CowImageMemoryCost, CowImagePurpose};
 
@@ -177,7 +176,7 @@ fn shrink_images_to_budget(
 ) -> VecSet<GroupId> {
     let budget = host.core.cow_memory_budget();
     let mut excess = host.core.memory.cow_image_bytes.saturating_sub(budget);
-    if excess == 0 || is_planted(PlantedBug::ImagesOutgrowRoom) {
+    if excess == 0 {
         return VecSet::new();
     }
     for cost in &mut costs {

@@ -62,7 +62,6 @@ mod merging;
 mod messages;
 mod movement;
 mod peers;
-mod planted;
 mod pubsub;
 mod recovery;
 mod replica;
@@ -93,7 +92,6 @@ pub use messages::master::{
 };
 pub use messages::memory::MemoryMessage;
 pub use messages::users::UsersUpdate;
-pub use planted::PLANTED_BUGS;
 pub use recovery::Recovered;
 pub use recovery::lost_quorum::{OfflineCore, SurvivingReplica, VoterOverride};
 pub use recovery::summaries::payload_memory_budget;

@@ -34,11 +34,8 @@ pub mod collection;
 pub mod effects;
 pub mod encoding;
 pub mod indexes;
-mod planted;
 pub mod slots;
 pub mod string;
 pub mod table;
 pub mod transfer;
 mod tree;
-
-pub use planted::PLANTED_BUGS;

@@ -27,7 +27,6 @@ pub mod envelope;
 pub mod guests;
 mod keepers;
 pub mod locks;
-mod planted;
 mod reads;
 pub mod rehearsal;
 mod slot_ranges;
@@ -37,7 +36,6 @@ mod transaction;
 
 pub use answer::{Answer, FOREIGN_KEY_ANSWER, REPLY_TOO_LARGE, STRAYED};
 pub use keepers::Keepers;
-pub use planted::PLANTED_BUGS;
 pub use reads::{ReadKeys, TRACK_READS_PREFIX};
 pub use slot_ranges::SlotRanges;
 pub use step::{CLAIMED_MAX, CROSS, EACH, GROUPED, RUNS, Step, WITHIN};

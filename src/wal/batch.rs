@@ -8,7 +8,6 @@ use sunstar_base::checksum::crc32c;
 
 use super::damage::differs_by_one_byte;
 use super::field::{put_at, u32_at, u64_at};
-use super::planted::{PlantedBug, is_planted};
 use super::record::{DESCRIPTOR_BYTES, GroupRecord, RecordDescriptor};
 use super::{BLOCK, BatchNumber};
 
@@ -94,7 +93,7 @@ impl<'a> Batch<'a> {
     pub(super) fn parse(bytes: &'a [u8], salt: u64) -> Option<Self> {
         if bytes.len() < HEADER_BYTES
             || u32_at(bytes, AT_MAGIC) != MAGIC
-            || u64_at(bytes, AT_SALT) != salt && !is_planted(PlantedBug::SaltUnchecked)
+            || u64_at(bytes, AT_SALT) != salt
         {
             return None;
         }
@@ -104,7 +103,7 @@ impl<'a> Batch<'a> {
         let checked = bytes.get(CRC_INPUT_START..table_end)?;
         let payload = bytes.get(table_end..payload_end)?;
         let header_crc = u32_at(bytes, AT_CRC);
-        let whole = crc32c(checked) == header_crc || is_planted(PlantedBug::HeaderUnchecked);
+        let whole = crc32c(checked) == header_crc;
         whole.then(|| Self {
             header: BatchHeader {
                 salt,
@@ -122,7 +121,7 @@ impl<'a> Batch<'a> {
     }
 
     pub(super) fn payload_is_intact(&self) -> bool {
-        crc32c(self.payload) == self.payload_crc || is_planted(PlantedBug::PayloadUnchecked)
+        crc32c(self.payload) == self.payload_crc
     }
 
     /// Whether the payload's checksum mismatch is explained by a single wrong byte.

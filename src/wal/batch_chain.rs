@@ -11,7 +11,6 @@ use sunstar_base::{GroupId, Index};
 use super::batch::{Batch, BatchHeader};
 use super::damage::{self, DamageId, DamagedRange};
 use super::log::WriteHead;
-use super::planted::{PlantedBug, is_planted};
 use super::read_span::Extent;
 use super::record::{GroupRecord, Record};
 use super::rewrites::RewrittenEntries;
@@ -91,7 +90,7 @@ impl BatchChain {
 
     pub(super) fn is_valid_next_batch(&self, header: &BatchHeader) -> bool {
         header.number == self.last_batch.next()
-            && (header.prev_crc == self.last_header_crc || is_planted(PlantedBug::ChainUnchecked))
+            && header.prev_crc == self.last_header_crc
             && header.restart_count >= self.restart_count
     }
 
@@ -334,8 +333,7 @@ impl BatchChain {
     /// if the record closes the gap.
     fn accept_record_after_loss(&mut self, written: &GroupRecord) -> bool {
         let group = written.group;
-        let gap = self.gaps_by_group.get(&group);
-        let Some(&gap) = gap.filter(|_| !is_planted(PlantedBug::HolesIgnored)) else { return true };
+        let Some(&gap) = self.gaps_by_group.get(&group) else { return true };
         let closes = match (&written.record, gap) {
             (Record::Entry(entry), GroupLogGap::LostEntry(index)) if entry.index <= index => true,
             (Record::EntryCopy(copy), GroupLogGap::LostEntry(index)) if copy.index < index => false,
@@ -381,9 +379,6 @@ impl BatchChain {
                 copies.truncate_from(entry.index);
                 append_entry(&mut group.entries, entry);
             }
-            Record::EntryCopy(entry) if is_planted(PlantedBug::CopyReplaces) => {
-                append_entry(&mut group.entries, entry);
-            }
             Record::EntryCopy(entry) => copies.add_intact_copy(entry),
             Record::HardState(state, _) => {
                 group.hard_state = Some(state);
@@ -393,9 +388,7 @@ impl BatchChain {
             Record::RepeatedReset(mark) | Record::Reset(mark) => {
                 group.last_reset = Some(mark);
                 group.is_retired = false;
-                if !is_planted(PlantedBug::ResetForgotten) {
-                    group.entries.clear();
-                }
+                group.entries.clear();
                 *copies = RewrittenEntries::default();
             }
             Record::GroupRetired => {
@@ -425,8 +418,7 @@ impl BatchChain {
 
     /// Takes each group's replayed state, including the entries that were copied forward to free old segments.
     pub(super) fn take_groups(&mut self) -> BTreeMap<GroupId, RecoveredGroup> {
-        let copies = std::mem::take(&mut self.rewritten_entries).into_iter();
-        for (group, copies) in copies.filter(|_| !is_planted(PlantedBug::CopiesForgotten)) {
+        for (group, copies) in std::mem::take(&mut self.rewritten_entries) {
             let recovered = self.recovered_groups.entry(group).or_default();
             recovered.entries_lost |= copies.prepend_to(&mut recovered.entries);
         }

@@ -1,6 +1,5 @@
 //! The write-ahead log's settings, and the per-segment checksum salts that are derived from them.
 
-use super::planted::{PlantedBug, is_planted};
 use super::{LogOwner, segment};
 
 /// The settings of a log.
@@ -17,7 +16,6 @@ pub struct LogConfig {
 impl LogConfig {
     /// Returns the salt of the segment with sequence number `order`, started in process run `run`.
     pub(super) fn salt(&self, order: u64, run: u32) -> u64 {
-        let (order, run) = if is_planted(PlantedBug::SaltReused) { (0, 0) } else { (order, run) };
         segment::segment_salt(self.per_core_salt_seed(), order, run)
     }
 

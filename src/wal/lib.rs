@@ -59,7 +59,6 @@ mod locations;
 mod log;
 mod map_file;
 mod payload_budget;
-mod planted;
 mod pool;
 mod read_span;
 mod record;
@@ -85,7 +84,6 @@ pub use inspect::{BatchView, LogView, RecordView, SegmentHeaderView, SegmentView
 pub use log::{Log, SegmentWrite};
 pub use map_file::{MapFileError, ShardMapFile};
 pub use payload_budget::PayloadBudget;
-pub use planted::PLANTED_BUGS;
 pub use read_span::SegmentReadRange;
 pub use record::{EntryRecord, HardStateRecord, LossRecord, ReplicaRecord, SnapshotPosition};
 pub use recovery::{LogState, RecoveredGroup, RecoveredLog, Recovery};

@@ -6,7 +6,6 @@ use sunstar_base::{GroupId, Index};
 
 use super::batch::{self, BatchHeader};
 use super::damage::DamageId;
-use super::planted::{PlantedBug, is_planted};
 use super::pool::{SPARES_MAX, SegmentPool, WritePosition};
 use super::read_span::Extent;
 use super::record::{GroupRecord, Record};
@@ -95,7 +94,7 @@ impl Log {
         assert!(config.segment_bytes.is_multiple_of(BLOCK as u64), "{config:?}");
         let mut log = Self {
             config,
-            restart_count: recovered.restart_count + u32::from(!is_planted(PlantedBug::RunReused)),
+            restart_count: recovered.restart_count + 1,
             damage_ids: recovered.damage_ids,
             segment_index: recovered.segment_index,
             staged_records: Vec::new(),
@@ -252,7 +251,6 @@ impl Log {
     pub fn needs_closing_batch(&self) -> bool {
         self.write_window.durable_upto() == self.write_window.last_issued()
             && self.logged_durable_upto < self.last_data_batch
-            && !is_planted(PlantedBug::NoClosingBatch)
     }
 
     /// Records a completed write and returns [`Self::durable_batch`]. Writes may complete in any order.
@@ -262,9 +260,6 @@ impl Log {
     pub fn write_completed(&mut self, write: WriteId) -> BatchNumber {
         let durable = self.write_window.complete_write(BatchNumber(write.0));
         self.release_segments();
-        if is_planted(PlantedBug::AcksOutOfOrder) {
-            return durable.max(BatchNumber(write.0));
-        }
         durable
     }
 
@@ -369,7 +364,6 @@ impl Log {
 
     /// Records that a durable snapshot covers the entries of `group` up to `index`, and releases unneeded segments.
     pub fn trim(&mut self, group: GroupId, index: Index) {
-        let index = if is_planted(PlantedBug::TrimsTooFar) { index.next() } else { index };
         self.segment_index.trim(group, index);
         self.release_segments();
     }
@@ -491,9 +485,7 @@ impl Log {
         records: &[GroupRecord],
         writes: &mut Vec<SegmentWrite>,
     ) -> BatchNumber {
-        let early = is_planted(PlantedBug::DurableUptoOfIssued);
-        let durable_upto =
-            if early { self.write_window.last_issued() } else { self.write_window.durable_upto() };
+        let durable_upto = self.write_window.durable_upto();
         let number = self.write_window.issue_batch();
         let log_start = self.segment_index.log_start_batch();
         let is_ordered = durable_upto < number && log_start <= number;

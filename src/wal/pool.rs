@@ -17,7 +17,6 @@
 
 use std::collections::VecDeque;
 
-use super::planted::{PlantedBug, is_planted};
 use super::{BatchNumber, SegmentId};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,8 +101,7 @@ impl SegmentPool {
 
     /// Makes released segments reusable once the batch that records their release is durable (at most `durable`).
     pub(super) fn recycle(&mut self, durable: BatchNumber) {
-        let is_durable = |by: BatchNumber| by <= durable || is_planted(PlantedBug::RecycledTooSoon);
-        while let Some((segment, _)) = self.released_segments.pop_front_if(|it| is_durable(it.1)) {
+        while let Some((segment, _)) = self.released_segments.pop_front_if(|it| it.1 <= durable) {
             self.spares.push_back(segment);
         }
     }

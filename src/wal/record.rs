@@ -6,7 +6,6 @@ use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 
 use super::damage::DamageId;
 use super::field::{put_at, u32_at, u64_at};
-use super::planted::{PlantedBug, is_planted};
 
 /// One entry of a group's Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,7 +84,7 @@ impl LossRecord {
     /// That is its existing record `before`, if any, or else a `LOST_ENTRIES` record.
     pub fn for_retired_group(before: Option<Self>) -> Option<Self> {
         let entries = Self { kind: Self::LOST_ENTRIES, resume_after_index: Index(u64::MAX) };
-        before.or(Some(entries).filter(|_| !is_planted(PlantedBug::LeavesWithoutDoubt)))
+        before.or(Some(entries))
     }
 }
 

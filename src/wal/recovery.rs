@@ -9,7 +9,6 @@ use super::batch::{self, Batch};
 use super::batch_chain::{BatchChain, FirstRecoveryPassResult};
 use super::damage::{DamageId, DamagedRange};
 use super::log::WriteHead;
-use super::planted::{PlantedBug, is_planted};
 use super::segment::SegmentHeader;
 use super::segment_index::SegmentIndex;
 use super::{
@@ -195,9 +194,7 @@ impl Recovery {
     /// Starts a recovery that detects a lost log tail: the log must reach the batch that `mark` records as durable.
     pub fn with_end_mark(config: LogConfig, mark: &EndMark) -> Self {
         let mut recovery = Self::new(config);
-        if !is_planted(PlantedBug::TailLossUnnoticed) {
-            recovery.header_maxima.durable_upto = mark.durable_batch();
-        }
+        recovery.header_maxima.durable_upto = mark.durable_batch();
         recovery
     }
 
@@ -213,9 +210,8 @@ impl Recovery {
     pub fn second_pass_if_damaged(&self) -> Option<Self> {
         let first = self.first_segment().filter(|_| self.first_pass_maxima.is_none())?;
         let chain = self.batch_chains.iter().find(|chain| chain.contains_segment(first))?;
-        let damaged = chain.replay_error.is_none()
-            && chain.last_batch < self.header_maxima.durable_upto
-            && !is_planted(PlantedBug::DamageCutOff);
+        let damaged =
+            chain.replay_error.is_none() && chain.last_batch < self.header_maxima.durable_upto;
         damaged.then(|| Self {
             first_pass_maxima: Some(self.header_maxima),
             header_maxima: self.header_maxima,
@@ -422,8 +418,7 @@ impl Recovery {
     /// Records damage at the end of the log. Writing resumes in another segment, so that the damage stays visible until
     /// the affected groups' data loss has been logged.
     fn record_tail_damage(&self, chain: &mut BatchChain) {
-        let head = chain.write_head.filter(|_| !is_planted(PlantedBug::DamageCutOff));
-        let Some(WriteHead { segment, offset, .. }) = head else { return };
+        let Some(WriteHead { segment, offset, .. }) = chain.write_head else { return };
         let upto = self.header_maxima.durable_upto;
         if chain.last_batch < upto {
             chain.mark_batches_lost(segment, offset, upto.0);
@@ -470,8 +465,7 @@ impl Recovery {
         if let Some(fault) = chain.replay_error {
             return Err(fault);
         }
-        let short = chain.last_batch < self.header_maxima.durable_upto
-            && !is_planted(PlantedBug::DamageCutOff);
+        let short = chain.last_batch < self.header_maxima.durable_upto;
         if short && self.first_pass_maxima.is_none() {
             return Err(self.corruption_error(chain));
         }

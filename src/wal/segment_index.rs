@@ -10,7 +10,6 @@ use sunstar_base::{GroupId, Index};
 
 use super::damage::DamageId;
 use super::locations::{EntryLocations, EntryRun};
-use super::planted::{PlantedBug, is_planted};
 use super::read_span::{BatchExtents, Extent, SegmentReadRange};
 use super::record::{GroupRecord, Record};
 use super::{BatchNumber, HardStateRecord, LossRecord, ReplicaRecord, SegmentId, SnapshotPosition};
@@ -374,7 +373,7 @@ impl SegmentIndex {
                 return None;
             }
             let since = *segment.unpinned_since_batch.get_or_insert(issued);
-            if since > durable && !is_planted(PlantedBug::GivenUpTooSoon) {
+            if since > durable {
                 return None;
             }
         }
@@ -537,18 +536,14 @@ impl SegmentIndex {
     /// Appends each group's metadata records, such as its term and vote, which every new segment starts with.
     pub(super) fn build_preamble(&self, out: &mut Vec<GroupRecord>) {
         for (&group, state) in &self.groups {
-            let reset = state.last_reset.filter(|_| !is_planted(PlantedBug::PreambleWithoutResets));
-            let reset = reset.map(Record::RepeatedReset);
+            let reset = state.last_reset.map(Record::RepeatedReset);
             let retired = state.is_retired.then_some(Record::GroupRetired);
-            let hard_state =
-                state.hard_state.filter(|_| !is_planted(PlantedBug::PreambleWithoutVotes));
-            let hard_state = hard_state.map(|it| Record::HardState(it, state.replica));
+            let hard_state = state.hard_state.map(|it| Record::HardState(it, state.replica));
             let loss_record = |loss| {
                 let loss = LossRecord { resume_after_index: Index(u64::MAX), ..loss };
                 Record::DataLoss(loss, DamageId::NONE)
             };
-            let loss = state.data_loss.filter(|_| !is_planted(PlantedBug::PreambleWithoutDoubts));
-            let loss = loss.map(loss_record);
+            let loss = state.data_loss.map(loss_record);
             let records = hard_state.into_iter().chain(reset).chain(retired).chain(loss);
             out.extend(records.map(|record| GroupRecord { group, record }));
         }

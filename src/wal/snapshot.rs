@@ -14,7 +14,6 @@ use sunstar_base::checksum::{crc32c, crc32c_append};
 
 use self::header::{AT_CRC, CRC_INPUT_START, decode_header, encode_header};
 use super::field::{put_at, u32_at, u64_at};
-use crate::planted::{PlantedBug, is_planted};
 
 /// Why a snapshot cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -255,7 +254,7 @@ impl SectionParser {
             && u64_at(footer, AT_FOOTER_CHUNK_COUNT) == self.chunk_count
             && u64_at(footer, AT_FOOTER_CONTENT_BYTES) == self.content_bytes
             && u32_at(footer, AT_FOOTER_SECTIONS_CRC) == self.sections_crc;
-        if !right && !is_planted(PlantedBug::FooterUnchecked) {
+        if !right {
             return Err(SnapshotError::Damaged { offset });
         }
         self.offset += FOOTER_BYTES;
@@ -265,11 +264,7 @@ impl SectionParser {
     /// Checks that a snapshot of `length` bytes ends with the footer just parsed.
     fn check_end(&self, length: usize) -> Result<(), SnapshotError> {
         let offset = self.offset - FOOTER_BYTES;
-        if self.offset == length || is_planted(PlantedBug::FooterUnchecked) {
-            Ok(())
-        } else {
-            Err(SnapshotError::Damaged { offset })
-        }
+        if self.offset == length { Ok(()) } else { Err(SnapshotError::Damaged { offset }) }
     }
 }
 

@@ -8,10 +8,6 @@ use crate::source::{Named, SourceFile, folder_of_crate, named_paths, repository}
 const ARROWS: &[(&str, &[&str])] = &[
     ("released", &["base", "txn"]),
     (
-        "planted",
-        &["base", "wal", "reactor", "merge", "store", "kv", "client", "txn", "resp", "peering"],
-    ),
-    (
         "server",
         &[
             "tls",
@@ -138,8 +134,8 @@ const RESTRICTIONS: &[Restriction] = &[
             "raft_server/io",
             // Calls from other threads.
             "raft_server/driver/remote_calls.rs",
-            // With the feature `planted-bugs` only: which mistake to make.
-            "base/planted.rs",
+            // With debug assertions only: the call on which a test wants a crash.
+            "kv/machine/crash_point.rs",
         ],
         reason: "nothing shared between cores, nothing taken from the environment",
     },

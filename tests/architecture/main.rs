@@ -26,16 +26,6 @@ fn folders_keep_their_order_and_files_form_no_circle() {
 }
 
 #[test]
-fn the_planted_bugs_of_every_crate_are_hunted() {
-    let mut files = rust_files(&["src"]);
-    files.retain(|file| file.text.contains("planted_bugs! {"));
-    assert!(!files.is_empty(), "no crate declares planted bugs");
-    let lists = files.iter().map(|file| format!("sunstar_{}::PLANTED_BUGS", file.module()[0]));
-    let missing = lists.filter(|list| !include_str!("../../src/planted.rs").contains(list));
-    refuse(missing.map(|list| format!("src/planted.rs lacks {list}")));
-}
-
-#[test]
 fn files_are_tidy() {
     let files = rust_files(&["src", "tests", "bench", "tools"]);
     refuse(files.iter().flat_map(tidy::violations));

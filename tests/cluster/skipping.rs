@@ -13,7 +13,7 @@ use crate::support::{ONE, connect, restart_wiped, testbed};
 
 const FLAG: &str = "skip-commands";
 
-/// Planted bugs exist only in builds with debug assertions.
+/// Only builds with debug assertions crash on request.
 #[cfg(debug_assertions)]
 mod planted {
     use std::collections::BTreeSet;
@@ -37,11 +37,11 @@ mod planted {
         come_back(&mut cluster, "g2");
     }
 
-    /// Nodes that abort in `BLPOP a b` while the slot of `b` is held.
+    /// Nodes that abort in `BLPOP`.
     fn start_faulty(smp: usize) -> Cluster {
         let mut cluster = testbed().prepare(Shape { nodes: 3, smp });
         cluster.set("groups", 1);
-        cluster.set_env("SUNSTAR_MISTAKE", "HeldPopWaits");
+        cluster.set_env("SUNSTAR_CRASH_ON", "BLPOP");
         cluster.set_env("RUST_BACKTRACE", 0);
         cluster.start_all();
         cluster
@@ -66,7 +66,7 @@ mod planted {
         assert_eq!([before, after], [":1\r\n", ":2\r\n"]);
         cluster.assert_replicas_agree();
 
-        // All nodes, and then a new replica, start with the planted bug but without `--skip-commands`.
+        // All nodes, and then a new replica, start with the crash point but without `--skip-commands`.
         restart_without_skipping(cluster);
         restart_wiped(cluster.node(2));
         cluster.all()[0].ctl().done(&["member", "replace", "n3"]);
@@ -225,7 +225,7 @@ fn entries_from(cluster: &Cluster, place: Place) -> Vec<(u64, u64)> {
     entries.filter(|&(index, _)| index >= place.index.0).collect()
 }
 
-/// The ID that a node would log for a command of g1. No planted bug aborts in these commands.
+/// The ID that a node would log for a command of g1. No node aborts in these commands.
 fn id_of(index: u64, position: u32, timestamp: u64, nonce: Option<u64>) -> String {
     let words = [1, index, position.into(), timestamp, nonce.unwrap_or(0)];
     let checksum = crc32c(words.map(u64::to_le_bytes).as_flattened());

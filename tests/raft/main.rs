@@ -11,7 +11,6 @@
 //! - `matrix`: scenarios of replication, each with and without drops, pre-vote, a shared failure
 //!   detector, and disks and state machines that take their time.
 //! - `witnesses`: a leader that asks only a quorum to confirm its reads.
-//! - `planted`: storms or scripts must find every planted bug.
 
 mod calm;
 mod climate;
@@ -25,8 +24,6 @@ mod matrix;
 mod node;
 mod notation;
 mod paper;
-#[cfg(debug_assertions)]
-mod planted;
 mod scripts;
 mod storm;
 mod storms;

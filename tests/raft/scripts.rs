@@ -47,7 +47,7 @@ use std::str::FromStr;
 
 use expect_test::expect_file;
 use sunstar_base::{Incarnation, Index, Micros, NodeId, Time};
-use sunstar_raft::{Configuration, Doubt, Input, Message, RaftConfig, WaitFor};
+use sunstar_raft::{Configuration, Doubt, Input, Message, WaitFor};
 
 use crate::node::set_option;
 use crate::notation;
@@ -62,7 +62,7 @@ fn scripts_say_what_happens() {
     assert!(!scripts.is_empty(), "no scripts under {}", root.display());
     for path in scripts {
         let text = std::fs::read_to_string(&path).expect("readable");
-        expect_file![&path].assert_eq(&run(&text, &|_| {}));
+        expect_file![&path].assert_eq(&run(&text));
     }
 }
 
@@ -76,19 +76,6 @@ fn every_script_is_in_the_index() {
     named.sort();
     named.dedup();
     assert_eq!(named, scripts_under(&root));
-}
-
-/// Returns the name of a script whose trace changes under `settings`.
-#[cfg(debug_assertions)]
-pub(crate) fn one_that_differs(settings: &dyn Fn(&mut RaftConfig)) -> Option<String> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/raft");
-    let differs = |path: &PathBuf| {
-        let text = std::fs::read_to_string(path).expect("readable");
-        let run = std::panic::AssertUnwindSafe(|| run(&text, settings));
-        std::panic::catch_unwind(run).map_or(true, |trace| trace != text)
-    };
-    let path = scripts_under(&root).into_iter().find(differs)?;
-    path.file_stem().map(|name| name.to_string_lossy().into_owned())
 }
 
 fn scripts_under(root: &Path) -> Vec<PathBuf> {
@@ -106,7 +93,7 @@ fn scripts_under(root: &Path) -> Vec<PathBuf> {
 }
 
 /// Runs a script and returns it with the traces as they really are.
-fn run(text: &str, settings: &dyn Fn(&mut RaftConfig)) -> String {
+fn run(text: &str) -> String {
     let mut output = String::new();
     let mut world = None;
     let mut in_trace = false;
@@ -120,7 +107,7 @@ fn run(text: &str, settings: &dyn Fn(&mut RaftConfig)) -> String {
             in_trace = false;
         }
         if line == "----" {
-            let trace = execute(&mut world, &commands, settings);
+            let trace = execute(&mut world, &commands);
             writeln!(output, "----\n{}", trace.join("\n")).expect("a string");
             commands.clear();
             in_trace = true;
@@ -135,15 +122,11 @@ fn run(text: &str, settings: &dyn Fn(&mut RaftConfig)) -> String {
     output
 }
 
-fn execute(
-    world: &mut Option<World>,
-    commands: &[&str],
-    settings: &dyn Fn(&mut RaftConfig),
-) -> Vec<String> {
+fn execute(world: &mut Option<World>, commands: &[&str]) -> Vec<String> {
     for command in commands {
         let words: Vec<&str> = command.split_whitespace().collect();
         if words[0] == "nodes" {
-            *world = Some(create(&words[1..], settings));
+            *world = Some(create(&words[1..]));
         } else {
             let world = world.as_mut().expect("a script begins with nodes");
             Scene { world }.play(words[0], &words[1..]);
@@ -154,7 +137,7 @@ fn execute(
     if trace.is_empty() { vec!["ok".to_owned()] } else { trace }
 }
 
-fn create(words: &[&str], settings: &dyn Fn(&mut RaftConfig)) -> World {
+fn create(words: &[&str]) -> World {
     let count: u64 = words[0].parse().expect("nodes <count>");
     let mut configuration = Configuration::new((1..=count).map(NodeId));
     let (mut options, mut spares) = (Vec::new(), Vec::new());
@@ -177,7 +160,6 @@ fn create(words: &[&str], settings: &dyn Fn(&mut RaftConfig)) -> World {
         for (name, value) in &options {
             set_option(&mut node.config, name, value);
         }
-        settings(&mut node.config);
         (node.plain, node.disk.doubt) = (plain, blank.then_some(Doubt::Blank));
     });
     world

@@ -9,7 +9,6 @@ use sunstar_wire::client::{
 };
 use sunstar_wire::frame::scan_trusted;
 
-use super::planted::{PlantedBug, is_planted};
 use super::unrouted::{Caller, UnroutedCommand};
 use super::wire_fields::WireFields;
 use crate::api::{Evidence, Options, Place};
@@ -116,7 +115,7 @@ impl Batch {
     /// Marks the frame for resending after its reply was lost. The frame may have executed.
     pub(super) fn mark_reply_lost(&mut self) {
         self.state = BatchState::WaitingToSend;
-        self.may_have_executed = !is_planted(PlantedBug::DoubtForgotten);
+        self.may_have_executed = true;
     }
 }
 

@@ -19,7 +19,6 @@ mod lock_waiters;
 mod long_call;
 mod machine;
 mod map_fetch;
-mod planted;
 mod redirects;
 mod relay;
 mod routing;
@@ -33,8 +32,6 @@ pub use action::Action;
 #[doc(hidden)]
 pub use long_call::LongCall;
 pub use machine::Core;
-#[doc(hidden)]
-pub use planted::PLANTED_BUGS;
 pub use shared::Counters;
 #[doc(hidden)]
 pub use unrouted::Parked;

@@ -11,7 +11,6 @@ use sunstar_store::allocation::ONE_BYTE_GROWTH_MAX;
 use sunstar_store::slots::{Evictable, SlotTables};
 
 use super::limits::Limits;
-use crate::planted::{PlantedBug, is_planted};
 
 /// Replies up to this many bytes are cached regardless of the memory limit. A session's replies are bounded anyway.
 const SMALL_REPLY_BYTES_MAX: usize = 1 << 10;
@@ -156,8 +155,7 @@ impl MemoryBudget {
         bytes_used_at_command_start: u64,
         overhead_bytes: u64,
     ) -> Self {
-        let bytes_max =
-            if is_planted(PlantedBug::AllowanceIgnored) { u64::MAX } else { allowance.bytes_max };
+        let bytes_max = allowance.bytes_max;
         let bookkeeping_reserve_bytes = bytes_max / 16 + limits.memory_reserve_min;
         Self {
             bytes_used_at_command_start,

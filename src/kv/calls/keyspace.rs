@@ -34,7 +34,6 @@ use crate::api::command::LogPosition;
 use crate::api::limits::Limits;
 use crate::api::memory_budget::MemoryBudget;
 use crate::locks::conflicts::Conflict;
-use crate::planted::{PlantedBug, is_planted};
 use crate::state::{CallSavepoint, State};
 
 /// The cost of one key lookup, in metered instructions.
@@ -274,7 +273,6 @@ impl<'a> Keyspace<'a> {
                 Err(Failure::Locked)
             }
             tables if tables.serves_slot(slot) => Ok(()),
-            tables if tables.owns(slot) && is_planted(PlantedBug::HeldNeighbourUsed) => Ok(()),
             tables if tables.owns(slot) => Err(self.fail_locked(Conflict::with_locked_slot(slot))),
             _ => Err(Failure::SlotNotServed),
         }

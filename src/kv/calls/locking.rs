@@ -10,7 +10,6 @@ use super::key_usage::{CallLockState, LockBehavior};
 use super::keyspace::Keyspace;
 use crate::locks::conflicts::{Conflict, LockRequester, required_lock};
 use crate::locks::queue::WantedLocks;
-use crate::planted::{PlantedBug, is_planted};
 
 impl Keyspace<'_> {
     #[inline]
@@ -54,12 +53,6 @@ impl Keyspace<'_> {
             return Ok(());
         }
         let (tables, slot, name) = (self.tables(), self.slot_of(key), Name::of_user_key(key));
-        if is_planted(PlantedBug::HeldNeighbourUsed) && slot != self.slot
-            || is_planted(PlantedBug::HeldSlotRead) && !self.is_in_log_entry()
-            || is_planted(PlantedBug::AbsentKeyUnlocked) && !self.contains(key)
-        {
-            return Ok(());
-        }
         let (at, name) =
             (Location { slot, hash: name.hash() }, Name { database: self.scope.database, ..name });
         if self.lock_state.lock_behavior == LockBehavior::WaitAndLockKeys
@@ -118,11 +111,10 @@ impl Keyspace<'_> {
         {
             return Err(Failure::SlotNotServed);
         }
-        match tables.has_locked_slots() {
-            _ if is_planted(PlantedBug::KeyspaceIgnoresHolds) => Ok(()),
-            true => Err(self.fail_locked(Conflict { key, owner: 0, holder_start_time: 0 })),
-            false => self.check_lock(key),
+        if tables.has_locked_slots() {
+            return Err(self.fail_locked(Conflict { key, owner: 0, holder_start_time: 0 }));
         }
+        self.check_lock(key)
     }
 
     /// Runs `work`, recording in `usage` which keys it uses, for lock checks. Returns the result and `usage`.

@@ -7,8 +7,6 @@ use sunstar_store::indexes::{KeyLock, Lock, LockKind, LockMode};
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::{Location, Name};
 
-use crate::planted::{PlantedBug, is_planted};
-
 /// A command or transaction whose keys are checked against locks. The default is a command that holds no locks.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LockRequester {
@@ -119,8 +117,6 @@ fn is_locked(tables: &SlotTables, at: Location, key: &[u8], mode: LockMode) -> b
     let name = Name::of_user_key(key);
     let required = required_lock(tables, at, name, mode);
     LockRequester::default().conflicting_lock(tables, required).is_some()
-        && !(is_planted(PlantedBug::AbsentKeyUnlocked)
-            && tables.live_entry_hashed(at, name).is_none())
 }
 
 /// Returns whether a transaction may be about to create or remove a key of the slot.

@@ -5,8 +5,6 @@ use sunstar_store::indexes::{Lock, LockKind};
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::Name;
 
-use crate::planted::{PlantedBug, is_planted};
-
 /// The lease of a lock, in milliseconds of log time: longer than an election, and shorter than clients' timeouts.
 pub(crate) const LEASE_MS: u64 = 2_000;
 
@@ -52,8 +50,5 @@ pub(crate) fn locks_blocking_migration(
     tables: &SlotTables,
     slot: Slot,
 ) -> impl Iterator<Item = &Lock> {
-    tables.locks_on(slot).filter(|lock| {
-        lock.kind == LockKind::Pipeline
-            || lock.spans_slots() && !is_planted(PlantedBug::GroupedSlotLeaves)
-    })
+    tables.locks_on(slot).filter(|lock| lock.kind == LockKind::Pipeline || lock.spans_slots())
 }

@@ -17,7 +17,6 @@ use sunstar_txn::locks::{
 
 use super::conflicts::{Conflict, find_conflicting_lock, required_lock};
 use super::leases;
-use crate::planted::{PlantedBug, is_planted};
 use crate::state::transactions::is_lease_expired;
 
 /// The renewal interval and the TTL of a lock queue entry, in milliseconds.
@@ -81,7 +80,6 @@ impl QueuePosition {
     /// Returns whether `queued` is a queue entry ahead of this position.
     pub(crate) fn is_behind(self, queued: &Lock) -> bool {
         match queued.kind {
-            _ if is_planted(PlantedBug::LockPassesQueue) => false,
             LockKind::QueuedCommand => {
                 self.arrival_rank.is_none_or(|rank| queued.age_order <= rank)
             }
@@ -150,7 +148,7 @@ pub(crate) fn take_wakeup_tokens(tables: &mut SlotTables) -> Vec<u64> {
 
 /// Blocks new locks on a slot that is waiting to migrate. Otherwise overlapping locks could starve the migration.
 pub(crate) fn enqueue_migration(tables: &mut SlotTables, slot: Slot) {
-    if tables.log_context().rules.locks_keys() && !is_planted(PlantedBug::MoveStarves) {
+    if tables.log_context().rules.locks_keys() {
         let slot_lock = [KeyLock::of_whole_slot(slot, LockMode::Exclusive)];
         let name = LockKind::QueuedCommand.name(MIGRATION_TICKET, 0, &slot_lock);
         leases::put(tables, slot, &name, &[], LEASE_MS);

@@ -22,7 +22,6 @@ use super::batch::{Batch, KEY_LOCKED_OUTCOME};
 use crate::api::command::{Answer, Command, LogPosition, Operation, Status};
 use crate::commands::native::execute::{Outcome, execute};
 use crate::locks::conflicts::is_unlocked;
-use crate::planted::{PlantedBug, is_planted};
 use crate::state::session::{CachedResult, SequenceState};
 
 impl Batch<'_> {
@@ -82,11 +81,7 @@ impl Batch<'_> {
         for command in commands {
             let (status, number) = execute(&mut self.state.tables, &command.operation);
             if !status.is_success() {
-                if is_planted(PlantedBug::HalfBatch) {
-                    self.state.tables.commit_journal();
-                } else {
-                    self.state.tables.undo_journal();
-                }
+                self.state.tables.undo_journal();
                 let failed = |at| if at == outcomes.len() { status } else { Status::Aborted };
                 return (0..commands.len()).map(|at| (failed(at), 0)).collect();
             }

@@ -21,7 +21,6 @@ use crate::commands::entry;
 use crate::commands::native::execute::{Outcome, execute, execute_with_key_location};
 use crate::commands::native::fast_path;
 use crate::locks::queue::WantedLocks;
-use crate::planted::{PlantedBug, is_planted};
 use crate::state::State;
 use crate::state::applied::AppliedEntry;
 use crate::state::session::{CachedResult, SequenceState, Session, SessionTotals};
@@ -126,7 +125,7 @@ impl Machine {
 impl<'a> Batch<'a> {
     /// Sets which commands are deferred if the previous command of the batch cannot run. Needs cluster version 5.
     pub fn set_command_dependencies(&mut self, follows: &'a dyn Fn(LogPosition) -> bool) {
-        if self.rules.stops_chains() && !is_planted(PlantedBug::ChainGoesOn) {
+        if self.rules.stops_chains() {
             self.depends_on_previous = follows;
         }
     }
@@ -232,23 +231,12 @@ impl<'a> Batch<'a> {
         assert!(place.index == self.log_index, "{place:?} applied in entry {}", self.log_index);
         let refused = |status| Answer::refused(status, place);
         let Some(command) = command else { return refused(Status::UnknownCommand) };
-        let mut execute_again = || {
-            let (status, number) = execute(&mut self.state.tables, &command.operation);
-            Answer { number, ..Answer::refused(status, place) }
-        };
         match self.session.look_up(command.sequence) {
             SequenceState::New => self.execute(place, &command, at),
-            SequenceState::Executed(_) if is_planted(PlantedBug::RetryExecuted) => execute_again(),
-            SequenceState::Executed(result) if is_planted(PlantedBug::RepeatedElsewhere) => {
-                Answer { log_position: place, ..result.answer(true) }
-            }
             SequenceState::Executed(result) => {
                 let reply = self.session.reply(command.sequence).cloned();
                 self.reply_bytes += reply.as_ref().map_or(0, |reply| reply.len());
                 Answer { reply, ..result.answer(true) }
-            }
-            SequenceState::Forgotten if is_planted(PlantedBug::ForgottenExecuted) => {
-                execute_again()
             }
             SequenceState::Forgotten => refused(Status::Forgotten),
             SequenceState::WindowExceeded => refused(Status::WindowExceeded),
@@ -282,6 +270,8 @@ impl<'a> Batch<'a> {
                 ((Status::Ok, 0), Some(reply))
             }
             Operation::Call { slot, args } => {
+                #[cfg(debug_assertions)]
+                super::crash_point::crash_if_asked(args);
                 let position = GroupLogPosition { group: self.group, log_position };
                 let bounds =
                     CallContext { position, limits: self.limits, budget: self.memory_budget() };
@@ -317,8 +307,7 @@ impl<'a> Batch<'a> {
         if let Some(changes) = self.state.tables.key_changes_mut() {
             changes.attribute_to_command((self.group, index, within_entry), change_mark);
         }
-        let removes_due_keys = self.rules.removes_due_keys_per_command();
-        if removes_due_keys && !is_planted(PlantedBug::DueKeysPileUp) {
+        if self.rules.removes_due_keys_per_command() {
             self.state.tables.remove_expired(EXPIRED_KEYS_PER_COMMAND);
         }
         let result = CachedResult { number, index, within_entry, status };

@@ -13,7 +13,6 @@ use sunstar_store::transfer::{
 
 use super::Machine;
 use crate::locks::{leases, queue};
-use crate::planted::{PlantedBug, is_planted};
 
 /// The methods that migrate slots into and out of this group.
 impl Machine {
@@ -43,7 +42,7 @@ impl Machine {
     /// [`SlotError::WrongState`] unless the slot is served or frozen.
     pub fn export_slot(&self, slot: Slot) -> Result<SlotExport, SlotError> {
         let is_final = match self.slot_state(slot) {
-            SlotState::Served => is_planted(PlantedBug::FinalBeforeFrozen),
+            SlotState::Served => false,
             SlotState::Frozen { .. } => true,
             state => return Err(SlotError::WrongState { slot, state }),
         };
@@ -94,9 +93,7 @@ impl Machine {
     /// [`SlotError::StaleMigration`] if the import was already restarted. [`SlotError::WrongState`] if none is in progress.
     pub fn restart_import(&mut self, slot: Slot, import_id: Index) -> Result<Index, SlotError> {
         self.find_import(slot, import_id)?;
-        if !is_planted(PlantedBug::RestartKeepsContent) {
-            self.tables_mut().clear(slot);
-        }
+        self.tables_mut().clear(slot);
         Ok(self.start_new_import(slot))
     }
 
@@ -149,9 +146,6 @@ impl Machine {
             return Err(SlotError::MigrationIncomplete { slot });
         }
         self.check_content_hash(slot, import_id.hash)?;
-        if is_planted(PlantedBug::OnceLeftBehind) {
-            self.tables_mut().remove_internal_records(slot);
-        }
         self.set_slot_state(slot, SlotState::Served);
         Ok(())
     }
@@ -171,7 +165,7 @@ impl Machine {
             state @ SlotState::Served if is_stuck => Err(SlotError::WrongState { slot, state }),
             // Wait for locks on several slots: another slot stores them, so they would not move with this one.
             state @ SlotState::Served
-                if is_in_range && !is_planted(PlantedBug::HeldRunFrozen)
+                if is_in_range
                     || self.tables().is_locked_or_stores_lock(slot)
                     || leases::locks_blocking_migration(self.tables(), slot).next().is_some() =>
             {
@@ -293,7 +287,7 @@ impl Machine {
     /// Advances an importing slot's time to at least a piece's timestamp, so that expired keys stay expired.
     fn advance_imported_slot_clock(&mut self, header: &SlotPieceHeader) {
         let SlotPieceHeader { slot, sequence, slot_time, .. } = *header;
-        if !self.rules().has_slot_times() || is_planted(PlantedBug::SlotSetsClock) {
+        if !self.rules().has_slot_times() {
             return self.advance_clock(slot_time);
         }
         let offset =

@@ -2,6 +2,8 @@
 
 mod atomic;
 pub(crate) mod batch;
+#[cfg(debug_assertions)]
+mod crash_point;
 mod effects;
 pub(crate) mod eviction;
 mod migration;
@@ -22,8 +24,8 @@ use sunstar_commands::rights::RESTORE_MARKER;
 use sunstar_store::encoding::content_hash;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::slots::{
-    AccessKind, HasSlotTables, LogEntryContext, Ownership, PREFETCH_BATCH, SlotState, SlotTables,
-    prefetch_keys, prefetch_keys_of_calls,
+    AccessKind, HasSlotTables, Ownership, PREFETCH_BATCH, SlotTables, prefetch_keys,
+    prefetch_keys_of_calls,
 };
 use sunstar_store::table::{Entry, Location, Name};
 use sunstar_txn::Unfinished;
@@ -38,7 +40,6 @@ use crate::commands::entry;
 use crate::locks::conflicts::is_unlocked;
 use crate::locks::invariants;
 use crate::locks::queue::WantedLocks;
-use crate::planted::{PlantedBug, is_planted};
 use crate::state::applied::AppliedEntry;
 use crate::state::metadata::HostMetadata;
 use crate::state::session::{SessionSummary, Sessions};
@@ -234,18 +235,6 @@ impl Machine {
         self.tables_mut().set_log_context(context);
     }
 
-    /// A planted bug: removes the keys that have expired by the replica's own clock.
-    pub fn expire_by_own_clock(&mut self, now: WallTime) {
-        if self.is_suspended() {
-            return;
-        }
-        let context =
-            LogEntryContext { now_ms: now.0 / 1_000, ..self.applied.log_context(self.group) };
-        self.tables_mut().set_log_context(context);
-        self.tables_mut().remove_expired(EXPIRED_KEYS_PER_ENTRY);
-        self.update_log_context();
-    }
-
     /// Returns the earliest key expiry, as log time in Unix milliseconds. Each later log entry removes up to a few
     /// hundred expired keys, and makes the remaining expired keys invisible.
     pub fn next_expiry(&self) -> Option<u64> {
@@ -368,16 +357,13 @@ impl Machine {
     }
 
     fn get_at_location(&self, at: Location, key: &[u8]) -> Result<Option<&Entry>, WrongSlot> {
-        let frozen = || matches!(self.slot_state(at.slot), SlotState::Frozen { .. });
-        let read = self.tables().serves_slot(at.slot)
-            && is_unlocked(self.tables(), at, key, LockMode::Shared)
-            || is_planted(PlantedBug::FrozenRead) && frozen()
-            || is_planted(PlantedBug::HeldSlotRead) && self.tables().owns(at.slot);
-        let value = || {
-            self.tables().touch(at, Name::of_user_key(key));
-            self.tables().live_entry_hashed(at, Name::of_user_key(key))
-        };
-        if read { Ok(value()) } else { Err(WrongSlot) }
+        if !self.tables().serves_slot(at.slot)
+            || !is_unlocked(self.tables(), at, key, LockMode::Shared)
+        {
+            return Err(WrongSlot);
+        }
+        self.tables().touch(at, Name::of_user_key(key));
+        Ok(self.tables().live_entry_hashed(at, Name::of_user_key(key)))
     }
 
     /// Reads `keys` and passes each result to `on_result`, in order. The errors are `NotFound`, `WrongType`, `WrongSlot`,

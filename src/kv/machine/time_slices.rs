@@ -17,7 +17,6 @@ use sunstar_store::effects::KeyChangeLog;
 
 use super::Machine;
 use super::summary::{MachineSummary, PendingNotifications};
-use crate::planted::{PlantedBug, is_planted};
 use crate::state::applied::AppliedEntry;
 
 /// A task that has used up its time slice. Its machine is [suspended](Machine::is_suspended) until the task ends.
@@ -29,8 +28,7 @@ pub type TaskProgress<T> = TimeSliceResult<T, SuspendedTask<T>>;
 impl Machine {
     /// Begins a time slice: commands are suspended after [`Limits::time_slice_work`](crate::Limits::time_slice_work) instructions.
     pub fn begin_time_slice(&self) {
-        let is_endless = is_planted(PlantedBug::LongCallHoldsCore);
-        meter::begin_time_slice(if is_endless { u64::MAX } else { self.limits.time_slice_work });
+        meter::begin_time_slice(self.limits.time_slice_work);
     }
 
     /// Returns whether the current time slice is used up. If so, further work should run as a suspendable task.

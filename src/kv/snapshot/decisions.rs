@@ -25,7 +25,6 @@ use crate::calls::keyspace::{CallContext, GroupLogPosition};
 use crate::commands::cross::participant::{apply_prepared, commit_prepared};
 use crate::commands::cross::prepared::HoldRecord;
 use crate::commands::dispatch::run_command;
-use crate::planted::{PlantedBug, is_planted};
 use crate::state::State;
 use crate::state::transactions::transaction_of;
 
@@ -120,20 +119,20 @@ impl CommitDecisions {
         let by_slot = self.multi_slot_prepares.iter();
         let all =
             by_slot.flat_map(|(&record_slot, all)| all.values().map(move |it| (record_slot, it)));
-        all.filter(move |(_, it)| it.slots.binary_search(&slot).is_ok())
-            .filter(|_| !is_planted(PlantedBug::BackupFinishesKeepersOnly))
-            .filter_map(|(record_slot, it)| {
+        all.filter(move |(_, it)| it.slots.binary_search(&slot).is_ok()).filter_map(
+            |(record_slot, it)| {
                 let pieces = it.encoded_pieces.iter().map(|(form, part)| (*form, &part[..]));
                 let record = Entry::from_parts(pieces);
                 let prepared = HoldRecord::decode(&record.as_string()?.bytes(), None)?;
                 self.has_committed(&prepared.transaction, record_slot).then_some(prepared)
-            })
+            },
+        )
     }
 
     /// Applies to a backed-up slot the prepared writes of the transactions that have committed.
     pub fn apply_committed_writes(&self, content: &mut SlotContent) {
         let slot = content.slot();
-        if !self.affects_slot(content) || is_planted(PlantedBug::BackupIgnoresDecisions) {
+        if !self.affects_slot(content) {
             return;
         }
         let mut state = State::new(&[slot].into_iter().collect());

@@ -18,7 +18,6 @@ use sunstar_store::slots::{
 use sunstar_store::table::{Entry, KeyMeta};
 
 use crate::machine::Machine;
-use crate::planted::{PlantedBug, is_planted};
 use crate::state::applied::AppliedEntry;
 use crate::state::metadata::HostMetadata;
 use crate::state::session::SessionList;
@@ -256,8 +255,7 @@ impl Snapshot {
             }
             None => encode(out, kind::SESSION_RECORD, &[], &head),
         }
-        let skips_results = is_planted(PlantedBug::SnapshotWithoutResults);
-        if skips_results { NextRecord::Session(at + 1) } else { NextRecord::CachedResults(at, 0) }
+        NextRecord::CachedResults(at, 0)
     }
 
     fn write_cached_result(&self, out: &mut Vec<u8>, at: usize, from: usize) -> NextRecord {

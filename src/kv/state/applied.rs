@@ -4,8 +4,6 @@ use sunstar_base::{ClusterVersion, GroupId, Index, Term, WallTime};
 use sunstar_store::slots::LogEntryContext;
 use sunstar_store::table::KEY_VERSION_END;
 
-use crate::planted::{PlantedBug, is_planted};
-
 /// The index, term and time of the last log entry applied to the state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct AppliedEntry {
@@ -39,8 +37,7 @@ impl AppliedEntry {
     /// are unique across groups, so an equal version means an unchanged key even after a slot migration.
     pub(crate) fn log_context(self, group: GroupId) -> LogEntryContext {
         let rules = self.cluster_version.rules();
-        let is_named =
-            rules.names_groups_in_key_versions() && !is_planted(PlantedBug::VersionsOfOneLog);
+        let is_named = rules.names_groups_in_key_versions();
         let group =
             if is_named { (u64::from(group.0) + 1) << KEY_VERSION_LOG_INDEX_BITS } else { 0 };
         let key_version = group.wrapping_add(self.index.0) & (KEY_VERSION_END - 1);

@@ -11,7 +11,6 @@ use sunstar_wire::handshake::PeerHello;
 use super::Peering;
 use crate::bootstrap::{FoundingConfig, InitialState};
 use crate::output::{Output, RivalCluster};
-use crate::planted::{PlantedBug, is_planted};
 
 /// The most foreign nodes that are remembered, so that each is logged only once.
 const LOGGED_FOREIGN_NODES_MAX: usize = 256;
@@ -71,7 +70,7 @@ impl<S: Copy + Ord> Peering<S> {
         // Meeting a node of another cluster normally stops this node, with two more exceptions. If its node ID is known
         // here, it just has a disk from before this cluster was rebuilt. If our cluster ID is not random, ours is the
         // older cluster.
-        (!is_intended || is_planted(PlantedBug::StrangerStopsCluster))
+        !is_intended
             && self.incarnations().known(node).is_none()
             && config_hash.initial_group_count(cluster).is_some()
             && self.has_random_cluster_id()

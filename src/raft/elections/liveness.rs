@@ -26,7 +26,7 @@
 use sunstar_base::{Micros, NodeId, Time};
 
 use crate::state::{Raft, Role};
-use crate::types::{Bug, Message, MessageBody, Output};
+use crate::types::{Message, MessageBody, Output};
 
 impl Raft {
     /// Handles the failure detector's report that `peer` is up as process `run_id`, which implies a new connection.
@@ -47,7 +47,6 @@ impl Raft {
         let Role::Follower(follower) = &self.role else { return };
         match follower.leader {
             Some(leader) if leader != peer => {}
-            Some(_) if self.config.has_bug(Bug::AnotherLifeLeads) => {}
             Some(_) if follower.leader_run_id.is_some_and(|known| known != run_id) => {
                 self.handle_leader_loss(now, output);
             }
@@ -65,7 +64,7 @@ impl Raft {
         match &mut self.role {
             Role::Follower(follower) if follower.leader == Some(peer) => {
                 follower.forwarded_reads.fail_all(output);
-                if self.config.shared_detector && !self.config.has_bug(Bug::QuietLeaderStays) {
+                if self.config.shared_detector {
                     self.handle_leader_loss(now, output);
                 }
             }
@@ -85,9 +84,7 @@ impl Raft {
         let Some(leader) = follower.leader else { return false };
         self.config.shared_detector
             && follower.leader_run_id.is_some()
-            && (follower.leader_run_id == self.node_liveness.run_id(leader)
-                || self.config.has_bug(Bug::QuietLeaderStays)
-                || (self.node_liveness.is_up(leader) && self.config.has_bug(Bug::AnotherLifeLeads)))
+            && follower.leader_run_id == self.node_liveness.run_id(leader)
             && self.membership.current().is_voter(leader)
     }
 

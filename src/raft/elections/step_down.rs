@@ -3,7 +3,7 @@
 use sunstar_base::{NodeId, Term, Time};
 
 use crate::state::{Follower, Raft, Role};
-use crate::types::{Bug, HardState, Output};
+use crate::types::{HardState, Output};
 
 impl Raft {
     /// Becomes a follower in a later term.
@@ -18,9 +18,7 @@ impl Raft {
         assert!(term > self.hard_state.term, "adopts term {term} in {}", self.hard_state.term);
         self.leave_role(now, output);
         self.hard_state = HardState { term, vote: None };
-        if !self.config.has_bug(Bug::TermNotStored) {
-            output.hard_state = Some(self.hard_state);
-        }
+        output.hard_state = Some(self.hard_state);
         self.set_follower_role(now, leader);
     }
 

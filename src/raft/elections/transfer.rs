@@ -13,8 +13,8 @@
 
 use sunstar_base::{NodeId, Time};
 
-use crate::state::{Leader, LeadershipTransfer, NEVER, Raft, Role};
-use crate::types::{Bug, MessageBody, Output, TransferError};
+use crate::state::{Leader, LeadershipTransfer, Raft, Role};
+use crate::types::{MessageBody, Output, TransferError};
 
 impl Raft {
     /// Starts transferring leadership to another voter. Watch `role` for the result. After an election timeout
@@ -30,8 +30,7 @@ impl Raft {
     ) -> Result<(), TransferError> {
         let leader = self.leader();
         let voter = self.configuration().is_incoming(to);
-        let no_timeout = self.config.has_bug(Bug::LostTransferHangs);
-        let deadline = if no_timeout { NEVER } else { now + self.config.election_timeout };
+        let deadline = now + self.config.election_timeout;
         let Role::Leader(role) = &mut self.role else {
             return Err(TransferError::NotLeader { leader });
         };
@@ -76,11 +75,9 @@ impl Raft {
     pub(crate) fn advance_transfer(&mut self, peer: NodeId, output: &mut Output) {
         let Some((leader, sender)) = self.as_leader() else { return };
         let Leader { transfer: Some(transfer), peers, .. } = leader else { return };
-        let caught_up = |last| {
-            sender.config.has_bug(Bug::TransferToLaggingVoter)
-                || peers.iter().any(|p| p.node == peer && p.is_caught_up(last))
-        };
-        if transfer.to == peer && !transfer.timeout_now_sent && caught_up(sender.log.last_index()) {
+        let last = sender.log.last_index();
+        let caught_up = peers.iter().any(|p| p.node == peer && p.is_caught_up(last));
+        if transfer.to == peer && !transfer.timeout_now_sent && caught_up {
             transfer.timeout_now_sent = true;
             // Rule: `TimeoutNow` ends the lease. The target can be elected at once, which would make lease reads stale.
             leader.lease.revoke();

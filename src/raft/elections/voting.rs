@@ -21,7 +21,7 @@ use crate::state::{
     CandidateState, EntryId, Leader, Progress, Raft, Role, VoteResult, is_restart_counter_vote,
     quorum,
 };
-use crate::types::{Bug, Entry, EntryKind, HardState, Message, MessageBody, Output, RoleKind};
+use crate::types::{Entry, EntryKind, HardState, Message, MessageBody, Output, RoleKind};
 
 impl Raft {
     /// Starts an election, or a pre-vote if enabled, provided that this replica may campaign.
@@ -133,9 +133,6 @@ impl Raft {
             Role::Candidate(candidacy) => {
                 let transfer = candidacy.is_transfer;
                 let body = MessageBody::Vote { last_index, last_term, transfer };
-                if self.config.has_bug(Bug::RequestBeforeDurable) {
-                    return output.messages.push(self.build_message(to, body));
-                }
                 // Rule: the new term is durable first. Otherwise a restarted candidate could reuse it, and lead it twice.
                 output.messages_after_durable.push(self.build_message(to, body));
             }
@@ -156,8 +153,7 @@ impl Raft {
                 let is_recent = now < follower.last_contact + self.config.election_timeout;
                 follower.leader.is_some() && (is_recent || self.leader_is_alive())
             }
-            Role::PreCandidate(_) => self.config.has_bug(Bug::PreCandidateAnswersNobody),
-            Role::Candidate(_) => false,
+            Role::PreCandidate(_) | Role::Candidate(_) => false,
             Role::Leader(_) => true,
         }
     }
@@ -193,19 +189,14 @@ impl Raft {
     ) {
         // Rule: the candidate's log is at least as up-to-date as the voter's (Raft, section 5.4.1). Otherwise a leader
         // could lack committed entries, and overwrite them.
-        let shorter = self.config.has_bug(Bug::VotesForShorterLogs);
-        let covered = shorter || self.log.is_no_newer_than(last.index, last.term);
+        let covered = self.log.is_no_newer_than(last.index, last.term);
         let granted = self.may_vote() && self.may_vote_for(from) && covered;
         if granted && self.hard_state.vote.is_none() {
             self.hard_state.vote = Some(from);
-            if !self.config.has_bug(Bug::VoteNotStored) {
-                output.hard_state = Some(self.hard_state);
-            }
+            output.hard_state = Some(self.hard_state);
         }
         if granted {
-            let is_recorded = self.hard_state.vote == Some(from);
-            let may_grant = is_recorded || self.config.has_bug(Bug::VotesTwice);
-            assert!(may_grant, "grants {from} a second vote");
+            assert!(self.hard_state.vote == Some(from), "grants {from} a second vote");
             let election_at = now + self.random_election_timeout();
             match &mut self.role {
                 Role::Follower(follower) => follower.election_at = election_at,
@@ -216,24 +207,20 @@ impl Raft {
             }
         }
         let response = self.build_message(from, MessageBody::VoteResponse { granted });
-        if self.config.has_bug(Bug::VoteBeforeDurable) {
-            return output.messages.push(response);
-        }
         // Rule: a vote is durable before it is sent. Otherwise the voter could crash and vote again in this term.
         output.messages_after_durable.push(response);
     }
 
     /// Rule: a replica that may have lost data does not vote. It could vote twice, or for a log that lacks a commit.
     fn may_vote(&self) -> bool {
-        !self.is_in_doubt() || self.config.has_bug(Bug::VotesInDoubt)
+        !self.is_in_doubt()
     }
 
     /// Whether this term's vote is available to `candidate`. No new vote is cast once the term has a known leader.
     /// Rule: a replica votes for one candidate per term. Otherwise two candidates could each win a majority.
     fn may_vote_for(&self, candidate: NodeId) -> bool {
-        let twice = self.config.has_bug(Bug::VotesTwice) && self.role() == RoleKind::Follower;
         let is_theirs = |vote| vote == candidate && !is_restart_counter_vote(vote);
-        twice || self.hard_state.vote.map_or(self.leader().is_none(), is_theirs)
+        self.hard_state.vote.map_or(self.leader().is_none(), is_theirs)
     }
 
     /// Counts a pre-vote response. A grant must carry the next term, but may answer an earlier pre-vote for that term.
@@ -248,16 +235,12 @@ impl Raft {
         let current = self.hard_state.term;
         let expected = if granted { current.next() } else { current };
         let is_non_voter = !self.membership.current().is_voter(from);
-        if self.config.has_bug(Bug::PreVotesCountAsVotes) && granted && term == current {
-            return self.handle_vote_response(now, from, granted, output);
-        }
         let Role::PreCandidate(candidacy) = &mut self.role else { return };
         if is_non_voter || term != expected {
             return;
         }
         candidacy.record_vote(from, granted);
-        let voters = self.config.election_voters(self.membership.current());
-        match quorum::tally_votes(&voters, &candidacy.votes) {
+        match quorum::tally_votes(self.membership.current(), &candidacy.votes) {
             VoteResult::Won => self.become_candidate(now, false, output),
             VoteResult::Lost => self.become_follower(now, None, output),
             VoteResult::Pending => {}
@@ -271,17 +254,13 @@ impl Raft {
         granted: bool,
         output: &mut Output,
     ) {
-        let is_non_voter = !self.config.election_voters(self.membership.current()).is_voter(from);
+        let is_non_voter = !self.membership.current().is_voter(from);
         let Role::Candidate(candidacy) = &mut self.role else { return };
         if is_non_voter {
             return;
         }
-        if self.config.has_bug(Bug::DuplicateVotesCount) && granted && candidacy.has_voted(from) {
-            return self.become_leader(now, output);
-        }
         candidacy.record_vote(from, granted);
-        let voters = self.config.election_voters(self.membership.current());
-        match quorum::tally_votes(&voters, &candidacy.votes) {
+        match quorum::tally_votes(self.membership.current(), &candidacy.votes) {
             VoteResult::Won => self.become_leader(now, output),
             VoteResult::Lost => self.become_follower(now, None, output),
             VoteResult::Pending => {}
@@ -304,9 +283,7 @@ impl Raft {
         let (term, index) = (self.hard_state.term, last_index.next());
         let timestamp = self.log.next_timestamp(self.log.last_timestamp());
         let noop = Entry { term, index, timestamp, kind: EntryKind::Noop, payload: Bytes::new() };
-        if !self.config.has_bug(Bug::NoEntryOnTakingOffice) {
-            self.append_as_leader(noop, output);
-        }
+        self.append_as_leader(noop, output);
         self.send_appends_to_all(now, output);
     }
 }

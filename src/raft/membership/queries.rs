@@ -3,7 +3,7 @@
 use sunstar_base::{Index, Term};
 
 use crate::state::Raft;
-use crate::types::{Bug, Configuration};
+use crate::types::Configuration;
 
 impl Raft {
     /// Returns the current configuration: the latest in the log, committed or not.
@@ -59,9 +59,7 @@ impl Raft {
         if self.is_in_doubt() {
             return false;
         }
-        let has_bug = self.config.has_bug(Bug::RemovedVoterMayNotStand);
-        let may_count = !self.is_configuration_committed() && !has_bug;
-        let before = self.membership.previous().filter(|_| may_count);
+        let before = self.membership.previous().filter(|_| !self.is_configuration_committed());
         self.is_voter_in(self.membership.current()) || before.is_some_and(|c| self.is_voter_in(c))
     }
 

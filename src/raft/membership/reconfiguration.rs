@@ -17,9 +17,7 @@
 use sunstar_base::{Index, NodeId, Term, Time, WallTime};
 
 use crate::state::{Progress, Raft, Role};
-use crate::types::{
-    Bug, Configuration, ConfigurationError, Entry, EntryKind, Output, ReconfigureError,
-};
+use crate::types::{Configuration, ConfigurationError, Entry, EntryKind, Output, ReconfigureError};
 
 impl Raft {
     /// Starts a joint change to `target`, without waiting for new voters to catch up. Returns the term and index of
@@ -69,8 +67,7 @@ impl Raft {
         let voters = &self.configuration().voters;
         let overlaps = configuration.voters == *voters || configuration.outgoing == *voters;
         assert!(overlaps, "{configuration:?} skips joint consensus with {voters:?}");
-        let is_settled = self.is_configuration_committed();
-        assert!(is_settled || self.config.has_bug(Bug::TwoChangesAtOnce), "two changes at once");
+        assert!(self.is_configuration_committed(), "two changes at once");
         let timestamp = self.log.next_timestamp(wall);
         let (term, index) = (self.hard_state.term, self.log.last_index().next());
         let (kind, payload) = (EntryKind::Configuration, configuration.encode());
@@ -126,13 +123,11 @@ impl Raft {
         }
         // Rule: the leader first commits in its term. Otherwise an earlier leader's uncommitted change, which this log
         // lacks, could still compete with the new one.
-        if !self.has_committed_in_term() && !self.config.has_bug(Bug::ChangeBeforeCommitInTerm) {
+        if !self.has_committed_in_term() {
             return Err(ReconfigureError::NotReady);
         }
         let current = self.configuration();
-        let in_progress =
-            !self.is_configuration_committed() || current.is_joint() || staged_other(current);
-        if in_progress && !self.config.has_bug(Bug::TwoChangesAtOnce) {
+        if !self.is_configuration_committed() || current.is_joint() || staged_other(current) {
             return Err(ReconfigureError::UnderWay);
         }
         Ok(())
@@ -242,8 +237,7 @@ impl Raft {
 
     /// Transfers leadership if this leader is no longer a voter, or steps down if there is no successor.
     fn hand_over_if_removed(&mut self, now: Time, output: &mut Output) {
-        let has_bug = self.config.has_bug(Bug::RemovedLeaderStays);
-        if has_bug || self.configuration().is_voter(self.config.node) {
+        if self.configuration().is_voter(self.config.node) {
             return;
         }
         // Start no new leadership transfer if one is in progress and its target is still a voter.

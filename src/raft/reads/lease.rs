@@ -34,7 +34,7 @@
 use sunstar_base::{Micros, NodeId, Time};
 
 use crate::state::{Raft, Role, VotePromise};
-use crate::types::{Bug, Message};
+use crate::types::Message;
 
 impl Raft {
     /// Whether this replica is a leader with a valid lease, and so can serve reads without contacting a quorum.
@@ -42,16 +42,13 @@ impl Raft {
         let Role::Leader(leader) = &self.role else { return false };
         let is_valid = now < leader.lease.expires_at && self.has_committed_in_term();
         let transferred = leader.lease.revoked || leader.transfer.is_some();
-        is_valid && (!transferred || self.config.has_bug(Bug::LeaseKeptOnTransfer))
+        is_valid && !transferred
     }
 
     /// Extends the lease, after a quorum has promised to withhold its votes in a round that began at `begun_at`.
     pub(crate) fn renew_lease(&mut self, begun_at: Time) {
         let Some(lease) = self.config.lease else { return };
-        let mut until = begun_at + lease.duration(self.config.election_timeout);
-        if self.config.has_bug(Bug::LeaseAsLongAsPromise) {
-            until = begun_at + self.config.election_timeout;
-        }
+        let until = begun_at + lease.duration(self.config.election_timeout);
         // Rule: a lease expires no later than the voters' promises. Otherwise reads could miss a new leader's writes.
         assert!(until <= begun_at + self.config.election_timeout, "a lease outlasts its promises");
         if let Role::Leader(leader) = &mut self.role {
@@ -75,14 +72,12 @@ impl Raft {
     /// Whether `message` requests a vote that this replica must withhold to protect another leader's lease.
     pub(crate) fn must_withhold_vote(&self, now: Time, message: &Message) -> bool {
         message.body.challenges_leader()
-            && !self.config.has_bug(Bug::LeaseNeedsNoPromise)
             && now < self.vote_promise.expires_at
             && self.vote_promise.leader != Some(message.from)
     }
 
     /// Returns until when a leader's lease forbids this replica to campaign, or `None` if it is free to.
     pub(crate) fn vote_withheld_until(&self, now: Time) -> Option<Time> {
-        let free = self.config.has_bug(Bug::LeaseNeedsNoPromise);
-        Some(self.vote_promise.expires_at).filter(|&until| now < until && !free)
+        Some(self.vote_promise.expires_at).filter(|&until| now < until)
     }
 }

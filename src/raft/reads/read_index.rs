@@ -17,8 +17,8 @@
 
 use sunstar_base::{Index, NodeId, Time};
 
-use crate::state::{NEVER, PendingRead, Progress, Raft, ReadOrigin, Role, quorum};
-use crate::types::{Bug, MessageBody, Output, ReadError, ReadState};
+use crate::state::{PendingRead, Progress, Raft, ReadOrigin, Role, quorum};
+use crate::types::{MessageBody, Output, ReadError, ReadState};
 
 impl Raft {
     /// Starts a linearizable read: `Output::reads` will carry `context` and the index to wait for,
@@ -34,7 +34,7 @@ impl Raft {
                 output.reads.push(ReadState { context, index });
                 Ok(())
             }
-            Role::Leader(_) if self.may_serve_reads() => {
+            Role::Leader(_) if self.has_committed_in_term() => {
                 self.begin_read_round(now, ReadOrigin::Local(context), output);
                 Ok(())
             }
@@ -48,19 +48,15 @@ impl Raft {
         self.log.matches(self.log.commit_index(), self.hard_state.term)
     }
 
-    /// Rule: a leader serves no read before it has committed in its term. Until then its commit index may be behind
-    /// its predecessor's, and a read could miss an acknowledged write (Raft, section 8; etcd#7331).
-    fn may_serve_reads(&self) -> bool {
-        self.has_committed_in_term() || self.config.has_bug(Bug::ReadsBeforeCommitInTerm)
-    }
-
     /// Whether no other member can have a higher commit index than this leader.
     fn has_highest_commit_index(&self) -> bool {
         self.commit_upper_bound() <= self.log.commit_index()
     }
 
     fn begin_read_round(&mut self, now: Time, origin: ReadOrigin, output: &mut Output) {
-        assert!(self.may_serve_reads(), "a read before a commit in term {}", self.term());
+        // Rule: a leader serves no read before it has committed in its term. Until then its commit index may be behind
+        // its predecessor's, and a read could miss an acknowledged write (Raft, section 8; etcd#7331).
+        assert!(self.has_committed_in_term(), "a read before a commit in term {}", self.term());
         self.wake(now);
         self.reset_stale_read_targets(now);
         let index = self.commit_upper_bound();
@@ -96,8 +92,7 @@ impl Raft {
                 None if node == own_id => current,
                 None => 0,
             };
-            let voters = self.config.read_voters(self.membership.current());
-            quorum::quorum_value(&voters, round_of)
+            quorum::quorum_value(self.membership.current(), round_of)
         };
         let Some(confirmed) = reached(|peer| peer.acked_read_round) else { return };
         assert!(confirmed <= current, "round {confirmed} confirmed, {current} begun");
@@ -154,8 +149,7 @@ impl Raft {
         let Role::Follower(follower) = &mut self.role else { return Err(ReadError::NoLeader) };
         self.last_forwarded_read_id += 1;
         let request = self.last_forwarded_read_id;
-        let no_timeout = self.config.has_bug(Bug::LostForwardedReadHangs);
-        let deadline = if no_timeout { NEVER } else { now + self.config.election_timeout };
+        let deadline = now + self.config.election_timeout;
         follower.forwarded_reads.push(request, context, deadline);
         self.send_to_leader(leader, MessageBody::ReadIndex { request }, output);
         Ok(())
@@ -171,7 +165,7 @@ impl Raft {
         if self.holds_lease(now) && self.has_highest_commit_index() {
             let index = Some(self.log.commit_index());
             self.send(from, MessageBody::ReadIndexResponse { request, index }, output);
-        } else if matches!(self.role, Role::Leader(_)) && self.may_serve_reads() {
+        } else if matches!(self.role, Role::Leader(_)) && self.has_committed_in_term() {
             self.begin_read_round(now, ReadOrigin::Follower(from, request), output);
         } else {
             let body = MessageBody::ReadIndexResponse { request, index: None };

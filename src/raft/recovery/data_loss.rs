@@ -59,7 +59,7 @@ use std::mem::take;
 use sunstar_base::{Index, NodeId, Term, Time};
 
 use crate::state::{CatchUpTarget, NEVER, Raft, Recovery, RequestIdSource, Role, quorum};
-use crate::types::{Bug, Doubt, MessageBody, Output, Standing};
+use crate::types::{Doubt, MessageBody, Output, Standing};
 
 impl Raft {
     /// Returns which data this replica may have lost, or `None` once it has recovered.
@@ -71,8 +71,7 @@ impl Raft {
         let random_id = self.random.u64(1..);
         let request =
             self.request_id_source.as_ref().map_or(random_id, RequestIdSource::recovery_query_id);
-        let needs_new_request_id =
-            self.request_id_source.is_some() && !self.config.has_bug(Bug::SurveyKeepsItsNumber);
+        let needs_new_request_id = self.request_id_source.is_some();
         let first =
             (self.log.base_index() == Index::ZERO).then(|| self.membership.at_index(Index::ZERO));
         let initial_voters = first.map(|first| first.voters.clone()).unwrap_or_default();
@@ -82,7 +81,7 @@ impl Raft {
 
     /// Starts recovery because the log lacks entries that this replica has acknowledged to the leader.
     pub(crate) fn handle_lost_entries(&mut self, now: Time) {
-        if !self.is_in_doubt() && !self.config.has_bug(Bug::LossGoesUnnoticed) {
+        if !self.is_in_doubt() {
             self.begin_recovery(now, Doubt::Votes);
             self.recovery.as_mut().expect("just begun").must_report_loss_to_host = true;
         }
@@ -266,9 +265,8 @@ impl Raft {
             self.resend_recovery_query(from, output);
             return self.campaign_if_preferred(now, output);
         }
-        let any = self.config.has_bug(Bug::AnySurveyCounts);
         let current = self.hard_state.term;
-        let state = self.recovery.as_mut().filter(|it| any || it.request_id == request);
+        let state = self.recovery.as_mut().filter(|it| it.request_id == request);
         let Some(state) = state else { return };
         state.record_response(from, standing);
         if let Some((last_term, index)) = standing.last.filter(|_| term == current)
@@ -302,7 +300,6 @@ impl Raft {
         let mut voters = self.membership.current().other_voters(self.config.node);
         voters.all(|voter| state.needs_no_response_from(voter))
             || self.have_voters_reported_terms(&state.voters_no_longer_awaited)
-            || self.config.has_bug(Bug::DoubtNeedsNoSurvey)
     }
 
     /// Whether a committed configuration lists this empty replica's disk as a new learner, proving that it never voted.
@@ -313,7 +310,7 @@ impl Raft {
             && self.is_configuration_committed()
             && incarnation.is_some()
             && members.incarnation_of(own_id) == incarnation
-            && (!members.is_voter(own_id) || self.config.has_bug(Bug::NamedReplicaIsCertain))
+            && !members.is_voter(own_id)
     }
 
     /// Returns the index up to which a replica that lost data had to catch up, once its log has it; otherwise `None`.
@@ -335,7 +332,7 @@ impl Raft {
             && initial.iter().copied().all(is_blank)
             && (initial.len() > 1 || self.hard_state.term == Term(0));
         state.possible_data_loss == Doubt::Blank
-            && (is_new_group || self.config.has_bug(Bug::PastConfigurationIsAFirstStart))
+            && is_new_group
             && members.is_voter(own_id)
             && members.other_voters(own_id).all(is_blank)
     }

@@ -30,7 +30,7 @@
 use sunstar_base::{NodeId, Term, Time};
 
 use crate::state::{RUN_ID_SHIFT, Raft, RequestGate, hash_u64s, next_restart_counter_vote};
-use crate::types::{Bug, MessageBody, Output};
+use crate::types::{MessageBody, Output};
 
 impl Raft {
     /// Chooses the first ID of forwarded proposals and reads, unless it is already chosen.
@@ -54,15 +54,11 @@ impl Raft {
         assert_eq!(self.leader(), Some(leader), "{body:?} is not for the leader");
         let gate = self.request_id_source.as_mut().and_then(|source| source.request_gate.take());
         let Some(mut gate) = gate else { return self.send(leader, body, output) };
-        if self.hard_state == gate.initial_hard_state && !self.config.has_bug(Bug::LifeNotRecorded)
-        {
+        if self.hard_state == gate.initial_hard_state {
             self.hard_state.vote = Some(next_restart_counter_vote(self.hard_state.vote));
             output.hard_state = Some(self.hard_state);
         }
         let request = self.build_message(leader, body);
-        if self.config.has_bug(Bug::RequestBeforeLifeIsRecorded) {
-            return output.messages.push(request);
-        }
         gate.requests_awaiting_sync.push(request);
         // To learn when the hard state is durable, the replica queues a message to itself, which is sent only after the
         // write. It does so for every request, because such a message may be lost.

@@ -84,7 +84,6 @@ impl Raft {
         if let Some(doubt) = doubt {
             self.begin_recovery(now, doubt);
         }
-        self.plant_startup_bugs(now);
         self
     }
 

@@ -5,7 +5,7 @@
 use sunstar_base::{Index, NodeId, Term, Time};
 
 use crate::state::{EntryId, Follower, Raft, Role, output_for_persisting};
-use crate::types::{Bug, Configuration, Entry, EntryKind, MessageBody, Output};
+use crate::types::{Configuration, Entry, EntryKind, MessageBody, Output};
 
 impl Raft {
     pub(crate) fn handle_append(
@@ -25,10 +25,6 @@ impl Raft {
         }
         let committed = self.log.commit_index();
         if previous.index < committed {
-            if self.config.has_bug(Bug::RefusesBelowCommit) {
-                let rejected_index = previous.index.max(self.log.base_index());
-                return self.reject_append(from, rejected_index, previous.term, output);
-            }
             // Committed entries always match the leader's. Their terms may be compacted here, and a rejection would
             // make the leader retry for ever (scylla#9552).
             return self.send_append_ack(from, committed, output);
@@ -53,13 +49,9 @@ impl Raft {
         assert!(last_term <= term, "stores an entry of term {last_term} in {term}");
         // Rule: a follower commits and acknowledges only the prefix that this append proves to match. Later entries
         // may be a deposed leader's, and applying them would make replicas diverge (scylla#9965).
-        let commits_tail = self.config.has_bug(Bug::FollowerCommitsItsTail);
-        let commit_limit = if commits_tail { self.log.last_index() } else { proven_index };
-        self.commit_to(commit_index.min(commit_limit), output);
+        self.commit_to(commit_index.min(proven_index), output);
         self.commit_from_peer_acks(output);
-        let whole = self.config.has_bug(Bug::AckOfWholeLog);
-        let matching = if whole { self.log.last_index() } else { proven_index };
-        self.send_append_ack(from, matching, output);
+        self.send_append_ack(from, proven_index, output);
     }
 
     pub(crate) fn handle_heartbeat(
@@ -81,8 +73,7 @@ impl Raft {
         // A heartbeat commits only entries that this replica has acknowledged. But a rolled-back disk may hold an earlier
         // leader's entries at those indexes, unless an append has proven a match or the log ends in the current term.
         let is_proven = commit_index <= follower.last_index_matching_leader
-            || self.log.last_term() == self.hard_state.term
-            || self.config.has_bug(Bug::HeartbeatCommitsUnproven);
+            || self.log.last_term() == self.hard_state.term;
         if is_proven && commit_index <= self.log.last_index() && !self.is_in_doubt() {
             self.commit_to(commit_index, output);
         }
@@ -128,10 +119,7 @@ impl Raft {
     ///
     /// Rule: the log is truncated only at a conflicting term. Otherwise a delayed append could delete acknowledged entries.
     fn append_new_entries(&mut self, entries: Vec<Entry>, output: &mut Output) -> bool {
-        let always_truncate = self.config.has_bug(Bug::TruncatesWithoutConflict);
-        let is_in_log =
-            |entry: &Entry| !always_truncate && self.log.matches(entry.index, entry.term);
-        let new_from = entries.iter().position(|entry| !is_in_log(entry));
+        let new_from = entries.iter().position(|entry| !self.log.matches(entry.index, entry.term));
         let Some(new_from) = new_from else { return true };
         let stamp_before = self.log.timestamp_at(entries[new_from].index.previous());
         if stamp_before.is_some_and(|before| entries[new_from].timestamp < before) {
@@ -140,12 +128,10 @@ impl Raft {
         // Rule: a leader never truncates its log. Otherwise one index and term could identify two different entries.
         assert!(matches!(self.role, Role::Follower(_)), "a {:?} truncates its log", self.role());
         self.log.truncate_from(entries[new_from].index);
-        if !self.config.has_bug(Bug::ConfigurationNotRolledBack) {
-            // Rule: a truncated configuration is rolled back. Otherwise this replica would count the wrong voters.
-            self.membership.truncate_from(entries[new_from].index);
-            let kept = self.configuration_index();
-            assert!(kept <= self.log.last_index(), "keeps the truncated configuration {kept}");
-        }
+        // Rule: a truncated configuration is rolled back. Otherwise this replica would count the wrong voters.
+        self.membership.truncate_from(entries[new_from].index);
+        let kept = self.configuration_index();
+        assert!(kept <= self.log.last_index(), "keeps the truncated configuration {kept}");
         for entry in entries.into_iter().skip(new_from) {
             output_for_persisting(&entry, output);
             self.membership.append(&entry);
@@ -158,9 +144,6 @@ impl Raft {
         let last = self.log.last_index();
         assert!(match_index <= last, "acknowledges {match_index}, but the log ends at {last}");
         let response = self.build_message(to, self.append_response(match_index));
-        if self.config.has_bug(Bug::AckBeforeDurable) {
-            return output.messages.push(response);
-        }
         // Rule: entries are durable before they are acknowledged. Otherwise a crash could lose a committed entry.
         output.messages_after_durable.push(response);
         self.broadcast_ack(to, match_index, output);
@@ -181,9 +164,6 @@ impl Raft {
         assert!(hint_term <= term || at_base, "hints at term {hint_term}, asked for {term}");
         let provisional = self.is_in_doubt();
         let body = MessageBody::AppendReject { rejected_index, hint_index, hint_term, provisional };
-        if self.config.has_bug(Bug::RejectBeforeDurable) {
-            return output.messages.push(self.build_message(to, body));
-        }
         output.messages_after_durable.push(self.build_message(to, body));
     }
 

@@ -26,7 +26,7 @@
 use sunstar_base::{Index, NodeId};
 
 use crate::state::{Follower, Raft, Role, quorum};
-use crate::types::{Bug, Output};
+use crate::types::Output;
 
 impl Raft {
     /// Enables [`RaftConfig::counts_everywhere`](super::super::RaftConfig::counts_everywhere). Call this on all members
@@ -75,12 +75,11 @@ impl Raft {
         if !self.config.counts_everywhere || !is_current {
             return;
         }
-        let members = self.config.commit_voters(self.membership.current());
+        let members = self.membership.current();
         let acked_index = |node| peer_acks.match_index(node);
-        let Some(reached) = quorum::quorum_value(&members, acked_index) else { return };
+        let Some(reached) = quorum::quorum_value(members, acked_index) else { return };
         let index = reached.min(self.log.last_index());
-        let any_term = self.config.has_bug(Bug::OldTermsCommitByCounting);
-        if any_term || self.log.matches(index, self.hard_state.term) {
+        if self.log.matches(index, self.hard_state.term) {
             self.commit_to(index, output);
         }
     }

@@ -24,7 +24,7 @@ use sunstar_base::{Bytes, Index, NodeId, Term, Time, WallTime};
 
 use crate::state::{AppendedProposal, Raft, Role, Waiter};
 use crate::types::{
-    Bug, Configuration, EntryKind, Forwarded, MessageBody, Outcome, Output, Refusal, WaitFor,
+    Configuration, EntryKind, Forwarded, MessageBody, Outcome, Output, Refusal, WaitFor,
 };
 
 impl Raft {
@@ -94,8 +94,7 @@ impl Raft {
         }
         if let (Role::Follower(_), Some(leader)) = (&self.role, self.leader()) {
             let deadline = now + self.proposal_timeout();
-            let checked = self.request_id_source.is_some()
-                && !self.config.has_bug(Bug::AnyEntryIsTheSubmittedOne);
+            let checked = self.request_id_source.is_some();
             // Only commands get a checksum, because the leader rewrites the payload of a membership change.
             let forwarded_command_crc =
                 (checked && kind == EntryKind::Command).then(|| crc32c(&payload));
@@ -137,10 +136,9 @@ impl Raft {
         let Forwarded { from, request_id: request, .. } = forwarded;
         // Rule: a possible duplicate gets no response. Accepting it could apply a command twice, and rejecting it could
         // report a committed command as failed.
-        let skips_dedup = self.config.has_bug(Bug::CopiesAreProposedAgain);
         let maybe_duplicate = term <= self.forwarding.term_at_startup
             || !self.forwarding.record_if_new(from, request);
-        if maybe_duplicate && !skips_dedup {
+        if maybe_duplicate {
             return;
         }
         let member = match &self.role {

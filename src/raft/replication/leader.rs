@@ -9,7 +9,7 @@
 use sunstar_base::{Bytes, Index, Micros, NodeId, Term, Time, WallTime};
 
 use crate::state::{ClockSample, HeartbeatAction, Raft, Role, output_for_persisting, quorum};
-use crate::types::{Bug, Entry, EntryKind, MessageBody, Output, ProposeError, SnapshotRequest};
+use crate::types::{Entry, EntryKind, MessageBody, Output, ProposeError, SnapshotRequest};
 
 #[derive(Clone, Copy)]
 pub(crate) struct HeartbeatAck {
@@ -68,14 +68,11 @@ impl Raft {
 
     /// Appends a new entry to this leader's log, and outputs it to be persisted.
     pub(crate) fn append_as_leader(&mut self, entry: Entry, output: &mut Output) {
-        let Role::Leader(leader) = &mut self.role else { unreachable!("only a leader appends") };
+        assert!(matches!(self.role, Role::Leader(_)), "only a leader appends");
         assert_eq!(entry.term, self.hard_state.term, "a leader appends in its own term");
         // Followers would drop an entry with a decreasing timestamp, and replication would stall.
         assert!(entry.timestamp >= self.log.last_timestamp(), "log time falls at {}", entry.index);
         self.membership.append(&entry);
-        if self.config.has_bug(Bug::LeaderCountsUnwritten) {
-            leader.durable_index = entry.index;
-        }
         output_for_persisting(&entry, output);
         self.log.append(entry);
     }
@@ -93,7 +90,7 @@ impl Raft {
     ) {
         self.release_requests_on_new_term(term, output);
         let last = self.log.last_index();
-        if term != self.hard_state.term && !self.config.has_bug(Bug::CompletionOfAnyTerm) {
+        if term != self.hard_state.term {
             return;
         }
         let own_id = self.config.node;
@@ -103,9 +100,6 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else { return };
         assert!(index <= last, "durable up to {index}, but the log ends at {last}");
         leader.durable_index = leader.durable_index.max(index);
-        if self.config.has_bug(Bug::LateCompletionTakesBack) {
-            leader.durable_index = index;
-        }
         self.broadcast_ack(own_id, index, output);
         self.maybe_commit(now, output);
     }
@@ -120,15 +114,13 @@ impl Raft {
             }
             leader.peer(node).map_or(Index::ZERO, |peer| peer.quorum_match_index)
         };
-        let members = self.config.commit_voters(self.membership.current());
-        let Some(index) = quorum::quorum_value(&members, matched) else { return };
+        let Some(index) = quorum::quorum_value(self.membership.current(), matched) else { return };
         let before = self.log.commit_index();
         // Rule: entries of earlier terms never commit by counting replicas. A later leader could still overwrite them,
         // even on a majority (Raft, section 5.4.2, figure 8).
-        let any_term = self.config.has_bug(Bug::OldTermsCommitByCounting);
-        if index > before && (any_term || self.log.matches(index, self.hard_state.term)) {
+        if index > before && self.log.matches(index, self.hard_state.term) {
             self.commit_to(index, output);
-            assert!(any_term || self.has_committed_in_term(), "commits {index} of an earlier term");
+            assert!(self.has_committed_in_term(), "commits {index} of an earlier term");
             self.confirm_reads(output);
             self.continue_reconfiguration(now, before, output);
             if let Some((leader, sender)) = self.as_leader() {
@@ -139,7 +131,7 @@ impl Raft {
 
     /// Arranges to notify `follower` as soon as `index` commits, because a client on that node is waiting.
     pub(crate) fn notify_on_commit(&mut self, follower: NodeId, index: Index, output: &mut Output) {
-        if self.config.counts_everywhere || self.config.has_bug(Bug::CommitWaitsForHeartbeat) {
+        if self.config.counts_everywhere {
             return;
         }
         let Some((leader, sender)) = self.as_leader() else { return };
@@ -156,8 +148,7 @@ impl Raft {
         AppendAck { match_index, provisional, is_config_unapplied }: AppendAck,
         output: &mut Output,
     ) {
-        let counts = !provisional || self.config.has_bug(Bug::ProvisionalAcksCount);
-        if counts {
+        if !provisional {
             self.record_peer_ack(from, match_index, output);
         }
         let Some((leader, sender)) = self.as_leader() else { return };
@@ -166,9 +157,9 @@ impl Raft {
         if match_index > sender.log.last_index() {
             return;
         }
-        peer.record_response(now, !counts);
-        let advanced = counts && peer.count_ack_for_quorum(match_index);
-        if counts && !is_config_unapplied {
+        peer.record_response(now, provisional);
+        let advanced = !provisional && peer.count_ack_for_quorum(match_index);
+        if !provisional && !is_config_unapplied {
             peer.config_applied_index = peer.config_applied_index.max(match_index);
         }
         peer.handle_ack(now, match_index, sender.log.lowest_previous_index());
@@ -197,19 +188,14 @@ impl Raft {
         let Some(peer) = leader.peer_mut(from) else { return };
         peer.record_response(now, provisional);
         let resume_after = sender.log.last_possible_match(hint_index, hint_term);
-        if sender.config.has_bug(Bug::RefusalBelowMatch) {
-            peer.next_index = resume_after.next();
-        }
         if provisional {
             peer.lower_match_index(resume_after);
         }
-        if peer.awaits_snapshot() && !sender.config.has_bug(Bug::LostSnapshotStaysLost) {
+        if peer.awaits_snapshot() {
             // The follower is reachable but still needs a snapshot, so an earlier one may have been lost.
             output.snapshots.push(SnapshotRequest { to: from });
         } else if peer.handle_rejection(rejected_index, resume_after) {
             sender.send_appends(peer, now, output);
-        } else if sender.config.has_bug(Bug::RefusedProbeIsRepeated) && peer.is_probing() {
-            sender.announce_commit(peer, output);
         }
     }
 
@@ -224,19 +210,15 @@ impl Raft {
         let Some((leader, sender)) = self.as_leader() else { return };
         let current_round = leader.reads.latest_round();
         let begun_at = leader.reads.round_start_time(round);
-        let any = sender.config.has_bug(Bug::AnyAnswerConfirmsReads);
-        let round = if any { current_round } else { round };
         let Some(peer) = leader.peer_mut(from) else { return };
         peer.record_response(now, provisional);
         peer.reported_commit_index = commit_index;
         let within_drift = sender.config.lease.is_some_and(|lease| {
             let sample = ClockSample { received_at: now, voter_time: ack.follower_time };
             peer.drift_check.check_sample(sample, begun_at, lease, sender.config.election_timeout)
-                || sender.config.has_bug(Bug::ClocksNotCompared)
         });
         let interval = sender.config.heartbeat_interval;
-        let lost = sender.config.has_bug(Bug::LostAppendsStayLost);
-        if !lost && peer.handle_heartbeat_ack(now, interval) == HeartbeatAction::Probe {
+        if peer.handle_heartbeat_ack(now, interval) == HeartbeatAction::Probe {
             sender.send_probe(peer, now, output);
         }
         sender.send_appends(peer, now, output);
@@ -246,9 +228,6 @@ impl Raft {
                 peer.acked_lease_round = round;
             }
             self.confirm_reads(output);
-            if self.config.has_bug(Bug::LeaseFromReceipt) {
-                self.renew_lease(now);
-            }
         }
     }
 
@@ -270,8 +249,7 @@ impl Raft {
                 // Recheck that the transfer's target is caught up: a configuration entry may have followed the first
                 // `TimeoutNow`.
                 let has_everything = peer.is_caught_up(sender.log.last_index());
-                let resends = !sender.config.has_bug(Bug::LostTransferHangs);
-                if transfer_target == Some(peer.node) && has_everything && resends {
+                if transfer_target == Some(peer.node) && has_everything {
                     output.messages.push(sender.build_message(peer.node, MessageBody::TimeoutNow));
                 }
             }

@@ -3,7 +3,7 @@
 use sunstar_base::{Index, NodeId, Term, Time};
 
 use crate::state::{EntryId, LeaderMessageBuilder, Progress};
-use crate::types::{Bug, Entry, Message, MessageBody, Output, SnapshotRequest};
+use crate::types::{Entry, Message, MessageBody, Output, SnapshotRequest};
 
 impl LeaderMessageBuilder<'_> {
     /// Sends a follower its next append, if the in-flight window allows. Further appends wait for the response, so
@@ -15,9 +15,6 @@ impl LeaderMessageBuilder<'_> {
         }
         let previous_index = peer.next_index.previous();
         let Some(previous_term) = self.log.term_at(previous_index) else {
-            if self.config.has_bug(Bug::ForgottenEntriesNeedNoSnapshot) {
-                return;
-            }
             return self.fetch_from_disk(peer, now, output);
         };
         if self.log.is_unloaded(peer.next_index) {
@@ -93,9 +90,7 @@ impl LeaderMessageBuilder<'_> {
         let acked_round = peer.acked_read_round;
         assert!(acked_round <= round, "{} answered round {acked_round} before {round}", peer.node);
         peer.record_sent_heartbeat(now);
-        let is_uncapped = self.config.has_bug(Bug::HeartbeatCommitsUnproven);
-        let commit_limit = if is_uncapped { self.log.last_index() } else { peer.match_index };
-        let commit_index = self.log.commit_index().min(commit_limit);
+        let commit_index = self.log.commit_index().min(peer.match_index);
         if !peer.provisional {
             peer.record_sent_commit(commit_index);
         }

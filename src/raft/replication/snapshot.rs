@@ -8,15 +8,14 @@
 use sunstar_base::{Index, NodeId, Time};
 
 use crate::state::{Membership, Raft, Role};
-use crate::types::{Bug, Output, SnapshotMeta};
+use crate::types::{Output, SnapshotMeta};
 
 impl Raft {
     /// Whether a snapshot up to `index` would advance this replica. Check this just before replacing the state
     /// machine, because the log may have caught up during the transfer.
     pub fn wants_snapshot(&self, index: Index) -> bool {
         let is_leader = matches!(self.role, Role::Leader(_));
-        let any = self.config.has_bug(Bug::OldSnapshotInstalled);
-        !is_leader && (any || index > self.log.commit_index())
+        !is_leader && index > self.log.commit_index()
     }
 
     /// Returns the log position to send as a snapshot to `follower`, for applications whose snapshots hold no data.
@@ -57,14 +56,8 @@ impl Raft {
             self.adopt_term(now, snapshot.term, None, output);
         }
         self.resolve_waiters_by_snapshot(&snapshot, output);
-        if !self.config.has_bug(Bug::SnapshotWithoutConfiguration) {
-            self.membership = Membership::new(index, snapshot.configuration.clone());
-        }
-        if self.config.has_bug(Bug::SnapshotKeepsTheLog) {
-            self.log.reset_to_snapshot(snapshot, true);
-        } else {
-            self.log.restore(snapshot);
-        }
+        self.membership = Membership::new(index, snapshot.configuration.clone());
+        self.log.restore(snapshot);
         self.log.entries_after(index).for_each(|entry| self.membership.append(entry));
         let (term, last_term) = (self.hard_state.term, self.log.last_term());
         assert!(last_term <= term, "a snapshot leaves an entry of term {last_term} in {term}");
@@ -96,8 +89,7 @@ impl Raft {
 
     pub(crate) fn handle_snapshot_failed(&mut self, now: Time, to: NodeId) {
         let Some((leader, sender)) = self.as_leader() else { return };
-        let lost = sender.config.has_bug(Bug::LostSnapshotStaysLost);
-        if let Some(peer) = leader.peer_mut(to).filter(|_| !lost) {
+        if let Some(peer) = leader.peer_mut(to) {
             peer.handle_snapshot_failed(now, sender.log.index_range());
         }
     }

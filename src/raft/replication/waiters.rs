@@ -22,7 +22,7 @@ use sunstar_base::checksum::crc32c;
 use sunstar_base::{Index, Micros, Time};
 
 use crate::state::{AppendedProposal, EntryId, Log, Raft, Role};
-use crate::types::{Bug, Output, Refusal, SnapshotMeta};
+use crate::types::{Output, Refusal, SnapshotMeta};
 
 impl Raft {
     /// Returns how long a proposal waits without contact to a leader before its outcome is `Unknown`.
@@ -98,7 +98,6 @@ impl Raft {
     pub(crate) fn waiters_deadline(&self) -> Time {
         match self.role {
             Role::Leader(_) => Time(u64::MAX),
-            _ if self.config.has_bug(Bug::WaiterHangs) => Time(u64::MAX),
             _ => self.waiters.deadline(),
         }
     }

@@ -409,11 +409,6 @@ impl Log {
     /// If the snapshot covers nothing new.
     pub(crate) fn restore(&mut self, snapshot: SnapshotMeta) {
         let keeps_suffix = self.matches(snapshot.index, snapshot.term);
-        self.reset_to_snapshot(snapshot, keeps_suffix);
-    }
-
-    /// Restarts the log after `snapshot`, keeping the later entries only if `keeps_suffix` is set.
-    pub(crate) fn reset_to_snapshot(&mut self, snapshot: SnapshotMeta, keeps_suffix: bool) {
         let commit = self.commit_index;
         assert!(snapshot.index > commit, "snapshot at {}, commit {commit}", snapshot.index);
         let keeps_unloaded =

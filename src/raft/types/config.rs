@@ -73,7 +73,7 @@ pub struct RaftConfig {
     pub apply_bytes_max: usize,
     /// The maximum number of submitted proposals that await an outcome. Further ones are rejected.
     pub waiters_max: usize,
-    /// The deliberate bug to enable, if any, so that a test can prove that it detects it.
+    /// Has no effect. It is kept for code that was written for earlier releases.
     #[cfg(feature = "planted-bugs")]
     pub planted: Option<super::Bug>,
 }

@@ -7,7 +7,8 @@ mod entry;
 mod error;
 mod io;
 mod message;
-mod planted;
+#[cfg(feature = "planted-bugs")]
+mod released;
 mod stored;
 
 pub use config::{Configuration, Lease, RaftConfig};
@@ -22,7 +23,5 @@ pub use io::{
 };
 pub use message::{Message, MessageBody, Standing};
 #[cfg(feature = "planted-bugs")]
-pub use planted::Bug;
-#[cfg(not(feature = "planted-bugs"))]
-pub(crate) use planted::Bug;
+pub use released::Bug;
 pub use stored::{Doubt, HardState, SnapshotMeta, Stored};

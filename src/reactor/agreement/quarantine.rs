@@ -32,7 +32,6 @@ use sunstar_wire::peer::{PeerBody, StateHashMessage};
 use super::HashCheckSchedule;
 use crate::core::Core;
 use crate::host::Host;
-use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 use crate::state::agreement::QuarantineState;
 use crate::state::agreement::hashes::HashComparison;
@@ -284,9 +283,7 @@ impl Replica {
         let timeout = Micros(core.config.election_timeout.0 * CAMPAIGN_DELAY_IN_TIMEOUTS);
         if is_led {
             quarantine.leader_seen_at = now;
-        } else if now.since(quarantine.leader_seen_at) >= timeout
-            && !is_planted(PlantedBug::QuarantinedWithholdsLog)
-        {
+        } else if now.since(quarantine.leader_seen_at) >= timeout {
             self.raft.stand_in(now, &mut self.raft_output);
         }
     }

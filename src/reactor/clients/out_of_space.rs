@@ -12,7 +12,6 @@ use sunstar_wire::map::SlotRun;
 
 use crate::core::Core;
 use crate::messages::requests::Waiter;
-use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 use crate::state::clients::ClientReplyOutbox;
 use crate::state::movement::state::{NO_GROUP, to_slot_ranges};
@@ -67,7 +66,7 @@ impl Replica {
     /// Returns the frame's slots that this group does not serve, each with the group to try instead.
     fn slot_redirects(&self, frame: &Frame<'_>, map: &ShardMap) -> Vec<SlotRun> {
         // A replica of a multi-leader group's extra log has no state machine, so it cannot tell which slots moved.
-        if self.lanes.has_no_state_machine() || is_planted(PlantedBug::FullOwnerHidesSlots) {
+        if self.lanes.has_no_state_machine() {
             return Vec::new();
         }
         let wanted: SlotSet = match parse_request(frame) {

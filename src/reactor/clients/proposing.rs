@@ -6,7 +6,6 @@ use sunstar_wire::client::Outcome;
 
 use crate::core::Core;
 use crate::messages::requests::Proposal;
-use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 
 impl Replica {
@@ -21,7 +20,7 @@ impl Replica {
         if self.awaits_leader() || awaits_epoch {
             return;
         }
-        if core.persistence.is_full() && is_leader && !is_planted(PlantedBug::WritesWhenFull) {
+        if core.persistence.is_full() && is_leader {
             return self.reject_for_full_disk(core);
         }
         let waits = if is_leader {

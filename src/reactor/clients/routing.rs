@@ -21,7 +21,6 @@ use crate::master::versions::expected_cluster_version;
 use crate::merging::turn::{admit_commands, lane_for_requests};
 use crate::messages::location::GroupLocation;
 use crate::messages::requests::{ClientOrigin, Waiter};
-use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 use crate::state::clients::answers::ReplyContext;
 use crate::state::clients::blocked_clients::SUSPEND_REQUEST_SESSION_ID;
@@ -101,7 +100,6 @@ fn exceeds_memory(host: &Host, group: GroupId, frame: &Frame<'_>) -> bool {
 fn checks_oom_before_logging(host: &Host, group: GroupId) -> bool {
     let has_allowances = |i: usize| host.replicas[i].machine.rules().has_allowances();
     !host.index_of(group).is_some_and(has_allowances)
-        || is_planted(PlantedBug::FullMemoryRefusesFrames)
 }
 
 /// Queues a client's writes for their group's log, or rejects or forwards them.
@@ -195,12 +193,11 @@ fn route_read(host: &mut Host, now: Time, waiting: Waiter, group: GroupId, frame
     let behind = host.core.persistence.is_disk_reserve_low() || host.core.disk_stall.is_active();
     let is_overloaded = host.exceeds_in_flight_limit(length);
     let replica = host.schedule_replica(i);
-    let wrong = replica.is_quarantined() && !is_planted(PlantedBug::QuarantinedServes);
     // With a full or stalled disk a follower takes no entries, so it may never see what the leader has
     // committed.
     let is_lagging = behind && !replica.is_leader() && !replica.awaits_leader();
     let replays = replica.catching_up.is_far_behind(&replica.raft) && !replica.is_leader();
-    if is_lagging || replays || wrong || replica.is_memory_stalled() {
+    if is_lagging || replays || replica.is_quarantined() || replica.is_memory_stalled() {
         return host.replicas[i].refuse_waiters(&mut host.core, &[waiting], Outcome::NotLeader);
     }
     let is_full = is_overloaded || replica.requests.reads.is_full(length);

@@ -13,7 +13,6 @@ use sunstar_wire::movement::Message;
 
 use crate::core::Core;
 use crate::host::Host;
-use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 
 impl Replica {
@@ -54,8 +53,7 @@ impl Replica {
 pub(super) fn report_unfit_to_lead(host: &mut Host, now: Time) -> bool {
     // Wait until all nodes can report broken links. One that knows only cluster version 1 would seem to have none.
     let all_report = host.core.cluster_version().rules().reports_broken_links();
-    let watches_lanes =
-        !host.core.map.lanes.is_empty() && all_report && !is_planted(PlantedBug::LanesStayApart);
+    let watches_lanes = !host.core.map.lanes.is_empty() && all_report;
     let (core, mut any) = (&mut host.core, false);
     let node = core.config.node;
     for replica in host.replicas.iter_mut().filter(|replica| replica.is_hosted()) {

@@ -15,15 +15,12 @@ use sunstar_raft::{Configuration, Message};
 use crate::core::Core;
 use crate::host::Host;
 use crate::messages::admin::{GroupError, GroupRefusal, new_refusal, reconfigure_refusal};
-use crate::planted::{PlantedBug, is_planted};
 
 /// Whether to deliver a Raft message to the replica at `i`. Votes and acknowledgements are accepted only if the sender
 /// has the expected incarnation (data directory ID).
 pub(crate) fn accepts_sender(host: &Host, i: usize, message: &Message) -> bool {
     let configuration = host.replicas[i].raft.configuration();
-    !message.body.is_counted()
-        || is_planted(PlantedBug::AnyIncarnationCounts)
-        || host.core.peers.trusts_incarnation(configuration, message.from)
+    !message.body.is_counted() || host.core.peers.trusts_incarnation(configuration, message.from)
 }
 
 /// Finds a member whose disk ID (incarnation) differs from the one in `members`, and should replace that one.

@@ -6,7 +6,6 @@ use crate::core::Core;
 use crate::messages::memory::{
     CoreMemoryReport, CoreMemoryShare, MemoryMessageBody as Body, UsageBytes,
 };
-use crate::planted::{PlantedBug, is_planted};
 use crate::state::memory::balancer::divide_memory;
 use crate::state::memory::share::BALANCER_CORE;
 
@@ -22,14 +21,12 @@ const IN_USE_REPORT_TTL: Micros = Micros::from_millis(200);
 impl Core {
     fn memory_usage(&self) -> UsageBytes {
         let held = &self.usage;
-        let reserved =
-            if is_planted(PlantedBug::RoomPromisedTwice) { 0 } else { held.reserved_bytes };
         UsageBytes {
             state_bytes: held.state_bytes,
             data_bytes: held.data_bytes,
             evictable_bytes: held.evictable_bytes,
             pending_removal_bytes: held.pending_removal_bytes,
-            claimed: held.state_bytes + reserved,
+            claimed: held.state_bytes + held.reserved_bytes,
             incoming_snapshot_bytes: held.incoming_snapshot_bytes,
             cow_image_bytes: self.memory.cow_image_bytes,
             replica_count: self.memory.replica_count,

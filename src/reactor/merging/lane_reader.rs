@@ -11,7 +11,6 @@ use crate::messages::lanes::{
     LaneEntry, LaneMessage, LaneMessageBody, LaneRole, MessageFromLane, MessageToLane,
 };
 use crate::messages::requests::Waiter;
-use crate::planted::{PlantedBug, is_planted};
 use crate::state::clients::answers::ReplyContext;
 use crate::state::merging::endpoints::EntryRequest::{
     CommittedEntries, NextEntryCompacted, NoEntriesWanted, Unsent,
@@ -171,10 +170,7 @@ pub(super) fn request_next_lane_entries(
             reader.is_apply_backlogged = merger.is_apply_backlogged;
             send_to_lane(host, lane, MessageToLane::Backpressure(merger.is_apply_backlogged));
         }
-        let point = match &merger.snapshot_lane_positions {
-            _ if is_planted(PlantedBug::LaneForgetsTooSoon) => merger.merge.point(lane),
-            durable => durable.as_ref().and_then(|cut| cut.lanes.get(&lane)),
-        };
+        let point = merger.snapshot_lane_positions.as_ref().and_then(|cut| cut.lanes.get(&lane));
         if let Some(point) = point.filter(|point| point.index > reader.snapshot_index)
             && let Some(meta) = snapshot_meta_of(point, map.group(lane))
         {

@@ -12,7 +12,6 @@ use crate::core::Core;
 use crate::effects::CoreMessage;
 use crate::host::Host;
 use crate::peers::Peers;
-use crate::planted::{PlantedBug, is_planted};
 
 /// The maximum number of hops of a message: one from its sender, and two from relays.
 const HOPS_MAX: u8 = 3;
@@ -49,8 +48,7 @@ impl SlotMover {
         let node = host.core.config.node;
         let leader =
             known_leader(host, group).filter(|leader| ![node, origin.node].contains(leader));
-        let may_relay = || sent < HOPS_MAX && !is_planted(PlantedBug::NothingPassedOn);
-        let Some(leader) = leader.filter(|_| may_relay()) else { return };
+        let Some(leader) = leader.filter(|_| sent < HOPS_MAX) else { return };
         let to = if host.core.peers.is_up(leader) {
             vec![leader]
         } else if sent + 1 < HOPS_MAX {

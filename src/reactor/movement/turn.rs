@@ -9,7 +9,6 @@ use super::paths::{MessageOrigin, Route};
 use crate::convert::map::encode_command;
 use crate::core::Core;
 use crate::host::Host;
-use crate::planted::{PlantedBug, is_planted};
 use crate::state::memory::image_cost::CowImageMemoryCost;
 use crate::state::movement::effects::{MessageToGroupLeader, MigrationEffects};
 use crate::state::movement::import_budget::ImportBudget;
@@ -208,7 +207,6 @@ impl SlotMover {
         let (config, persistence) = (&host.core.config, &host.core.persistence);
         let disk_full =
             persistence.is_full() || host.replicas[i].full_disks_block_quorum(Micros(0), now);
-        let disk_full = disk_full && !is_planted(PlantedBug::FreezesForFullDisk);
         let segment = if disk_full { 0 } else { persistence.log().segment_bytes() };
         let mut import_budget =
             ImportBudget::new(host.replicas[i].import_capacity_with_loans(&host.core.map), segment);

@@ -11,7 +11,6 @@ use sunstar_raft::Doubt;
 use sunstar_wal::{LossRecord, RecoveredGroup};
 
 use crate::core::Core;
-use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 
 /// The data of one group that a disk may have lost.
@@ -29,15 +28,13 @@ impl DataLosses {
     /// Returns what an empty disk must be assumed to have lost of a group. Use it only if the group has other initial
     /// members: they remember this replica's votes and acknowledgements, whereas a sole voter could never recover them.
     pub(super) fn for_blank_disk() -> Self {
-        let log_loss_kind = Some(Doubt::Blank).filter(|_| !is_planted(PlantedBug::BlankDiskVotes));
-        Self { log_loss_kind, has_unrecorded_loss: log_loss_kind.is_some(), snapshot_lost: false }
+        Self { log_loss_kind: Some(Doubt::Blank), has_unrecorded_loss: true, snapshot_lost: false }
     }
 
     /// Determines the data losses from a group's recovered `log`. `snapshot` is true if its newest snapshot is damaged.
     pub(super) fn from_log(log: &RecoveredGroup, snapshot: bool) -> Self {
         // Ignore a lost snapshot if this node has left the group: it then needs only its Raft vote, and no data.
         let snapshot = snapshot && !log.is_retired && !is_log_self_contained(log);
-        let snapshot = snapshot && !is_planted(PlantedBug::LostSnapshotIgnored);
         let has_unrecorded_loss = log.entries_lost || log.votes_lost || snapshot;
         let log_loss_kind = log.loss_kind().map(decode_loss_kind);
         Self { log_loss_kind, has_unrecorded_loss, snapshot_lost: snapshot }

@@ -15,7 +15,6 @@ use sunstar_wal::{HardStateRecord, RecoveredGroup, ReplicaRecord};
 
 use crate::config::RecoverError;
 use crate::core::Core;
-use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 
 impl Core {
@@ -58,12 +57,6 @@ pub(super) fn check_snapshot(
     is_damaged: bool,
     log: &mut RecoveredGroup,
 ) -> Result<(), RecoverError> {
-    if is_planted(PlantedBug::MissingSnapshotIgnored)
-        && log.entries.is_empty()
-        && log.last_reset.is_none()
-    {
-        return Ok(());
-    }
     let group = info.id;
     match log.missing_snapshot(found) {
         Some(_) if is_damaged => log.entries_lost = true,

@@ -7,7 +7,6 @@ use sunstar_raft::{self as raft, EntryKind};
 
 use super::Replica;
 use crate::core::Core;
-use crate::planted::{PlantedBug, is_planted};
 use crate::state::current_entry::apply_empty_entry;
 use crate::state::movement::state::GroupSlots;
 
@@ -22,7 +21,7 @@ impl Replica {
                 done = committed.len();
                 break;
             }
-            if !self.apply_entry(core, now, entry) {
+            if !self.apply_entry(core, entry) {
                 committed.remove(done);
                 break;
             }
@@ -40,7 +39,7 @@ impl Replica {
     }
 
     /// Applies one committed entry. Returns false if it is suspended.
-    fn apply_entry(&mut self, core: &mut Core, now: Time, entry: &raft::Entry) -> bool {
+    fn apply_entry(&mut self, core: &mut Core, entry: &raft::Entry) -> bool {
         let applied = self.applied_index();
         assert_eq!(entry.index, applied.next(), "{}: entries apply in order", self.group);
         let waiting = self.take_entry_waiters(core, entry.term, entry.index);
@@ -52,9 +51,7 @@ impl Replica {
                 }
             }
             EntryKind::Noop | EntryKind::Configuration => {
-                let own = is_planted(PlantedBug::OwnTime);
-                let timestamp = if own { core.config.clock(now) } else { entry.timestamp };
-                apply_empty_entry(&mut self.machine, entry.index, entry.term, timestamp);
+                apply_empty_entry(&mut self.machine, entry.index, entry.term, entry.timestamp);
             }
         }
         self.maybe_record_hash(entry.index);

@@ -8,7 +8,6 @@ use sunstar_wire::peer::PeerClock;
 
 use super::Replica;
 use crate::core::Core;
-use crate::planted::{PlantedBug, is_planted};
 
 impl Replica {
     /// Returns this replica's reading of the group's clock (log time), with which a leader timestamps the next entry.
@@ -21,16 +20,12 @@ impl Replica {
             let (raft, machine) = (&self.raft, &self.machine);
             let walls = || {
                 let ahead = logged_wall_clock_offset(raft, machine);
-                let ahead = if is_planted(PlantedBug::OutageSetsClock) { 0 } else { ahead };
                 let voters = configuration.voters.iter().chain(&configuration.outgoing);
                 let walls = voters.filter_map(|&voter| core.wall_clock_of(voter, now));
                 let walls = walls.map(|wall| WallTime(wall.0.saturating_sub_signed(ahead)));
                 if has_state { walls.collect() } else { Vec::new() }
             };
             self.clock_state.log_clock.lead(now, term, walls);
-            if is_planted(PlantedBug::StampsWallClock) {
-                self.clock_state.log_clock.observe(now, core.config.clock(now));
-            }
             // Advance the new leader's clock to at least the last entry's timestamp, so that time never goes backwards.
             self.update_log_clock(now);
         }

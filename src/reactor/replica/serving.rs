@@ -7,7 +7,6 @@ use sunstar_wire::client::Outcome;
 use super::Replica;
 use crate::core::Core;
 use crate::messages::requests::Waiter;
-use crate::planted::{PlantedBug, is_planted};
 use crate::state::clients::answers::rounds::{ReadRoundProgress, SuspendedRead};
 use crate::state::clients::answers::{ReplyContext, SlotLocator};
 use crate::state::clients::reads::ReadRound;
@@ -30,8 +29,7 @@ impl Replica {
     ) -> Vec<Waiter> {
         let mut waiting = Vec::new();
         while let Some(awaited) = self.requests.proposed_entries.take_upto(index) {
-            let same_term = awaited.term == term || is_planted(PlantedBug::SettledByIndex);
-            if awaited.index == index && same_term {
+            if awaited.index == index && awaited.term == term {
                 waiting = awaited.waiter;
             } else {
                 self.refuse_waiters(core, &awaited.waiter, Outcome::Superseded);
@@ -46,9 +44,7 @@ impl Replica {
         self.confirm_reads(core);
         let Some(context) = self.requests.reads.due_round_id() else { return };
         let is_current = self.is_leader() && !self.is_multi_lane() && self.has_applied_own_term();
-        if is_current && self.requests.reads.tolerates_stale_state()
-            || is_planted(PlantedBug::ReadsUnasked)
-        {
+        if is_current && self.requests.reads.tolerates_stale_state() {
             self.requests.reads.start_round(context, None);
             return self.requests.reads.confirm(context, self.applied_index());
         }
@@ -85,8 +81,7 @@ impl Replica {
         if self.is_multi_lane() {
             return;
         }
-        let early = is_planted(PlantedBug::ReadBeforeApplied);
-        let applied = if early { Index(u64::MAX) } else { self.applied_index() };
+        let applied = self.applied_index();
         let time = self.log_time(core, now);
         self.answer_confirmed_reads(core, time, |_, index| index <= applied);
     }

@@ -13,7 +13,6 @@ use sunstar_placement::{GroupInfo, META, ShardMap};
 
 use super::GroupStatus;
 use crate::host::Host;
-use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 
 /// The fewest voters with which a group survives the loss of one.
@@ -76,8 +75,7 @@ pub fn readiness_replicas<'a>(
     mut replicas: Vec<&'a GroupStatus>,
     is_up: &dyn Fn(NodeId) -> bool,
 ) -> Vec<&'a GroupStatus> {
-    let all_have_leaders = replicas.iter().all(|it| it.leader.is_some());
-    if all_have_leaders || is_planted(PlantedBug::IdleGroupBlocksReadiness) {
+    if replicas.iter().all(|it| it.leader.is_some()) {
         return replicas;
     }
     let owners = map.owning_groups();

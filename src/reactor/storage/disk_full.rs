@@ -32,7 +32,6 @@ use sunstar_wal::SegmentId;
 use crate::core::Core;
 use crate::host::Host;
 use crate::leadership::LeaderTransferScheduler;
-use crate::planted::{PlantedBug, is_planted};
 
 /// Handles a segment that could not be created. If no spare is left, local leaders transfer leadership at once, so that
 /// clients wait for the successor instead of being refused.
@@ -70,7 +69,7 @@ pub(crate) fn disk_health(core: &Core) -> Fitness {
         Fitness::Stalled
     } else if !core.persistence.is_full() {
         Fitness::Fit
-    } else if core.persistence.is_disk_reserve_low() && !is_planted(PlantedBug::ReserveUsedUp) {
+    } else if core.persistence.is_disk_reserve_low() {
         Fitness::Exhausted
     } else {
         Fitness::Unfit

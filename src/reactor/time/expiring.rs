@@ -20,7 +20,6 @@ use sunstar_wire::movement::Order;
 use super::ClockTimers;
 use crate::core::Core;
 use crate::host::Host;
-use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 use crate::state::time::{ClientPause, Expirer};
 
@@ -42,9 +41,6 @@ pub(crate) fn pause_key_removal(host: &mut Host, now: Time, until: Time) {
 impl ClockTimers {
     pub(crate) fn schedule_expiry(&mut self, host: &mut Host, now: Time, i: usize) {
         let replica = &mut host.replicas[i];
-        if is_planted(PlantedBug::ExpiresByOwnClock) {
-            replica.machine.expire_by_own_clock(host.core.config.clock(now));
-        }
         let wanted = replica.next_expiry_proposal_at(&host.core, now);
         let before = replica.clock_state.expirer.next_proposal_at;
         if before == wanted {
@@ -85,9 +81,7 @@ impl Replica {
         let at = self.clock_state.log_clock.when(due);
         let Expirer { proposed_at, proposal_failed_at, has_read_awaiting_expiry, .. } =
             self.clock_state.expirer;
-        let is_left = due <= self.machine.expiry_clock()
-            && !self.defers_key_expiry(now)
-            && !is_planted(PlantedBug::DueKeysPileUp);
+        let is_left = due <= self.machine.expiry_clock() && !self.defers_key_expiry(now);
         let paused_until = proposed_at
             .filter(|_| !has_read_awaiting_expiry && !is_left)
             .map(|at| at + EXPIRY_INTERVAL);

@@ -26,7 +26,6 @@ use crate::merging::turn::handle_lane_message;
 use crate::messages::admin::{GroupError, GroupOperation, new_refusal};
 use crate::messages::master::MasterRequest;
 use crate::movement::paths::MessageOrigin;
-use crate::planted::{PlantedBug, is_planted};
 use crate::storage::disk_full::disk_health;
 
 /// The approximate bytes of slot pieces that one event-loop turn exports or imports.
@@ -84,18 +83,13 @@ impl Reactor {
             }
             (IncomingMessage::Raft(message), Some(i))
                 if disk_health(&host.core).max(memory_health(host, i)).declines(&message.body) => {}
-            (IncomingMessage::Raft(mut message), Some(i)) if accepts_sender(host, i, &message) => {
+            (IncomingMessage::Raft(message), Some(i)) if accepts_sender(host, i, &message) => {
                 if matches!(message.body, raft::MessageBody::AppendResponse { .. }) {
                     host.replicas[i].step(now, raft::Input::Message(message));
                     return host.schedule_replica_if_needed(i);
                 }
                 if let raft::MessageBody::Append { commit_index, .. } = message.body {
                     host.replicas[i].catching_up.set_target_index(commit_index);
-                }
-                if is_planted(PlantedBug::RollbackUnnoticed)
-                    && let raft::MessageBody::Heartbeat { commit_index, .. } = &mut message.body
-                {
-                    *commit_index = host.replicas[i].raft.last_index().min(*commit_index);
                 }
                 host.step_raft(now, i, raft::Input::Message(message));
                 if leads {

@@ -40,7 +40,6 @@ use crate::memory::turn::{
 use crate::merging::turn::{forward_to_lanes, merge_lanes, next_entry_timestamp, schedule_merge};
 use crate::messages::master::MasterRequest;
 use crate::movement::SlotMover;
-use crate::planted::{PlantedBug, is_planted};
 use crate::recovery::first_start::AwaitedNodesLogger;
 use crate::recovery::{self, Recovered};
 use crate::snapshots::making::{snapshot_chunk_written, snapshot_failed};
@@ -205,11 +204,6 @@ impl Reactor {
         report_usage_wake_waiters(&mut self.host.core, now);
         evict_old_entries(&mut self.host, now);
         read_old_entries(&mut self.host, now, effects);
-        if is_planted(PlantedBug::MapUnkept)
-            && let Some(epoch) = self.shard_master.map_epoch_being_persisted()
-        {
-            self.map_written(now, epoch);
-        }
         try_confirm_cluster_version(&mut self.host);
         self.recompute_monitored_set(effects);
         self.users.sync_table(&mut self.host, &mut self.admin, now, effects);
@@ -334,9 +328,7 @@ impl Reactor {
             return;
         }
         while let Some(i) = self.host.core.batch_timer.pop_replica_with_delayed_reads() {
-            if !is_planted(PlantedBug::BeatForgetsReads) {
-                self.host.schedule_replica(i);
-            }
+            self.host.schedule_replica(i);
         }
         if self.backups.pauses_writes() {
             return;

@@ -2,10 +2,8 @@
 
 use sunstar_base::Time;
 use sunstar_raft as raft;
-use sunstar_wire::client::Outcome;
 
 use crate::core::Core;
-use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 use crate::state::storage::persistence::StagingRole;
 
@@ -14,9 +12,6 @@ impl Replica {
     pub(crate) fn process_output(&mut self, core: &mut Core, now: Time) {
         self.update_log_clock(now);
         self.propose_forwarded(core, now);
-        if is_planted(PlantedBug::StepDownSettles) && !self.is_leader() {
-            self.refuse_pending_proposals(core, Outcome::NotLeader);
-        }
         self.log_repair_completed();
         self.report_applied_index_to_raft(core, now);
         self.was_apply_deferred = !self.was_apply_deferred && self.defers_applying();

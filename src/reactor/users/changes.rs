@@ -13,7 +13,6 @@ use crate::core::Core;
 use crate::host::Host;
 use crate::messages::admin::{GroupError, GroupRefusal, new_refusal};
 use crate::messages::master::PlacementView;
-use crate::planted::{PlantedBug, is_planted};
 use crate::state::clients::proposed::PendingProposal;
 use crate::state::master::MasterDecision;
 
@@ -91,7 +90,7 @@ impl AclUserReplicator {
         now: Time,
     ) {
         for change in std::mem::take(&mut self.unsynced_changes) {
-            if self.is_synced(core, &change, now) || is_planted(PlantedBug::UsersAnsweredEarly) {
+            if self.is_synced(core, &change, now) {
                 admin.answer_placement_request(core, change.caller, Ok(PlacementView::default()));
             } else if now < change.applied_at + PROPAGATION_TIMEOUT {
                 self.unsynced_changes.push(change);

@@ -16,7 +16,6 @@ use crate::core::Core;
 use crate::effects::{CoreMessage, Effects};
 use crate::host::Host;
 use crate::messages::users::UsersUpdate;
-use crate::planted::{PlantedBug, is_planted};
 
 /// The backoff between queries to a node that has not reported its user table version.
 const QUERY_BACKOFF: Backoff = Backoff::from_millis(200, 800);
@@ -144,8 +143,7 @@ impl AclUserReplicator {
     fn update_has_quorum(&mut self, host: &mut Host) {
         let has_reported = |node| self.table_versions_of(&host.core, node).is_some();
         let has_quorum = user_table_quorums(&host.core).any(|it| is_majority(it, has_reported))
-            && !self.awaits_replay(host)
-            || is_planted(PlantedBug::UsersTrustedAlone);
+            && !self.awaits_replay(host);
         let has_changed = std::mem::replace(&mut self.has_report_quorum, has_quorum) != has_quorum;
         if has_changed || self.highest_seen_version > self.user_table.version {
             let update = UsersUpdate::QuorumStatus(has_quorum, self.highest_seen_version);

@@ -6,7 +6,6 @@ use sunstar_base::{Slot, Time};
 use sunstar_client::Rejection;
 
 use crate::connection::{Pending, PopReply, WaitOutcome};
-use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::Rope;
 
 /// Popped elements that are on their way to a client, or back to their group.
@@ -70,9 +69,7 @@ impl PopPushBack {
 
     /// Chooses the first request for pushing the popped elements back, and returns whether any is needed.
     pub(super) fn choose_first_request(&mut self) -> bool {
-        if is_planted(PlantedBug::PoppedForNobody) {
-            self.step = PushBackStep::CancelBlockingPop;
-        } else if self.reply.is_stored_in_group {
+        if self.reply.is_stored_in_group {
             self.step = PushBackStep::ReturnElements;
         } else {
             (self.step, self.push_calls) = (PushBackStep::UndoPop, self.reply.push_back_calls());

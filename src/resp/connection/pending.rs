@@ -1,13 +1,12 @@
 //! A command that waits for a group's outcome.
 
 use sunstar_base::{ConnectionId, Time};
-use sunstar_client::{Applied, Effect, Outcome, Rejection};
+use sunstar_client::{Applied, Effect, Outcome};
 use sunstar_commands::Command;
 use sunstar_wire::pubsub::{Batch, Recipients};
 use sunstar_wire::resp::Writer;
 
 use crate::plan::{AccessMode, SlotAccess, StepId};
-use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::{Failure, UNANSWERED_WRITE_FAILURE, write_encoded, write_failure};
 
 /// A command in flight.
@@ -92,9 +91,6 @@ impl Pending {
         match outcome {
             Outcome::Applied(applied) => self.write_success(applied, writer),
             Outcome::Rejected(rejection) => write_failure(&Failure::Rejected(*rejection), writer),
-            Outcome::Unknown(_) if is_planted(PlantedBug::UncertainInvitesRetry) => {
-                write_failure(&Failure::Rejected(Rejection::TimedOut), writer);
-            }
             Outcome::Unknown(_) => write_failure(&UNANSWERED_WRITE_FAILURE, writer),
         }
     }

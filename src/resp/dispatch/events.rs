@@ -13,11 +13,10 @@ use sunstar_wire::pubsub::{ToBroker, ToGateway};
 use crate::blocking::{release_stored_pop_reply, unblock_clients};
 use crate::commands::{announce_node_changes, answer_pubsub_broker_batch};
 use crate::connection::{CancelReason, Client, Connection};
-use crate::context::{DropReason, LoadingProgress, Output};
+use crate::context::{LoadingProgress, Output};
 use crate::gateway::Gateway;
 use crate::node::{ChangeTime, NodeStats, Parameter, ParameterChange, RedisMode, TopologyView};
 use crate::plan::{CrossGroupPolicy, PipelineOrderScope};
-use crate::planted::{PlantedBug, is_planted};
 use crate::routing::end_cross_group_wait;
 use crate::stats::{CrossGroupTotals, GatewayTotals};
 
@@ -176,10 +175,6 @@ impl Gateway {
         self.cx.advance_time(now);
         let Some(state) = self.cx.connections.get_mut(connection) else { return };
         state.input.has_ended = true;
-        if is_planted(PlantedBug::HalfCloseDropsCommands) {
-            let reason = DropReason::Other("it has left");
-            return self.cx.outbox.emit(Output::Disconnect { connection, reason });
-        }
         self.pop_delivery.end_wait_on_eof(&mut self.cx, connection);
         self.cx.outbox.runnable.push_back(connection);
     }

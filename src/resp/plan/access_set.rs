@@ -7,8 +7,6 @@
 
 use sunstar_base::Slot;
 
-use crate::planted::{PlantedBug, is_planted};
-
 /// Which slot a command uses, and whether it reads or writes there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SlotAccess {
@@ -98,7 +96,6 @@ impl AccessSet {
     pub(crate) fn allows(&self, SlotAccess { mode, slot, .. }: SlotAccess) -> bool {
         !self.has_exclusive_command
             && match mode {
-                AccessMode::Read if is_planted(PlantedBug::ReadOvertakesWrite) => true,
                 AccessMode::Read => {
                     !self.written_slots.overlaps(slot) && !self.slots_read_via_log.overlaps(slot)
                 }

@@ -10,7 +10,6 @@ use sunstar_txn::dating::{SKEW_MAX_MS, ValidityWindow};
 use sunstar_txn::{Answer, Step as Kind};
 
 use crate::plan::{OwnedCommand, SplitCommand, StepId, Steps, Traits};
-use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::{BAD_REPLY, CallResult, Failure, Rope, SharedBytes};
 
 /// The number of lock-free attempts before the read falls back to a commit, which locks the keys.
@@ -144,7 +143,7 @@ impl VersionCheckedRead {
             Some(Answer::Stamped(stamp, mut rest)) if self.is_second_round => {
                 let window = ValidityWindow::read(&mut rest).unwrap_or_default();
                 self.expiry_free_window = self.expiry_free_window.intersect(window);
-                self.keys_changed |= stamp != *known && !is_planted(PlantedBug::ReadsNotCompared);
+                self.keys_changed |= stamp != *known;
             }
             Some(Answer::Stamped(stamp, reply)) => {
                 *known = stamp;

@@ -28,7 +28,6 @@ use crate::connection::{
 };
 use crate::context::{Context, MessageBody, Output};
 use crate::plan::AccessMode;
-use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::{Args, Verdict, keys};
 use crate::stats::TrackingCounts;
 
@@ -110,11 +109,7 @@ impl KeyTracker {
         }
         let own = cx.settings.core;
         for core in self.tracking_cores.clone().into_iter().filter(|&core| core != own) {
-            let mut changes = changes.clone();
-            if is_planted(PlantedBug::ChangesStayOnCore) {
-                changes.retain(|change| !matches!(change, Change::Key { .. }));
-            }
-            cx.send_to_core(core, MessageBody::ChangedKeys(changes));
+            cx.send_to_core(core, MessageBody::ChangedKeys(changes.clone()));
         }
         self.receive_changes(changes);
     }

@@ -247,6 +247,7 @@ const NON_SETTING_VARIABLES: &[&str] = &[
     "CACERT",
     "COMMIT",
     "CONFIG",
+    "CRASH_ON",
     "FUZZ",
     "LOAD_TARGET",
     "MISTAKE",

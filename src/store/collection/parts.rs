@@ -14,7 +14,6 @@ use super::packed::{self, PackedIter};
 use super::validation::is_valid_packed;
 use super::{score, stream};
 use crate::encoding::{Reader, content_hash};
-use crate::planted::{PlantedBug, is_planted};
 use crate::string::{LongString, StringPart};
 use crate::tree::{Chunk, Item, ItemHeader, Leaf, PartialItem};
 
@@ -345,10 +344,10 @@ impl LargeCollection {
                 (Some(item), None) if item_without_value(item).needs_chunking() => {
                     at.pending_chunks = Some((ChunkSource::OldVersion, 0));
                 }
-                (Some(item), None) if !is_planted(PlantedBug::RoundMissesElements) => {
+                (Some(item), None) => {
                     encode_item_change(self.kind, REMOVE_ITEM_TAG, item_without_value(item), part);
                 }
-                _ => {}
+                (None, None) => {}
             }
         }
     }

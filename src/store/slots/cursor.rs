@@ -15,7 +15,6 @@ use crate::allocation::MemoryCost;
 use crate::collection::{Collection, Kind, ValueFormat};
 use crate::effects::{DEL_EVENT, EventType, KeyChange};
 use crate::encoding::content_hash::{of_value_range, of_value_suffix};
-use crate::planted::{PlantedBug, is_planted};
 use crate::string::{LongString, StrRef};
 use crate::table::{Deadlines, Entry, KeyMeta, Location, Name, entry_cost, v3_entry_bytes};
 
@@ -177,9 +176,7 @@ impl KeyCursor<'_> {
     pub fn edit<T>(&mut self, kind: Kind, edit: impl FnOnce(&mut Collection<'_>) -> T) -> T {
         let existing = self.entry().filter(|entry| entry.kind() == Some(kind));
         let mut meta = existing.map(Entry::meta).unwrap_or_default();
-        if existing.is_none() || !is_planted(PlantedBug::EditKeepsVersion) {
-            meta.version = self.tables.log_context.key_version;
-        }
+        meta.version = self.tables.log_context.key_version;
         if existing.and_then(Entry::as_large_collection).is_some() {
             let (mut edit, mut result) = (Some(edit), None);
             self.edit_large_collection(meta.version, &mut |it| {

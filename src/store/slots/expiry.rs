@@ -5,7 +5,6 @@ use sunstar_base::Slot;
 use super::tables::SlotTables;
 use crate::collection::Collection;
 use crate::indexes::{KeyLock, LockKind, LockMode};
-use crate::planted::{PlantedBug, is_planted};
 use crate::table::{Entry, ExpirySortKey, Location, Name};
 
 /// The number of hash fields that count as one key in the budget for removing expired data.
@@ -27,8 +26,7 @@ impl SlotTables {
         if due <= self.log_context.now_ms {
             return true;
         }
-        let has_passed =
-            due <= self.read_clock.now_ms.get() && !is_planted(PlantedBug::ReadsWhatIsDue);
+        let has_passed = due <= self.read_clock.now_ms.get();
         if has_passed {
             self.read_clock.expiry_seen_ahead_of_log.update(|seen| seen.max(due));
         }
@@ -135,10 +133,7 @@ impl SlotTables {
             if first.is_some_and(|(earlier, ..)| earlier <= due.max(self.log_context.now_ms)) {
                 break;
             }
-            if due > self.log_context.now_ms
-                || self.locks.count(LockKind::Prepared) == 0
-                || is_planted(PlantedBug::HeldKeysExpire)
-            {
+            if due > self.log_context.now_ms || self.locks.count(LockKind::Prepared) == 0 {
                 return Some((due, slot, None));
             }
             let table = self.table(slot)?;
@@ -164,11 +159,8 @@ impl SlotTables {
     }
 
     fn served_slot_deadlines(&self) -> impl Iterator<Item = (u64, Slot)> {
-        let is_open = |slot| {
-            self.is_slot_owned_and_unlocked(slot)
-                || is_planted(PlantedBug::HeldKeysExpire) && self.owns(slot)
-        };
-        self.expiries.first_deadline_by_slot().filter(move |&(_, slot)| is_open(slot))
+        let deadlines = self.expiries.first_deadline_by_slot();
+        deadlines.filter(|&(_, slot)| self.is_slot_owned_and_unlocked(slot))
     }
 
     /// Removes the expired keys with the deadline and name hash in `row`. If only some fields of a hash have expired,

@@ -533,15 +533,6 @@ impl SlotTables {
         self.discarded_tables.push(table);
     }
 
-    /// Removes a slot's internal records. Only used by a planted bug.
-    pub fn remove_internal_records(&mut self, slot: Slot) {
-        let records = self.slot_entries(slot, 0).filter(|entry| entry.is_internal_record());
-        let records: Vec<Vec<u8>> = records.map(|entry| entry.key().to_vec()).collect();
-        for key in records {
-            self.raw_cursor(slot, Name::of_internal_record(&key)).remove();
-        }
-    }
-
     /// Frees about `keys_max` keys of dropped slots. Returns whether more can be freed now.
     pub fn free_discarded(&mut self, keys_max: usize) -> bool {
         self.discarded_tables.free(keys_max)

@@ -7,7 +7,6 @@ use sunstar_meter as meter;
 use super::breakdown::BytesByCategory;
 use super::journal::{ClearedSlot, SavedTotals, UndoOp, UndoRecord};
 use super::tables::SlotTables;
-use crate::planted::{PlantedBug, is_planted};
 use crate::table::{Deadlines, Entry};
 
 /// A point within a call to which its changes can be rolled back.
@@ -89,9 +88,6 @@ impl SlotTables {
 
     /// Undoes all changes since `begin_journal`, and discards their events and invalidations.
     pub fn undo_journal(&mut self) {
-        if is_planted(PlantedBug::LimitLeavesTrace) {
-            return self.commit_journal();
-        }
         let (start, mut records) = self.journal.close();
         self.undo_records(&mut records, &start);
         self.journal.recycle_records(records);

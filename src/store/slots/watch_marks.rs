@@ -19,7 +19,6 @@
 use sunstar_base::Slot;
 
 use super::tables::SlotTables;
-use crate::planted::{PlantedBug, is_planted};
 use crate::table::records::WATCH_PREFIX;
 use crate::table::{KeyMeta, Name};
 
@@ -83,9 +82,7 @@ impl SlotTables {
 
     /// Removes the record that `WATCH` stored for the absent key with this hash, so that its watchers see a change.
     pub fn remove_watch_mark(&mut self, slot: Slot, hash: u64) {
-        if !is_planted(PlantedBug::MarkOutlivesKey) {
-            self.raw_cursor(slot, Name::of_internal_record(&watch_record_name(hash))).remove();
-        }
+        self.raw_cursor(slot, Name::of_internal_record(&watch_record_name(hash))).remove();
     }
 
     fn load_watch_record(&self, slot: Slot, hash: u64) -> Option<WatchRecord> {

@@ -40,7 +40,6 @@ use crate::answer::Answer;
 use crate::dating::{StepParams, StepTimes, ValidityWindow};
 use crate::keepers::Keepers;
 use crate::locks::lock_queue_ticket;
-use crate::planted::{PlantedBug, is_planted};
 use crate::rehearsal::{CommitPlan, KEYS_CHANGED_REPLY, MessagesBySlot};
 use crate::slot_ranges::SlotRanges;
 use crate::step::{RUNS, Step};
@@ -309,9 +308,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Phase::QueryingDecision => self.on_decision_reply(outcome, host),
             Phase::Preparing => self.on_prepare_reply(slot, outcome, host),
             Phase::Probing(_) => self.on_probe_reply(slot, outcome, host),
-            Phase::ApplyingDecision(is_done) => {
-                *is_done &= outcome.is_ok() || is_planted(PlantedBug::DecisionForgottenEarly);
-            }
+            Phase::ApplyingDecision(is_done) => *is_done &= outcome.is_ok(),
             Phase::AwaitingLocks | Phase::Backoff(_) => {
                 self.conflicts.on_wait_reply(outcome.ok().as_deref());
             }
@@ -566,9 +563,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// Reports an unknown commit outcome to the client at once, and asks the home slot for the decision.
     fn on_unknown_commit(&mut self, error: Failure<E>, host: &mut impl Host<B>) -> Told<B, E> {
         self.phase = Phase::ApplyingDecision(false);
-        if is_planted(PlantedBug::DoubtDropsHolds) {
-            self.abort_participants(host);
-        } else if !self.participants.is_empty() {
+        if !self.participants.is_empty() {
             self.transaction.lease_ms = 0;
             self.query_commit_decision(host);
         }

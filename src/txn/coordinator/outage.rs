@@ -16,7 +16,6 @@ use sunstar_base::Slot;
 
 use super::host::{Buffer, Failure, Host};
 use super::{Coordinator, OutageProbe, Phase, Told};
-use crate::planted::{PlantedBug, is_planted};
 use crate::step::Step;
 
 impl<B: Buffer, E> Coordinator<B, E> {
@@ -46,7 +45,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// abandoned, in which case it has no effect.
     pub fn maybe_abandon(&mut self, host: &mut impl Host<B>) -> bool {
         if !self.can_abort() {
-            return is_planted(PlantedBug::AbandonedAfterCommit);
+            return false;
         }
         self.probe_groups(Vec::new(), BTreeSet::new(), host);
         self.give_up();

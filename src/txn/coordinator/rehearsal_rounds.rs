@@ -8,7 +8,6 @@ use super::host::{Buffer, Host};
 use super::{Coordinator, LargeReplyStrategy, Phase};
 use crate::dating::ValidityWindow;
 use crate::encoding::bytes_of;
-use crate::planted::{PlantedBug, is_planted};
 use crate::rehearsal::{CommitPlan, Cue};
 use crate::step::Step;
 use crate::transaction::NO_FENCE;
@@ -51,8 +50,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 self.send_step_to_slots(Step::Ask, bodies, pause, host);
             }
             Cue::Validate(bodies) => {
-                self.rehearsal.allows_stale_reads =
-                    is_planted(PlantedBug::ValidatedByDeposedLeader);
+                self.rehearsal.allows_stale_reads = false;
                 self.send_step_to_slots(Step::Ask, bodies, pause, host);
             }
             // A large value must be uploaded to its key's slot, so switch from one prepare per group to one per slot.

@@ -6,7 +6,7 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use clap::Parser;
-use sunstar::base::limits::NODES_MAX;
+use sunstar_base::limits::NODES_MAX;
 use sunstar_simulation::{ClusterSpec, NodeCosts, measure_costs};
 
 /// Counts messages and memory in clusters with ten groups a node.

@@ -29,14 +29,6 @@ pub(crate) struct Arguments {
     /// Seeds that hardly anybody ran before, for so many minutes.
     #[arg(long, value_name = "N", group = "what")]
     pub(crate) minutes: Option<u64>,
-    /// Makes mistakes on purpose, one after another: each must be found within a minute.
-    #[cfg(feature = "planted-bugs")]
-    #[arg(long, group = "what")]
-    pub(crate) planted_bugs: bool,
-    /// With --planted-bugs: only those with this in their names.
-    #[cfg(feature = "planted-bugs")]
-    #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
-    pub(crate) bug: String,
     /// Prints what happens as it happens; with --seed.
     #[arg(long, requires = "seed")]
     pub(crate) trace: bool,

@@ -11,8 +11,6 @@ use crate::worker::Order;
 
 /// A process that runs seeds.
 pub(crate) struct Worker {
-    /// The environment variable and value that enable a planted bug, if any.
-    mistake: Option<(&'static str, String)>,
     process: Option<Process>,
 }
 
@@ -24,13 +22,7 @@ struct Process {
 
 impl Worker {
     pub(crate) const fn new() -> Self {
-        Self { mistake: None, process: None }
-    }
-
-    /// Creates a worker with a planted bug enabled in all its runs.
-    #[cfg(feature = "planted-bugs")]
-    pub(crate) const fn with_mistake(variable: &'static str, name: String) -> Self {
-        Self { mistake: Some((variable, name)), process: None }
+        Self { process: None }
     }
 
     /// Runs one seed in the worker process, and returns its report.
@@ -39,7 +31,7 @@ impl Worker {
     /// If no process can be started.
     pub(crate) fn run(&mut self, order: &Order) -> io::Result<Report> {
         if self.process.is_none() {
-            self.process = Some(Process::start(self.mistake.as_ref())?);
+            self.process = Some(Process::start()?);
         }
         let process = self.process.as_mut().expect("started above");
         let died = || Report { seed: order.seed, failure: Some(ended()), ..Report::default() };
@@ -60,10 +52,9 @@ impl Drop for Process {
 }
 
 impl Process {
-    fn start(mistake: Option<&(&'static str, String)>) -> io::Result<Self> {
+    fn start() -> io::Result<Self> {
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("--worker").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-        command.envs(mistake.map(|(variable, name)| (variable, name)));
         let mut child = command.spawn()?;
         let orders = child.stdin.take().expect("piped");
         let reports = BufReader::new(child.stdout.take().expect("piped"));

@@ -2,8 +2,6 @@
 
 mod arguments;
 mod crew;
-#[cfg(feature = "planted-bugs")]
-mod planted;
 mod summary;
 mod worker;
 
@@ -24,7 +22,6 @@ use summary::Summary;
 use worker::Order;
 
 fn main() -> ExitCode {
-    sunstar::planted::check_choice();
     let arguments = Arguments::parse();
     if arguments.worker {
         return worker::work();
@@ -36,10 +33,6 @@ fn main() -> ExitCode {
 }
 
 fn run(arguments: &Arguments) -> io::Result<ExitCode> {
-    #[cfg(feature = "planted-bugs")]
-    if arguments.planted_bugs {
-        return planted::hunt(arguments);
-    }
     if let Some(seed) = arguments.seed {
         return one(arguments, seed);
     }

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use serde::Serialize;
-use sunstar::base::Micros;
+use sunstar_base::Micros;
 use sunstar_simulation::{CommandCounts, Report};
 
 /// The combined statistics of all runs.

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
-use sunstar::base::Micros;
+use sunstar_base::Micros;
 use sunstar_simulation::{self as sim, Failure, Report, RunMonitor, RunOptions, RunProgressUpdate};
 
 /// A request to run one seed.

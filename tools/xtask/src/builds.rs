@@ -7,7 +7,7 @@ use xshell::{Cmd, PushDir, cmd};
 
 use crate::step::Context;
 
-/// The server that ships, as the README's first command builds it. It has no planted bugs.
+/// The server that ships, as the README's first command builds it.
 pub(crate) fn server(context: &Context) -> Result<PathBuf> {
     cmd!(context.shell, "cargo build --release --bin sunstar").run()?;
     Ok(context.target.join("release/sunstar"))
@@ -26,10 +26,9 @@ pub(crate) fn separate_tool(context: &Context, name: &str) -> Result<PathBuf> {
     Ok(context.target.join("debug").join(name))
 }
 
-/// The simulator, optimised and with its assertions. It makes a planted bug only when asked to.
+/// The simulator, optimised and with its assertions.
 pub(crate) fn simulator(context: &Context) -> Result<PathBuf> {
-    cmd!(context.shell, "cargo build --profile hunt --package sunstar-sim --features planted-bugs")
-        .run()?;
+    cmd!(context.shell, "cargo build --profile hunt --package sunstar-sim").run()?;
     Ok(context.target.join("hunt/sunstar-sim"))
 }
 

@@ -5,10 +5,11 @@ use serde_json::Value;
 use xshell::cmd;
 
 use crate::step::{Context, Step};
-use crate::{builds, programs, scripts};
+use crate::{builds, planted, programs, scripts};
 
 pub(crate) const STEPS: &[Step] = &[
     Step::new("format", "rustfmt has nothing to change", format),
+    Step::new("patches", "The patches that plant bugs still apply", planted::check_patches),
     Step::new("schema", "The committed code is what flatc makes of the schemas", schema)
         .in_background(),
     Step::new("scripts", "Ruff, mypy, ESLint and ShellCheck on new files", scripts::lint)

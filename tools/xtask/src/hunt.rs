@@ -6,11 +6,15 @@ use anyhow::Result;
 use xshell::cmd;
 
 use crate::step::{Budget, Context, Step};
-use crate::{builds, full, programs};
+use crate::{builds, full, planted, programs};
 
 pub(crate) const STEPS: &[Step] = &[
-    Step::new("planted", "The test suites find each planted bug that is theirs", planted),
-    Step::new("planted-sim", "The simulator finds the others", planted_sim),
+    Step::new(
+        "planted",
+        "The test suites find each planted bug that is theirs",
+        planted::hunt_with_suites,
+    ),
+    Step::new("planted-sim", "The simulator finds the others", planted::hunt_with_simulator),
     Step::new("fuzz", "Mutated input for every parser", fuzz).with_weight(3),
     Step::new("fresh-storms", "Fresh storms over the Raft library and over reactors", storms)
         .with_weight(2),
@@ -29,15 +33,6 @@ pub(crate) const SEED_END: u64 = 1 << 48;
 pub(crate) fn fresh_seed() -> u64 {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     now.as_secs() * 10_000 % SEED_END
-}
-
-fn planted(context: &Context) -> Result<()> {
-    Ok(cmd!(context.shell, "cargo test --test planted -- --nocapture").run()?)
-}
-
-fn planted_sim(context: &Context) -> Result<()> {
-    let simulator = builds::simulator(context)?;
-    Ok(cmd!(context.shell, "{simulator} --planted-bugs").run()?)
 }
 
 fn fuzz(context: &Context) -> Result<()> {

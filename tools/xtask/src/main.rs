@@ -6,6 +6,7 @@ mod builds;
 mod full;
 mod gate;
 mod hunt;
+mod planted;
 mod programs;
 mod runner;
 mod scripts;
@@ -96,6 +97,10 @@ fn command_line() -> Command {
                 .args([minutes, seed]),
         )
         .subcommand(
+            Command::new("planted-edit").about("Makes a copy with the planted bugs, to edit"),
+        )
+        .subcommand(Command::new("planted-save").about("Rewrites tests/planted from that copy"))
+        .subcommand(
             Command::new("record")
                 .about("Records what this commit stores and offers, as a release that is kept")
                 .arg(release.help("The release's folder in tests/compat: its commit")),
@@ -117,6 +122,8 @@ fn perform(arguments: &ArgMatches) -> Result<()> {
         Some(("hunt", arguments)) => {
             runner::run(&context(budget(arguments)), hunt::STEPS, OnFailure::GoOn)
         }
+        Some(("planted-edit", _)) => planted::edit(&context(Budget::NONE)),
+        Some(("planted-save", _)) => planted::save(&context(Budget::NONE)),
         Some(("record", arguments)) => {
             let name = arguments.get_one::<String>("release").context("the release's name")?;
             record(&context(Budget::NONE), name)

@@ -10,7 +10,6 @@ use sunstar_wire::client::{Answer, Status};
 use crate::api::{Doubt, Effect, Rejection};
 use crate::core::batch::Batch;
 use crate::core::long_call::status_to_result;
-use crate::core::planted::{PlantedBug, is_planted};
 use crate::core::shared::{MisroutedCommand, SharedState};
 use crate::core::unrouted::{Caller, UnroutedCommand};
 
@@ -74,9 +73,7 @@ impl AnswerVerdict {
             }
             // This client never has too many commands in flight, so `WindowExceeded` can only mean "deferred, retry".
             Status::WindowExceeded => Self::Resubmit(NotExecutedProof { redirect_to: None }),
-            Status::ReplyFull if is_read || is_planted(PlantedBug::ExecutedSentAgain) => {
-                Self::Resubmit(NotExecutedProof { redirect_to: None })
-            }
+            Status::ReplyFull if is_read => Self::Resubmit(NotExecutedProof { redirect_to: None }),
             Status::ReplyFull | Status::Forgotten => Self::Unknown(Doubt::Forgotten),
             status => status_to_result(status).map_or_else(Self::Rejected, Self::Applied),
         }

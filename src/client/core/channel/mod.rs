@@ -30,7 +30,6 @@ use sunstar_wire::map::GroupView;
 
 use self::members::{Lanes, LeaderProbe};
 use super::batch::{Batch, BatchState, StagedBatch};
-use super::planted::{PlantedBug, is_planted};
 use super::shared::SharedState;
 use super::unrouted::Caller;
 use super::wire_fields::WireFields;
@@ -407,7 +406,6 @@ impl Channel {
     fn min_pending_sequence(&self, session: SessionId) -> Sequence {
         let mut writes = self.in_flight.iter().filter_map(|batch| batch.session_sequence);
         let in_flight = writes.find(|&(id, _)| id == session).map(|(_, first)| first);
-        let in_flight = in_flight.filter(|_| !is_planted(PlantedBug::AwaitedForgotten));
         let staged = || self.staged_writes.front().map(|staged| staged.first_sequence);
         in_flight.or_else(staged).unwrap_or(self.next_sequence)
     }

@@ -12,7 +12,6 @@ use super::{Channel, SessionState, TRIES_PER_MEMBER};
 use crate::api::{Doubt, Evidence, Outcome, Place, Rejection};
 use crate::core::batch::{Batch, BatchState, decode_commands};
 use crate::core::completions::is_internal_ticket;
-use crate::core::planted::{PlantedBug, is_planted};
 use crate::core::shared::{MisroutedCommand, SharedState};
 
 /// The reply does not match its request: the connection cannot be trusted any more.
@@ -84,11 +83,7 @@ impl Channel {
         shared: &mut SharedState,
     ) -> Result<(), ReplyMismatch> {
         let request = reply.head.request;
-        let matches_reply = |batch: &Batch| {
-            is_planted(PlantedBug::ReplyToAnyFrame) && batch.callers.len() == reply.len()
-        };
-        let ours = |batch: &Batch| batch.request_id == request || matches_reply(batch);
-        let Some(at) = self.in_flight.iter().position(ours) else {
+        let Some(at) = self.in_flight.iter().position(|batch| batch.request_id == request) else {
             // The reply answers either a probe or a frame that has already completed.
             self.on_probe_reply(link, &reply.head, shared);
             return Ok(());
@@ -103,9 +98,7 @@ impl Channel {
                 }
                 // These reads were resent, so ignore the first node's late reply. Mixing the replies of two nodes could
                 // let a later read see older data than an earlier one.
-                _ if is_ordered_read && !is_planted(PlantedBug::AbandonedReadCounts) => {
-                    return Ok(());
-                }
+                _ if is_ordered_read => return Ok(()),
                 _ => {}
             }
             if self.link == Some(link) {
@@ -121,7 +114,6 @@ impl Channel {
         match reply.head.outcome {
             status @ (Fate::NotLeader | Fate::WrongGroup) => {
                 batch.state = BatchState::WaitingToSend;
-                batch.may_have_executed &= !is_planted(PlantedBug::RefusalEndsDoubt);
                 shared.map_stale |= status == Fate::WrongGroup;
                 self.on_not_leader(link, reply.head.leader, shared);
             }
@@ -278,7 +270,7 @@ impl Channel {
         if self.session == SessionState::Open(session) && !must_stay {
             self.forget_session(shared);
         }
-        if batch.may_have_executed && !is_planted(PlantedBug::ExpiryEndsDoubt) {
+        if batch.may_have_executed {
             fail_batch(batch, Outcome::Unknown(Doubt::SessionExpired), shared);
         } else {
             shared.reroute_batch(batch);
@@ -344,11 +336,6 @@ impl Channel {
             return was_called;
         }
         self.abandon_requests(link);
-        if is_planted(PlantedBug::RetriedAsNew) {
-            for batch in std::mem::take(&mut self.in_flight) {
-                shared.reroute_batch(batch);
-            }
-        }
         if self.link == Some(link) {
             self.fail_over(shared);
         }

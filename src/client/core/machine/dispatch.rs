@@ -16,7 +16,6 @@ use sunstar_wire::client::OperationKind;
 
 use super::Core;
 use crate::api::Rejection;
-use crate::core::planted::{PlantedBug, is_planted};
 use crate::core::redirects::{Redirect, take_expired};
 use crate::core::shared::MisroutedCommand;
 use crate::core::unrouted::{Caller, UnroutedCommand};
@@ -30,22 +29,16 @@ impl Core {
     /// Stages a command or atomic batch on its slot's channel, or queues it until it can be routed. `caller` belongs to
     /// the first command.
     pub(super) fn route(&mut self, slot: Slot, commands: &[WireFields<'_>], caller: Caller) {
-        if caller.follows_previous
-            && !(is_planted(PlantedBug::PipelinePassesHold)
-                && (self.redirects.has_paused_commands() || !self.lock_waiters.is_empty()))
-        {
+        if caller.follows_previous {
             self.chain_or_park(slot, &commands[0], caller);
         } else if !self.lock_waiters.is_empty()
             && let Some(entry_id) = self.lock_waiters.find_by_stream(caller.order_stream, slot)
             && !bypasses_locks(&commands[0])
-            && !is_planted(PlantedBug::PipelinePassesHold)
         {
             self.lock_waiters.add_command(entry_id, UnroutedCommand::new(commands, caller));
         } else if self.unmapped_slots.contains(&slot) {
             self.defer_until_new_map(UnroutedCommand::new(commands, caller));
-        } else if self.redirects.is_paused(slot, self.shared.now)
-            && !(is_planted(PlantedBug::PipelinePassesHold) && self.redirects.has_paused_commands())
-        {
+        } else if self.redirects.is_paused(slot, self.shared.now) {
             if caller.deadline <= self.shared.now + self.min_time_to_retry() {
                 return self.reject_command(
                     &UnroutedCommand::new(commands, caller),

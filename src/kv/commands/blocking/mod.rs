@@ -49,7 +49,6 @@ use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::keyspace::DatabaseKey;
 use crate::calls::wait::{WaitAttempt, WaitCondition, queue_id_of};
 use crate::calls::{Keyspace, Outcome, Reply, atomicity};
-use crate::planted::{PlantedBug, is_planted};
 use crate::state::waiters::{Waiter, waiter_record_name, wakeup_token};
 
 /// The size limits of a blocked command in bytes: the current one, and the one before cluster version 4.
@@ -203,9 +202,7 @@ fn enqueue_and_reply(space: &mut Keyspace<'_>, name: &[u8], mut waiter: Waiter, 
     let now = space.slot_ms();
     let next = next_lease_renewal_ms(now).min(waiter.deadline);
     // `next` may be in the past: the deadline uses the clock of the first key's slot, which may lag this slot's.
-    let renew_ms =
-        if is_planted(PlantedBug::HeldPopWaits) { next - now } else { next.saturating_sub(now) };
-    let renew_ms = renew_ms.min(space.unblocks_in_ms.take().unwrap_or(u64::MAX));
+    let renew_ms = next.saturating_sub(now).min(space.unblocks_in_ms.take().unwrap_or(u64::MAX));
     reply.push_raw(&WaitNotice { token: wakeup_token(name), renew_ms }.encode());
 }
 
@@ -279,9 +276,6 @@ fn maybe_serve_waiter(
         }
         return false;
     }
-    if is_planted(PlantedBug::WaiterServedTwice) {
-        _ = retry_waiter(space, &waiter, WaitAttempt::Retry, &mut Reply::default());
-    }
     deliver_reply(space, name, waiter, reply.into_bytes());
     true
 }
@@ -311,9 +305,6 @@ fn try_command(
     reply.truncate(0);
     match failure {
         Failure::WouldBlock(wait) => return Ok(Some(*wait)),
-        Failure::Locked if is_planted(PlantedBug::HeldPopWaits) => {
-            return Ok(Some(WaitCondition::new(0, Kind::List, &[], 0)));
-        }
         Failure::Locked | Failure::NoMemory(_) => return Err(failure),
         // The gateway continues the wait across groups, so it needs the stream IDs that `$` resolved to.
         Failure::SlotNotServed if space.rules().hands_back_waits() => {

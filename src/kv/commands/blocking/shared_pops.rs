@@ -31,7 +31,6 @@ use crate::calls::failure::SYNTAX;
 use crate::calls::keyspace::DatabaseKey;
 use crate::calls::wait::{WaitAttempt, queue_id_of};
 use crate::calls::{Keyspace, Outcome, Reply};
-use crate::planted::{PlantedBug, is_planted};
 use crate::state::waiters::{Waiter, waiter_record_name};
 
 /// The most additional blocked clients that one client's cross-group pop also pops for. Its first attempt assumes that
@@ -223,7 +222,7 @@ impl MultiClientPop<'_> {
             if self.first_client_pop.kind == Kind::List { b"+list\r\n" } else { b"+zset\r\n" };
         let is_full = self.empty_keys.len() >= PRECEDING_KEYS_MAX;
         for &key in keys {
-            if self.empty_keys.contains(key) || is_planted(PlantedBug::GuestSkipsEarlierKeys) {
+            if self.empty_keys.contains(key) {
                 continue;
             }
             if is_full {

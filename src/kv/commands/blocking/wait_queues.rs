@@ -9,7 +9,6 @@ use sunstar_txn::locks::WaitNotice;
 use super::records::{RECORD_TTL_MS, locate_queue};
 use crate::calls::failure::static_error;
 use crate::calls::{Keyspace, Outcome};
-use crate::planted::{PlantedBug, is_planted};
 use crate::state::waiters::{Waiter, wakeup_token};
 
 /// How often a gateway must renew a blocked client's wait, and how long the wait lasts without that, in ms.
@@ -48,9 +47,7 @@ pub(super) fn enqueue(space: &mut Keyspace<'_>, name: &[u8], waiter: &mut Waiter
         cursor.edit(Kind::SortedSet, |queue| {
             if !queue.contains(member) {
                 let last = queue.len().checked_sub(1).map_or(0.0, |rank| queue.at(rank).score());
-                let is_first = is_planted(PlantedBug::NewestWaiterFirst) && !queue.is_empty();
-                let score = if is_first { queue.at(0).score() - 1.0 } else { last + 1.0 };
-                queue.set_score(member, score);
+                queue.set_score(member, last + 1.0);
             }
         });
         cursor.set_expiry(expiry);

@@ -23,7 +23,6 @@ use crate::calls::key_usage::{CallLockState, LockBehavior};
 use crate::calls::keyspace::DatabaseKey;
 use crate::calls::wait::{WaitAttempt, queue_id_of};
 use crate::calls::{Args, Keyspace, Outcome, Reply};
-use crate::planted::{PlantedBug, is_planted};
 use crate::state::waiters::{PausedWaitQueue, Waiter, waiter_record_name, wakeup_token};
 
 /// A blocking command, restricted to the client's keys in this group.
@@ -97,7 +96,7 @@ pub(crate) fn end_cross_group_wait(space: &mut Keyspace<'_>, id: &[u8]) {
     let waiter = Waiter::find(space.tables(), space.slot, &name);
     let Some(waiter) = waiter.filter(is_cross_group_waiter) else { return };
     remove_waiter(space, &name, &waiter);
-    if space.tables().has_locks() && !is_planted(PlantedBug::ReservationLeftBehind) {
+    if space.tables().has_locks() {
         let slots = waiter.queue_ids.iter().map(|&queue_id| locate_queue(queue_id).0);
         reservations::release_reserved_keys(space, &name, slots);
     }

@@ -19,7 +19,6 @@ use crate::calls::call::Call;
 use crate::calls::failure::Failure;
 use crate::calls::key_usage::GroupTxnStep;
 use crate::calls::{Args, Keyspace, Outcome, Reply, work};
-use crate::planted::{PlantedBug, is_planted};
 
 /// The size limit of the writes that a transaction prepares in one group, and of their replies. Both go into the log,
 /// and a short request can make either large.
@@ -173,7 +172,7 @@ fn run_key_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         outcome?;
         let prepares =
             space.lock_state.group_txn_step.as_ref().is_some_and(|it| it.encoded_writes.is_some());
-        if !prepares || is_planted(PlantedBug::ScriptWritesNotPrepared) {
+        if !prepares {
             return Ok(());
         }
         record_write(space, ordinal, &scope.around(&call_of(args.all)))

@@ -23,7 +23,6 @@ use crate::calls::remote::CrossSlotRequests;
 use crate::calls::wait::WaitAttempt;
 use crate::calls::{Keyspace, Outcome, Reply, atomicity};
 use crate::commands::blocking::{AwaitedKeys, pop_and_serve_waiters};
-use crate::planted::{PlantedBug, is_planted};
 
 /// The result of executing a transaction's call once in its home slot.
 struct CommitAttempt {
@@ -57,7 +56,7 @@ pub(crate) fn try_commit(
     let fence = txn_fence(space);
     let (remote, call) = work.decode(space)?;
     let is_first = step.transaction.fence == NO_FENCE && work.participant_replies.is_empty();
-    if !is_first && step.transaction.fence != fence && !is_planted(PlantedBug::FenceIgnored) {
+    if !is_first && step.transaction.fence != fence {
         return write_answer(reply, &Answer::Aborted);
     }
     step.transaction.fence = fence;
@@ -269,8 +268,7 @@ pub(crate) fn resolve_txn(space: &mut Keyspace<'_>, transaction: &Transaction) -
     }
     if let Ok(Some(prepared)) = HoldRecord::find(space, transaction) {
         // The transaction's own coordinator sends `lease_ms` 0, so it can abort before the lease ends.
-        let has_lease =
-            space.slot_ms() < prepared.lease_end_ms || is_planted(PlantedBug::AskingRenewsHold);
+        let has_lease = space.slot_ms() < prepared.lease_end_ms;
         if has_lease && transaction.lease_ms > 0 {
             return Answer::Alive;
         }

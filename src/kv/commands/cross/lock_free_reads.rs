@@ -22,7 +22,6 @@ use crate::calls::keyspace::GroupLogPosition;
 use crate::calls::{Keyspace, Outcome, Reply};
 use crate::commands::keyspace::slots::{key_count, served_slots_from};
 use crate::locks::conflicts::is_unlocked;
-use crate::planted::{PlantedBug, is_planted};
 use crate::state::State;
 use crate::state::applied::index_of_version;
 
@@ -56,7 +55,6 @@ pub(crate) fn read_with_version_hash(
             validity = validity.intersect(validity_window(space, key, entry));
             let key_stamp = match entry {
                 Some(entry) => [1 + space.expired_field_count(key, entry), entry.meta().version],
-                None if is_planted(PlantedBug::StampMissesRemovals) => [0, 0],
                 None => [0, space.tables().last_key_removal_version(Slot::of_key(key))],
             };
             Ok::<_, Failure>(content_hash::of_words(stamp, &key_stamp))

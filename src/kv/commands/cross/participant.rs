@@ -13,7 +13,7 @@ use sunstar_txn::envelope::CoveredSlots;
 use sunstar_txn::{Answer, Transaction};
 
 use super::answers::{reply_lock_conflict, write_answer};
-use super::prepared::{ExecutionContext, HoldRecord, LOG2_RNG_DRAWS_PER_REQUEST, WriteSet};
+use super::prepared::{HoldRecord, LOG2_RNG_DRAWS_PER_REQUEST, WriteSet};
 use super::txn_step::{StepRejection, TxnStep, validity_window};
 use super::{grouped, legacy, prefetch, transfers};
 use crate::api::memory_budget::MemoryBudget;
@@ -27,7 +27,6 @@ use crate::calls::{Keyspace, Outcome, Reply, atomicity, work};
 use crate::commands::blocking::AwaitedKeys;
 use crate::commands::keyspace;
 use crate::locks::conflicts::{Conflict, conflict_in_slots};
-use crate::planted::{PlantedBug, is_planted};
 
 /// Handles `HOLD`, the prepare phase of two-phase commit, for one slot, a slot range or the whole group. Replaces
 /// whatever the same transaction prepared here earlier.
@@ -107,8 +106,7 @@ fn begin_slot_range_prepare(
     let holder = conflict_in_slots(tables, &range, |it| {
         matches!(it.kind, LockKind::Prepared | LockKind::Pipeline)
     });
-    let has_locks = holder.is_some() || tables.has_locked_slot_in(&range);
-    if has_locks && !is_planted(PlantedBug::RunOverHeldSlots) {
+    if holder.is_some() || tables.has_locked_slot_in(&range) {
         prepared.clear_execution_context();
         prepared.store(space, 0);
         space.exempt_from_memory_limit();
@@ -183,9 +181,7 @@ pub(crate) fn store_hold_record(
     bytes: Range<u64>,
 ) -> Outcome {
     space.budget.check(bytes.end, space.adds_data)?;
-    let reserved_bytes =
-        if is_planted(PlantedBug::RunNeedsRoom) { 0 } else { bytes.end - bytes.start };
-    prepared.store(space, reserved_bytes);
+    prepared.store(space, bytes.end - bytes.start);
     if bytes.is_empty()
         && prepared.all_writes(space.slot).all(|it| only_removes_keys(space, it.encoded_writes))
     {
@@ -310,15 +306,12 @@ pub(crate) fn abort(space: &mut Keyspace<'_>, it: &Transaction, reply: &mut Repl
 /// Fails if a write still cannot run, which is a bug. The call is then undone, so the record keeps its writes and the
 /// health check `slot_held` reports it.
 pub(crate) fn commit_prepared(space: &mut Keyspace<'_>, transaction: &Transaction) -> Outcome {
-    let Ok(Some(mut prepared)) = HoldRecord::find(space, transaction) else { return Ok(()) };
+    let Ok(Some(prepared)) = HoldRecord::find(space, transaction) else { return Ok(()) };
     prepared.remove(space);
-    if is_planted(PlantedBug::HeldRunsLater) {
-        prepared.execution_context = ExecutionContext::from_keyspace(space);
-    }
     apply_prepared(space, &prepared)?;
     transfers::remove_uploaded_values(space, transaction.nonce);
     space.lock_state.lock_behavior = LockBehavior::WaitWithoutLocking;
-    if !commit_ignores_limits(space) {
+    if !space.rules().commits_without_limits() {
         space.start_work_meter();
     }
     Ok(())
@@ -327,9 +320,7 @@ pub(crate) fn commit_prepared(space: &mut Keyspace<'_>, transaction: &Transactio
 /// Commits the writes that a transaction has prepared in the current slot. Skips writes to slots that this group does
 /// not own, which occur after disaster recovery has reassigned slots, or when a backup commits one slot at a time.
 pub(crate) fn apply_prepared(space: &mut Keyspace<'_>, prepared: &HoldRecord) -> Outcome {
-    if !is_planted(PlantedBug::RunNeedsRoom) {
-        space.budget = MemoryBudget::UNLIMITED;
-    }
+    space.budget = MemoryBudget::UNLIMITED;
     space.lock_state.lock_behavior = LockBehavior::IgnoreLocks;
     if !prepared.writes_by_slot.is_empty() {
         prefetch::prefetch_slot_writes(space.tables(), prepared.all_writes(space.slot).skip(1));
@@ -340,12 +331,9 @@ pub(crate) fn apply_prepared(space: &mut Keyspace<'_>, prepared: &HoldRecord) ->
     parts.next().map_or(Ok(()), |own| {
         prepared.run_in_context(space, |space| run_slot_writes(space, own, reply))
     })?;
-    for mut part in parts {
+    for part in parts {
         if space.tables().owns(part.slot) {
             space.in_scope(part.slot, space.scope, |space| {
-                if is_planted(PlantedBug::HeldRunsLater) {
-                    part.execution_context = ExecutionContext::from_keyspace(space);
-                }
                 part.execution_context
                     .run_in_context(space, |space| run_slot_writes(space, part, reply))
             })?;
@@ -354,20 +342,15 @@ pub(crate) fn apply_prepared(space: &mut Keyspace<'_>, prepared: &HoldRecord) ->
     Ok(())
 }
 
-fn commit_ignores_limits(space: &Keyspace<'_>) -> bool {
-    space.rules().commits_without_limits() && !is_planted(PlantedBug::CommitMeetsLimit)
-}
-
 fn run_slot_writes(space: &mut Keyspace<'_>, part: WriteSet<'_>, reply: &mut Reply) -> Outcome {
     let WriteSet { command_index, mut encoded_writes, .. } = part;
-    let mut command_index =
-        u64::from(command_index) + u64::from(is_planted(PlantedBug::RunDrawsAnew));
+    let mut command_index = u64::from(command_index);
     let mut arguments = Arguments::new();
     while let Some(args) = take_argument(&mut encoded_writes).and_then(|it| arguments.parse(it)) {
         space.set_random_numbers_drawn(command_index << LOG2_RNG_DRAWS_PER_REQUEST);
         command_index += 1;
         let call = Call::from_args(space, args);
-        if commit_ignores_limits(space) {
+        if space.rules().commits_without_limits() {
             run_committed_write(space, call, encoded_writes.is_empty(), reply)?;
         } else {
             legacy::apply_committed_write(space, call);

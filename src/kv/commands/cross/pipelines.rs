@@ -14,7 +14,6 @@ use crate::commands::blocking::has_cross_group_waiters;
 use crate::locks::conflicts::{Conflict, LockRequester, find_conflicting_lock};
 use crate::locks::leases::{self, LEASE_MS};
 use crate::locks::queue::{self, QueuePosition};
-use crate::planted::{PlantedBug, is_planted};
 
 const LOCK_EXPIRED: Failure = static_error(
     "TRYAGAIN it has reached its group too late to keep its place in the pipeline. Nothing was executed",
@@ -68,8 +67,7 @@ pub(crate) fn release_lock(space: &mut Keyspace<'_>, nonce: u64, reply: &mut Rep
 
 /// Lets a command use the keys that its pipeline `nonce` has locked. The caller must revoke the access afterwards.
 pub(crate) fn require_pipeline_lock(space: &mut Keyspace<'_>, nonce: u64) -> Outcome {
-    let has_lock = try_use_pipeline_lock(space, nonce);
-    if has_lock || is_planted(PlantedBug::LapsedClaimEntered) { Ok(()) } else { Err(LOCK_EXPIRED) }
+    if try_use_pipeline_lock(space, nonce) { Ok(()) } else { Err(LOCK_EXPIRED) }
 }
 
 /// Lets the call use the keys that pipeline `nonce` has locked; false if the lock no longer exists. Each use in a log

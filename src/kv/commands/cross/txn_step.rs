@@ -13,7 +13,6 @@ use crate::calls::key_usage::{CallLockState, LockBehavior};
 use crate::calls::{Keyspace, Outcome, Reply};
 use crate::locks::conflicts::{Conflict, LockRequester};
 use crate::locks::queue::QueuePosition;
-use crate::planted::{PlantedBug, is_planted};
 
 #[derive(Clone, Copy)]
 pub(crate) struct TxnStep {
@@ -75,8 +74,7 @@ impl TxnStep {
     /// Gives the hold record the coordinator's proposed timestamp, unless the clock skew is too large. Returns
     /// whether the record now has that timestamp.
     pub(crate) fn adopt_time(&self, space: &Keyspace<'_>, prepared: &mut HoldRecord) -> bool {
-        let params = self.params.filter(|_| !is_planted(PlantedBug::OwnDates));
-        let Some(params) = params else { return false };
+        let Some(params) = self.params else { return false };
         if params.is_clock_skew_acceptable(space.unix_ms())
             || params.is_timestamp_confirmed && self.transaction.home == space.slot
         {
@@ -120,7 +118,6 @@ impl TxnStep {
             let mut locks =
                 space.tables().locks_of(slot, LockKind::Prepared, self.transaction.nonce);
             locks.any(|lock| lock.stored_in_slot != space.slot)
-                && !is_planted(PlantedBug::KeepersShareGroup)
         };
         usage.group_txn_step.as_ref().is_some_and(|it| it.must_prepare_each_slot)
             || usage.used_keys.borrow().iter().any(|key| key.slot().is_none_or(is_kept_elsewhere))

@@ -30,7 +30,6 @@ use crate::calls::inline_args::Arguments;
 use crate::calls::keyspace::{CallContext, GroupLogPosition};
 use crate::calls::{Keyspace, Outcome, Reply, atomicity};
 use crate::locks::conflicts::Conflict;
-use crate::planted::{PlantedBug, is_planted};
 use crate::state::State;
 
 /// Executes a logged call in `slot`. If the status is `Ok`, `buffer` holds the reply. `WindowExceeded` means that the
@@ -129,7 +128,7 @@ fn answer_read(
         (args, envelope) = (call, Envelope::read(call));
     }
     let opened = unwrap_envelopes(&mut space, args, &mut envelope);
-    if state.tables.is_slot_locked(slot) && !is_planted(PlantedBug::HeldSlotRead) {
+    if state.tables.is_slot_locked(slot) {
         return finish_reply(
             &space,
             Err(space.fail_locked(Conflict::with_locked_slot(slot))),

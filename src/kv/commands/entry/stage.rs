@@ -17,7 +17,6 @@ use sunstar_store::table::records::PIECEWISE_TRANSFER_PREFIX;
 use super::staged_acl;
 use crate::calls::failure::{Failure, MALFORMED, limit_error};
 use crate::calls::{Keyspace, Outcome, Reply, atomicity};
-use crate::planted::{PlantedBug, is_planted};
 use crate::state::long_replies::reply_handle;
 
 /// The TTL of a staged call after its latest piece, in milliseconds. A staged reply gets one more second per MiB.
@@ -97,11 +96,7 @@ fn append_uploaded_piece(
     }
     let expiry = space.slot_ms() + PIECES_TTL_MS;
     let mut cursor = space.internal_record_cursor(&name);
-    if !is_planted(PlantedBug::PieceDropped) || length == 0 {
-        cursor.append(bytes);
-    } else {
-        cursor.zero_extend(length + bytes.len());
-    }
+    cursor.append(bytes);
     cursor.set_expiry(expiry);
     reply.ok();
     Ok(())

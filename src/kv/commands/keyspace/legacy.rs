@@ -7,12 +7,11 @@ use sunstar_commands::Id;
 use super::slot_range::{check_entry_limit, entry_count_in_range, slots_in_range};
 use super::slots;
 use crate::calls::{Args, Keyspace, Outcome, Reply, work};
-use crate::planted::{PlantedBug, is_planted};
 
 /// Runs `FLUSHDB` or `FLUSHALL` exactly as cluster versions 3 and 4 did, to replay their logs. Unlike the current
 /// flush, it fails if the tables have too many entries, and leaves the surviving entries in another order.
 pub(super) fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    debug_assert!(!space.rules().meters_flushes() || is_planted(PlantedBug::CommitMeetsLimit));
+    debug_assert!(!space.rules().meters_flushes());
     check_entry_limit(entry_count_in_range(space))?;
     let saved_scope = space.scope;
     let flushes_all = args.id() == Id::FLUSHALL;

@@ -22,7 +22,6 @@ use crate::calls::arguments::arg_eq;
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, static_error};
 use crate::calls::{Args, Handler, Keyspace, Outcome, Reply, work};
-use crate::planted::{PlantedBug, is_planted};
 
 /// The most keys that `FLUSHDB` or `FLUSHALL` in a transaction deletes one by one, with an undo log. With more keys, or
 /// no memory for that log, the flush uses two-phase commit, whose last step needs no undo. Scripts have no such limit,
@@ -46,9 +45,7 @@ pub(super) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
         // A cross-group transaction runs this once per slot range. The check matters only for the range whose first
         // slot decides the commit: the other ranges have already waited for conflicting locks to be released.
         Some(range) => space.check_lock(KeyLock::of_whole_slot(*range.start(), mode))?,
-        None if space.tables().owns_all_slots()
-            && !is_planted(PlantedBug::KeyspaceIgnoresHolds) =>
-        {
+        None if space.tables().owns_all_slots() => {
             space.check_lock(KeyLock::of_all_slots(mode))?;
         }
         None => {}
@@ -141,7 +138,7 @@ fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
     if let Some(changes) = space.tables_mut().key_changes_mut() {
         changes.invalidate_all();
     }
-    if !space.rules().meters_flushes() || is_planted(PlantedBug::CommitMeetsLimit) {
+    if !space.rules().meters_flushes() {
         return legacy::flush(space, args, reply);
     }
     let selected = space.scope.database;

@@ -23,7 +23,6 @@ use sunstar_store::table::{Entry, Location, Name};
 
 use crate::api::command::{Operation, Status};
 use crate::locks::conflicts::is_unlocked;
-use crate::planted::{PlantedBug, is_planted};
 
 /// An operation's status and its numeric result.
 pub(crate) type Outcome = (Status, i64);
@@ -49,10 +48,9 @@ pub(crate) fn execute_with_key_location(
     operation: &Operation<'_>,
     at: Location,
 ) -> Outcome {
-    let passes_lock = is_planted(PlantedBug::HeldSlotWritten) && tables.owns(at.slot);
     let is_served = tables.serves_slot(at.slot)
         && is_unlocked(tables, at, operation.key(), LockMode::Exclusive);
-    if !is_served && !passes_lock {
+    if !is_served {
         return (Status::WrongSlot, tables.owns(at.slot).into());
     }
     let (has_events, value_max) =

@@ -17,7 +17,6 @@ use crate::calls::inline_args::Arguments;
 use crate::calls::work;
 use crate::locks::conflicts::LockRequester;
 use crate::locks::leases;
-use crate::planted::{PlantedBug, is_planted};
 
 /// The worst-case instruction cost of a fast-path `SET` or `EXPIRE`, including overwriting a `VALUE_MAX` value.
 pub(crate) const FAST_PATH_WORK_MAX: u64 = VALUE_MAX as u64;
@@ -56,7 +55,7 @@ fn locks_allow_write(tables: &SlotTables, at: Location, nonce: Option<u64>) -> b
     let requester = LockRequester { owner_id: nonce, priority: None };
     let is_free =
         requester.conflicting_lock(tables, KeyLock::of_key(at, LockMode::Exclusive)).is_none();
-    is_entered && (is_free || is_planted(PlantedBug::DirectWritePassesLock))
+    is_entered && is_free
 }
 
 #[inline(never)]

@@ -26,7 +26,6 @@ use crate::calls::failure::{Failure, MALFORMED, static_limit_error};
 use crate::calls::named_keys::visit_keys;
 use crate::calls::{Outcome, atomicity, work};
 use crate::commands::cross::home::run_call;
-use crate::planted::{PlantedBug, is_planted};
 
 /// The number of lock-free attempts of a read-only call before it locks its keys.
 const LOCK_FREE_ATTEMPTS: u32 = 2;
@@ -221,9 +220,7 @@ fn validate_and_commit(
     meter::begin_call(u64::MAX);
     let only_reads = run.groups.written_slots.is_empty() && calls_to_run_at_commit.is_empty();
     if only_reads && number < LOCK_FREE_ATTEMPTS && !link.resume_context().txn_holds_locks {
-        return !has_stale_reads
-            && (is_planted(PlantedBug::RehearsalNotValidated)
-                || run.validate_reads().unwrap_or(false));
+        return !has_stale_reads && run.validate_reads().unwrap_or(false);
     }
     let (read_sets, timestamp, writers) =
         (run.encode_read_sets(), run.groups.timestamp_ms(), run.groups.written_slots.clone());

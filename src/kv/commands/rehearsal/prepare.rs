@@ -27,7 +27,6 @@ use crate::commands::cross::prepared::{ExecutionContext, HoldRecord, WriteSet};
 use crate::commands::cross::txn_step::{StepRejection, TxnStep, validity_window};
 use crate::commands::cross::{home, participant, transfers};
 use crate::commands::transactions::once;
-use crate::planted::{PlantedBug, is_planted};
 
 /// The cap on a value's declared size: more than any node holds, yet too small to overflow a sum of sizes.
 const DECLARED_VALUE_BYTES_MAX: u64 = 1 << 56;
@@ -91,7 +90,7 @@ pub(crate) fn commit(
     let plans = CommitPlans::decode(space, step, &arguments_of(body).unwrap_or_default())
         .ok_or(MALFORMED)?;
     let fence = home::txn_fence(space);
-    if step.transaction.fence != fence && !is_planted(PlantedBug::FenceIgnored) {
+    if step.transaction.fence != fence {
         reply.push_raw(&[&Answer::Aborted.to_bytes()[..], &fence.to_le_bytes()].concat());
         return Ok(());
     }
@@ -298,8 +297,7 @@ impl<'a> CommitPlan<'a> {
         let (mut read_set, mut is_same) = (self.read_set, true);
         while let Some((hash, key)) = take_word(&mut read_set).zip(take_argument(&mut read_set)) {
             space.check_key(key)?;
-            is_same &= key_state_hash(space.tables(), key) == hash
-                || is_planted(PlantedBug::RehearsedReadIgnored);
+            is_same &= key_state_hash(space.tables(), key) == hash;
             let found = space.tables().find_in_dbs(space.slot, key).map(|it| it.0);
             for database in found.chain([0]).collect::<Vec<_>>() {
                 _ = space

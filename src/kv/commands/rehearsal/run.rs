@@ -35,7 +35,6 @@ use crate::calls::{Args, Handler, Keyspace, Outcome};
 use crate::commands::cross::prepared::ExecutionContext;
 use crate::commands::cross::transfers::ADD_ELEMENT_REQUEST;
 use crate::commands::dispatch::run_command;
-use crate::planted::{PlantedBug, is_planted};
 use crate::state::State;
 
 /// Downloading a value of `request size limit / this` bytes (8 KiB) is taken to cost as much as one round trip. It is a
@@ -260,8 +259,7 @@ impl RehearsalRun {
         let mut keys = std::mem::take(&mut self.unvalidated_cached_keys);
         keys.retain(|key| self.remote_key_bytes(key).is_some());
         for (key, found) in self.fetch_key_summaries(keys, 0)? {
-            let is_current =
-                |hash| hash == found.state_hash || is_planted(PlantedBug::CachedCopyTrusted);
+            let is_current = |hash| hash == found.state_hash;
             let values = self.groups.config.cache.get_if_current(&key, is_current);
             let Some(values) = values else { continue };
             for (database, entry) in values.entries {

@@ -20,7 +20,6 @@ use self::credit::ScriptCredit;
 use self::host::ScriptHost;
 use crate::calls::failure::{Failure, SYNTAX, limit_error, static_limit_error};
 use crate::calls::{Args, Keyspace, Outcome, Reply, number};
-use crate::planted::{PlantedBug, is_planted};
 use crate::state::script_activity::ScriptAbortTime;
 
 /// The instruction limit of a script before cluster version 4.
@@ -54,11 +53,7 @@ fn run_lua(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
             "ERR not executed: the same script has just exceeded a limit",
         ));
     }
-    let seed = if is_planted(PlantedBug::ScriptSeededLocally) {
-        std::ptr::from_ref(space.tables()).addr()
-    } else {
-        space.random_below(usize::MAX)
-    };
+    let seed = space.random_below(usize::MAX);
     meter::charge(SCRIPT_BASE_COST + 30 * rest.len() as u64);
     let (is_undoable, added_data) = (space.rolls_back_if_over_limit(), space.adds_data);
     let work_max = usize::try_from(space.work_max()).ok().filter(|_| space.rules().meters_calls());

@@ -102,6 +102,24 @@ fn prepared_key_stays_locked_until_commit_across_snapshots() {
 }
 
 #[test]
+fn a_slot_range_is_prepared_only_after_the_holds_in_it_have_ended() {
+    let (mut host, mut holder) = (TestHost::new(), Coordinator::new(5, &["INCR {t}a", "INCR o"]));
+    holder.prepare(&mut host);
+    // The held slot is not the range's first, whose locks the requests would meet by themselves.
+    let first = Slot::new(other_slot().number() - 1).unwrap();
+    let requests = call_of([encode("ACROSS KEYSPACE DBSIZE")]);
+    let range = call_of([&requests[..], &other_slot().number().to_le_bytes()]);
+    let wide = Transaction { since: 0, ..new_cross_group_txn(6) };
+    let hold = [Step::Hold.of(&wide), range].concat();
+    assert_eq!(Told::read(&host.call_slot(first, &hold)), Some(Told::Draining));
+    holder.commit(&mut host);
+    assert_eq!(Told::read(&host.call_slot(first, &hold)), Some(Told::Draining));
+    holder.send(&mut host, Step::Run, other_slot());
+    let answer = host.call_slot(first, &hold);
+    assert!(matches!(Told::read(&answer), Some(Told::Receipt(_))), "{answer:?}");
+}
+
+#[test]
 fn a_transaction_that_was_aborted_never_commits() {
     let (mut host, mut leader) = (TestHost::new(), Coordinator::new(5, &["SET {t}a 1", "SET o 1"]));
     leader.prepare(&mut host);

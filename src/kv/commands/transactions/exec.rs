@@ -18,7 +18,6 @@ use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, NOT_AN_INTEGER, static_error, wrong_arity};
 use crate::calls::{Args, Keyspace, Outcome, Reply, atomicity, named_keys, number};
 use crate::commands::cross::split;
-use crate::planted::{PlantedBug, is_planted};
 
 /// Before cluster version 4, a transaction executes no more commands once their replies have this many bytes. The last one
 /// may add a value and its framing.
@@ -52,7 +51,7 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     for [key, sign] in local_keys {
         release_watch(space, key, sign);
     }
-    if !unchanged && !is_planted(PlantedBug::WatchIgnored) {
+    if !unchanged {
         reply.null();
         return Ok(());
     }

@@ -33,8 +33,6 @@ use sunstar_base::collections::VecMap;
 use sunstar_base::{Index, NodeId, Term};
 use sunstar_raft::Configuration;
 
-use crate::planted::{PlantedBug, is_planted};
-
 /// How often a leader sends a hash request that some member has not answered, before it asks about a newer entry.
 const REQUEST_SENDS_MAX: u32 = 10;
 
@@ -243,7 +241,7 @@ fn compare_hashes(hashes: &VecMap<NodeId, u64>, configuration: &Configuration) -
     for (node, &hash) in hashes {
         *support.entry(hash).or_default() += usize::from(configuration.is_voter(*node));
     }
-    if support.len() < 2 || is_planted(PlantedBug::StatesNotCompared) {
+    if support.len() < 2 {
         return HashComparison::Equal;
     }
     let voters = configuration.members().filter(|&node| configuration.is_voter(node)).count();

@@ -41,7 +41,7 @@ impl MigrationState {
             let offers = &mut self.outgoing_slot_offers;
             offers.offer_slots_to_new_owners(view, map, &self.exporter, now, &mut effects);
         }
-        if view.slots.epoch() < newest && (skips_maps || view.slots.are_slot_moves_finished()) {
+        if view.slots.epoch() < newest && (skips_maps || !view.slots.has_moving_slots()) {
             self.advance_map_epoch(view, map, now, &mut effects);
         }
         self.reporter.send(view, now, &mut effects);
@@ -65,7 +65,7 @@ impl MigrationState {
             _ if is_halted => {}
             Message::Transition { epoch, gained_slots, lost_slots } => {
                 let may_begin =
-                    view.slots.may_begin_map_epoch(epoch) && view.slots.are_slot_moves_finished();
+                    view.slots.may_begin_map_epoch(epoch) && !view.slots.has_moving_slots();
                 if may_begin && !view.has_pending_control_entry && !view.skips_map_epochs() {
                     effects.propose(&Order::BeginEpoch { epoch, gained_slots, lost_slots });
                 }

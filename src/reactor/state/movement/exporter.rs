@@ -36,7 +36,6 @@ use super::import_budget::INITIAL_RESERVATION_MAX;
 use super::slot_moves::SlotMove;
 use super::state::{slots_of, to_slot_ranges};
 use super::view::{MigrationInputs, MigrationResources};
-use crate::planted::{PlantedBug, is_planted};
 use crate::state::memory::image_cost::{CowImageMemoryCost, CowImagePurpose, IDLE_TIMEOUT};
 
 /// The maximum number of copy rounds before a slot is frozen, however much is left to send. Otherwise the export of a
@@ -155,12 +154,6 @@ impl SlotExporter {
             effects.schedule_step(oldest + EXPORT_TTL);
         }
         self.notify_waiting_destinations(view, now, effects);
-        if is_planted(PlantedBug::DropsBeforeTaken) {
-            let moving = view.machine.migrating_slots();
-            let slots =
-                to_slot_ranges(moving.filter_map(|(it, _)| Some((it, view.slots.target_of(it)?))));
-            return self.drop_handed_over_slots(view, view.slots.epoch(), &slots, now, effects);
-        }
         self.handover_queries.send_due_handover_queries(view, now, effects);
     }
 
@@ -286,7 +279,7 @@ impl SlotExporter {
         slots: &[SlotRun],
         effects: &mut MigrationEffects,
     ) {
-        if view.skips_map_epochs() && !is_planted(PlantedBug::NeverThaws) {
+        if view.skips_map_epochs() {
             for (slot, freeze_index) in slots_frozen_in_epoch(view, epoch, slots) {
                 effects.queue_control_command(&Order::Thaw { slot, freeze_index }, true);
             }
@@ -483,9 +476,8 @@ impl OutgoingSlotExport {
         let next_piece_cursor = match &self.round {
             None => image.all_pieces(self.import_id),
             Some(round) => {
-                let skips_round = is_planted(PlantedBug::SkipsLastRound);
-                let base = if skips_round { &image } else { &round.image };
-                image.changes_since(base, self.import_id, round.next_piece_cursor.next_sequence())
+                let sequence = round.next_piece_cursor.next_sequence();
+                image.changes_since(&round.image, self.import_id, sequence)
             }
         };
         let resend_piece_cursor = next_piece_cursor.clone();

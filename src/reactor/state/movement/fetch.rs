@@ -8,7 +8,6 @@ use super::effects::MigrationEffects;
 use super::import_budget::{INITIAL_RESERVATION_MAX, ImportBudget};
 use super::source::SourceGroup;
 use super::view::MigrationInputs;
-use crate::planted::{PlantedBug, is_planted};
 
 /// How long a leader waits for a control entry to be applied, or for capacity, before it checks again.
 pub(super) const IMPORT_RECHECK_DELAY: Micros = Micros::from_millis(100);
@@ -164,8 +163,7 @@ impl IncomingSlotFetch {
             self.requested_piece = None;
         }
         let has_room = self.reserved_bytes > 0;
-        let is_urgent = self.is_frozen && !is_planted(PlantedBug::FrozenAwaitsMemory);
-        if !is_urgent && (!has_room || view.resources.disk_full) {
+        if !self.is_frozen && (!has_room || view.resources.disk_full) {
             // There is no memory or disk space for the slot, so check again later. Any arriving piece also triggers a
             // retry.
             effects.schedule_step(now + IMPORT_RECHECK_DELAY);

@@ -29,7 +29,6 @@ use super::source::SourceGroup;
 use super::state::HandoverStatus::{self, RefusedByDestination, TakenByDestination};
 use super::state::{NO_GROUP, slots_of, to_slot_ranges};
 use super::view::MigrationInputs;
-use crate::planted::{PlantedBug, is_planted};
 
 /// The maximum number of slots fetched concurrently: for large slots, and for small slots.
 const FETCHES_MAX: RangeInclusive<usize> = 32..=128;
@@ -53,7 +52,7 @@ pub(crate) struct SlotImporter {
 impl MigrationInputs<'_> {
     /// Whether the group adopts the newest shard map directly, skipping those in between (from cluster version 2 on).
     pub(super) fn skips_map_epochs(self) -> bool {
-        self.machine.rules().skips_epochs() && !is_planted(PlantedBug::EpochsOneByOne)
+        self.machine.rules().skips_epochs()
     }
 
     /// Filters `slots`, which their old group froze to hand over in epoch `number`, to those with status `verdict`.

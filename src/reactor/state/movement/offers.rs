@@ -16,7 +16,6 @@ use super::exporter::SlotExporter;
 use super::fetch::IMPORT_RECHECK_DELAY;
 use super::state::{NO_GROUP, slots_of, to_slot_ranges};
 use super::view::MigrationInputs;
-use crate::planted::{PlantedBug, is_planted};
 
 /// The backoff between rounds of offering slots to their new owners.
 const SLOT_OFFER_RETRY_BACKOFF: Backoff = Backoff::from_millis(100, 800);
@@ -45,7 +44,7 @@ impl SlotOffers {
         effects: &mut MigrationEffects,
     ) {
         let is_done = map.epoch == view.slots.epoch() && view.slots.leaving_slots().is_empty();
-        if is_done || map.epoch < view.slots.epoch() || is_planted(PlantedBug::NothingOffered) {
+        if is_done || map.epoch < view.slots.epoch() {
             return;
         }
         if self.epoch != map.epoch {

@@ -15,7 +15,6 @@ use sunstar_wire::movement::{Order, SlotAssignment, parse_order};
 use super::halt::MigrationHalt;
 use super::slot_moves::SlotMoves;
 use super::state::{GroupSlots, NO_GROUP, slots_of};
-use crate::planted::{PlantedBug, is_planted};
 use crate::state::master::MasterState;
 
 /// The replicated state that the entries of a group's log change.
@@ -174,7 +173,6 @@ impl ReplicatedGroupState<'_> {
         let (index, is_meta) = (self.machine.applied().0, self.group == META);
         let is_known = self.machine.rules().reconciles();
         match order {
-            Order::Recovered { .. } if is_planted(PlantedBug::RecoveryKeepsOwners) => {}
             Order::Recovered { lost_groups } if !is_known => {
                 self.slots.set_lost_groups_awaiting_upgrade(Some(lost_groups));
             }
@@ -252,7 +250,7 @@ impl ReplicatedGroupState<'_> {
         if !self.slots.may_begin_map_epoch(epoch) || self.group == META {
             return Err(ControlCommandError::EpochMismatch { ordered: epoch, present });
         }
-        if !self.slots.are_slot_moves_finished() {
+        if self.slots.has_moving_slots() {
             return Err(ControlCommandError::EpochUnfinished(present));
         }
         self.check_slots_have_state(gained, SlotState::Absent)?;

@@ -26,7 +26,6 @@ use sunstar_wire::movement::SlotAssignment;
 
 use super::halt::MigrationHalt;
 use super::slot_moves::{SlotMove, SlotMoves, StateError, read_array};
-use crate::planted::{PlantedBug, is_planted};
 
 /// The number and header size of the older encoding of `GroupSlots`, for groups that never skipped a shard map.
 const FORMAT_V1: u32 = 1;
@@ -187,11 +186,6 @@ impl GroupSlots {
         !self.arriving_slots.is_empty() || !self.leaving_slots.is_empty()
     }
 
-    /// Whether all slot moves of the current shard map are finished, so that the group may adopt the next map.
-    pub(super) fn are_slot_moves_finished(&self) -> bool {
-        !self.has_moving_slots() || is_planted(PlantedBug::EpochBeginsTooSoon)
-    }
-
     /// A counter that rises with every change of this state.
     pub(crate) const fn change_count(&self) -> u64 {
         self.change_count
@@ -220,8 +214,6 @@ impl GroupSlots {
     /// Whether the group accepts incoming data for `slot` from a migration that belongs to shard map epoch `number`.
     pub(super) fn accepts_pieces(&self, slot: Slot, number: u64) -> bool {
         let since = self.import_pending_since_epoch(slot);
-        let since =
-            since.map(|since| if is_planted(PlantedBug::RefusedIsTaken) { 0 } else { since });
         since.is_some_and(|since| (since..=self.epoch).contains(&number))
     }
 
@@ -241,7 +233,6 @@ impl GroupSlots {
             return HandoverStatus::DestinationMapBehind;
         }
         let passed_on = self.outgoing_move_of(slot).is_some_and(|it| it.epoch >= number);
-        let passed_on = passed_on && !is_planted(PlantedBug::PassedOnIsRefused);
         let is_served = machine.served_slots().contains(slot);
         if number < self.last_epoch_entered_in_order || is_served || passed_on {
             HandoverStatus::TakenByDestination

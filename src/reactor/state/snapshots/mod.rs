@@ -19,7 +19,6 @@ use self::stream::SnapshotStream;
 use self::throttle::SnapshotThrottle;
 use super::memory::image_cost::{CowImageMemoryCost, CowImagePurpose};
 use crate::effects::{Effects, SnapshotWrite};
-use crate::planted::{PlantedBug, is_planted};
 
 /// The delay before the next snapshot after one has failed on a full disk.
 const SNAPSHOT_RETRY_AFTER: Micros = Micros::from_secs(1);
@@ -166,8 +165,7 @@ impl Snapshots {
 
     /// Records that a chunk was written. Returns the snapshot once it is whole and durable.
     pub(crate) fn chunk_written(&mut self, number: u64) -> Option<WriteJob> {
-        let ended = |job: &WriteJob| job.at_end || is_planted(PlantedBug::SnapshotDoneTooSoon);
-        let job = self.write_job.take_if(|job| job.snapshot_id == number && ended(job));
+        let job = self.write_job.take_if(|job| job.snapshot_id == number && job.at_end);
         self.finished_count += u64::from(job.is_some());
         self.is_chunk_due = self.write_job.as_ref().is_some_and(|job| job.snapshot_id == number);
         job

@@ -17,7 +17,6 @@ use sunstar_wal::{self as wal, BatchNumber};
 use super::segment_waits::SegmentWaitStats;
 use crate::convert;
 use crate::effects::{CreateSegment, Effects, LogWrite};
-use crate::planted::{PlantedBug, is_planted};
 
 /// The idle time after which a sealing batch is written. The log alone then proves that everything acknowledged is
 /// durable, so damage cannot be mistaken for a torn tail.
@@ -201,8 +200,7 @@ impl Persistence {
 
     /// Removes and returns the actions that were waiting for log writes which are now durable.
     pub(crate) fn take_ready_actions(&mut self) -> Vec<DeferredAction> {
-        let early = is_planted(PlantedBug::ReleasedWhenIssued);
-        self.take_actions_upto(if early { self.newest_batch } else { self.log.durable_batch() })
+        self.take_actions_upto(self.log.durable_batch())
     }
 
     pub(crate) fn segment_creation_failed(&mut self, segment: wal::SegmentId, now: Time) {

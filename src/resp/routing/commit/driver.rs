@@ -12,7 +12,6 @@ use sunstar_txn::{Answer, Keepers, SlotRanges, Transaction, Unfinished};
 use super::coordination::TxnContext;
 use super::size_probes::WriteSizeChecks;
 use crate::plan::{StepId, Steps};
-use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::{
     BAD_REPLY, CallResult, ErrorClass, Failure, MemoryCharge, Refusal, Rope, SharedBytes,
     UNANSWERED_WRITE_FAILURE,
@@ -232,8 +231,7 @@ impl Host<Rope> for CoordinatorEnv<'_, '_> {
         let topology = self.steps.topology;
         let is_preferred = |slot: &Slot| self.preferred_groups.contains(&topology.group_of(*slot));
         let fit: Vec<_> = slots.iter().copied().filter(is_preferred).collect();
-        let is_free = fit.is_empty() || is_planted(PlantedBug::PrimaryOfStranger);
-        self.txn_context.most_contested_slot(if is_free { slots } else { &fit })
+        self.txn_context.most_contested_slot(if fit.is_empty() { slots } else { &fit })
     }
 
     fn pause(&mut self, longest: Micros) -> Micros {

@@ -28,7 +28,6 @@ use super::pool::TxnBatchPool;
 use crate::connection::Pending;
 use crate::context::Context;
 use crate::plan::StepRequest;
-use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::{CallResult, Failure, Refusal, UNANSWERED_WRITE_FAILURE};
 
 /// The maximum number of transactions that the gateway runs on copies of their keys at once (rehearsals). Each has a
@@ -181,8 +180,7 @@ impl TxnCommitBatcher {
             let expired = self.unbatched_txns.extract_if(.., has_timed_out);
             timed_out.extend(expired.map(|it| (it, Err(Refusal::QueueTimeout.into()))));
         }
-        let mut outcomes = batch.split_outcome(outcome);
-        outcomes.rotate_left(usize::from(is_planted(PlantedBug::MergedRepliesSwapped)));
+        let outcomes = batch.split_outcome(outcome);
         let mut members: Vec<_> = batch.members.into_iter().zip(outcomes).collect();
         if matches!(members[0].1, Err(Failure::Refused(Refusal::BatchFailed))) {
             self.requeue_failed_pipeline_txns(&mut members);

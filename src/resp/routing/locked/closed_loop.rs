@@ -15,7 +15,6 @@ use sunstar_base::{ConnectionId, Time};
 
 use crate::connection::{ClientPhase, Connection};
 use crate::context::Context;
-use crate::planted::{PlantedBug, is_planted};
 
 #[derive(Debug, Default)]
 pub(super) struct ClosedLoopClients {
@@ -30,8 +29,7 @@ impl ClosedLoopClients {
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
-        let earliest = self.next_pipeline_deadlines.values().copied().min();
-        earliest.filter(|_| !is_planted(PlantedBug::RegularAwaitedForEver))
+        self.next_pipeline_deadlines.values().copied().min()
     }
 
     /// Records that a client's pipeline was sent under a shared lock. If the client usually sends again at once, the

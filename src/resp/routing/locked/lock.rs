@@ -18,7 +18,6 @@ use crate::connection::{CommandQueue, Pending, QueueReason, ReplyShape, Sequence
 use crate::context::Context;
 use crate::node::TopologyView;
 use crate::plan::AccessMode;
-use crate::planted::{PlantedBug, is_planted};
 
 /// About the most bytes of commands sent under one lock, so that all reach the Raft log before the lock expires.
 const COMMAND_BYTES_PER_LOCK_MAX: usize = 4 << 20;
@@ -229,7 +228,6 @@ impl PipelineLock {
                         .locks_of(command)
                         .iter()
                         .all(|key| key.conflict_with(refused).is_none())
-                    || is_planted(PlantedBug::ClaimsIgnored)
             });
             let must_skip_log = matches!(
                 command.queue_reason,

@@ -12,7 +12,6 @@ use crate::connection::{
 };
 use crate::context::Context;
 use crate::plan::AccessMode;
-use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::{CallResult, Failure};
 
 /// A pipeline with at most this many runs of same-slot commands is sent one run after another, which is hardly slower
@@ -218,8 +217,7 @@ impl Pipeline {
             let mut is_old = true;
             let reply = reply.map(|bytes| match Answer::read(&bytes) {
                 Some(Answer::Stamped(changed, reply)) => {
-                    is_old = changed <= read.commit_index_before_send.1.0
-                        || is_planted(PlantedBug::AgesIgnored);
+                    is_old = changed <= read.commit_index_before_send.1.0;
                     bytes.slice_ref(reply)
                 }
                 _ => bytes,

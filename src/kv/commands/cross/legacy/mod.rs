@@ -2,23 +2,15 @@
 
 pub(crate) mod slot_locks;
 
-use sunstar_meter::CommandWorkLimits;
-
 use crate::calls::call::Call;
 use crate::calls::{Keyspace, work};
-use crate::planted::{PlantedBug, is_planted};
 
 /// Executes a committed write as cluster version 4 did: if the transaction has locked a slot range, a write that
 /// exceeds version 3's limits is silently lost.
 pub(super) fn apply_committed_write(space: &mut Keyspace<'_>, call: Call<'_>) {
-    debug_assert!(
-        !space.rules().commits_without_limits() || is_planted(PlantedBug::CommitMeetsLimit)
-    );
+    debug_assert!(!space.rules().commits_without_limits());
     if space.slot_range.is_none() {
         space.start_work_meter();
-    } else if is_planted(PlantedBug::CommitMeetsLimit) {
-        let limits = &CommandWorkLimits { elements_max: 2, ..work::LEGACY_COMMAND_WORK_LIMITS };
-        work::start_meter(u64::MAX, limits);
     } else {
         work::start_meter(u64::MAX, &work::LEGACY_COMMAND_WORK_LIMITS);
     }

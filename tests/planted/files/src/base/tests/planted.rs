@@ -2,17 +2,21 @@
 //!
 //! A process enables one bug throughout (`base::planted`), so each suite runs as a child process: the unit tests of
 //! log, merge, state machine and client, and the tests of whole reactors. The first test that fails has found the bug,
-//! provided that it passes without it. Raft's bugs have their own hunt (`tests/raft/planted.rs`).
+//! provided that it passes without it. Raft's bugs have their own hunt (`tests/raft/scripts/planted.rs`).
 
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Command, ExitStatus, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
+
+use sunstar_base::planted;
 
 /// So long a mistake may stay unfound.
 const PATIENCE: Duration = Duration::from_mins(1);
 
-/// What needs clients of a whole cluster: `sunstar-sim --planted-bugs` finds these.
+/// What needs clients of a whole cluster: `cargo xtask planted-sim` finds these.
 const FOR_THE_SIMULATOR: &[&str] = &[
     "SettledByIndex",
     "StepDownSettles",
@@ -75,7 +79,6 @@ const FIRST_LOOKS: &[(&str, &[&str])] = &[
     ("LapsedClaimEntered", &["redis::across_pipelines::a_command_whose"]),
     ("ChainGoesOn", &["redis::one_group::"]),
     ("AgesIgnored", &["redis::across_pipelines::reads_behind"]),
-    ("RunOverHeldSlots", &["redis::across_keyspace::a_held_run"]),
     ("HeldRunFrozen", &["redis::across_keyspace::a_held_run"]),
     ("MergedRepliesSwapped", &["redis::across::transactions_on_the_same"]),
     ("PrimaryOfStranger", &["redis::across_crowds::a_silent_group"]),
@@ -96,6 +99,9 @@ const FIRST_LOOKS: &[(&str, &[&str])] = &[
 /// What the test that is generated from the table of commands must find by itself.
 const FOR_GENERATED_COMMANDS: &[&str] = &["HeldPopWaits", "CommitMeetsLimit"];
 
+/// Set once a test has failed without any mistake. The hunt goes on, and fails at its end.
+static HAS_BROKEN_SUITE: AtomicBool = AtomicBool::new(false);
+
 /// A test binary and what of it runs.
 struct Suite<'a> {
     binary: PathBuf,
@@ -112,14 +118,13 @@ enum Failure {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "how long it takes is what is measured")]
 fn planted_mistakes_are_all_found() {
-    let all = sunstar::planted::names();
+    let all = planted::names();
     let listed = FIRST_LOOKS.iter().map(|(name, _)| name);
     for name in listed.chain(FOR_THE_SIMULATOR).chain(FOR_GENERATED_COMMANDS) {
         assert!(all.contains(name), "{name} is listed here, but planted nowhere");
     }
     let (mut inner, outer, generated) = suites();
-    let wanted = std::env::var("SUNSTAR_BUG").unwrap_or_default();
-    let mistakes = all.iter().filter(|it| it.contains(&wanted));
+    let mistakes = all.iter().filter(|it| planted::is_wanted(it));
     let mistakes = mistakes.filter(|it| !FOR_THE_SIMULATOR.contains(it));
     println!("{:<24} {:>5}  found by", "mistake", "s");
     let mut missed = Vec::new();
@@ -135,6 +140,7 @@ fn planted_mistakes_are_all_found() {
         missed.extend(found.is_none().then_some(mistake));
     }
     assert!(missed.is_empty(), "not found: {missed:?}");
+    assert!(!HAS_BROKEN_SUITE.load(Relaxed), "a test fails without any mistake");
 }
 
 /// Mistakes are listed by module, so the inner suite that finds one is moved to the front for the next.
@@ -164,8 +170,11 @@ impl Suite<'_> {
             }
             Failure::Abort(status) => (status.to_string(), self.first_failure(None).is_some()),
         };
-        assert!(!fails_anyway, "{}: fails without any mistake: {found}", self.binary.display());
-        Some(found)
+        if fails_anyway {
+            println!("{}: fails without any mistake: {found}", self.binary.display());
+            HAS_BROKEN_SUITE.store(true, Relaxed);
+        }
+        (!fails_anyway).then_some(found)
     }
 
     /// The first test that fails in a process that makes `mistake`.
@@ -176,63 +185,41 @@ impl Suite<'_> {
         if let Some(mistake) = mistake {
             command.env("SUNSTAR_MISTAKE", mistake);
         }
-        let begun = Instant::now();
         let mut process = command.spawn().expect("a test binary runs");
         let said = BufReader::new(process.stdout.take().expect("piped"));
-        let mut lines = said.lines().map_while(Result::ok);
-        let failed = lines.find_map(|line| {
-            let test = line.strip_prefix("test ")?.strip_suffix(" ... FAILED")?;
-            Some(Failure::Test(test.trim_end_matches(" - should panic").to_owned()))
+        let (sender, receiver) = mpsc::channel();
+        std::thread::spawn(move || {
+            _ = sender.send(said.lines().map_while(Result::ok).find_map(|line| {
+                let test = line.strip_prefix("test ")?.strip_suffix(" ... FAILED")?;
+                Some(Failure::Test(test.trim_end_matches(" - should panic").to_owned()))
+            }));
         });
-        if failed.is_some() {
+        let patience = if mistake.is_some() { PATIENCE } else { Duration::MAX };
+        let failed = receiver.recv_timeout(patience);
+        if !matches!(failed, Ok(None)) {
             _ = process.kill();
         }
         let status = process.wait().expect("it ran");
-        let failed = failed.or_else(|| (!status.success()).then_some(Failure::Abort(status)));
-        failed.filter(|_| mistake.is_none() || begun.elapsed() < PATIENCE)
+        failed.ok()?.or_else(|| (!status.success()).then_some(Failure::Abort(status)))
     }
 }
 
-/// The suites of single modules, that of whole reactors and the generated test, as `cargo test` builds them.
+/// The suites of single modules, that of whole reactors and the generated test.
 fn suites() -> ([Suite<'static>; 7], Suite<'static>, Suite<'static>) {
     let inner: [(_, &[_]); 7] = [
         ("sunstar_merge", &[]),
-        ("client_units", &[]),
+        ("sunstar_client", &[]),
         ("sunstar_txn", &[]),
         ("sunstar_store", &[]),
         ("sunstar_kv", &["--skip", "tests::states::"]),
         ("sunstar_wal", &[]),
-        ("reactor_units", &["movement::"]),
+        ("sunstar_reactor", &["movement::"]),
     ];
-    let mut cargo = Command::new(env!("CARGO"));
-    // Cargo sets these for this test. `ring` watches them, and would be built again with all that uses it.
-    let is_ours =
-        |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_ours)) {
-        cargo.env_remove(name);
-    }
-    let output = cargo
-        .args([
-            "test",
-            "--no-run",
-            "--lib",
-            "--test=reactor",
-            "--test=*_units",
-            "--message-format",
-            "json",
-        ])
-        .stderr(Stdio::inherit())
-        .output()
-        .expect("cargo runs");
-    assert!(output.status.success(), "the suites cannot be built");
-    let said = String::from_utf8(output.stdout).expect("text");
+    let programs = std::env::var_os("SUNSTAR_SUITES").expect("`cargo xtask planted` sets it");
     let binary = |name: &str| -> PathBuf {
-        let executables = said.lines().filter_map(|line| {
-            let (_, rest) = line.split_once("\"executable\":\"")?;
-            rest.split_once('"').map(|(path, _)| path)
-        });
-        let mut ours = executables.filter(|path| path.contains(&format!("/deps/{name}-")));
-        ours.next().unwrap_or_else(|| panic!("cargo says nothing of {name}")).into()
+        std::env::split_paths(&programs)
+            .find(|path| path.to_string_lossy().contains(&format!("/deps/{name}-")))
+            .unwrap_or_else(|| panic!("{name} was not built"))
     };
     // Backups, and those that try every byte, take long and find nothing that others do not.
     let outer: (_, &[_]) = ("reactor", &["--skip", "every_", "--skip", "backup::"]);

@@ -3,12 +3,14 @@
 //! The test prints the seed and the assertion that find each bug, and the first script whose trace changes.
 
 use std::cell::RefCell;
-use std::panic::{self, AssertUnwindSafe};
+use std::panic;
+use std::path::Path;
 use std::thread;
 
-use sunstar_raft::Bug;
+use sunstar_base::planted::is_wanted;
+use sunstar_raft::planted::{BUGS, Bug, CHOSEN};
 
-use crate::scripts;
+use super::{run, scripts_under};
 use crate::storm::Storm;
 
 /// The number of seeds within which a planted bug must be found. They take about a minute.
@@ -24,6 +26,7 @@ thread_local! {
 
 #[test]
 fn planted_bugs_are_all_found() {
+    assert_eq!(script_that_differs(), None, "it differs without any bug");
     // The panic hook is process-wide, and other tests run concurrently.
     let (hunter, usual) = (thread::current().id(), panic::take_hook());
     panic::set_hook(Box::new(move |info| {
@@ -33,8 +36,7 @@ fn planted_bugs_are_all_found() {
             usual(info);
         }
     }));
-    let wanted = std::env::var("SUNSTAR_RAFT_BUG").unwrap_or_default();
-    let bugs = Bug::ALL.iter().filter(|bug| format!("{bug:?}").contains(&wanted));
+    let bugs = BUGS.iter().filter(|it| is_wanted(it.0)).map(|it| &it.1);
     println!("{:<30} {:>6}  script / law or assertion", "bug", "seed");
     let missed: Vec<_> = bugs.filter(|bug| !is_found(**bug)).collect();
     _ = panic::take_hook();
@@ -43,10 +45,11 @@ fn planted_bugs_are_all_found() {
 
 /// Returns whether a script or a seed finds the bug, and prints which.
 fn is_found(bug: Bug) -> bool {
-    let script = scripts::one_that_differs(&|config| config.planted = Some(bug));
+    CHOSEN.set(Some(bug));
+    let script = script_that_differs();
     let patience = if script.is_some() { CURIOSITY } else { PATIENCE };
     SAID.with(RefCell::take);
-    let found = (0..patience).find(|&seed| fails(bug, seed));
+    let found = (0..patience).find(|&seed| fails(seed));
     let name = format!("{bug:?}");
     let seed = found.map_or("-".to_owned(), |seed| seed.to_string());
     let (by_script, said) = (script.as_deref().unwrap_or("-"), SAID.with(RefCell::take));
@@ -54,15 +57,18 @@ fn is_found(bug: Bug) -> bool {
     found.is_some() || script.is_some()
 }
 
-fn fails(bug: Bug, seed: u64) -> bool {
-    let storm = AssertUnwindSafe(|| {
-        let mut storm = Storm::new(seed);
-        for node in &mut storm.world.nodes {
-            node.config.planted = Some(bug);
-        }
-        storm.weather();
-    });
-    panic::catch_unwind(storm).is_err()
+/// Returns the name of a script whose trace has changed.
+fn script_that_differs() -> Option<String> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/scripts/raft");
+    let path = scripts_under(&root).into_iter().find(|path| {
+        let text = std::fs::read_to_string(path).expect("readable");
+        panic::catch_unwind(|| run(&text)).map_or(true, |trace| trace != text)
+    })?;
+    path.file_stem().map(|name| name.to_string_lossy().into_owned())
+}
+
+fn fails(seed: u64) -> bool {
+    panic::catch_unwind(|| _ = Storm::new(seed).weather()).is_err()
 }
 
 /// Formats the location and the first line of a panic message.

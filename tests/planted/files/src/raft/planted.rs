@@ -1,23 +1,30 @@
-//! Planted bugs: known errors of Raft implementations, which tests enable to prove that they can fail.
-//!
-//! With the Cargo feature `planted-bugs`, `RaftConfig::planted` enables one bug. The tests must find every one:
-//!
-//! ```text
-//! cargo test --test raft planted -- --nocapture
-//! ```
-//!
-//! Without the feature, or without debug assertions, `RaftConfig::has_bug` is a constant `false`.
+//! The bugs that are planted in Raft: known errors of other implementations.
 //!
 //! The design rules out some known bugs, so they are not planted: counting a duplicate acknowledgement twice (`quorum`
 //! takes one value per voter), a pre-candidate that keeps its leader, and delivering a message to the wrong group.
 
-/// A deliberate bug that tests can enable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(
-    not(feature = "planted-bugs"),
-    expect(unreachable_pub, reason = "public with the feature only")
-)]
-pub enum Bug {
+use std::borrow::Cow;
+use std::cell::Cell;
+
+use sunstar_base::{NodeId, Time};
+
+use crate::state::{Raft, VotePromise};
+use crate::types::{Configuration, Doubt, Message, MessageBody, RaftConfig};
+
+thread_local! {
+    /// The bug that all replicas of this thread have.
+    pub static CHOSEN: Cell<Option<Bug>> = const { Cell::new(None) };
+}
+
+/// Whether the named bug is enabled in this thread.
+#[macro_export]
+macro_rules! planted {
+    ($name:ident) => {
+        $crate::planted::CHOSEN.get() == Some($crate::planted::Bug::$name)
+    };
+}
+
+sunstar_base::planted_bugs! {
     // --- persistence ---
     /// A vote is sent before it is durable, so the voter can vote again after a crash (hashicorp/raft#661).
     VoteBeforeDurable,
@@ -194,84 +201,89 @@ pub enum Bug {
     CommitWaitsForHeartbeat,
 }
 
-#[cfg(feature = "planted-bugs")]
-impl Bug {
-    /// All planted bugs.
-    pub const ALL: &[Self] = &[
-        Self::VoteBeforeDurable,
-        Self::RequestBeforeDurable,
-        Self::AckBeforeDurable,
-        Self::RejectBeforeDurable,
-        Self::VoteNotStored,
-        Self::TermNotStored,
-        Self::LeaderCountsUnwritten,
-        Self::CompletionOfAnyTerm,
-        Self::LateCompletionTakesBack,
-        Self::OwnVoteOfAnyTerm,
-        Self::OldTermsCommitByCounting,
-        Self::NoEntryOnTakingOffice,
-        Self::FollowerCommitsItsTail,
-        Self::HeartbeatCommitsUnproven,
-        Self::AckOfWholeLog,
-        Self::RefusesBelowCommit,
-        Self::TruncatesWithoutConflict,
-        Self::AckOfAnyTerm,
-        Self::RefusalBelowMatch,
-        Self::LostAppendsStayLost,
-        Self::ForgottenEntriesNeedNoSnapshot,
-        Self::VotesForShorterLogs,
-        Self::VotesTwice,
-        Self::PreVoteRaisesTerms,
-        Self::LowerTermPreVoteUnanswered,
-        Self::PreVoteRefusalTeachesNothing,
-        Self::PreVotesCountAsVotes,
-        Self::PreCandidateAnswersNobody,
-        Self::DuplicateVotesCount,
-        Self::JointVotesCountTogether,
-        Self::LearnersVotesCount,
-        Self::LowerTermLeaderUnanswered,
-        Self::SilenceKeepsTheLeader,
-        Self::TransferToLaggingVoter,
-        Self::LostTransferHangs,
-        Self::ReadsBeforeCommitInTerm,
-        Self::AnyAnswerConfirmsReads,
-        Self::ReadsConfirmedByOneHalf,
-        Self::LostForwardedReadHangs,
-        Self::JointEntriesCountTogether,
-        Self::LearnersCount,
-        Self::RemovedLeaderCountsItself,
-        Self::RemovedLeaderStays,
-        Self::ConfigurationNotRolledBack,
-        Self::ChangeBeforeCommitInTerm,
-        Self::TwoChangesAtOnce,
-        Self::RemovedVoterMayNotStand,
-        Self::OldSnapshotInstalled,
-        Self::SnapshotWithoutConfiguration,
-        Self::SnapshotKeepsTheLog,
-        Self::LostSnapshotStaysLost,
-        Self::LeaseFromReceipt,
-        Self::ClocksNotCompared,
-        Self::LeaseKeptOnTransfer,
-        Self::LeaseAsLongAsPromise,
-        Self::LeaseNeedsNoPromise,
-        Self::RestartedVoterVotesAtOnce,
-        Self::VotesInDoubt,
-        Self::ProvisionalAcksCount,
-        Self::DoubtNeedsNoSurvey,
-        Self::AnySurveyCounts,
-        Self::BlankReplicaVotesAtOnce,
-        Self::NamedReplicaIsCertain,
-        Self::PastConfigurationIsAFirstStart,
-        Self::LossGoesUnnoticed,
-        Self::RefusedProbeIsRepeated,
-        Self::LifeNotRecorded,
-        Self::RequestBeforeLifeIsRecorded,
-        Self::SurveyKeepsItsNumber,
-        Self::AnyEntryIsTheSubmittedOne,
-        Self::QuietLeaderStays,
-        Self::AnotherLifeLeads,
-        Self::CopiesAreProposedAgain,
-        Self::WaiterHangs,
-        Self::CommitWaitsForHeartbeat,
-    ];
+impl Raft {
+    /// Applies the planted bugs that affect a replica's initial state.
+    pub(crate) fn plant_startup_bugs(&mut self, now: Time) {
+        if planted!(RestartedVoterVotesAtOnce) {
+            self.vote_promise = VotePromise::after_restart(now, None, self.config.election_timeout);
+        }
+        if planted!(BlankReplicaVotesAtOnce) && self.doubt() == Some(Doubt::Blank) {
+            self.recovery = None;
+        }
+    }
+}
+
+impl RaftConfig {
+    /// Whether the receiver adopts this message's higher term. Deliberate bugs enabled by tests can change that.
+    pub(crate) fn should_adopt_message_term(&self, body: &MessageBody) -> bool {
+        match body {
+            MessageBody::PreVote { .. } if planted!(PreVoteRaisesTerms) => true,
+            MessageBody::PreVoteResponse { .. } if planted!(PreVoteRefusalTeachesNothing) => false,
+            _ => body.advances_term(),
+        }
+    }
+
+    /// Whether a planted bug accepts this message from an earlier term.
+    pub(crate) fn accepts_stale_term(&self, message: &Message) -> bool {
+        match message.body {
+            MessageBody::VoteResponse { .. } => {
+                planted!(OwnVoteOfAnyTerm) && message.from == self.node
+            }
+            MessageBody::AppendResponse { .. } => planted!(AckOfAnyTerm),
+            _ => false,
+        }
+    }
+
+    /// Whether a planted bug drops this message from an earlier term without a response.
+    pub(crate) fn ignores_stale_term(&self, body: &MessageBody) -> bool {
+        match body {
+            MessageBody::PreVote { .. } => planted!(LowerTermPreVoteUnanswered),
+            _ => body.is_from_leader() && planted!(LowerTermLeaderUnanswered),
+        }
+    }
+
+    /// Returns the configuration that decides elections: `members`, unless a planted bug alters it.
+    pub(crate) fn election_voters<'a>(&self, members: &'a Configuration) -> Cow<'a, Configuration> {
+        if planted!(JointVotesCountTogether) {
+            return Cow::Owned(merge_joint_voters(members));
+        }
+        if planted!(LearnersVotesCount) {
+            return Cow::Owned(with_extra_voters(members, members.learners.iter().copied()));
+        }
+        Cow::Borrowed(members)
+    }
+
+    /// Returns the configuration that decides commitment: `members`, unless a planted bug alters it.
+    pub(crate) fn commit_voters<'a>(&self, members: &'a Configuration) -> Cow<'a, Configuration> {
+        if planted!(JointEntriesCountTogether) {
+            return Cow::Owned(merge_joint_voters(members));
+        }
+        if planted!(LearnersCount) {
+            return Cow::Owned(with_extra_voters(members, members.learners.iter().copied()));
+        }
+        if planted!(RemovedLeaderCountsItself) {
+            return Cow::Owned(with_extra_voters(members, [self.node]));
+        }
+        Cow::Borrowed(members)
+    }
+
+    /// Returns the configuration that confirms reads: `members`, unless a planted bug alters it.
+    pub(crate) fn read_voters<'a>(&self, members: &'a Configuration) -> Cow<'a, Configuration> {
+        if planted!(ReadsConfirmedByOneHalf) {
+            return Cow::Owned(Configuration::new(members.voters.iter().copied()));
+        }
+        Cow::Borrowed(members)
+    }
+}
+
+fn merge_joint_voters(members: &Configuration) -> Configuration {
+    Configuration::new(members.voters.iter().chain(&members.outgoing).copied())
+}
+
+fn with_extra_voters(
+    members: &Configuration,
+    more: impl IntoIterator<Item = NodeId>,
+) -> Configuration {
+    let voters = members.voters.iter().copied().chain(more);
+    Configuration { outgoing: members.outgoing.clone(), ..Configuration::new(voters) }
 }

@@ -10,7 +10,7 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
-use sunstar::planted;
+use sunstar_base::planted;
 use sunstar_simulation::{LastingFaultKind, Report, RunOptions, has_cross_group_txns};
 
 use crate::arguments::{Arguments, Output};
@@ -43,9 +43,9 @@ struct Hunt {
 /// Searches for all selected planted bugs.
 pub(crate) fn hunt(arguments: &Arguments) -> io::Result<ExitCode> {
     let names = planted::names().into_iter();
-    let wanted = names.filter(|name| name.contains(&arguments.bug));
-    // Bugs that only the test suites can find are tried here only if selected by name.
-    let wanted = wanted.filter(|name| !arguments.bug.is_empty() || elsewhere(name).is_none());
+    let wanted = names.filter(|name| planted::is_wanted(name));
+    // Bugs that only the test suites can find are tried here only with `--all-bugs`.
+    let wanted = wanted.filter(|name| arguments.all_bugs || elsewhere(name).is_none());
     let wanted: Vec<&str> = wanted.collect();
     println!("{:<24} {:>5} {:>6}  found by", "mistake", "s", "seeds");
     let next = AtomicUsize::new(0);
@@ -193,7 +193,7 @@ fn siege(name: &str) -> Option<LastingFaultKind> {
 }
 
 /// Returns the reason, if any, why the simulator is not expected to find a planted bug within a minute. The
-/// suites of `tests/planted` find all of them.
+/// suites of `cargo xtask planted` find all of them.
 fn elsewhere(name: &str) -> Option<&'static str> {
     Some(match name {
         "SaltReused" | "RunReused" | "SaltUnchecked" | "ChainUnchecked" | "HeaderUnchecked" => {
