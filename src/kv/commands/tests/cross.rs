@@ -107,7 +107,7 @@ fn a_slot_range_is_prepared_only_after_the_holds_in_it_have_ended() {
     holder.prepare(&mut host);
     // The held slot is not the range's first, whose locks the requests would meet by themselves.
     let first = Slot::new(other_slot().number() - 1).unwrap();
-    let requests = call_of([encode("ACROSS KEYSPACE DBSIZE")]);
+    let requests = encode_all(&["KEYSPACE DBSIZE"]);
     let range = call_of([&requests[..], &other_slot().number().to_le_bytes()]);
     let wide = Transaction { since: 0, ..new_cross_group_txn(6) };
     let hold = [Step::Hold.of(&wide), range].concat();
