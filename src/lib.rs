@@ -34,21 +34,21 @@ pub mod base {
 }
 #[doc(hidden)]
 mod released;
-#[cfg(not(doc))]
+#[cfg(any(doctest, not(doc)))]
 pub use {sunstar_client as client, sunstar_merge as merge, sunstar_raft as raft};
 // For rustdoc, include these crates as modules instead of re-exporting them. With a re-export, it would expand every
-// `Self` and type alias, and would not run the doc tests.
-#[cfg(doc)]
+// `Self` and type alias, and the declarations would differ from those that the releases documented.
+#[cfg(all(doc, not(doctest)))]
 #[path = "client/lib.rs"]
 pub mod client;
-#[cfg(doc)]
+#[cfg(all(doc, not(doctest)))]
 #[path = "merge/lib.rs"]
 pub mod merge;
-#[cfg(doc)]
+#[cfg(all(doc, not(doctest)))]
 #[path = "raft/lib.rs"]
 pub mod raft;
 // For rustdoc, the sources of `client` and `raft` are part of this crate, so their `crate::` paths need these.
-#[cfg(doc)]
+#[cfg(all(doc, not(doctest)))]
 use {
     client::{api, core, drivers},
     raft::{state, types},
@@ -60,7 +60,7 @@ use {
 pub use sunstar_io as io;
 #[cfg(feature = "load")]
 #[doc(hidden)]
-pub use sunstar_load_engine as load;
+pub use sunstar_load as load;
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub use sunstar_simulation as sim;

@@ -1,6 +1,6 @@
 //! An embedded Raft group: three replicas of a list of words, with disk, network and clock in memory.
 //!
-//! `cargo run -p sunstar-test-raft --example raft_group`
+//! `cargo run -p sunstar-raft --example raft_group`
 
 use std::collections::{BTreeMap, VecDeque};
 

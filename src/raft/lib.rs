@@ -128,3 +128,8 @@ pub use types::{
     RaftConfig, ReadError, ReadState, ReconfigureError, Refusal, RoleKind, SnapshotMeta,
     SnapshotRequest, Standing, Stored, TransferError, WaitFor,
 };
+
+/// Runs the code of `docs/raft-core.md` as doctests.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/raft-core.md")]
+struct RaftGuideDoctests;

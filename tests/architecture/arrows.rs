@@ -256,11 +256,7 @@ fn the_map_has_no_cycle() {
 /// The README's first command builds the package `sunstar` with the features that all default members ask for together.
 #[test]
 fn the_server_is_built_without_what_only_tests_and_benchmarks_need() {
-    let arguments = "tree --locked --edges=normal,build --prefix=none --format={p}[{f}]";
-    let mut cargo = std::process::Command::new(env!("CARGO"));
-    let output = cargo.args(arguments.split(' ')).current_dir(repository()).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let trees = String::from_utf8(output.stdout).unwrap();
+    let trees = crates_with_features("--edges=normal,build");
     // Only the first tree is whole: later ones leave out what was shown.
     let server = trees.split("\n\n").next().filter(|tree| tree.starts_with("sunstar v")).unwrap();
     let line_of = |name| server.lines().find(|line| line.split(' ').next() == Some(name));
@@ -269,16 +265,24 @@ fn the_server_is_built_without_what_only_tests_and_benchmarks_need() {
     assert!(io.ends_with("[]"), "{io}");
 }
 
-/// A crate that is left out of both lists would lose its tests without a word.
+/// Cargo builds a crate and all its dependents again when a selection of packages gives it other features.
 #[test]
-fn cargo_test_runs_the_unit_tests_of_every_crate_once() {
-    let read = |path| std::fs::read_to_string(repository().join(path)).unwrap();
-    let (workspace, units) = (read("Cargo.toml"), read("tests/units/Cargo.toml"));
-    let list = |start| workspace.split_once(start).unwrap().1.split(']').next().unwrap().split('"');
-    for member in workspace.split('"').filter(|it| it.starts_with("src/")) {
-        let is_default = list("\ndefault-members = [").any(|it| it == member);
-        assert_ne!(is_default, units.contains(&format!("/{member}/lib.rs")), "{member}");
-    }
+fn the_other_tests_share_the_build_of_cargo_test() {
+    let [default, all] = ["", "--workspace --exclude=sunstar-bench"].map(crates_with_features);
+    let others: Vec<_> = default.lines().filter(|it| !all.contains(it)).collect();
+    assert!(
+        others.is_empty(),
+        "give these the workspace's features, as dev-dependencies: {others:?}"
+    );
+}
+
+fn crates_with_features(selection: &str) -> String {
+    let mut cargo = std::process::Command::new(env!("CARGO"));
+    cargo.args(["tree", "--locked", "--prefix=none", "--format={p}[{f}]"]);
+    let output = cargo.args(selection.split_whitespace()).current_dir(repository()).output();
+    let output = output.expect("Cargo runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).replace(" (*)", "")
 }
 
 #[test]

@@ -1,71 +1,17 @@
-//! Tests backups of real nodes, and restores into other cluster shapes. `tests/system/backup/run.py` has more.
+//! Tests large backups, and `--follow` under outages. `tests/system/backup/run.py` has more.
 
 use std::fs::{self, File};
 use std::process::{Command, Stdio};
 
-use sunstar::client::{Reply, blocking::Client};
 use sunstar_testbed::{Cluster, Process, Shape, wait_until};
 
 use self::bucket::Bucket;
-use crate::support::{
-    ONE, ONE_SMP2, THREE, connect, path_in, start_native, start_redis, sunstar, testbed,
-};
+use crate::support::backup::{assert_refused, call};
+use crate::support::{ONE, ONE_SMP2, connect, path_in, start_redis, sunstar, testbed};
 
 mod bucket;
 mod refusals;
 mod schedules;
-
-/// Executes a command whose first argument is its key.
-fn call(client: &mut Client, line: &str) -> Reply {
-    let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
-    client.call(words[1], &words).expect("executed").value
-}
-
-fn assert_refused(cluster: &Cluster, words: &[&str], cause: &str) {
-    let (code, refusal) = cluster.ctl().json(words);
-    assert!(code == 1 && refusal.to_string().contains(cause), "{code}: {refusal}");
-}
-
-#[test]
-fn each_cut_is_restored_into_another_shape_and_damage_is_named() {
-    let source = testbed().start(THREE);
-    let directory = source.directory().join("backup");
-    let location = directory.to_str().expect("UTF-8");
-    let (mut client, large) = (connect(&source), vec![7; 1 << 20]);
-    for key in [b"{large}1", b"{large}2"] {
-        client.put(key, &large).expect("written");
-    }
-    let Reply::Bulk(token) = call(&mut client, "SESSION OPEN") else { panic!("no token") };
-    let once = format!("ONCE count {} 1 INCR count", token.escape_ascii());
-    assert_eq!(call(&mut client, &once), Reply::Integer(1));
-    call(&mut client, "SET lock x EXAT 9000000000");
-    let first = source.ctl().done(&["backup", location]);
-    call(&mut client, "DEL lock");
-    call(&mut client, "SET later x");
-    let second = source.ctl().done(&["backup", location]);
-    assert!(second["written_bytes"].as_u64().expect("a number") < 1_000, "{second}");
-
-    let (target, mut client) = start_native(ONE_SMP2, &[]);
-    assert_eq!(target.ctl().done(&["restore", location])["cut"], 2);
-    assert_eq!(call(&mut client, "EXISTS lock"), Reply::Integer(0));
-    assert_refused(&target, &["restore", location], "holds 4 keys");
-    assert_refused(&target, &["backup", location], "holds a backup of cluster");
-    let restore_at = |at: &str| target.ctl().done(&["restore", location, "--replace", "--at", at]);
-    let late = restore_at("2999-01-01T00:00:00Z");
-    assert!(late["warning"].as_str().expect("text").contains("after the last cut"), "{late}");
-    let exact = restore_at(first["time"].as_str().expect("text"));
-    assert!(exact["warning"].is_null(), "{exact}");
-    assert_eq!(call(&mut client, "EXISTS later"), Reply::Integer(0));
-    assert_eq!(call(&mut client, "EXPIRETIME lock"), Reply::Integer(9_000_000_000));
-    assert_eq!(call(&mut client, &once), Reply::Integer(1));
-    assert_eq!(client.get(b"{large}2").expect("read").value, Some(large));
-
-    let part = directory.join("0000000002.backup");
-    let mut bytes = fs::read(&part).expect("the second cut");
-    bytes[60] ^= 1;
-    fs::write(part, bytes).expect("written");
-    assert_refused(&target, &["restore", location, "--replace"], "0000000002.backup is damaged");
-}
 
 #[test]
 fn a_backup_larger_than_the_scratch_space_is_checked_whole_and_restored() {

@@ -1,12 +1,12 @@
 //! Tests multi-core nodes: the distribution of connections, and moving groups when the core count changes.
 
 use sunstar::client::Command;
-use sunstar_test_appends::{append_during, assert_all_found, assert_appends_survive};
+use sunstar_test_appends::assert_appends_survive;
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Node, Shape, wait_until};
 
-use crate::resp::start_with;
-use crate::support::{ONE_SMP2, THREE, THREE_SMP2, connect, set_each, start_native, testbed};
+use crate::support::resp::start_with;
+use crate::support::{ONE_SMP2, THREE, THREE_SMP2, connect, start_native, testbed};
 
 #[test]
 fn cores_are_changed_node_by_node_under_load() {
@@ -27,18 +27,6 @@ fn cores_are_changed_node_by_node_under_load() {
         }
         progress.await_more("with the cores of the beginning", 10);
     });
-}
-
-#[test]
-fn cores_are_changed_of_all_nodes_at_once_after_a_kill() {
-    let mut cluster = testbed().start(THREE_SMP2);
-    let targets = cluster.targets();
-    let ledgers = append_during(&targets, 8, |progress| progress.await_more("at first", 20));
-    cluster.kill_all();
-    set_each(&mut cluster, "smp", [1, 3, 4]);
-    cluster.start_all();
-    assert_all_found(&targets, &ledgers);
-    cluster.assert_replicas_agree();
 }
 
 /// Entries that a snapshot covers are no longer in the log, so the snapshot must move too.

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Node, wait_until};
 
-use crate::resp::start;
+use crate::support::resp::start;
 use crate::support::{ONE, THREE_SMP2, testbed};
 
 const LIMIT: u64 = 160;

@@ -1,10 +1,6 @@
 //! Tests that 100,000 increments each run exactly once, while replies are lost, leaders are killed and slots
 //! move between groups.
 
-mod collections;
-#[cfg(feature = "tokio")]
-mod tokio_client;
-
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 

@@ -7,7 +7,7 @@ use std::net::{SocketAddr, TcpStream};
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::wait::TIMEOUT;
 
-use crate::resp::start_with;
+use crate::support::resp::start_with;
 use crate::support::{ONE, ONE_SMP2, path_in, sunstar, testbed};
 
 /// Sends `SYNC`, and reads no further than the length of the file.

@@ -9,22 +9,15 @@ mod silent_changes;
 use std::fs;
 use std::net::SocketAddr;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use sunstar::client::Reply;
 use sunstar::rdb::{Collection, Type, Writer};
-use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, Process, wait_until};
 
-use crate::support::{ONE, connect, start_native, start_redis, testbed};
-
-const FIXTURE: &[u8] = include_bytes!("../../src/rdb/fixtures/valkey-9.rdb");
+use crate::support::importing::{FIXTURE, export, import, import_from, start_for_redis};
+use crate::support::{ONE, connect, testbed};
 
 const LIBRARY: &str = "#!lua name=library\nredis.register_function('one', function() return 1 end)";
-
-/// Starts one node that acts as a standalone Redis, and connects to it.
-fn start_for_redis() -> (Cluster, Connection) {
-    start_redis(ONE, &["--resp-forward"])
-}
 
 /// Encodes commands, whose words are separated by `|`, as in an append-only file.
 fn commands(lines: &[&str]) -> Vec<u8> {
@@ -51,80 +44,6 @@ fn follow(cluster: &Cluster, source: SocketAddr, flag: &str) -> (Process, impl F
         said().contains("caught up")
     });
     (import, said)
-}
-
-/// Imports `bytes` as a file, and returns the JSON report.
-fn import(cluster: &Cluster, bytes: &[u8], flags: &[&str]) -> Value {
-    fs::write(cluster.directory().join("in.rdb"), bytes).expect("room");
-    import_from(cluster, "in.rdb", flags)
-}
-
-fn import_from(cluster: &Cluster, source: &str, flags: &[&str]) -> Value {
-    let mut command = testbed().command();
-    command.args(["import", source, "--output", "json", "--target", &cluster.targets()[0]]);
-    let output = command.args(flags).current_dir(cluster.directory()).output().expect("it runs");
-    let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
-    assert_eq!(output.status.success(), report["error"].is_null(), "{report}");
-    report
-}
-
-fn export(cluster: &Cluster, flags: &[&str]) -> Vec<u8> {
-    let (path, admin) = (cluster.directory().join("out.rdb"), cluster.all()[0].config().admin);
-    let mut command = testbed().command();
-    command.args(["export", "--admin-addr", &admin.to_string()]).arg(&path).args(flags);
-    let output = command.output().expect("it runs");
-    assert!(output.status.success(), "{output:?}");
-    assert_eq!(command.output().expect("it runs").status.code(), Some(1), "the file exists");
-    let bytes = fs::read(&path).expect("it was written");
-    fs::remove_file(path).expect("it is ours");
-    bytes
-}
-
-#[test]
-fn only_sound_files_are_imported_and_an_export_comes_back() {
-    let (cluster, mut client) = start_native(ONE, &[]);
-    client.put(b"earlier", b"1").unwrap();
-    // Two more keys, in a database that Sunstar lacks, and no checksum.
-    let beyond = b"\xfe\x10\0\x01a\x01v\0\x01b\x01v\xff\0\0\0\0\0\0\0\0";
-    let partly = [&FIXTURE[..FIXTURE.len() - 9], beyond].concat();
-    let refused: [(&[u8], &str, &str); 5] = [
-        (FIXTURE, "--skip-unsupported", "already has keys"),
-        (&partly, "--flush", "add --skip-unsupported"),
-        (&FIXTURE[..FIXTURE.len() - 1], "--flush", "truncated"),
-        (&[FIXTURE, b"*1\r\nx"].concat(), "--flush", "append-only"),
-        (b"\x1f\x8b", "--flush", "gzip -dc"),
-    ];
-    for (bytes, flag, error) in refused {
-        let report = import(&cluster, bytes, &[flag]);
-        assert!(report["error"].to_string().contains(error), "{report}");
-    }
-    assert_eq!(client.get(b"string:plain").unwrap().value, None);
-
-    let report =
-        import(&cluster, &partly, &["--merge", "--skip-unsupported", "--skipped-file=list"]);
-    let skipped = &report["skipped"][0];
-    assert_eq!((&report["keys"], &skipped["count"]), (&json!(18), &json!(2)));
-    assert_eq!(skipped["reason"], "database 16");
-    assert_eq!(fs::read_to_string(cluster.directory().join("list")).unwrap().lines().count(), 2);
-    assert_eq!(client.get(b"earlier").unwrap().value.unwrap(), b"1");
-
-    let exported = export(&cluster, &[]);
-    client.put(b"later", b"1").unwrap();
-    assert_eq!(import(&cluster, &exported, &["--flush"])["keys"], 19);
-    assert_eq!(client.get(b"later").unwrap().value, None);
-    assert_eq!(client.get(b"string:lzf").unwrap().value.unwrap(), b"abc".repeat(100));
-    let elsewhere = client.query(b"string:elsewhere", &[b"IN", b"3", b"GET", b"string:elsewhere"]);
-    assert_eq!(elsewhere.unwrap().value, Reply::Bulk(b"1".into()), "databases are kept apart");
-    assert_eq!(client.get(b"string:elsewhere").unwrap().value, None);
-    let score = client.query(b"zset:large", &[b"ZSCORE", b"zset:large", b"a"]).unwrap();
-    assert_eq!(score.value, Reply::Bulk(b"1.5".into()));
-    let expiry = client.query(b"string:expires", &[b"EXPIRETIME", b"string:expires"]).unwrap();
-    assert!(matches!(expiry.value, Reply::Integer(date) if date.abs_diff(4_102_444_800) < 60));
-    let hash = b"hash:large-expiring";
-    let dates = client.query(hash, &[b"HEXPIRETIME", hash, b"FIELDS", b"2", b"a", b"b"]).unwrap();
-    let Reply::Array(dates) = dates.value else { panic!("not an array") };
-    let [Reply::Integer(date), Reply::Integer(-1)] = dates[..] else { panic!("{dates:?}") };
-    assert!(date.abs_diff(4_102_444_800) < 60);
 }
 
 #[test]

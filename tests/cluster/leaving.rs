@@ -9,7 +9,7 @@ use sunstar_test_authority::Authority;
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::wait_until;
 
-use crate::resp::start;
+use crate::support::resp::start;
 use crate::support::{ONE, RawConnection, THREE, encoded, key_of, testbed};
 
 fn send(gateway: SocketAddr, commands: &str) -> TcpStream {

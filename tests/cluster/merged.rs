@@ -6,7 +6,7 @@ use sunstar::base::GroupId;
 use sunstar_test_appends::assert_appends_survive;
 use sunstar_testbed::{Cluster, Progress, wait_for};
 
-use crate::lanes::await_merging;
+use crate::support::lanes::await_merging;
 use crate::support::{THREE_SMP2, testbed};
 
 const CLIENTS: usize = 6;

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, Node, NodeConfig, Shape, http, wait_for, wait_until};
 
-use crate::resp::start_with;
+use crate::support::resp::start_with;
 use crate::support::{ONE, THREE, items, set_each, testbed};
 
 fn health(cluster: &Cluster) -> (bool, String) {

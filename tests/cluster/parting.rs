@@ -7,7 +7,7 @@ use sunstar::wire::client::Outcome;
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, Progress, wait_for, work_during};
 
-use crate::resp::{ask_any, start_with};
+use crate::support::resp::{ask_any, start_with};
 use crate::support::{RawConnection, THREE_SMP2, key_of, testbed};
 
 /// The number of concurrent clients.

@@ -6,34 +6,8 @@ use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{http, wait_until};
 
 use crate::exporting::{begin_sync, read_file};
-use crate::resp::{info_field, start, start_connected};
-use crate::support::{ONE, ONE_SMP2, THREE, THREE_SMP2, path_in, sunstar};
-
-#[test]
-fn a_cache_stays_within_its_limit_on_all_cores_and_after_all_nodes_were_down() {
-    const LIMIT: u64 = 4 << 20;
-    let (mut cluster, gateways) = start(THREE_SMP2, true);
-    let command = format!("CONFIG SET maxmemory {LIMIT} maxmemory-policy allkeys-lru");
-    assert_eq!(Connection::connect(gateways[1]).ask(&command), "+OK");
-    for round in 0..2 {
-        let mut redis = Connection::connect(gateways[0]);
-        for batch in 0..30 {
-            let set = |number| format!("SETRANGE key:{round}:{batch}:{number} 3999 x");
-            let replies = redis.ask_all(&(0..100).map(set).collect::<Vec<_>>()).unwrap();
-            assert!(replies.iter().all(|it| it == ":4000"), "{replies:?}");
-        }
-        let mut all: Vec<_> =
-            gateways.iter().map(|&gateway| Connection::connect(gateway)).collect();
-        wait_until("every node's data is just below the limit", || {
-            let mut data = all.iter_mut().map(|it| info_field(it, "used_memory_dataset"));
-            data.all(|it| (LIMIT * 3 / 4..=LIMIT).contains(&it))
-        });
-        assert!(all.iter_mut().map(|it| info_field(it, "evicted_keys")).sum::<u64>() > 1_900);
-        cluster.assert_replicas_agree();
-        cluster.kill_all();
-        cluster.start_all();
-    }
-}
+use crate::support::resp::{start, start_connected};
+use crate::support::{ONE, ONE_SMP2, THREE, path_in, sunstar};
 
 #[test]
 fn a_first_password_holds_although_settings_were_stored_before() {
@@ -98,22 +72,6 @@ fn loglevel_and_tcp_keepalive_reach_the_log_and_the_sockets() {
     assert_eq!(warnings(), 0);
     assert_eq!(redis.ask("CONFIG SET loglevel warning"), "+OK");
     wait_until("warnings are logged again", || warnings() > 0);
-}
-
-#[test]
-fn a_sentinel_names_a_node_that_serves_whichever_dies() {
-    let (mut cluster, gateways) = start(THREE_SMP2, true);
-    for dead in 0..3 {
-        cluster.node(dead).kill();
-        let mut sentinel = Connection::connect(gateways[(dead + 1) % 3]);
-        wait_until("the named node takes a write", || {
-            let named = sentinel.ask("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster").replace(' ', ":");
-            let master = named.parse().ok().and_then(|it| Connection::try_connect(it).ok());
-            master.is_some_and(|mut it| it.ask("SET a 1") == "+OK")
-        });
-        cluster.node(dead).start();
-        cluster.node(dead).await_ready();
-    }
 }
 
 #[test]

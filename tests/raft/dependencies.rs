@@ -13,9 +13,7 @@ fn the_manual_advises_dependencies_that_build_only_raft() {
     let arguments = ["tree", "--frozen", "--prefix", "none", "--package", package];
     let output = Command::new(env!("CARGO")).args(arguments).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let mut built = own_crates(str::from_utf8(&output.stdout).unwrap());
-    built.remove(package);
-    assert_eq!(built, advised);
+    assert_eq!(own_crates(str::from_utf8(&output.stdout).unwrap()), advised);
 }
 
 /// Sunstar's crates among those that begin the lines of `text`.

@@ -57,7 +57,7 @@ const DELIVERIES_MAX: usize = 1_000;
 
 #[test]
 fn scripts_say_what_happens() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/raft");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/scripts/raft");
     let scripts = scripts_under(&root);
     assert!(!scripts.is_empty(), "no scripts under {}", root.display());
     for path in scripts {
@@ -69,7 +69,7 @@ fn scripts_say_what_happens() {
 /// The index beside the scripts names each of them, and none that is not there.
 #[test]
 fn every_script_is_in_the_index() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/raft");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/scripts/raft");
     let index = std::fs::read_to_string(root.join("README.md")).expect("the index");
     let links = index.split("](").skip(1).filter_map(|rest| rest.split(')').next());
     let mut named: Vec<PathBuf> = links.map(|link| root.join(link)).collect();

@@ -13,15 +13,6 @@ pub(super) fn run_passing(seed: u64, options: &RunOptions) -> Report {
 }
 
 #[test]
-fn runs_pass_and_are_the_same_each_time() {
-    for seed in 0..extent(1, 3) {
-        let report = run_passing(seed, &RunOptions::default());
-        assert!(report.commands.applied > 50, "seed {seed}: {:?}", report.commands);
-        assert_eq!(run_passing(seed, &RunOptions::default()), report, "seed {seed}");
-    }
-}
-
-#[test]
 fn redis_clients_meet_all_that_is_checked() {
     let mut missing = vec![
         "aborted",

@@ -11,6 +11,7 @@ use super::outcome::{Effect, Rejection};
 /// [`compare_and_set`](Self::compare_and_set)): if one does not hold, nothing happens.
 ///
 /// ```
+/// # mod sunstar { pub use sunstar_client as client; }
 /// use sunstar::client::Multi;
 ///
 /// let transfer = Multi::new()

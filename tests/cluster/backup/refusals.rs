@@ -10,7 +10,7 @@ use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, Ctl, Process, Proxy, free_address, proxy, wait_for, wait_until};
 
 use super::{Bucket, assert_refused, call};
-use crate::resp::{fill, info_field, start_connected};
+use crate::support::resp::{fill, info_field, start_connected};
 use crate::support::{ONE, connect, path_in, start_native, testbed, version_max};
 
 fn back_up(cluster: &Cluster, name: &str) -> String {

@@ -8,7 +8,7 @@ use serde_json::Value;
 use sunstar_testbed::{Cluster, wait_for, wait_until};
 
 use super::assert_refused;
-use crate::resp::start_connected;
+use crate::support::resp::start_connected;
 use crate::support::{ONE, connect, path_in, sunstar, testbed, version_max};
 
 /// The backups that are listed as complete, oldest first.

@@ -6,8 +6,8 @@ use sunstar::client::ClientTls;
 use sunstar_test_authority::{Authority, chain};
 use sunstar_testbed::wait_until;
 
-use super::site::{LOCKED, PASSWORD, Site, TLS, exchange};
 use crate::support::ONE;
+use crate::support::site::{LOCKED, PASSWORD, Site, TLS, exchange};
 
 fn write(site: &Site, file: &str, names: &str) {
     fs::write(site.file(file), chain(names)).unwrap();

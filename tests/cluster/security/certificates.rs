@@ -8,7 +8,7 @@ use sunstar::client::ClientTls;
 use sunstar_test_authority::{Authority, form};
 use sunstar_testbed::{Node, Shape, wait_until};
 
-use super::site::{LOCKED, PASSWORD, Site, TLS, exchange};
+use crate::support::site::{LOCKED, PASSWORD, Site, TLS, exchange};
 use crate::support::{ONE, ONE_SMP2};
 
 /// Replaces the cluster's certificate and authority with the fixture called `name`.

@@ -3,6 +3,5 @@
 mod authorities;
 mod certificates;
 mod sessions;
-mod site;
 mod tls;
 mod users;

@@ -11,8 +11,8 @@ use rustls::{ClientConfig, RootCertStore, SupportedCipherSuite, Tls12CipherSuite
 use sunstar::client::{Access, ClientTls};
 use sunstar::tls::crypto_provider;
 
-use super::site::{Site, TLS};
 use crate::support::ONE;
+use crate::support::site::{Site, TLS};
 
 /// The header and the body of an application data record that was not encrypted with the session's key.
 const FORGED: [&[u8]; 2] = [&[23, 3, 3, 0, 32], &[0; 32]];
@@ -80,7 +80,6 @@ fn clients_whose_records_run_out_reconnect_and_repeat_nothing() {
     for count in 1..=30 {
         assert_eq!(client.increment(b"blocking", 1).unwrap().value, count);
     }
-    #[cfg(feature = "tokio")]
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         use sunstar::client::{Options, tokio::Client};
         let targets = site.cluster.targets();

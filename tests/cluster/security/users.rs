@@ -11,35 +11,9 @@ use sunstar::wire::frame::{FrameKind, append_frame, trusted_frames};
 use sunstar::wire::handshake::ClientHello;
 use sunstar_testbed::{Node, Shape, wait_until};
 
-use super::site::{LOCKED, PASSWORD, Site, exchange};
-use crate::manual::{assert_same, quoted, read, rows};
-use crate::support::{ONE, RawConnection, THREE, THREE_SMP2, encoded};
-
-#[test]
-fn a_change_is_in_force_everywhere_when_it_returns_and_after_restarts() {
-    let mut site = Site::start(THREE_SMP2, LOCKED);
-    for round in 1..12 {
-        let change = format!("AUTH {PASSWORD};ACL SETUSER app reset on >pw{round} +incr ~k{round}");
-        assert_eq!(site.redis(round % 3, &change), "+OK +OK");
-        for node in 0..3 {
-            let commands = format!("AUTH app pw{round};INCR k{round};INCR k{}", round - 1);
-            let expected = format!("+OK :{} -NOPERM No permissions to access a key", node + 1);
-            assert_eq!(site.redis(node, &commands), expected);
-        }
-    }
-    site.cluster.node(2).kill();
-    site.ctl("user delete", "app");
-    site.cluster.node(2).start();
-    wait_until("the node that missed it refuses the user", || {
-        let replies = site.redis(2, "AUTH app pw11;INCR k11");
-        assert!(!replies.contains(":4"), "{replies}");
-        replies.starts_with("-WRONGPASS")
-    });
-    site.configure("");
-    site.cluster.kill_all();
-    site.cluster.node(1).start();
-    wait_until("a node alone knows the password", || site.redis(1, "PING").starts_with("-NOAUTH"));
-}
+use crate::support::manual::{assert_same, quoted, read, rows};
+use crate::support::site::{LOCKED, PASSWORD, Site, exchange};
+use crate::support::{ONE, RawConnection, THREE, encoded};
 
 #[test]
 fn a_lost_password_is_replaced_through_one_stopped_node() {

@@ -13,16 +13,19 @@ pub(crate) fn server(context: &Context) -> Result<PathBuf> {
     Ok(context.target.join("release/sunstar"))
 }
 
-/// A program among the default members, which shares its build with `cargo test`.
-pub(crate) fn tool(context: &Context, name: &str) -> Result<PathBuf> {
-    // Without `--tests`, or with `--package`, features differ and everything is built again.
-    cmd!(context.shell, "cargo build --bin {name} --test architecture").run()?;
-    Ok(context.target.join("debug").join(name))
+/// Selects the packages that share their build with `cargo test`. Fewer or more would change the features of
+/// dependencies, and build everything again.
+pub(crate) const TESTED: [&str; 2] = ["--workspace", "--exclude=sunstar-bench"];
+
+/// `cargo test` with `arguments`, which choose among the tests of the workspace.
+pub(crate) fn tests<'a>(context: &'a Context, arguments: &str) -> Cmd<'a> {
+    cmd!(context.shell, "cargo test {TESTED...}").args(arguments.split_whitespace())
 }
 
-/// A program of a package that is no default member and does not link the server.
-pub(crate) fn separate_tool(context: &Context, name: &str) -> Result<PathBuf> {
-    cmd!(context.shell, "cargo build --package {name}").run()?;
+/// A program of the workspace, from the tests' build.
+pub(crate) fn tool(context: &Context, name: &str) -> Result<PathBuf> {
+    // Naming a test brings in the features of dev-dependencies.
+    cmd!(context.shell, "cargo build {TESTED...} --bin {name} --test architecture").run()?;
     Ok(context.target.join("debug").join(name))
 }
 

@@ -80,7 +80,7 @@ const RELEASES: [(&str, &str); 6] = [
 ];
 
 fn shipped(context: &Context) -> Result<()> {
-    let command = cmd!(context.shell, "cargo test --test cluster --test cases");
+    let command = builds::tests(context, "--test features --test cluster");
     Ok(command.env("SUNSTAR_TESTBED_PROGRAM", builds::server(context)?).run()?)
 }
 
@@ -91,17 +91,16 @@ fn bench(context: &Context) -> Result<()> {
 }
 
 pub(crate) fn storms(context: &Context, raft: Range<u64>, reactor: Range<u64>) -> Result<()> {
-    let shell = &context.shell;
-    let command = cmd!(shell, "cargo test --test raft storms:: -- --nocapture");
+    let command = builds::tests(context, "--test raft storms:: -- --nocapture");
     command.env("SUNSTAR_RAFT_SEEDS", format!("{raft:?}")).run()?;
-    let command = cmd!(shell, "cargo test --test reactor histories::");
+    let command = builds::tests(context, "--test reactor histories::");
     command.env("SUNSTAR_HISTORIES", format!("{reactor:?}")).run()?;
-    let command = cmd!(shell, "cargo test --test reactor storms -- --nocapture");
+    let command = builds::tests(context, "--test reactor storms -- --nocapture");
     Ok(command.env("SUNSTAR_STORMS", format!("{reactor:?}")).run()?)
 }
 
 fn mutations(context: &Context) -> Result<()> {
-    Ok(cmd!(context.shell, "cargo test --test fuzz").env("SUNSTAR_FUZZ", "5000").run()?)
+    Ok(builds::tests(context, "--test fuzz").env("SUNSTAR_FUZZ", "5000").run()?)
 }
 
 fn million(context: &Context) -> Result<()> {
@@ -210,8 +209,7 @@ fn disk_check(context: &Context, arguments: &[&str]) -> Result<()> {
 }
 
 fn upgrades(context: &Context) -> Result<()> {
-    let (upgrade, new) =
-        (builds::separate_tool(context, "sunstar-upgrade")?, builds::server(context)?);
+    let (upgrade, new) = (builds::tool(context, "sunstar-upgrade")?, builds::server(context)?);
     for (commit, version) in RELEASES {
         let old = builds::release(context, commit)?;
         cmd!(context.shell, "{upgrade} {old} {new} --from-version {version}").run()?;
@@ -249,8 +247,7 @@ fn security(context: &Context) -> Result<()> {
         ("redis-cli", "redis-tools"),
     ];
     programs::debian(context, &wanted)?;
-    let (security, server) =
-        (builds::separate_tool(context, "sunstar-security")?, builds::server(context)?);
+    let (security, server) = (builds::tool(context, "sunstar-security")?, builds::server(context)?);
     Ok(cmd!(context.shell, "{security} {server}").run()?)
 }
 
@@ -322,6 +319,6 @@ fn server_for_scripts(context: &Context) -> Result<PathBuf> {
 }
 
 fn scale(context: &Context) -> Result<()> {
-    let test = cmd!(context.shell, "cargo test --test sim scale:: -- --nocapture");
+    let test = builds::tests(context, "--test sim scale:: -- --nocapture");
     Ok(test.env("SUNSTAR_SCALE_LARGE", "1").run()?)
 }

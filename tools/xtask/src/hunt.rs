@@ -37,13 +37,13 @@ pub(crate) fn fresh_seed() -> u64 {
 
 fn fuzz(context: &Context) -> Result<()> {
     let Budget { minutes, seed } = context.budget;
-    let command = cmd!(context.shell, "cargo test --test fuzz -- --nocapture");
+    let command = builds::tests(context, "--test fuzz -- --nocapture");
     let command = command.env("SUNSTAR_FUZZ_SECONDS", (minutes * 60).to_string());
     Ok(command.env("SUNSTAR_FUZZ_SEED", seed.to_string()).run()?)
 }
 
 fn storms(context: &Context) -> Result<()> {
-    cmd!(context.shell, "cargo test --no-run --test raft --test reactor").run()?;
+    builds::tests(context, "--no-run --test raft --test reactor").run()?;
     in_rounds(context, 500, |first| full::storms(context, first..first + 500, first..first + 25))
 }
 
@@ -54,7 +54,7 @@ fn likeness(context: &Context) -> Result<()> {
 fn starts(context: &Context) -> Result<()> {
     let server = builds::server(context)?;
     in_rounds(context, 1, |_| {
-        let command = cmd!(context.shell, "cargo test --test cluster starts::");
+        let command = builds::tests(context, "--test cluster starts:: -- --skip cases::");
         Ok(command
             .env("SUNSTAR_TESTBED_PROGRAM", &server)
             .env("SUNSTAR_TESTBED_STARTS", "100")

@@ -4,6 +4,7 @@
 //! writes exactly once, reads linearizably. An absent key counts as an empty collection.
 //!
 //! ```no_run
+//! # mod sunstar { pub use sunstar_client as client; }
 //! use sunstar::client::collections::SortedSet;
 //! use sunstar::client::{Options, blocking::Client};
 //!

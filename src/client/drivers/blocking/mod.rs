@@ -3,6 +3,7 @@
 //! `submit` and `wait` pipeline: many commands may be outstanding, in any number of groups.
 //!
 //! ```no_run
+//! # mod sunstar { pub use sunstar_client as client; }
 //! use sunstar::client::{Options, blocking::Client};
 //!
 //! let mut client = Client::connect(&["127.0.0.1:7400"], Options::default())?;

@@ -1,6 +1,7 @@
 //! The client for tokio programs (feature `tokio`).
 //!
 //! ```no_run
+//! # mod sunstar { pub use sunstar_client as client; }
 //! use sunstar::client::{Options, tokio::Client};
 //!
 //! #[tokio::main]
