@@ -96,10 +96,10 @@ impl TrafficMeter {
         let frame = scan_trusted(bytes).expect("a socket passes on whole frames");
         let batch = parse_peer_batch(&frame).expect("another node has made it");
         for message in batch.messages() {
-            if let PeerBody::SnapshotChunk { transfer, .. } = message.body
+            if let PeerBody::SnapshotChunk(chunk) = message.body
                 && message.group != META
             {
-                self.snapshot_transfers.insert((message.group, from, transfer));
+                self.snapshot_transfers.insert((message.group, from, chunk.transfer_id));
             }
         }
         self.received_messages += batch.len() as u64;

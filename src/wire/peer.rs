@@ -1,19 +1,21 @@
 //! Messages between the cores of different nodes. Format: `schema/peer.fbs`.
 //!
 //! One frame carries all messages from one core to another in an event-loop turn, for many groups, and is read in
-//! place. The types mirror Raft's messages but are separate, because `wire` and `raft` do not depend on each other.
+//! place. Only the payloads of Raft's entries and proposals are copied out of it.
 
 mod batch_builder;
 mod batch_view;
+mod entry_kind;
 mod memory;
 mod packed;
 
-pub use batch_builder::{AppendHead, PeerBatchBuilder};
+pub use batch_builder::PeerBatchBuilder;
 pub use batch_view::{PeerBatchView, PeerMessageIter, parse_peer_batch};
+pub use entry_kind::{encode_entry_kind, entry_kind_from_number, entry_kind_number};
 pub use memory::{MemoryMessage, MemoryOffer, ReservationStatus, ReserveRequest};
-pub use packed::Entries;
 
-use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, Micros, NodeId, Term, Time, WallTime};
+use sunstar_base::{ClusterVersion, GroupId, Index, NodeId, Term, Time, WallTime};
+use sunstar_raft::MessageBody;
 
 /// One group's message.
 #[derive(Clone, Debug)]
@@ -39,184 +41,15 @@ pub struct PeerClock {
     pub monotonic_time: Time,
 }
 
-/// One entry of a Raft log; its index follows from its place in the message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PeerEntry<'a> {
-    /// The term of the leader that appended the entry.
-    pub term: Term,
-    /// The group's log time.
-    pub timestamp: u64,
-    /// The entry type. 0: command, 1: no-op, 2: configuration. Newer nodes may send others.
-    pub kind: u8,
-    /// The entry's opaque bytes.
-    pub payload: &'a [u8],
-}
-
-/// A [`PeerEntry`] to be sent, which shares its payload with the log.
-#[derive(Clone, Debug)]
-pub struct SharedEntry {
-    /// The term of the leader that appended the entry.
-    pub term: Term,
-    /// The group's log time.
-    pub timestamp: u64,
-    /// The entry type: command, no-op or configuration, numbered as in [`PeerEntry::kind`].
-    pub kind: u8,
-    /// The entry's opaque bytes.
-    pub payload: Bytes,
-}
-
 /// The type and content of a peer message.
 #[derive(Clone, Debug)]
 pub enum PeerBody<'a> {
-    /// Asks whether the receiver would vote for the sender.
-    PreVote {
-        /// The index of the candidate's last log entry.
-        last_index: Index,
-        /// The term of the candidate's last entry.
-        last_term: Term,
-    },
-    /// Answer to `PreVote`.
-    PreVoteResponse {
-        /// Whether the vote would be given.
-        granted: bool,
-    },
-    /// Requests a vote.
-    Vote {
-        /// The index of the candidate's last log entry.
-        last_index: Index,
-        /// The term of the candidate's last entry.
-        last_term: Term,
-        /// The leader itself asked for this election (`TimeoutNow`).
-        transfer: bool,
-    },
-    /// Answer to `Vote`.
-    VoteResponse {
-        /// Whether the vote is given.
-        granted: bool,
-    },
-    /// Replicates log entries. An append without entries is a probe.
-    Append {
-        /// The index of the entry that precedes `entries`.
-        previous_index: Index,
-        /// The term of the entry at `previous_index`.
-        previous_term: Term,
-        /// The leader's commit index.
-        commit_index: Index,
-        /// Consecutive entries, starting at `previous_index + 1`.
-        entries: Entries<'a>,
-    },
-    /// The sender's log is durable and matches the leader's up to `match_index`.
-    AppendResponse {
-        /// The last durable index that matches the leader's log.
-        match_index: Index,
-        /// Whether the response must not count towards any quorum.
-        provisional: bool,
-        /// Whether the sender's state machine lacks data that its log covers.
-        partial: bool,
-    },
-    /// The append at `rejected_index` did not match the follower's log.
-    AppendReject {
-        /// The refused `previous_index`.
-        rejected_index: Index,
-        /// The index at which the leader should retry.
-        hint_index: Index,
-        /// The term of the entry at `hint_index`.
-        hint_term: Term,
-        /// Whether the sender may have lost entries that it acknowledged.
-        provisional: bool,
-    },
-    /// The leader's heartbeat. Its response confirms the leadership.
-    Heartbeat {
-        /// The index up to which the follower may commit.
-        commit_index: Index,
-        /// The number of the leader's round of confirming its leadership for reads; 0 if none.
-        round: u64,
-    },
-    /// Answer to `Heartbeat`.
-    HeartbeatResponse {
-        /// The read confirmation round, echoed from the heartbeat.
-        round: u64,
-        /// The sender's commit index.
-        commit_index: Index,
-        /// How long the leader's lease may rely on this response.
-        promised: Micros,
-        /// The sender's monotonic clock.
-        clock: Time,
-        /// Whether the response must not count towards any quorum.
-        provisional: bool,
-    },
-    /// A follower asks its leader for a read index.
-    ReadIndex {
-        /// The request ID, which the response echoes.
-        request: u64,
-    },
-    /// Answer to `ReadIndex`.
-    ReadIndexResponse {
-        /// The ID of the request.
-        request: u64,
-        /// The index that must be applied before reading; `None` if the leader could not provide one.
-        index: Option<Index>,
-    },
-    /// Makes the receiver start an election at once.
-    TimeoutNow,
-    /// A member looks for its leader.
-    WhoLeads,
-    /// A member forwards a command or a configuration to its leader.
-    Propose {
-        /// The request ID, which the response echoes.
-        request: u64,
-        /// The entry type, as in `PeerEntry`.
-        kind: u8,
-        /// The entry's opaque bytes.
-        payload: &'a [u8],
-    },
-    /// Answer to `Propose`.
-    ProposeResponse {
-        /// The ID of the request.
-        request: u64,
-        /// The term and index of the new entry, or why the proposal was rejected.
-        result: Result<(Term, Index), PeerRefusal>,
-    },
-    /// A voter that may have lost data asks another for its term and log position.
-    Survey {
-        /// The request ID, which the response echoes.
-        request: u64,
-    },
-    /// Reports the sender's term and log position to a voter that may have lost data, in response to `Survey`.
-    SurveyResponse {
-        /// The ID of the request.
-        request: u64,
-        /// Whether the sender's term can be trusted. False if the sender may itself have lost a higher term with its data.
-        certain: bool,
-        /// Whether the sender has no stored Raft term, as with a blank disk.
-        blank: bool,
-        /// The term and index of the sender's last entry, if it is the leader.
-        last_entry: Option<(Term, Index)>,
-    },
-    /// A chunk of a snapshot of the group's state. Chunks are sent in order.
-    SnapshotChunk {
-        /// The transfer's ID. A new transfer restarts at offset 0.
-        transfer: u64,
-        /// The last entry the snapshot covers.
-        index: Index,
-        /// The term of the snapshot's last entry.
-        term: Term,
-        /// The chunk's offset in the snapshot.
-        offset: u64,
-        /// Whether this is the last chunk.
-        last: bool,
-        /// The chunk's bytes.
-        data: &'a [u8],
-    },
-    /// Acknowledges the snapshot's bytes below `next_offset`.
-    SnapshotAck {
-        /// The transfer's ID.
-        transfer: u64,
-        /// The offset of the first byte that has not arrived.
-        next_offset: u64,
-        /// The snapshot is unusable, so the transfer must restart.
-        failed: bool,
-    },
+    /// A message of Raft itself.
+    Raft(MessageBody),
+    /// A part of a snapshot.
+    SnapshotChunk(SnapshotChunk<'a>),
+    /// Answer to `SnapshotChunk`.
+    SnapshotAck(ChunkAck),
     /// A group's leader and members, as announced by its leader.
     Whereabouts {
         /// The last entry that was known to be committed, by term and index.
@@ -265,11 +98,36 @@ pub enum PeerBody<'a> {
         /// does not set `sender`.
         sent: u8,
     },
-    /// An unknown message type from a newer node. It is ignored, as if it were lost.
-    Unknown {
-        /// The number of the message type.
-        kind: u8,
-    },
+    /// A message or an entry of a newer kind, or an append whose index overflows. It is ignored, as if it were lost.
+    Unknown,
+}
+
+/// A chunk of a snapshot of the group's state. Chunks are sent in order.
+#[derive(Clone, Copy, Debug)]
+pub struct SnapshotChunk<'a> {
+    /// The transfer's ID. A new transfer restarts at offset 0.
+    pub transfer_id: u64,
+    /// The last entry the snapshot covers.
+    pub index: Index,
+    /// The term of the snapshot's last entry.
+    pub term: Term,
+    /// The chunk's offset in the snapshot.
+    pub offset: u64,
+    /// Whether this is the last chunk.
+    pub is_last: bool,
+    /// The chunk's bytes.
+    pub data: &'a [u8],
+}
+
+/// Acknowledges the snapshot's bytes below `next_offset`.
+#[derive(Clone, Copy, Debug)]
+pub struct ChunkAck {
+    /// The transfer's ID.
+    pub transfer_id: u64,
+    /// The offset of the first byte that has not arrived.
+    pub next_offset: u64,
+    /// The snapshot is unusable, so the transfer must restart.
+    pub failed: bool,
 }
 
 /// A message with which replicas compare the hashes of their states.
@@ -332,15 +190,6 @@ pub struct PeerVersions {
     pub newest_supported: ClusterVersion,
     /// The highest cluster version that the sender knows to be in force.
     pub in_force: ClusterVersion,
-}
-
-/// Why a forwarded proposal was refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PeerRefusal {
-    /// A value of `Refusal` in `schema/peer.fbs`; never 0. Newer nodes may send others.
-    pub reason: u8,
-    /// The actual leader, if the receiver of the proposal was not the leader and knows it.
-    pub leader: Option<NodeId>,
 }
 
 #[cfg(test)]

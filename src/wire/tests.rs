@@ -2,9 +2,10 @@
 
 use sunstar_base::limits::PEER_FRAME_BODY_MAX;
 use sunstar_base::{
-    AlignedBuf, ClusterId, CoreId, GroupId, Incarnation, Index, Micros, NodeId, Sequence,
-    SessionId, Slot, Term, Time,
+    AlignedBuf, Bytes, ClusterId, CoreId, GroupId, Incarnation, Index, Micros, NodeId, Sequence,
+    SessionId, Slot, Term, Time, WallTime,
 };
+use sunstar_raft::{Entry, EntryKind, MessageBody, Refusal, Standing};
 
 use super::allowance::{AllowanceView, OnMemoryFull, encode_allowance};
 use super::backup::{BackupRequest, BackupStep, FetchRequest};
@@ -19,8 +20,8 @@ use super::handshake::{
 use super::map::{ClusterView, GroupView, NodeView, SlotRun, parse_map_reply};
 use super::movement;
 use super::peer::{
-    AppendHead, MemoryMessage, MemoryOffer, PeerBatchBuilder, PeerBody, PeerEntry, PeerRefusal,
-    ReservationStatus, ReserveRequest, StateHashMessage, parse_peer_batch,
+    ChunkAck, MemoryMessage, MemoryOffer, PeerBatchBuilder, PeerBody, ReservationStatus,
+    ReserveRequest, SnapshotChunk, StateHashMessage, parse_peer_batch,
 };
 
 pub(super) fn sole_frame(buffer: &AlignedBuf) -> Frame<'_> {
@@ -41,8 +42,20 @@ pub(super) fn operation(sequence: u64, kind: OperationKind, key: &[u8]) -> Opera
     Operation { sequence: Sequence(sequence), kind, flags: 0, key, value: b"", expected: b"" }
 }
 
-pub(super) const SAMPLE_HEAD: AppendHead =
-    AppendHead { previous_index: Index(3), previous_term: Term(1), commit_index: Index(2) };
+/// Returns an append of entries with these payloads, and with differing terms, timestamps and kinds.
+pub(super) fn sample_append(payloads: &[&[u8]]) -> MessageBody {
+    let kinds = [EntryKind::Command, EntryKind::Noop, EntryKind::Configuration];
+    let entry = |(number, (payload, &kind)): (u64, (&&[u8], _))| Entry {
+        term: Term(number << 32),
+        index: Index(number),
+        timestamp: WallTime(!number),
+        kind,
+        payload: Bytes::copy_of(payload),
+    };
+    let entries = (4..).zip(payloads.iter().zip(kinds.iter().cycle())).map(entry).collect();
+    let (previous_index, previous_term) = (Index(3), Term(1));
+    MessageBody::Append { previous_index, previous_term, commit_index: Index(2), entries }
+}
 
 pub(super) fn sample_map() -> ClusterView {
     let node = |id: u64| NodeView {
@@ -69,22 +82,16 @@ pub(super) fn sample_map() -> ClusterView {
 }
 
 pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
-    let (last_index, last_term) = (Index(8), Term(3));
+    let (last_index, committed) = (Index(8), (Term(7), Index(8)));
     let defaults = ReserveRequest::default();
     let reserve =
         ReserveRequest { number: 1, size: 2, least: 3, needed: 4, desired: 5, ..defaults };
     let ranks = &[8; 16];
     let report =
         MemoryMessage::Report { number: 3, data: 4, unsure: 5, evictable: 6, spared: 7, ranks };
-    let heartbeat_response = |round, promised, clock, provisional| {
-        let commit_index = Index(6);
-        PeerBody::HeartbeatResponse { round, commit_index, promised, clock, provisional }
-    };
-    let (last, committed) = (Some((Term(3), Index(9))), (Term(7), Index(8)));
-    let refused = |reason, leader| Err(PeerRefusal { reason, leader });
     let offer =
         |status| MemoryMessage::Offer(MemoryOffer { number: 1, bytes: 2, status, memory_limit: 3 });
-    vec![
+    let others = [
         PeerBody::Room(MemoryMessage::Ask(reserve)),
         PeerBody::Room(MemoryMessage::Ask(ReserveRequest { fence: Some(last_index), ..reserve })),
         PeerBody::Room(MemoryMessage::Ask(ReserveRequest { no_eviction: true, ..reserve })),
@@ -97,32 +104,6 @@ pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
         PeerBody::Room(report),
         PeerBody::Room(MemoryMessage::Evict { bytes: 3, data: 4, coldness_min: 5 }),
         PeerBody::Room(MemoryMessage::Stalled { bytes: 6 }),
-        PeerBody::PreVote { last_index, last_term },
-        PeerBody::PreVoteResponse { granted: true },
-        PeerBody::Vote { last_index, last_term, transfer: true },
-        PeerBody::VoteResponse { granted: false },
-        PeerBody::AppendResponse { match_index: Index(9), provisional: true, partial: true },
-        PeerBody::AppendReject {
-            rejected_index: Index(9),
-            hint_index: Index(4),
-            hint_term: Term(2),
-            provisional: true,
-        },
-        PeerBody::Heartbeat { commit_index: Index(7), round: 11 },
-        heartbeat_response(11, Micros(0), Time(8), true),
-        heartbeat_response(12, Micros(7), Time(u64::MAX), false),
-        PeerBody::Survey { request: 18 },
-        PeerBody::SurveyResponse { request: 18, certain: true, blank: false, last_entry: None },
-        PeerBody::SurveyResponse { request: 18, certain: false, blank: true, last_entry: last },
-        PeerBody::ReadIndex { request: 12 },
-        PeerBody::ReadIndexResponse { request: 12, index: Some(Index(0)) },
-        PeerBody::ReadIndexResponse { request: 13, index: None },
-        PeerBody::TimeoutNow,
-        PeerBody::WhoLeads,
-        PeerBody::Propose { request: 14, kind: 2, payload: b"command" },
-        PeerBody::ProposeResponse { request: 14, result: Ok((Term(3), Index(9))) },
-        PeerBody::ProposeResponse { request: 15, result: refused(1, Some(NodeId(2))) },
-        PeerBody::ProposeResponse { request: 16, result: refused(2, None) },
         PeerBody::Whereabouts { committed, leader: NodeId(4), configuration: b"members" },
         PeerBody::AdminRequest { request: 17, body: b"{}" },
         PeerBody::AdminReply { request: 17, body: b"{\"ok\":true}" },
@@ -134,15 +115,59 @@ pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
         PeerBody::State(StateHashMessage::Wants),
         PeerBody::Map { epoch: 3, body: b"map" },
         PeerBody::Movement { body: b"said", sender: GroupId(4), sent: 1 },
-        PeerBody::SnapshotChunk {
-            transfer: 1,
+        PeerBody::SnapshotChunk(SnapshotChunk {
+            transfer_id: 1,
             index: Index(5),
             term: Term(2),
             offset: 4096,
-            last: true,
+            is_last: true,
             data: b"piece",
+        }),
+        PeerBody::SnapshotAck(ChunkAck { transfer_id: 1, next_offset: 4101, failed: false }),
+    ];
+    sample_raft_bodies().into_iter().map(PeerBody::Raft).chain(others).collect()
+}
+
+fn sample_raft_bodies() -> Vec<MessageBody> {
+    let (last_index, last_term, last) = (Index(8), Term(3), Some((Term(3), Index(9))));
+    let (payload, leader) = (Bytes::copy_of(b"members"), Some(NodeId(2)));
+    let standing = |certain, last| Standing { certain, blank: !certain, last };
+    let refused = |reason| MessageBody::ProposeResponse { request: 16, result: Err(reason) };
+    let heartbeat_response = |round, promised, clock, provisional| {
+        let commit_index = Index(6);
+        MessageBody::HeartbeatResponse { round, commit_index, promised, clock, provisional }
+    };
+    vec![
+        MessageBody::PreVote { last_index, last_term },
+        MessageBody::PreVoteResponse { granted: true },
+        MessageBody::Vote { last_index, last_term, transfer: true },
+        MessageBody::VoteResponse { granted: false },
+        MessageBody::AppendResponse { match_index: Index(9), provisional: true, partial: true },
+        MessageBody::AppendReject {
+            rejected_index: Index(9),
+            hint_index: Index(4),
+            hint_term: Term(2),
+            provisional: true,
         },
-        PeerBody::SnapshotAck { transfer: 1, next_offset: 4101, failed: false },
+        MessageBody::Heartbeat { commit_index: Index(7), round: 11 },
+        heartbeat_response(11, Micros(0), Time(8), true),
+        heartbeat_response(12, Micros(7), Time(u64::MAX), false),
+        MessageBody::Survey { request: 18 },
+        MessageBody::SurveyResponse { request: 18, standing: standing(true, None) },
+        MessageBody::SurveyResponse { request: 18, standing: standing(false, last) },
+        MessageBody::ReadIndex { request: 12 },
+        MessageBody::ReadIndexResponse { request: 12, index: Some(Index(0)) },
+        MessageBody::ReadIndexResponse { request: 13, index: None },
+        MessageBody::TimeoutNow,
+        MessageBody::WhoLeads,
+        MessageBody::Propose { request: 14, kind: EntryKind::Configuration, payload },
+        MessageBody::ProposeResponse { request: 14, result: Ok((Term(3), Index(9))) },
+        MessageBody::ProposeResponse { request: 15, result: Err(Refusal::NotLeader { leader }) },
+        refused(Refusal::Overloaded),
+        refused(Refusal::NotReady),
+        refused(Refusal::UnderWay),
+        refused(Refusal::NoChange),
+        refused(Refusal::Invalid),
     ]
 }
 
@@ -233,23 +258,18 @@ fn sample_batch() -> AlignedBuf {
     for body in sample_bodies() {
         builder.push(GroupId(2), Term(3), &body);
     }
-    let entry =
-        |payload| PeerEntry { term: Term(2), timestamp: 1_700_000_000_000_000, kind: 0, payload };
-    let entries = [entry(&b"one"[..]), entry(b""), entry(b"three")];
-    builder.push_append(GroupId(5), Term(3), SAMPLE_HEAD, entries.into_iter());
+    builder.push_raft(GroupId(5), Term(3), &sample_append(&[b"one", b"", b"three"]));
     encode_aligned(|out| builder.finish(out))
 }
 
 /// Returns a peer batch with only appends and acknowledgements, which use the packed encoding.
 fn sample_packed_batch() -> AlignedBuf {
     let mut builder = PeerBatchBuilder::new();
-    let entry = |payload| PeerEntry { term: Term(2), timestamp: 5, kind: 1, payload };
-    let entries = [entry(&b"one"[..]), entry(b"")];
-    builder.push_append(GroupId(5), Term(3), SAMPLE_HEAD, entries.into_iter());
-    builder.push_append(GroupId(6), Term(4), SAMPLE_HEAD, [entry(b"three")].into_iter());
+    builder.push_raft(GroupId(5), Term(3), &sample_append(&[b"one", b""]));
+    builder.push_raft(GroupId(6), Term(4), &sample_append(&[b"three"]));
     let response =
-        PeerBody::AppendResponse { match_index: Index(9), provisional: true, partial: false };
-    builder.push(GroupId(7), Term(5), &response);
+        MessageBody::AppendResponse { match_index: Index(9), provisional: true, partial: false };
+    builder.push_raft(GroupId(7), Term(5), &response);
     encode_aligned(|out| builder.finish(out))
 }
 

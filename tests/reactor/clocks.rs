@@ -1,8 +1,9 @@
 //! Tests TTLs under wrong clocks: log time counts elapsed time, and is never set from a wall clock.
 
-use sunstar::base::{AlignedBuf, NodeId, PeerCore, Slot, Term};
+use sunstar::base::{AlignedBuf, Bytes, Index, NodeId, PeerCore, Slot, Term, WallTime};
+use sunstar::raft::{Entry, EntryKind, MessageBody};
 use sunstar::reactor::{Input, PlacementOperation};
-use sunstar::wire::peer::{AppendHead, PeerBatchBuilder, PeerEntry};
+use sunstar::wire::peer::PeerBatchBuilder;
 
 use super::client::{Client, key_of};
 use super::cluster::{Cluster, G1, G2};
@@ -106,10 +107,12 @@ fn stamps_of_an_old_leader_that_are_ahead_do_not_stop_time() {
     let (previous_index, previous_term) = (group.last_index, group.term);
     let (term, commit_index) = (Term(previous_term.0 + 10), group.commit_index);
     let ahead = 1_700_000_000_000_000 + cluster.now.0 + DAY.cast_unsigned();
-    let entry = PeerEntry { term, timestamp: ahead, kind: 1, payload: &[] };
+    let (index, timestamp) = (Index(previous_index.0 + 1), WallTime(ahead));
+    let entries =
+        vec![Entry { term, index, timestamp, kind: EntryKind::Noop, payload: Bytes::default() }];
+    let append = MessageBody::Append { previous_index, previous_term, commit_index, entries };
     let mut builder = PeerBatchBuilder::new();
-    let head = AppendHead { previous_index, previous_term, commit_index };
-    builder.push_append(G1, term, head, [entry].into_iter());
+    builder.push_raft(G1, term, &append);
     let mut frame = Vec::new();
     builder.finish(&mut frame);
     // The sender then crashes, and the node that has the entry is elected.

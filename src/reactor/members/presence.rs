@@ -20,6 +20,7 @@
 //!   that it left, and its snapshot files are gone. Until then it ignores messages, as if it were down.
 
 use sunstar_base::{GroupId, Index, Micros, NodeId, Time};
+use sunstar_raft::MessageBody::{Append, Heartbeat};
 use sunstar_raft::{HardState, RoleKind};
 use sunstar_wal::SnapshotPosition;
 use sunstar_wire::peer::{PeerBody, PeerMessage};
@@ -232,5 +233,5 @@ pub(crate) fn bootstrap_groups(host: &mut Host, now: Time) {
 
 /// Whether `message` is of a kind that only a leader sends.
 pub(crate) fn is_from_leader(message: &PeerMessage<'_>) -> bool {
-    matches!(message.body, PeerBody::Append { .. } | PeerBody::Heartbeat { .. })
+    matches!(message.body, PeerBody::Raft(Append { .. } | Heartbeat { .. }))
 }

@@ -3,7 +3,6 @@
 //! Only data: [`Input`](crate::Input) and [`Effects`](crate::Effects) carry it.
 
 pub(crate) mod admin;
-pub(crate) mod chunk;
 pub(crate) mod lanes;
 pub(crate) mod location;
 pub(crate) mod master;

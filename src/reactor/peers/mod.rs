@@ -17,7 +17,6 @@ use sunstar_placement::{META, ShardMap};
 use sunstar_raft as raft;
 use sunstar_wire::peer::{PeerBatchBuilder, PeerBody, PeerClock, PeerVersions};
 
-use crate::convert;
 use crate::effects::{Effects, PeerSend};
 
 /// The size at which a batch is closed and the next one started. One more entry of maximum size still fits the frame.
@@ -223,7 +222,7 @@ impl Peers {
     /// Queues a Raft message. One to a node that is not up is dropped: Raft sends again.
     pub(crate) fn send(&mut self, group: GroupId, message: &raft::Message) {
         if let Some(outgoing) = self.batch_for_group(message.to, group) {
-            convert::push_message(&mut outgoing.builder, group, message);
+            outgoing.builder.push_raft(group, message.term, &message.body);
         }
     }
 

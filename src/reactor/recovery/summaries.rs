@@ -9,6 +9,7 @@ use sunstar_raft::{Entry, EntryKind};
 use sunstar_wal::{EntryRecord, PayloadBudget};
 use sunstar_wire::frame::{Frame, FrameKind, trusted_frames};
 use sunstar_wire::movement::{Order, parse_order};
+use sunstar_wire::peer::entry_kind_number;
 
 use crate::convert;
 
@@ -42,7 +43,7 @@ impl RecoveredEntries {
                 let (frames, true_length) = record.payload.split_last_chunk()?;
                 length = usize::from_le_bytes(*true_length);
                 record.payload = Bytes::copy_of(frames);
-                record.kind = convert::entry_kind_number(EntryKind::Command);
+                record.kind = entry_kind_number(EntryKind::Command);
                 all.first_unloaded_index.get_or_insert(record.index);
             }
             all.unloaded_payload_lengths.extend(all.first_unloaded_index.map(|_| length));
@@ -54,7 +55,7 @@ impl RecoveredEntries {
 
 fn summarize_payload(record: &mut EntryRecord) {
     let length = record.payload.len();
-    let is_command = record.kind == convert::entry_kind_number(EntryKind::Command);
+    let is_command = record.kind == entry_kind_number(EntryKind::Command);
     if !is_command || length <= UNSUMMARIZED_BYTES_MAX {
         return;
     }

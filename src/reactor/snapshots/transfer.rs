@@ -17,11 +17,10 @@
 
 use sunstar_base::{GroupId, NodeId, Term, Time};
 use sunstar_raft as raft;
-use sunstar_wire::peer::PeerBody;
+use sunstar_wire::peer::{ChunkAck, PeerBody, SnapshotChunk};
 
 use crate::core::Core;
 use crate::host::Host;
-use crate::messages::chunk::{ChunkAck, SnapshotChunk};
 use crate::replica::Replica;
 use crate::state::snapshots::PendingInstall;
 use crate::state::snapshots::outgoing::{RetainedBytesMax, TransferProgress};
@@ -233,7 +232,11 @@ impl Replica {
     }
 
     fn send_snapshot_ack(&self, core: &mut Core, to: TransferId, next_offset: u64, failed: bool) {
-        let ack = PeerBody::SnapshotAck { transfer: to.sequence_number, next_offset, failed };
+        let ack = PeerBody::SnapshotAck(ChunkAck {
+            transfer_id: to.sequence_number,
+            next_offset,
+            failed,
+        });
         core.peers.send_body(to.node, self.group, self.raft.term(), &ack);
     }
 

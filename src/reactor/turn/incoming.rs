@@ -10,8 +10,6 @@ use sunstar_wire::peer::{self, PeerBody, PeerMessage, StateHashMessage};
 use super::Reactor;
 use crate::admin::{AdminCaller, AdminRequestToLeader, RequestKind};
 use crate::clients::routing::{handle_client_closed, route_forwarded_frame};
-use crate::convert::IncomingMessage::RawWireMessage;
-use crate::convert::{self, IncomingMessage};
 use crate::effects::CoreMessage;
 use crate::master::map::use_overdue_map;
 use crate::master::versions::{
@@ -24,6 +22,7 @@ use crate::memory::applying::memory_health;
 use crate::memory::turn::deliver_memory_message;
 use crate::merging::turn::handle_lane_message;
 use crate::messages::admin::{GroupError, GroupOperation, new_refusal};
+use crate::messages::location::GroupLocation;
 use crate::messages::master::MasterRequest;
 use crate::movement::paths::MessageOrigin;
 use crate::storage::disk_full::disk_health;
@@ -54,36 +53,42 @@ impl Reactor {
         let (group, term) = (message.group, message.term);
         let i = host.index_of(group).or_else(|| self.members.create_replica(host, now, &message));
         let leads = is_from_leader(&message);
-        let Some(incoming) = convert::from_wire(from.node, host.core.config.node, message) else {
-            return tracing::warn!(%from, "entry of an unknown kind refused");
-        };
-        match (incoming, i) {
-            (IncomingMessage::GroupLocation(location), _) => {
+        match (message.body, i) {
+            (PeerBody::Unknown, _) => tracing::warn!(%from, "entry of an unknown kind refused"),
+            (PeerBody::Whereabouts { committed, leader, configuration }, _) => {
+                let Ok(configuration) = raft::Configuration::decode(configuration) else {
+                    return tracing::warn!(%from, "malformed configuration refused");
+                };
+                let location = GroupLocation { committed, configuration, term, leader };
                 self.members.handle_location(host, slot_mover, from.node, group, &location);
             }
-            (RawWireMessage(PeerBody::AdminRequest { request, body }), _) => {
+            (PeerBody::AdminRequest { request, body }, _) => {
                 self.handle_admin_request(now, from.node, group, request, body);
             }
-            (RawWireMessage(PeerBody::AdminReply { request, body }), _) => {
+            (PeerBody::AdminReply { request, body }, _) => {
                 self.admin.handle_reply(&mut host.core, request, body);
             }
-            (RawWireMessage(PeerBody::Users(message)), _) => {
+            (PeerBody::Users(message), _) => {
                 self.users.receive(&mut host.core, from.node, &message);
             }
-            (RawWireMessage(PeerBody::PubSub(body)), _) => {
+            (PeerBody::PubSub(body), _) => {
                 host.core.broker.handle_peer_packet(now, from, body);
             }
-            (RawWireMessage(PeerBody::Map { epoch, body }), _) => {
+            (PeerBody::Map { epoch, body }, _) => {
                 self.shard_master
                     .handle_peer_shard_map(host, slot_mover, now, from.node, epoch, body);
             }
-            (RawWireMessage(PeerBody::Movement { body, sender, sent: hops }), _) => {
+            (PeerBody::Movement { body, sender, sent: hops }, _) => {
                 let origin = MessageOrigin { sender_group: sender, node: from.node };
                 slot_mover.queue_or_relay_to_leader(host, now, group, origin, hops, body);
             }
-            (IncomingMessage::Raft(message), Some(i))
-                if disk_health(&host.core).max(memory_health(host, i)).declines(&message.body) => {}
-            (IncomingMessage::Raft(message), Some(i)) if accepts_sender(host, i, &message) => {
+            (PeerBody::Raft(body), Some(i)) => {
+                let message =
+                    raft::Message { from: from.node, to: host.core.config.node, term, body };
+                let fitness = disk_health(&host.core).max(memory_health(host, i));
+                if fitness.declines(&message.body) || !accepts_sender(host, i, &message) {
+                    return;
+                }
                 if matches!(message.body, raft::MessageBody::AppendResponse { .. }) {
                     host.replicas[i].step(now, raft::Input::Message(message));
                     return host.schedule_replica_if_needed(i);
@@ -96,25 +101,25 @@ impl Reactor {
                     postpone_retirement(host, now, i, from.node);
                 }
             }
-            (IncomingMessage::SnapshotChunk(chunk), Some(i)) => {
+            (PeerBody::SnapshotChunk(chunk), Some(i)) => {
                 host.schedule_replica(i).catching_up.set_target_index(chunk.index);
                 let core = &mut host.core;
                 host.replicas[i].handle_snapshot_chunk(core, from.node, term, &chunk, now);
             }
-            (IncomingMessage::SnapshotAck(ack), Some(i)) => {
+            (PeerBody::SnapshotAck(ack), Some(i)) => {
                 host.schedule_replica(i);
                 host.replicas[i].handle_snapshot_ack(&mut host.core, from.node, ack, now);
             }
-            (RawWireMessage(PeerBody::State(StateHashMessage::Wants)), Some(i)) => {
+            (PeerBody::State(StateHashMessage::Wants), Some(i)) => {
                 host.replicas[i].send_state_to_quarantined(&mut host.core, from.node, now);
                 host.schedule_replica(i);
             }
-            (RawWireMessage(PeerBody::State(message)), Some(i)) => {
+            (PeerBody::State(message), Some(i)) => {
                 let core = &mut host.core;
                 host.replicas[i].handle_hash_message(core, now, from.node, term, message);
                 host.schedule_replica(i);
             }
-            (RawWireMessage(PeerBody::Room(message)), Some(i)) => {
+            (PeerBody::Room(message), Some(i)) => {
                 deliver_memory_message(host, now, i, from.node, term, message);
             }
             _ => {}

@@ -3,10 +3,12 @@
 use flatbuffers::{UnionWIPOffset, WIPOffset};
 use sunstar_base::limits::PEER_FRAME_BODY_MAX;
 use sunstar_base::{Bytes, GroupId, Index, Term};
+use sunstar_raft::{Entry, MessageBody, Refusal, Standing};
 
 use super::packed::{AcknowledgementRow, AppendRow, ClockRow, EntryRow};
 use super::{
-    PeerBody, PeerClock, PeerEntry, PeerVersions, SharedEntry, StateHashMessage, UsersMessage,
+    ChunkAck, PeerBody, PeerClock, PeerVersions, SnapshotChunk, StateHashMessage, UsersMessage,
+    encode_entry_kind, entry_kind_number,
 };
 use crate::flat::{Field, append_flat_frame};
 use crate::frame::{FrameEncoder, FrameKind, HEADER_LEN};
@@ -39,17 +41,6 @@ pub struct PeerBatchBuilder {
     messages: Vec<WIPOffset<schema::Message<'static>>>,
     cluster_versions: PeerVersions,
     users_version: u64,
-}
-
-/// The log position and commit index of an `Append`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AppendHead {
-    /// The index of the entry that precedes the appended ones.
-    pub previous_index: Index,
-    /// The term of the entry at `previous_index`.
-    pub previous_term: Term,
-    /// The leader's commit index.
-    pub commit_index: Index,
 }
 
 impl PeerBatchBuilder {
@@ -101,60 +92,47 @@ impl PeerBatchBuilder {
     /// # Panics
     /// If the body is `Unknown`, which is never sent.
     pub fn push(&mut self, group: GroupId, term: Term, body: &PeerBody<'_>) {
-        if let PeerBody::Append { previous_index, previous_term, commit_index, ref entries } = *body
-        {
-            let head = AppendHead { previous_index, previous_term, commit_index };
-            return self.push_append(group, term, head, entries.clone());
+        if let PeerBody::Raft(body) = body {
+            return self.push_raft(group, term, body);
         }
-        if let PeerBody::AppendResponse { match_index, provisional, partial } = *body {
-            let (provisional, partial) = (provisional.into(), partial.into());
-            let row =
-                schema::Acknowledgement::new(term.0, match_index.0, group.0, provisional, partial);
-            return self.acknowledgements.push(row.0);
+        let body = encode_body(&mut self.encoder, body);
+        self.push_table(group, term, body);
+    }
+
+    /// Adds a message of Raft. The payloads of an append are shared until the frame is finished.
+    pub fn push_raft(&mut self, group: GroupId, term: Term, body: &MessageBody) {
+        match *body {
+            MessageBody::Append { previous_index, previous_term, commit_index, ref entries } => {
+                for Entry { term, timestamp, kind, payload, .. } in entries {
+                    let length = u32::try_from(payload.len()).expect("an entry fits a frame");
+                    let kind = encode_entry_kind(*kind, payload);
+                    self.entries.push(schema::EntryHead::new(term.0, timestamp.0, length, kind).0);
+                    self.payload_bytes += payload.len();
+                    self.payloads.push(payload.clone());
+                }
+                let count = u32::try_from(entries.len()).expect("a frame's entries");
+                let (previous, commit) = (previous_index.0, commit_index.0);
+                let row =
+                    schema::Entries::new(term.0, previous, previous_term.0, commit, group.0, count);
+                self.appends.push(row.0);
+            }
+            MessageBody::AppendResponse { match_index: Index(index), provisional, partial } => {
+                let (provisional, partial) = (provisional.into(), partial.into());
+                let row =
+                    schema::Acknowledgement::new(term.0, index, group.0, provisional, partial);
+                self.acknowledgements.push(row.0);
+            }
+            _ => {
+                let body = encode_raft_body(&mut self.encoder, body);
+                self.push_table(group, term, body);
+            }
         }
-        let (body_type, body) = encode_body(&mut self.encoder, body);
+    }
+
+    fn push_table(&mut self, group: GroupId, term: Term, (body_type, body): EncodedBody) {
         let args =
             schema::MessageArgs { group: group.0, term: term.0, body_type, body: Some(body) };
         self.messages.push(schema::Message::create(self.encoder.body(), &args));
-    }
-
-    /// Adds an `Append` with copies of the entries.
-    pub fn push_append<'e>(
-        &mut self,
-        group: GroupId,
-        term: Term,
-        head: AppendHead,
-        entries: impl Iterator<Item = PeerEntry<'e>>,
-    ) {
-        let copies = entries.map(|PeerEntry { term, timestamp, kind, payload }| SharedEntry {
-            term,
-            timestamp,
-            kind,
-            payload: Bytes::copy_of(payload),
-        });
-        self.push_shared_append(group, term, head, copies);
-    }
-
-    /// Adds an `Append`, and holds its payloads until the frame is finished.
-    pub fn push_shared_append(
-        &mut self,
-        group: GroupId,
-        term: Term,
-        head: AppendHead,
-        entries: impl Iterator<Item = SharedEntry>,
-    ) {
-        let before = self.entries.len();
-        for SharedEntry { term, timestamp, kind, payload } in entries {
-            let length = u32::try_from(payload.len()).expect("an entry fits a frame");
-            self.entries.push(schema::EntryHead::new(term.0, timestamp, length, kind).0);
-            self.payload_bytes += payload.len();
-            self.payloads.push(payload);
-        }
-        let count = u32::try_from(self.entries.len() - before).expect("a frame's entries");
-        let AppendHead { previous_index, previous_term, commit_index: Index(commit) } = head;
-        let row =
-            schema::Entries::new(term.0, previous_index.0, previous_term.0, commit, group.0, count);
-        self.appends.push(row.0);
     }
 
     /// Adds a sample of this node's clocks.
@@ -236,104 +214,139 @@ impl PeerBatchBuilder {
     }
 }
 
-/// Encodes the body of a message other than an append or its acknowledgement.
-fn encode_body(encoder: &mut FrameEncoder, body: &PeerBody<'_>) -> EncodedBody {
-    macro_rules! table {
-        ($name:ident, $args:expr) => {{
-            let args = $args;
-            (schema::Body::$name, schema::$name::create(encoder.body(), &args).as_union_value())
-        }};
-    }
+/// Writes the table `$name` as the body of a message.
+macro_rules! table {
+    ($encoder:ident, $name:ident, $args:expr) => {{
+        let args = $args;
+        (schema::Body::$name, schema::$name::create($encoder.body(), &args).as_union_value())
+    }};
+}
+
+/// Encodes a message of Raft other than an append or its acknowledgement.
+fn encode_raft_body(to: &mut FrameEncoder, body: &MessageBody) -> EncodedBody {
     match *body {
-        PeerBody::PreVote { last_index, last_term } => {
-            table!(PreVote, PreVoteArgs { last_index: last_index.0, last_term: last_term.0 })
+        MessageBody::PreVote { last_index, last_term } => {
+            table!(to, PreVote, PreVoteArgs { last_index: last_index.0, last_term: last_term.0 })
         }
-        PeerBody::PreVoteResponse { granted } => {
-            table!(PreVoteResponse, PreVoteResponseArgs { granted })
+        MessageBody::PreVoteResponse { granted } => {
+            table!(to, PreVoteResponse, PreVoteResponseArgs { granted })
         }
-        PeerBody::Vote { last_index, last_term, transfer } => {
-            table!(Vote, VoteArgs { last_index: last_index.0, last_term: last_term.0, transfer })
+        MessageBody::Vote { last_index, last_term, transfer } => {
+            table!(
+                to,
+                Vote,
+                VoteArgs { last_index: last_index.0, last_term: last_term.0, transfer }
+            )
         }
-        PeerBody::VoteResponse { granted } => table!(VoteResponse, VoteResponseArgs { granted }),
-        PeerBody::AppendReject { rejected_index, hint_index, hint_term, provisional } => {
+        MessageBody::VoteResponse { granted } => {
+            table!(to, VoteResponse, VoteResponseArgs { granted })
+        }
+        MessageBody::AppendReject { rejected_index, hint_index, hint_term, provisional } => {
             let rejected_index = rejected_index.0;
             let (hint_index, hint_term) = (hint_index.0, hint_term.0);
             let args = AppendRejectArgs { rejected_index, hint_index, hint_term, provisional };
-            table!(AppendReject, args)
+            table!(to, AppendReject, args)
         }
-        PeerBody::Heartbeat { commit_index, round } => {
-            table!(Heartbeat, HeartbeatArgs { commit_index: commit_index.0, round })
+        MessageBody::Heartbeat { commit_index, round } => {
+            table!(to, Heartbeat, HeartbeatArgs { commit_index: commit_index.0, round })
         }
-        PeerBody::HeartbeatResponse { round, commit_index, promised, clock, provisional } => {
+        MessageBody::HeartbeatResponse { round, commit_index, promised, clock, provisional } => {
             let (commit_index, promised, clock) = (commit_index.0, promised.0, clock.0);
             let args = HeartbeatResponseArgs { round, commit_index, promised, clock, provisional };
-            table!(HeartbeatResponse, args)
+            table!(to, HeartbeatResponse, args)
         }
-        PeerBody::ReadIndex { request } => table!(ReadIndex, ReadIndexArgs { request }),
-        PeerBody::ReadIndexResponse { request, index } => {
+        MessageBody::ReadIndex { request } => table!(to, ReadIndex, ReadIndexArgs { request }),
+        MessageBody::ReadIndexResponse { request, index } => {
             let (known, index) = (index.is_some(), index.unwrap_or_default().0);
-            table!(ReadIndexResponse, ReadIndexResponseArgs { request, index, known })
+            table!(to, ReadIndexResponse, ReadIndexResponseArgs { request, index, known })
         }
-        PeerBody::TimeoutNow => table!(TimeoutNow, TimeoutNowArgs {}),
-        PeerBody::WhoLeads => table!(WhoLeads, WhoLeadsArgs {}),
-        PeerBody::Propose { request, kind, payload } => {
-            let (kind, payload) = (schema::EntryKind(kind), Some(encoder.add_bytes(payload)));
-            table!(Propose, ProposeArgs { request, kind, payload })
+        MessageBody::TimeoutNow => table!(to, TimeoutNow, TimeoutNowArgs {}),
+        MessageBody::WhoLeads => table!(to, WhoLeads, WhoLeadsArgs {}),
+        MessageBody::Propose { request, kind, ref payload } => {
+            let kind = schema::EntryKind(entry_kind_number(kind));
+            let payload = Some(to.add_bytes(payload));
+            table!(to, Propose, ProposeArgs { request, kind, payload })
         }
-        PeerBody::ProposeResponse { request, result } => {
+        MessageBody::ProposeResponse { request, result } => {
             let (Term(term), Index(index)) = result.unwrap_or_default();
-            let refusal = schema::Refusal(result.err().map_or(0, |refusal| refusal.reason));
-            let leader = result.err().and_then(|refusal| refusal.leader).unwrap_or_default().0;
-            table!(ProposeResponse, ProposeResponseArgs { request, term, index, refusal, leader })
+            let (reason, leader) = match result {
+                Ok(_) => (0, None),
+                Err(Refusal::NotLeader { leader }) => (1, leader),
+                Err(Refusal::Overloaded) => (2, None),
+                Err(Refusal::NotReady) => (3, None),
+                Err(Refusal::UnderWay) => (4, None),
+                Err(Refusal::NoChange) => (5, None),
+                Err(Refusal::Invalid) => (6, None),
+            };
+            let (refusal, leader) = (schema::Refusal(reason), leader.unwrap_or_default().0);
+            let args = ProposeResponseArgs { request, term, index, refusal, leader };
+            table!(to, ProposeResponse, args)
         }
-        PeerBody::Whereabouts { committed, leader, configuration } => {
-            let (Term(committed_term), Index(committed_index)) = committed;
-            let (leader, configuration) = (leader.0, Some(encoder.add_bytes(configuration)));
-            let args = WhereaboutsArgs { committed_term, committed_index, leader, configuration };
-            table!(Whereabouts, args)
-        }
-        PeerBody::AdminRequest { request, body } => {
-            table!(AdminRequest, AdminRequestArgs { request, body: Some(encoder.add_bytes(body)) })
-        }
-        PeerBody::AdminReply { request, body } => {
-            table!(AdminReply, AdminReplyArgs { request, body: Some(encoder.add_bytes(body)) })
-        }
-        PeerBody::Users(UsersMessage { held, applied, stored, asks, table }) => {
-            let body = Some(encoder.add_bytes(table));
-            table!(Users, UsersArgs { held, applied, stored, asks, body })
-        }
-        PeerBody::Room(message) => {
-            let ranks = message.eviction_ranks().map(|ranks| encoder.add_bytes(ranks));
-            table!(Room, RoomArgs { ranks, ..message.flatbuffer_args() })
-        }
-        PeerBody::PubSub(body) => {
-            table!(PubSub, PubSubArgs { body: Some(encoder.add_bytes(body)) })
-        }
-        PeerBody::Map { epoch, body } => {
-            table!(Map, MapArgs { epoch, body: Some(encoder.add_bytes(body)) })
-        }
-        PeerBody::Movement { body, sender: GroupId(sender), sent } => {
-            table!(Movement, MovementArgs { body: Some(encoder.add_bytes(body)), sender, sent })
-        }
-        PeerBody::SnapshotChunk { transfer, index, term, offset, last, data } => {
-            let (index, term, data) = (index.0, term.0, Some(encoder.add_bytes(data)));
-            table!(SnapshotChunk, SnapshotChunkArgs { transfer, index, term, offset, last, data })
-        }
-        PeerBody::SnapshotAck { transfer, next_offset, failed } => {
-            table!(SnapshotAck, SnapshotAckArgs { transfer, next_offset, failed })
-        }
-        PeerBody::Survey { request } => table!(Survey, SurveyArgs { request }),
-        PeerBody::SurveyResponse { request, certain, blank, last_entry: last } => {
+        MessageBody::Survey { request } => table!(to, Survey, SurveyArgs { request }),
+        MessageBody::SurveyResponse { request, standing: Standing { certain, blank, last } } => {
             let (Term(last_term), Index(last_index)) = last.unwrap_or_default();
             let leads = last.is_some();
             let args = SurveyResponseArgs { request, certain, blank, leads, last_term, last_index };
-            table!(SurveyResponse, args)
+            table!(to, SurveyResponse, args)
         }
-        PeerBody::State(message) => table!(State, state_hash_message_args(message)),
-        PeerBody::Append { .. } | PeerBody::AppendResponse { .. } => {
+        MessageBody::Append { .. } | MessageBody::AppendResponse { .. } => {
             unreachable!("encoded by others")
         }
-        PeerBody::Unknown { kind } => panic!("a message of unknown kind {kind} to send"),
+    }
+}
+
+fn encode_body(to: &mut FrameEncoder, body: &PeerBody<'_>) -> EncodedBody {
+    match *body {
+        PeerBody::Whereabouts { committed, leader, configuration } => {
+            let (Term(committed_term), Index(committed_index)) = committed;
+            let (leader, configuration) = (leader.0, Some(to.add_bytes(configuration)));
+            let args = WhereaboutsArgs { committed_term, committed_index, leader, configuration };
+            table!(to, Whereabouts, args)
+        }
+        PeerBody::AdminRequest { request, body } => {
+            table!(to, AdminRequest, AdminRequestArgs { request, body: Some(to.add_bytes(body)) })
+        }
+        PeerBody::AdminReply { request, body } => {
+            table!(to, AdminReply, AdminReplyArgs { request, body: Some(to.add_bytes(body)) })
+        }
+        PeerBody::Users(UsersMessage { held, applied, stored, asks, table }) => {
+            let body = Some(to.add_bytes(table));
+            table!(to, Users, UsersArgs { held, applied, stored, asks, body })
+        }
+        PeerBody::Room(message) => {
+            let ranks = message.eviction_ranks().map(|ranks| to.add_bytes(ranks));
+            table!(to, Room, RoomArgs { ranks, ..message.flatbuffer_args() })
+        }
+        PeerBody::PubSub(body) => {
+            table!(to, PubSub, PubSubArgs { body: Some(to.add_bytes(body)) })
+        }
+        PeerBody::Map { epoch, body } => {
+            table!(to, Map, MapArgs { epoch, body: Some(to.add_bytes(body)) })
+        }
+        PeerBody::Movement { body, sender: GroupId(sender), sent } => {
+            table!(to, Movement, MovementArgs { body: Some(to.add_bytes(body)), sender, sent })
+        }
+        PeerBody::SnapshotChunk(SnapshotChunk {
+            transfer_id: transfer,
+            index,
+            term,
+            offset,
+            is_last: last,
+            data,
+        }) => {
+            let (index, term, data) = (index.0, term.0, Some(to.add_bytes(data)));
+            table!(
+                to,
+                SnapshotChunk,
+                SnapshotChunkArgs { transfer, index, term, offset, last, data }
+            )
+        }
+        PeerBody::SnapshotAck(ChunkAck { transfer_id: transfer, next_offset, failed }) => {
+            table!(to, SnapshotAck, SnapshotAckArgs { transfer, next_offset, failed })
+        }
+        PeerBody::State(message) => table!(to, State, state_hash_message_args(message)),
+        PeerBody::Raft(_) => unreachable!("encoded by `push_raft`"),
+        PeerBody::Unknown => panic!("a message of unknown kind to send"),
     }
 }
 
@@ -362,16 +375,14 @@ const ENTRY_OVERHEAD: usize = size_of::<EntryRow>();
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tests::sample_append;
 
     #[test]
     fn a_payload_is_shared_until_its_frame_is_finished() {
-        let (mut builder, payload, term) =
-            (PeerBatchBuilder::new(), Bytes::copy_of(&[7; 99]), Term(1));
-        let head =
-            AppendHead { previous_index: Index(0), previous_term: term, commit_index: Index(0) };
-        let entry = SharedEntry { term, timestamp: 0, kind: 0, payload: payload.clone() };
-        builder.push_shared_append(GroupId(1), term, head, [entry].into_iter());
-        assert_eq!(builder.payloads[0].as_ptr(), payload.as_ptr());
+        let (mut builder, append) = (PeerBatchBuilder::new(), sample_append(&[&[7; 99]]));
+        builder.push_raft(GroupId(1), Term(1), &append);
+        let MessageBody::Append { entries, .. } = append else { panic!("no append") };
+        assert_eq!(builder.payloads[0].as_ptr(), entries[0].payload.as_ptr());
         builder.finish(&mut Vec::new());
         assert_eq!((builder.payloads.len(), builder.size_bound()), (0, BATCH_OVERHEAD));
     }

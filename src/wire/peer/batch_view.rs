@@ -1,11 +1,13 @@
 //! A batch, read in place.
 
 use flatbuffers::{ForwardsUOffset, Vector, VectorIter};
-use sunstar_base::{ClusterVersion, GroupId, Index, Micros, NodeId, Term, Time, WallTime};
+use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, Micros, NodeId, Term, Time, WallTime};
+use sunstar_raft::{MessageBody, Refusal, Standing};
 
 use super::packed::{ClockRow, PackedMessages};
 use super::{
-    PeerBody, PeerClock, PeerMessage, PeerRefusal, PeerVersions, StateHashMessage, UsersMessage,
+    ChunkAck, PeerBody, PeerClock, PeerMessage, PeerVersions, SnapshotChunk, StateHashMessage,
+    UsersMessage, entry_kind_from_number,
 };
 use crate::WireError;
 use crate::error::verify_flatbuffer;
@@ -126,26 +128,26 @@ const MISSING_BODY_PANIC: &str = "the verifier requires the body that its type n
 
 /// Parses the body of a message, or returns `None` if the body that its type names is missing.
 fn parse_body<'a>(message: &Message<'a>) -> Option<PeerBody<'a>> {
-    Some(match message.body_type() {
+    Some(PeerBody::Raft(match message.body_type() {
         Body::PreVote => {
             let vote = message.body_as_pre_vote()?;
             let (last_index, last_term) = (Index(vote.last_index()), Term(vote.last_term()));
-            PeerBody::PreVote { last_index, last_term }
+            MessageBody::PreVote { last_index, last_term }
         }
         Body::PreVoteResponse => {
-            PeerBody::PreVoteResponse { granted: message.body_as_pre_vote_response()?.granted() }
+            MessageBody::PreVoteResponse { granted: message.body_as_pre_vote_response()?.granted() }
         }
         Body::Vote => {
             let vote = message.body_as_vote()?;
             let (last_index, last_term) = (Index(vote.last_index()), Term(vote.last_term()));
-            PeerBody::Vote { last_index, last_term, transfer: vote.transfer() }
+            MessageBody::Vote { last_index, last_term, transfer: vote.transfer() }
         }
         Body::VoteResponse => {
-            PeerBody::VoteResponse { granted: message.body_as_vote_response()?.granted() }
+            MessageBody::VoteResponse { granted: message.body_as_vote_response()?.granted() }
         }
         Body::AppendReject => {
             let reject = message.body_as_append_reject()?;
-            PeerBody::AppendReject {
+            MessageBody::AppendReject {
                 rejected_index: Index(reject.rejected_index()),
                 hint_index: Index(reject.hint_index()),
                 hint_term: Term(reject.hint_term()),
@@ -155,37 +157,42 @@ fn parse_body<'a>(message: &Message<'a>) -> Option<PeerBody<'a>> {
         Body::Heartbeat => {
             let heartbeat = message.body_as_heartbeat()?;
             let commit_index = Index(heartbeat.commit_index());
-            PeerBody::Heartbeat { commit_index, round: heartbeat.round() }
+            MessageBody::Heartbeat { commit_index, round: heartbeat.round() }
         }
         Body::HeartbeatResponse => {
             let response = message.body_as_heartbeat_response()?;
             let commit_index = Index(response.commit_index());
             let (round, promised) = (response.round(), Micros(response.promised()));
             let (clock, provisional) = (Time(response.clock()), response.provisional());
-            PeerBody::HeartbeatResponse { round, commit_index, promised, clock, provisional }
+            MessageBody::HeartbeatResponse { round, commit_index, promised, clock, provisional }
         }
-        Body::ReadIndex => PeerBody::ReadIndex { request: message.body_as_read_index()?.request() },
+        Body::ReadIndex => {
+            MessageBody::ReadIndex { request: message.body_as_read_index()?.request() }
+        }
         Body::ReadIndexResponse => {
             let response = message.body_as_read_index_response()?;
             let index = response.known().then(|| Index(response.index()));
-            PeerBody::ReadIndexResponse { request: response.request(), index }
+            MessageBody::ReadIndexResponse { request: response.request(), index }
         }
-        Body::Survey => PeerBody::Survey { request: message.body_as_survey()?.request() },
+        Body::Survey => MessageBody::Survey { request: message.body_as_survey()?.request() },
         Body::SurveyResponse => parse_survey_response(&message.body_as_survey_response()?),
-        Body::TimeoutNow => PeerBody::TimeoutNow,
-        Body::WhoLeads => PeerBody::WhoLeads,
+        Body::TimeoutNow => MessageBody::TimeoutNow,
+        Body::WhoLeads => MessageBody::WhoLeads,
         Body::Propose => {
             let propose = message.body_as_propose()?;
-            let (request, kind) = (propose.request(), propose.kind().0);
-            PeerBody::Propose { request, kind, payload: bytes_or_empty(propose.payload()) }
+            let Some(kind) = entry_kind_from_number(propose.kind().0) else {
+                return Some(PeerBody::Unknown);
+            };
+            let payload = Bytes::copy_of(bytes_or_empty(propose.payload()));
+            MessageBody::Propose { request: propose.request(), kind, payload }
         }
         Body::ProposeResponse => {
             let response = message.body_as_propose_response()?;
             let result = parse_propose_result(&response);
-            PeerBody::ProposeResponse { request: response.request(), result }
+            MessageBody::ProposeResponse { request: response.request(), result }
         }
-        _ => parse_non_raft_body(message)?,
-    })
+        _ => return parse_non_raft_body(message),
+    }))
 }
 
 /// Parses a node-level message, as opposed to a message of Raft itself.
@@ -195,7 +202,11 @@ fn parse_non_raft_body<'a>(message: &Message<'a>) -> Option<PeerBody<'a>> {
         Body::SnapshotAck => {
             let ack = message.body_as_snapshot_ack()?;
             let (transfer, next_offset) = (ack.transfer(), ack.next_offset());
-            PeerBody::SnapshotAck { transfer, next_offset, failed: ack.failed() }
+            PeerBody::SnapshotAck(ChunkAck {
+                transfer_id: transfer,
+                next_offset,
+                failed: ack.failed(),
+            })
         }
         Body::Whereabouts => {
             let location = message.body_as_whereabouts()?;
@@ -229,17 +240,17 @@ fn parse_non_raft_body<'a>(message: &Message<'a>) -> Option<PeerBody<'a>> {
             PeerBody::Movement { body: bytes_or_empty(movement.body()), sender, sent }
         }
         Body::Room => super::MemoryMessage::decode(&message.body_as_room()?)
-            .map_or(PeerBody::Unknown { kind: Body::Room.0 }, PeerBody::Room),
+            .map_or(PeerBody::Unknown, PeerBody::Room),
         Body::State => parse_state_hash_message(&message.body_as_state()?),
-        other => PeerBody::Unknown { kind: other.0 },
+        _ => PeerBody::Unknown,
     })
 }
 
-fn parse_survey_response<'a>(response: &schema::SurveyResponse<'_>) -> PeerBody<'a> {
+fn parse_survey_response(response: &schema::SurveyResponse<'_>) -> MessageBody {
     let last = (Term(response.last_term()), Index(response.last_index()));
     let (request, certain, blank) = (response.request(), response.certain(), response.blank());
-    let last_entry = response.leads().then_some(last);
-    PeerBody::SurveyResponse { request, certain, blank, last_entry }
+    let last = response.leads().then_some(last);
+    MessageBody::SurveyResponse { request, standing: Standing { certain, blank, last } }
 }
 
 fn parse_state_hash_message<'a>(table: &schema::State<'_>) -> PeerBody<'a> {
@@ -253,27 +264,31 @@ fn parse_state_hash_message<'a>(table: &schema::State<'_>) -> PeerBody<'a> {
         Topic::Undecided => StateHashMessage::Undecided { index, hash },
         Topic::Wants => StateHashMessage::Wants,
         // The message subtype is unknown, because a newer release sent it.
-        _ => return PeerBody::Unknown { kind: Body::State.0 },
+        _ => return PeerBody::Unknown,
     })
 }
 
-fn parse_propose_result(response: &ProposeResponse<'_>) -> Result<(Term, Index), PeerRefusal> {
-    match response.refusal().0 {
-        0 => Ok((Term(response.term()), Index(response.index()))),
-        reason => {
-            let leader = Some(NodeId(response.leader())).filter(|&node| node != NodeId(0));
-            Err(PeerRefusal { reason, leader })
-        }
-    }
+fn parse_propose_result(response: &ProposeResponse<'_>) -> Result<(Term, Index), Refusal> {
+    let leader = Some(NodeId(response.leader())).filter(|&node| node != NodeId(0));
+    Err(match response.refusal().0 {
+        0 => return Ok((Term(response.term()), Index(response.index()))),
+        1 => Refusal::NotLeader { leader },
+        2 => Refusal::Overloaded,
+        3 => Refusal::NotReady,
+        4 => Refusal::UnderWay,
+        5 => Refusal::NoChange,
+        // This includes the reasons of newer nodes.
+        _ => Refusal::Invalid,
+    })
 }
 
 fn parse_snapshot_chunk<'a>(chunk: &schema::SnapshotChunk<'a>) -> PeerBody<'a> {
-    PeerBody::SnapshotChunk {
-        transfer: chunk.transfer(),
+    PeerBody::SnapshotChunk(SnapshotChunk {
+        transfer_id: chunk.transfer(),
         index: Index(chunk.index()),
         term: Term(chunk.term()),
         offset: chunk.offset(),
-        last: chunk.last(),
+        is_last: chunk.last(),
         data: bytes_or_empty(chunk.data()),
-    }
+    })
 }

@@ -1,12 +1,10 @@
 //! The packed encoding of the most frequent messages, appends and acknowledgements: structs and one payload blob, read
 //! in place.
 
-use std::fmt;
-use std::slice;
+use sunstar_base::{Bytes, GroupId, Index, Term, WallTime};
+use sunstar_raft::{Entry, MessageBody};
 
-use sunstar_base::{GroupId, Index, Term};
-
-use super::{PeerBody, PeerEntry, PeerMessage};
+use super::{PeerBody, PeerMessage, entry_kind_from_number};
 use crate::WireError;
 use crate::flat::FlatTable;
 use crate::generated::peer::{self as schema, PeerBatch};
@@ -28,15 +26,6 @@ pub(super) struct PackedMessages<'a> {
     /// The payloads of all `entries`, concatenated.
     payloads: &'a [u8],
     acknowledgements: &'a [AcknowledgementRow],
-}
-
-/// The entries of an append, in order.
-#[derive(Clone, Default)]
-pub struct Entries<'a> {
-    /// The headers of the remaining entries.
-    entry_headers: slice::Iter<'a, EntryRow>,
-    /// The concatenated payloads of the remaining entries.
-    payloads: &'a [u8],
 }
 
 impl<'a> PackedMessages<'a> {
@@ -77,12 +66,16 @@ impl<'a> PackedMessages<'a> {
             // `parse` has checked that the counts and lengths add up.
             assert_eq!((entries.len(), payloads.len()), (0, 0), "entries of no append");
         }
-        let body = PeerBody::Append {
-            previous_index: Index(row.previous_index()),
-            previous_term: Term(row.previous_term()),
-            commit_index: Index(row.commit_index()),
-            entries: Entries { entry_headers: rows.iter(), payloads: own },
-        };
+        let (previous_index, commit_index) =
+            (Index(row.previous_index()), Index(row.commit_index()));
+        let previous_term = Term(row.previous_term());
+        let body = copy_entries(previous_index, rows, own).map(|entries| MessageBody::Append {
+            previous_index,
+            previous_term,
+            commit_index,
+            entries,
+        });
+        let body = body.map_or(PeerBody::Unknown, PeerBody::Raft);
         Some(PeerMessage { group: GroupId(row.group()), term: Term(row.term()), body })
     }
 
@@ -90,7 +83,8 @@ impl<'a> PackedMessages<'a> {
         let row = schema::Acknowledgement(*self.acknowledgements.split_off_first()?);
         let match_index = Index(row.match_index());
         let (provisional, partial) = (row.provisional() != 0, row.partial() != 0);
-        let body = PeerBody::AppendResponse { match_index, provisional, partial };
+        let body =
+            PeerBody::Raft(MessageBody::AppendResponse { match_index, provisional, partial });
         Some(PeerMessage { group: GroupId(row.group()), term: Term(row.term()), body })
     }
 }
@@ -104,29 +98,18 @@ impl<'a> Iterator for PackedMessages<'a> {
     }
 }
 
-impl<'a> Iterator for Entries<'a> {
-    type Item = PeerEntry<'a>;
-
-    #[inline]
-    fn next(&mut self) -> Option<PeerEntry<'a>> {
-        let row = schema::EntryHead(*self.entry_headers.next()?);
-        let (payload, rest) = self.payloads.split_at(row.length() as usize);
-        self.payloads = rest;
-        let (term, timestamp, kind) = (Term(row.term()), row.timestamp(), row.kind());
-        Some(PeerEntry { term, timestamp, kind, payload })
+/// Copies the entries after `index` out of the frame. This is a follower's only copy: the log and the state machine
+/// share it. Returns `None` if a kind is unknown or an index overflows.
+fn copy_entries(mut index: Index, rows: &[EntryRow], mut payloads: &[u8]) -> Option<Vec<Entry>> {
+    let mut entries = Vec::with_capacity(rows.len());
+    for row in rows.iter().copied().map(schema::EntryHead) {
+        index = Index(index.0.checked_add(1)?);
+        let (term, timestamp) = (Term(row.term()), WallTime(row.timestamp()));
+        let kind = entry_kind_from_number(row.kind())?;
+        let payload = Bytes::copy_of(payloads.split_off(..row.length() as usize)?);
+        entries.push(Entry { term, index, timestamp, kind, payload });
     }
-
-    fn size_hint(&self) -> (usize, Option<usize>) {
-        self.entry_headers.size_hint()
-    }
-}
-
-impl ExactSizeIterator for Entries<'_> {}
-
-impl fmt::Debug for Entries<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.clone()).finish()
-    }
+    Some(entries)
 }
 
 #[inline]

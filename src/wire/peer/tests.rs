@@ -5,11 +5,7 @@ use crate::WireError;
 use crate::flat::{Field, append_flat_frame};
 use crate::frame::{FrameEncoder, FrameKind};
 use crate::generated::peer as schema;
-use crate::tests::{SAMPLE_HEAD, encode_aligned, sample_bodies, sole_frame};
-
-fn sample_entry(payload: &[u8]) -> PeerEntry<'_> {
-    PeerEntry { term: Term(2), timestamp: 3, kind: 0, payload }
-}
+use crate::tests::{encode_aligned, sample_append, sample_bodies, sole_frame};
 
 #[test]
 fn every_message_arrives_as_it_was_sent() {
@@ -40,21 +36,14 @@ fn entries_arrive_as_they_were_sent() {
     let mut random = fastrand::Rng::with_seed(5);
     let mut builder = PeerBatchBuilder::new();
     for _ in 0..200 {
-        let mut appends: Vec<Vec<(u64, u8, Vec<u8>)>> = vec![Vec::new(); random.usize(1..10)];
-        for append in &mut appends {
-            for _ in 0..random.usize(..10) {
-                let payload = (0..random.usize(..300)).map(|_| random.u8(..)).collect();
-                append.push((random.u64(..), random.u8(..), payload));
-            }
-        }
-        let entry = |(number, kind, payload): &(u64, u8, Vec<u8>)| PeerEntry {
-            term: Term(number ^ 1),
-            timestamp: *number,
-            kind: *kind,
-            payload: payload.clone().leak(),
-        };
-        for append in &appends {
-            builder.push_append(GroupId(1), Term(9), SAMPLE_HEAD, append.iter().map(entry));
+        let bytes: Vec<u8> = (0..600).map(|_| random.u8(..)).collect();
+        let mut appends = Vec::new();
+        for _ in 0..random.usize(1..10) {
+            let payloads = (0..random.usize(..10))
+                .map(|_| &bytes[random.usize(..300)..][..random.usize(..300)]);
+            let append = sample_append(&payloads.collect::<Vec<_>>());
+            builder.push_raft(GroupId(1), Term(9), &append);
+            appends.push(append);
         }
         let buffer = encode_aligned(|out| builder.finish(out));
         let batch = parse_peer_batch(&sole_frame(&buffer)).expect("a batch");
@@ -62,13 +51,7 @@ fn entries_arrive_as_they_were_sent() {
         for (PeerMessage { group, term, body }, sent) in batch.messages().zip(&appends) {
             // A parsed message can be pushed into a builder unchanged.
             builder.push(group, term, &body);
-            let PeerBody::Append { previous_index, previous_term, commit_index, entries } = body
-            else {
-                panic!("no append")
-            };
-            assert_eq!(AppendHead { previous_index, previous_term, commit_index }, SAMPLE_HEAD);
-            assert_eq!(entries.len(), sent.len());
-            assert!(entries.eq(sent.iter().map(entry)));
+            assert!(matches!(&body, PeerBody::Raft(it) if it == sent), "{body:?}, not {sent:?}");
         }
         assert_eq!(encode_aligned(|out| builder.finish(out)), buffer);
     }
@@ -84,16 +67,18 @@ fn an_empty_batch_writes_no_frame() {
 fn many_small_messages_and_entries_pass() {
     let mut builder = PeerBatchBuilder::new();
     for group in 0..20_000 {
-        builder.push(GroupId(group), Term(0), &PeerBody::TimeoutNow);
-        let response =
-            PeerBody::AppendResponse { match_index: Index(1), provisional: false, partial: false };
-        builder.push(GroupId(0), Term(0), &response);
-        builder.push_append(GroupId(1), Term(1), SAMPLE_HEAD, [sample_entry(b""); 4].into_iter());
+        builder.push_raft(GroupId(group), Term(0), &MessageBody::TimeoutNow);
+        let response = MessageBody::AppendResponse {
+            match_index: Index(1),
+            provisional: false,
+            partial: false,
+        };
+        builder.push_raft(GroupId(0), Term(0), &response);
+        builder.push_raft(GroupId(1), Term(1), &sample_append(&[&[][..]; 4]));
     }
     let buffer = encode_aligned(|out| builder.finish(out));
     assert_eq!(parse_peer_batch(&sole_frame(&buffer)).expect("a batch").len(), 60_000);
-    let nothing = PeerEntry { term: Term(0), timestamp: 0, kind: 0, payload: &[] };
-    builder.push_append(GroupId(0), Term(0), SAMPLE_HEAD, std::iter::repeat_n(nothing, 100_000));
+    builder.push_raft(GroupId(0), Term(0), &sample_append(&vec![&[][..]; 100_000]));
     let buffer = encode_aligned(|out| builder.finish(out));
     assert!(parse_peer_batch(&sole_frame(&buffer)).is_ok());
 }
@@ -104,12 +89,12 @@ fn a_batch_filled_to_the_limit_is_accepted() {
     let largest = vec![7; ENTRY_BYTES_MAX + CLIENT_FRAME_BODY_MAX];
     let mut count = 0;
     while builder.fits(1, largest.len()) {
-        builder.push_append(GroupId(1), Term(1), SAMPLE_HEAD, [sample_entry(&largest)].into_iter());
+        builder.push_raft(GroupId(1), Term(1), &sample_append(&[&largest]));
         count += 1;
     }
     assert_eq!(count, 3);
     while builder.fits(1, 0) {
-        builder.push_append(GroupId(1), Term(1), SAMPLE_HEAD, std::iter::once(sample_entry(b"")));
+        builder.push_raft(GroupId(1), Term(1), &sample_append(&[b""]));
     }
     let estimate = builder.size_bound();
     let buffer = encode_aligned(|out| builder.finish(out));
@@ -185,5 +170,28 @@ fn a_message_of_a_newer_kind_is_passed_on_as_unknown() {
     let buffer = encode_aligned(|out| encoder.finish(FrameKind::PeerBatch, root, out));
     let message = parse_peer_batch(&sole_frame(&buffer)).expect("a batch").messages().next();
     let message = message.expect("one message");
-    assert!(matches!(message.body, PeerBody::Unknown { kind: 99 }), "{message:?}");
+    assert!(matches!(message.body, PeerBody::Unknown), "{message:?}");
+}
+
+/// Whether an append of one entry of this `kind` after index `previous` is passed to Raft.
+fn accepts_append(previous: u64, kind: u8) -> bool {
+    let appends = [schema::Entries::new(1, previous, 1, 0, 7, 1).0];
+    let entries = [schema::EntryHead::new(1, 5, 0, kind).0];
+    let fields =
+        [Field::from_bytes(&[]), Field::from_structs(&appends), Field::from_structs(&entries)];
+    let frame = encode_aligned(|out| append_flat_frame(FrameKind::PeerBatch, &fields, out));
+    let message = parse_peer_batch(&sole_frame(&frame)).expect("a batch").messages().next();
+    matches!(message.expect("one message").body, PeerBody::Raft(_))
+}
+
+#[test]
+fn an_append_whose_index_overflows_is_rejected() {
+    assert!(accepts_append(0, 0) && accepts_append(u64::MAX - 1, 0));
+    assert!(!accepts_append(u64::MAX, 0));
+}
+
+#[test]
+fn an_append_that_raises_its_group_to_an_unknown_version_is_rejected() {
+    assert!(accepts_append(0, ClusterVersion::NEWEST.0 + 1));
+    assert!(!accepts_append(0, ClusterVersion::NEWEST.0 + 2));
 }

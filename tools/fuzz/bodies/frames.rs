@@ -2,6 +2,7 @@
 
 use sunstar::base::limits::{CLIENT_FRAME_BODY_MAX, PEER_FRAME_BODY_MAX};
 use sunstar::base::{AlignedBuf, GroupId, Index, NodeId, Sequence, SessionId, Slot, Term};
+use sunstar::raft::MessageBody;
 use sunstar::wire::allowance::{AllowanceView, OnMemoryFull, encode_allowance};
 use sunstar::wire::backup::{BackupRequest, BackupStep, FetchRequest};
 use sunstar::wire::client::{
@@ -45,8 +46,8 @@ pub(super) fn peer(input: &[u8]) {
             let mut messages = 0;
             for message in batch.messages() {
                 messages += 1;
-                if let PeerBody::Append { entries, .. } = message.body {
-                    let bytes: usize = entries.map(|entry| entry.payload.len()).sum();
+                if let PeerBody::Raft(MessageBody::Append { entries, .. }) = message.body {
+                    let bytes: usize = entries.iter().map(|entry| entry.payload.len()).sum();
                     assert!(bytes <= frame.body.len(), "{bytes} bytes of entries");
                 }
             }
@@ -153,8 +154,16 @@ pub(super) fn client_seeds() -> Vec<Vec<u8>> {
 pub(super) fn peer_seeds() -> Vec<Vec<u8>> {
     let mut builder = PeerBatchBuilder::new();
     let (last_index, last_term) = (Index(4), Term(2));
-    builder.push(GroupId(1), Term(3), &PeerBody::Vote { last_index, last_term, transfer: false });
-    builder.push(GroupId(1), Term(3), &PeerBody::Heartbeat { commit_index: Index(4), round: 9 });
+    builder.push_raft(
+        GroupId(1),
+        Term(3),
+        &MessageBody::Vote { last_index, last_term, transfer: false },
+    );
+    builder.push_raft(
+        GroupId(1),
+        Term(3),
+        &MessageBody::Heartbeat { commit_index: Index(4), round: 9 },
+    );
     let mut frames: [Vec<u8>; 4] = Default::default();
     builder.finish(&mut frames[0]);
     PeerHello::default().encode(&mut frames[1]);

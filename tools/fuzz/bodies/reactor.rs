@@ -6,17 +6,20 @@
 use std::collections::BTreeMap;
 
 use sunstar::base::{
-    AlignedBuf, ClusterId, ConnectionId, CoreId, GroupId, Incarnation, Index, Micros, NodeId,
-    PeerCore, Sequence, SessionId, Term, Time,
+    AlignedBuf, Bytes, ClusterId, ConnectionId, CoreId, GroupId, Incarnation, Index, Micros,
+    NodeId, PeerCore, Sequence, SessionId, Term, Time, WallTime,
 };
 use sunstar::placement::{NodeInfo, ShardMap};
+use sunstar::raft::{Entry, EntryKind, MessageBody, Standing};
 use sunstar::reactor::{Effects, Input, Reactor, ReactorConfig, Recovered};
 use sunstar::wal::{BLOCK, Recovery, SegmentId};
 use sunstar::wire::client::{
     Operation, OperationKind, RequestBuilder, encode_close_session, encode_open_session,
 };
 use sunstar::wire::frame::{FrameKind, append_frame};
-use sunstar::wire::peer::{AppendHead, PeerBatchBuilder, PeerBody, PeerEntry, StateHashMessage};
+use sunstar::wire::peer::{
+    ChunkAck, PeerBatchBuilder, PeerBody, SnapshotChunk, StateHashMessage, entry_kind_from_number,
+};
 
 use super::cursor::Cursor;
 
@@ -219,80 +222,94 @@ fn push_message(builder: &mut PeerBatchBuilder, cursor: &mut Cursor<'_>) {
         builder.push(group, term, &body(kind, cursor));
         return;
     }
-    let head = AppendHead {
-        previous_index: Index(cursor.number()),
-        previous_term: Term(cursor.number()),
-        commit_index: Index(cursor.number()),
-    };
-    let entries: Vec<PeerEntry<'_>> = (0..cursor.below(4))
-        .map(|_| {
-            let (entry_term, timestamp) = (Term(cursor.number()), cursor.number());
-            let kind = cursor.below(4);
-            PeerEntry { term: entry_term, timestamp, kind, payload: cursor.bytes(60) }
+    let (previous_index, previous_term) = (Index(cursor.number()), Term(cursor.number()));
+    let commit_index = Index(cursor.number());
+    let entries = (0..cursor.below(4))
+        .map(|_| Entry {
+            term: Term(cursor.number()),
+            // Indexes are not sent.
+            index: Index::ZERO,
+            timestamp: WallTime(cursor.number()),
+            kind: entry_kind(cursor),
+            payload: Bytes::copy_of(cursor.bytes(60)),
         })
         .collect();
-    builder.push_append(group, term, head, entries.into_iter());
+    let append = MessageBody::Append { previous_index, previous_term, commit_index, entries };
+    builder.push_raft(group, term, &append);
+}
+
+fn entry_kind(cursor: &mut Cursor<'_>) -> EntryKind {
+    entry_kind_from_number(cursor.below(4)).expect("a kind of cluster version 2")
 }
 
 fn body<'a>(kind: u8, cursor: &mut Cursor<'a>) -> PeerBody<'a> {
     let index = Index(cursor.number());
     let provisional = cursor.below(4) == 0;
     match kind {
-        2 => PeerBody::PreVote { last_index: index, last_term: Term(cursor.number()) },
-        3 => PeerBody::PreVoteResponse { granted: cursor.flag() },
-        4 => PeerBody::Vote {
+        2 => PeerBody::Raft(MessageBody::PreVote {
+            last_index: index,
+            last_term: Term(cursor.number()),
+        }),
+        3 => PeerBody::Raft(MessageBody::PreVoteResponse { granted: cursor.flag() }),
+        4 => PeerBody::Raft(MessageBody::Vote {
             last_index: index,
             last_term: Term(cursor.number()),
             transfer: cursor.flag(),
-        },
-        5 => PeerBody::VoteResponse { granted: cursor.flag() },
-        6 => PeerBody::AppendResponse { match_index: index, provisional, partial: cursor.flag() },
-        7 => PeerBody::AppendReject {
+        }),
+        5 => PeerBody::Raft(MessageBody::VoteResponse { granted: cursor.flag() }),
+        6 => PeerBody::Raft(MessageBody::AppendResponse {
+            match_index: index,
+            provisional,
+            partial: cursor.flag(),
+        }),
+        7 => PeerBody::Raft(MessageBody::AppendReject {
             rejected_index: index,
             hint_index: Index(cursor.number()),
             hint_term: Term(cursor.number()),
             provisional,
-        },
-        8 => PeerBody::Heartbeat { commit_index: index, round: cursor.number() },
-        9 => PeerBody::HeartbeatResponse {
+        }),
+        8 => PeerBody::Raft(MessageBody::Heartbeat { commit_index: index, round: cursor.number() }),
+        9 => PeerBody::Raft(MessageBody::HeartbeatResponse {
             round: cursor.number(),
             commit_index: index,
             promised: Micros(cursor.number()),
             clock: Time(cursor.number()),
             provisional,
-        },
-        10 => PeerBody::ReadIndex { request: cursor.number() },
-        11 => PeerBody::ReadIndexResponse {
+        }),
+        10 => PeerBody::Raft(MessageBody::ReadIndex { request: cursor.number() }),
+        11 => PeerBody::Raft(MessageBody::ReadIndexResponse {
             request: cursor.number(),
             index: cursor.flag().then_some(index),
-        },
-        12 => PeerBody::TimeoutNow,
-        13 => PeerBody::WhoLeads,
-        14 => PeerBody::Propose {
+        }),
+        12 => PeerBody::Raft(MessageBody::TimeoutNow),
+        13 => PeerBody::Raft(MessageBody::WhoLeads),
+        14 => PeerBody::Raft(MessageBody::Propose {
             request: cursor.number(),
-            kind: cursor.below(4),
-            payload: cursor.bytes(60),
-        },
-        15 => PeerBody::Survey { request: cursor.number() },
-        16 => PeerBody::SurveyResponse {
+            kind: entry_kind(cursor),
+            payload: Bytes::copy_of(cursor.bytes(60)),
+        }),
+        15 => PeerBody::Raft(MessageBody::Survey { request: cursor.number() }),
+        16 => PeerBody::Raft(MessageBody::SurveyResponse {
             request: if cursor.flag() { 0 } else { cursor.number() },
-            certain: cursor.flag(),
-            blank: cursor.flag(),
-            last_entry: cursor.flag().then(|| (Term(cursor.number()), index)),
-        },
-        17 | 18 => PeerBody::SnapshotChunk {
-            transfer: cursor.number(),
+            standing: Standing {
+                certain: cursor.flag(),
+                blank: cursor.flag(),
+                last: cursor.flag().then(|| (Term(cursor.number()), index)),
+            },
+        }),
+        17 | 18 => PeerBody::SnapshotChunk(SnapshotChunk {
+            transfer_id: cursor.number(),
             index,
             term: Term(cursor.number()),
             offset: cursor.number(),
-            last: cursor.flag(),
+            is_last: cursor.flag(),
             data: cursor.bytes(100),
-        },
-        19 => PeerBody::SnapshotAck {
-            transfer: cursor.number(),
+        }),
+        19 => PeerBody::SnapshotAck(ChunkAck {
+            transfer_id: cursor.number(),
             next_offset: cursor.number(),
             failed: cursor.flag(),
-        },
+        }),
         20 => PeerBody::Whereabouts {
             committed: (Term(cursor.number()), index),
             leader: NodeId(cursor.number()),

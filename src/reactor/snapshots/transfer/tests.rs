@@ -2,9 +2,9 @@ use sunstar_base::{
     ClusterId, CoreId, GroupId, Incarnation, Index, Micros, PeerCore, Sequence, SlotSet, WallTime,
 };
 use sunstar_kv::{Command, LogPosition, Machine, Operation};
-use sunstar_raft::Configuration;
+use sunstar_raft::{Configuration, MessageBody};
 use sunstar_wal as wal;
-use sunstar_wire::peer::{AppendHead, PeerBatchBuilder, PeerEntry};
+use sunstar_wire::peer::PeerBatchBuilder;
 
 use super::*;
 use crate::state::fixtures::initial_map;
@@ -56,7 +56,8 @@ impl Follower {
         let (incarnation, is_first_incarnation, core_count) = (Incarnation(2), true, 1);
         let node_up = Input::NodeUp { node: LEADER, incarnation, is_first_incarnation, core_count };
         follower.reactor.step(now, node_up);
-        let heartbeat = || PeerBody::Heartbeat { commit_index: Index(0), round: 0 };
+        let heartbeat =
+            || PeerBody::Raft(MessageBody::Heartbeat { commit_index: Index(0), round: 0 });
         follower.receive_batch(LEADER, TERM, &[(GROUP_1, heartbeat()), (GROUP_2, heartbeat())]);
         follower.run_turn();
         follower
@@ -67,10 +68,6 @@ impl Follower {
         for (group, body) in bodies {
             builder.push(*group, term, body);
         }
-        self.receive(node, builder);
-    }
-
-    fn receive(&mut self, node: NodeId, mut builder: PeerBatchBuilder) {
         let mut frame = Vec::new();
         builder.finish(&mut frame);
         let from = PeerCore { node, core: CoreId(0) };
@@ -81,7 +78,14 @@ impl Follower {
         for (offset, data, last) in chunks {
             let (transfer, index, term) = (TRANSFER_ID, Index(9), Term(2));
             let (offset, last) = (*offset, *last);
-            let body = PeerBody::SnapshotChunk { transfer, index, term, offset, last, data };
+            let body = PeerBody::SnapshotChunk(SnapshotChunk {
+                transfer_id: transfer,
+                index,
+                term,
+                offset,
+                is_last: last,
+                data,
+            });
             self.receive_batch(LEADER, TERM, &[(group, body)]);
         }
     }
@@ -191,7 +195,11 @@ fn an_aborted_snapshot_is_freed_incrementally() {
         follower.run_turn();
     }
     // A vote request of a later term ends the old leader's snapshot transfer.
-    let vote = PeerBody::Vote { last_index: Index(9), last_term: Term(3), transfer: true };
+    let vote = PeerBody::Raft(MessageBody::Vote {
+        last_index: Index(9),
+        last_term: Term(3),
+        transfer: true,
+    });
     follower.receive_batch(NodeId(3), Term(4), &[(GROUP_1, vote)]);
     let mut steps = Vec::new();
     loop {
@@ -214,12 +222,20 @@ fn a_snapshot_that_the_log_overtakes_is_dropped() {
     follower.run_turn();
     assert!(follower.replica(GROUP_1).incoming_snapshot.is_active());
 
-    let head =
-        AppendHead { previous_index: Index(0), previous_term: Term(0), commit_index: Index(9) };
-    let no_op = |timestamp| PeerEntry { term: Term(2), timestamp, kind: 1, payload: &[] };
-    let mut builder = PeerBatchBuilder::default();
-    builder.push_append(GROUP_1, TERM, head, (1..=9).map(no_op));
-    follower.receive(LEADER, builder);
+    let no_op = |index| raft::Entry {
+        term: Term(2),
+        index: Index(index),
+        timestamp: WallTime(index),
+        kind: raft::EntryKind::Noop,
+        payload: sunstar_base::Bytes::default(),
+    };
+    let append = MessageBody::Append {
+        previous_index: Index(0),
+        previous_term: Term(0),
+        commit_index: Index(9),
+        entries: (1..=9).map(no_op).collect(),
+    };
+    follower.receive_batch(LEADER, TERM, &[(GROUP_1, PeerBody::Raft(append))]);
     follower.run_turn();
     assert_eq!(follower.replica(GROUP_1).raft.commit_index(), Index(9));
     assert!(!follower.replica(GROUP_1).incoming_snapshot.is_active());

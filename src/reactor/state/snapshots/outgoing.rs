@@ -22,10 +22,9 @@ use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
 use sunstar_kv::Machine;
 use sunstar_raft::hosting::Window;
-use sunstar_wire::peer::PeerBody;
+use sunstar_wire::peer::{ChunkAck, PeerBody, SnapshotChunk};
 
 use super::stream::{CHUNK_BYTES, SnapshotStream};
-use crate::messages::chunk::ChunkAck;
 use crate::peers::Peers;
 use crate::state::memory::image_cost::{CowImageMemoryCost, CowImagePurpose, IDLE_TIMEOUT};
 
@@ -315,7 +314,14 @@ impl OutgoingSnapshots {
         let (index, covered) = (outgoing.stream.meta.index, outgoing.stream.meta.term);
         let Some(next) = outgoing.next_chunk(now, link) else { return 0 };
         let (offset, last, data) = (next.offset, next.is_last, &next.bytes[..]);
-        let chunk = PeerBody::SnapshotChunk { transfer, index, term: covered, offset, last, data };
+        let chunk = PeerBody::SnapshotChunk(SnapshotChunk {
+            transfer_id: transfer,
+            index,
+            term: covered,
+            offset,
+            is_last: last,
+            data,
+        });
         peers.send_body(to, group, term, &chunk);
         // Use one frame per chunk. Chunks in one frame arrive together, which would inflate the measured round trip.
         peers.close_outgoing_frame(to, group);

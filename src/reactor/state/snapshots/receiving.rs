@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 
 use sunstar_base::{Index, NodeId, Term};
 use sunstar_kv::GarbageQueue;
+use sunstar_wire::peer::SnapshotChunk;
 
 use super::stream::Loader;
-use crate::messages::chunk::SnapshotChunk;
 
 /// A snapshot being received from a leader. The transfer ends with that leader's term.
 #[derive(Default)]
