@@ -5,6 +5,7 @@ use std::rc::Rc;
 use sunstar_base::{ClusterVersion, CoreId, GroupId, Incarnation, Micros, NodeId, Time, WallTime};
 use sunstar_kv::GarbageQueue;
 use sunstar_placement::{META, ShardMap};
+use sunstar_raft::hosting::DiskStall;
 use sunstar_wire::peer::PeerBody;
 
 use crate::config::ReactorConfig;
@@ -22,7 +23,6 @@ use crate::state::memory::{CoreMemory, MemoryUsage};
 use crate::state::snapshots::Snapshots;
 use crate::state::storage::LogRetention;
 use crate::state::storage::persistence::Persistence;
-use crate::state::storage::stall::DiskStall;
 
 /// Roughly how many keys of discarded states one event-loop turn frees: a few tenths of a millisecond of work.
 const KEYS_FREED_PER_TURN: usize = 4_096;

@@ -4,12 +4,7 @@
 //! accumulate all new entries in memory. So it drops appends as if they were lost, and hands its leadership over. It
 //! still answers heartbeats and votes.
 
-use sunstar_base::{Micros, Time};
-
 use super::super::{Entry, EntryKind, MessageBody};
-
-/// How long a replica stays unfit to lead after a disk stall, in election timeouts.
-const STALL_COOLDOWN_TIMEOUTS: u64 = 5;
 
 /// A replica's level of load shedding. Each level also drops all messages that the previous levels drop.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,17 +24,6 @@ pub enum Fitness {
 }
 
 impl Fitness {
-    /// Returns when a log write that `began` at this time counts as stalled. By then an election costs less than waiting.
-    pub fn stalls_at(began: Time, election_timeout: Micros) -> Time {
-        began + election_timeout
-    }
-
-    /// Returns until when a replica should not lead after its disk `stalled`, since a slow disk soon stalls
-    /// again.
-    pub fn unfit_until(stalled: Time, election_timeout: Micros) -> Time {
-        stalled + Micros(STALL_COOLDOWN_TIMEOUTS * election_timeout.0)
-    }
-
     /// Returns whether a replica at this level of overload drops the message, as if the network had lost it.
     #[inline]
     pub fn declines(self, body: &MessageBody) -> bool {

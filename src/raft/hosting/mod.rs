@@ -5,9 +5,11 @@
 mod fitness;
 mod log_clock;
 mod round_time;
+mod stall;
 mod window;
 
 pub use fitness::Fitness;
 pub use log_clock::{LogClock, lower_middle};
 pub use round_time::RoundTime;
+pub use stall::DiskStall;
 pub use window::Window;

@@ -5,10 +5,9 @@
 use std::collections::VecDeque;
 
 use sunstar_base::{GroupId, Index, Micros, Term, Time};
-use sunstar_raft::hosting::Fitness;
+use sunstar_raft::hosting::{DiskStall, Fitness};
 use sunstar_raft::{Doubt, HardState, Message};
 
-use super::deadline::NEVER;
 use crate::api::config::COMMAND_BYTES_MAX;
 use crate::parts::Record;
 
@@ -38,10 +37,9 @@ pub(super) struct LogWriteQueue {
     ready_actions: VecDeque<(GroupId, PostWriteAction)>,
     staged_bytes: usize,
     write_started_at: Time,
-    stall_timer_started_at: Time,
-    is_stalled: bool,
-    /// The time until which the disk counts as slow: during a stall, and for a while after it.
-    disk_slow_until: Option<Time>,
+    pub stall: DiskStall,
+    /// Whether the disk is stalled, or lately was.
+    is_disk_slow: bool,
     /// The bytes logged since the disk became full. `None` while it is not full.
     bytes_since_disk_full: Option<usize>,
     /// The number of completed writes.
@@ -86,40 +84,31 @@ impl LogWriteQueue {
         if self.in_flight_actions.is_some() || self.staged_records.is_empty() {
             return None;
         }
-        (self.staged_bytes, self.write_started_at, self.stall_timer_started_at) = (0, now, now);
+        (self.staged_bytes, self.write_started_at) = (0, now);
         self.bytes_since_disk_full =
             self.bytes_since_disk_full.map(|used| used + WRITE_OVERHEAD_BYTES);
         self.in_flight_actions = Some(std::mem::take(&mut self.staged_actions));
         Some(std::mem::take(&mut self.staged_records))
     }
 
-    pub(super) fn write_completed(&mut self, now: Time) {
-        self.is_stalled = false;
+    pub(super) fn write_completed(&mut self, now: Time, election_timeout: Micros) {
         self.completed_write_count += 1;
         self.total_write_time.0 += now.since(self.write_started_at).0;
         self.ready_actions.extend(self.in_flight_actions.take().expect("a write was in flight"));
+        self.watch_write(now, election_timeout);
     }
 
     /// Updates the disk's full, stalled and slow states. Called once per event-loop turn.
     pub(super) fn update_health(&mut self, now: Time, election_timeout: Micros, is_full: bool) {
         self.bytes_since_disk_full = is_full.then(|| self.bytes_since_disk_full.unwrap_or(0));
-        // Restart the stall timer if this host was paused, because it may not have submitted or polled the write.
-        if now.since(self.stalls_at(election_timeout)).0 > election_timeout.0 / 2 {
-            self.stall_timer_started_at = now;
-        }
-        self.is_stalled |= now >= self.stalls_at(election_timeout);
-        if self.is_stalled {
-            self.disk_slow_until = Some(Fitness::unfit_until(now, election_timeout));
-        }
-        self.disk_slow_until.take_if(|until| *until <= now);
+        self.watch_write(now, election_timeout);
+        self.is_disk_slow = self.stall.is_active_or_recent(now);
     }
 
-    pub(super) fn stalls_at(&self, election_timeout: Micros) -> Time {
-        if self.in_flight_actions.is_some() && !self.is_stalled {
-            Fitness::stalls_at(self.stall_timer_started_at, election_timeout)
-        } else {
-            NEVER
-        }
+    /// Times the write in flight. Call it whenever one has begun or ended.
+    pub(super) fn watch_write(&mut self, now: Time, election_timeout: Micros) {
+        let pending = self.in_flight_actions.is_some().into();
+        self.stall.observe(now, self.completed_write_count, pending, election_timeout);
     }
 
     pub(super) fn is_disk_full(&self) -> bool {
@@ -127,17 +116,17 @@ impl LogWriteQueue {
     }
 
     pub(super) fn is_disk_slow(&self) -> bool {
-        self.disk_slow_until.is_some()
+        self.is_disk_slow
     }
 
     pub(super) fn has_capacity(&self) -> bool {
-        !self.is_stalled && self.staged_bytes < STAGED_BYTES_MAX
+        !self.stall.is_active() && self.staged_bytes < STAGED_BYTES_MAX
     }
 
     pub(super) fn backpressure_level(&self) -> Fitness {
         let has_used_reserve = |bytes| self.bytes_since_disk_full >= Some(bytes);
         let is_backlogged = || self.staged_bytes >= 2 * STAGED_BYTES_MAX;
-        if self.is_stalled {
+        if self.stall.is_active() {
             Fitness::Stalled
         } else if has_used_reserve(2 * FULL_DISK_RESERVE_BYTES + COMMAND_BYTES_MAX) {
             Fitness::Exhausted

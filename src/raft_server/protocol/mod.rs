@@ -165,7 +165,7 @@ impl Protocol {
 
     /// Reports that the records from the last [`Self::take_log_records`] are durable.
     pub(crate) fn write_completed(&mut self) {
-        self.context.write_queue.write_completed(self.context.now);
+        self.context.write_queue.write_completed(self.context.now, self.context.election_timeout);
     }
 
     pub(crate) fn job_completed(&mut self, id: GroupId, mut report: JobResult) {
@@ -207,7 +207,8 @@ impl Protocol {
 
     /// Takes the records for the next log write, unless a write is already in flight.
     pub(crate) fn take_log_records(&mut self) -> Option<Vec<(GroupId, Record)>> {
-        self.context.write_queue.take_records(self.context.now)
+        let Context { now, write_queue, election_timeout, .. } = &mut self.context;
+        write_queue.take_records(*now).inspect(|_| write_queue.watch_write(*now, *election_timeout))
     }
 
     pub(crate) fn take_jobs(&mut self) -> Vec<(GroupId, Job)> {
@@ -231,11 +232,10 @@ impl Protocol {
     /// Returns when the protocol must next be polled if no input arrives.
     pub(crate) fn deadline(&self) -> Time {
         let groups = self.timers.peek().map_or(NEVER, |next| next.0.0);
-        let Context { now, write_queue, peers, election_timeout, heartbeat_interval, .. } =
-            &self.context;
+        let Context { now, write_queue, peers, heartbeat_interval, .. } = &self.context;
         // Poll while the disk is full, because the storage does not wake the host when space is free again.
         let poll_at = if write_queue.is_disk_full() { *now + *heartbeat_interval } else { NEVER };
-        groups.min(peers.deadline()).min(write_queue.stalls_at(*election_timeout)).min(poll_at)
+        groups.min(peers.deadline()).min(write_queue.stall.deadline().unwrap_or(NEVER)).min(poll_at)
     }
 
     /// Whether a stop was requested and all groups have stopped.

@@ -4,7 +4,7 @@
 //!
 //! A replica of any group also reports itself unfit to lead while it applies its log after a start.
 //! Its leader sees only that its log is complete, and would hand over to one that cannot answer for
-//! a long time. It does the same during and after a stall of its disk (`state::storage::stall`).
+//! a long time. It does the same during and after a stall of its disk (`DiskStall`).
 
 use sunstar_base::{NodeId, Time};
 use sunstar_merge::Connectivity;

@@ -67,7 +67,10 @@ impl LeaderTransferScheduler {
 
     /// Schedules a check for leadership transfers when the disk stalls. Checks repeat while the core is unfit to lead.
     pub(crate) fn check_for_disk_stall(&mut self, core: &mut Core, now: Time) {
-        if core.disk_stall.observe(now, core.persistence.log(), core.config.election_timeout) {
+        let (log, timeout) = (core.persistence.log(), core.config.election_timeout);
+        // If no write is in flight, watch the next one: it too can stall, while it waits for a new segment file.
+        let pending = log.in_flight().max(log.has_staged().into());
+        if core.disk_stall.observe(now, log.durable_batch().0, pending, timeout) {
             tracing::warn!(core = %core.config.core, "a log write takes longer than the election timeout");
             self.next_check_at = now;
         }

@@ -4,7 +4,6 @@ mod entry_cache;
 pub(crate) mod old_entries;
 pub(crate) mod persistence;
 mod segment_waits;
-pub(crate) mod stall;
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Index, NodeId};
