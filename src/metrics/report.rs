@@ -135,8 +135,6 @@ pub struct CoreMetrics {
     pub led_groups: Vec<GroupMembers>,
     /// The slots still migrating into or out of the groups that the core leads.
     pub migrating_slots: Vec<SlotRun>,
-    /// A database in which a group that the core leads holds the key that marks an unfinished restore.
-    pub restore_marker_database: Option<u8>,
     /// Data sizes and command counts by slot. Filled only when the metrics sampling thread requests the report.
     pub slot_usage: CoreUsage,
 }

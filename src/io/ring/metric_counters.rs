@@ -91,7 +91,6 @@ impl Core {
             unresponsive_nodes: self.metrics.dial_tracker.failing(self.now, up_since),
             led_groups: self.reactor.groups_led().collect(),
             migrating_slots: self.reactor.slots_in_transit().collect(),
-            restore_marker_database: self.reactor.restore_marker_database(),
             ..CoreMetrics::default()
         }
     }

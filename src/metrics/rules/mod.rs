@@ -23,7 +23,6 @@ pub use self::nodes::{
 use self::rule::Check;
 pub(crate) use self::rule::RuleInput;
 pub use self::rule::{Finding, LedGroup, ReplicaHealthFields, Rule};
-pub use self::supervision::RESTORE_UNFINISHED;
 use crate::problem::Problem;
 pub use crate::problem::Severity;
 use crate::report::NodeReport;

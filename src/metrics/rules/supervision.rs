@@ -2,23 +2,20 @@
 
 use sunstar_placement::PlanStatus;
 
-use super::rule::{Check, Rule, RuleInput, Violations, violation_for};
+use super::rule::{Check, LedGroup, Rule, RuleInput, Violations, violation_for};
 use crate::problem::Severity::{Critical, Notice, Warning};
 use crate::supervision::zone_loss_summary;
 
-/// The rule for a cluster that holds only a part of a backup.
-pub const RESTORE_UNFINISHED: Rule = Rule {
-    name: "restore_unfinished",
-    severity: Critical,
-    grace_s: 0,
-    alert_after: Some("30m"),
-    description: "A restore is running or was interrupted, so keys may be missing, and backups and exports are refused",
-    remedy: "Let `sunstar ctl restore` finish, or run it again. To keep the data as it is, delete the key `sunstar:restoring` as an administrator.",
-    check: Check::WholeCluster(unfinished_restore),
-};
-
 pub(super) const RULES: &[Rule] = &[
-    RESTORE_UNFINISHED,
+    Rule {
+        name: "restore_unfinished",
+        severity: Critical,
+        grace_s: 0,
+        alert_after: Some("30m"),
+        description: "A restore is running or was interrupted, so keys may be missing, and backups and exports are refused",
+        remedy: "Let `sunstar ctl restore` finish, or run it again. To keep the data as it is, delete the key `sunstar:restoring` as an administrator.",
+        check: Check::GroupMembership(unfinished_restore),
+    },
     Rule {
         name: "zone_indispensable",
         severity: Warning,
@@ -69,11 +66,10 @@ pub(super) const RULES: &[Rule] = &[
     },
 ];
 
-fn unfinished_restore(input: &RuleInput<'_>) -> Violations {
-    let database = input.report.cores.iter().find_map(|core| core.meters.restore_marker_database);
+fn unfinished_restore(group: &LedGroup<'_>) -> Violations {
     let message =
         |it| format!("the cluster holds only a part of a restore, as marked in database {it}");
-    Vec::from_iter(violation_for("", database.map(message)))
+    Vec::from_iter(violation_for("", group.members.restore_marker_database.map(message)))
 }
 
 fn with_master_status(

@@ -123,6 +123,7 @@ pub(crate) fn describe_members(host: &Host, i: usize) -> GroupMembers {
         outgoing: configuration.outgoing,
         learners: configuration.learners,
         voters_next: configuration.voters_next,
+        restore_marker_database: replica.machine.restore_marker_database(),
     }
 }
 

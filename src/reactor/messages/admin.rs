@@ -87,6 +87,8 @@ pub struct GroupMembers {
     pub incarnations: BTreeMap<NodeId, Incarnation>,
     /// The progress of each member's log.
     pub replicas: Vec<MemberProgress>,
+    /// A database in which the group holds the key that marks an unfinished restore.
+    pub restore_marker_database: Option<u8>,
 }
 
 /// The replication progress of one member.

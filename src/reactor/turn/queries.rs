@@ -196,12 +196,6 @@ impl Reactor {
         sets.flat_map(move |set| to_slot_ranges(set.iter().map(|&slot| (slot, map.group_of(slot)))))
     }
 
-    /// Returns a database in which a group led here holds the key that marks an unfinished restore.
-    pub fn restore_marker_database(&self) -> Option<u8> {
-        let mut led = self.host.replicas.iter().filter(|replica| replica.is_leader());
-        led.find_map(|replica| replica.machine.restore_marker_database())
-    }
-
     fn local_replica_statuses(&self, with_hash: bool) -> Vec<GroupStatus> {
         let here = self.host.replicas.iter().filter(|replica| replica.is_hosted());
         let evictable = self.host.core.memory.pressure.evictable_key_kind();

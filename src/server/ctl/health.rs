@@ -157,12 +157,7 @@ impl HealthCommand {
             findings = findings.with_node_problems(self.fetch_problems());
             let is_in_doubt = findings.is_healthy()
                 && findings.reported_problems.iter().any(clears_after_startup);
-            // A restore that has just finished is still reported, which must not fail the next line of a script.
-            let is_restoring = findings
-                .reported_problems
-                .iter()
-                .any(|it| it.rule == rules::RESTORE_UNFINISHED.name);
-            if !(is_in_doubt || is_restoring) || !timer.wait() {
+            if !is_in_doubt || !timer.wait() {
                 return findings;
             }
         }

@@ -152,6 +152,8 @@ fn no_backup_is_taken_of_an_unfinished_restore() {
     let cause = "only a part of a restore";
     assert_eq!(redis.ask("SET sunstar:restoring 00000000000000b1"), "+OK");
     assert_eq!(redis.ask("SWAPDB 0 5"), "+OK");
+    let (code, report) = cluster.ctl().json(&["health"]);
+    assert!(code == 1 && report.to_string().contains("as marked in database 5"), "{report}");
     schedule(&cluster, &root, "--every=1s");
     assert_refused(&cluster, &["backup", &by_hand], cause);
     await_trouble(&cluster, cause);
@@ -159,10 +161,6 @@ fn no_backup_is_taken_of_an_unfinished_restore() {
     let export = sunstar(["export", &dump, "--admin-addr", &admin]);
     assert!(String::from_utf8_lossy(&export.stderr).contains(cause), "{export:?}");
     assert!(!Path::new(&root).exists() && !Path::new(&dump).exists());
-    wait_until("health fails", || {
-        let (code, report) = cluster.ctl().json(&["health"]);
-        code == 1 && report.to_string().contains("as marked in database 5")
-    });
     assert_eq!(redis.ask_all(&["SELECT 5", "DEL sunstar:restoring"]).unwrap(), ["+OK", ":1"]);
     cluster.ctl().done(&["health"]);
     assert_eq!(cluster.ctl().done(&["backup", &by_hand])["cut"], 1);
