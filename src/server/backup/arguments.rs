@@ -7,7 +7,9 @@ use clap::{Arg, ArgMatches, Command, value_parser};
 use sunstar_base::{ClusterId, WallTime};
 use sunstar_cli::failure::Failure;
 use sunstar_cli::{bool_flag, byte_size, duration_flag, required_arg, value_flag};
+use sunstar_placement::without_credentials;
 
+use super::progress::log;
 use super::rate_limit::RateLimit;
 use super::reading::RestorePointSelector;
 use super::store::Store;
@@ -84,8 +86,16 @@ pub fn list_command() -> Command {
         .args([location_argument(), timeout_argument()])
 }
 
-pub(super) fn backup_location(matches: &ArgMatches) -> &str {
-    matches.get_one::<String>("location").expect("required")
+/// Returns the location without the parts of a URL that may hold secrets, because messages and results repeat it.
+pub(super) fn backup_location(matches: &ArgMatches) -> String {
+    let typed = matches.get_one::<String>("location").expect("required");
+    let location = without_credentials(typed);
+    if location != *typed {
+        log(&format!(
+            "warning: stores ignore a password and what follows ? or #, so this is {location}"
+        ));
+    }
+    location
 }
 
 pub(super) fn rate_limit(matches: &ArgMatches) -> RateLimit {
@@ -154,4 +164,16 @@ fn parse_rfc3339_time(text: &str) -> Result<WallTime, &'static str> {
     let time = DateTime::parse_from_rfc3339(text).ok();
     let micros = time.and_then(|time| u64::try_from(time.timestamp_micros()).ok());
     micros.map(WallTime).ok_or("write a time with its zone, such as 2026-03-02T14:30:00Z")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_location_loses_its_secrets() {
+        let command = Command::new("backup").arg(location_argument());
+        let matches = command.get_matches_from(["backup", "s3://id:se/cret@bucket/a?token=secret"]);
+        assert_eq!(backup_location(&matches), "s3://bucket/a");
+    }
 }

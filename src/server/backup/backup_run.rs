@@ -14,7 +14,7 @@ use sunstar_backup::{
 };
 use sunstar_base::{Micros, SLOT_COUNT, WallTime};
 use sunstar_cli::failure::Failure;
-use sunstar_placement::{BackupName, RESTORING_ERROR, has_query_or_fragment};
+use sunstar_placement::{BackupName, RESTORING_ERROR};
 use sunstar_remote::master::MasterClient;
 use sunstar_wire::map::ClusterView;
 
@@ -46,7 +46,7 @@ pub(super) struct BackupOptions {
 
 pub(super) fn take_backup(matches: &ArgMatches) -> Result<Summary, Failure> {
     let (location, master) =
-        (arguments::backup_location(matches), MasterClient::from_args(matches));
+        (&arguments::backup_location(matches), MasterClient::from_args(matches));
     let links = LinkPool::new(&master)?;
     let metadata = master.users_and_settings().unwrap_or_else(|error| {
         log(&format!("warning: the backup holds no users and settings: {}", error.text()));
@@ -70,9 +70,6 @@ pub(super) fn take_backup(matches: &ArgMatches) -> Result<Summary, Failure> {
 
 /// Rejects locations used by scheduled backups, where a manual backup would be deleted or would hide them.
 fn reject_scheduled_location(location: &str, timeout: Duration) -> Result<(), Failure> {
-    if has_query_or_fragment(location) {
-        log(&format!("warning: the store ignores what follows ? or # in {location}"));
-    }
     let is_numbered = |name: &BackupName| name.serial.is_some();
     let listing = Store::list_location(location, &RetryPolicy::with_timeout(timeout))?;
     if BackupName::parse(location).as_ref().is_some_and(is_numbered)

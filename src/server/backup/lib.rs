@@ -86,7 +86,7 @@ pub fn list(matches: &ArgMatches) -> Result<ExitCode, Failure> {
 }
 
 fn verify(matches: &ArgMatches) -> Result<Summary, Failure> {
-    let store = arguments::open_store(matches, arguments::backup_location(matches))?;
+    let store = arguments::open_store(matches, &arguments::backup_location(matches))?;
     let (filter, scratch_max) = (BackupFilter::default(), arguments::scratch_bytes_max(matches));
     let (mut backup, origin) = selection::select_backup(matches, &store, filter, scratch_max)?;
     let totals = backup.for_each_slot("verifying", |_| Ok(()))?;

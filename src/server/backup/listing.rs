@@ -12,7 +12,7 @@ use super::{arguments, reading};
 
 /// Lists the scheduled backups at a location. Reads only each one's first file, so some may be unfinished or damaged.
 pub(super) fn list(matches: &ArgMatches) -> Result<Summary, Failure> {
-    let store = arguments::open_store(matches, arguments::backup_location(matches))?;
+    let store = arguments::open_store(matches, &arguments::backup_location(matches))?;
     let listing = store.list()?;
     if listing.backups.is_empty() {
         return Err(Failure::general(if listing.expected_file_count > 0 {

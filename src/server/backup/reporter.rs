@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use sunstar_admin::{GroupError, PlacementOperation, UsersAndSettings};
 use sunstar_backup::RestorePoint;
-use sunstar_placement::{BackupEntry, CatalogueChange, without_credentials};
+use sunstar_placement::{BackupEntry, CatalogueChange};
 use sunstar_remote::master::MasterClient;
 
 use super::progress::{log, now};
@@ -33,8 +33,7 @@ pub(super) struct BackgroundReporter {
 impl BackupReporter {
     pub(super) fn new(master: MasterClient, location: &str) -> Self {
         let path = std::path::absolute(location).ok().filter(|_| !location.contains("://"));
-        let location =
-            path.map_or_else(|| without_credentials(location), |it| it.display().to_string());
+        let location = path.map_or_else(|| location.to_owned(), |it| it.display().to_string());
         Self { master, location: location.trim_end_matches('/').to_owned() }
     }
 
