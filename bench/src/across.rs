@@ -106,14 +106,15 @@ pub(crate) fn run(options: &Options) -> Result<(), BenchError> {
         |it: &&Workload| options.only.is_empty() || options.only.iter().any(|name| name == it.name);
     for &Workload { name, clients, wanted, operation, beside } in WORKLOADS.iter().filter(is_chosen)
     {
-        let measure = |doors: &[SocketAddr]| {
+        let measure = |gateways: &[SocketAddr]| {
             std::thread::scope(|scope| {
-                let others = beside.map(|it| scope.spawn(move || rate(doors, FEW, duration, it)));
-                let own = rate(doors, clients.unwrap_or(options.clients), duration, operation);
+                let others =
+                    beside.map(|it| scope.spawn(move || rate(gateways, FEW, duration, it)));
+                let own = rate(gateways, clients.unwrap_or(options.clients), duration, operation);
                 others.map(|it| it.join().expect("it does not panic")).transpose().and(own)
             })
         };
-        let round = |_| Ok([measure(&one.doors())?, measure(&three.doors())?]);
+        let round = |_| Ok([measure(&one.gateways())?, measure(&three.gateways())?]);
         let rounds: Vec<_> = interrupt.explain((0..options.rounds.get()).map(round).collect())?;
         let median = |figure: fn(&[f64; 2]) -> f64| {
             let mut all: Vec<_> = rounds.iter().map(figure).collect();
@@ -132,13 +133,17 @@ pub(crate) fn run(options: &Options) -> Result<(), BenchError> {
 
 /// Operations a second of so many clients, which are spread over the nodes.
 fn rate(
-    doors: &[SocketAddr],
+    gateways: &[SocketAddr],
     clients: usize,
     duration: Duration,
     operation: Operation,
 ) -> Result<f64, BenchError> {
-    let connections: Vec<_> =
-        doors.iter().cycle().take(clients).map(|&door| Connection::connect(door)).collect();
+    let connections: Vec<_> = gateways
+        .iter()
+        .cycle()
+        .take(clients)
+        .map(|&gateway| Connection::connect(gateway))
+        .collect();
     let began = Instant::now();
     let drive = |mut connection: Connection, client: usize| {
         let (mut random, mut count) = (Rng::with_seed(client as u64), 0_u32);

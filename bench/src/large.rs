@@ -71,7 +71,7 @@ fn measure(
         ..Shape::default()
     };
     let nodes = Nodes::start_shaped(program, directory, shape, interrupt)?;
-    let (address, mut value) = (nodes.doors()[0], vec![0; size << 20]);
+    let (address, mut value) = (nodes.gateways()[0], vec![0; size << 20]);
     fastrand::Rng::with_seed(1).fill(&mut value);
     let mut client = Connection::connect(address);
     call(&mut client, &[b"SET", b"short", b"x"])?;

@@ -233,15 +233,15 @@ impl Nodes {
         Ok(view.groups)
     }
 
-    /// Where clients of Redis reach the nodes, if the shape has such doors.
-    pub(crate) fn doors(&self) -> Vec<SocketAddr> {
+    /// Where clients of Redis reach the nodes, if the shape has such gateways.
+    pub(crate) fn gateways(&self) -> Vec<SocketAddr> {
         self.cluster.configs().filter_map(|config| config.resp).collect()
     }
 
     /// The Redis address of the node that follows the one at `position`.
-    pub(crate) fn door_after(&self, position: usize) -> SocketAddr {
-        let doors = self.doors();
-        doors[(position + 1) % doors.len()]
+    pub(crate) fn gateway_after(&self, position: usize) -> SocketAddr {
+        let gateways = self.gateways();
+        gateways[(position + 1) % gateways.len()]
     }
 
     /// Client addresses of all nodes, as the load takes them.

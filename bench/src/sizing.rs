@@ -139,8 +139,9 @@ impl Trial<'_> {
 
     /// Sets every key to random bytes, `rounds` times.
     fn write(&mut self, rounds: u32) -> Result<Value, BenchError> {
-        let door = self.nodes.doors()[self.nodes.leader()?];
-        let mut connection = Connection::try_connect(door).map_err(BenchError::io("connecting"))?;
+        let gateway = self.nodes.gateways()[self.nodes.leader()?];
+        let mut connection =
+            Connection::try_connect(gateway).map_err(BenchError::io("connecting"))?;
         let (megabytes, mut disk_peak) = (self.megabytes, 0);
         for megabyte in (0..rounds).flat_map(|_| 0..megabytes) {
             self.interrupt.check()?;

@@ -69,8 +69,8 @@ impl Contestant {
     pub(crate) fn address(&self) -> Result<SocketAddr, BenchError> {
         Ok(match &self.servers {
             Servers::Valkey(servers) => servers[0].address(),
-            Servers::Sunstar(nodes, Via::Leader) => nodes.doors()[nodes.leader()?],
-            Servers::Sunstar(nodes, Via::Follower) => nodes.door_after(nodes.leader()?),
+            Servers::Sunstar(nodes, Via::Leader) => nodes.gateways()[nodes.leader()?],
+            Servers::Sunstar(nodes, Via::Follower) => nodes.gateway_after(nodes.leader()?),
         })
     }
 

@@ -135,7 +135,7 @@ impl<'a> Bench<'a> {
                 let shape = Shape { redis: true, tls, ..Shape::default() };
                 let path = directory.path();
                 let nodes = Nodes::start_shaped(&self.sunstar, path, shape, &self.interrupt)?;
-                server::await_cluster(&nodes.doors(), &self.interrupt)?;
+                server::await_cluster(&nodes.gateways(), &self.interrupt)?;
                 Servers::Ours(nodes)
             }
             System::Redis | System::RedisSynced => {
@@ -173,7 +173,7 @@ impl Servers {
     fn benchmark<'a>(&self, options: &Options, interrupt: &'a Interrupt) -> Benchmark<'a> {
         let (address, is_cluster) = match self {
             Self::Redis(redis) => (redis.address(), false),
-            Self::Ours(nodes) => (nodes.doors()[0], true),
+            Self::Ours(nodes) => (nodes.gateways()[0], true),
         };
         let Options { clients, value_size, tls, .. } = *options;
         Benchmark { address, is_cluster, tls, clients, value_size, interrupt }

@@ -99,7 +99,7 @@ pub(crate) fn measure(rig: &Rig, cores: usize) -> Result<Growth, BenchError> {
         let turn = |&(name, shape): &(&str, Shape)| {
             eprintln!("round {round} | {name}");
             let (_directory, nodes) = rig.start_sunstar(shape)?;
-            rig.fill(nodes.doors()[0], SET, rig.options.keys, VALUE_SIZE)?;
+            rig.fill(nodes.gateways()[0], SET, rig.options.keys, VALUE_SIZE)?;
             let _throttle =
                 (!are_real).then(|| Throttle::apply(nodes.pids()[0], cores)).transpose()?;
             rates(rig, &nodes, &loads, if are_real { cores } else { 1 })
@@ -113,7 +113,7 @@ pub(crate) fn measure(rig: &Rig, cores: usize) -> Result<Growth, BenchError> {
 fn rates(rig: &Rig, nodes: &Nodes, loads: &[Load], threads: usize) -> Result<Vec<f64>, BenchError> {
     let mut rates = Vec::new();
     for load in loads {
-        let drove = rig.drive_warm(nodes.doors()[0], load, threads)?;
+        let drove = rig.drive_warm(nodes.gateways()[0], load, threads)?;
         rates.push(to_f64(drove.ops) / drove.seconds);
     }
     let native = |seed| {

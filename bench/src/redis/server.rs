@@ -154,13 +154,16 @@ fn arguments(port: u16, directory: &Path, is_synced: bool) -> Vec<String> {
 ///
 /// # Errors
 /// If they do not in time.
-pub(crate) fn await_cluster(doors: &[SocketAddr], interrupt: &Interrupt) -> Result<(), BenchError> {
-    interrupt.wait_until("every node knows the others' doors", PATIENCE, || {
-        Ok(doors.iter().all(|&door| {
+pub(crate) fn await_cluster(
+    gateways: &[SocketAddr],
+    interrupt: &Interrupt,
+) -> Result<(), BenchError> {
+    interrupt.wait_until("every node knows the others' gateways", PATIENCE, || {
+        Ok(gateways.iter().all(|&gateway| {
             let knows_all =
-                |nodes: String| doors.iter().all(|other| nodes.contains(&other.to_string()));
-            ask(door, "CLUSTER INFO").is_ok_and(|info| info.contains("cluster_state:ok"))
-                && ask(door, "CLUSTER NODES").is_ok_and(knows_all)
+                |nodes: String| gateways.iter().all(|other| nodes.contains(&other.to_string()));
+            ask(gateway, "CLUSTER INFO").is_ok_and(|info| info.contains("cluster_state:ok"))
+                && ask(gateway, "CLUSTER NODES").is_ok_and(knows_all)
         }))
     })
 }

@@ -43,9 +43,9 @@ fn fail_over(rig: &Rig, signal: Signal) -> Result<Counter, BenchError> {
         |client: &mut Connection| client.call(&["INCR", "counter"]).map_err(BenchError::io("INCR"));
     // The only key shows which group's leader must go.
     let mut counter = Counter::new(Instant::now());
-    counter.record(&increment(&mut connect(nodes.doors()[0])?)?, Instant::now())?;
+    counter.record(&increment(&mut connect(nodes.gateways()[0])?)?, Instant::now())?;
     let leader = nodes.leader()?;
-    let mut client = connect(nodes.door_after(leader))?;
+    let mut client = connect(nodes.gateway_after(leader))?;
     counter.record(&increment(&mut client)?, Instant::now())?;
     counter.gap_max = Duration::ZERO;
 

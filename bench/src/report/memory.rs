@@ -76,7 +76,7 @@ pub(super) fn measure(rig: &Rig) -> Result<String, BenchError> {
         };
         let (_directory, mut nodes) =
             rig.start_sunstar(Shape { nodes: 1, ..Shape::forwarding() })?;
-        let (address, process) = (nodes.doors()[0], nodes.node(0).process());
+        let (address, process) = (nodes.gateways()[0], nodes.node(0).process());
         let ours = kind.bytes_each(rig, address, process.pid(), || process.resident_bytes())?;
         let (count, ratio) = (figure(ours.count), figure(ours.resident / theirs.resident));
         let cells =

@@ -21,7 +21,7 @@ pub(super) fn measure(rig: &Rig) -> Result<String, BenchError> {
         eprintln!("restart: {name}");
         let (_directory, mut node) =
             rig.start_sunstar(Shape { nodes: 1, ..Shape::forwarding() })?;
-        let address = node.doors()[0];
+        let address = node.gateways()[0];
         rig.fill(address, SET, keys, value_size)?;
         let mut seconds = Vec::new();
         for _ in 0..rounds {
