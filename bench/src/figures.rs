@@ -61,13 +61,13 @@ impl Run {
 /// Ours over theirs.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(crate) struct Ratio {
-    /// Of throughput: above 1 is better.
+    /// The ratio of throughput: above 1 is better.
     pub(crate) throughput: f64,
-    /// Of the median latency: below 1 is better.
+    /// The ratio of the median latency: below 1 is better.
     pub(crate) p50: f64,
-    /// Of CPU time per operation, servers and client together: below 1 is better.
+    /// The ratio of CPU time per operation, servers and client together: below 1 is better.
     pub(crate) cpu: f64,
-    /// Of CPU time per operation, servers only.
+    /// The ratio of CPU time per operation, servers only.
     pub(crate) server_cpu: f64,
 }
 

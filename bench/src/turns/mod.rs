@@ -86,7 +86,7 @@ struct Figures {
     entries: f64,
     /// Of all nodes.
     turns: f64,
-    /// Of CPU time, of all nodes.
+    /// The CPU time of all nodes.
     nanoseconds: f64,
 }
 
