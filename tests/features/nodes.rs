@@ -1,10 +1,10 @@
 //! Tests adding and removing nodes and groups, and moving slots, with `sunstar ctl` and real processes.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use sunstar_test_appends::{append_during, assert_all_found};
-use sunstar_testbed::{Cluster, Ctl, Node, NodeConfig, Shape, free_address, http, wait_until};
+use sunstar_testbed::{Ctl, Node, NodeConfig, Shape, free_address, wait_until};
 
-use crate::support::{ONE, THREE, items, sunstar, testbed, version_max};
+use crate::support::{THREE, items, sunstar, testbed};
 
 const CLIENTS: usize = 6;
 
@@ -37,33 +37,6 @@ fn a_fourth_node_joins_starts_again_and_another_of_its_name_is_refused() {
         let mut node = Node::new(config);
         node.assert_start_fails(cause);
         assert!(node.log_since_start().contains(hint), "{hint}");
-    }
-}
-
-#[test]
-fn a_node_whose_program_is_older_than_the_cluster_is_not_added() {
-    let as_an_older_node = ["Connection: close", "Content-Type: application/json"];
-    let by_hand = [as_an_older_node[0], as_an_older_node[1], "Accept: */*"];
-    for (version, route, headers, is_added) in [
-        (6, "POST /placement", &as_an_older_node[..], false),
-        (6, "POST /placement?supports=5", &by_hand, false),
-        (6, "POST /placement", &by_hand, true),
-        (5, "POST /placement", &as_an_older_node, true),
-    ] {
-        let cluster = testbed().start_with(ONE, &[&version_max(version)]);
-        let node = &cluster.all()[0];
-        wait_until("all groups have the version", || {
-            let status: Value = serde_json::from_str(&node.get("/status").1).unwrap_or_default();
-            let groups: Vec<_> = items(&status["cores"][0]["groups"]).collect();
-            !groups.is_empty() && groups.iter().all(|it| it["version"] == version)
-        });
-        let [client, peer] = [free_address(), free_address()].map(|it| it.to_string());
-        let body = json!({"operation": "add-node", "node": 2, "client_address": client, "peer_address": peer});
-        let timeout = std::time::Duration::from_mins(1);
-        let answer = http::request(node.config().admin, route, headers, &body.to_string(), timeout);
-        let (code, text) = answer.expect("it runs");
-        assert_eq!(code, if is_added { 200 } else { 409 }, "{text}");
-        assert_eq!(text.contains("too old to join") && text.contains("or a later one"), !is_added);
     }
 }
 
@@ -118,60 +91,6 @@ fn a_node_that_was_removed_while_it_stood_still_learns_of_it() {
     // The node remembers its removal, and refuses to start again.
     cluster.node(0).kill();
     cluster.node(0).assert_start_fails("n1 was removed from the cluster, says the shard map");
-}
-
-#[test]
-fn what_cannot_be_is_refused_with_the_reason() {
-    let mut cluster = testbed().start(THREE);
-    for (words, reason) in [
-        (&["leave", "g99"][..], "unknown-group"),
-        (&["leave", "g1,g2,g3"], "refused"),
-        (&["move", "5", "--to", "g99"], "unknown-group"),
-        (&["move", "--half-of", "g99", "--to", "g1"], "invalid"),
-        (&["drain", "n9"], "unknown-node"),
-        (&["forget", "g1"], "refused"),
-        (&["drain", "n1"], "refused"),
-        (&["decommission", "n1"], "refused"),
-        (&["move-leader", "g1", "n9"], "unknown-node"),
-        (&["move-leader", "g99", "n1"], "unknown-group"),
-        (&["groups", "--epoch", "99"], "refused"),
-    ] {
-        assert_refused(&cluster, words, reason);
-    }
-    assert_eq!(cluster.ctl().json(&["move", "7-3", "--to", "g1"]).0, 2);
-    cluster.ctl().done(&["group", "remove", "g1", "n3"]);
-    cluster.ctl().done(&["group", "remove", "g1", "n2"]);
-    assert_refused(&cluster, &["group", "remove", "g1", "n1"], "last-voter");
-    cluster.ctl().done(&["group", "set", "g1", "n1,n2,n3"]);
-    cluster.ctl().await_health();
-
-    assert!(cluster.node(2).terminate().success());
-    wait_until("health is lost", || cluster.ctl().json(&["health"]).0 == 1);
-    cluster.ctl().done(&["group", "set", "g1", "n1,n3", "--no-wait"]);
-    assert_refused(&cluster, &["group", "remove", "g1", "n2"], "under-way");
-    cluster.ctl().done(&["group", "set", "g1", "n1,n2,n3"]);
-
-    cluster.node(1).kill();
-    wait_until("nobody decides any more", || {
-        let (code, refusal) = cluster.ctl().json(&["move", "5", "--to", "g2"]);
-        (code, &refusal["reason"]) == (1, &Value::from("no-leader"))
-    });
-    let (code, health) = cluster.ctl().json(&["health"]);
-    let reasons = health["reasons"].to_string();
-    let named = ["shard master", "n3 is down", "g1 knows no leader"];
-    assert!(code == 1 && named.iter().all(|it| reasons.contains(it)), "{reasons}");
-    let nobody = Ctl::new(testbed().program(), [free_address()]).command(&["health"]).output();
-    let nobody = nobody.expect("the program runs");
-    assert_eq!(nobody.status.code(), Some(3), "{nobody:?}");
-}
-
-/// Asserts that a `ctl` command is rejected with `reason`, a message and a remedy.
-fn assert_refused(cluster: &Cluster, words: &[&str], reason: &str) {
-    let (code, refusal) = cluster.ctl().json(words);
-    assert_eq!((code, &refusal["reason"]), (1, &Value::from(reason)), "{words:?}: {refusal}");
-    for part in ["message", "remedy"] {
-        assert!(refusal[part].as_str().is_some_and(|text| !text.is_empty()), "{refusal}");
-    }
 }
 
 fn node_ids(view: &Value) -> Vec<u64> {

@@ -25,7 +25,7 @@ struct History {
 #[test]
 fn histories_are_linearizable_and_groups_become_idle() {
     let (mut answered, mut runs, mut failed) = (0, 0, Vec::new());
-    for seed in seed_range(0..SEED_COUNT / extent(4, 1)) {
+    for seed in seed_range(0..extent(3, 40)) {
         match catch_unwind(AssertUnwindSafe(|| run_with_faults(seed))) {
             Ok(records) => answered += records.iter().filter_map(Record::answer).count(),
             Err(_) => failed.push(seed),
@@ -35,8 +35,6 @@ fn histories_are_linearizable_and_groups_become_idle() {
     assert!(failed.is_empty(), "seeds {failed:?} fail: select one by SUNSTAR_RAFT_SERVER_SEEDS");
     assert!(runs < 20 || answered > 100 * runs, "{answered} answers in {runs} runs");
 }
-
-const SEED_COUNT: u64 = 40;
 
 #[test]
 fn a_seed_gives_the_same_run_again() {

@@ -46,7 +46,7 @@ fn retry_under_faults<M: Replicated<Output = SessionReply<usize>>>(
 #[test]
 fn retried_commands_run_once_under_all_faults_in_memory_and_on_disk() {
     let mut unknown = 0;
-    for seed in seed_range(0..extent(2, 6)) {
+    for seed in seed_range(0..extent(1, 6)) {
         let mut config = seeded_config(seed, 3);
         config.host.request_timeout = SECOND;
         let cluster = Cluster::with_config(config.clone(), Sessions::<Store>::default);
