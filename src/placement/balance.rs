@@ -14,8 +14,9 @@
 //! Nothing is random or depends on the order of arrival: ties go to the lower ID.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use sunstar_base::collections::{ColdSort, VecMap};
 use sunstar_base::{GroupId, NodeId};
 
 use super::{GroupInfo, Policy};
@@ -49,15 +50,15 @@ pub(super) fn assign_evenly<T: Copy + Ord>(owners: &mut [T], holders: &[T]) {
 }
 
 /// Returns how many items each of `holders` should have in an even split. `owners` has each item's current holder.
-fn even_share_counts<T: Copy + Ord>(owners: &[T], holders: &[T]) -> BTreeMap<T, usize> {
-    let mut counts: BTreeMap<T, usize> = holders.iter().map(|&holder| (holder, 0)).collect();
+fn even_share_counts<T: Copy + Ord>(owners: &[T], holders: &[T]) -> VecMap<T, usize> {
+    let mut counts: VecMap<T, usize> = holders.iter().map(|&holder| (holder, 0)).collect();
     for owner in owners {
         if let Some(count) = counts.get_mut(owner) {
             *count += 1;
         }
     }
     let mut by_count: Vec<(T, usize)> = counts.into_iter().collect();
-    by_count.sort_by_key(|&(holder, count)| (Reverse(count), holder));
+    by_count.cold_sort_by_key(|&(holder, count)| (Reverse(count), holder));
     let (each, rest) = (owners.len() / holders.len(), owners.len() % holders.len());
     let target =
         |(place, (holder, _)): (usize, (T, usize))| (holder, each + usize::from(place < rest));
@@ -74,7 +75,7 @@ pub(super) fn spread_replicas(
     groups: &mut [GroupInfo],
     nodes: &[NodeId],
     policy: &Policy,
-    slots: &BTreeMap<GroupId, u16>,
+    slots: &VecMap<GroupId, u16>,
 ) {
     let mut counts = ReplicaCounts::new(groups, nodes);
     let newcomers: Vec<_> = counts.0.iter().filter(|it| *it.1 == 0).map(|it| *it.0).collect();
@@ -96,11 +97,11 @@ pub(super) fn spread_replicas(
 }
 
 /// The number of replicas on each eligible node.
-struct ReplicaCounts(BTreeMap<NodeId, usize>);
+struct ReplicaCounts(VecMap<NodeId, usize>);
 
 impl ReplicaCounts {
     fn new(groups: &[GroupInfo], nodes: &[NodeId]) -> Self {
-        let mut counts: BTreeMap<NodeId, usize> = nodes.iter().map(|&node| (node, 0)).collect();
+        let mut counts: VecMap<NodeId, usize> = nodes.iter().map(|&node| (node, 0)).collect();
         for member in groups.iter().flat_map(|group| &group.members) {
             if let Some(count) = counts.get_mut(member) {
                 *count += 1;
@@ -153,7 +154,7 @@ impl ReplicaCounts {
     fn replace_member(&mut self, group: &mut GroupInfo, from: NodeId, to: NodeId) {
         group.members.push(to);
         group.members.retain(|&member| member != from && member != NodeId(0));
-        group.members.sort_unstable();
+        group.members.cold_sort();
         self.0.entry(to).and_modify(|count| *count += 1);
         self.0.entry(from).and_modify(|count| *count = count.saturating_sub(1));
     }
@@ -167,9 +168,9 @@ impl ReplicaCounts {
     ) -> Option<(usize, NodeId, NodeId)> {
         let present = self.0.iter().filter(|(node, _)| !policy.away.contains(node));
         let mut emptiest: Vec<_> = present.map(|(&node, &count)| (count, node)).collect();
-        emptiest.sort_unstable();
+        emptiest.cold_sort();
         let mut fullest = emptiest.clone();
-        fullest.sort_unstable_by_key(|&(count, node)| (Reverse(count), node));
+        fullest.cold_sort_by_key(|&(count, node)| (Reverse(count), node));
         fullest.into_iter().find_map(|(most, from)| {
             let is_movable =
                 |it: &GroupInfo| it.members.contains(&from) && !policy.is_balancing_exempt(it.id);
@@ -236,10 +237,10 @@ pub(super) fn spread_leaders(groups: &mut [GroupInfo], policy: &Policy) {
 /// Replaces each ineligible leader with the member that leads the fewest `slots`, then the fewest groups.
 pub(super) fn replace_invalid_leaders(
     groups: &mut [GroupInfo],
-    slots: &BTreeMap<GroupId, u16>,
+    slots: &VecMap<GroupId, u16>,
     policy: &Policy,
 ) {
-    let mut led = BTreeMap::<NodeId, (usize, usize)>::new();
+    let mut led = VecMap::<NodeId, (usize, usize)>::new();
     let has_one = |it: &GroupInfo| {
         let is_chosen =
             policy.handled.contains(&it.id) && it.members.contains(&it.preferred_leader);
@@ -269,7 +270,7 @@ pub(super) fn place_lanes(
     groups: &[GroupInfo],
     handled: &BTreeSet<GroupId>,
 ) {
-    let mut chosen = BTreeMap::new();
+    let mut chosen = VecMap::new();
     for lane in lanes.iter().filter(|lane| handled.contains(&lane.id)) {
         if group_of_lane(lane, groups).members.contains(&lane.preferred_leader) {
             chosen.insert(lane.id, lane.preferred_leader);

@@ -14,10 +14,11 @@
 //! clients, and 4 and 12 groups against one. Both costs are doubled, because such commands are also the heavier ones
 //! and the cluster does not undo a wrong step.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use sunstar_base::collections::VecSet;
 use sunstar_base::{GroupId, NodeId};
 
 use super::ShardMap;
@@ -117,7 +118,7 @@ impl LoadForecast {
         let busy_percent = capped_percent(core.busy_micros(), 1_000_000);
 
         let held = map.active_groups().filter(|group| group.members.contains(&node));
-        let homes: BTreeSet<_> = held.filter_map(|group| load.core_of_group(group.id)).collect();
+        let homes: VecSet<_> = held.filter_map(|group| load.core_of_group(group.id)).collect();
         let cores_percent =
             percent_of(homes.len() as u64 * u64::from(core.cpu), load.sum_over_cores(|it| it.cpu));
 

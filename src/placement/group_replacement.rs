@@ -4,8 +4,7 @@
 //! keys, so the map forgets it instead, and a node that returns deletes its replica. The commands are an operator's `Join`,
 //! `Leave` and `Forget`, each amended so that no slot and no other replica moves. Any prefix of them leaves a sound map.
 
-use std::collections::BTreeMap;
-
+use sunstar_base::collections::{ColdSort, VecMap};
 use sunstar_base::{GroupId, Incarnation, NodeId, WallTime};
 
 use super::{Command, MapAmendment, Master, Policy, ShardMap};
@@ -29,7 +28,7 @@ impl Master {
         {
             return Vec::new();
         }
-        let mut by_lanes = BTreeMap::<u16, u32>::new();
+        let mut by_lanes = VecMap::<u16, u32>::new();
         for &group in quorumless.iter().filter(|it| !map.leaving.contains(it)) {
             let lanes = map.lanes_of(group).take(replicas).map(|_| 1).sum();
             *by_lanes.entry(lanes).or_default() += 1;
@@ -75,7 +74,7 @@ fn place_new_group(
         let best = free.min_by_key(|&node| (policy.in_zone(&members, node, node), held(node)))?;
         members.push(best);
     }
-    members.sort_unstable();
+    members.cold_sort();
     let led = |node: &NodeId| earlier.iter().filter(|it| it.preferred_leader == *node).count();
     let leader = policy.electable_members(&members).into_iter().min_by_key(led)?;
     (map.groups[at].members, map.groups[at].preferred_leader) = (members, leader);

@@ -3,8 +3,8 @@
 //! From cluster version 6 on, the leader puts all slots in one group if they fit (`planning::admission`).
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
+use sunstar_base::collections::{ColdSort, VecMap};
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT};
 
 use super::{DEFAULT_REPLICAS, GroupInfo, Layout, ShardMap};
@@ -55,7 +55,7 @@ fn fewest_groups_for_even_load(map: &ShardMap, kept: &[GroupId]) -> Vec<GroupId>
         let best = (0..others.len()).min_by_key(|&at| cost(others[at]));
         coverage.add(others.swap_remove(best.expect("all groups are as even as themselves")));
     }
-    coverage.groups.sort_unstable();
+    coverage.groups.cold_sort();
     coverage.groups
 }
 
@@ -63,8 +63,8 @@ fn fewest_groups_for_even_load(map: &ShardMap, kept: &[GroupId]) -> Vec<GroupId>
 #[derive(Default)]
 struct GroupsWithNodeCounts {
     groups: Vec<GroupId>,
-    replica_counts: BTreeMap<NodeId, usize>,
-    leader_counts: BTreeMap<NodeId, usize>,
+    replica_counts: VecMap<NodeId, usize>,
+    leader_counts: VecMap<NodeId, usize>,
 }
 
 impl GroupsWithNodeCounts {

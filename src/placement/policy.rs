@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, NodeId};
 
 use super::{DEFAULT_REPLICAS, ShardMap};
@@ -190,7 +191,7 @@ impl Policy {
 
     /// Computes the impact of losing each zone in addition to the `down` nodes, using the members in `map`.
     pub fn zone_loss_impacts(&self, map: &ShardMap, down: &[NodeId]) -> Vec<ZoneLossImpact> {
-        let counts = if self.zones.is_empty() { BTreeMap::new() } else { map.slot_counts() };
+        let counts = if self.zones.is_empty() { VecMap::new() } else { map.slot_counts() };
         let groups = map.all_groups().filter(|it| it.id.lane() == 0);
         let groups =
             groups.map(|it| (it.id, &it.members[..], counts.get(&it.id).copied().unwrap_or(0)));
@@ -203,7 +204,7 @@ impl Policy {
         groups: &[(GroupId, &[NodeId], u16)],
         down: &[NodeId],
     ) -> Vec<ZoneLossImpact> {
-        let mut zones = BTreeMap::<&String, Vec<NodeId>>::new();
+        let mut zones = VecMap::<&String, Vec<NodeId>>::new();
         for (&node, zone) in &self.zones {
             zones.entry(zone).or_default().push(node);
         }

@@ -1,9 +1,9 @@
 //! The shard map of one epoch, with its lookups and validation.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use sunstar_base::collections::ColdSort;
+use sunstar_base::collections::{ColdSort, VecMap};
 use sunstar_base::limits::{ADDRESS_MAX, NODES_MAX};
 use sunstar_base::{CoreId, GroupId, Incarnation, NodeId, SLOT_COUNT, Slot, SlotSet};
 
@@ -238,12 +238,12 @@ impl ShardMap {
 
     /// The groups that own a slot, ascending.
     pub fn owning_groups(&self) -> Vec<GroupId> {
-        self.slot_counts().into_keys().collect()
+        self.slot_counts().keys().copied().collect()
     }
 
     /// Returns the slot count of each group that owns slots.
-    pub(super) fn slot_counts(&self) -> BTreeMap<GroupId, u16> {
-        let mut counts = BTreeMap::new();
+    pub(super) fn slot_counts(&self) -> VecMap<GroupId, u16> {
+        let mut counts = VecMap::new();
         for (first, last, owner) in self.ranges() {
             *counts.entry(owner).or_default() += last - first + 1;
         }

@@ -3,9 +3,8 @@
 //! A transaction prepares and commits once in each group. The group's *keeper* receives the steps and stores the
 //! record.
 
-use std::collections::BTreeMap;
-
 use sunstar_base::Slot;
+use sunstar_base::collections::VecMap;
 
 use crate::encoding::{bytes_of, slots_of};
 
@@ -17,7 +16,7 @@ pub struct Keepers {
     /// Sorted `[slot, keeper]` pairs. The keeper is the slot that stores the transaction's locks for its group.
     keeper_by_slot: Vec<[Slot; 2]>,
     /// For each group number, the one slot that acts for all of the transaction's slots there. Coordinator only.
-    keeper_by_group: BTreeMap<u32, Slot>,
+    keeper_by_group: VecMap<u32, Slot>,
 }
 
 impl Keepers {
@@ -26,7 +25,7 @@ impl Keepers {
 
     /// Creates a mapping that contains only `home_slot`, which belongs to `group`.
     pub fn new(home_slot: Slot, group: u32) -> Self {
-        let keeper_by_group = BTreeMap::from([(group, home_slot)]);
+        let keeper_by_group = VecMap::from_iter([(group, home_slot)]);
         Self { home_slot, keeper_by_slot: vec![[home_slot; 2]], keeper_by_group }
     }
 
@@ -70,7 +69,7 @@ impl Keepers {
         let (slots, []) = all.as_chunks() else { return None };
         let ascends = slots.is_sorted_by(|a: &[Slot; 2], b| a[0] < b[0]);
         let keeper_by_slot = ascends.then(|| slots.to_vec())?;
-        Some(Self { home_slot, keeper_by_slot, keeper_by_group: BTreeMap::new() })
+        Some(Self { home_slot, keeper_by_slot, keeper_by_group: VecMap::new() })
     }
 }
 

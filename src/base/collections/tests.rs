@@ -17,7 +17,10 @@ fn a_vec_map_behaves_like_a_btree_map() {
         };
         match random.u8(..12) {
             0..4 => assert_eq!(map.insert(key, step), model.insert(key, step)),
-            4..7 => assert_eq!(map.entry(key).or_insert(step), model.entry(key).or_insert(step)),
+            4..7 => assert_eq!(
+                map.entry(key).and_modify(|it| *it += 1).or_insert(step),
+                model.entry(key).and_modify(|it| *it += 1).or_insert(step)
+            ),
             7 => assert_eq!(map.remove(&key), model.remove(&key)),
             8 => assert_eq!(map.pop_first(), model.pop_first()),
             9 => assert_eq!(map.take_if(picks), model.extract_if(.., picks).collect::<Vec<_>>()),

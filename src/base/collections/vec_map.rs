@@ -152,13 +152,24 @@ impl<K: Ord, V> VecMap<K, V> {
 }
 
 /// A possibly vacant entry of a [`VecMap`].
-#[must_use]
 pub struct Entry<'a, K, V> {
     map: &'a mut VecMap<K, V>,
     key: K,
 }
 
 impl<'a, K: Ord, V> Entry<'a, K, V> {
+    /// Changes the value, unless the entry is vacant.
+    #[expect(
+        clippy::return_self_not_must_use,
+        reason = "often the last call, as with the standard maps"
+    )]
+    pub fn and_modify(self, change: impl FnOnce(&mut V)) -> Self {
+        if let Some(value) = self.map.get_mut(&self.key) {
+            change(value);
+        }
+        self
+    }
+
     /// Returns the value, inserting the result of `make` if the entry is vacant.
     pub fn or_insert_with(self, make: impl FnOnce() -> V) -> &'a mut V {
         let Self { map, key } = self;

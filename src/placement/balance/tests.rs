@@ -57,9 +57,9 @@ fn random_groups(random: &mut fastrand::Rng, nodes: u64) -> Vec<GroupInfo> {
 #[test]
 fn a_group_grows_with_the_cluster() {
     let mut groups = [group_info(1, &[1], 1), group_info(2, &[1], 1)];
-    spread_replicas(&mut groups, &[1, 2].map(NodeId), &Policy::default(), &BTreeMap::new());
+    spread_replicas(&mut groups, &[1, 2].map(NodeId), &Policy::default(), &VecMap::new());
     assert_eq!(groups, [group_info(1, &[1, 2], 1), group_info(2, &[1, 2], 1)]);
-    spread_replicas(&mut groups, &[1, 2, 3, 4].map(NodeId), &Policy::default(), &BTreeMap::new());
+    spread_replicas(&mut groups, &[1, 2, 3, 4].map(NodeId), &Policy::default(), &VecMap::new());
     assert!(groups.iter().all(|group| group.members.len() == 3), "{groups:?}");
 }
 
@@ -85,7 +85,7 @@ fn replicas_are_even_and_no_more_move_than_must() {
         let gone = round % 3;
         let nodes: Vec<NodeId> = (1..=6).filter(|&node| node != gone).map(NodeId).collect();
         let mut after = before.clone();
-        spread_replicas(&mut after, &nodes, &Policy::default(), &BTreeMap::new());
+        spread_replicas(&mut after, &nodes, &Policy::default(), &VecMap::new());
         assert!(max_minus_min(nodes.iter().map(|node| replica_count(&after, node.0))) <= 1);
         let mut moved = 0;
         for (before, after) in before.iter().zip(&after) {
@@ -116,7 +116,7 @@ fn fewest_moves(counts: &[usize], total: usize) -> usize {
 #[test]
 fn a_group_has_no_more_replicas_than_there_are_nodes() {
     let mut groups = [group_info(1, &[1, 2, 3], 3), group_info(2, &[1, 2, 3], 1)];
-    spread_replicas(&mut groups, &[1, 2].map(NodeId), &Policy::default(), &BTreeMap::new());
+    spread_replicas(&mut groups, &[1, 2].map(NodeId), &Policy::default(), &VecMap::new());
     spread_leaders(&mut groups, &Policy::default());
     assert_eq!(groups, [group_info(1, &[1, 2], 2), group_info(2, &[1, 2], 1)]);
 }
@@ -208,7 +208,7 @@ fn spread_replicas_moves_the_fewest_replicas() {
             let mut after = before.clone();
             let ids: Vec<_> = nodes.iter().copied().map(NodeId).collect();
             let policy = Policy { replicas: 2, ..Policy::default() };
-            spread_replicas(&mut after, &ids, &policy, &BTreeMap::new());
+            spread_replicas(&mut after, &ids, &policy, &VecMap::new());
             let counts = nodes.iter().map(|&node| replica_count(&after, node));
             assert!(max_minus_min(counts) <= 1, "{after:?}");
             let added = after.iter().zip(&before).map(|(after, before)| {

@@ -3,9 +3,7 @@
 mod amending;
 mod steps;
 
-use std::collections::BTreeMap;
-
-use sunstar_base::collections::ColdSort;
+use sunstar_base::collections::{ColdSort, VecMap};
 use sunstar_base::limits::{ADDRESS_MAX, NODES_MAX};
 use sunstar_base::{GroupId, Incarnation, NodeId, Slot};
 
@@ -357,7 +355,7 @@ impl MapDraft {
     /// Spreads every group's replicas evenly over zones and eligible nodes, then chooses the leaders.
     fn place_replicas(&mut self) {
         let hosts = self.eligible_nodes();
-        let slots = if self.policy.balances { self.map.slot_counts() } else { BTreeMap::new() };
+        let slots = if self.policy.balances { self.map.slot_counts() } else { VecMap::new() };
         spread_replicas(&mut self.map.groups, &hosts, &self.policy, &slots);
         self.place_leaders();
     }

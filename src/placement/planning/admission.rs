@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use sunstar_base::collections::ColdSort;
 use sunstar_base::{ClusterVersion, GroupId, NodeId, SLOT_COUNT};
 
 use super::capacity::{CapacityStats, MemoryUtilization};
@@ -152,7 +153,7 @@ fn gather_in_one_group(stats: &CapacityStats, master: &Master, layout: Layout) -
     let up = |group: &GroupInfo| group.members.iter().filter(is_up).count();
     // Prefer a group that already owns many slots, because fewer slots then have to move.
     let halves = |group: &GroupInfo| counts.get(&group.id).map(|it| it.div_ceil(SLOT_COUNT / 2));
-    groups.sort_by_key(|group| Reverse((up(group), halves(group))));
+    groups.cold_sort_by_key(|group| Reverse((up(group), halves(group))));
     groups.into_iter().find_map(|group| {
         let mut draft = master.working_copy();
         draft.map.slot_owners_mut().fill(group.id);

@@ -1,8 +1,7 @@
 //! Chooses the node that takes the next backup, and the nodes that prune their earlier backups.
 
-use std::collections::BTreeMap;
-
 use sunstar_base::NodeId;
+use sunstar_base::collections::VecMap;
 
 use super::plan_input::PlanInput;
 use super::report::BackupTaskState;
@@ -34,15 +33,15 @@ pub(super) fn last_failure(input: &PlanInput<'_>) -> Option<String> {
 
 /// Assigns backup tasks to nodes. One node takes all backups until it fails. That way it notices if a network share is
 /// no longer mounted, and if the directory is local, all backups end up in one place.
-pub(super) fn assign_tasks(input: &PlanInput<'_>) -> BTreeMap<NodeId, NodeTasks> {
+pub(super) fn assign_tasks(input: &PlanInput<'_>) -> VecMap<NodeId, NodeTasks> {
     let (catalogue, mut workers) = (input.view.master.catalogue(), backup_workers(input));
-    let Some(schedule) = &catalogue.schedule else { return BTreeMap::new() };
+    let Some(schedule) = &catalogue.schedule else { return VecMap::new() };
     let may_retry = |work, seconds: u64| {
         seconds_since_failure(input, work)
             .is_none_or(|it| it >= seconds.min(schedule.every_s.into()))
     };
     if workers.iter().any(|(_, work)| work.is_busy || !may_retry(work, BACKUP_RETRY_S)) {
-        return BTreeMap::new();
+        return VecMap::new();
     }
     let doubts_directory = workers.iter().any(|(_, work)| work.misses_backups);
     workers.retain(|(_, work)| work.verifies && may_retry(work, SAME_NODE_RETRY_DELAY_S));
@@ -54,7 +53,7 @@ pub(super) fn assign_tasks(input: &PlanInput<'_>) -> BTreeMap<NodeId, NodeTasks>
             && catalogue.scheduled_backups().any(|it| it.node == Some(node))
     };
     let to_prune = workers.iter().filter(needs_pruning);
-    let mut tasks: BTreeMap<_, _> =
+    let mut tasks: VecMap<_, _> =
         to_prune.map(|it| (it.0, NodeTasks { tidy, ..NodeTasks::default() })).collect();
     let rank = |&&(node, work): &&(NodeId, _)| {
         (seconds_since_failure(input, work).unwrap_or(u64::MAX), Some(node) == last)

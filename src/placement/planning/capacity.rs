@@ -1,7 +1,8 @@
 //! The nodes' memory capacity and utilization.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, NodeId};
 
 use super::evictable::EvictionEstimate;
@@ -29,9 +30,9 @@ pub(super) struct MemoryUtilization(pub(super) u128);
 pub(super) struct CapacityStats {
     pub(super) sizes: SizeEstimates,
     /// The limits of the nodes that have reported, or that declared their memory when they joined.
-    pub(super) capacities: BTreeMap<NodeId, MemoryCapacity>,
+    pub(super) capacities: VecMap<NodeId, MemoryCapacity>,
     /// The sizes of each node's replicas that are not in the map: learners, and replicas awaiting deletion.
-    pub(super) unmapped_replica_bytes: BTreeMap<NodeId, BTreeMap<GroupId, u64>>,
+    pub(super) unmapped_replica_bytes: VecMap<NodeId, VecMap<GroupId, u64>>,
     pub(super) down_nodes: BTreeSet<NodeId>,
     /// The groups that have no majority. Slots that they were given would be unavailable.
     pub(super) quorumless_groups: BTreeSet<GroupId>,

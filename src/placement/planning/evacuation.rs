@@ -4,8 +4,8 @@
 //! node stays in the map for a while, and each step can be derived from the map.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
+use sunstar_base::collections::{ColdSort, VecMap};
 use sunstar_base::{GroupId, NodeId};
 
 use super::capacity::CapacityStats;
@@ -28,7 +28,7 @@ pub(super) fn replicas_on_draining_nodes<'a>(
     let mut left: Vec<_> = meta_and_data_groups(map).flat_map(drained).collect();
     if left.len() > 1 {
         let sizes = stats.sizes.by_group(map);
-        left.sort_by_key(|(group, _)| Reverse(sizes.get(&group.id).copied()));
+        left.cold_sort_by_key(|(group, _)| Reverse(sizes.get(&group.id).copied()));
     }
     left
 }
@@ -39,9 +39,9 @@ pub(super) struct EvacuationPlanner<'a> {
     stats: &'a CapacityStats,
     map: &'a ShardMap,
     policy: &'a Policy,
-    group_bytes: BTreeMap<GroupId, u64>,
+    group_bytes: VecMap<GroupId, u64>,
     /// The free bytes of each node that may receive a replica.
-    free_bytes: BTreeMap<NodeId, u64>,
+    free_bytes: VecMap<NodeId, u64>,
 }
 
 impl<'a> EvacuationPlanner<'a> {
@@ -98,8 +98,8 @@ pub(super) fn would_finish_drain(stats: &CapacityStats, draft: &MapDraft) -> boo
     false
 }
 
-fn bytes_by_node(map: &ShardMap, sizes: &BTreeMap<GroupId, u64>) -> BTreeMap<NodeId, u64> {
-    let mut held = BTreeMap::new();
+fn bytes_by_node(map: &ShardMap, sizes: &VecMap<GroupId, u64>) -> VecMap<NodeId, u64> {
+    let mut held = VecMap::new();
     for group in meta_and_data_groups(map) {
         for &node in &group.members {
             *held.entry(node).or_default() += sizes.get(&group.id).copied().unwrap_or(0);

@@ -3,9 +3,8 @@
 //! A `volatile` policy never evicts a key without a TTL. A node's limit must hold whichever groups it gets, so the
 //! estimate assumes the worst case: the groups with the largest share of keys without a TTL.
 
-use std::collections::BTreeMap;
-
 use sunstar_base::GroupId;
+use sunstar_base::collections::{ColdSort, VecMap};
 
 use super::report::NodeState;
 
@@ -23,9 +22,9 @@ struct GroupBytesByEvictability {
 impl EvictionEstimate {
     /// Builds the estimate from the nodes' reports, oldest first. A group without eviction data counts as unevictable.
     pub(super) fn from_reports(states: &[&NodeState]) -> Self {
-        let (mut presumed, mut reported) = (BTreeMap::new(), BTreeMap::new());
+        let (mut presumed, mut reported) = (VecMap::new(), VecMap::new());
         for state in states.iter().filter(|it| it.evicts) {
-            let kept: BTreeMap<GroupId, u64> = state.kept.iter().copied().collect();
+            let kept: VecMap<GroupId, u64> = state.kept.iter().copied().collect();
             for &(group, bytes) in state.loaded_replicas() {
                 let unevictable_bytes = kept.get(&group).copied().unwrap_or(bytes);
                 let evictable_bytes = bytes.saturating_sub(unevictable_bytes);
@@ -36,7 +35,7 @@ impl EvictionEstimate {
         presumed.extend(reported);
         presumed.retain(|_, it| it.unevictable_bytes > 0);
         let mut groups: Vec<_> = presumed.into_values().collect();
-        groups.sort_by_key(|it| {
+        groups.cold_sort_by_key(|it| {
             (u128::from(it.evictable_bytes) << 64) / u128::from(it.unevictable_bytes)
         });
         Self(groups)

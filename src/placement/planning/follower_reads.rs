@@ -1,6 +1,6 @@
 //! Adds the reads served by followers to the command rates that group leaders report.
 
-use std::collections::BTreeMap;
+use sunstar_base::collections::VecMap;
 
 use super::report::{NodeState, RangeUsage};
 
@@ -9,7 +9,7 @@ pub(super) fn add_follower_reads<'a>(
     state: &mut NodeState,
     others: impl Iterator<Item = &'a NodeState>,
 ) {
-    let mut led: BTreeMap<_, _> = state.groups.iter_mut().map(|it| (it.group, it)).collect();
+    let mut led: VecMap<_, _> = state.groups.iter_mut().map(|it| (it.group, it)).collect();
     let mut add = |reads: &[(_, Vec<RangeUsage>)]| {
         for (group, parts) in reads {
             if let Some(usage) = led.get_mut(group) {

@@ -3,8 +3,7 @@
 //! One core writes, sends and loads a group's whole state. So the largest group decides how long a restart or a repair
 //! takes, however many cores a node has.
 
-use std::collections::BTreeMap;
-
+use sunstar_base::collections::{ColdSort, VecMap};
 use sunstar_base::{CoreId, GroupId, NodeId};
 
 use super::formatting::{format_mebibytes, join};
@@ -19,12 +18,12 @@ const DEFAULT_GROUP_BYTES_MAX: u64 = 8 << 30;
 pub(super) fn plan_largest_group_split(input: &PlanInput<'_>) -> Option<ProposedStep> {
     let (bytes_max, map) = (size_limit(input)?, input.map);
     // Measure a group by the slots that the map gives it. A split cannot move its working memory or departing slots.
-    let mut sizes = BTreeMap::<GroupId, u64>::new();
+    let mut sizes = VecMap::<GroupId, u64>::new();
     for (first, last, group) in map.ranges() {
         *sizes.entry(group).or_default() += input.stats.sizes.range_bytes(first..=last);
     }
     let mut large: Vec<_> = sizes.into_iter().filter(|it| it.1 > bytes_max).collect();
-    large.sort_by_key(|it| std::cmp::Reverse(it.1));
+    large.cold_sort_by_key(|it| std::cmp::Reverse(it.1));
     large.into_iter().find_map(|(group, bytes)| {
         let info = map.group(group).filter(|_| may_move_slots(map, input.policy, group))?;
         let (what, action) = plan_split(input, info, bytes, bytes_max)?;
@@ -83,8 +82,8 @@ fn plan_split(
 }
 
 /// Returns the bytes stored on each core of `nodes` that runs a slot-owning group.
-fn bytes_by_core(input: &PlanInput<'_>, nodes: &[NodeId]) -> BTreeMap<(NodeId, CoreId), u64> {
-    let mut loads = BTreeMap::new();
+fn bytes_by_core(input: &PlanInput<'_>, nodes: &[NodeId]) -> VecMap<(NodeId, CoreId), u64> {
+    let mut loads = VecMap::new();
     for group in input.groups().filter(|it| input.slot_counts.contains_key(&it.id)) {
         for &node in group.members.iter().filter(|it| nodes.contains(it)) {
             *loads.entry(core_of_group(input, group.id, node)).or_default() +=

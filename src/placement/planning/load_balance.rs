@@ -1,8 +1,8 @@
 //! Balances command load off the busiest node: by moving a leader, which copies nothing, or else hot slots.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
+use sunstar_base::collections::{ColdSort, VecMap};
 use sunstar_base::{Micros, NodeId};
 
 use super::plan_input::{NodeHealth, PlanInput, ProposedStep};
@@ -24,13 +24,13 @@ const LOAD_DEBOUNCE_DELAY: Micros = Micros::from_secs(30);
 /// The commands per second of the groups that each node is the preferred leader of.
 struct LeaderLoads<'a> {
     plan_input: &'a PlanInput<'a>,
-    rate_by_node: BTreeMap<NodeId, u64>,
+    rate_by_node: VecMap<NodeId, u64>,
     busiest_node: NodeId,
 }
 
 /// Proposes a step that clearly reduces the busiest node's load, if there is one.
 pub(super) fn plan_load_balance(input: &PlanInput<'_>) -> Option<ProposedStep> {
-    let mut rate_by_node: BTreeMap<_, _> =
+    let mut rate_by_node: VecMap<_, _> =
         input.available_nodes().into_iter().map(|node| (node, 0)).collect();
     for group in &input.map.groups {
         let rate = group_command_rate(input, group);
@@ -90,7 +90,7 @@ impl LeaderLoads<'_> {
             input.ranges_recently_moved_from(Some(to.id)),
         );
         parts.retain(|part| given.iter().all(|it| it.1 < part.run.0 || part.run.1 < it.0));
-        parts.sort_by_key(|part| Reverse(part.commands));
+        parts.cold_sort_by_key(|part| Reverse(part.commands));
         let wanted = (self.rate_by_node[&self.busiest_node] - least) / 2;
         let allowed = input.group_size(from).bytes / HOT_SLOT_MOVE_SIZE_DIVISOR;
         let (mut moved, mut bytes) = (0, 0);

@@ -6,8 +6,7 @@
 //! A cluster that is filling up cannot wait for one step after another. So all steps are planned on a working copy of
 //! the map, and logged as one.
 
-use std::collections::BTreeMap;
-
+use sunstar_base::collections::{ColdSort, VecMap};
 use sunstar_base::{GroupId, Micros, NodeId};
 
 use super::admission::MasterView;
@@ -29,7 +28,7 @@ const BATCH_STEPS_MAX: usize = 64;
 /// A memory imbalance between two nodes: `fuller_node` has a clearly higher utilization than the target node.
 struct MemoryImbalance<'a> {
     plan_input: &'a PlanInput<'a>,
-    sizes_by_node: &'a BTreeMap<NodeId, GroupOrNodeSize>,
+    sizes_by_node: &'a VecMap<NodeId, GroupOrNodeSize>,
     fuller_node: NodeId,
     target_node: NodeId,
     /// Twice the bytes that must move for the two nodes to be equally full.
@@ -85,7 +84,7 @@ fn plan_offload(input: &PlanInput<'_>, floor: MemoryUtilization) -> Option<Propo
     let (held, mut nodes) = (&input.sizes_by_node(), input.available_nodes());
     let share = |node: NodeId| input.stats.utilization(node, held[&node].bytes);
     // Among equally full nodes, such as empty ones, the largest comes first.
-    nodes.sort_by_key(|&it| (share(it), u64::MAX - input.stats.capacity(it).soft_limit_bytes));
+    nodes.cold_sort_by_key(|&it| (share(it), u64::MAX - input.stats.capacity(it).soft_limit_bytes));
     nodes.iter().rev().take_while(|&&from| share(from) > floor).find_map(|&from| {
         let hosted = input.map.groups.iter().filter(|it| it.members.contains(&from));
         let groups: Vec<_> = hosted.filter(|it| !input.policy.is_balancing_exempt(it.id)).collect();
@@ -101,7 +100,7 @@ fn plan_offload(input: &PlanInput<'_>, floor: MemoryUtilization) -> Option<Propo
 impl<'a> MemoryImbalance<'a> {
     fn between_nodes(
         plan_input: &'a PlanInput<'a>,
-        sizes_by_node: &'a BTreeMap<NodeId, GroupOrNodeSize>,
+        sizes_by_node: &'a VecMap<NodeId, GroupOrNodeSize>,
         fuller_node: NodeId,
         target_node: NodeId,
     ) -> Self {
@@ -133,7 +132,7 @@ impl<'a> MemoryImbalance<'a> {
         let movable = groups.iter().filter(may_go);
         let mut groups: Vec<_> =
             movable.map(|&it| (plan_input.group_size(it.id).bytes, it)).collect();
-        groups.sort_by_key(|&(bytes, _)| bytes.abs_diff(self.gap_bytes / 2));
+        groups.cold_sort_by_key(|&(bytes, _)| bytes.abs_diff(self.gap_bytes / 2));
         let whole = groups.iter().find_map(|&(bytes, group)| self.plan_replica_move(group, bytes));
         let (what, action) =
             whole.or_else(|| groups.iter().find_map(|it| self.plan_group_split(it.1)))?;

@@ -2,8 +2,9 @@
 //!
 //! It repairs nothing: each group's leader applies the map itself, and admits a member with whichever disk it now has.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, NodeId};
 
 use super::formatting::join;
@@ -24,11 +25,11 @@ enum MemberMismatchCause {
 /// Describes the membership differences, with one sentence for each node and cause.
 pub(super) fn describe_mismatches(
     map: &ShardMap,
-    health: &BTreeMap<NodeId, NodeHealth<'_>>,
+    health: &VecMap<NodeId, NodeHealth<'_>>,
 ) -> Vec<String> {
     let states: Vec<_> =
         health.iter().filter_map(|(&node, it)| Some((node, it.state()?))).collect();
-    let mut found = BTreeMap::<(NodeId, MemberMismatchCause), BTreeSet<GroupId>>::new();
+    let mut found = VecMap::<(NodeId, MemberMismatchCause), BTreeSet<GroupId>>::new();
     for real in states.iter().flat_map(|(_, state)| &state.deviations) {
         let Some(info) = map.group(real.group) else { continue };
         for &node in info.members.iter().chain(&real.voters) {

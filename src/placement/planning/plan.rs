@@ -1,7 +1,6 @@
 //! Chooses the next automatic repair or balancing change by priority, and decides when no change is safe.
 
-use std::collections::BTreeSet;
-
+use sunstar_base::collections::VecSet;
 use sunstar_base::{Micros, NodeId};
 
 use super::admission::safety_checked_command;
@@ -80,7 +79,7 @@ fn reason_to_pause_planning(input: &PlanInput<'_>) -> Option<String> {
     let expected = input.health.iter().filter(|(node, _)| !input.policy.lost.contains(node));
     let down = expected.clone().filter(|(_, health)| matches!(health, NodeHealth::Down(_))).count();
     let states = input.health.values().copied().filter_map(NodeHealth::state);
-    let programs: BTreeSet<_> = states.map(|state| &state.program).collect();
+    let programs: VecSet<_> = states.map(|state| &state.program).collect();
     if input.view.master.unreconciled_lost_groups().is_some() {
         Some("the groups are being reconciled".to_owned())
     } else if 2 * down >= expected.count() {

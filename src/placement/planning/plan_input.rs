@@ -1,7 +1,8 @@
 //! The cluster state on which automatic steps are planned, with the queries that the planners share.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, NodeId, WallTime};
 
 use super::admission::MasterView;
@@ -46,15 +47,15 @@ pub(super) struct PlanInput<'a> {
     pub(super) now: WallTime,
     /// Seconds since the shard master's current leader received its first status report from a node.
     pub(super) since_first_report_s: u64,
-    pub(super) health: BTreeMap<NodeId, NodeHealth<'a>>,
+    pub(super) health: VecMap<NodeId, NodeHealth<'a>>,
     /// The nodes that are rejected because they connect with a new data directory.
     pub(super) rejected_nodes: BTreeSet<NodeId>,
     /// The usage of each group whose leader reports.
-    pub(super) group_usage: BTreeMap<GroupId, &'a GroupUsage>,
+    pub(super) group_usage: VecMap<GroupId, &'a GroupUsage>,
     pub(super) stats: &'a CapacityStats,
     /// The bytes of one replica of each group.
-    pub(super) group_bytes: BTreeMap<GroupId, u64>,
-    pub(super) slot_counts: BTreeMap<GroupId, u16>,
+    pub(super) group_bytes: VecMap<GroupId, u64>,
+    pub(super) slot_counts: VecMap<GroupId, u16>,
 }
 
 /// A candidate for the next automatic step.
@@ -92,7 +93,7 @@ pub(super) struct GroupOrNodeSize {
 /// The replica moves of one automatic step, and the resulting amount of data on each node.
 pub(super) struct MoveBatch<'a> {
     plan_input: &'a PlanInput<'a>,
-    sizes_by_node: BTreeMap<NodeId, GroupOrNodeSize>,
+    sizes_by_node: VecMap<NodeId, GroupOrNodeSize>,
     /// Nodes that are receiving a large group.
     nodes_receiving_large_group: BTreeSet<NodeId>,
     changed_groups: BTreeSet<GroupId>,
@@ -155,8 +156,8 @@ impl<'a> PlanInput<'a> {
         }
     }
 
-    pub(super) fn sizes_by_node(&self) -> BTreeMap<NodeId, GroupOrNodeSize> {
-        let mut held: BTreeMap<_, _> =
+    pub(super) fn sizes_by_node(&self) -> VecMap<NodeId, GroupOrNodeSize> {
+        let mut held: VecMap<_, _> =
             self.health.keys().map(|&it| (it, GroupOrNodeSize::default())).collect();
         for group in self.groups() {
             let footprint = self.group_size(group.id);

@@ -3,8 +3,9 @@
 //! Machines fail one by one. Several that fail together are more likely partitioned, and will return with their data.
 
 use std::cell::LazyCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, NodeId};
 
 use super::evacuation::{self, EvacuationPlanner};
@@ -64,13 +65,13 @@ struct RebuildPlan<'a> {
     /// The next map change, with its reason, that splits up a replica too large for any single node.
     oversized_group_split: Option<(String, Action)>,
     /// The groups that cannot be rebuilt, by reason.
-    blocked_groups: BTreeMap<&'static str, BTreeSet<GroupId>>,
+    blocked_groups: VecMap<&'static str, BTreeSet<GroupId>>,
 }
 
 impl<'a> RebuildPlan<'a> {
     fn new(input: &'a PlanInput<'a>, gone: &[NodeId]) -> Self {
         let (targets, replica_moves) = (input.available_nodes(), MoveBatch::new(input));
-        let (oversized_group_split, blocked_groups) = (None, BTreeMap::new());
+        let (oversized_group_split, blocked_groups) = (None, VecMap::new());
         let mut all =
             Self { replica_moves, can_rebuild: false, oversized_group_split, blocked_groups };
         let evacuation = LazyCell::new(|| evacuation_planner(input));
@@ -112,7 +113,7 @@ impl<'a> RebuildPlan<'a> {
 
     /// Returns a down node's status: `when` (such as `is replaced in 3 min`), plus any groups that cannot be rebuilt.
     fn status_text(mut self, when: &str) -> String {
-        self.blocked_groups.remove(NO_LEADER_REASON);
+        self.blocked_groups.remove(&NO_LEADER_REASON);
         let causes =
             self.blocked_groups.iter().map(|(cause, groups)| format!("{}: {cause}", join(groups)));
         match causes.collect::<Vec<_>>().join("; nor in ") {

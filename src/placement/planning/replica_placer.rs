@@ -4,8 +4,8 @@
 //! spare memory, nothing changes.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
+use sunstar_base::collections::{ColdSort, VecMap};
 use sunstar_base::{GroupId, NodeId};
 
 use super::capacity::{CapacityStats, MemoryUtilization};
@@ -33,11 +33,11 @@ struct ReplicaPlacer<'a> {
     stats: &'a CapacityStats,
     policy: &'a Policy,
     /// The bytes that stay on each node after the command.
-    retained_bytes_by_node: BTreeMap<NodeId, u64>,
+    retained_bytes_by_node: VecMap<NodeId, u64>,
     /// The bytes of replicas that may leave each node. They occupy memory until the new replicas are copied.
-    outgoing_replica_bytes: BTreeMap<NodeId, u64>,
+    outgoing_replica_bytes: VecMap<NodeId, u64>,
     /// Per node, the part of `retained_bytes_by_node` that is already there, in replicas that were due for deletion but now stay.
-    already_stored_bytes_by_node: BTreeMap<NodeId, u64>,
+    already_stored_bytes_by_node: VecMap<NodeId, u64>,
 }
 
 /// Options that allow more changes when a placement based on replica counts alone is corrected for data sizes.
@@ -62,13 +62,13 @@ pub(super) fn improve_placement(
     let mut placer = ReplicaPlacer {
         stats,
         policy: &plain.policy,
-        retained_bytes_by_node: BTreeMap::new(),
-        outgoing_replica_bytes: BTreeMap::new(),
-        already_stored_bytes_by_node: BTreeMap::new(),
+        retained_bytes_by_node: VecMap::new(),
+        outgoing_replica_bytes: VecMap::new(),
+        already_stored_bytes_by_node: VecMap::new(),
     };
     let mut vacancies = Vec::new();
     for group in meta_and_data_groups(&plain.map) {
-        let bytes = |all: &BTreeMap<GroupId, u64>| all.get(&group.id).copied().unwrap_or(0);
+        let bytes = |all: &VecMap<GroupId, u64>| all.get(&group.id).copied().unwrap_or(0);
         let is_free = options.moves_empty_groups && !plain.policy.is_balancing_exempt(group.id);
         let (owns, old_members) = (owners.contains_key(&group.id), group_members(before, group.id));
         let mut pending = GroupToPlace {
@@ -88,7 +88,7 @@ pub(super) fn improve_placement(
         vacancies.push(pending);
     }
     // Place large groups first, because they are the hardest to fit.
-    vacancies.sort_by_key(|it| Reverse(it.old_new_bytes.1));
+    vacancies.cold_sort_by_key(|it| Reverse(it.old_new_bytes.1));
     let (mut draft, asks_for_more) =
         (plain.clone(), plain.policy.replicas > master.policy().replicas);
     for mut pending in vacancies {
@@ -98,7 +98,7 @@ pub(super) fn improve_placement(
         placer.choose_members(&mut pending, &hosts, may_lack, &drained);
         let leader = pending.choose_leader(before, &plain.policy, owners.len());
         let info = draft.map.group_mut(pending.proposed_entry.id).expect("it is from this map");
-        pending.members.sort_unstable();
+        pending.members.cold_sort();
         (info.members, info.preferred_leader) = (pending.members, leader);
     }
     if draft.map != plain.map {

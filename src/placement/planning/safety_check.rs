@@ -1,7 +1,8 @@
 //! The safety check for every change of the shard map: memory, maintenance marks and fault tolerance.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, NodeId};
 
 use super::capacity::{CapacityStats, MEMORY_PERCENT_MAX};
@@ -194,7 +195,7 @@ fn check_memory(
     after: &ShardMap,
 ) -> Result<(), SafetyViolation> {
     let [old, new] = [before, after].map(|map| stats.sizes.by_group(map));
-    let mut held = BTreeMap::<NodeId, (u64, u64)>::new();
+    let mut held = VecMap::<NodeId, (u64, u64)>::new();
     for group in meta_and_data_groups(after) {
         let [was, is] = [&old, &new].map(|it| it.get(&group.id).copied().unwrap_or(0));
         let former = group_members(before, group.id);

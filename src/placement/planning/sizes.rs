@@ -3,9 +3,10 @@
 //! A group that stops reporting keeps its last reported size. Sizes are kept by slot, so they say what any other map
 //! would put on each node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
+use sunstar_base::collections::{ColdSort, VecMap};
 use sunstar_base::{GroupId, SLOT_COUNT};
 
 use super::report::{GroupUsage, NodeState};
@@ -19,7 +20,7 @@ pub(super) struct ReportedSizes {
     /// The bytes of each slot, if known, indexed by slot number.
     slot_bytes: Vec<Option<u64>>,
     /// The bytes of each group including working memory, as reported by its leader.
-    group_bytes: BTreeMap<GroupId, u64>,
+    group_bytes: VecMap<GroupId, u64>,
     /// A shard map epoch with its slot ranges sorted by group, cached because every node's size report needs them.
     cached_slot_ranges: (u64, Vec<SlotRange>),
 }
@@ -30,7 +31,7 @@ pub(super) struct SizeEstimates {
     /// The prefix sums of the slot sizes. The last element is the total.
     cumulative_slot_bytes: Vec<u64>,
     /// Each group's bytes beyond its assigned slots: working memory, and slots that have yet to migrate away.
-    overhead_bytes: BTreeMap<GroupId, u64>,
+    overhead_bytes: VecMap<GroupId, u64>,
     /// The groups that own slots whose size was never reported.
     pub(super) unreported_groups: BTreeSet<GroupId>,
     /// The groups of unknown size for which some node reports a partially loaded replica.
@@ -40,7 +41,7 @@ pub(super) struct SizeEstimates {
 impl Default for ReportedSizes {
     fn default() -> Self {
         let slot_bytes = vec![None; SLOT_COUNT.into()];
-        Self { slot_bytes, group_bytes: BTreeMap::new(), cached_slot_ranges: (0, Vec::new()) }
+        Self { slot_bytes, group_bytes: VecMap::new(), cached_slot_ranges: (0, Vec::new()) }
     }
 }
 
@@ -49,7 +50,7 @@ impl ReportedSizes {
     pub(super) fn record_report(&mut self, map: &ShardMap, state: &NodeState) {
         if self.cached_slot_ranges.0 != map.epoch {
             self.cached_slot_ranges = (map.epoch, map.ranges());
-            self.cached_slot_ranges.1.sort_by_key(|range| range.2);
+            self.cached_slot_ranges.1.cold_sort_by_key(|range| range.2);
             self.group_bytes.retain(|group, _| map.group(*group).is_some());
         }
         for (usage, bytes) in led_group_sizes(state) {
@@ -78,7 +79,7 @@ impl ReportedSizes {
 
     /// Estimates the sizes under `map`. `fresh` holds the unexpired reports, oldest first.
     pub(super) fn estimate(&self, map: &ShardMap, fresh: &[&NodeState]) -> SizeEstimates {
-        let mut of_members = BTreeMap::<GroupId, u64>::new();
+        let mut of_members = VecMap::<GroupId, u64>::new();
         for &(group, bytes) in fresh.iter().flat_map(|state| state.loaded_replicas()) {
             of_members.entry(group).and_modify(|it| *it = bytes.max(*it)).or_insert(bytes);
         }
@@ -87,7 +88,7 @@ impl ReportedSizes {
         for state in fresh {
             sizes.extend(led_group_sizes(state).map(|(usage, bytes)| (usage.group, bytes)));
         }
-        let mut owned = BTreeMap::<GroupId, (u64, Vec<usize>)>::new();
+        let mut owned = VecMap::<GroupId, (u64, Vec<usize>)>::new();
         for (first, last, group) in map.ranges() {
             let (known, gaps) = owned.entry(group).or_default();
             for slot in usize::from(first)..=usize::from(last) {
@@ -97,7 +98,7 @@ impl ReportedSizes {
                 }
             }
         }
-        let (mut slots, mut overhead_bytes) = (self.slot_bytes.clone(), BTreeMap::new());
+        let (mut slots, mut overhead_bytes) = (self.slot_bytes.clone(), VecMap::new());
         for (&group, &bytes) in &sizes {
             let (known, gaps) = owned.remove(&group).unwrap_or_default();
             let rest = bytes.saturating_sub(known);
@@ -128,7 +129,7 @@ impl SizeEstimates {
     }
 
     /// Returns the bytes per replica of each group under `map`, which may be hypothetical. Empty groups may be missing.
-    pub(super) fn by_group(&self, map: &ShardMap) -> BTreeMap<GroupId, u64> {
+    pub(super) fn by_group(&self, map: &ShardMap) -> VecMap<GroupId, u64> {
         let mut groups = self.overhead_bytes.clone();
         for (first, last, group) in map.ranges() {
             *groups.entry(group).or_default() += self.range_bytes(first..=last);
@@ -139,7 +140,7 @@ impl SizeEstimates {
 
 /// Returns the size of each fully loaded group that a node leads.
 fn led_group_sizes(state: &NodeState) -> impl Iterator<Item = (&GroupUsage, u64)> {
-    let replicas: BTreeMap<GroupId, u64> = state.replicas.iter().copied().collect();
+    let replicas: VecMap<GroupId, u64> = state.replicas.iter().copied().collect();
     let partial: BTreeSet<GroupId> = state.partial.iter().copied().collect();
     let loaded = state.groups.iter().filter(move |it| !partial.contains(&it.group));
     loaded.map(move |it| (it, replicas.get(&it.group).copied().unwrap_or(0).max(it.bytes())))

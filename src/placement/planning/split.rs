@@ -1,5 +1,6 @@
 //! Moves some of a group's slots to a group that differs in one member, so that only two nodes gain or lose data.
 
+use sunstar_base::collections::ColdSort;
 use sunstar_base::{GroupId, NodeId};
 
 use super::capacity::CapacityStats;
@@ -105,6 +106,6 @@ pub(super) fn may_move_slots(map: &ShardMap, policy: &Policy, group: GroupId) ->
 pub(super) fn with_member_replaced(members: &[NodeId], from: NodeId, to: NodeId) -> Vec<NodeId> {
     let mut members: Vec<_> =
         members.iter().copied().filter(|&it| it != from).chain([to]).collect();
-    members.sort_unstable();
+    members.cold_sort();
     members
 }

@@ -1,7 +1,8 @@
 //! Tracks the nodes' reports, decides when to take an automatic step, and checks operators' commands.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use sunstar_base::collections::{ColdSort, VecMap, VecSet};
 use sunstar_base::{GroupId, Micros, NodeId, Time, WallTime};
 
 use super::admission::{MasterView, SafetyCheckedCommand, adjust_command, safety_checked_command};
@@ -42,10 +43,10 @@ pub struct Supervisor {
     /// The groups that own no slots and have lost a majority of their actual Raft members. Updated by the leader.
     pub quorumless_groups: BTreeSet<GroupId>,
     /// Each node's latest report, even if expired.
-    reports: BTreeMap<NodeId, LatestReport>,
+    reports: VecMap<NodeId, LatestReport>,
     reported_sizes: ReportedSizes,
     /// The memory that nodes declared when they joined; kept until their first report.
-    declared_memory: BTreeMap<NodeId, u64>,
+    declared_memory: VecMap<NodeId, u64>,
     first_report_at: Option<Time>,
     next_replan_at: Time,
     /// The earliest time to recheck an operator's command that waits for replicas to be deleted or loaded.
@@ -53,9 +54,9 @@ pub struct Supervisor {
     /// Whether a report has arrived since the last planning pass.
     has_new_node_reports: bool,
     /// The nodes that were down at the last planning pass, with their downtime in seconds.
-    down_nodes: BTreeMap<NodeId, u64>,
+    down_nodes: VecMap<NodeId, u64>,
     /// When each down node's downtime was last reset, because another node that failed at the same time came back.
-    downtime_reset_at: BTreeMap<NodeId, Time>,
+    downtime_reset_at: VecMap<NodeId, Time>,
     /// The waiting period before the planned automatic shard map change is made, and when that period began.
     pending_step_timing: Option<(Micros, Time)>,
     /// For the last automatic shard map change: the waiting period that it required, and the time when it was made.
@@ -63,7 +64,7 @@ pub struct Supervisor {
     /// The results of the last run of the repair and balancing planner.
     status: PlanStatus,
     nodes_to_readmit: Vec<NodeId>,
-    tasks_by_node: BTreeMap<NodeId, NodeTasks>,
+    tasks_by_node: VecMap<NodeId, NodeTasks>,
 }
 
 /// An operator's command that may move slots or replicas.
@@ -148,7 +149,7 @@ impl Supervisor {
         let (plan, status) = Self::plan_and_status(&input);
         // A new shard master leader assigns no backup tasks at first, because it does not know if a backup is running.
         let may_assign = self.is_node_report_wait_over(now);
-        let tasks = if may_assign { backup_tasks::assign_tasks(&input) } else { BTreeMap::new() };
+        let tasks = if may_assign { backup_tasks::assign_tasks(&input) } else { VecMap::new() };
         let change = flags::policy_change_from_flags(&input);
         let is_paused = view.master.policy().is_paused;
         (self.status, self.tasks_by_node) = (status, tasks);
@@ -273,7 +274,7 @@ impl Supervisor {
     }
 
     /// When a node returns, resets the downtime of those that failed with it: a partition may be healing gradually.
-    fn update_down_nodes(&mut self, now: Time, down: BTreeMap<NodeId, u64>) {
+    fn update_down_nodes(&mut self, now: Time, down: VecMap<NodeId, u64>) {
         let back = self.down_nodes.iter().filter(|(node, _)| !down.contains_key(node));
         for (_, &back_s) in back {
             let is_correlated = |down_s| back_s.abs_diff(down_s) <= CORRELATED_FAILURE_WINDOW_S;
@@ -325,11 +326,11 @@ impl Supervisor {
     /// Returns the unexpired reports, oldest first, so that the newer one wins if two nodes claim to lead a group.
     fn fresh_reports(&self, now: Time) -> Vec<&NodeState> {
         let mut fresh: Vec<_> = self.reports.values().filter(|it| it.is_fresh(now)).collect();
-        fresh.sort_by_key(|it| it.received_at);
+        fresh.cold_sort_by_key(|it| it.received_at);
         fresh.into_iter().map(|it| &it.state).collect()
     }
 
-    fn usage_by_group(&self, now: Time) -> BTreeMap<GroupId, &GroupUsage> {
+    fn usage_by_group(&self, now: Time) -> VecMap<GroupId, &GroupUsage> {
         let usages = self.fresh_reports(now).into_iter().flat_map(|it| &it.groups);
         usages.map(|it| (it.group, it)).collect()
     }
@@ -377,10 +378,10 @@ impl Supervisor {
         }
     }
 
-    fn health(&self, now: Time, view: MasterView<'_>) -> BTreeMap<NodeId, NodeHealth<'_>> {
+    fn health(&self, now: Time, view: MasterView<'_>) -> VecMap<NodeId, NodeHealth<'_>> {
         let usage = self.usage_by_group(now);
-        let reached: BTreeSet<_> = usage.values().flat_map(|it| &it.reached).collect();
-        let mut silences = BTreeMap::<NodeId, Vec<u64>>::new();
+        let reached: VecSet<_> = usage.values().flat_map(|it| &it.reached).copied().collect();
+        let mut silences = VecMap::<NodeId, Vec<u64>>::new();
         for &(node, seconds) in self.fresh_reports(now).into_iter().flat_map(|it| &it.down) {
             silences.entry(node).or_default().push(seconds);
         }
@@ -396,7 +397,7 @@ impl Supervisor {
                 // Use the median reported downtime, so that one restarted peer or one long-broken link cannot skew the
                 // result.
                 Some(mut seconds) => {
-                    seconds.sort_unstable();
+                    seconds.cold_sort();
                     let median = seconds[seconds.len() / 2];
                     let reset_at = self.downtime_reset_at.get(&node).copied();
                     let later = report.map(|it| it.received_at).max(reset_at);
@@ -450,7 +451,7 @@ fn unmapped_replica_error(
 }
 
 /// The nodes that are down, and for how many seconds.
-fn down_nodes(health: &BTreeMap<NodeId, NodeHealth<'_>>) -> impl Iterator<Item = (NodeId, u64)> {
+fn down_nodes(health: &VecMap<NodeId, NodeHealth<'_>>) -> impl Iterator<Item = (NodeId, u64)> {
     health.iter().filter_map(|(&node, it)| {
         if let NodeHealth::Down(seconds) = *it { Some((node, seconds)) } else { None }
     })
@@ -460,7 +461,7 @@ fn down_nodes(health: &BTreeMap<NodeId, NodeHealth<'_>>) -> impl Iterator<Item =
 fn describe_slot_spreading(input: &PlanInput<'_>) -> Option<String> {
     let (share, node) = input.fullest_node().filter(|_| input.map.layout.is_automatic())?;
     let owners = input.groups().filter(|it| input.slot_counts.contains_key(&it.id));
-    let holders: BTreeSet<_> = owners.flat_map(|it| &it.members).collect();
+    let holders: VecSet<_> = owners.flat_map(|it| &it.members).copied().collect();
     let spares: Vec<_> =
         input.available_nodes().into_iter().filter(|it| !holders.contains(it)).collect();
     let targets = if spares.is_empty() { "nodes that join".to_owned() } else { join(spares) };

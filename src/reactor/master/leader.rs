@@ -50,7 +50,7 @@ pub(super) struct MasterLeader {
     /// Plans repairs and balancing from the nodes' status reports. Reset on a leader change.
     pub(super) supervisor: Supervisor,
     /// The idle groups that seem to lack a majority, and since when. Cleared on a leader change.
-    pub(super) quorumless_since: BTreeMap<GroupId, Time>,
+    pub(super) quorumless_since: VecMap<GroupId, Time>,
     /// When the idle groups are next checked for a lost majority; `None` while no check is needed.
     pub(super) idle_group_check_at: Option<Time>,
     /// The authors and times of manual group changes, oldest first. Cleared on a leader change.

@@ -12,8 +12,9 @@
 //!
 //! Nothing here is durable: a new leader finds the same groups from the map and the nodes' liveness.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, NodeId, Time};
 use sunstar_placement::{GroupInfo, META, Master, ShardMap};
 use sunstar_wire::movement::Order;
@@ -90,7 +91,7 @@ impl MasterLeader {
     fn find_quorumless_groups(&mut self, core: &Core, now: Time, map: &ShardMap) {
         let owners = map.owning_groups();
         let last_return = map.nodes.iter().filter_map(|it| core.peers.up_since(it.id)).max();
-        let mut suspects = BTreeMap::new();
+        let mut suspects = VecMap::new();
         for info in map.groups.iter().filter(|it| owners.binary_search(&it.id).is_err()) {
             let since = self.quorumless_since.get(&info.id).copied().unwrap_or(now);
             let is_silent = self.group_progress.get(&info.id).is_none_or(|at| at.epoch < map.epoch);

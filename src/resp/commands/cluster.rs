@@ -8,8 +8,7 @@
 //! Groups without slots do not count, so their leaders are listed as replicas of the other groups. Otherwise a client
 //! of a cluster with all slots in one group would know only one node, and could not fail over.
 
-use std::collections::BTreeMap;
-
+use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT, Slot};
 use sunstar_commands::Id;
 use sunstar_wire::resp::Writer;
@@ -87,15 +86,15 @@ type SlotRanges = Vec<(u16, u16)>;
 /// The groups that own slots, and their masters, collected in one pass over the shard map.
 #[derive(Default)]
 struct Shards {
-    slot_ranges: BTreeMap<GroupId, SlotRanges>,
+    slot_ranges: VecMap<GroupId, SlotRanges>,
     /// The number of slot-owning groups of which each node is the master; nodes with none are absent.
-    group_count_by_master: BTreeMap<NodeId, usize>,
+    group_count_by_master: VecMap<NodeId, usize>,
 }
 
 impl TopologyView {
     /// Returns the slot ranges of each node that serves any, with adjacent ranges merged.
-    fn slots_by_node(&self) -> BTreeMap<NodeId, SlotRanges> {
-        let mut nodes = BTreeMap::<_, SlotRanges>::new();
+    fn slots_by_node(&self) -> VecMap<NodeId, SlotRanges> {
+        let mut nodes = VecMap::<_, SlotRanges>::new();
         for (first, last, group) in self.map.ranges() {
             let Some(node) = self.master_of(group) else { continue };
             let runs = nodes.entry(node).or_default();

@@ -10,9 +10,8 @@
 //! and undone. A read of each group waits for that. The gateways come first, because a rehearsal (a run at a
 //! gateway) may have locked the slots of those reads.
 
-use std::collections::BTreeMap;
-
 use sunstar_base::call::call_of;
+use sunstar_base::collections::VecMap;
 use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::Reply;
 use sunstar_wire::pubsub::{PubSubReply, Request};
@@ -85,7 +84,7 @@ fn ask_groups_if_script_stopped(
     gateway.begin_multi_step_command(state, AccessMode::Read, job, |steps| {
         let firsts =
             steps.topology.map.ranges().into_iter().map(|(first, _, group)| (group, first));
-        for slot in firsts.collect::<BTreeMap<_, _>>().into_values().filter_map(Slot::new) {
+        for slot in firsts.collect::<VecMap<_, _>>().into_values().filter_map(Slot::new) {
             if steps.first_served_slot(slot.number()) == Some(slot) {
                 steps.queue_call(StepId { slot, tag: 0 }, call_of(["STOPPED"]), true);
             }

@@ -4,7 +4,7 @@ use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use sunstar_base::collections::VecSet;
+use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::limits::DATABASES;
 use sunstar_base::{ClusterId, GroupId, Micros, NodeId, Slot, Time};
 use sunstar_placement::ShardMap;
@@ -227,7 +227,7 @@ impl TopologyView {
 
     /// The leader of the group with the most slots.
     pub(crate) fn largest_group_leader(&self) -> Option<NodeId> {
-        let mut slots = BTreeMap::<GroupId, u16>::new();
+        let mut slots = VecMap::<GroupId, u16>::new();
         for (first, last, group) in self.map.ranges() {
             *slots.entry(group).or_default() += last - first + 1;
         }

@@ -6,8 +6,9 @@
 //! A Sentinel remembers what it has announced of each node. Once the view has settled after a change, it announces the
 //! difference. So an outage that ends sooner, or that the node has spent in a minority, is not announced at all.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{Micros, NodeId, Time};
 
 use crate::context::Context;
@@ -28,7 +29,7 @@ pub(crate) struct Sentinel {
     /// The names of masters that clients of the cluster have asked about.
     pub(crate) master_names: BTreeSet<String>,
     /// The nodes known to have a port for plain (non-cluster) Redis clients.
-    nodes: BTreeMap<NodeId, MonitoredNode>,
+    nodes: VecMap<NodeId, MonitoredNode>,
     /// The master at the last announcement.
     announced_master: Option<NodeId>,
     /// When the next announcement is due; set if the view has changed since the last one.

@@ -33,6 +33,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use sunstar_base::call::call_of;
+use sunstar_base::collections::VecSet;
 use sunstar_base::{Micros, Slot, Time};
 
 use self::conflicts::LockConflicts;
@@ -118,7 +119,7 @@ pub struct Coordinator<B: Buffer, E> {
     steps_in_flight: usize,
     conflicts: LockConflicts,
     /// The groups that the host reported as down, but that have answered a reachability check.
-    responsive_groups: BTreeSet<u32>,
+    responsive_groups: VecSet<u32>,
 }
 
 /// The state of a transaction that sends one prepare per group instead of one per slot.
@@ -186,7 +187,7 @@ struct OutageProbe<E> {
     /// The error with which the transaction fails once its in-flight steps complete.
     error: Option<Failure<E>>,
     /// The groups that seem to be down, and are being probed. The transaction may have to wait long for them.
-    possibly_down_groups: BTreeSet<u32>,
+    possibly_down_groups: VecSet<u32>,
 }
 
 impl<B: Buffer, E> Coordinator<B, E> {
@@ -258,7 +259,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             bytes_in_flight: 0,
             steps_in_flight: 0,
             conflicts: LockConflicts::default(),
-            responsive_groups: BTreeSet::new(),
+            responsive_groups: VecSet::new(),
         }
     }
 

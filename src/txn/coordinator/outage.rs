@@ -10,9 +10,10 @@
 //!
 //! Nothing can be released once the commit has been sent, because the home may have executed it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use sunstar_base::Slot;
+use sunstar_base::collections::{VecMap, VecSet};
 
 use super::host::{Buffer, Failure, Host};
 use super::{Coordinator, OutageProbe, Phase, Told};
@@ -47,7 +48,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         if !self.can_abort() {
             return false;
         }
-        self.probe_groups(Vec::new(), BTreeSet::new(), host);
+        self.probe_groups(Vec::new(), VecSet::new(), host);
         self.give_up();
         let calls = self.conflicts.leave_lock_queues(self.params.lock_queue_ticket);
         self.send_per_slot_requests(calls, host);
@@ -72,7 +73,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let home = (!is_reading).then_some(self.transaction.home);
         let ranges = self.slot_ranges.iter().flat_map(|_| host.range_starts());
         let needed = self.pending_requests.keys().chain(&self.participants).copied();
-        let suspects: BTreeMap<_, _> = needed
+        let suspects: VecMap<_, _> = needed
             .chain(home)
             .chain(ranges)
             .filter(|&slot| host.seems_down(slot))
@@ -92,8 +93,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
     pub(super) fn probe_all_groups(&mut self, host: &mut impl Host<B>) {
         if !self.probe_if_group_down(host) {
             let starts = host.range_starts().into_iter();
-            let groups: BTreeMap<_, _> = starts.map(|slot| (host.group_of(slot), slot)).collect();
-            self.probe_groups(groups.into_values().collect(), BTreeSet::new(), host);
+            let groups: VecMap<_, _> = starts.map(|slot| (host.group_of(slot), slot)).collect();
+            self.probe_groups(groups.into_values().collect(), VecSet::new(), host);
         }
     }
 
@@ -101,7 +102,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     fn probe_groups(
         &mut self,
         slots: Vec<Slot>,
-        possibly_down_groups: BTreeSet<u32>,
+        possibly_down_groups: VecSet<u32>,
         host: &mut impl Host<B>,
     ) {
         let (started_at, is_stalled) = (host.now(), !possibly_down_groups.is_empty());

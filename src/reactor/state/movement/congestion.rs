@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, Slot, Time};
 
 /// The guaranteed send rate for slot pieces, in bytes per second, however congested the link is.
@@ -46,7 +47,7 @@ pub(super) struct CongestionWindow {
     /// When the window was last halved. Pieces that were in flight then do not halve it again.
     halved_at: Time,
     /// The shortest round-trip time measured to each group that slots are being sent to.
-    min_rtt_by_group: BTreeMap<GroupId, Micros>,
+    min_rtt_by_group: VecMap<GroupId, Micros>,
     /// The earliest time at which the next piece may be sent while the congestion window is full.
     next_send_at: Time,
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{ConnectionId, GroupId, Index, SlotSet, Time};
 use sunstar_client::{Outcome, Rejection};
 use sunstar_txn::locks::lock_queue_ticket;
@@ -29,7 +30,7 @@ pub(crate) struct PipelineSequencer {
     /// The locks that are not released yet, by nonce.
     locks: BTreeMap<u64, PipelineLock>,
     /// The log index of the latest reply from each group.
-    last_log_index_by_group: BTreeMap<GroupId, Index>,
+    last_log_index_by_group: VecMap<GroupId, Index>,
     /// The replies that `advance` has not returned yet.
     undelivered_replies: CommandResults,
     closed_loop_clients: ClosedLoopClients,
