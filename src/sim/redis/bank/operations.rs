@@ -20,9 +20,11 @@ pub(super) const TOTAL_ELEMENTS: i64 = 12;
 const BANK_BRANCH_WITH_COUNTER: usize = 0;
 
 /// A bank transfer script whose amount depends on the balance, the time and the RNG, so it differs per attempt.
+/// `SET` always gives the same reply, so only the validation of the `GET` keeps another transfer from being lost.
 const TRANSFER_SCRIPT: &str =
     "local amount = math.random(9) + redis.call('time')[2] % 7 + redis.call('decr', KEYS[2]) % 3
-    redis.call('decrby', KEYS[2], amount) redis.call('incrby', KEYS[3], amount + 1)
+    redis.call('decrby', KEYS[2], amount)
+    redis.call('set', KEYS[3], (redis.call('get', KEYS[3]) or 0) + amount + 1, 'keepttl')
     return redis.call('incr', KEYS[1])";
 
 /// A script that transfers a fixed amount, so that its writes to the accounts do not depend on any value it reads.
