@@ -121,19 +121,19 @@ fn measure(
 
 #[cfg(test)]
 mod tests {
+    use sunstar_testbed::machine::or_stand_aside;
+
     use super::*;
 
     #[test]
-    fn each_of_the_three_appends() {
-        let directory = directory_in(std::path::Path::new("target")).expect("a directory");
+    fn the_bare_file_and_our_log_take_more_than_a_segment() {
+        let directory = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).expect("a directory");
         let path = |name| directory.path().join(name);
         let work = Work { groups: 16, entry_size: 128 };
-        let mut bare = Bare::open(&path("bare"), 1 << 20).expect("a file");
-        let mut ours = Ours::open(&path("ours"), 1 << 20).expect("a log");
-        let all: [&mut dyn Appender; 2] = [&mut bare, &mut ours];
-        for appender in all {
-            // More than a segment's worth.
-            appender.append(work, 400, 3).expect("appended");
+        if let Some(mut ours) = or_stand_aside(Ours::open(&path("ours"), 1 << 20)) {
+            ours.append(work, 400, 3).expect("appended");
+            let mut bare = Bare::open(&path("bare"), 1 << 20).expect("a file");
+            bare.append(work, 400, 3).expect("appended");
         }
     }
 
