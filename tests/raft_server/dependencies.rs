@@ -35,7 +35,7 @@ fn the_sunstar_program_does_not_build_the_raft_server() {
 /// The crates that `cargo build` compiles for a package, other than the package.
 fn built_for(package: &str, arguments: &[&str]) -> BTreeSet<String> {
     let mut cargo = Command::new(env!("CARGO"));
-    cargo.args(["tree", "--frozen", "--prefix=none", "--edges=normal,build", "--package", package]);
+    cargo.args(["tree", "--locked", "--prefix=none", "--edges=normal,build", "--package", package]);
     let output = cargo.args(arguments).output().expect("cargo runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let mut built = names(&String::from_utf8_lossy(&output.stdout));
