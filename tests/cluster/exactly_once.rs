@@ -25,7 +25,7 @@ const LOST: u64 = 20;
 
 /// The results that one client received.
 #[derive(Debug, Default)]
-struct Told {
+struct Outcomes {
     /// The sums answered, by counter.
     sums: Vec<Vec<i64>>,
     /// The errors of increments that were not acknowledged.
@@ -39,7 +39,7 @@ fn increments_happen_once_though_replies_are_lost_leaders_die_and_slots_move() {
     let (mut cluster, proxies) = behind_proxies(&losses);
     let targets: Vec<_> = proxies.iter().map(|proxy| proxy.address().to_string()).collect();
     let increment = |client, progress: &_| increment_until_stopped(&targets, client, progress);
-    let told = work_during(CLIENTS, increment, |progress| {
+    let outcomes = work_during(CLIENTS, increment, |progress| {
         for (from, to) in [(1, 2), (2, 3), (3, 1)] {
             let slots = slots_of_counters(&cluster, GroupId(from));
             let (there, back) = (format!("g{to}"), format!("g{from}"));
@@ -62,10 +62,12 @@ fn increments_happen_once_though_replies_are_lost_leaders_die_and_slots_move() {
         let rounds = (INCREMENTS / ROUND) as u64;
         wait_until("all increments are answered", || progress.in_all() >= rounds);
     });
-    check(&targets, &told);
+    check(&targets, &outcomes);
     cluster.assert_replicas_agree();
 
-    let sum = |of: fn(&Counters) -> u64| told.iter().map(|told| of(&told.counters)).sum::<u64>();
+    let sum = |of: fn(&Counters) -> u64| {
+        outcomes.iter().map(|outcomes| of(&outcomes.counters)).sum::<u64>()
+    };
     let repeated = sum(|counters| counters.frames_repeated);
     let rerouted = sum(|counters| counters.rerouted);
     eprintln!("{} replies lost, {repeated} frames repeated, {rerouted} rerouted", losses.count());
@@ -113,9 +115,9 @@ fn options(client: usize) -> Options {
     }
 }
 
-fn increment_until_stopped(targets: &[String], client: usize, progress: &Progress) -> Told {
+fn increment_until_stopped(targets: &[String], client: usize, progress: &Progress) -> Outcomes {
     let mut connection = Client::connect(targets, options(client)).expect("a cluster that serves");
-    let mut told = Told { sums: vec![Vec::new(); COUNTERS], ..Told::default() };
+    let mut outcomes = Outcomes { sums: vec![Vec::new(); COUNTERS], ..Outcomes::default() };
     let mut on_their_way = VecDeque::new();
     for number in (0..usize::MAX).take_while(|_| !progress.is_stopped()) {
         let counter = (number + 3 * client) % COUNTERS;
@@ -124,19 +126,19 @@ fn increment_until_stopped(targets: &[String], client: usize, progress: &Progres
         on_their_way.push_back((counter, connection.submit(command).expect("a small command")));
         if number >= IN_FLIGHT {
             let (counter, ticket) = on_their_way.pop_front().expect("many");
-            told.take(counter, ticket, &mut connection);
+            outcomes.take(counter, ticket, &mut connection);
             if number % ROUND == 0 {
                 progress.round_done(client);
             }
         }
     }
     for (counter, ticket) in on_their_way {
-        told.take(counter, ticket, &mut connection);
+        outcomes.take(counter, ticket, &mut connection);
     }
-    Told { counters: connection.counters(), ..told }
+    Outcomes { counters: connection.counters(), ..outcomes }
 }
 
-impl Told {
+impl Outcomes {
     fn take(&mut self, counter: usize, ticket: Ticket, connection: &mut Client) {
         match connection.wait(ticket) {
             Ok(answer) => self.sums[counter].push(answer.number),
@@ -147,13 +149,14 @@ impl Told {
 
 /// Asserts that every increment succeeded, and that each counter returned every number from 1 to its final
 /// value exactly once.
-fn check(targets: &[String], told: &[Told]) {
-    let failures: Vec<_> = told.iter().flat_map(|told| &told.failures).collect();
+fn check(targets: &[String], outcomes: &[Outcomes]) {
+    let failures: Vec<_> = outcomes.iter().flat_map(|outcomes| &outcomes.failures).collect();
     assert!(failures.is_empty(), "{} failed or in doubt: {failures:?}", failures.len());
     let mut connection = Client::connect(targets, options(CLIENTS)).expect("it serves");
     let mut acknowledged = 0;
     for counter in 0..COUNTERS {
-        let mut sums: Vec<i64> = told.iter().flat_map(|it| &it.sums[counter]).copied().collect();
+        let mut sums: Vec<i64> =
+            outcomes.iter().flat_map(|it| &it.sums[counter]).copied().collect();
         sums.sort_unstable();
         let value = connection.get(key(counter).as_bytes()).expect("a read").value;
         let value = String::from_utf8(value.unwrap_or_default()).expect("a number");

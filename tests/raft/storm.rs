@@ -50,7 +50,7 @@ impl Storm {
     }
 
     /// Starts the nodes and runs the storm, and the calm after it.
-    pub(crate) fn weather(&mut self) {
+    pub(crate) fn run(&mut self) {
         if self.climate.begins_blank {
             self.begin_blank();
         }

@@ -90,20 +90,20 @@ fn what_once_broke_a_law_does_so_no_more() {
 
 #[test]
 fn storms_break_no_law_and_pass() {
-    weather_all(Storm::new, MUST_HAPPEN);
+    run_all(Storm::new, MUST_HAPPEN);
 }
 
 #[test]
 fn storms_of_hosts_without_randomness_break_no_law_and_pass() {
-    weather_all(Storm::of_plain_hosts, MUST_HAPPEN_TO_PLAIN_HOSTS);
+    run_all(Storm::of_plain_hosts, MUST_HAPPEN_TO_PLAIN_HOSTS);
 }
 
 #[test]
 fn storms_with_the_default_settings_break_no_law_and_pass() {
-    weather_all(Storm::with_defaults, MUST_HAPPEN_TO_PLAIN_HOSTS);
+    run_all(Storm::with_defaults, MUST_HAPPEN_TO_PLAIN_HOSTS);
 }
 
-fn weather_all(storm: fn(u64) -> Storm, must_happen: &[&str]) {
+fn run_all(storm: fn(u64) -> Storm, must_happen: &[&str]) {
     let (mut tally, seeds) = (Tally::default(), seeds());
     let count = seeds.end - seeds.start;
     for seed in seeds {
@@ -124,7 +124,7 @@ fn a_seed_replays_exactly() {
     let replay = |seed| {
         let mut storm = Storm::new(seed);
         storm.world.trace = Some(Vec::new());
-        storm.weather();
+        storm.run();
         storm.world.trace.expect("traced")
     };
     let mut lines = 0;
@@ -145,7 +145,7 @@ fn seeds() -> std::ops::Range<u64> {
 
 /// Runs a seed. If it fails, prints the seed, and also the trace if one was recorded.
 fn run_or_report(seed: u64, storm: &mut Storm) {
-    let Err(error) = panic::catch_unwind(AssertUnwindSafe(|| storm.weather())) else { return };
+    let Err(error) = panic::catch_unwind(AssertUnwindSafe(|| storm.run())) else { return };
     let trace = storm.world.trace.iter().flatten();
     trace.for_each(|line| eprintln!("{line}"));
     let next = seed + 1;

@@ -128,7 +128,7 @@ impl CoreMesh {
         let me = self.own_core;
         let sender = self.senders[usize::from(to.0)]
             .as_mut()
-            .unwrap_or_else(|| panic!("core {me} sent a letter to itself"));
+            .unwrap_or_else(|| panic!("core {me} sent a message to itself"));
         self.needs_flush = true;
         self.messages_sent += 1;
         sender.send(message);

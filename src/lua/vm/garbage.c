@@ -1,7 +1,7 @@
 /*
  * Collects a running script's garbage, and credits it. Only in a state that `is_collected`: cluster version 4 on.
  *
- * A state also holds what earlier runs have left, so Lua's own collector cannot say what this run holds. A census does: it
+ * A state also holds what earlier runs have left, so Lua's own collector cannot say what this run holds. A heap walk does: it
  * walks from the run's stacks and arguments, stops at the read-only tables that all runs share, and adds up the prices
  * of `request`. Its result replaces the meter's count, and sets the count at which the next one is due. Lua's collector
  * then frees the memory, in a way that no script can see: it clears no weak table, kills no key and runs no finalizer.
@@ -15,10 +15,10 @@
 #define ASKED_GAP_MIN (1 << 20)
 #define ASKED_WORK 200000
 
-/* Of the census, and of Lua's own walk, for each object that is alive. */
+/* Of the heap walk, and of Lua's collector, for each object that is alive. */
 #define OBJECT_WORK 10
 
-struct Census {
+struct HeapWalk {
   GCObject *unvisited; /* Linked by `gclist`, which the collector needs only while it runs. */
   int64_t bytes;
   int64_t work;
@@ -41,86 +41,86 @@ static GCObject **link_of(GCObject *object) {
   }
 }
 
-static void count_values(struct Census *census, const TValue *values, ptrdiff_t count);
+static void count_values(struct HeapWalk *walk, const TValue *values, ptrdiff_t count);
 
 /* A chunk that is being compiled has null pointers. */
-static void count_object(struct Census *census, void *pointer) {
+static void count_object(struct HeapWalk *walk, void *pointer) {
   GCObject *object = pointer;
   if (!object || testbit(object->gch.marked, COUNTED_BIT)) return;
   if (object->gch.tt == LUA_TTABLE && object->h.is_readonly) return;
   l_setbit(object->gch.marked, COUNTED_BIT);
-  census->work += OBJECT_WORK;
+  walk->work += OBJECT_WORK;
   if (object->gch.tt == LUA_TSTRING) {
-    census->bytes += 48 + object->ts.tsv.len;
+    walk->bytes += 48 + object->ts.tsv.len;
   } else if (object->gch.tt == LUA_TUPVAL) {
-    census->bytes += 48;
-    count_values(census, object->uv.v, 1);
+    walk->bytes += 48;
+    count_values(walk, object->uv.v, 1);
   } else {
-    *link_of(object) = census->unvisited;
-    census->unvisited = object;
+    *link_of(object) = walk->unvisited;
+    walk->unvisited = object;
   }
 }
 
-static void count_values(struct Census *census, const TValue *values, ptrdiff_t count) {
-  census->work += count;
+static void count_values(struct HeapWalk *walk, const TValue *values, ptrdiff_t count) {
+  walk->work += count;
   for (ptrdiff_t i = 0; i < count; i++) {
-    if (iscollectable(values + i)) count_object(census, gcvalue(values + i));
+    if (iscollectable(values + i)) count_object(walk, gcvalue(values + i));
     if (i % REPORT_WORK == REPORT_WORK - 1) pace(OBJECT_WORK * REPORT_WORK);
   }
 }
 
-static void count_stack(struct Census *census, lua_State *thread, ptrdiff_t first) {
-  census->bytes += 64 * (thread->slots_charged - first);
-  count_values(census, thread->stack + first, thread->top - thread->stack - first);
+static void count_stack(struct HeapWalk *walk, lua_State *thread, ptrdiff_t first) {
+  walk->bytes += 64 * (thread->slots_charged - first);
+  count_values(walk, thread->stack + first, thread->top - thread->stack - first);
 }
 
-static void visit_table(struct Census *census, Table *table) {
+static void visit_table(struct HeapWalk *walk, Table *table) {
   int nodes = table->node == dummynode ? 0 : sizenode(table);
-  census->bytes += 80 + 16L * table->sizearray + 40L * nodes;
-  count_object(census, table->metatable);
-  count_values(census, table->array, table->sizearray);
+  walk->bytes += 80 + 16L * table->sizearray + 40L * nodes;
+  count_object(walk, table->metatable);
+  count_values(walk, table->array, table->sizearray);
   for (int i = 0; i < nodes; i++) {
-    count_values(census, key2tval(gnode(table, i)), 1);
-    count_values(census, gval(gnode(table, i)), 1);
+    count_values(walk, key2tval(gnode(table, i)), 1);
+    count_values(walk, gval(gnode(table, i)), 1);
     if (i % REPORT_WORK == REPORT_WORK - 1) pace(OBJECT_WORK * REPORT_WORK);
   }
 }
 
 /* Environments are shared by all runs. */
-static void visit_function(struct Census *census, Closure *function) {
-  census->bytes += 48 + (function->c.isC ? 16 : 8) * function->c.nupvalues;
-  if (function->c.isC) return count_values(census, function->c.upvalue, function->c.nupvalues);
-  count_object(census, function->l.p);
-  for (int i = 0; i < function->l.nupvalues; i++) count_object(census, function->l.upvals[i]);
+static void visit_function(struct HeapWalk *walk, Closure *function) {
+  walk->bytes += 48 + (function->c.isC ? 16 : 8) * function->c.nupvalues;
+  if (function->c.isC) return count_values(walk, function->c.upvalue, function->c.nupvalues);
+  count_object(walk, function->l.p);
+  for (int i = 0; i < function->l.nupvalues; i++) count_object(walk, function->l.upvals[i]);
 }
 
-static void visit_prototype(struct Census *census, Proto *code) {
-  census->bytes += 128 + 16L * (code->sizecode + code->sizek + code->sizep + code->sizeupvalues + code->sizelocvars);
-  count_object(census, code->source);
-  count_values(census, code->k, code->sizek);
-  for (int i = 0; i < code->sizep; i++) count_object(census, code->p[i]);
-  for (int i = 0; i < code->sizeupvalues; i++) count_object(census, code->upvalues[i]);
-  for (int i = 0; i < code->sizelocvars; i++) count_object(census, code->locvars[i].varname);
+static void visit_prototype(struct HeapWalk *walk, Proto *code) {
+  walk->bytes += 128 + 16L * (code->sizecode + code->sizek + code->sizep + code->sizeupvalues + code->sizelocvars);
+  count_object(walk, code->source);
+  count_values(walk, code->k, code->sizek);
+  for (int i = 0; i < code->sizep; i++) count_object(walk, code->p[i]);
+  for (int i = 0; i < code->sizeupvalues; i++) count_object(walk, code->upvalues[i]);
+  for (int i = 0; i < code->sizelocvars; i++) count_object(walk, code->locvars[i].varname);
 }
 
 /* Marks what it counts. A sweep must follow, which removes the marks. */
-static struct Census take_census(lua_State *L) {
-  struct Census census = {0};
-  count_stack(&census, G(L)->mainthread, run.base);
-  count_object(&census, run.keys);
-  count_object(&census, run.args);
-  for (int visits = 1; census.unvisited; visits++) {
-    GCObject *object = census.unvisited;
-    census.unvisited = *link_of(object);
+static struct HeapWalk walk_heap(lua_State *L) {
+  struct HeapWalk walk = {0};
+  count_stack(&walk, G(L)->mainthread, run.base);
+  count_object(&walk, run.keys);
+  count_object(&walk, run.args);
+  for (int visits = 1; walk.unvisited; visits++) {
+    GCObject *object = walk.unvisited;
+    walk.unvisited = *link_of(object);
     switch (object->gch.tt) {
-      case LUA_TTABLE: visit_table(&census, &object->h); break;
-      case LUA_TFUNCTION: visit_function(&census, &object->cl); break;
-      case LUA_TPROTO: visit_prototype(&census, &object->p); break;
-      default: census.bytes += 1400; count_stack(&census, &object->th, 0);
+      case LUA_TTABLE: visit_table(&walk, &object->h); break;
+      case LUA_TFUNCTION: visit_function(&walk, &object->cl); break;
+      case LUA_TPROTO: visit_prototype(&walk, &object->p); break;
+      default: walk.bytes += 1400; count_stack(&walk, &object->th, 0);
     }
     if (visits % REPORT_WORK == 0) pace(OBJECT_WORK * REPORT_WORK);
   }
-  return census;
+  return walk;
 }
 
 /* One cycle of Lua's collector, in slices. */
@@ -146,15 +146,15 @@ static void await_collection(lua_State *L) {
 
 static __attribute__((noinline, cold)) void collect(lua_State *L) {
   stop_if_exhausted();
-  struct Census census = take_census(L);
+  struct HeapWalk walk = walk_heap(L);
   free_garbage(L);
-  meter.memory = meter.live = census.bytes;
+  meter.memory = meter.live = walk.bytes;
   await_collection(L);
   if (meter.live > meter.live_max) {
     meter.memory_max = meter.live_max;
     meter.work = -1;
   }
-  spend(COLLECTION_WORK + census.work);
+  spend(COLLECTION_WORK + walk.work);
 }
 
 /* For collectgarbage(). */
@@ -164,7 +164,7 @@ static void collect_if_worthwhile(lua_State *L) {
   collect(L);
 }
 
-/* Not for a library's top level: Rust holds the functions that it registers, where no census finds them. */
+/* Not for a library's top level: Rust holds the functions that it registers, where no walk finds them. */
 static void begin_collecting(lua_State *L) {
   if (!G(L)->is_collected) return;
   run.base = L->base - L->stack;
@@ -173,7 +173,7 @@ static void begin_collecting(lua_State *L) {
   await_collection(L);
 }
 
-/* After a native. A census counts all registers of a frame, and must not find the native's arguments there. */
+/* After a native. A heap walk counts all registers of a frame, and must not find the native's arguments there. */
 static void clear_dead_registers(lua_State *L) {
   StkId end = L->top;
   for (CallInfo *frame = L->ci - 1; frame > L->base_ci && frame->base + MAXSTACK > L->top; frame--) {

@@ -16,7 +16,7 @@
 /* A longer string does not fit the processor's caches, and its further bytes take twice as long. Known to native.rs. */
 #define CACHED_STRING_MAX (1 << 20)
 
-/* The bit of an object's `marked` that Lua leaves free. A census sets it. */
+/* The bit of an object's `marked` that Lua leaves free. A heap walk sets it. */
 #define COUNTED_BIT 7
 
 #define NEVER INT64_MAX

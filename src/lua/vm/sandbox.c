@@ -22,7 +22,7 @@ static _Thread_local struct Run {
   int has_overflowed; /* The handler of a stack overflow is running. */
   const char *error_source;
   int error_line;
-  Table *keys, *args; /* With the main stack from `base` on, where a census begins. */
+  Table *keys, *args; /* With the main stack from `base` on, where a heap walk begins. */
   ptrdiff_t base;
 } run __attribute__((tls_model("initial-exec")));
 
@@ -316,7 +316,7 @@ void sandbox_invoke(lua_State *L, void *natives, int function, int globals, cons
   lua_call(L, 5, 0);
 }
 
-/* A census counts the closures that it reaches with their upvalues, so these have the ones that the prices include. */
+/* A heap walk counts the closures that it reaches with their upvalues, so these have the ones that the prices include. */
 static void keep_function(lua_State *L, int place, lua_CFunction function, int upvalue_place) {
   if (upvalue_place) lua_rawgeti(L, LUA_REGISTRYINDEX, upvalue_place);
   lua_pushcclosure(L, function, upvalue_place != 0);

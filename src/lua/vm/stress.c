@@ -3,7 +3,7 @@
  * An object that lacks an anchor then fails at once, and not only when a collection happens to fall there.
  */
 
-/* Leaves COUNTED_BIT clear, so that a census does not skip a freed object. */
+/* Leaves COUNTED_BIT clear, so that a heap walk does not skip a freed object. */
 #define POISON 0x55
 
 /* The allocator of binding/allocator.rs, which is the same for all states. */

@@ -413,7 +413,7 @@ impl Inflights {
     }
 
     fn extend_last(&mut self, last_index: Index, bytes: usize) {
-        let last = self.appends.back_mut().expect("an append is under way");
+        let last = self.appends.back_mut().expect("an append is in flight");
         assert!(last_index > last.0, "an append up to {} extended to {last_index}", last.0);
         *last = (last_index, last.1 + bytes);
         self.bytes += bytes;

@@ -1,7 +1,7 @@
 //! The fuzz targets. Each has a body that takes arbitrary bytes, and valid seed inputs.
 //!
 //! A body must terminate, and its assertions must hold, for every input. Both libFuzzer (`tools/fuzz/run`)
-//! and `cargo test` (`tests/fuzz`, with seeded mutations) run the bodies, so they use only public interfaces
+//! and `tests/fuzz` (with seeded mutations) run the bodies, so they use only public interfaces
 //! and `std`.
 //!
 //! Most formats have checksums, which reject almost every mutation. So bodies wrap the input in valid frames.

@@ -99,7 +99,7 @@ fn epoll(context: &Context) -> Result<()> {
     Ok(command.args(builds::TESTED).arg("--").args(ON_EPOLL).run()?)
 }
 
-/// `tests/sim` has run the storms below 17.
+/// `tests/features` and `tests/sim` have run the storms below 17.
 fn seeds(context: &Context) -> Result<()> {
     let simulator = builds::tool(context, "sunstar-sim")?;
     let run = |arguments: &[&str]| -> Result<Value> {

@@ -22,7 +22,7 @@ fn numbered_message(request_id: u64) -> MeshMessage {
 fn message_number(message: &MeshMessage) -> u64 {
     match message {
         MeshMessage::StatusRequest { request_id, .. } => *request_id,
-        _ => panic!("another letter"),
+        _ => panic!("another message"),
     }
 }
 
@@ -47,7 +47,7 @@ fn only_sleeping_cores_are_woken_and_only_once() {
     sender.send(CoreId(1), numbered_message(1));
     sender.flush(&mut ring);
     assert!(!receiver.wakers[1].eventfd.reset(), "it is awake");
-    assert!(!receiver.prepare_to_sleep(), "a letter waits");
+    assert!(!receiver.prepare_to_sleep(), "a message waits");
     receiver.receive(0).expect("sent");
     receiver.mark_awake();
     assert!(receiver.prepare_to_sleep(), "nothing is there");

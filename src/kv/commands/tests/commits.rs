@@ -1,6 +1,6 @@
 //! Tests that the writes of a committed transaction are not subject to limits.
 
-use sunstar_txn::{Answer as Told, Step, Transaction};
+use sunstar_txn::{Answer, Step, Transaction};
 
 use super::cross::other_slot;
 use super::*;
@@ -16,7 +16,11 @@ impl TestHost {
         let requests = encode_all(requests);
         let rest = call_of([&requests[..], &other_slot().number().to_le_bytes()]);
         let receipt = self.call_slot(other_slot(), &[Step::Hold.of(&transaction), rest].concat());
-        assert!(matches!(Told::read(&receipt), Some(Told::Receipt(_))), "{}", reply_text(&receipt));
+        assert!(
+            matches!(Answer::read(&receipt), Some(Answer::Receipt(_))),
+            "{}",
+            reply_text(&receipt)
+        );
         self.machine.set_limits(limits);
         let answer = self.call_slot(other_slot(), &Step::Run.of(&transaction));
         self.machine.set_limits(Limits::STANDARD);
@@ -44,8 +48,8 @@ fn a_flush_removes_any_number_of_keys_and_version_4_replays_as_it_ran() {
                 |call: &[u8]| [&Step::Local.head()[..], &call_of(["ACROSS"]), call].concat();
             let exec = local(&call_of([&b"EXEC"[..], b"0", &flush]));
             let answer = host.call_slot(slot(), &exec);
-            assert_eq!(answer, Told::Foreign.to_bytes(), "its journal is too long");
-            let done = Told::Committed(Vec::new(), b"+OK\r\n");
+            assert_eq!(answer, Answer::Foreign.to_bytes(), "its journal is too long");
+            let done = Answer::Committed(Vec::new(), b"+OK\r\n");
             assert_eq!(host.call_slot(slot(), &local(&flush)), done.to_bytes());
         } else {
             assert_eq!(host.commit_in_slot_range(&["KEYSPACE FLUSHDB"], Limits::STANDARD), "+OK");

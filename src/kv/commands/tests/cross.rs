@@ -1,7 +1,7 @@
 //! Tests the steps of cross-group transactions by sending them directly to one state machine that has all slots.
 
 use sunstar_base::call::push_argument;
-use sunstar_txn::{Answer as Told, NO_FENCE, Step, Transaction};
+use sunstar_txn::{Answer, NO_FENCE, Step, Transaction};
 
 use super::*;
 use crate::CommitDecisions;
@@ -51,12 +51,12 @@ impl Coordinator {
     /// Prepares the requests that the home slot asks for. Returns the last participant's answer.
     fn prepare(&mut self, host: &mut TestHost) -> Vec<u8> {
         let (bytes, mut last) = (self.send_try_commit(host), Vec::new());
-        let Some(Told::Needs(fence, needs)) = Told::read(&bytes) else { panic!("{bytes:?}") };
+        let Some(Answer::Needs(fence, needs)) = Answer::read(&bytes) else { panic!("{bytes:?}") };
         self.transaction.fence = fence;
         for (slot, requests) in needs {
             last = host
                 .call_slot(slot, &[Step::Hold.of(&self.transaction), call_of([requests])].concat());
-            if let Some(Told::Receipt(receipt)) = Told::read(&last) {
+            if let Some(Answer::Receipt(receipt)) = Answer::read(&last) {
                 self.participant_replies.insert(slot, receipt.to_vec());
             }
         }
@@ -65,7 +65,7 @@ impl Coordinator {
 
     fn commit(&self, host: &mut TestHost) -> String {
         let bytes = self.send_try_commit(host);
-        let Some(Told::Committed(_, reply)) = Told::read(&bytes) else { panic!("{bytes:?}") };
+        let Some(Answer::Committed(_, reply)) = Answer::read(&bytes) else { panic!("{bytes:?}") };
         reply_text(reply)
     }
 
@@ -111,31 +111,31 @@ fn a_slot_range_is_prepared_only_after_the_holds_in_it_have_ended() {
     let range = call_of([&requests[..], &other_slot().number().to_le_bytes()]);
     let wide = Transaction { since: 0, ..new_cross_group_txn(6) };
     let hold = [Step::Hold.of(&wide), range].concat();
-    assert_eq!(Told::read(&host.call_slot(first, &hold)), Some(Told::Draining));
+    assert_eq!(Answer::read(&host.call_slot(first, &hold)), Some(Answer::Draining));
     holder.commit(&mut host);
-    assert_eq!(Told::read(&host.call_slot(first, &hold)), Some(Told::Draining));
+    assert_eq!(Answer::read(&host.call_slot(first, &hold)), Some(Answer::Draining));
     holder.send(&mut host, Step::Run, other_slot());
     let answer = host.call_slot(first, &hold);
-    assert!(matches!(Told::read(&answer), Some(Told::Receipt(_))), "{answer:?}");
+    assert!(matches!(Answer::read(&answer), Some(Answer::Receipt(_))), "{answer:?}");
 }
 
 #[test]
 fn a_transaction_that_was_aborted_never_commits() {
     let (mut host, mut leader) = (TestHost::new(), Coordinator::new(5, &["SET {t}a 1", "SET o 1"]));
     leader.prepare(&mut host);
-    assert_eq!(leader.send(&mut host, Step::Resolve, slot()), Told::Aborted.to_bytes());
+    assert_eq!(leader.send(&mut host, Step::Resolve, slot()), Answer::Aborted.to_bytes());
     leader.send(&mut host, Step::Drop, other_slot());
     host.send("FLUSHSLOT");
     host.now_ms += 400 * 86_400_000;
     host.session = host.machine.open_session(1).expect("there is room");
     host.last_command_sequence = 0;
-    assert_eq!(leader.send_try_commit(&mut host), Told::Aborted.to_bytes());
+    assert_eq!(leader.send_try_commit(&mut host), Answer::Aborted.to_bytes());
     assert_eq!(host.machine.key_count(), 0);
     let mut next = Coordinator::new(6, &["SET {t}a 1", "SET o 1"]);
     next.prepare(&mut host);
     assert_eq!(next.commit(&mut host), "*2 +OK +OK");
     let resolved = next.send(&mut host, Step::Resolve, slot());
-    assert_eq!(Told::read(&resolved), Some(Told::Committed(vec![other_slot()], b"")));
+    assert_eq!(Answer::read(&resolved), Some(Answer::Committed(vec![other_slot()], b"")));
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn abandoned_home_lock_expires_despite_repeated_resolves() {
     let (mut host, leader) = (TestHost::new(), Coordinator::new(5, &["SET {t}a 1", "SET o 1"]));
     let head = Step::TryHolding.of(&leader.transaction);
     host.call_slot(slot(), &[head, call_of([""]), leader.call.clone()].concat());
-    for expected in [Told::Alive, Told::Aborted] {
+    for expected in [Answer::Alive, Answer::Aborted] {
         host.now_ms += 60;
         assert_eq!(leader.send(&mut host, Step::Resolve, slot()), expected.to_bytes());
     }
@@ -156,7 +156,7 @@ fn each_of_two_transactions_learns_which_is_older() {
     Coordinator::new(5, &["INCR o"]).prepare(&mut host);
     for (since, is_older) in [(4, false), (6, true)] {
         let mut leader = Coordinator::new(since, &["INCR o"]);
-        assert_eq!(Told::read(&leader.prepare(&mut host)), Some(Told::Busy(is_older)));
+        assert_eq!(Answer::read(&leader.prepare(&mut host)), Some(Answer::Busy(is_older)));
         leader.send(&mut host, Step::Run, other_slot());
     }
     assert!(host.machine.get(b"o").is_err(), "nobody else can end its hold");
@@ -240,7 +240,7 @@ fn aborted_transaction_cannot_commit_with_a_higher_fencing_token() {
     for leader in [&early, &other] {
         leader.send(&mut host, Step::Resolve, slot());
     }
-    assert_eq!(Told::read(&early.send_try_commit(&mut host)), Some(Told::Aborted));
+    assert_eq!(Answer::read(&early.send_try_commit(&mut host)), Some(Answer::Aborted));
 }
 
 #[test]
@@ -269,14 +269,14 @@ fn run_across_groups(home: &mut TestHost, remote: &mut TestHost, command: &str) 
     let mut leader = Coordinator::new(5, &[command]);
     loop {
         let bytes = leader.send_try_commit(home);
-        match Told::read(&bytes) {
-            Some(Told::Needs(fence, needs)) => {
+        match Answer::read(&bytes) {
+            Some(Answer::Needs(fence, needs)) => {
                 leader.transaction.fence = fence;
                 let hold = [Step::Hold.of(&leader.transaction), call_of([needs[0].1])].concat();
                 let replies = remote.call_slot(other_slot(), &hold)[1..].to_vec();
                 leader.participant_replies.insert(other_slot(), replies);
             }
-            Some(Told::Committed(_, reply)) => {
+            Some(Answer::Committed(_, reply)) => {
                 leader.send(remote, Step::Run, other_slot());
                 return reply_text(reply);
             }

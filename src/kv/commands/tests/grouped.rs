@@ -2,7 +2,7 @@
 
 use sunstar_txn::dating::{StepParams, StepTimes};
 use sunstar_txn::traces::{self, Trace};
-use sunstar_txn::{Answer as Told, Keepers, Step};
+use sunstar_txn::{Answer, Keepers, Step};
 
 use super::cross::other_slot;
 use super::*;
@@ -21,9 +21,9 @@ impl TestHost {
     fn prepare_group(&mut self, record_slot: &str, requests: &[u8]) -> Option<Vec<u8>> {
         let head = Step::Hold.grouped(&new_cross_group_txn(5), &StepParams::default());
         let step = [head, call_of([requests])].concat();
-        match Told::read(&self.call_slot(slot_of(record_slot), &step)) {
-            Some(Told::Receipt(receipt)) => Some(receipt.to_vec()),
-            Some(Told::Foreign) => None,
+        match Answer::read(&self.call_slot(slot_of(record_slot), &step)) {
+            Some(Answer::Receipt(receipt)) => Some(receipt.to_vec()),
+            Some(Answer::Foreign) => None,
             answer => panic!("{answer:?}"),
         }
     }
@@ -37,7 +37,9 @@ impl TestHost {
         let head = Step::TryHolding.grouped(&new_cross_group_txn(5), &StepParams::default());
         let rest = call_of([&call_of([receipt])[..], &keepers.to_bytes(), b"EXEC", b"0"]);
         let answer = self.call_slot(slot(), &[head, rest, encode_all(commands)].concat());
-        let Some(Told::Committed(slots, reply)) = Told::read(&answer) else { panic!("{answer:?}") };
+        let Some(Answer::Committed(slots, reply)) = Answer::read(&answer) else {
+            panic!("{answer:?}")
+        };
         (slots, reply_text(reply))
     }
 

@@ -4,7 +4,7 @@ use sunstar_txn::locks::{
     ACQUIRE_REPLY_PREFIX, LOCK_AVAILABLE_REPLY, LockOp, OVERDUE_LOCK_REPLY_PREFIX,
     WAIT_REPLY_PREFIX,
 };
-use sunstar_txn::{Answer as Told, Step, Transaction};
+use sunstar_txn::{Answer, Step, Transaction};
 
 use super::cross::other_slot;
 use super::*;
@@ -31,9 +31,9 @@ impl TestHost {
     fn prepare_txn(&mut self, since: u64, words: &str) -> Result<(), bool> {
         let requests = call_of([call_of([encode(words)])]);
         let call = [Step::Hold.of(&test_transaction(since)), requests].concat();
-        match Told::read(&self.call_slot(other_slot(), &call)) {
-            Some(Told::Receipt(_)) => Ok(()),
-            Some(Told::Busy(must_yield)) => Err(must_yield),
+        match Answer::read(&self.call_slot(other_slot(), &call)) {
+            Some(Answer::Receipt(_)) => Ok(()),
+            Some(Answer::Busy(must_yield)) => Err(must_yield),
             answer => panic!("{answer:?}"),
         }
     }

@@ -1,7 +1,7 @@
 //! Tests cluster version 4's pipeline locks (`CLAIM`) on one state machine that has all slots.
 
 use sunstar_base::locked_key::{LockedKey, bytes_of};
-use sunstar_txn::{Answer as Told, Step};
+use sunstar_txn::{Answer, Step};
 
 use super::*;
 
@@ -16,7 +16,7 @@ impl TestHost {
         locked_keys.sort_unstable();
         let call = [Step::Claim.of_claim(nonce), call_of([bytes_of(&locked_keys)])].concat();
         let reply = self.apply(call_op(&call)).reply.unwrap();
-        let Some(Told::Claimed(refused)) = Told::read(&reply) else { panic!("{reply:?}") };
+        let Some(Answer::Claimed(refused)) = Answer::read(&reply) else { panic!("{reply:?}") };
         refused
     }
 

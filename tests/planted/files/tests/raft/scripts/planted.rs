@@ -68,7 +68,7 @@ fn script_that_differs() -> Option<String> {
 }
 
 fn fails(seed: u64) -> bool {
-    panic::catch_unwind(|| _ = Storm::new(seed).weather()).is_err()
+    panic::catch_unwind(|| _ = Storm::new(seed).run()).is_err()
 }
 
 /// Formats the location and the first line of a panic message.
