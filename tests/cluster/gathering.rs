@@ -1,16 +1,13 @@
-//! Tests gathered slots while a cluster grows and shrinks, and clusters that must not gather.
+//! Tests gathered slots while a cluster grows and shrinks.
 
 use std::sync::mpsc::TryRecvError;
 
-use serde_json::{Value, json};
-use sunstar_testbed::{Cluster, wait_until};
+use serde_json::json;
+use sunstar_testbed::{Cluster, Node, Shape, wait_until};
 
+use crate::support::gathering::{count_until, status};
 use crate::support::resp::fill;
-use crate::support::{ONE, ONE_SMP2, STEADY, start_redis};
-
-fn status(cluster: &Cluster) -> Value {
-    cluster.all()[0].json("/status")
-}
+use crate::support::{ONE, STEADY, start_redis};
 
 #[test]
 fn one_node_grows_to_five_with_a_small_one_and_shrinks_to_three_under_scripts() {
@@ -53,15 +50,24 @@ fn grow_and_shrink(cluster: &mut Cluster) {
 }
 
 #[test]
-fn a_cluster_that_was_founded_otherwise_stays_as_it_is() {
-    for at_first in ["--resp-forward=false", "--auto-placement=false", "--cluster-version-max=4"] {
-        let (mut cluster, _) = start_redis(ONE_SMP2, &["--resp-forward", at_first]);
-        cluster.kill_all();
-        cluster.set("resp-forward", true);
-        cluster.node(0).config_mut().unset("auto-placement").unset("cluster-version-max");
-        cluster.start_all();
-        let version = || status(&cluster)["cores"][0]["groups"][0]["version"].as_u64();
-        wait_until("the version allows it", || version() >= Some(5));
-        assert_eq!(cluster.ctl().done(&["groups"])["epoch"], 1, "{at_first}");
-    }
+fn a_new_cluster_is_gathered_when_it_is_ready_and_spreads_when_a_node_is_half_full() {
+    let (cluster, mut redis) =
+        start_redis(Shape { nodes: 4, smp: 1 }, &["--resp-forward", "--memory=64MiB", STEADY]);
+    assert_eq!(status(&cluster)["cores"][0]["groups"][1]["slots"], 16_384);
+    wait_until("all nodes report their load", || status(&cluster)["keys"]["forecast"].is_object());
+    fill(&mut redis, "key:", 0..100);
+    wait_until("the status says when the keys will spread", || {
+        let said = cluster.ctl().command(&["status"]).output().expect("the program runs").stdout;
+        let said = String::from_utf8_lossy(&said);
+        assert!(said.contains("Keys are in g1: gathered at the first start"), "{said}");
+        said.contains("They spread to n4 once a node uses over half of its memory")
+    });
+
+    fill(&mut redis, "key:", 100..370);
+    assert_ne!(count_until(&cluster, &mut redis, "balanced"), json!([1]));
+    wait_until("no node is half full", || {
+        let mut statuses = cluster.all().iter().map(Node::status);
+        statuses.all(|status| status.is_some_and(|it| it.cores[0].state_bytes < 32 << 20))
+    });
+    assert_eq!(redis.ask("DBSIZE"), ":420");
 }

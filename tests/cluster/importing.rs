@@ -1,6 +1,5 @@
 //! Tests `sunstar import` and `export` with files and a mock of Redis. `tests/system/migration` uses real servers.
 
-mod live;
 mod logs;
 mod refusals;
 mod scanning;
@@ -14,24 +13,10 @@ use sunstar::client::Reply;
 use sunstar::rdb::{Collection, Type, Writer};
 use sunstar_testbed::{Cluster, Process, wait_until};
 
-use crate::support::importing::{FIXTURE, export, import, import_from, start_for_redis};
+use crate::support::importing::{
+    LIBRARY, array, bulk, commands, export, import, import_from, snapshot, start_for_redis,
+};
 use crate::support::{ONE, connect, testbed};
-
-const LIBRARY: &str = "#!lua name=library\nredis.register_function('one', function() return 1 end)";
-
-/// Encodes commands, whose words are separated by `|`, as in an append-only file.
-fn commands(lines: &[&str]) -> Vec<u8> {
-    let encode = |line: &&str| array(&line.split('|').collect::<Vec<_>>()).into_bytes();
-    lines.iter().flat_map(encode).collect()
-}
-
-fn bulk(text: &str) -> String {
-    format!("${}\r\n{text}\r\n", text.len())
-}
-
-fn array(words: &[impl AsRef<str>]) -> String {
-    words.iter().fold(format!("*{}\r\n", words.len()), |all, word| all + &bulk(word.as_ref()))
-}
 
 /// Starts a live import, and waits until it has caught up. Returns its process, and a function that reads its log.
 fn follow(cluster: &Cluster, source: SocketAddr, flag: &str) -> (Process, impl Fn() -> String) {
@@ -68,39 +53,6 @@ fn a_stream_is_exported_as_either_kind_of_redis_reads_it() {
         let exported = export(&cluster, flags);
         assert!(exported.windows(end.len()).any(|it| it == end), "{flags:?}");
         assert_eq!(import(&cluster, &exported, &["--flush"])["keys"], 1);
-    }
-}
-
-/// A snapshot of one string, without a checksum. `properties` go before it.
-fn snapshot(properties: &[u8], key: &str) -> Vec<u8> {
-    let length = u8::try_from(key.len()).expect("short");
-    [b"REDIS0011\xfe\0", properties, &[0, length], key.as_bytes(), b"\x011\xff", &[0; 8]].concat()
-}
-
-#[test]
-fn function_libraries_are_imported_and_exported() {
-    let (cluster, mut redis) = start_for_redis();
-    let with = |code: &str| {
-        let length = u8::try_from(code.len()).expect("short");
-        snapshot(&[&[0xF5, 0x40, length], code.as_bytes()].concat(), "k")
-    };
-    assert_eq!(import(&cluster, &with(LIBRARY), &[])["libraries"], 1);
-    assert_eq!(redis.ask("FCALL one 0"), ":1");
-    let (exported, bare) = (export(&cluster, &[]), export(&cluster, &["--without-functions"]));
-    assert!(exported.starts_with(b"REDIS0010") && bare.starts_with(b"REDIS0009"));
-
-    redis.ask("FLUSHALL");
-    let changed = with(&LIBRARY.replace("return 1", "return 2"));
-    assert!(import(&cluster, &changed, &[])["skipped"].to_string().contains("already exists"));
-    let report = import(&cluster, &with("#!js name=other\n"), &["--flush"]);
-    assert_eq!(report["skipped"][0]["examples"][0], "\"other\"", "{report}");
-    fs::write(cluster.directory().join("other.rdb"), &exported).unwrap();
-    assert!(import(&cluster, &changed, &["other.rdb"])["skipped"].to_string().contains("differ"));
-    assert_eq!(redis.ask_all(&["DBSIZE", "FCALL one 0"]).unwrap(), [":0", ":1"]);
-
-    for (file, result) in [(&changed, ":2"), (&bare, ":2"), (&exported, ":1")] {
-        assert_eq!(import(&cluster, file, &["--flush"])["keys"], 1);
-        assert_eq!(redis.ask("FCALL one 0"), result);
     }
 }
 

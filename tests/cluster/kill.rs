@@ -45,3 +45,16 @@ fn a_node_that_was_away_for_long_is_sent_entries_from_the_disk() {
     assert!(cores().any(|core| core.log_reads > 0), "{nodes:?}");
     assert!(cores().all(|core| core.entries_in_memory_bytes < 34 << 20), "{nodes:?}");
 }
+
+#[test]
+fn the_node_that_leads_most_is_killed_and_comes_back() {
+    let mut cluster = testbed().start(THREE);
+    assert_appends_survive(&mut cluster, CLIENTS, |cluster, progress| {
+        progress.await_more("at first", 20);
+        let victim = cluster.busiest_leader();
+        cluster.node(victim).kill();
+        progress.await_more("after a leader was killed", 50);
+        cluster.bring_back(victim);
+        progress.await_more("after it came back", 20);
+    });
+}

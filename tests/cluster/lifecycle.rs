@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use sunstar_test_appends::{append_during, assert_all_found, assert_appends_survive};
 use sunstar_testbed::{Cluster, Node, NodeConfig, free_address, wait_until};
 
-use crate::support::{ONE, STEADY, THREE, THREE_SMP2, assert_serves, testbed};
+use crate::support::{ONE, THREE, THREE_SMP2, assert_serves, testbed};
 
 #[test]
 fn nodes_that_are_asked_to_stop_do_and_find_everything_again() {
@@ -29,32 +29,6 @@ fn a_node_that_is_asked_to_stop_under_load_does() {
         assert_eq!(cluster.node(leader).terminate().code(), Some(0));
         progress.await_more("with one node less", 20);
         cluster.bring_back(leader);
-    });
-}
-
-/// A rolling restart: no client sees an error, and nothing is done twice.
-#[test]
-fn a_node_that_is_asked_to_stop_hands_its_groups_over_first() {
-    // A node gives up handing over after two election timeouts.
-    let mut cluster = testbed().start_with(THREE_SMP2, &[STEADY]);
-    assert_appends_survive(&mut cluster, 8, |cluster, progress| {
-        for leaving in 0..3 {
-            progress.await_more("before a stop", 20);
-            let before = cluster.node(leaving).status().expect("it runs");
-            let id = cluster.node(leaving).config().id;
-            assert!(cluster.node(leaving).terminate().success());
-            // The successors already led, in a later term, before the node exited.
-            for node in cluster.nodes().iter().filter(|node| node.config().id != id) {
-                let status = node.status().expect("it runs");
-                for led in before.groups().into_iter().filter(|group| group.is_leader()) {
-                    for group in status.replicas().filter(|group| group.group == led.group) {
-                        assert!(group.leader != Some(id) && group.term > led.term, "{group:?}");
-                    }
-                }
-            }
-            progress.await_more("with one node less", 20);
-            cluster.bring_back(leaving);
-        }
     });
 }
 

@@ -21,7 +21,6 @@ mod leader_zone;
 mod leaving;
 mod lifecycle;
 mod lost_files;
-mod machine;
 mod merged;
 mod nodes;
 mod operators;

@@ -1,9 +1,9 @@
-//! Tests the changes of nodes, groups and slots that a cluster refuses.
+//! Tests the changes of nodes, groups and slots that a cluster refuses, or that a node misses.
 
 use serde_json::{Value, json};
-use sunstar_testbed::{Cluster, Ctl, free_address, http, wait_until};
+use sunstar_testbed::{Cluster, Ctl, Shape, free_address, http, wait_until};
 
-use crate::support::{ONE, THREE, items, testbed, version_max};
+use crate::support::{ONE, THREE, items, node_ids, testbed, version_max};
 
 #[test]
 fn a_node_whose_program_is_older_than_the_cluster_is_not_added() {
@@ -84,4 +84,28 @@ fn assert_refused(cluster: &Cluster, words: &[&str], reason: &str) {
     for part in ["message", "remedy"] {
         assert!(refusal[part].as_str().is_some_and(|text| !text.is_empty()), "{refusal}");
     }
+}
+
+/// The node learns of its removal from the peers that refuse it. Other nodes answer `ctl` in its place.
+#[test]
+fn a_node_that_was_removed_while_it_stood_still_learns_of_it() {
+    let mut cluster = testbed().start(Shape { nodes: 4, smp: 2 });
+    cluster.ctl().await_health();
+    cluster.node(0).pause();
+    // A silent node that is named first delays each request by seconds, and a decommission makes dozens.
+    cluster.ctl().done(&["nodes"]);
+    let silent_last = cluster.all().iter().rev().map(|node| node.config().admin);
+    Ctl::new(testbed().program(), silent_last).done(&["decommission", "n1"]);
+    cluster.node(0).resume();
+    let status = || serde_json::from_str::<Value>(&cluster.all()[0].get("/status").1);
+    wait_until("it knows", || status().is_ok_and(|it| it["removed"] == true));
+    let (code, reasons) = cluster.node(0).get("/readyz");
+    assert!(code == 503 && reasons.contains("n1 was removed"), "{reasons}");
+    cluster.node(0).await_log("was removed from the cluster");
+    // n1 is named first, and answers.
+    assert_eq!(node_ids(&cluster.ctl().done(&["nodes"])), [2, 3, 4]);
+    cluster.ctl().done(&["join", "--groups", "1", "--wait"]);
+    // The node remembers its removal, and refuses to start again.
+    cluster.node(0).kill();
+    cluster.node(0).assert_start_fails("n1 was removed from the cluster, says the shard map");
 }

@@ -5,9 +5,8 @@ use std::fs;
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{http, wait_until};
 
-use crate::exporting::{begin_sync, read_file};
 use crate::support::resp::{start, start_connected};
-use crate::support::{ONE, ONE_SMP2, THREE, path_in, sunstar};
+use crate::support::{ONE, ONE_SMP2};
 
 #[test]
 fn a_first_password_holds_although_settings_were_stored_before() {
@@ -72,21 +71,4 @@ fn loglevel_and_tcp_keepalive_reach_the_log_and_the_sockets() {
     assert_eq!(warnings(), 0);
     assert_eq!(redis.ask("CONFIG SET loglevel warning"), "+OK");
     wait_until("warnings are logged again", || warnings() > 0);
-}
-
-#[test]
-fn sync_sends_the_keys_of_all_groups_as_a_file_to_those_who_may_read_them() {
-    let (cluster, gateways) = start(THREE, true);
-    let mut redis = Connection::connect(gateways[0]);
-    assert_eq!(redis.ask_all(&["MSET a 1 b 2", "RPUSH c x y"]).unwrap(), ["+OK", ":2"]);
-
-    let path = path_in(&cluster, "dump.rdb");
-    fs::write(&path, read_file(begin_sync(gateways[1]))).unwrap();
-    assert_eq!(redis.ask("FLUSHALL"), "+OK");
-    assert!(sunstar(["import", &path, "--target", &cluster.targets()[0]]).status.success());
-    assert_eq!(redis.ask_all(&["MGET a b", "LRANGE c 0 -1"]).unwrap(), ["1 2", "x y"]);
-
-    assert_eq!(redis.ask("ACL SETUSER some on nopass ~a* +@all"), "+OK");
-    let replies = redis.ask_all(&["AUTH some any", "REPLCONF rdb-only 1", "SYNC"]).unwrap();
-    assert!(replies[2].starts_with("-NOPERM"), "{replies:?}");
 }

@@ -2,16 +2,13 @@
 
 use sunstar::base::Slot;
 use sunstar::base::call::call_of;
-use sunstar::base::checksum::crc32c;
 use sunstar::base::cross::{Answer, Step, Transaction};
+use sunstar::client::Command;
 use sunstar::client::blocking::Client;
-use sunstar::client::{Command, Multi, MultiAnswer, Place};
-use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, Node, Shape, wait_for, wait_until};
 
+use crate::support::skipping::{FLAG, entries_from, id_of, skip};
 use crate::support::{ONE, connect, restart_wiped, testbed};
-
-const FLAG: &str = "skip-commands";
 
 /// Only builds with debug assertions crash on request.
 #[cfg(debug_assertions)]
@@ -161,36 +158,6 @@ fn a_committed_transaction_outlasts_the_skipping_of_its_run() {
     assert_eq!(connect(&cluster).get(b"b").expect("it has run").value, Some(b"1".to_vec()));
 }
 
-#[test]
-fn an_atomic_batch_is_skipped_whole_and_the_id_of_another_log_skips_nothing() {
-    let (mut cluster, _) = testbed().start_resp(ONE, &[]);
-    let mut client = connect(&cluster);
-    let batch = Multi::default().put(b"{k}1", b"v").put(b"{k}2", b"v");
-    let Ok(MultiAnswer::Done(answers)) = client.multi(&batch) else { panic!("not done") };
-    let [single, kept] = [b"{k}3", b"{k}4"].map(|key| client.put(key, b"v").expect("done").place);
-    cluster.kill_all();
-    let ids = [(answers[0].place, 0), (single, 0), (kept, 1)].map(|(place, later)| {
-        let (index, timestamp) = entries_from(&cluster, place)[0];
-        id_of(index, place.position, timestamp + later, None)
-    });
-    skip(&mut cluster, &ids.join(","));
-    cluster.node(0).await_ready();
-    let mut redis = Connection::connect(cluster.node(0).config().resp.expect("it has a port"));
-    assert_eq!(redis.ask("MGET {k}1 {k}2 {k}3 {k}4"), "nil nil nil v");
-}
-
-/// Restarts all nodes with `--skip-commands`, and waits for snapshots (steps 4 and 5 of the manual).
-fn skip(cluster: &mut Cluster, ids: &str) {
-    cluster.set(FLAG, ids);
-    cluster.start_all();
-    for node in cluster.all() {
-        wait_until("snapshots cover the commands", || {
-            let log = node.log_since_start();
-            log.matches("a snapshot covers the command").count() == ids.split(',').count()
-        });
-    }
-}
-
 fn restart_without_skipping(cluster: &mut Cluster) {
     cluster.kill_all();
     for node in cluster.nodes() {
@@ -211,24 +178,4 @@ fn hold(client: &mut Client, transaction: &Transaction, key: &str) -> Vec<u8> {
         let answer = client.wait(ticket.expect("valid")).ok()?.value;
         Answer::read(&answer).is_some().then_some(answer)
     })
-}
-
-/// Index and timestamp of the entries of g1 in a stopped node's log, from that of `place` on.
-fn entries_from(cluster: &Cluster, place: Place) -> Vec<(u64, u64)> {
-    let mut inspect = testbed().command();
-    inspect.args(["inspect", "log", "--group=g1", "--entries", "--output=json"]);
-    let output = inspect.arg(&cluster.all()[0].config().data_dir).output().expect("it runs");
-    let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
-    let parts = report["parts"].as_array().expect("parts");
-    let records = parts.iter().filter_map(|part| part["records"].as_array()).flatten();
-    let entries = records.filter_map(|it| it["index"].as_u64().zip(it["timestamp"].as_u64()));
-    entries.filter(|&(index, _)| index >= place.index.0).collect()
-}
-
-/// The ID that a node would log for a command of g1. No node aborts in these commands.
-fn id_of(index: u64, position: u32, timestamp: u64, nonce: Option<u64>) -> String {
-    let words = [1, index, position.into(), timestamp, nonce.unwrap_or(0)];
-    let checksum = crc32c(words.map(u64::to_le_bytes).as_flattened());
-    let nonce = nonce.map_or_else(String::new, |nonce| format!("-{nonce:x}"));
-    format!("g1-{index}-{position}-{timestamp:x}{nonce}-{checksum:08x}")
 }

@@ -1,11 +1,11 @@
-//! Tests cross-group transactions on real nodes that are killed while the transactions run.
+//! Tests cross-group transactions and scripts, also while nodes are killed.
 
 use std::net::SocketAddr;
 
 use sunstar_testbed::resp::{Connection, Reply};
 use sunstar_testbed::{Progress, wait_until, work_during};
 
-use crate::support::{THREE, testbed};
+use crate::support::{STEADY, THREE, start_redis, testbed};
 
 /// Keys of three groups.
 const READ: [&str; 4] = ["MGET", "a", "b", "c"];
@@ -45,4 +45,16 @@ fn nobody_sees_half_a_transaction_and_nothing_stays_held() {
     }
     cluster.ctl().await_health();
     cluster.assert_replicas_agree();
+}
+
+#[test]
+fn a_script_moves_an_amount_between_groups_and_is_in_the_slow_log() {
+    let (_cluster, mut redis) = start_redis(THREE, &["--resp-forward", "--groups=3", STEADY]);
+    let script =
+        "local all = redis.call('getdel', KEYS[1]) return redis.call('incrby', KEYS[2], all)";
+    assert_eq!(redis.ask("MSET a 7 b 1"), "+OK");
+    assert_eq!(redis.ask("CONFIG SET slowlog-log-slower-than 0"), "+OK");
+    assert_eq!(redis.call(&["EVAL", script, "2", "a", "b"]).unwrap().to_string(), ":8");
+    assert_eq!(redis.ask("MGET a b"), "nil 8");
+    assert!(redis.ask("SLOWLOG GET").contains(script));
 }

@@ -1,12 +1,14 @@
-//! Tests `sunstar import` and `export` with files.
+//! Tests `sunstar import` and `export` with files, and with a server that has no `PSYNC`.
 
 use std::fs;
 
 use serde_json::json;
 use sunstar::client::Reply;
 
-use crate::support::importing::{FIXTURE, export, import};
-use crate::support::{ONE, start_native};
+use crate::support::importing::{
+    FIXTURE, LIBRARY, commands, export, import, import_from, snapshot, start_for_redis,
+};
+use crate::support::{ONE, start_native, testbed};
 
 #[test]
 fn only_sound_files_are_imported_and_an_export_comes_back() {
@@ -53,4 +55,61 @@ fn only_sound_files_are_imported_and_an_export_comes_back() {
     let Reply::Array(dates) = dates.value else { panic!("not an array") };
     let [Reply::Integer(date), Reply::Integer(-1)] = dates[..] else { panic!("{dates:?}") };
     assert!(date.abs_diff(4_102_444_800) < 60);
+}
+
+#[test]
+fn function_libraries_are_imported_and_exported() {
+    let (cluster, mut redis) = start_for_redis();
+    let with = |code: &str| {
+        let length = u8::try_from(code.len()).expect("short");
+        snapshot(&[&[0xF5, 0x40, length], code.as_bytes()].concat(), "k")
+    };
+    assert_eq!(import(&cluster, &with(LIBRARY), &[])["libraries"], 1);
+    assert_eq!(redis.ask("FCALL one 0"), ":1");
+    let (exported, bare) = (export(&cluster, &[]), export(&cluster, &["--without-functions"]));
+    assert!(exported.starts_with(b"REDIS0010") && bare.starts_with(b"REDIS0009"));
+
+    redis.ask("FLUSHALL");
+    let changed = with(&LIBRARY.replace("return 1", "return 2"));
+    assert!(import(&cluster, &changed, &[])["skipped"].to_string().contains("already exists"));
+    let report = import(&cluster, &with("#!js name=other\n"), &["--flush"]);
+    assert_eq!(report["skipped"][0]["examples"][0], "\"other\"", "{report}");
+    fs::write(cluster.directory().join("other.rdb"), &exported).unwrap();
+    assert!(import(&cluster, &changed, &["other.rdb"])["skipped"].to_string().contains("differ"));
+    assert_eq!(redis.ask_all(&["DBSIZE", "FCALL one 0"]).unwrap(), [":0", ":1"]);
+
+    for (file, result) in [(&changed, ":2"), (&bare, ":2"), (&exported, ":1")] {
+        assert_eq!(import(&cluster, file, &["--flush"])["keys"], 1);
+        assert_eq!(redis.ask("FCALL one 0"), result);
+    }
+}
+
+#[test]
+fn a_log_may_have_any_name_that_redis_allows() {
+    let cluster = testbed().start(ONE);
+    let names =
+        [("d\u{e9} \"a\"", r#""d\xc3\xa9 \"a\".1.incr.aof""#), ("temp-a", "temp-a.1.incr.aof")];
+    for (number, (name, listed)) in names.into_iter().enumerate() {
+        let directory = cluster.directory().join(format!("log{number}"));
+        fs::create_dir(&directory).unwrap();
+        // With the manifest that Redis is about to rename, and what macOS adds to archives.
+        for prefix in ["", "temp-", "._"] {
+            let manifest = format!("file {listed} seq 1 type i\n");
+            fs::write(directory.join(format!("{prefix}{name}.manifest")), manifest).unwrap();
+        }
+        fs::write(directory.join(format!("{name}.1.incr.aof")), commands(&["SET|k|1"])).unwrap();
+        let report = import_from(&cluster, &format!("log{number}"), &["--flush"]);
+        assert!(report["keys"] == 1 && report["error"].is_null(), "{report}");
+    }
+}
+
+#[test]
+fn a_user_that_may_only_read_is_enough() {
+    let (source_cluster, mut source) = start_for_redis();
+    let (cluster, mut target) = start_for_redis();
+    let lines = ["SET a 1", "ACL SETUSER reader on >pw ~* +@read +@connection +function|list"];
+    assert_eq!(source.ask_all(&lines).unwrap(), ["+OK"; 2]);
+    let url = format!("redis://reader:pw@{}", source_cluster.all()[0].config().resp.unwrap());
+    let report = import_from(&cluster, &url, &["--once"]);
+    assert_eq!(target.ask("GET a"), "1", "{report}");
 }

@@ -13,19 +13,6 @@ use crate::support::{RawConnection, THREE, connect, key_of, testbed};
 
 const CLIENTS: usize = 12;
 
-#[test]
-fn the_node_that_leads_most_is_killed_and_comes_back() {
-    let mut cluster = testbed().start(THREE);
-    assert_appends_survive(&mut cluster, CLIENTS, |cluster, progress| {
-        progress.await_more("at first", 20);
-        let victim = cluster.busiest_leader();
-        cluster.node(victim).kill();
-        progress.await_more("after a leader was killed", 50);
-        cluster.bring_back(victim);
-        progress.await_more("after it came back", 20);
-    });
-}
-
 /// The failure detector notices a dead process, so failover does not wait for the election timeout, which is
 /// twenty times the client's timeout here.
 #[test]

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use sunstar_test_appends::{append_during, assert_all_found, assert_appends_survive};
 use sunstar_testbed::{Cluster, Node, Shape, wait_until};
 
-use crate::support::{THREE, testbed};
+use crate::support::{STEADY, THREE, THREE_SMP2, testbed};
 
 const CLIENTS: usize = 6;
 
@@ -80,4 +80,30 @@ fn holders(cluster: &Cluster, group: u32) -> Vec<u64> {
 fn group(cluster: &Cluster, node: usize, words: &[&str]) -> Result<Value, Value> {
     let (code, json) = cluster.all()[node - 1].ctl().json(&[&["group"], words].concat());
     if code == 0 { Ok(json) } else { Err(json) }
+}
+
+/// A rolling restart: no client sees an error, and nothing is done twice.
+#[test]
+fn a_node_that_is_asked_to_stop_hands_its_groups_over_first() {
+    // A node gives up handing over after two election timeouts.
+    let mut cluster = testbed().start_with(THREE_SMP2, &[STEADY]);
+    assert_appends_survive(&mut cluster, 8, |cluster, progress| {
+        for leaving in 0..3 {
+            progress.await_more("before a stop", 20);
+            let before = cluster.node(leaving).status().expect("it runs");
+            let id = cluster.node(leaving).config().id;
+            assert!(cluster.node(leaving).terminate().success());
+            // The successors already led, in a later term, before the node exited.
+            for node in cluster.nodes().iter().filter(|node| node.config().id != id) {
+                let status = node.status().expect("it runs");
+                for led in before.groups().into_iter().filter(|group| group.is_leader()) {
+                    for group in status.replicas().filter(|group| group.group == led.group) {
+                        assert!(group.leader != Some(id) && group.term > led.term, "{group:?}");
+                    }
+                }
+            }
+            progress.await_more("with one node less", 20);
+            cluster.bring_back(leaving);
+        }
+    });
 }

@@ -1,10 +1,9 @@
 //! Tests adding and removing nodes and groups, and moving slots, with `sunstar ctl` and real processes.
 
-use serde_json::Value;
 use sunstar_test_appends::{append_during, assert_all_found};
-use sunstar_testbed::{Ctl, Node, NodeConfig, Shape, free_address, wait_until};
+use sunstar_testbed::{Node, NodeConfig, free_address};
 
-use crate::support::{THREE, items, sunstar, testbed};
+use crate::support::{THREE, node_ids, sunstar, testbed};
 
 const CLIENTS: usize = 6;
 
@@ -67,32 +66,4 @@ fn groups_slots_and_nodes_come_and_go_under_load() {
     cluster.assert_replicas_agree();
     let (_, view) = cluster.ctl().json(&["epochs"]);
     assert!(view["history"].as_array().expect("a list").len() >= 7, "{view}");
-}
-
-/// The node learns of its removal from the peers that refuse it. Other nodes answer `ctl` in its place.
-#[test]
-fn a_node_that_was_removed_while_it_stood_still_learns_of_it() {
-    let mut cluster = testbed().start(Shape { nodes: 4, smp: 2 });
-    cluster.ctl().await_health();
-    cluster.node(0).pause();
-    // A silent node that is named first delays each request by seconds, and a decommission makes dozens.
-    cluster.ctl().done(&["nodes"]);
-    let silent_last = cluster.all().iter().rev().map(|node| node.config().admin);
-    Ctl::new(testbed().program(), silent_last).done(&["decommission", "n1"]);
-    cluster.node(0).resume();
-    let status = || serde_json::from_str::<Value>(&cluster.all()[0].get("/status").1);
-    wait_until("it knows", || status().is_ok_and(|it| it["removed"] == true));
-    let (code, reasons) = cluster.node(0).get("/readyz");
-    assert!(code == 503 && reasons.contains("n1 was removed"), "{reasons}");
-    cluster.node(0).await_log("was removed from the cluster");
-    // n1 is named first, and answers.
-    assert_eq!(node_ids(&cluster.ctl().done(&["nodes"])), [2, 3, 4]);
-    cluster.ctl().done(&["join", "--groups", "1", "--wait"]);
-    // The node remembers its removal, and refuses to start again.
-    cluster.node(0).kill();
-    cluster.node(0).assert_start_fails("n1 was removed from the cluster, says the shard map");
-}
-
-fn node_ids(view: &Value) -> Vec<u64> {
-    items(&view["nodes"]).filter_map(|item| item["node"].as_u64()).collect()
 }

@@ -1,12 +1,14 @@
 //! Tests Redis clients on one node, and on three nodes while a leader is killed.
 
+use std::fs;
 use std::net::SocketAddr;
 
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::wait_until;
 
 use crate::support::resp::{ask_any, start, start_connected};
-use crate::support::{ONE, ONE_SMP2, THREE, THREE_SMP2};
+use crate::support::sync::{begin_sync, read_file};
+use crate::support::{ONE, ONE_SMP2, THREE, THREE_SMP2, path_in, sunstar};
 
 /// Reads a key, skipping the invalidation messages that precede the reply.
 fn read(redis: &mut Connection, key: &str) -> String {
@@ -221,4 +223,21 @@ fn clients_too_many_for_the_descriptors_are_told_so() {
     assert!(cluster.all()[0].is_ready(), "administrators are served");
     clients.truncate(10);
     wait_until("there is room again", || Connection::connect(gateways[0]).ask("PING") == "+PONG");
+}
+
+#[test]
+fn sync_sends_the_keys_of_all_groups_as_a_file_to_those_who_may_read_them() {
+    let (cluster, gateways) = start(THREE, true);
+    let mut redis = Connection::connect(gateways[0]);
+    assert_eq!(redis.ask_all(&["MSET a 1 b 2", "RPUSH c x y"]).unwrap(), ["+OK", ":2"]);
+
+    let path = path_in(&cluster, "dump.rdb");
+    fs::write(&path, read_file(begin_sync(gateways[1]))).unwrap();
+    assert_eq!(redis.ask("FLUSHALL"), "+OK");
+    assert!(sunstar(["import", &path, "--target", &cluster.targets()[0]]).status.success());
+    assert_eq!(redis.ask_all(&["MGET a b", "LRANGE c 0 -1"]).unwrap(), ["1 2", "x y"]);
+
+    assert_eq!(redis.ask("ACL SETUSER some on nopass ~a* +@all"), "+OK");
+    let replies = redis.ask_all(&["AUTH some any", "REPLCONF rdb-only 1", "SYNC"]).unwrap();
+    assert!(replies[2].starts_with("-NOPERM"), "{replies:?}");
 }

@@ -1,6 +1,6 @@
 //! Tests that users and their permissions apply on every node.
 
-use sunstar_testbed::wait_until;
+use sunstar_testbed::{Shape, wait_until};
 
 use crate::support::THREE_SMP2;
 use crate::support::site::{LOCKED, PASSWORD, Site};
@@ -29,4 +29,17 @@ fn a_change_is_in_force_everywhere_when_it_returns_and_after_restarts() {
     site.cluster.kill_all();
     site.cluster.node(1).start();
     wait_until("a node alone knows the password", || site.redis(1, "PING").starts_with("-NOAUTH"));
+}
+
+#[test]
+fn a_lost_password_is_replaced_through_one_stopped_node() {
+    let mut site = Site::start(Shape { nodes: 2, smp: 1 }, LOCKED);
+    site.ctl("user set", "default reset");
+    let node = site.cluster.node(1);
+    assert!(!node.config().run("recover-password", &[]).0.success(), "it runs");
+    node.kill();
+    assert!(node.config().run("recover-password", &[]).0.success());
+    node.start();
+    let commands = format!("AUTH {PASSWORD};ACL SETUSER ann");
+    wait_until("the other node follows", || site.redis(0, &commands) == "+OK +OK");
 }

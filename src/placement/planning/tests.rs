@@ -295,7 +295,7 @@ impl World {
 
 #[test]
 fn steady_load_and_transient_faults_cause_no_copying() {
-    for &nodes in sunstar_testbed::extent(&[6, 12][..], &[6, 12, 200]) {
+    for &nodes in sunstar_testbed::extent(&[6][..], &[6, 12, 200]) {
         let mut world = World::new_converged(nodes, 3);
         world.assert_even_and_spread();
         world.slot_usage = |_| (SLOT_BYTES, 1);
@@ -342,7 +342,7 @@ fn the_last_node_to_return_from_a_partition_is_not_replaced() {
 
 #[test]
 fn a_dead_node_is_replaced_within_its_zone_and_filled_when_it_returns() {
-    for nodes in [6, 9, 200] {
+    for &nodes in sunstar_testbed::extent(&[6, 9][..], &[6, 9, 200]) {
         let mut world = World::new_converged(nodes, 3);
         world.kill([1]);
         assert_eq!(world.run(290), [""; 0]);

@@ -107,7 +107,7 @@ fn the_newest_sound_backup_of_a_schedule_is_found_without_its_cluster() {
 /// Starts a node whose S3 is at `endpoint`, and sets a schedule to it.
 fn start_with_bucket(cluster: &mut Cluster, endpoint: &str) {
     cluster.set_env("AWS_ENDPOINT", endpoint);
-    for (name, value) in super::bucket::VARIABLES {
+    for (name, value) in crate::support::bucket::VARIABLES {
         cluster.set_env(name, value);
     }
     cluster.start_all();

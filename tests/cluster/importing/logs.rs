@@ -5,7 +5,7 @@ use std::fs;
 use sunstar::client::Reply;
 
 use super::{LIBRARY, commands, import, import_from, snapshot};
-use crate::support::{ONE, start_native, testbed};
+use crate::support::{ONE, start_native};
 
 const BASE: &[u8] = b"\xfa\x08aof-base\xc0\x01";
 
@@ -40,25 +40,6 @@ fn a_log_is_imported_whole_by_any_of_its_names() {
         let log = [start, &commands(&["INCRBY|k|10"])].concat();
         assert_eq!(import(&cluster, &log, &["--flush"])["keys"], 1);
         assert_eq!(client.get(b"k").unwrap().value.unwrap(), value);
-    }
-}
-
-#[test]
-fn a_log_may_have_any_name_that_redis_allows() {
-    let cluster = testbed().start(ONE);
-    let names =
-        [("d\u{e9} \"a\"", r#""d\xc3\xa9 \"a\".1.incr.aof""#), ("temp-a", "temp-a.1.incr.aof")];
-    for (number, (name, listed)) in names.into_iter().enumerate() {
-        let directory = cluster.directory().join(format!("log{number}"));
-        fs::create_dir(&directory).unwrap();
-        // With the manifest that Redis is about to rename, and what macOS adds to archives.
-        for prefix in ["", "temp-", "._"] {
-            let manifest = format!("file {listed} seq 1 type i\n");
-            fs::write(directory.join(format!("{prefix}{name}.manifest")), manifest).unwrap();
-        }
-        fs::write(directory.join(format!("{name}.1.incr.aof")), commands(&["SET|k|1"])).unwrap();
-        let report = import_from(&cluster, &format!("log{number}"), &["--flush"]);
-        assert!(report["keys"] == 1 && report["error"].is_null(), "{report}");
     }
 }
 

@@ -2,7 +2,7 @@
 
 use sunstar_testbed::{Signal, wait_until};
 
-use super::{LIBRARY, follow, import_from, start_for_redis};
+use super::{LIBRARY, follow, start_for_redis};
 
 #[test]
 fn a_source_without_psync_is_followed_and_no_change_is_missed_at_the_switch() {
@@ -45,15 +45,4 @@ fn a_source_without_psync_is_followed_and_no_change_is_missed_at_the_switch() {
     assert!(import.await_exit().success(), "{}", said());
     assert_eq!(target.ask_all(&["GET a", "GET c", "DBSIZE"]).unwrap(), ["3", "nil", ":2"]);
     assert!(target.ask("FCALL one 0").contains("not found"));
-}
-
-#[test]
-fn a_user_that_may_only_read_is_enough() {
-    let (source_cluster, mut source) = start_for_redis();
-    let (cluster, mut target) = start_for_redis();
-    let lines = ["SET a 1", "ACL SETUSER reader on >pw ~* +@read +@connection +function|list"];
-    assert_eq!(source.ask_all(&lines).unwrap(), ["+OK"; 2]);
-    let url = format!("redis://reader:pw@{}", source_cluster.all()[0].config().resp.unwrap());
-    let report = import_from(&cluster, &url, &["--once"]);
-    assert_eq!(target.ask("GET a"), "1", "{report}");
 }

@@ -2,9 +2,12 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
+use std::{fs, thread};
 
-use sunstar::base::{ClusterId, NodeId};
+use sunstar::base::{ClusterId, Micros, NodeId};
 use sunstar::client::ClientTls;
+use sunstar::load;
+use sunstar::load::{LoadOptions, Protocol, Workload};
 use sunstar::wire::frame::PROTOCOL_VERSION;
 use sunstar::wire::handshake::PeerHello;
 use sunstar_test_authority::Authority;
@@ -12,7 +15,7 @@ use sunstar_testbed::{Node, Shape, wait_until};
 
 use crate::operators::{await_quiet_end, check_and_reset};
 use crate::support::site::{LOCKED, PASSWORD, Site, TLS, exchange};
-use crate::support::{ONE, ONE_SMP2, encoded};
+use crate::support::{ONE, THREE_SMP2, encoded};
 
 #[test]
 fn probes_need_no_tls_and_checks_log_no_warning() {
@@ -93,34 +96,6 @@ fn only_a_node_with_the_right_certificate_gets_in() {
 }
 
 #[test]
-fn large_values_pass_and_client_certificates_can_be_required() {
-    let site = Site::start(ONE_SMP2, &format!("{LOCKED}{TLS}"));
-    let (access, value) = (site.access("default", PASSWORD), vec![b'v'; 1 << 20]);
-    let mut client = site.client(&access).unwrap();
-    client.put(b"k", &value).unwrap();
-    let replies = site.redis(0, &format!("AUTH {PASSWORD}{}", ";GET k".repeat(8)));
-    assert_eq!(replies.bytes().filter(|&byte| byte == b'v').count(), 8 << 20);
-    tokio::runtime::Runtime::new().unwrap().block_on(async {
-        use sunstar::client::{Options, tokio::Client};
-        let (targets, options) = (site.cluster.targets(), Options::default());
-        let connect = async |access| Client::connect_with(&targets, options, &access).await;
-        let error = connect(site.access("default", "wrong")).await.unwrap_err();
-        assert!(error.to_string().contains("WRONGPASS"));
-        let client = connect(access.clone()).await.unwrap();
-        assert!(client.get(b"k").await.unwrap().value.unwrap() == value);
-    });
-
-    Authority::new(site.cluster.directory(), "clients").issue("client", &[]);
-    site.configure(&format!("{TLS}client_ca_file = '$/clients.pem'"));
-    site.ctl("reload", "");
-    assert!(client.get(b"k").unwrap().value == Some(value), "connections stay");
-    assert_eq!(site.redis(0, "PING"), "");
-    assert!(site.client(&access).unwrap_err().to_string().contains("certificate is required"));
-    assert!(!site.try_ctl("nodes", "").0);
-    site.ctl("nodes", "--cert $/client.pem");
-}
-
-#[test]
 fn damaged_and_unfinished_handshakes_keep_nobody_out() {
     let site = Site::start(ONE, &format!("{TLS}[security]\nhandshakes_max = 4"));
     let node = &site.cluster.all()[0];
@@ -141,4 +116,72 @@ fn damaged_and_unfinished_handshakes_keep_nobody_out() {
     for mut socket in idle {
         assert_eq!(socket.read(&mut [0]).unwrap(), 0, "the others are closed in time");
     }
+}
+
+/// Does `change` while native and Redis clients work as `app`, and asserts that none of them sees an error.
+fn under_load(site: &Site, change: impl FnOnce()) {
+    let resp = site.resp.iter().map(ToString::to_string).collect();
+    thread::scope(|scope| {
+        let start = |protocol, targets| {
+            let options = LoadOptions {
+                protocol,
+                targets,
+                auth_and_tls: site.access("app", "pw"),
+                workload: Workload::Mixed,
+                key_count: 100,
+                rate: Some(300),
+                duration: Micros::from_secs(600),
+                ..LoadOptions::default()
+            };
+            let (progress, seconds) = std::sync::mpsc::channel();
+            let run = move || load::run_while(&options, &mut |_| progress.send(()).is_ok());
+            (scope.spawn(run), seconds)
+        };
+        let loads = [start(Protocol::Native, site.cluster.targets()), start(Protocol::Resp, resp)];
+        for (_, seconds) in &loads {
+            seconds.recv().unwrap();
+        }
+        change();
+        for report in loads.map(|(load, _)| load).map(|load| load.join().unwrap().unwrap()) {
+            assert!(report.all_succeeded() && report.ops > 0, "{report}");
+        }
+    });
+}
+
+#[test]
+fn passwords_tls_and_certificates_change_under_load() {
+    let mut site = Site::start(THREE_SMP2, "");
+    let reload = |site: &Site, settings: &str| {
+        site.configure(settings);
+        site.ctl("reload", "");
+    };
+    site.ctl("user set", "app on >pw ~* +get +set +ping");
+    under_load(&site, || {
+        site.ctl("user set", "--new-password-file $/password default");
+        reload(&site, &format!("{TLS}mode = 'allow'"));
+        reload(&site, &format!("{TLS}mode = 'prefer'"));
+    });
+    site.uses_tls = true;
+    let next = Authority::new(site.cluster.directory(), "next");
+    let [old, new] = [&site.authority, &next].map(|it| fs::read_to_string(&it.file).unwrap());
+    fs::write(&site.authority.file, old + &new).unwrap();
+    under_load(&site, || {
+        reload(&site, TLS);
+        site.ctl("user set", "app >pw2");
+        next.issue_until("node", &["127.0.0.1"], 2001);
+        assert!(matches!(site.try_ctl("reload", ""), (false, said) if said.contains("expired")));
+        next.issue("node", &["127.0.0.1"]);
+        site.cluster.all().iter().for_each(Node::hang_up);
+        site.cluster.all().iter().for_each(|node| node.await_log("SIGHUP: reloaded"));
+        site.ctl("status", "");
+        fs::write(&site.authority.file, new).unwrap();
+        reload(&site, TLS);
+    });
+    site.cluster.node(0).restart();
+    site.await_ready();
+    site.uses_tls = false;
+    assert!(site.redis(0, "PING").starts_with("-DENIED this port requires TLS"));
+    let error = site.client(&site.access("app", "pw")).unwrap_err();
+    assert!(error.to_string().contains("requires TLS"));
+    assert!(site.try_ctl("nodes", "").1.contains("requires TLS"));
 }

@@ -9,24 +9,11 @@ use sunstar::io::ROUTES;
 use sunstar::wire::client::{Outcome, encode_map_request};
 use sunstar::wire::frame::{FrameKind, append_frame, trusted_frames};
 use sunstar::wire::handshake::ClientHello;
-use sunstar_testbed::{Node, Shape, wait_until};
+use sunstar_testbed::{Node, wait_until};
 
 use crate::support::manual::{assert_same, quoted, read, rows};
 use crate::support::site::{LOCKED, PASSWORD, Site, exchange};
 use crate::support::{ONE, RawConnection, THREE, encoded};
-
-#[test]
-fn a_lost_password_is_replaced_through_one_stopped_node() {
-    let mut site = Site::start(Shape { nodes: 2, smp: 1 }, LOCKED);
-    site.ctl("user set", "default reset");
-    let node = site.cluster.node(1);
-    assert!(!node.config().run("recover-password", &[]).0.success(), "it runs");
-    node.kill();
-    assert!(node.config().run("recover-password", &[]).0.success());
-    node.start();
-    let commands = format!("AUTH {PASSWORD};ACL SETUSER ann");
-    wait_until("the other node follows", || site.redis(0, &commands) == "+OK +OK");
-}
 
 #[test]
 fn logs_and_epochs_name_who_changed_what_and_no_password() {

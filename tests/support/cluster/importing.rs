@@ -1,4 +1,4 @@
-//! Runs `sunstar import` and `export`.
+//! Runs `sunstar import` and `export`, and makes their inputs.
 
 use std::fs;
 
@@ -40,4 +40,27 @@ pub(crate) fn export(cluster: &Cluster, flags: &[&str]) -> Vec<u8> {
     let bytes = fs::read(&path).expect("it was written");
     fs::remove_file(path).expect("it is ours");
     bytes
+}
+
+pub(crate) const LIBRARY: &str =
+    "#!lua name=library\nredis.register_function('one', function() return 1 end)";
+
+/// Encodes commands, whose words are separated by `|`, as in an append-only file.
+pub(crate) fn commands(lines: &[&str]) -> Vec<u8> {
+    let encode = |line: &&str| array(&line.split('|').collect::<Vec<_>>()).into_bytes();
+    lines.iter().flat_map(encode).collect()
+}
+
+pub(crate) fn bulk(text: &str) -> String {
+    format!("${}\r\n{text}\r\n", text.len())
+}
+
+pub(crate) fn array(words: &[impl AsRef<str>]) -> String {
+    words.iter().fold(format!("*{}\r\n", words.len()), |all, word| all + &bulk(word.as_ref()))
+}
+
+/// A snapshot of one string, without a checksum. `properties` go before it.
+pub(crate) fn snapshot(properties: &[u8], key: &str) -> Vec<u8> {
+    let length = u8::try_from(key.len()).expect("short");
+    [b"REDIS0011\xfe\0", properties, &[0, length], key.as_bytes(), b"\x011\xff", &[0; 8]].concat()
 }

@@ -1,14 +1,19 @@
 //! What `tests/features` and `tests/cluster` share. Each of them defines `SERVER` and `REPOSITORY`.
 
 pub(crate) mod backup;
+pub(crate) mod bucket;
+pub(crate) mod gathering;
 pub(crate) mod importing;
 pub(crate) mod lanes;
 mod losses;
 pub(crate) mod manual;
 mod raw;
 pub(crate) mod resp;
+pub(crate) mod rot;
 #[cfg(test)]
 pub(crate) mod site;
+pub(crate) mod skipping;
+pub(crate) mod sync;
 pub(crate) mod zones;
 
 use std::ffi::OsStr;
@@ -72,6 +77,11 @@ pub(crate) fn restart_wiped(node: &mut Node) {
 /// Returns the elements of a JSON array, or nothing for any other value.
 pub(crate) fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
+}
+
+/// Returns the nodes in an answer of `ctl`.
+pub(crate) fn node_ids(view: &Value) -> Vec<u64> {
+    items(&view["nodes"]).filter_map(|item| item["node"].as_u64()).collect()
 }
 
 /// Runs the server's program to its end.

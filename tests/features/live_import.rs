@@ -8,7 +8,7 @@ use serde_json::Value;
 use sunstar_testbed::Cluster;
 use sunstar_testbed::resp::Reply;
 
-use super::{FIXTURE, bulk, import_from, snapshot};
+use crate::support::importing::{FIXTURE, bulk, import_from, snapshot};
 use crate::support::{ONE, start_native, testbed};
 
 /// Keys of the first and of the second primary's slots.

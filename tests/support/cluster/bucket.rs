@@ -11,26 +11,26 @@ use std::thread;
 use crate::support::testbed;
 
 /// The environment that an S3 client needs besides the endpoint.
-pub(super) const VARIABLES: [(&str, &str); 4] = [
+pub(crate) const VARIABLES: [(&str, &str); 4] = [
     ("AWS_ACCESS_KEY_ID", "test"),
     ("AWS_SECRET_ACCESS_KEY", "test"),
     ("AWS_REGION", "us-east-1"),
     ("AWS_ALLOW_HTTP", "true"),
 ];
 
-pub(super) struct Bucket {
+pub(crate) struct Bucket {
     address: SocketAddr,
     statuses: Sender<Option<u16>>,
 }
 
 impl Bucket {
     /// Starts the mock on a thread that runs until the test process exits.
-    pub(super) fn start() -> Self {
+    pub(crate) fn start() -> Self {
         Self::silent_at(|_| false)
     }
 
     /// Starts a mock that never answers requests whose first line satisfies `is_ignored`.
-    pub(super) fn silent_at(is_ignored: fn(&str) -> bool) -> Self {
+    pub(crate) fn silent_at(is_ignored: fn(&str) -> bool) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("bound");
         let (statuses, changes) = mpsc::channel();
@@ -46,12 +46,12 @@ impl Bucket {
     }
 
     /// Overrides the HTTP status of all further responses. The requests are still executed.
-    pub(super) fn answer_with(&self, status: Option<u16>) {
+    pub(crate) fn answer_with(&self, status: Option<u16>) {
         self.statuses.send(status).expect("it runs");
     }
 
     /// Returns a `sunstar` command whose only S3 endpoint is this mock.
-    pub(super) fn command(&self) -> Command {
+    pub(crate) fn command(&self) -> Command {
         let mut command = testbed().command();
         command.env_clear().env("AWS_ENDPOINT", format!("http://{}", self.address)).envs(VARIABLES);
         command
