@@ -7,6 +7,7 @@ mod growth;
 use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{ClusterVersion, GroupId, NodeId, Slot, Time, WallTime};
+use sunstar_testbed::extent;
 
 use super::*;
 use crate::layout_owners::tests::node_info;
@@ -295,7 +296,7 @@ impl World {
 
 #[test]
 fn steady_load_and_transient_faults_cause_no_copying() {
-    for &nodes in sunstar_testbed::extent(&[6][..], &[6, 12, 200]) {
+    for &nodes in extent(&[6][..], &[6, 12, 200]) {
         let mut world = World::new_converged(nodes, 3);
         world.assert_even_and_spread();
         world.slot_usage = |_| (SLOT_BYTES, 1);
@@ -303,7 +304,7 @@ fn steady_load_and_transient_faults_cause_no_copying() {
         assert_eq!(world.run(100), [""; 0], "a steady load on {nodes}");
 
         world.kill((1..=nodes).filter(|id| (id - 1) / 2 % 3 == 1));
-        assert_eq!(world.run(if nodes < 100 { 7_200 } else { 400 }), [""; 0]);
+        assert_eq!(world.run(if nodes < 100 { extent(400, 7_200) } else { 400 }), [""; 0]);
         assert!(world.waits().starts_with("zone z1 is down"), "{}", world.waits());
         world.down_since.clear();
         world.run(10);
@@ -342,7 +343,7 @@ fn the_last_node_to_return_from_a_partition_is_not_replaced() {
 
 #[test]
 fn a_dead_node_is_replaced_within_its_zone_and_filled_when_it_returns() {
-    for &nodes in sunstar_testbed::extent(&[6, 9][..], &[6, 9, 200]) {
+    for &nodes in extent(&[6, 9][..], &[6, 9, 200]) {
         let mut world = World::new_converged(nodes, 3);
         world.kill([1]);
         assert_eq!(world.run(290), [""; 0]);
@@ -427,7 +428,7 @@ fn operator_settings_override_automatic_steps() {
         assert_eq!(world.apply(&command), Ok(epoch), "it begins no epoch");
         world.kill([6]);
         world.rejected_nodes = vec![NodeId(6)];
-        assert_eq!(world.run(2_000), [""; 0], "{command:?}");
+        assert_eq!(world.run(extent(400, 2_000)), [""; 0], "{command:?}");
     }
 
     let mut world = World::new_converged(6, 3);

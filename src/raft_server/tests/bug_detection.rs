@@ -86,7 +86,7 @@ fn panic_message(test: impl FnOnce()) -> String {
 
 #[test]
 fn state_machine_with_unordered_snapshot_records_passes_the_checks() {
-    seed_range(0..4).for_each(|seed| run_with_bug(seed, Bug::None, &Faults::all()));
+    seed_range(0..extent(1, 4)).for_each(|seed| run_with_bug(seed, Bug::None, &Faults::all()));
 }
 
 #[test]

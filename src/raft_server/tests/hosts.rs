@@ -27,7 +27,7 @@ async fn start_groups(cluster: &Cluster<Store>, count: u32) -> Vec<Vec<Server<St
 #[test]
 fn a_thousand_idle_groups_send_only_pings_and_survive_a_host() {
     on_one_cluster(3, async |cluster| {
-        let groups = start_groups(cluster, 999).await;
+        let groups = start_groups(cluster, extent(99, 999)).await;
         for call in groups.iter().map(|it| it[1].submit("kx")).collect::<Vec<_>>() {
             assert_eq!(call.await.unwrap(), 1);
         }
@@ -36,7 +36,7 @@ fn a_thousand_idle_groups_send_only_pings_and_survive_a_host() {
         for status in groups.iter().map(|it| it[0].status()).collect::<Vec<_>>() {
             led[usize::try_from(status.await.unwrap().leader().unwrap().0).unwrap() - 1] += 1;
         }
-        assert_eq!(led, [333; 3]);
+        assert_eq!(led, [groups.len() / 3; 3]);
         let pings = Rc::new(Cell::new(0));
         let seen = pings.clone();
         drop_messages(cluster, move |_, message| {

@@ -33,6 +33,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use sunstar_base::{GroupId, NodeId, Time};
+use sunstar_testbed::extent;
 
 use self::store::Store;
 use crate::parts::{Parts, TimeoutDetector};
@@ -74,7 +75,7 @@ fn seeded_clusters(
     voters: u64,
     adjust: impl Fn(&mut HostConfig),
 ) -> impl Iterator<Item = Cluster<Store>> {
-    seed_range(0..sunstar_testbed::extent(2, 4)).map(move |seed| {
+    seed_range(0..extent(2, 4)).map(move |seed| {
         let mut config = seeded_config(seed, voters);
         adjust(&mut config.host);
         let cluster = Cluster::with_config(config, Store::default);

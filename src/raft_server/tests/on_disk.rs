@@ -4,7 +4,7 @@ use super::disk_store::{DiskCluster, DiskStore, SimDevice, disk_cluster};
 use super::*;
 
 fn run_on_disk_clusters(test: impl AsyncFn(&DiskCluster) + Copy) {
-    for seed in seed_range(0..2) {
+    for seed in seed_range(0..extent(1, 2)) {
         let cluster = disk_cluster(seeded_config(seed, 3));
         cluster.simulation().set_time_limit(600 * SECOND);
         cluster.block_on(async {

@@ -6,7 +6,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use futures_lite::future;
 use sunstar_base::{Sequence, SessionId};
 use sunstar_history::{Answer, Begun, Operation, Outcome, Place, Record, Status};
-use sunstar_testbed::extent;
 
 use super::*;
 use crate::Lease;
@@ -88,10 +87,10 @@ fn run_with_faults(seed: u64) -> Vec<Record> {
     records
 }
 
-/// Makes calls for half a minute, in bursts. It does not wait long for an answer before its next call.
+/// Makes calls for up to half a minute, in bursts. It does not wait long for an answer before its next call.
 async fn run_client(cluster: Cluster<Store>, id: u64, history: Rc<RefCell<History>>) {
     let mut calls = Vec::new();
-    while cluster.simulation().elapsed() < 30 * SECOND {
+    while cluster.simulation().elapsed() < extent(10, 30) * SECOND {
         let pause = if cluster.random(12) == 0 { 3000 } else { 40 };
         cluster.sleep(Duration::from_millis(cluster.random(pause))).await;
         let number = id * 1_000_000 + calls.len() as u64;

@@ -1,7 +1,5 @@
 //! Tests that retried commands are executed only once.
 
-use sunstar_testbed::extent;
-
 use super::disk_store::disk_cluster;
 use super::*;
 use crate::sessions::{Session, SessionError, SessionReply, Sessions};
@@ -22,7 +20,7 @@ fn retry_under_faults<M: Replicated<Output = SessionReply<usize>>>(
                 }
             };
             let mut answers = 0;
-            while cluster.simulation().elapsed() < 40 * SECOND {
+            while cluster.simulation().elapsed() < extent(15, 40) * SECOND {
                 let (sequence, server) = (answers / 2 + 1, cluster.any_server().await);
                 match server.submit_once(session.request(sequence as u64), [key, 0]).await {
                     Ok(output) => {
