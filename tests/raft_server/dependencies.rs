@@ -16,7 +16,7 @@ fn the_manual_advises_one_dependency_which_builds_no_lua_redis_tls_or_object_sto
     assert_eq!(advised, BTreeSet::from([SERVER.to_owned()]));
     assert_eq!(built_for(env!("CARGO_PKG_NAME"), &["--depth", "1"]), advised);
 
-    let built = built_for(env!("CARGO_PKG_NAME"), &[]);
+    let built = built_for(env!("CARGO_PKG_NAME"), &["--no-default-features"]);
     let own: Vec<_> = built.iter().filter_map(|name| name.strip_prefix("sunstar")).collect();
     assert_eq!(own, ["-base", "-merge", "-raft", "-raft-server", "-wal"]);
     assert_eq!(unwanted(&built), Vec::<&String>::new());
