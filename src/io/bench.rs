@@ -82,7 +82,7 @@ impl LogAppender {
             *pending_segment_count += self.segments_to_create.len();
             self.segments_to_create.drain(..).for_each(|segment| disk.prepare_segment(segment));
             disk.submit(ring);
-            ring.wait(WaitParams { min_events: 1, timeout: Micros::from_secs(1) });
+            ring.wait_blocking(WaitParams { min_events: 1, timeout: Micros::from_secs(1) });
             ring.take_completions(completions);
             for event in completions.drain(..) {
                 if let Completion::FileIoDone(transfer, result) = event {

@@ -105,6 +105,22 @@ pub enum IoBackend {
     IoUring,
     /// `epoll`, with threads for log I/O. The node makes no `io_uring` system calls.
     Epoll,
+    /// Like `IoUring`, with only the features of Linux 5.11.
+    IoUringBasic,
+    /// A glommio executor on each core; the node fails to start without it.
+    Glommio,
+    /// glommio where the machine allows it, and otherwise like `Auto`.
+    PreferGlommio,
+}
+
+impl IoBackend {
+    pub(crate) const fn is_glommio(self) -> bool {
+        matches!(self, Self::Glommio | Self::PreferGlommio)
+    }
+
+    pub(crate) const fn may_fall_back(self) -> bool {
+        matches!(self, Self::Auto | Self::PreferGlommio)
+    }
 }
 
 /// Which features of `io_uring` the cores use.

@@ -52,8 +52,14 @@ const RESTRICTIONS: &[Restriction] = &[
         prefixes: &["glommio"],
         harmless: &[],
         // The crate's root re-exports it, for users who bring their own executor.
-        allowed: &["admin", "raft_server/io", "raft_server/lib.rs"],
-        reason: "the runtime stays behind the administration port, so that another can take its place",
+        allowed: &["admin", "io/system", "raft_server/io", "raft_server/lib.rs"],
+        reason: "the runtime stays behind narrow interfaces, so that another can take its place",
+    },
+    Restriction {
+        prefixes: &["glommio::timer"],
+        harmless: &[],
+        allowed: &["admin/server.rs", "raft_server/io"],
+        reason: "with timers, glommio may park although it has work, or stall after a long uptime",
     },
     Restriction {
         prefixes: &[
@@ -77,6 +83,10 @@ const RESTRICTIONS: &[Restriction] = &[
             "client/drivers/operations.rs",
             "client/drivers/transactions.rs",
             "client/drivers/tokio",
+            // The wait between two turns of a core.
+            "io/ring/core.rs",
+            "io/ring/waiting.rs",
+            "io/system",
             // All of that crate but `protocol`. Its simulation runs the driver too.
             "raft_server/parts",
             "raft_server/driver",

@@ -98,6 +98,8 @@ fn a_planted_violation_is_caught_wherever_it_hides() {
         ("src/server/ctl/lib.rs", "use sunstar_simulation::World;"),
         ("src/io/disk.rs", "async fn f() {}"),
         ("src/io/disk.rs", "use glommio::io::DmaFile;"),
+        ("src/io/ring/turn.rs", "async fn f() {}"),
+        ("src/io/system/executor.rs", "use glommio::timer::sleep;"),
         ("src/kv/lib.rs", "pub async fn get() {}"),
         ("src/kv/lib.rs", "fn f() { unsafe { g() } }"),
         ("src/kv/lib.rs", "use std::{fs::File, io};"),

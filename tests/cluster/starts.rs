@@ -57,6 +57,7 @@ fn start_with_limit(limit: &str) -> Option<String> {
 #[test]
 fn what_a_limit_forbids_is_named_and_not_tried_for_ever() {
     assert_eq!(start_with_limit("ulimit -l 0"), None, "it falls back to epoll");
+    assert_eq!(start_with_limit("ulimit -l 64; export SUNSTAR_REACTOR_BACKEND=glommio"), None);
     // 64 KiB suffice for a node, but some kernels count the rings of all of a user's processes against it.
     if let Some(said) = start_with_limit("ulimit -l 64; export SUNSTAR_REACTOR_IO_BACKEND=io_uring")
     {

@@ -1,4 +1,4 @@
-//! Chooses between `io_uring` and `epoll`, and opens each core's ring.
+//! Chooses among `io_uring`, glommio and `epoll`, and opens each core's ring.
 
 use std::io;
 
@@ -14,27 +14,51 @@ use crate::system::{Features, Ring, probe_io_uring};
 /// are freed with a delay, and other processes may never free theirs.
 const MEMLOCK_ATTEMPTS: u32 = 25;
 
-/// Returns the I/O backend to use, falling back to `Epoll` if `io_uring` is unavailable.
+const ON_EPOLL: &str = "running on epoll, which is slower";
+const NOT_ON_GLOMMIO: &str = "falling back from glommio";
+
+/// Returns the I/O backend to use: `wanted`, or what it falls back to on this machine.
 ///
 /// # Errors
-/// If `io_uring` is required but unavailable.
+/// If `io_uring` or glommio is required but unavailable.
 pub(super) fn choose_backend(wanted: IoBackend) -> Result<IoBackend, PreflightError> {
     raise_memlock();
     if wanted == IoBackend::Epoll {
         tracing::info!("running on epoll, as --io-backend says");
+        return Ok(wanted);
     }
-    let probed = try_io_uring(wanted, || retry_on_memlock(wanted, probe_io_uring))?;
+    if wanted.is_glommio() {
+        let opened = or_fall_back(wanted, NOT_ON_GLOMMIO, open_glommio(wanted))?;
+        return if opened.is_some() { Ok(wanted) } else { choose_backend(IoBackend::Auto) };
+    }
+    let probed = or_fall_back(wanted, ON_EPOLL, retry_on_memlock(wanted, probe_io_uring))?;
     Ok(probed.map_or(IoBackend::Epoll, |()| wanted))
 }
 
-/// Opens the `io_uring` of this thread's core. Returns `None` if the core must use `epoll`, which can happen even if
-/// other cores had enough locked memory.
-pub(super) fn core_io_uring(config: &NodeConfig) -> Result<Option<Ring>, PreflightError> {
-    let features = match config.reactor_backend {
-        ReactorBackend::IoUring => Features::ALL,
-        ReactorBackend::IoUringBasic => Features::NONE,
+/// Opens the ring of this thread's core. Returns `None` if the core must use `epoll`. A core may have to fall back even
+/// if other cores had enough locked memory.
+pub(super) fn open_core_ring(config: &NodeConfig) -> Result<Option<Ring>, PreflightError> {
+    let wanted = config.io_backend;
+    if wanted.is_glommio()
+        && let Some(ring) = or_fall_back(wanted, NOT_ON_GLOMMIO, open_glommio(wanted))?
+    {
+        return Ok(Some(ring));
+    }
+    let features = match (wanted, config.reactor_backend) {
+        (IoBackend::Epoll, _) => return Ok(None),
+        (IoBackend::IoUringBasic, _) | (_, ReactorBackend::IoUringBasic) => Features::NONE,
+        (_, ReactorBackend::IoUring) => Features::ALL,
     };
-    try_io_uring(config.io_backend, || open_io_uring(config, features))
+    or_fall_back(wanted, ON_EPOLL, open_io_uring(config, features))
+}
+
+pub(super) fn open_glommio(wanted: IoBackend) -> Result<Ring, PreflightError> {
+    // glommio reports these two causes only as text.
+    retry_on_memlock(wanted, probe_io_uring)?;
+    if memlock_limit() < EXECUTOR_MEMLOCK {
+        return Err(PreflightError::MemlockLimit { limit: memlock_limit() });
+    }
+    retry_on_memlock(wanted, Ring::glommio)
 }
 
 pub(super) fn open_io_uring(config: &NodeConfig, wanted: Features) -> Result<Ring, PreflightError> {
@@ -43,18 +67,16 @@ pub(super) fn open_io_uring(config: &NodeConfig, wanted: Features) -> Result<Rin
     retry_on_memlock(config.io_backend, || Ring::io_uring(entries, wanted))
 }
 
-/// Runs the `io_uring` setup `attempt` unless `epoll` is configured. Returns `None` if `epoll` is to be used.
-fn try_io_uring<T>(
+/// Turns a failure into `warning` and `None`, if `wanted` allows another backend.
+fn or_fall_back<T>(
     wanted: IoBackend,
-    attempt: impl FnOnce() -> Result<T, PreflightError>,
+    warning: &str,
+    opened: Result<T, PreflightError>,
 ) -> Result<Option<T>, PreflightError> {
-    let warn =
-        |error: &PreflightError| tracing::warn!("running on epoll, which is slower: {error}");
-    match wanted {
-        IoBackend::Auto => Ok(attempt().inspect_err(warn).ok()),
-        IoBackend::IoUring => attempt().map(Some),
-        IoBackend::Epoll => Ok(None),
+    if wanted.may_fall_back() {
+        return Ok(opened.inspect_err(|error| tracing::warn!("{warning}: {error}")).ok());
     }
+    opened.map(Some)
 }
 
 /// Retries `open` while locked memory is short, and converts its error to a cause and a remedy.
@@ -68,7 +90,7 @@ fn retry_on_memlock<T>(
         Some(Errno::NOMEM) => PreflightError::MemlockLimit { limit: memlock_limit() },
         _ => PreflightError::IoUring(error),
     };
-    let attempts = if wanted == IoBackend::Auto { MEMLOCK_ATTEMPTS } else { RETRY_ATTEMPTS };
+    let attempts = if wanted.may_fall_back() { MEMLOCK_ATTEMPTS } else { RETRY_ATTEMPTS };
     with_retries(attempts, || open().map_err(explain))
 }
 

@@ -13,7 +13,7 @@ use sunstar_reactor::map_bytes::encode_map;
 use sunstar_reactor::{Input, LoggedCommandId, Reactor, ReactorConfig};
 use sunstar_wal::{SegmentId, Superblock};
 
-use super::backend::core_io_uring;
+use super::backend::open_core_ring;
 use super::disk_profile::LOG_WRITES_IN_FLIGHT_MAX;
 use super::error::RunError;
 use crate::config::NodeConfig;
@@ -80,12 +80,12 @@ impl CoreStartup {
     }
 
     fn open_ring(&self) -> Result<Ring, RunError> {
-        let Some(ring) = core_io_uring(&self.node.config)? else {
+        let Some(ring) = open_core_ring(&self.node.config)? else {
             return Ring::epoll()
                 .map_err(|source| RunError::CoreStartFailed { core: self.id, source });
         };
         let Features { msg_ring: messages, multishot, defer_taskrun: deferred } = ring.features();
-        tracing::debug!(core = %self.id, messages, multishot, deferred, "io_uring");
+        tracing::debug!(core = %self.id, messages, multishot, deferred, "{}", ring.backend());
         Ok(ring)
     }
 

@@ -187,13 +187,15 @@ impl Core {
     pub(crate) fn run(mut self) {
         // Clients may already be waiting, and none can log in until the reactor has published the user table.
         self.finish_turn();
-        loop {
-            let did_work = self.run_turn();
-            if self.may_exit() {
-                break;
+        self.ring.runtime().block_on(async {
+            loop {
+                let did_work = self.run_turn();
+                if self.may_exit() {
+                    break;
+                }
+                self.submit_io_and_wait(did_work).await;
             }
-            self.submit_io_and_wait(did_work);
-        }
+        });
         self.sockets.close_all(&mut self.ring);
         // Record the log's end position only if no writes are pending, so that the disk cannot delay shutdown.
         if self.reactor.is_quiescent() {
@@ -212,6 +214,7 @@ impl Core {
             remote_cores: self.peering.nodes().values().map(|it| cores_of(it.core_count)).sum(),
             group_count: self.peering.map().groups.len() as u64,
             connects_per_node: self.reactor.cluster_version().rules().relays_hang_ups(),
+            is_on_glommio: config.io_backend.is_glommio(),
         };
         FdBudget::new(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX), size)
     }

@@ -25,6 +25,9 @@ const BASE_FDS_PER_CORE: u64 = 8;
 const FILE_FDS_PER_NODE: u64 = 8;
 const FILE_FDS_PER_CORE: u64 = 12;
 
+/// What glommio adds to both numbers for a core: rings and a timer, and a second descriptor for each open file of the log.
+const GLOMMIO_FDS_PER_CORE: u64 = 5;
+
 /// The connections that the administration port serves at once.
 const ADMIN_CONNECTION_COUNT: u64 = 64;
 
@@ -44,6 +47,7 @@ pub(super) struct ClusterSize {
     pub(super) group_count: u64,
     /// Whether gateways have two connections to each node, rather than one to each core.
     pub(super) connects_per_node: bool,
+    pub(super) is_on_glommio: bool,
 }
 
 /// The allocation of the process's descriptor limit to its uses.
@@ -64,7 +68,8 @@ impl FdBudget {
     /// leave descriptors for clients.
     pub(super) fn new(limit: u64, size: ClusterSize) -> Self {
         let ClusterSize { local_cores: cores, other_nodes, remote_cores, group_count, .. } = size;
-        let spare = limit.saturating_sub(BASE_FDS_PER_NODE + BASE_FDS_PER_CORE * cores);
+        let glommio = if size.is_on_glommio { GLOMMIO_FDS_PER_CORE * cores } else { 0 };
+        let spare = limit.saturating_sub(BASE_FDS_PER_NODE + BASE_FDS_PER_CORE * cores + glommio);
         // Count one connection from each local core to each other node, plus one from each remote core to this node.
         let ends = cores * other_nodes + remote_cores;
         // Each node pair has a failure detector connection per direction, and each communicating core pair has a link.
@@ -74,7 +79,7 @@ impl FdBudget {
             JOINING_NODE_FDS + 2 * other_nodes + 2 * (cores * remote_cores).min(ends + group_count);
         let direct = cores * remote_cores.min(group_count) + remote_cores * cores.min(group_count);
         let forwards = if size.connects_per_node { direct.min(2 * ends) } else { direct };
-        let files = (FILE_FDS_PER_NODE + FILE_FDS_PER_CORE * cores).min(spare / 4);
+        let files = (FILE_FDS_PER_NODE + FILE_FDS_PER_CORE * cores + glommio).min(spare / 4);
         let (peers, admin) = (links.min(spare / 16), ADMIN_CONNECTION_COUNT.min(spare / 16));
         let shared = spare - files - peers - admin;
         Self {
@@ -167,6 +172,7 @@ mod tests {
         remote_cores: 12,
         group_count: 18,
         connects_per_node: true,
+        is_on_glommio: false,
     };
 
     #[test]

@@ -166,7 +166,7 @@ impl Sockets {
             }
             socket.close(token.0, ring);
         }
-        ring.wait(WaitParams::NON_BLOCKING);
+        ring.wait_blocking(WaitParams::NON_BLOCKING);
     }
 
     fn clients(&self) -> impl Iterator<Item = (Token, &Socket)> {

@@ -7,7 +7,7 @@ use crate::system::WaitParams;
 
 impl Core {
     /// Submits queued I/O, and waits for an event or timer. `did_work` is whether the last iteration ran the reactor.
-    pub(super) fn submit_io_and_wait(&mut self, did_work: bool) {
+    pub(super) async fn submit_io_and_wait(&mut self, did_work: bool) {
         // The kernel processes submissions in order. Peers come first, so that their disk writes overlap with the local
         // one.
         self.sockets.submit_peer_io(&mut self.ring);
@@ -37,34 +37,34 @@ impl Core {
                 .as_ref()
                 .is_some_and(|it| it.transport.gateway.is_copying_large_payload());
         if has_work {
-            self.ring.wait(WaitParams::NON_BLOCKING);
+            self.ring.wait(WaitParams::NON_BLOCKING).await;
             return;
         }
         // Busy-poll only if more work is likely, which a timer tick or a ping alone does not indicate.
         let expects_more = did_work || wait != until_tick;
-        if expects_more && self.busy_poll(wait.timeout) {
+        if expects_more && self.busy_poll(wait.timeout).await {
             return;
         }
         let may_sleep = self.mesh.prepare_to_sleep();
-        self.ring.wait(if may_sleep { wait } else { WaitParams::NON_BLOCKING });
+        self.ring.wait(if may_sleep { wait } else { WaitParams::NON_BLOCKING }).await;
         self.mesh.mark_awake();
     }
 
     /// Busy-polls on a dedicated CPU, to avoid the latency of waking up. Returns whether an event arrived or `at_most`
     /// elapsed.
-    fn busy_poll(&mut self, at_most: Micros) -> bool {
+    async fn busy_poll(&mut self, at_most: Micros) -> bool {
         let config = &self.node.config;
         let span = Micros(config.idle_poll_time_us);
         if config.overprovisioned || span == Micros(0) {
             return false;
         }
-        if self.ring.wait(WaitParams::NON_BLOCKING) {
+        if self.ring.wait(WaitParams::NON_BLOCKING).await {
             return true;
         }
         let mut now = self.node.clock.now();
         let until = now + span.min(at_most);
         while now < until {
-            if self.mesh.has_messages() || self.ring.poll() {
+            if self.mesh.has_messages() || self.ring.poll().await {
                 return true;
             }
             std::hint::spin_loop();

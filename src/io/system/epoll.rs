@@ -14,7 +14,6 @@ use rustix::buffer::spare_capacity;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
-use rustix::net::SendFlags;
 use sunstar_base::Micros;
 use sunstar_base::collections::Map;
 
@@ -67,12 +66,6 @@ impl Epoll {
     /// Cancels a watch. Its one-shot registration stays in the kernel, and a later event is ignored.
     pub(super) fn cancel(&mut self, tag: u64, interest: Interest) {
         self.report_ready_events(tag, epoll_flags(interest));
-    }
-
-    pub(super) fn send(&mut self, tag: u64, socket: BorrowedFd<'_>, bytes: Vec<u8>) {
-        syscall_count::count_syscall();
-        let sent = rustix::net::send(socket, &bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
-        self.completions.push(Completion::Sent(tag, bytes, sent.map_err(Into::into)));
     }
 
     pub(super) fn submit_file_io(&mut self, transfer: FileIo) {

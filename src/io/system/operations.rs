@@ -2,18 +2,21 @@
 
 use std::fs::File;
 use std::io;
+use std::os::fd::AsFd;
 use std::sync::Arc;
 
+use rustix::net::SendFlags;
 use sunstar_base::Micros;
 
 use super::block_memory::AlignedBuffer;
 use super::receive_buffers::ReceivedBuffer;
+use super::syscall_count;
 
 /// The highest tag (caller-chosen ID) that a poll or wake-up operation may have.
 pub(super) const TAG_MAX: u64 = (1 << 60) - 1;
 
 /// The kind of I/O event to wait for on a file descriptor.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Interest {
     Readable,
     Writable,
@@ -42,6 +45,13 @@ pub(crate) enum Completion {
     Sent(u64, Vec<u8>, io::Result<usize>),
     FileIoDone(FileIo, io::Result<usize>),
     WakeFailed(u64),
+}
+
+/// Sends without blocking, for the backends that only report readiness.
+pub(super) fn send_now(tag: u64, socket: impl AsFd, bytes: Vec<u8>) -> Completion {
+    syscall_count::count_syscall();
+    let sent = rustix::net::send(socket, &bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
+    Completion::Sent(tag, bytes, sent.map_err(Into::into))
 }
 
 impl Completion {

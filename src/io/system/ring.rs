@@ -1,10 +1,14 @@
-//! A core's single interface for submitting and awaiting I/O, backed by `io_uring` or `epoll`.
+//! A core's single interface for submitting and awaiting I/O, backed by `io_uring`, glommio or `epoll`.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
+use std::rc::Rc;
+
+use glommio::LocalExecutor;
 
 use super::epoll::Epoll;
-use super::operations::{Completion, FileIo, Interest, TAG_MAX, WaitParams};
+use super::executor::Executor;
+use super::operations::{Completion, FileIo, Interest, TAG_MAX, WaitParams, send_now};
 use super::receive_buffers::ReceivedBuffer;
 use super::uring::{Features, Uring};
 
@@ -12,7 +16,20 @@ use super::uring::{Features, Uring};
 #[expect(clippy::large_enum_variant, reason = "a core has one, and never moves it")]
 pub(crate) enum Ring {
     Uring(Uring),
+    Glommio(Executor),
     Epoll(Epoll),
+}
+
+/// Runs futures that wait for one [`Ring`]. Only on glommio are they ever pending: the other backends block in the kernel.
+pub(crate) struct Runtime(Option<Rc<LocalExecutor>>);
+
+impl Runtime {
+    pub(crate) fn block_on<T>(self, future: impl Future<Output = T>) -> T {
+        match self.0 {
+            Some(executor) => executor.run(future),
+            None => futures_lite::future::block_on(future),
+        }
+    }
 }
 
 impl Ring {
@@ -25,6 +42,11 @@ impl Ring {
         Uring::new(entries, wanted).map(Self::Uring)
     }
 
+    /// Creates a glommio executor for this thread.
+    pub(crate) fn glommio() -> io::Result<Self> {
+        Executor::new().map(Self::Glommio)
+    }
+
     /// Creates an epoll-backed ring for this thread, which makes no `io_uring` system calls.
     pub(crate) fn epoll() -> io::Result<Self> {
         Epoll::new().map(Self::Epoll)
@@ -34,6 +56,7 @@ impl Ring {
     pub(crate) const fn backend(&self) -> &'static str {
         match self {
             Self::Uring(_) => "io_uring",
+            Self::Glommio(_) => "glommio",
             Self::Epoll(_) => "epoll",
         }
     }
@@ -41,7 +64,7 @@ impl Ring {
     pub(crate) const fn features(&self) -> Features {
         match self {
             Self::Uring(ring) => ring.features(),
-            Self::Epoll(_) => Features::NONE,
+            Self::Glommio(_) | Self::Epoll(_) => Features::NONE,
         }
     }
 
@@ -58,6 +81,7 @@ impl Ring {
     pub(crate) fn watch_fd(&mut self, tag: u64, fd: impl AsFd, interest: Interest) {
         match self {
             Self::Uring(ring) => ring.watch_fd(tag, fd, interest),
+            Self::Glommio(executor) => executor.watch_fd(tag, fd.as_fd(), interest),
             Self::Epoll(epoll) => epoll.watch_fd(tag, fd.as_fd(), interest),
         }
     }
@@ -66,6 +90,7 @@ impl Ring {
     pub(crate) fn cancel(&mut self, tag: u64, interest: Interest) {
         match self {
             Self::Uring(ring) => ring.cancel(tag, interest),
+            Self::Glommio(executor) => executor.cancel(tag, interest),
             Self::Epoll(epoll) => epoll.cancel(tag, interest),
         }
     }
@@ -74,7 +99,7 @@ impl Ring {
     pub(crate) fn close(&mut self, descriptor: OwnedFd) {
         match self {
             Self::Uring(ring) => ring.close(descriptor),
-            Self::Epoll(_) => drop(descriptor),
+            Self::Glommio(_) | Self::Epoll(_) => drop(descriptor),
         }
     }
 
@@ -82,7 +107,9 @@ impl Ring {
     pub(crate) fn send(&mut self, tag: u64, socket: impl AsFd, bytes: Vec<u8>) {
         match self {
             Self::Uring(ring) => ring.send(tag, socket, bytes),
-            Self::Epoll(epoll) => epoll.send(tag, socket.as_fd(), bytes),
+            Self::Glommio(_) | Self::Epoll(_) => {
+                self.completions().push(send_now(tag, socket, bytes));
+            }
         }
     }
 
@@ -90,6 +117,7 @@ impl Ring {
     pub(crate) fn submit_file_io(&mut self, transfer: FileIo) {
         match self {
             Self::Uring(ring) => ring.submit_file_io(transfer),
+            Self::Glommio(executor) => executor.submit_file_io(transfer),
             Self::Epoll(epoll) => epoll.submit_file_io(transfer),
         }
     }
@@ -98,30 +126,45 @@ impl Ring {
     pub(crate) fn wake(&mut self, tag: u64, address: &OwnedFd) {
         match self {
             Self::Uring(ring) => ring.wake(tag, address),
-            Self::Epoll(_) => unreachable!("epoll has no messages"),
+            Self::Glommio(_) | Self::Epoll(_) => unreachable!("only io_uring has messages"),
         }
     }
 
     pub(crate) fn recycle_buffer(&mut self, buffer: ReceivedBuffer) {
         match self {
             Self::Uring(ring) => ring.recycle_buffer(buffer),
-            Self::Epoll(_) => unreachable!("epoll receives into no buffer"),
+            Self::Glommio(_) | Self::Epoll(_) => unreachable!("only io_uring lends buffers"),
         }
     }
 
+    /// Returns the runtime on which [`wait`](Self::wait) and [`poll`](Self::poll) must be awaited.
+    pub(crate) fn runtime(&self) -> Runtime {
+        Runtime(match self {
+            Self::Glommio(executor) => Some(executor.glommio.clone()),
+            Self::Uring(_) | Self::Epoll(_) => None,
+        })
+    }
+
+    /// Like [`wait`](Self::wait), for a caller outside the runtime.
+    pub(crate) fn wait_blocking(&mut self, wait: WaitParams) -> bool {
+        self.runtime().block_on(self.wait(wait))
+    }
+
     /// Submits queued operations and waits. Returns whether an event occurred; it may return early without one.
-    pub(crate) fn wait(&mut self, wait: WaitParams) -> bool {
+    pub(crate) async fn wait(&mut self, wait: WaitParams) -> bool {
         match self {
             Self::Uring(ring) => ring.wait(wait),
+            Self::Glommio(executor) => executor.wait(wait).await,
             Self::Epoll(epoll) => epoll.wait(wait),
         }
     }
 
     /// Checks for events without blocking, for busy polling. With `io_uring`, this makes no system call until an event
     /// is ready.
-    pub(crate) fn poll(&mut self) -> bool {
+    pub(crate) async fn poll(&mut self) -> bool {
         match self {
             Self::Uring(ring) => ring.has_events() && ring.wait(WaitParams::NON_BLOCKING),
+            Self::Glommio(executor) => executor.wait(WaitParams::NON_BLOCKING).await,
             Self::Epoll(epoll) => {
                 epoll.yield_to_io_threads();
                 epoll.wait(WaitParams::NON_BLOCKING)
@@ -132,11 +175,15 @@ impl Ring {
     /// Moves the results of completed I/O operations into the given vector, which must be empty.
     pub(crate) fn take_completions(&mut self, empty: &mut Vec<Completion>) {
         assert!(empty.is_empty(), "{} completions were not handled", empty.len());
-        let completions = match self {
+        std::mem::swap(self.completions(), empty);
+    }
+
+    const fn completions(&mut self) -> &mut Vec<Completion> {
+        match self {
             Self::Uring(ring) => &mut ring.completions,
+            Self::Glommio(executor) => &mut executor.completions,
             Self::Epoll(epoll) => &mut epoll.completions,
-        };
-        std::mem::swap(completions, empty);
+        }
     }
 }
 

@@ -33,10 +33,12 @@ use self::layers::{ConfigError, Layers, toml_text};
 use self::machine::MachineResources;
 use self::membership::{InitialCluster, Membership};
 use self::settings::{SETTINGS, Settings};
+use self::types::PreferredBackend;
 use crate::base::ClusterId;
 use crate::client::Access;
 use crate::io::{
-    FoundingConfig, NodeConfig, RespAddress, RespConfig, Security, StoredMap, read_identity,
+    FoundingConfig, IoBackend, NodeConfig, ReactorBackend, RespAddress, RespConfig, Security,
+    StoredMap, read_identity,
 };
 use crate::placement::ShardMap;
 use crate::tls::NodeTls;
@@ -177,6 +179,7 @@ impl Config {
             state: self.settings.initial_state,
         });
         let lane_counts = first.map(|first| first.lane_counts.clone());
+        let (io_backend, reactor_backend) = self.backends();
         Ok(NodeConfig {
             cluster,
             bootstrap_settings,
@@ -185,8 +188,26 @@ impl Config {
             shard_map,
             initial_groups: group_count,
             resp,
+            io_backend,
+            reactor_backend,
             ..node.clone()
         })
+    }
+
+    /// Whether `reactor.backend` asks for glommio, and `reactor.io_backend` demands another backend.
+    pub(crate) fn overrules_glommio(&self) -> bool {
+        self.settings.preferred_backend == PreferredBackend::Glommio
+            && !matches!(self.settings.node.io_backend, IoBackend::Auto | IoBackend::Glommio)
+    }
+
+    const fn backends(&self) -> (IoBackend, ReactorBackend) {
+        match (self.settings.node.io_backend, self.settings.preferred_backend) {
+            (IoBackend::Auto, PreferredBackend::Glommio) => {
+                (IoBackend::PreferGlommio, ReactorBackend::IoUring)
+            }
+            (chosen, PreferredBackend::IoUringBasic) => (chosen, ReactorBackend::IoUringBasic),
+            (chosen, _) => (chosen, ReactorBackend::IoUring),
+        }
     }
 }
 

@@ -9,8 +9,8 @@ use super::types::{
     COMMAND_ID_LIST, COMMAND_SIZE, CPU_LIST, CROSS_GROUP_MODE, EnumSettingType, GROUP_BYTE_SIZE,
     INITIAL_STATE, IO_BACKEND, IntRange, LISTEN_ADDRESS, LISTEN_ADDRESS_OR_NONE, LISTEN_ADDRESSES,
     LOG_FILTER, MEMORY_SIZE, Millis, NODE_ID, NODE_LIST, Optional, OrDefault, PATH,
-    PEER_AND_CLIENT_ADDRESSES, PLAIN_TEXT, PORT_KIND_LIST, REACTOR_BACKEND, REPLICA_COUNT, SECONDS,
-    SEGMENT_SIZE, SettingType, TLS_MODE, TomlType, ZONE_NAME, ZONE_OR_ANY,
+    PEER_AND_CLIENT_ADDRESSES, PLAIN_TEXT, PORT_KIND_LIST, PreferredBackend, REACTOR_BACKEND,
+    REPLICA_COUNT, SECONDS, SEGMENT_SIZE, SettingType, TLS_MODE, TomlType, ZONE_NAME, ZONE_OR_ANY,
 };
 use crate::base::limits::CORES_MAX;
 use crate::base::{GroupId, SLOT_COUNT};
@@ -38,6 +38,7 @@ pub(crate) struct Settings {
     pub(crate) cluster_name: String,
     pub(super) group_count: Option<u32>,
     pub(super) lane_count: Option<u16>,
+    pub(super) preferred_backend: PreferredBackend,
     pub(crate) skip_commands: Vec<LoggedCommandId>,
     pub(crate) password_file: Option<PathBuf>,
     pub(super) tls_cert_file: Option<PathBuf>,
@@ -371,11 +372,11 @@ pub static SETTINGS: &[Setting] = &[
     setting("reactor.io_backend", "io-backend", "NAME")
         .field(&SettingField(IO_BACKEND, |it| &mut it.node.io_backend))
         .with_default("auto")
-        .help("io_uring or epoll to demand either; auto uses epoll only where io_uring is refused"),
+        .help("io_uring, io_uring-basic, glommio or epoll; auto is io_uring, or else epoll"),
     setting("reactor.backend", "reactor-backend", "NAME")
-        .field(&SettingField(REACTOR_BACKEND, |it| &mut it.node.reactor_backend))
+        .field(&SettingField(REACTOR_BACKEND, |it| &mut it.preferred_backend))
         .with_default("io_uring")
-        .help("io_uring, or io_uring-basic to use only the features of Linux 5.11"),
+        .help("What --io-backend auto tries first: io_uring, io_uring-basic or glommio"),
     setting("reactor.task_quota_ms", "task-quota-ms", "MS")
         .field(&SettingField(IntRange(10, 1_000), |it| &mut it.node.task_quota_ms))
         .with_default("10")

@@ -16,7 +16,7 @@ use crate::base::{ClusterVersion, Micros, NodeId};
 use crate::io::CrossGroupMode::{self, Atomic, Refuse, Split};
 use crate::io::InitialState::{self, Auto, Existing, New};
 use crate::io::TlsMode::{self, Allow, Prefer, Require};
-use crate::io::{IoBackend, LoggedCommandId, PortKind, ReactorBackend};
+use crate::io::{IoBackend, LoggedCommandId, PortKind};
 use crate::placement::{NodeInfo, REPLICA_COUNTS, check_zone};
 use crate::wal::SEGMENT_BYTES_MIN;
 
@@ -339,20 +339,35 @@ pub(super) const SEGMENT_SIZE: CustomSettingType<u64> = CustomSettingType {
 pub(super) const IO_BACKEND: EnumSettingType<IoBackend> = EnumSettingType(&[
     ("auto", IoBackend::Auto),
     ("io_uring", IoBackend::IoUring),
+    ("io_uring-basic", IoBackend::IoUringBasic),
+    ("glommio", IoBackend::Glommio),
     ("epoll", IoBackend::Epoll),
 ]);
 
-pub(super) const REACTOR_BACKEND: CustomSettingType<ReactorBackend> = CustomSettingType {
+/// The values of `reactor.backend`. Each only refines `reactor.io_backend`, and none keeps a node from starting.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum PreferredBackend {
+    #[default]
+    IoUring,
+    IoUringBasic,
+    Glommio,
+}
+
+pub(super) const REACTOR_BACKEND: CustomSettingType<PreferredBackend> = CustomSettingType {
     toml_type: TomlType::Text,
     parse: |text| match text.replace('-', "_").as_str() {
-        // `glommio`, the name of the previous event loop, is accepted as an alias.
-        "io_uring" | "ring" | "glommio" => Ok(ReactorBackend::IoUring),
-        "io_uring_basic" => Ok(ReactorBackend::IoUringBasic),
-        _ => Err("write io_uring or io_uring-basic; --io-backend chooses epoll".to_owned()),
+        "io_uring" | "ring" => Ok(PreferredBackend::IoUring),
+        "io_uring_basic" => Ok(PreferredBackend::IoUringBasic),
+        "glommio" => Ok(PreferredBackend::Glommio),
+        _ => Err(
+            "write io_uring, io_uring-basic or glommio; --io-backend chooses among all backends"
+                .to_owned(),
+        ),
     },
     print: |backend| match backend {
-        ReactorBackend::IoUring => "io_uring".to_owned(),
-        ReactorBackend::IoUringBasic => "io_uring-basic".to_owned(),
+        PreferredBackend::IoUring => "io_uring".to_owned(),
+        PreferredBackend::IoUringBasic => "io_uring-basic".to_owned(),
+        PreferredBackend::Glommio => "glommio".to_owned(),
     },
 };
 

@@ -85,6 +85,9 @@ fn serve(
         Err(error) => tracing::error!(error, "SIGHUP: the settings stay as they were"),
     })
     .map_err(Failure::general)?;
+    if config.overrules_glommio() {
+        tracing::warn!("falling back from glommio: --io-backend overrules --reactor-backend");
+    }
     let node = match &config.membership {
         Membership::Initial(_) => config.node_config().inspect(warn_if_moved)?,
         Membership::Joining(joining) => joining::join(&config, joining)?,

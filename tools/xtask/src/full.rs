@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use xshell::cmd;
 
+use crate::gate::DEMAND_IO_URING;
 use crate::step::{Context, Step};
 use crate::{builds, programs};
 
@@ -37,6 +38,11 @@ pub(crate) const STEPS: &[Step] = &[
     Step::new("migration", "Import from Redis, and export", migration),
     Step::new("disks", "Full and failing disks; needs root", disks),
     Step::new("power", "Power loss at 60 points; needs root", power),
+    Step::new(
+        "glommio",
+        "`shipped`, `disks` and `power` with cores on glommio; needs root",
+        glommio,
+    ),
     Step::new("zones", "Six nodes in three zones repair and balance themselves; needs root", zones),
     Step::new("upgrades", "From each release, under load", upgrades),
     Step::new("old-client", "Transactions of the Rust client that locks whole slots", old_client),
@@ -199,6 +205,13 @@ fn disks(context: &Context) -> Result<()> {
 
 fn power(context: &Context) -> Result<()> {
     disk_check(context, &["crash-images", "--images", "60"])
+}
+
+fn glommio(context: &Context) -> Result<()> {
+    // A preference, so that the tests of falling back pass too. One test fails if glommio is not to be had.
+    let _backend = context.shell.push_env("SUNSTAR_REACTOR_BACKEND", "glommio");
+    let _demand = context.shell.push_env(DEMAND_IO_URING, "1");
+    [shipped, disks, power].into_iter().try_for_each(|step| step(context))
 }
 
 fn disk_check(context: &Context, arguments: &[&str]) -> Result<()> {

@@ -6,7 +6,7 @@ use sunstar_admin::EXECUTOR_MEMLOCK;
 
 use super::Finding;
 use crate::config::{IoBackend, NodeConfig};
-use crate::node::backend::{memlock_limit, open_io_uring, raise_memlock};
+use crate::node::backend::{memlock_limit, open_glommio, open_io_uring, raise_memlock};
 use crate::node::preflight::{check_syscalls, raise_descriptor_limit};
 use crate::system::{Features, is_clock_synchronized};
 
@@ -54,10 +54,24 @@ fn check_io_uring(config: &NodeConfig) -> Finding {
         return Finding::ok("io_uring", "not used: the node runs on epoll, as --io-backend says");
     }
     let ring = open_io_uring(config, Features::ALL);
-    if let (Err(error), IoBackend::Auto) = (&ring, config.io_backend) {
+    if let Err(error) = &ring
+        && config.io_backend.may_fall_back()
+    {
         let found =
             Finding::ok("io_uring", "not available: the node runs on epoll, which is slower");
         return found.warn_if(true, &error.to_string());
+    }
+    if config.io_backend.is_glommio() {
+        return match open_glommio(config.io_backend) {
+            Err(error) if config.io_backend.may_fall_back() => {
+                Finding::ok("io_uring", "available, but the node falls back from glommio")
+                    .warn_if(true, &error.to_string())
+            }
+            opened => Finding::from_result(
+                "io_uring",
+                opened.map(|_| "available: the cores run on glommio".to_owned()),
+            ),
+        };
     }
     let release = rustix::system::uname().release().to_string_lossy().into_owned();
     Finding::from_result("io_uring", ring.as_ref().map(|_| format!("available in Linux {release}")))

@@ -97,7 +97,7 @@ fn exchange_messages(mut mesh: CoreMesh, mut ring: Ring) {
         mesh.mark_awake();
         assert_eq!(message_number(&mesh.receive(other.into()).unwrap()), ticket);
     }
-    ring.wait(WaitParams::NON_BLOCKING);
+    ring.wait_blocking(WaitParams::NON_BLOCKING);
 }
 
 #[test]

@@ -16,13 +16,14 @@ struct Harness {
     listener: TcpListener,
 }
 
-/// Runs `test` on epoll, and with each combination of the features of `io_uring` that concern sockets.
+/// Runs `test` on epoll and glommio, and with each combination of the features of `io_uring` that concern sockets.
 fn on_every_backend(test: impl Fn(Harness)) {
     let open = |(multishot, defer_taskrun)| {
         or_stand_aside(Ring::io_uring(32, Features { multishot, defer_taskrun, msg_ring: false }))
     };
     let features = [(false, false), (true, false), (false, true), (true, true)];
-    for ring in features.into_iter().map_while(open).chain([Ring::epoll().unwrap()]) {
+    let others = or_stand_aside(Ring::glommio()).into_iter().chain([Ring::epoll().unwrap()]);
+    for ring in features.into_iter().map_while(open).chain(others) {
         println!("{} {:?}", ring.backend(), ring.features());
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         test(Harness { ring, sockets: Sockets::default(), listener });
