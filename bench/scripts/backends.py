@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
-"""Measures a local cluster on epoll beside io_uring, and prints one JSON line for each load."""
+"""Measures a local cluster on each backend, and prints one JSON line for each load."""
 
 import argparse
 import json
 import statistics
 import subprocess
 
-BACKENDS = ["io_uring", "epoll"]
+BACKENDS = ["io_uring", "glommio", "epoll"]
 # Workload, clients, and commands in flight.
 LOADS = [("put", 1, 1), ("put", 50, 50), ("get", 50, 50), ("mixed", 4, 256)]
 
@@ -22,6 +22,12 @@ def throughput(server: str, backend: str, load: tuple[str, int, int], seconds: i
     return float(json.loads(done.stdout)["ops_per_s"])
 
 
+def over_io_uring(rounds: list[dict[str, float]], backend: str) -> dict[str, float]:
+    """The ratios of the rates within each round."""
+    ratios = [round(rates[backend] / rates["io_uring"], 2) for rates in rounds]
+    return {"median": statistics.median(ratios), "min": min(ratios), "max": max(ratios)}
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("server", help="the sunstar program")
@@ -31,13 +37,14 @@ def main() -> None:
     for load in LOADS:
         rounds = []
         for number in range(options.rounds):
-            order = BACKENDS if number % 2 else BACKENDS[::-1]
+            first = number % len(BACKENDS)
+            order = BACKENDS[first:] + BACKENDS[:first]
             rounds.append({name: throughput(options.server, name, load, options.seconds) for name in order})
-        ratios = [round(rates["epoll"] / rates["io_uring"], 2) for rates in rounds]
         line = {
             **dict(zip(["workload", "clients", "in_flight"], load, strict=True)),
             "ops_per_s": {name: statistics.median(rates[name] for rates in rounds) for name in BACKENDS},
-            "ratio": {"median": statistics.median(ratios), "min": min(ratios), "max": max(ratios)},
+            "ratio": over_io_uring(rounds, "epoll"),
+            "glommio_ratio": over_io_uring(rounds, "glommio"),
         }
         print(json.dumps(line), flush=True)
 
