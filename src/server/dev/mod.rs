@@ -76,6 +76,9 @@ fn run_cluster(
         nodes.push(Node::start(plan, options.io_backend.as_deref()).map_err(Failure::general)?);
     }
     await_ready(nodes, interrupt)?;
+    nodes.iter_mut().try_for_each(Node::write_pid_file).map_err(|error| {
+        Failure::general(format!("cannot write to {}: {error}", folder.path().display()))
+    })?;
     print_addresses(nodes, folder);
     let mut code = ExitCode::SUCCESS;
     if options.duration_s > 0 {

@@ -9,6 +9,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempPath;
 
 use super::signals::SignalListener;
 use crate::base::NodeId;
@@ -21,6 +22,8 @@ pub(crate) struct Node {
     pub(crate) log_path: PathBuf,
     /// The child process, or `None` once its exit has been observed.
     child: Option<Child>,
+    /// The file with the process ID. It is removed when the node exits, because another process may then get that ID.
+    pid_file: Option<TempPath>,
 }
 
 /// A node's files and addresses.
@@ -59,7 +62,14 @@ impl Node {
         for setting in SETTINGS.iter().filter(|setting| setting.section() != "logging") {
             command.env_remove(setting.env_variable());
         }
-        Ok(Self { setup, log_path, child: Some(command.spawn()?) })
+        Ok(Self { setup, log_path, child: Some(command.spawn()?), pid_file: None })
+    }
+
+    /// Writes the process ID to a file beside the log, for scripts that kill the node.
+    pub(crate) fn write_pid_file(&mut self) -> io::Result<()> {
+        let Some(pid) = self.pid() else { return Ok(()) };
+        let path = TempPath::try_from_path(self.log_path.with_extension("pid"))?;
+        fs::write(self.pid_file.insert(path), format!("{pid}\n"))
     }
 
     /// Returns the process ID while the node is running.
@@ -70,7 +80,7 @@ impl Node {
     /// Returns the node's exit status, only on the first call after it has exited.
     pub(crate) fn take_exit_status(&mut self) -> Option<ExitStatus> {
         let end = self.child.as_mut()?.try_wait().ok().flatten()?;
-        self.child = None;
+        (self.child, self.pid_file) = (None, None);
         Some(end)
     }
 

@@ -22,6 +22,9 @@ pub(crate) struct Options {
     /// ports if any of the three is taken. Plain clients get three other ports, by default from 7379
     #[arg(long, value_name = "PORT")]
     pub(crate) resp_port: Option<u16>,
+    /// First of those three other ports for Redis clients [default: 7379, or free ports]
+    #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..=65_533))]
+    pub(crate) other_resp_port: Option<u16>,
     /// Cores per node
     #[arg(long, value_name = "CORES", default_value = "1")]
     pub(crate) smp: u64,
@@ -29,7 +32,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "CPUS")]
     pub(crate) cpuset: Option<String>,
     /// The nodes' interface to the kernel [default: auto]
-    #[arg(long, value_name = "NAME", value_parser = ["auto", "io_uring", "epoll"])]
+    #[arg(long, value_name = "NAME", value_parser = ["auto", "io_uring", "io_uring-basic", "glommio", "epoll"])]
     pub(crate) io_backend: Option<String>,
     /// Raft groups to spread the keys over, as `redis-benchmark --cluster` needs [default: one per core, with all keys in
     /// one until spreading pays]

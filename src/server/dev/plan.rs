@@ -112,7 +112,8 @@ fn write_config_files(folder: &Path, ids: &[NodeId], options: &Options) -> Resul
     };
     let nodes: Vec<_> = (0..).zip(ids).map(node_info).collect();
     let resp = resp_base_port(options, first + NODE_COUNT * PORTS_PER_NODE);
-    let second = second_listener_base_port(first, resp)?;
+    let second =
+        options.other_resp_port.map_or_else(|| second_listener_base_port(first, resp), Ok)?;
     let (plain, cluster) = if options.resp_forward { (resp, second) } else { (second, resp) };
     let memory = MachineResources::detect().memory_bytes / 2 / u64::from(NODE_COUNT);
     for (position, node) in (0..).zip(&nodes) {
