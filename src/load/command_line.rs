@@ -5,11 +5,15 @@ use std::fs::File;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 use serde::Serialize;
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::flag;
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::slot_runs;
 use sunstar_cli::access::AccessFlags;
@@ -92,8 +96,8 @@ struct Arguments {
     /// Format of the final report.
     #[arg(long, value_enum, default_value = "text")]
     output: OutputFormat,
-    /// Record every command and its outcome in this file, for sunstar-check. Use an empty cluster:
-    /// the check cannot account for values written earlier.
+    /// Record every command and its outcome in this file, for `sunstar inspect history`. The keys of
+    /// an earlier load would fail that check. Ctrl-C ends the load early, and completes the file.
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
     /// Also write the latencies to this file, as a percentile distribution (.hgrm).
@@ -275,9 +279,18 @@ fn run_benchmark(arguments: &Arguments) -> Result<bool, String> {
     if let Some(rates) = &arguments.sweep {
         return measure_sweep(arguments, &options, type_workload, rates);
     }
+    let is_stopped = Arc::new(AtomicBool::new(false));
+    if arguments.history.is_some() {
+        // A history that lacks its last commands cannot be checked, so only a second signal ends the process at once.
+        for signal in [SIGINT, SIGTERM] {
+            flag::register_conditional_shutdown(signal, 128 + signal, Arc::clone(&is_stopped))
+                .and_then(|_| flag::register(signal, Arc::clone(&is_stopped)))
+                .expect("the signal can be caught");
+        }
+    }
     let mut on_progress = |progress| {
         errln!("{progress}");
-        true
+        !is_stopped.load(Ordering::Relaxed)
     };
     let report = super::run_with_data_type(&options, type_workload, &mut on_progress)
         .map_err(|error| error.to_string())?;

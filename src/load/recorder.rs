@@ -1,4 +1,4 @@
-//! Records every benchmark command in a history file, for `sunstar-check`.
+//! Records every benchmark command in a history file, for `sunstar inspect history`.
 
 use std::fs::File;
 use std::io::BufWriter;

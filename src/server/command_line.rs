@@ -81,6 +81,7 @@ pub(crate) fn command() -> Command {
         .subcommand(start::command())
         .subcommand(dev::command())
         .subcommands(keys::commands())
+        .subcommand(keys::session_command())
         .subcommand(load::command_line::command("bench"))
         .subcommand(migration::import_command())
         .subcommand(backup::export_command())
@@ -100,7 +101,7 @@ pub(crate) fn command() -> Command {
 
 /// The subcommands that connect to a cluster, and therefore accept credential and TLS flags.
 pub(crate) const REMOTE_COMMANDS: &[&str] =
-    &["ctl", "export", "import", "put", "append", "get", "delete"];
+    &["ctl", "export", "import", "put", "append", "get", "delete", "session"];
 
 const EXAMPLES: &str = "\
 Try it:

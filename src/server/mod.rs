@@ -5,7 +5,7 @@
 //! | `cli` | flags and text that subcommands share |
 //! | `config` | the table of settings, their sources, and the checks between them |
 //! | `remote` | calling running nodes |
-//! | `keys` | `put`, `append`, `get` and `delete` |
+//! | `keys` | `put`, `append`, `get`, `delete` and `session` |
 //! | `node` | `start`, `check` and the repairs of a stopped node |
 //! | `backup`, `migration` | data out and in: `ctl backup`, `ctl restore`, `export`, `import` |
 //! | `inspect`, `ctl`, `dev` | the subcommands of these names |
@@ -77,6 +77,7 @@ pub fn main() -> ExitCode {
         ("start", _) => Ok(node::start::run(file, matches, export_rdb, backup::BACKEND_FACTORY)),
         ("dev", _) => dev::run(matches),
         ("put" | "append" | "get" | "delete", _) => Ok(keys::run(name, matches)),
+        ("session", _) => Ok(keys::open_session(matches)),
         ("import", _) => migration::import(matches),
         ("export", _) => backup::export(matches),
         ("bench", _) => Ok(load::command_line::run("sunstar", matches)),
@@ -87,6 +88,7 @@ pub fn main() -> ExitCode {
         }
         ("inspect", Some(("backup", matches))) => backup::inspect(matches),
         ("inspect", Some(("backups", matches))) => backup::list(matches),
+        ("inspect", Some(("history", matches))) => inspect::check_history(matches),
         ("inspect", Some((name, matches))) => inspect::inspect(name, matches),
         ("recover-password", _) => node::recover_password::run(file.as_deref(), matches),
         ("recover-quorum", _) => node::recover_quorum::run(file.as_deref(), matches),
@@ -102,6 +104,7 @@ pub fn main() -> ExitCode {
 fn handles_stop_signals(name: &str, matches: &ArgMatches) -> bool {
     match (name, matches.subcommand()) {
         ("ctl", Some(("backup", matches))) => matches.get_flag("follow"),
+        ("bench", _) => matches.contains_id("history"),
         _ => matches!(name, "start" | "dev"),
     }
 }

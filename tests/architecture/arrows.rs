@@ -26,6 +26,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "io",
             "client",
             "commands",
+            "history",
             "load",
         ],
     ),

@@ -43,6 +43,29 @@ fn assert_fails(command: &mut Command, code: i32, cause: &str) {
 }
 
 #[test]
+fn a_write_that_is_repeated_in_a_session_counts_once() {
+    let cluster = testbed().start(ONE);
+    let session = String::from_utf8(done(&mut at(&cluster, b"session"))).unwrap();
+    let once = |line: &str, sequence: u32| {
+        at(
+            &cluster,
+            format!("{line} --session {} --sequence {sequence}", session.trim()).as_bytes(),
+        )
+    };
+    assert_fails(&mut once("delete k", 1), 4, "no such key");
+    assert_eq!(done(&mut once("put k a", 2)), b"OK\n");
+    for _ in 0..2 {
+        assert_eq!(done(&mut once("append k b", 3)), b"2\n");
+        assert_eq!(done(&mut once("delete k", 4)), b"OK\n");
+    }
+    assert_eq!(done(&mut once("put k a", 2)), b"OK\n");
+    assert_fails(&mut once("put k a", 3), 1, "has used this --sequence");
+    assert_fails(&mut at(&cluster, b"put k a --session s --sequence 1"), 1, "`sunstar session`");
+    assert_fails(&mut at(&cluster, b"put k a --session s"), 2, "--sequence");
+    assert_fails(&mut at(&cluster, b"get k"), 4, "no such key");
+}
+
+#[test]
 fn a_key_is_written_read_and_deleted() {
     let cluster = testbed().start(ONE);
     let node = &cluster.all()[0];

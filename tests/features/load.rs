@@ -4,7 +4,9 @@ use std::process::Output;
 
 use serde_json::Value;
 use sunstar_testbed::resp::Connection;
+use sunstar_testbed::{Process, Signal, wait_until};
 
+use crate::support::manual::read;
 use crate::support::resp::start;
 use crate::support::{ONE, testbed};
 
@@ -50,6 +52,26 @@ fn every_type_is_loaded_in_both_protocols_and_stays_bounded() {
         assert!(String::from_utf8_lossy(&output.stdout).contains("WRONGTYPE"), "{output:?}");
         assert_eq!(output.status.code(), Some(1));
     }
+}
+
+#[test]
+fn an_interrupted_load_leaves_a_history_whose_check_can_fail() {
+    let (cluster, _) = start(ONE, true);
+    let [file, log] = ["history", "load.log"].map(|name| cluster.directory().join(name));
+    let check = || testbed().command().args(["inspect", "history"]).arg(&file).output().unwrap();
+    assert_eq!(check().status.code(), Some(2));
+
+    let mut command = testbed().command();
+    command.args("bench --workload append --keys 20 --rate 100 --duration 1h".split(' '));
+    command.args(["--target", &cluster.targets()[0], "--history"]).arg(&file);
+    let mut load = Process::spawn_logged(&mut command, &log).unwrap();
+    wait_until("the load runs", || read(&log).contains("ops/s"));
+    load.signal(Signal::INT);
+    assert!(load.await_exit().success() && check().status.success(), "{:?}", check());
+
+    // The reply to an append that ran twice.
+    std::fs::write(&file, read(&file).replacen("\"number\":16", "\"number\":32", 1)).unwrap();
+    assert_eq!(check().status.code(), Some(1), "{}", read(&file));
 }
 
 #[test]

@@ -16,18 +16,22 @@ pub(crate) fn command() -> Command {
     let per_core = |name, about| subcommand(name, about).arg(core.clone()).arg(group.clone());
     let about_sessions =
         "Show the sessions in each group's newest snapshot, and the requests logged after it";
-    command_with_subcommands("inspect", "Show and verify the data directory of a stopped node")
-        .after_help(INSPECT_HELP)
-        .subcommands([
-            subcommand("superblock", "Show both superblock slots and which is current"),
-            backup::inspect_command().arg(output_flag()),
-            backup::list_command().arg(output_flag()),
-            subcommand("map", "Show the node's shard map: nodes, groups, slots"),
-            per_core("log", "Show log segments, batches, and each group's entries in them")
-                .arg(entries),
-            per_core("snapshot", "Show each snapshot's group, log position and contents"),
-            per_core("sessions", about_sessions),
-        ])
+    command_with_subcommands(
+        "inspect",
+        "Show and verify a stopped node's data directory, a backup or a history",
+    )
+    .after_help(INSPECT_HELP)
+    .subcommands([
+        subcommand("superblock", "Show both superblock slots and which is current"),
+        backup::inspect_command().arg(output_flag()),
+        backup::list_command().arg(output_flag()),
+        subcommand("map", "Show the node's shard map: nodes, groups, slots"),
+        per_core("log", "Show log segments, batches, and each group's entries in them")
+            .arg(entries),
+        per_core("snapshot", "Show each snapshot's group, log position and contents"),
+        per_core("sessions", about_sessions),
+        super::history::command(),
+    ])
 }
 
 const INSPECT_HELP: &str = "\

@@ -12,6 +12,7 @@
 //! checksum is verified. Exit code 0: no damage; 1: damage was found and listed; 2: nothing could be read.
 
 mod arguments;
+mod history;
 mod location;
 mod log;
 mod map;
@@ -27,6 +28,7 @@ use clap::ArgMatches;
 
 pub(super) use self::arguments::command;
 use self::arguments::{CORE_ARG, ENTRIES_ARG, GROUP_ARG, PATH_ARG};
+pub(super) use self::history::check_history;
 use self::location::{Filter, PathToInspect};
 use self::report::Report;
 use crate::base::GroupId;

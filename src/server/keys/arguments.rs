@@ -1,4 +1,4 @@
-//! The command lines of `put`, `append`, `get` and `delete`, and the key and value that they name.
+//! The command lines of `put`, `append`, `get`, `delete` and `session`, and the key and value that they name.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use sunstar_cli::seconds::parse_duration;
-use sunstar_cli::{bool_flag, byte_size, errln, output_flag, ports};
+use sunstar_cli::{bool_flag, byte_size, errln, number_flag, output_flag, ports, value_flag};
 
 use crate::base::limits::{LONG_KEY_MAX, LONG_VALUE_MAX};
 use crate::client::CommandError;
@@ -54,8 +54,8 @@ pub(super) struct Request {
     pub(super) key: Vec<u8>,
     /// The value to write. Empty for `get` and `delete`.
     pub(super) value: Vec<u8>,
-    pub(super) targets: Vec<String>,
-    pub(super) timeout: Duration,
+    /// The session and sequence number by which the cluster recognises a repeat of this write.
+    pub(super) identity: Option<(String, u64)>,
 }
 
 /// Returns the definitions of `put`, `append`, `get` and `delete`.
@@ -78,11 +78,31 @@ pub(crate) fn commands() -> impl Iterator<Item = Command> {
             .after_help(AFTER_HELP)
             .arg(bytes(KEY_ARG).value_name("KEY").required(true).help("The key"))
             .args(verb.takes_value().then_some(value))
+            .arg(bool_flag("hex-key", "KEY is in hexadecimal, as one with a zero byte must be"))
+            .args(identity_flags().into_iter().filter(|_| verb != KeyCommand::Get))
             .args(common_flags())
     })
 }
 
-fn common_flags() -> [Arg; 4] {
+pub(crate) fn session_command() -> Command {
+    Command::new("session")
+        .about("Print a new session, in which writes can be repeated safely for 24 hours")
+        .args(common_flags())
+}
+
+fn identity_flags() -> [Arg; 2] {
+    let help = "A session from `sunstar session`. A repeat with the same key, session and --sequence returns the \
+                first result and changes nothing";
+    [
+        value_flag("session", "SESSION", help).requires("sequence"),
+        number_flag("sequence", "NUMBER")
+            .value_parser(value_parser!(u64).range(1..=i64::MAX.unsigned_abs()))
+            .requires("session")
+            .help("The number of this write in its session; count up from 1"),
+    ]
+}
+
+fn common_flags() -> [Arg; 3] {
     let long = |name| Arg::new(name).long(name);
     [
         long("target")
@@ -97,7 +117,6 @@ fn common_flags() -> [Arg; 4] {
             .value_parser(parse_timeout)
             .default_value("10s")
             .help("How long to wait for a node, and then for the outcome, retries included"),
-        bool_flag("hex-key", "KEY is in hexadecimal, as one with a zero byte must be"),
         output_flag(),
     ]
 }
@@ -131,9 +150,10 @@ impl Request {
             }
             Some(_) => read_input().map_err(|error| format!("standard input: {error}"))?,
         };
-        let targets = matches.get_many("target").expect("it has a default").cloned().collect();
-        let timeout = *matches.get_one("timeout").expect("it has a default");
-        Ok(Self { verb, key, value, targets, timeout })
+        // `get` has no such flags.
+        let session = matches.try_get_one::<String>("session").ok().flatten().cloned();
+        let identity = session.map(|it| (it, *matches.get_one("sequence").expect("required")));
+        Ok(Self { verb, key, value, identity })
     }
 }
 

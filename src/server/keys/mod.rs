@@ -1,7 +1,8 @@
 //! `sunstar put`, `append`, `get` and `delete`: one command on one key, by the native client.
 //!
 //! The client retries through failovers without executing anything twice. An outcome that it cannot determine within
-//! `--timeout` is reported as unknown.
+//! `--timeout` is reported as unknown. The client's session ends with the process, so a script that repeats such a write
+//! names it by a `sunstar session` and a sequence number, as Redis clients do with `ONCE`.
 
 mod arguments;
 mod outcome;
@@ -13,11 +14,11 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 
-pub(super) use self::arguments::commands;
 use self::arguments::{KeyCommand, Request};
+pub(super) use self::arguments::{commands, session_command};
 use self::outcome::KeyCommandOutcome;
 use crate::client::blocking::{Client, ConnectError};
-use crate::client::{ClientError, Options};
+use crate::client::{ClientError, Options, Reply};
 use sunstar_cli::{ports, wants_json};
 use sunstar_remote::admin_request::now;
 use sunstar_remote::client_port;
@@ -26,14 +27,29 @@ use sunstar_remote::connection::auth_and_tls;
 pub(super) fn run(name: &str, matches: &ArgMatches) -> ExitCode {
     let request = Request::from_args(name, matches).map_err(KeyCommandOutcome::Invalid);
     let outcome = request.and_then(|request| {
-        let mut client = connect(&request.targets, request.timeout)?;
+        let mut client = connect(matches)?;
         execute_request(&mut client, &request).map_err(KeyCommandOutcome::from)
     });
     outcome.unwrap_or_else(|failure| failure).report(wants_json(matches))
 }
 
+/// Runs `sunstar session`.
+pub(super) fn open_session(matches: &ArgMatches) -> ExitCode {
+    // A session is valid for all keys, so any key can route the call.
+    let outcome = connect(matches).and_then(|mut client| {
+        Ok(match client.call(b"", &[b"SESSION", b"OPEN"])?.value {
+            Reply::Bulk(name) => KeyCommandOutcome::Session(String::from_utf8_lossy(&name).into()),
+            other => KeyCommandOutcome::from_error_reply(other),
+        })
+    });
+    outcome.unwrap_or_else(|failure| failure).report(wants_json(matches))
+}
+
 /// Connects, waiting for a node that is still starting. Fails early if the ports are closed or speak another protocol.
-fn connect(targets: &[String], timeout: Duration) -> Result<Client, KeyCommandOutcome> {
+fn connect(matches: &ArgMatches) -> Result<Client, KeyCommandOutcome> {
+    let targets: &Vec<String> =
+        &matches.get_many("target").expect("it has a default").cloned().collect();
+    let timeout: Duration = *matches.get_one("timeout").expect("it has a default");
     let failed = |error: ConnectError| match error {
         ConnectError::Refused(_) => KeyCommandOutcome::Rejected(format!(
             "{error}; check --user, --password-file and --cacert"
@@ -98,9 +114,25 @@ fn check_ports(targets: &[String]) -> Result<(), String> {
 
 fn execute_request(
     client: &mut Client,
-    Request { verb, key, value, .. }: &Request,
+    Request { verb, key, value, identity }: &Request,
 ) -> Result<KeyCommandOutcome, ClientError> {
     use KeyCommandOutcome::{Done, Length, NotFound, Value};
+    if let Some((session, sequence)) = identity {
+        let command: &[&[u8]] = match verb {
+            KeyCommand::Put => &[b"SET", key, value],
+            KeyCommand::Append => &[b"APPEND", key, value],
+            KeyCommand::Delete => &[b"DEL", key],
+            KeyCommand::Get => unreachable!("`get` takes no session"),
+        };
+        let sequence = sequence.to_string();
+        let once: &[&[u8]] = &[b"ONCE", key, session.as_bytes(), sequence.as_bytes()];
+        return Ok(match (verb, client.call(key, &[once, command].concat())?.value) {
+            (KeyCommand::Put, Reply::Simple(_)) | (KeyCommand::Delete, Reply::Integer(1)) => Done,
+            (KeyCommand::Append, Reply::Integer(length)) => Length(length),
+            (KeyCommand::Delete, Reply::Integer(0)) => NotFound,
+            (_, other) => KeyCommandOutcome::from_error_reply(other),
+        });
+    }
     Ok(match verb {
         KeyCommand::Put => client.put(key, value).map(|_| Done)?,
         KeyCommand::Append => Length(client.append(key, value)?.value),

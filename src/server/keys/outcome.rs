@@ -8,7 +8,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use sunstar_cli::failure::Failure;
 
-use crate::client::ClientError;
+use crate::base::signal::SEQUENCE_FORGOTTEN;
+use crate::client::{ClientError, Reply};
 
 #[derive(Debug)]
 pub(super) enum KeyCommandOutcome {
@@ -17,6 +18,8 @@ pub(super) enum KeyCommandOutcome {
     Length(i64),
     /// The value that a get returned.
     Value(Vec<u8>),
+    /// The name of a new session.
+    Session(String),
     NotFound,
     /// The command was not and will not be executed.
     Rejected(String),
@@ -41,6 +44,15 @@ impl From<ClientError> for KeyCommandOutcome {
 }
 
 impl KeyCommandOutcome {
+    /// Converts a reply of `ONCE` or `SESSION` that is not the command's result.
+    pub(super) fn from_error_reply(reply: Reply) -> Self {
+        match reply {
+            Reply::Error(text) if text == SEQUENCE_FORGOTTEN => Self::Unknown(text),
+            Reply::Error(text) => Self::Rejected(text.replace("SESSION OPEN", "`sunstar session`")),
+            _ => Self::Rejected("another command has used this --sequence: count up".to_owned()),
+        }
+    }
+
     /// Prints the outcome and returns the exit code.
     pub(super) fn report(&self, as_json: bool) -> ExitCode {
         let mut output = io::stdout().lock();
@@ -50,8 +62,8 @@ impl KeyCommandOutcome {
             // A broken pipe is not an error, because a reader such as `head` exits early.
             Err(error) if error.kind() != ErrorKind::BrokenPipe => {
                 let code = Failure::general(format!("standard output: {error}")).report();
-                // Failing to print is fatal only for `get`. For a write, the exit code must say whether the write happened.
-                if matches!(self, Self::Value(_)) {
+                // Failing to print is fatal only for `get` and `session`. For a write, the exit code must say whether the write happened.
+                if matches!(self, Self::Value(_) | Self::Session(_)) {
                     return code;
                 }
             }
@@ -64,6 +76,7 @@ impl KeyCommandOutcome {
         match self {
             Self::Done => writeln!(output, "OK"),
             Self::Length(length) => writeln!(output, "{length}"),
+            Self::Session(name) => writeln!(output, "{name}"),
             Self::Value(value) => {
                 let is_line_open = output.is_terminal() && !value.ends_with(b"\n");
                 output.write_all(value)?;
@@ -85,6 +98,7 @@ impl KeyCommandOutcome {
                     json!({ "outcome": "done", "length": value.len(), "value_base64": STANDARD.encode(value) })
                 }
             },
+            Self::Session(name) => json!({ "outcome": "done", "session": name }),
             Self::NotFound => json!({ "outcome": "not_found" }),
             Self::Rejected(message) => failed("rejected", message),
             Self::Unknown(message) => failed("unknown", message),
@@ -95,7 +109,7 @@ impl KeyCommandOutcome {
 
     fn to_failure(&self) -> Option<Failure> {
         match self {
-            Self::Done | Self::Length(_) | Self::Value(_) => None,
+            Self::Done | Self::Length(_) | Self::Value(_) | Self::Session(_) => None,
             Self::NotFound => Some(Failure::not_found("no such key")),
             Self::Rejected(message) => Some(Failure::general(message)),
             Self::Unknown(message) | Self::Unreachable(message) => {
