@@ -154,11 +154,12 @@ mod tests {
             include_str!("../redis-py/check.py"),
             include_str!("../ioredis/check.js"),
             include_str!("../node-redis/check.js"),
+            include_str!("../redis-rs/src/main.rs"),
         ];
         let blocks = include_str!("../../../../docs/recipes.md").split("```").skip(1).step_by(2);
         let recipes: Vec<&str> = blocks
             .filter_map(|block| block.split_once('\n'))
-            .filter(|(language, _)| ["python", "js"].contains(language))
+            .filter(|(language, _)| ["python", "js", "rust"].contains(language))
             .map(|(_, recipe)| recipe)
             .collect();
         assert_eq!(recipes.len(), programs.len());
