@@ -11,7 +11,7 @@
 //! | `disk` | a running core's log segments and snapshots |
 //! | `system` | safe wrappers of the kernel's interfaces |
 //!
-//! The administration port, in the folder `admin`, is a separate crate that this one depends on.
+//! The administration port is the crate `sunstar-admin`, which this one depends on.
 //!
 //! On the server, only this module accesses sockets, files, threads and clocks.
 

@@ -101,7 +101,7 @@ fn many_connections_hold_no_more_than_one_bound() {
     cluster.node(0).await_log("more than any other");
     let grown = cluster.node(0).process().resident_bytes().saturating_sub(before);
     // The bound allows for buffers that grow by doubling, one event-loop turn's replies, and freed memory
-    // that the allocator retains (`io/memory.rs`). Up to about 170 MiB was observed.
+    // that the allocator retains (`io/system/allocator.rs`). Up to about 170 MiB was observed.
     let tried = GREEDY / 2 * (3 + 8) * MIB;
     assert!(grown < tried as u64 / 2, "{} MiB more than before", grown >> 20);
 
