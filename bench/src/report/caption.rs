@@ -10,8 +10,8 @@ use crate::rig::Rig;
 
 /// What the captions of one run have in common.
 pub(super) struct Caption {
-    server: String,
-    machine: String,
+    /// One sentence that names the server and the machine.
+    pub(super) setup: String,
 }
 
 impl Caption {
@@ -22,15 +22,15 @@ impl Caption {
         let is_built_now = rig.options.sunstar.is_none() && std::env::var_os("CARGO").is_some();
         let commit = commit.or_else(|| is_built_now.then(checked_out).flatten());
         let commit = commit.map(|commit| format!(" at commit `{commit}`")).unwrap_or_default();
-        let server = format!("Sunstar {}{commit}", nodes::version(&rig.sunstar)?);
-        Ok(Self { server, machine: machine()? })
+        let version = nodes::version(&rig.sunstar)?;
+        Ok(Self { setup: format!("Sunstar {version}{commit}, on {}.", machine()?) })
     }
 
     pub(super) fn text(&self, peer: Option<String>, probes_us: &[f64]) -> String {
-        let Self { server, machine } = self;
-        let peer = peer.map(|peer| format!(", {peer}")).unwrap_or_default();
+        let Self { setup } = self;
+        let peer = peer.map(|peer| format!("With {peer}. ")).unwrap_or_default();
         let disk = range(Spread::of(probes_us.iter().copied()));
-        format!("{server}{peer}. {machine}.\nA raw durable write took {disk} µs.")
+        format!("{setup}\n{peer}A raw durable write took {disk} µs.")
     }
 }
 

@@ -1,7 +1,8 @@
 //! Measures everything that `docs/benchmarks.md` shows, and writes its tables.
 //!
 //! Each section is printed and written as soon as it is measured, under a caption of its own. So a section can be
-//! repeated alone, and one that fails costs none of the others.
+//! repeated alone, and one that fails costs none of the others. Once a run has written every section, the server and
+//! the machine move from the captions to the top of the page.
 
 mod caption;
 mod failover;
@@ -78,6 +79,11 @@ pub(crate) fn run(options: &Options) -> Result<(), BenchError> {
         }
     }
     if failed.is_empty() {
+        // A section that was not measured still relies on the setup that the page names.
+        let is_complete = Section::value_variants().iter().all(|it| sections.contains(it));
+        if is_complete && let Some(checkout) = &options.write {
+            page::state_once(&checkout.join(PAGE), SETUP_PART, &caption.setup)?;
+        }
         return Ok(());
     }
     let names = failed.join(",");
@@ -136,6 +142,7 @@ impl Section {
         if self.has_headlines() {
             page::check(&checkout.join(README), &self.name())?;
         }
+        page::check(&checkout.join(PAGE), SETUP_PART)?;
         page::check(&checkout.join(PAGE), &self.name())
     }
 
@@ -173,6 +180,7 @@ impl Section {
 
 const PAGE: &str = "docs/benchmarks.md";
 const README: &str = "README.md";
+const SETUP_PART: &str = "setup";
 
 #[cfg(test)]
 mod tests {

@@ -25,7 +25,7 @@ const NAMES: [&str; 6] = [
     "p99, ms",
     "p99.9, ms",
     "Bytes that the leader writes for a client's byte",
-    "Peak memory of the leader, MiB",
+    "Peak memory of the leader without child processes, MiB",
     "Restart of all three, s",
 ];
 

@@ -29,6 +29,20 @@ pub(super) fn check(page: &Path, name: &str) -> Result<(), BenchError> {
 pub(super) fn replace(page: &Path, name: &str, content: &str) -> Result<(), BenchError> {
     let (mut text, part) = locate(page, name)?;
     text.replace_range(part, content);
+    write(page, &text)
+}
+
+/// Removes every copy of `line` from the page, and makes it the part called `name`.
+///
+/// # Errors
+/// As `replace`.
+pub(super) fn state_once(page: &Path, name: &str, line: &str) -> Result<(), BenchError> {
+    let (mut text, part) = locate(page, name)?;
+    text.replace_range(part, line);
+    write(page, &text.replace(&format!("\n{line}\n"), "\n"))
+}
+
+fn write(page: &Path, text: &str) -> Result<(), BenchError> {
     std::fs::write(page, text).map_err(BenchError::io(format!("writing {}", page.display())))
 }
 
@@ -59,5 +73,14 @@ mod tests {
             assert!(error.contains(&format!("<!--/{name}-->")), "{error}");
         }
         assert_eq!(std::fs::read_to_string(&file).unwrap(), page("new"));
+    }
+
+    #[test]
+    fn a_repeated_line_moves_into_its_part() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "<!--a-->old<!--/a-->\nnew\none\n\nnew\nnot new\n").unwrap();
+        state_once(file.path(), "a", "new").unwrap();
+        let text = std::fs::read_to_string(&file).unwrap();
+        assert_eq!(text, "<!--a-->new<!--/a-->\none\n\nnot new\n");
     }
 }
