@@ -47,7 +47,8 @@ pub use server::{EXECUTOR_MEMLOCK, Server};
 pub use users::UserOperation;
 // The request and response bodies, for clients of the administration port.
 pub use sunstar_reactor::{
-    GroupError, GroupMembers, GroupOperation, GroupPlacement, GroupProgress, GroupRefusal,
-    MapHistoryEntry, MemberProgress, NodePlacement, PlacementOperation, PlacementView,
+    ChangePreview, GroupError, GroupMembers, GroupOperation, GroupPlacement, GroupProgress,
+    GroupRefusal, MapHistoryEntry, MemberProgress, NodePlacement, PlacementOperation,
+    PlacementView,
 };
 pub use sunstar_resp::validate_setting;

@@ -314,6 +314,10 @@ rules! {
             takes_long_script_keys,
             /// Whether only an administrator can mark a restore as unfinished, or remove that mark.
             guards_restore_marker,
+            /// Whether a join may name its group, which may be one that has left, and that group's members.
+            joins_named_groups,
+            /// Whether the shard master's leader can say what a change would move, without making it.
+            previews_changes,
         }
     }
 }

@@ -22,6 +22,17 @@ pub enum Command {
         /// The known incarnation (data directory ID) of each node, sorted by node.
         incarnations: Vec<(NodeId, Incarnation)>,
     },
+    /// Adds one group or takes back one that is leaving, and evens out the slots. Requires cluster version 8.
+    JoinGroup {
+        /// The next free ID, or a group that is leaving.
+        group: GroupId,
+        /// The group's members, ascending. If empty, a new group's are chosen, and a known group keeps its own.
+        members: Vec<NodeId>,
+        /// The number of lanes of a new group.
+        lanes: u16,
+        /// As in `Join`.
+        incarnations: Vec<(NodeId, Incarnation)>,
+    },
     /// Marks groups as leaving, and gives their slots to the remaining groups.
     Leave {
         /// The groups to remove from the cluster.
@@ -112,6 +123,14 @@ impl Command {
         matches!(command, Arrange(_) | AddNodeIn(..) | SetPolicy(_) | Take(_) | Catalogue(_))
     }
 
+    /// Returns the group that joins, if the operator has named its members.
+    pub(super) fn group_with_named_members(&self) -> Option<GroupId> {
+        match self {
+            Self::JoinGroup { group, members, .. } if !members.is_empty() => Some(*group),
+            _ => None,
+        }
+    }
+
     /// Whether the command sets the leader of a group's second or later Raft log (lane). Needs cluster version 6.
     pub const fn chooses_lane_leader(&self) -> bool {
         matches!(self, Self::SetLeader { group, .. } if group.lane() > 0)
@@ -132,7 +151,7 @@ pub enum Refusal {
     #[error("there is no {0}")]
     UnknownGroup(GroupId),
     /// The group is leaving, so it cannot be given slots.
-    #[error("{0} is leaving")]
+    #[error("{0} is leaving, or has left")]
     GroupLeaving(GroupId),
     /// The group cannot be removed from the shard map, because it has not been marked as leaving.
     #[error("{0} is not leaving")]
@@ -211,7 +230,9 @@ impl Refusal {
             Self::NoChange => "nothing is left to do",
             Self::MetaGroup => "name another group: `sunstar ctl groups` lists them",
             Self::UnknownGroup(_) => "`sunstar ctl groups` lists the groups",
-            Self::GroupLeaving(_) => "name a group that stays: `sunstar ctl groups` lists them",
+            Self::GroupLeaving(_) => {
+                "name a group that stays, or take this one back: `sunstar ctl join GROUP`"
+            }
             Self::NotLeaving(_) => "have it give its slots away first: `sunstar ctl leave`",
             Self::LastGroup => "add another one first: `sunstar ctl join`",
             Self::TooManyGroups => "have fewer, or have some leave first: `sunstar ctl leave`",
@@ -243,6 +264,8 @@ pub enum ChangeReason {
         /// The number of added groups.
         added_group_count: u32,
     },
+    /// A group was added or taken back by [`Command::JoinGroup`].
+    JoinGroup(GroupId),
     /// Groups were marked as leaving by [`Command::Leave`].
     Leave {
         /// The Raft groups that were newly marked to give up their slots and leave the cluster.
@@ -288,6 +311,7 @@ impl fmt::Display for ChangeReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Join { added_group_count: groups } => write!(f, "join {groups}"),
+            Self::JoinGroup(group) => write!(f, "join {group}"),
             Self::Leave { leaving_groups: groups } => {
                 write!(f, "leave")?;
                 groups.iter().try_for_each(|group| write!(f, " {group}"))

@@ -48,7 +48,7 @@ impl Layout {
     }
 
     /// Whether slots that share a group should stay together.
-    pub(super) const fn keeps_slots_together(self) -> bool {
+    pub const fn keeps_slots_together(self) -> bool {
         self.is_automatic() || matches!(self, Self::Pinned)
     }
 

@@ -10,8 +10,8 @@
 //! group; what takes time happens elsewhere.
 //!
 //! A leaving group owns nothing from the next epoch on, but stays listed until it is forgotten: clients ask it for the
-//! outcomes of earlier commands. IDs are never reused, so a forgotten group can be distinguished from one that never
-//! existed.
+//! outcomes of earlier commands, and it may join again. IDs are never reused, so a forgotten group can be distinguished
+//! from one that never existed.
 
 use sunstar_base::limits::AUTHOR_MAX;
 use sunstar_base::{ClusterVersion, GroupId, UserTable, WallTime};

@@ -87,8 +87,8 @@ pub use messages::admin::{
 pub use messages::lanes::{LaneMessage, LaneStatus};
 pub use messages::location::GroupLocation;
 pub use messages::master::{
-    GroupPlacement, GroupProgress, MapHistoryEntry, MasterRequest, NodePlacement, PlacementAnswer,
-    PlacementOperation, PlacementView,
+    ChangePreview, GroupPlacement, GroupProgress, MapHistoryEntry, MasterRequest, NodePlacement,
+    PlacementAnswer, PlacementOperation, PlacementView,
 };
 pub use messages::memory::MemoryMessage;
 pub use messages::users::UsersUpdate;

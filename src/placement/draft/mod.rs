@@ -33,7 +33,13 @@ impl MapDraft {
         self.track_manual_changes(command);
         match command {
             Command::Join { groups, lanes, incarnations } => {
-                self.add_groups(*groups, *lanes, incarnations)
+                self.add_groups(*groups, *lanes, incarnations)?;
+                self.place_replicas();
+                self.balance_slots();
+                Ok(ChangeReason::Join { added_group_count: *groups })
+            }
+            Command::JoinGroup { group, members, lanes, incarnations } => {
+                self.join_group(*group, members, *lanes, incarnations)
             }
             Command::Leave { groups } => self.mark_groups_leaving(groups),
             Command::Move { slots, to } => self.move_slots(slots, *to),
@@ -68,6 +74,7 @@ impl MapDraft {
             SetLeader { group, .. } if group.lane() > 0 => handled.extend([*group, group.base()]),
             _ if !has_policy => {}
             SetMembers { group, .. } | SetLeader { group, .. } => _ = handled.insert(*group),
+            Command::JoinGroup { .. } => handled.extend(command.group_with_named_members()),
             Command::Move { slots, to } => {
                 handled.extend(slots.iter().map(|&slot| map.group_of(slot)).chain([*to]));
             }
@@ -97,12 +104,39 @@ impl MapDraft {
         }
     }
 
+    fn join_group(
+        &mut self,
+        group: GroupId,
+        members: &[NodeId],
+        lanes: u16,
+        incarnations: &[(NodeId, Incarnation)],
+    ) -> Result<ChangeReason, Refusal> {
+        let is_new = group == self.next_group;
+        if is_new {
+            self.add_groups(1, lanes, incarnations)?;
+        } else if !self.has_group(group)? {
+            return Err(Refusal::UnknownGroup(group));
+        } else if !self.map.leaving.remove(&group) {
+            return Err(Refusal::NoChange);
+        }
+        if !members.is_empty() {
+            self.check_members(members)?;
+            members.clone_into(&mut self.map.group_mut(group).expect("it is listed").members);
+            self.place_leaders();
+        } else if is_new {
+            self.place_replicas();
+        }
+        self.balance_slots();
+        Ok(ChangeReason::JoinGroup(group))
+    }
+
+    /// Lists new groups. The caller gives them members, a leader and slots.
     fn add_groups(
         &mut self,
         added_group_count: u32,
         lanes: u16,
         incarnations: &[(NodeId, Incarnation)],
-    ) -> Result<ChangeReason, Refusal> {
+    ) -> Result<(), Refusal> {
         if added_group_count == 0 || lanes == 0 {
             return Err(Refusal::NoChange);
         }
@@ -113,7 +147,6 @@ impl MapDraft {
         let after = self.next_free_id_after_adding(added_group_count, lanes)?;
         let born = self.map.epoch + 1;
         let new = |id| {
-            // Start without members or a leader: `place_replicas` chooses them below.
             let info = GroupInfo::new(id, Vec::new(), NodeId(0), born);
             GroupInfo { incarnations: incarnations.to_vec(), ..info }
         };
@@ -123,9 +156,7 @@ impl MapDraft {
         }
         self.map.lanes.cold_sort_by_key(|lane| lane.id);
         self.next_group = after;
-        self.place_replicas();
-        self.balance_slots();
-        Ok(ChangeReason::Join { added_group_count })
+        Ok(())
     }
 
     /// Returns the next free group ID after adding `groups` groups, or fails if they exceed the limits.

@@ -47,6 +47,35 @@ fn slots_stay_balanced_as_groups_join_and_leave() {
     assert_eq!(master.map().groups.last().map(|group| group.id), Some(GroupId(6)), "a new id");
 }
 
+#[test]
+fn a_named_group_joins_once_and_returns_until_it_is_forgotten() {
+    let (mut master, g3) = (new_master(5, 2), GroupId(3));
+    let named = |group, members: &[u64]| {
+        let members = members.iter().copied().map(NodeId).collect();
+        Command::JoinGroup { group, members, lanes: 2, incarnations: vec![] }
+    };
+    let leave = Command::Leave { groups: vec![g3] };
+    for (asked, expected) in
+        [(&[1, 2, 3][..], [1, 2, 3]), (&[], [1, 2, 3]), (&[2, 4, 5], [2, 4, 5])]
+    {
+        let before = master.map().clone();
+        apply(&mut master, &named(g3, asked)).unwrap();
+        assert_eq!(slot_counts(&master), [5462, 5461, 5461]);
+        for lane in [g3, g3.with_lane(1)].map(|id| master.map().group(id).unwrap()) {
+            assert_eq!(lane.members, expected.map(NodeId));
+            assert_eq!(lane.founders, [1, 2, 3].map(NodeId));
+            assert_eq!(lane.members_epoch > before.epoch, !asked.is_empty());
+        }
+        assert_eq!(master.map_at(before.epoch), Some(before));
+        assert_eq!(apply(&mut master, &named(g3, asked)), Err(Refusal::NoChange));
+        apply(&mut master, &leave).unwrap();
+    }
+    apply(&mut master, &Command::Forget(g3)).unwrap();
+    for group in [g3, GroupId(5), GroupId(1).with_lane(1)] {
+        assert_eq!(apply(&mut master, &named(group, &[])), Err(Refusal::UnknownGroup(group)));
+    }
+}
+
 /// A node's core for a group is the group's number modulo its cores.
 #[test]
 fn leaders_of_new_groups_are_spread_over_cores() {

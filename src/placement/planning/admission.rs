@@ -63,7 +63,9 @@ pub(super) fn adjust_command(
     let avoiding = avoid_quorumless_groups(stats, master, &plain).filter(|_| moves_empty_groups);
     let refitted = |may_stay_on_draining_node| {
         let chosen = avoiding.as_ref().unwrap_or(&plain);
-        let options = PlacementOptions { moves_empty_groups, may_stay_on_draining_node };
+        let fixed_group = command.group_with_named_members();
+        let options =
+            PlacementOptions { moves_empty_groups, may_stay_on_draining_node, fixed_group };
         let after = improve_placement(stats, master, chosen, options);
         let command = match MapAmendment::from_diff(&plain.map, &after.map) {
             Some(_) if matches!(command, Command::Arrange(_)) => {

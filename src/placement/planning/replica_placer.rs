@@ -47,6 +47,8 @@ pub(super) struct PlacementOptions {
     pub(super) moves_empty_groups: bool,
     /// Whether a replica that is too large for any other node may stay on a draining node until its group is split.
     pub(super) may_stay_on_draining_node: bool,
+    /// The group whose members an operator has named, so that no others may be chosen.
+    pub(super) fixed_group: Option<GroupId>,
 }
 
 /// Returns a copy of the proposed shard map `plain`, with replicas reassigned by data size and node health.
@@ -82,6 +84,11 @@ pub(super) fn improve_placement(
         for &node in old_members {
             *placer.outgoing_replica_bytes.entry(node).or_default() += pending.old_new_bytes.0;
             if group.members.contains(&node) && !pending.is_gaining_its_first_slots {
+                placer.assign_replica(&mut pending, node);
+            }
+        }
+        for &node in group.members.iter().filter(|_| options.fixed_group == Some(group.id)) {
+            if !pending.members.contains(&node) {
                 placer.assign_replica(&mut pending, node);
             }
         }

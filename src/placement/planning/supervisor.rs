@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use sunstar_base::collections::{ColdSort, VecMap, VecSet};
-use sunstar_base::{GroupId, Micros, NodeId, Time, WallTime};
+use sunstar_base::{GroupId, Micros, NodeId, Slot, Time, WallTime};
 
 use super::admission::{MasterView, SafetyCheckedCommand, adjust_command, safety_checked_command};
 use super::capacity::{CapacityStats, MemoryCapacity};
@@ -250,6 +250,16 @@ impl Supervisor {
             }
             _ => OperatorRequestVerdict::Admitted(command),
         }
+    }
+
+    /// Estimates the bytes in `slots`; `None` if one of their owners in `map` has never reported its size.
+    pub fn bytes_in(&self, now: Time, map: &ShardMap, slots: &[Slot]) -> Option<u64> {
+        let sizes = self.capacity_stats(now, map, BTreeSet::new()).sizes;
+        let bytes = |&slot: &Slot| {
+            let is_known = !sizes.unreported_groups.contains(&map.group_of(slot));
+            is_known.then(|| sizes.range_bytes(slot.number()..=slot.number()))
+        };
+        slots.iter().map(bytes).sum()
     }
 
     /// Whether every live, reporting node has reported after `then`, or has had enough time to.

@@ -45,6 +45,11 @@ impl ShardMasterService {
         ProposedRequest { caller, operation }: ProposedRequest,
         author: Option<String>,
     ) -> Result<(), GroupRefusal> {
+        operation.check_supported(host.replicas[i].machine.rules())?;
+        let (operation, is_preview) = match operation {
+            PlacementOperation::Preview { change } if can_preview(&change) => (*change, true),
+            operation => (operation, false),
+        };
         let (operation, is_forced) = match operation {
             PlacementOperation::Force { change } if change.moves_data() && !change.is_query() => {
                 (*change, true)
@@ -52,7 +57,7 @@ impl ShardMasterService {
             operation => (operation, false),
         };
         let is_supervised = self.sends_reports || self.leader.supervisor.has_any_node_reported();
-        if !operation.moves_data() || !is_supervised {
+        if !(is_preview || operation.moves_data() && is_supervised) {
             let command = self.validated_command(host, i, &operation)?;
             let request = ProposedRequest { caller, operation };
             return self.propose_admin_request(host, now, i, request, command, author.as_deref());
@@ -65,8 +70,16 @@ impl ShardMasterService {
         }
         let request = ProposedRequest { caller, operation };
         let arrived_at = now;
-        let queued =
-            QueuedRequest { request, author, is_forced, arrived_at, needs_node_reports: false };
+        // A preview states sizes, which must include what was written just before it.
+        let needs_node_reports = is_preview;
+        let queued = QueuedRequest {
+            request,
+            author,
+            is_forced,
+            is_preview,
+            arrived_at,
+            needs_node_reports,
+        };
         queue.push_back(queued);
         self.admission_check_at.get_or_insert(now);
         Ok(())
@@ -87,6 +100,13 @@ impl ShardMasterService {
                 withdraw_if_voteless(host, now, i, node);
             }
             match self.decide_admission(host, now, i, &mut first)? {
+                Admitted(Some(command)) if first.is_preview => {
+                    let master = host.replicas[i].shard_master.master.as_deref();
+                    let master = master.expect("it has passed the checks");
+                    let answer = self.leader.preview(now, master, &command);
+                    admin.answer_placement_request(&mut host.core, caller, answer);
+                    Ok(())
+                }
                 Admitted(command) => {
                     let author = first.author.as_deref();
                     self.propose_admin_request(host, now, i, first.request, command, author)
@@ -195,6 +215,13 @@ impl ShardMasterService {
         self.leader.proposed_requests.push(term, index, request);
         Ok(())
     }
+}
+
+/// Whether `change` may be previewed. Merely admitting some of the others has effects, as for a drain.
+fn can_preview(change: &PlacementOperation) -> bool {
+    use PlacementOperation as O;
+    let plain = if let O::Force { change } = change { change } else { change };
+    matches!(plain, O::Join { .. } | O::JoinGroup { .. } | O::Leave { .. } | O::Move { .. })
 }
 
 /// If `operation` asks whether some nodes could host a group, returns the command that would make them members.

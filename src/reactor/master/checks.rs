@@ -32,8 +32,8 @@ impl PlacementChecks<'_> {
     ) -> Result<Option<Command>, GroupRefusal> {
         self.check_preconditions(operation)?;
         let master = self.meta_leader.shard_master.master.as_ref().expect("checked above");
-        let mut command =
-            to_shard_master_command(operation, &known_incarnations(master.map(), self.core))?;
+        let incarnations = known_incarnations(master.map(), self.core);
+        let mut command = to_shard_master_command(operation, master.next_group(), &incarnations)?;
         if !self.meta_leader.machine.rules().has_policy() {
             command = command.map(adapt_command_to_pre_v5).transpose()?;
         }
@@ -50,6 +50,11 @@ impl PlacementChecks<'_> {
         let map = master.map();
         match operation {
             O::Join { .. } => self.check_new_group_quorum(master),
+            O::JoinGroup { group, members, lanes } => {
+                self.check_log_applied()?;
+                let group = group.unwrap_or(master.next_group());
+                self.check_named_join(master, group, members.as_deref(), *lanes)
+            }
             O::Policy { replicas: Some(replicas), .. } if *replicas != master.policy().replicas => {
                 self.check_all_nodes_up(master)
             }
@@ -65,6 +70,94 @@ impl PlacementChecks<'_> {
             O::Backups { change: Some(change) } => self.check_backup(master, change),
             _ => Ok(()),
         }
+    }
+
+    /// Checks that `group` is the next new group or can return, and that it can have these members and lanes.
+    fn check_named_join(
+        &self,
+        master: &Master,
+        group: GroupId,
+        members: Option<&[NodeId]>,
+        lanes: Option<u16>,
+    ) -> Result<(), GroupRefusal> {
+        let (map, next) = (master.map(), master.next_group());
+        let refuse = |reason, message: String| {
+            let remedy = format!("the next new group is {next}: `sunstar ctl join {next}` adds it");
+            Err(GroupRefusal { reason, message, remedy })
+        };
+        let lane_count = || map.lanes_of(group).count();
+        match map.group(group) {
+            _ if group == META || group.lane() > 0 => {
+                refuse(GroupError::Invalid, format!("{group} is not a group that can own slots"))
+            }
+            None if group < next => {
+                let message = format!("{group} was forgotten, and no ID is used twice");
+                refuse(GroupError::UnknownGroup, message)
+            }
+            None if group > next => {
+                refuse(GroupError::UnknownGroup, format!("there is no {group}"))
+            }
+            None if members.is_none() => self.check_new_group_quorum(master),
+            Some(_) if lanes.is_some_and(|lanes| usize::from(lanes) != lane_count()) => {
+                let message =
+                    format!("{group} was created with --lanes {}, which is fixed", lane_count());
+                refuse(GroupError::Refused, message)
+            }
+            Some(info) if !map.leaving.contains(&group) => {
+                let are_its_own = |named: &[NodeId]| {
+                    named.len() == info.members.len()
+                        && info.members.iter().all(|it| named.contains(it))
+                };
+                if members.is_none_or(are_its_own) {
+                    return Err(convert_master_refusal(&Refusal::NoChange));
+                }
+                let message = format!("{group} has joined already, with other members");
+                let remedy = "`sunstar ctl group set` changes them";
+                Err(new_refusal(GroupError::Refused, message).with_remedy(remedy))
+            }
+            Some(info)
+                if self.lost_empty_groups.contains(&group)
+                    || lacks_majority(self.core, map, info) =>
+            {
+                refuse(
+                    GroupError::NodeDown,
+                    format!("{group} cannot return while it has no majority"),
+                )
+            }
+            _ => members.map_or(Ok(()), |members| self.check_named_members(master, members)),
+        }
+    }
+
+    /// Checks the members that an operator has named. Too few would make the keys that move to them less durable.
+    fn check_named_members(&self, master: &Master, members: &[NodeId]) -> Result<(), GroupRefusal> {
+        let hosts = master.policy().eligible_nodes(master.map());
+        let replicas = hosts.len().min(master.policy().replicas.into());
+        let refuse = |reason, message: String| {
+            let remedy = format!(
+                "name {replicas} of the nodes that `sunstar ctl nodes` shows as up and serving"
+            );
+            Err(GroupRefusal { reason, message, remedy })
+        };
+        for (at, node) in members.iter().enumerate() {
+            let (reason, trouble) = if master.map().node(*node).is_none() {
+                (GroupError::UnknownNode, "is not in the cluster")
+            } else if members[..at].contains(node) {
+                (GroupError::Invalid, "is named twice")
+            } else if !hosts.contains(node) {
+                (GroupError::Refused, "is drained or replaced")
+            } else if !self.core.is_reachable(*node) {
+                (GroupError::NodeDown, "cannot be reached")
+            } else {
+                continue;
+            };
+            return refuse(reason, format!("{node} {trouble}"));
+        }
+        if members.len() != replicas {
+            let message =
+                format!("the number of members must be {replicas}, not {}", members.len());
+            return refuse(GroupError::Invalid, message);
+        }
+        Ok(())
     }
 
     /// Checks a change to the backup catalogue. Before cluster version 6 replicas accept any backup record, so the
@@ -214,6 +307,18 @@ pub(super) fn may_be_group_member(
     let follows = progress.get(&info.id).is_some_and(|at| at.members_epoch >= info.members_epoch);
     // Check progress only for a group's first Raft log (lane 0), whose report covers its other logs too.
     holds || info.id.lane() == 0 && !follows
+}
+
+/// Whether a group or one of its lanes lacks a reachable majority of its current or planned voters.
+pub(super) fn lacks_majority(core: &Core, map: &ShardMap, info: &GroupInfo) -> bool {
+    let lacks_quorum = |voters: &[NodeId]| {
+        let up = voters.iter().filter(|&&node| core.is_reachable(node)).count();
+        !voters.is_empty() && 2 * up <= voters.len()
+    };
+    let known = map.lanes_of(info.id).filter_map(|lane| core.group_directory.find(lane));
+    let announced = known.filter(|it| it.has_had_leader()).map(|it| &it.configuration);
+    let mut voter_sets = announced.flat_map(|it| [&it.voters, &it.outgoing, &it.voters_next]);
+    lacks_quorum(&info.members) || voter_sets.any(|voters| lacks_quorum(voters))
 }
 
 pub(super) fn master_busy_refusal() -> GroupRefusal {

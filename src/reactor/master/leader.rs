@@ -68,6 +68,8 @@ pub(super) struct QueuedRequest {
     pub(super) request: ProposedRequest,
     pub(super) author: Option<String>,
     pub(super) is_forced: bool,
+    /// Whether the caller only wants to know what the request would do.
+    pub(super) is_preview: bool,
     pub(super) arrived_at: Time,
     /// The supervisor wants newer reports from the nodes before it decides the request.
     pub(super) needs_node_reports: bool,

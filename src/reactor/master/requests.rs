@@ -34,7 +34,8 @@ impl ShardMasterService {
         request: MasterRequest,
     ) {
         let leader = host.index_of(META).filter(|&i| host.replicas[i].is_trusted_leader());
-        let is_older = !host.core.cluster_version().rules().forwards_to_shard_master();
+        let rules = host.core.cluster_version().rules();
+        let is_older = !rules.forwards_to_shard_master();
         let is_read_only =
             matches!(&request, MasterRequest::Govern { operation, .. } if operation.is_query());
         let kind = RequestKind::ShardMaster;
@@ -45,6 +46,12 @@ impl ShardMasterService {
         let result = match (leader, caller, request) {
             (Some(i), _, MasterRequest::Govern { author, operation }) => {
                 self.submit_request(host, now, i, ProposedRequest { caller, operation }, author)
+            }
+            // A leader of an older release would answer only that it cannot parse the request.
+            (None, AdminCaller::Local(_), MasterRequest::Govern { operation, .. })
+                if let Err(refusal) = operation.check_supported(rules) =>
+            {
+                Err(refusal)
             }
             (None, AdminCaller::Local(ticket), MasterRequest::Govern { operation, .. })
                 if is_older =>

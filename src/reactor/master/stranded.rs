@@ -21,7 +21,7 @@ use sunstar_wire::movement::Order;
 
 use super::ShardMasterService;
 use super::arranging::may_auto_propose;
-use super::checks::{known_incarnations, may_be_group_member};
+use super::checks::{known_incarnations, lacks_majority, may_be_group_member};
 use super::leader::MasterLeader;
 use super::reconciler::SlotReconciler;
 use crate::convert::map::encode_command;
@@ -174,18 +174,6 @@ impl MasterLeader {
 /// Returns the data groups that lack a reachable majority now, whether they own slots or not.
 pub(super) fn groups_without_majority(core: &Core, map: &ShardMap) -> BTreeSet<GroupId> {
     map.groups.iter().filter(|it| lacks_majority(core, map, it)).map(|it| it.id).collect()
-}
-
-/// Whether a group or one of its lanes lacks a reachable majority of its current or planned voters.
-fn lacks_majority(core: &Core, map: &ShardMap, info: &GroupInfo) -> bool {
-    let lacks_quorum = |voters: &[NodeId]| {
-        let up = voters.iter().filter(|&&node| core.is_reachable(node)).count();
-        !voters.is_empty() && 2 * up <= voters.len()
-    };
-    let known = map.lanes_of(info.id).filter_map(|lane| core.group_directory.find(lane));
-    let announced = known.filter(|it| it.has_had_leader()).map(|it| &it.configuration);
-    let mut voter_sets = announced.flat_map(|it| [&it.voters, &it.outgoing, &it.voters_next]);
-    lacks_quorum(&info.members) || voter_sets.any(|voters| lacks_quorum(voters))
 }
 
 fn have_members_ever_changed(info: &GroupInfo) -> bool {

@@ -4,7 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use sunstar_base::{GroupId, Incarnation, NodeId, Slot, UserTable};
+use sunstar_base::collections::ColdSort;
+use sunstar_base::{GroupId, Incarnation, NodeId, Rules, Slot, UserTable};
 use sunstar_placement::{
     BackupEntry, CatalogueChange, Command, Layout, LoadForecast, NodeInfo, NodeLoad, NodeState,
     PlanStatus, PolicyChange, PolicyOverrides, Refusal, check_zone,
@@ -73,6 +74,15 @@ pub enum PlacementOperation {
         /// How many leaders each new group is to have.
         #[serde(default = "one")]
         lanes: u16,
+    },
+    /// Add one group, or take back one that has left, with an even share of the slots.
+    JoinGroup {
+        /// The group; by default a new one. A request that names its group is safe to repeat.
+        group: Option<GroupId>,
+        /// The group's members. By default a new group's are chosen, and a known group keeps its own.
+        members: Option<Vec<NodeId>>,
+        /// How many leaders the group has; by default one for a new group.
+        lanes: Option<u16>,
     },
     /// Move all slots away from some groups.
     Leave {
@@ -174,6 +184,11 @@ pub enum PlacementOperation {
         /// The operation to force.
         change: Box<PlacementOperation>,
     },
+    /// Show the map that `change` would lead to and how much it would move, or why it would be refused.
+    Preview {
+        /// A join, leave or move, which may be forced.
+        change: Box<PlacementOperation>,
+    },
 }
 
 /// The shard map of an epoch, as the shard master sees it.
@@ -198,6 +213,24 @@ pub struct PlacementView {
     /// The backup catalogue, oldest first, if it was requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backups: Option<Vec<BackupEntry>>,
+    /// What would move to reach this map. Only in the response to a preview.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preview: Option<Box<ChangePreview>>,
+}
+
+/// What a change of the shard map would move.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangePreview {
+    /// How many slots would get another owner.
+    pub slots: u32,
+    /// The estimated size of one copy of those slots; `None` if an owner has not reported its size.
+    pub bytes: Option<u64>,
+    /// The groups that would receive slots.
+    pub to: BTreeSet<GroupId>,
+    /// How many replicas of groups that own slots would be copied to other nodes.
+    pub replicas: usize,
+    /// Whether slots that were gathered would be spread over more groups.
+    pub ends_gathering: bool,
 }
 
 /// A node, as the shard master sees it.
@@ -230,12 +263,15 @@ pub struct GroupPlacement {
     pub other_leaders: Vec<NodeId>,
     /// Whether the group is to give all its slots away.
     pub leaving: bool,
+    /// Whether the group is `leaving` and serves no slot any more. In any map but the newest, the same as `leaving`.
+    #[serde(default)]
+    pub left: bool,
     /// How many slots the group is to own.
     pub slot_count: usize,
     /// The inclusive slot ranges that the group is to own.
     pub slots: Vec<(u16, u16)>,
     /// The group's progress, as its leader last reported it; `None` if it has not reported to this
-    /// leader of group 0.
+    /// leader of group 0, and in any map but the newest.
     pub progress: Option<GroupProgress>,
     /// Whether the group has neither slots nor a majority, so that nothing waits for it.
     #[serde(default)]
@@ -307,8 +343,30 @@ impl PlacementOperation {
         use PlacementOperation as O;
         matches!(
             self,
-            O::Query { .. } | O::History { .. } | O::Backups { change: None } | O::Fits { .. }
+            O::Query { .. }
+                | O::History { .. }
+                | O::Backups { change: None }
+                | O::Fits { .. }
+                | O::Preview { .. }
         )
+    }
+
+    /// Refuses an operation that a node or replica under `rules` might not understand.
+    ///
+    /// # Errors
+    /// If the operation needs cluster version 8, and `rules` are older.
+    pub fn check_supported(&self, rules: Rules) -> Result<(), GroupRefusal> {
+        let what = match self {
+            Self::Force { change } => return change.check_supported(rules),
+            Self::JoinGroup { .. } if !rules.joins_named_groups() => {
+                "a join that names its group or members"
+            }
+            Self::Preview { .. } if !rules.previews_changes() => "a dry run",
+            _ => return Ok(()),
+        };
+        let refusal =
+            new_refusal(GroupError::Refused, format!("{what} needs version 8 of the cluster"));
+        Err(refusal.with_remedy("finish the upgrade of all nodes"))
     }
 
     /// Whether the operation may move slots or replicas. If so, the shard master first checks that it is safe.
@@ -317,6 +375,7 @@ impl PlacementOperation {
         matches!(
             self,
             O::Join { .. }
+                | O::JoinGroup { .. }
                 | O::Leave { .. }
                 | O::Forget { .. }
                 | O::Move { .. }
@@ -343,6 +402,7 @@ pub type PlacementAnswer = Result<PlacementView, GroupRefusal>;
 /// Converts an operation to a shard master command; `None` for a query. `incarnations` is sorted by node.
 pub(crate) fn to_shard_master_command(
     operation: &PlacementOperation,
+    next_group: GroupId,
     incarnations: &[(NodeId, Incarnation)],
 ) -> Result<Option<Command>, GroupRefusal> {
     use PlacementOperation as O;
@@ -354,6 +414,17 @@ pub(crate) fn to_shard_master_command(
         O::Force { .. } => {
             let message = "only a change that moves slots or replicas can be forced";
             return Err(new_refusal(GroupError::Invalid, message));
+        }
+        // Likewise for `Preview`.
+        O::Preview { .. } => {
+            let message = "only a join, a leave or a move can be previewed";
+            return Err(new_refusal(GroupError::Invalid, message));
+        }
+        O::JoinGroup { group, members, lanes } => {
+            let mut members = members.clone().unwrap_or_default();
+            members.cold_sort();
+            let (group, lanes) = (group.unwrap_or(next_group), lanes.unwrap_or(1));
+            Command::JoinGroup { group, members, lanes, incarnations: incarnations.to_vec() }
         }
         &O::Join { groups, lanes } => {
             Command::Join { groups, lanes, incarnations: incarnations.to_vec() }

@@ -90,6 +90,12 @@ impl MasterState {
                 }
                 // Older releases cannot decode this command and skip it, so skip it here too, to keep replicas identical.
                 Ok(command) if command.needs_version_5() && !machine.rules().has_policy() => return,
+                Ok(command)
+                    if matches!(command.without_amendment(), Command::JoinGroup { .. })
+                        && !machine.rules().joins_named_groups() =>
+                {
+                    return;
+                }
                 Ok(command @ Command::SetLeader { group, .. })
                     if command.chooses_lane_leader() && !machine.rules().keeps_lane_leaders() =>
                 {

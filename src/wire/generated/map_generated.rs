@@ -217,10 +217,10 @@ impl ::flatbuffers::SimpleToVerifyInSlice for StepKind {}
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_ORDER: u8 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_ORDER: u8 = 14;
+pub const ENUM_MAX_ORDER: u8 = 15;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_ORDER: [Order; 15] = [
+pub const ENUM_VALUES_ORDER: [Order; 16] = [
   Order::NONE,
   Order::Join,
   Order::Leave,
@@ -236,6 +236,7 @@ pub const ENUM_VALUES_ORDER: [Order; 15] = [
   Order::SetPolicy,
   Order::Step,
   Order::ChangeCatalogue,
+  Order::JoinGroup,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -258,9 +259,10 @@ impl Order {
   pub const SetPolicy: Self = Self(12);
   pub const Step: Self = Self(13);
   pub const ChangeCatalogue: Self = Self(14);
+  pub const JoinGroup: Self = Self(15);
 
   pub const ENUM_MIN: u8 = 0;
-  pub const ENUM_MAX: u8 = 14;
+  pub const ENUM_MAX: u8 = 15;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::NONE,
     Self::Join,
@@ -277,6 +279,7 @@ impl Order {
     Self::SetPolicy,
     Self::Step,
     Self::ChangeCatalogue,
+    Self::JoinGroup,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -296,6 +299,7 @@ impl Order {
       Self::SetPolicy => Some("SetPolicy"),
       Self::Step => Some("Step"),
       Self::ChangeCatalogue => Some("ChangeCatalogue"),
+      Self::JoinGroup => Some("JoinGroup"),
       _ => None,
     }
   }
@@ -1983,6 +1987,154 @@ impl ::core::fmt::Debug for Join<'_> {
   fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
     let mut ds = f.debug_struct("Join");
       ds.field("groups", &self.groups());
+      ds.field("incarnations", &self.incarnations());
+      ds.field("lanes", &self.lanes());
+      ds.finish()
+  }
+}
+pub enum JoinGroupOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct JoinGroup<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for JoinGroup<'a> {
+  type Inner = JoinGroup<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> JoinGroup<'a> {
+  pub const VT_GROUP: ::flatbuffers::VOffsetT = 4;
+  pub const VT_MEMBERS: ::flatbuffers::VOffsetT = 6;
+  pub const VT_INCARNATIONS: ::flatbuffers::VOffsetT = 8;
+  pub const VT_LANES: ::flatbuffers::VOffsetT = 10;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    JoinGroup { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args JoinGroupArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<JoinGroup<'bldr>> {
+    let mut builder = JoinGroupBuilder::new(_fbb);
+    if let Some(x) = args.incarnations { builder.add_incarnations(x); }
+    if let Some(x) = args.members { builder.add_members(x); }
+    builder.add_group(args.group);
+    builder.add_lanes(args.lanes);
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn group(&self) -> u32 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(JoinGroup::VT_GROUP, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn members(&self) -> ::flatbuffers::Vector<'a, u64> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(JoinGroup::VT_MEMBERS, None).unwrap()}
+  }
+  #[inline]
+  pub fn incarnations(&self) -> Option<::flatbuffers::Vector<'a, Identity>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, Identity>>>(JoinGroup::VT_INCARNATIONS, None)}
+  }
+  #[inline]
+  pub fn lanes(&self) -> u16 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u16>(JoinGroup::VT_LANES, Some(1)).unwrap()}
+  }
+}
+
+impl ::flatbuffers::Verifiable for JoinGroup<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<u32>("group", Self::VT_GROUP, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("members", Self::VT_MEMBERS, true)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, Identity>>>("incarnations", Self::VT_INCARNATIONS, false)?
+     .visit_field::<u16>("lanes", Self::VT_LANES, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct JoinGroupArgs<'a> {
+    pub group: u32,
+    pub members: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub incarnations: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, Identity>>>,
+    pub lanes: u16,
+}
+impl<'a> Default for JoinGroupArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    JoinGroupArgs {
+      group: 0,
+      members: None, // required field
+      incarnations: None,
+      lanes: 1,
+    }
+  }
+}
+
+pub struct JoinGroupBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> JoinGroupBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_group(&mut self, group: u32) {
+    self.fbb_.push_slot::<u32>(JoinGroup::VT_GROUP, group, 0);
+  }
+  #[inline]
+  pub fn add_members(&mut self, members: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(JoinGroup::VT_MEMBERS, members);
+  }
+  #[inline]
+  pub fn add_incarnations(&mut self, incarnations: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , Identity>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(JoinGroup::VT_INCARNATIONS, incarnations);
+  }
+  #[inline]
+  pub fn add_lanes(&mut self, lanes: u16) {
+    self.fbb_.push_slot::<u16>(JoinGroup::VT_LANES, lanes, 1);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> JoinGroupBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    JoinGroupBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<JoinGroup<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    self.fbb_.required(o, JoinGroup::VT_MEMBERS,"members");
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for JoinGroup<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("JoinGroup");
+      ds.field("group", &self.group());
+      ds.field("members", &self.members());
       ds.field("incarnations", &self.incarnations());
       ds.field("lanes", &self.lanes());
       ds.finish()
@@ -4798,6 +4950,20 @@ impl<'a> Command<'a> {
     }
   }
 
+  #[inline]
+  #[allow(non_snake_case)]
+  pub fn order_as_join_group(&self) -> Option<JoinGroup<'a>> {
+    if self.order_type() == Order::JoinGroup {
+      let u = self.order();
+      // Safety:
+      // Created from a valid Table for this object
+      // Which contains a valid union in this slot
+      Some(unsafe { JoinGroup::init_from_table(u) })
+    } else {
+      None
+    }
+  }
+
 }
 
 impl ::flatbuffers::Verifiable for Command<'_> {
@@ -4822,6 +4988,7 @@ impl ::flatbuffers::Verifiable for Command<'_> {
           Order::SetPolicy => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<SetPolicy>>("Order::SetPolicy", pos),
           Order::Step => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<Step>>("Order::Step", pos),
           Order::ChangeCatalogue => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<ChangeCatalogue>>("Order::ChangeCatalogue", pos),
+          Order::JoinGroup => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<JoinGroup>>("Order::JoinGroup", pos),
           _ => Ok(()),
         }
      })?
@@ -4984,6 +5151,13 @@ impl ::core::fmt::Debug for Command<'_> {
         },
         Order::ChangeCatalogue => {
           if let Some(x) = self.order_as_change_catalogue() {
+            ds.field("order", &x)
+          } else {
+            ds.field("order", &"InvalidFlatbuffer: Union discriminant does not match value.")
+          }
+        },
+        Order::JoinGroup => {
+          if let Some(x) = self.order_as_join_group() {
             ds.field("order", &x)
           } else {
             ds.field("order", &"InvalidFlatbuffer: Union discriminant does not match value.")

@@ -70,6 +70,11 @@ fn build_command_union(command: &Command, body: &mut Body) -> EncodedOrder {
             let incarnations = build_node_incarnations(incarnations, body);
             table!(Join, schema::JoinArgs { groups, incarnations, lanes })
         }
+        &Command::JoinGroup { group: GroupId(group), ref members, lanes, ref incarnations } => {
+            let members = Some(build_node_ids(members, body));
+            let incarnations = build_node_incarnations(incarnations, body);
+            table!(JoinGroup, schema::JoinGroupArgs { group, members, incarnations, lanes })
+        }
         Command::Leave { groups } => {
             table!(Leave, schema::LeaveArgs { groups: Some(build_group_ids(groups, body)) })
         }
@@ -115,6 +120,15 @@ fn parse_command(command: &schema::Command<'_>) -> Result<Command, WireError> {
             let order = present(command.order_as_join());
             let incarnations = parse_node_incarnations(order.incarnations())?;
             Command::Join { groups: order.groups(), lanes: order.lanes(), incarnations }
+        }
+        Order::JoinGroup => {
+            let order = present(command.order_as_join_group());
+            Command::JoinGroup {
+                group: GroupId(order.group()),
+                members: parse_node_ids(Some(order.members()))?,
+                lanes: order.lanes(),
+                incarnations: parse_node_incarnations(order.incarnations())?,
+            }
         }
         Order::Leave => {
             let groups = present(command.order_as_leave()).groups();

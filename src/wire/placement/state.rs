@@ -167,6 +167,7 @@ fn change_reason_args(reason: &ChangeReason, body: &mut Body) -> ChangeArgs<'sta
         ChangeReason::Step(ref words) => {
             ChangeArgs { words: Some(body.create_string(words)), ..plain(Code::Step) }
         }
+        ChangeReason::JoinGroup(group) => with_group(Code::Join, group),
         ChangeReason::AddNode(node) => with_node(Code::AddNode, node),
         ChangeReason::Drain(node) => with_node(Code::Drain, node),
         ChangeReason::Undrain(node) => with_node(Code::Undrain, node),
@@ -183,6 +184,7 @@ fn parse_change_reason(change: &schema::Change<'_>) -> Result<ChangeReason, Wire
     let (group, node) = (GroupId(change.group()), NodeId(change.node()));
     let (count, left) = (change.count(), parse_group_ids(change.left())?);
     Ok(match change.reason() {
+        Code::Join if group != GroupId(0) => ChangeReason::JoinGroup(group),
         Code::Join => ChangeReason::Join { added_group_count: count },
         Code::Leave => ChangeReason::Leave { leaving_groups: left },
         Code::Move => ChangeReason::Move { slot_count: count, to: group },

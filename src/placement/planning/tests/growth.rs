@@ -129,6 +129,21 @@ fn set_replicas_command(count: u8) -> Command {
 }
 
 #[test]
+fn named_members_are_kept_or_refused_but_never_exchanged() {
+    let mut world = World::converged_with_memory(&[4_096; 5]);
+    let group = world.master.next_group();
+    let members = [3, 4, 5].map(NodeId).into();
+    let join = Command::JoinGroup { group, members, lanes: 1, incarnations: Vec::new() };
+    world.set_maintenance(5, true);
+    let refusal = SafetyViolation::InMaintenance { node: NodeId(5), group };
+    assert_eq!(world.submit(join.clone()), Err(refusal));
+    world.set_maintenance(5, false);
+    world.submit(join).unwrap();
+    assert_eq!(world.members(group.0), [3, 4, 5]);
+    assert!(world.master.policy().is_balancing_exempt(group));
+}
+
+#[test]
 fn keys_stay_in_one_group_on_any_number_of_nodes_until_one_is_half_full() {
     for (founders, zones) in [(1, 0), (3, 0), (5, 0), (6, 3)] {
         let mut world = World::with_gathered_slots(&vec![4_096; founders], zones);

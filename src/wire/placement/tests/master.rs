@@ -227,3 +227,13 @@ fn an_amendment_is_read_back_with_its_command() {
     let command = Command::Drain(NodeId(2)).with_amendment(Some(amendment));
     assert_eq!(round_trip(&command).unwrap(), command);
 }
+
+#[test]
+fn a_named_join_and_its_epoch_round_trip() {
+    let mut master = sample_shard_master();
+    let (members, incarnations) = (vec![NodeId(1), NodeId(4)], vec![(NodeId(4), Incarnation(9))]);
+    let join = Command::JoinGroup { group: master.next_group(), members, lanes: 2, incarnations };
+    assert_eq!(decode_command(&encode_command(&join)).unwrap(), join);
+    master.apply(&join, WallTime(1)).unwrap();
+    assert_eq!(decode_master(&encode_master(&master)).unwrap(), master);
+}
