@@ -46,6 +46,8 @@ pub struct HealthDigest {
 pub(crate) struct NodeStats {
     pub version: String,
     pub uptime_s: u64,
+    /// Whether `/readyz` passes; `None` for nodes of older releases.
+    pub ready: Option<bool>,
     pub volume: Option<DiskSpace>,
     pub cores: Vec<CoreLoad>,
     /// Cross-group transaction statistics; `None` until the node has taken part in one.
@@ -76,6 +78,10 @@ pub(crate) struct CoreLoad {
     pub memory_max: u64,
     pub replicas: usize,
     pub leads: usize,
+    /// This counter and the next two are those of `/status`; `None` for nodes of older releases.
+    pub commands: Option<u64>,
+    pub reads: Option<u64>,
+    pub stalls: Option<u64>,
 }
 
 /// A group's Raft state, size and load, as reported by its leader.
@@ -137,6 +143,9 @@ impl HealthDigest {
             memory_max: core.status.memory_max,
             replicas: core.status.groups.len(),
             leads: core.meters.led_groups.len(),
+            commands: Some(core.status.commands),
+            reads: Some(core.status.reads),
+            stalls: Some(core.stalls),
         };
         let in_transit = report.cores.iter().flat_map(|core| &core.meters.migrating_slots);
         let leader_report = |(members, status)| LeaderReport::from_status(members, status, &usage);
@@ -145,6 +154,7 @@ impl HealthDigest {
             load: NodeStats {
                 version: report.version.to_owned(),
                 uptime_s: report.uptime_s,
+                ready: Some(report.unready_reasons().is_empty()),
                 volume: span.to.host.disk_space,
                 cores: report.cores.iter().map(core).collect(),
                 cross_group: CrossGroupTxnStats::from_sample_interval(span),

@@ -92,6 +92,7 @@ struct GroupRow {
     group: GroupId,
     name: String,
     members: Vec<NodeId>,
+    leaving: bool,
     led: Option<LeaderReport>,
 }
 
@@ -238,6 +239,7 @@ impl ClusterHealth {
             group: info.id,
             name: info.id.to_string(),
             members: info.members.clone(),
+            leaving: self.map.leaving.contains(&info.id),
             led: newest.get(&info.id).copied().cloned(),
         };
         let mut rows: Vec<_> = self.map.all_groups().map(row).collect();

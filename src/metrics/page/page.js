@@ -100,10 +100,14 @@ function show(answer) {
 
 // Counts as `ctl health` does: the shard master is apart, and the lanes of a group are one group.
 function leadersText(rows) {
-  const groups = [...grouped(rows.filter((it) => it.group), (it) => it.name.split(".")[0]).values()];
+  const groups = lanesByGroup(rows.filter((it) => it.group));
   const led = groups.filter((lanes) => lanes.every((it) => it.led)).length;
-  const master = rows.some((it) => !it.group && !it.led) ? "; the shard master reports none" : "";
+  const master = rows.some((it) => !it.group && !it.led) ? "; the shard master reports none" : ", as does the shard master";
   return `${led} of ${groups.length} groups report a leader${master}`;
+}
+
+function lanesByGroup(rows) {
+  return [...grouped(rows, (it) => it.name.split(".")[0]).values()];
 }
 
 function showFailure(error) {
@@ -213,7 +217,7 @@ function loadCells({ load: { cores, volume, uptime_s, version, redis_listeners }
 
 function redisCell(listeners) {
   if (!listeners?.length) return html("td", { class: "muted" }, listeners ? "none" : "unknown");
-  const line = ({ address, forward }) => html("div", {}, address, html("span", { class: "muted" }, forward ? " forwarding" : " cluster mode"));
+  const line = ({ address, forward }) => html("div", {}, address, html("span", { class: "muted" }, forward ? " plain" : " cluster mode"));
   return html("td", {}, ...listeners.map(line));
 }
 
@@ -267,13 +271,15 @@ function showGroups() {
   const owners = byOwner(overview.slots);
   const matches = (group) =>
     !wanted ||
-    [group.name, group.name.split(".")[0], ...membersOf(group).map(([node]) => `n${node}`)].includes(wanted) ||
+    [group.name, ...membersOf(group).map(([node]) => `n${node}`)].includes(wanted) ||
     owners.get(group.group)?.some(([first, last]) => first <= Number(wanted) && Number(wanted) <= last);
   const urgency = ({ led }) => (led ? Number(led.lags.some(([, lag]) => lag === null)) : 2);
-  const groups = overview.groups.filter(matches).sort((a, b) => urgency(b) - urgency(a));
-  fill("groups", groups.slice(0, GROUPS_SHOWN).map((group) => groupRow(group, owners.get(group.group))));
+  const worst = (lanes) => Math.max(...lanes.map(urgency));
+  const all = lanesByGroup(overview.groups);
+  const groups = all.filter((lanes) => lanes.some(matches)).sort((a, b) => worst(b) - worst(a));
+  fill("groups", groups.slice(0, GROUPS_SHOWN).map((lanes) => groupRow(lanes, owners.get(lanes[0].group))));
   const shown = Math.min(groups.length, GROUPS_SHOWN);
-  const total = overview.groups.length;
+  const total = all.length;
   byId("groups-note").textContent = shown < total ? `Showing ${shown} of ${count(total)} rows.` : "";
 }
 
@@ -283,22 +289,38 @@ function membersOf({ led, members }) {
   return led?.lags ?? members.map((node) => [node, isDown(node) ? null : 0]);
 }
 
-function groupRow(group, ranges) {
+// Each lane has its own leader and log, and so its own line in those cells. Keys and slots are the whole group's.
+function groupRow(lanes, ranges) {
+  const [group] = lanes;
   const { led } = group;
-  const member = ([node, lag]) => {
-    const name = led?.learners.includes(node) ? `n${node} (learner)` : `n${node}`;
-    if (lag === null) return html("span", { class: "critical" }, `${name} down`);
-    return html("span", {}, lag ? `${name} −${count(lag)}` : name);
-  };
+  const perLane = (attributes, content) => html("td", attributes, ...lanes.map((lane) => html("div", {}, ...content(lane))));
+  const leader = (lane) => [
+    lane.led ? `n${lane.led.leader}` : html("span", { class: "warning" }, "unknown"),
+    lanes.length > 1 ? html("span", { class: "muted" }, ` lane ${lane.name}`) : "",
+  ];
   return row(
     groupLabel(group.group, group.name, Boolean(ranges)),
-    led ? html("td", {}, `n${led.leader}`) : html("td", { class: "warning" }, "unknown"),
-    html("td", {}, ...membersOf(group).map(member)),
-    ...["term", "commit_index", "keys", "sessions"].map((field) => numberCell(led ? count(led[field]) : "–")),
+    perLane({}, leader),
+    perLane({}, memberLabels),
+    ...["term", "commit_index"].map((field) => perLane({ class: "number" }, (lane) => [lane.led ? count(lane.led[field]) : "–"])),
+    ...["keys", "sessions"].map((field) => numberCell(led ? count(led[field]) : "–")),
     numberCell(led ? bytes(led.bytes) : "–"),
     numberCell(led ? count(led.commands_per_s) : "–"),
-    ranges ? html("td", {}, rangesText(ranges)) : html("td", { class: "muted" }, group.group ? "none" : "shard master"),
+    ranges ? html("td", {}, rangesText(ranges)) : html("td", { class: "muted" }, whyNoSlots(group)),
   );
+}
+
+function memberLabels(lane) {
+  return membersOf(lane).map(([node, lag]) => {
+    const name = lane.led?.learners.includes(node) ? `n${node} (learner)` : `n${node}`;
+    if (lag === null) return html("span", { class: "critical" }, `${name} down`);
+    return html("span", {}, lag ? `${name} −${count(lag)}` : name);
+  });
+}
+
+function whyNoSlots({ group, leaving, led }) {
+  if (leaving) return led?.keys === 0 ? "left" : "leaving";
+  return group ? "none" : "shard master";
 }
 
 function groupLabel(group, name, ownsSlots) {

@@ -49,6 +49,7 @@ def check_page(options):
         check_failures(tab, look, cluster)
         check(requests == {home, f"{home}overview"}, requests)
         check_usage(tab, look, cluster)
+        check_lanes(tab, look, cluster)
         check(not errors, errors)
     print("the page works")
 
@@ -96,7 +97,7 @@ def check_made_up(tab, look, overview):
     tab.route("**/overview", lambda route: route.fulfill(json=overview))
     for selector in ("#identity", "#nodes", "#events", "#problems"):
         shows(tab, selector, MARKUP)
-    shows(tab, "#nodes", f"{MARKUP} forwarding")
+    shows(tab, "#nodes", f"{MARKUP} plain")
     shows(tab, "#groups-note", "200 of 4,096")
     check(tab.locator("img").count() == 0, "markup stays text")
     look("large")
@@ -141,3 +142,13 @@ def check_usage(tab, look, cluster):
     shows(tab, "#usage [aria-label='Largest keys']", MARKUP)
     check(tab.locator("img").count() == 0, "a key's name stays text")
     look("usage")
+
+
+def check_lanes(tab, look, cluster):
+    cluster.ctl("join g7 --lanes 3 --wait")
+    shows(tab, "#summary", "7 of 7 groups")
+    check(shows(tab, "#groups tr", "lane g7.2").count("lane g7") == 3, "a group's lanes share its row")
+    check(tab.locator("#groups tr").count() == 8, "a row for each group, and one for the shard master")
+    cluster.ctl("leave g6 --wait")
+    check(shows(tab, "#groups tr", "left").startswith("g6"), "a group that has left says so")
+    look("lanes")
