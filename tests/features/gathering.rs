@@ -12,14 +12,35 @@ fn an_operator_gathers_and_spreads_under_load() {
     assert_eq!(count_until(&cluster, &mut redis, "manual"), json!([1, 2]));
     cluster.ctl().done(&["gather"]);
     assert_eq!(count_until(&cluster, &mut redis, "pinned"), json!([1]));
+    redis.ask("SETRANGE foo 500000 x");
+    let epoch = cluster.ctl().done(&["query"])["epoch"].clone();
+    wait_until("a dry run counts the large key", || {
+        let preview = &cluster.ctl().done(&["join", "--dry-run"])["preview"];
+        let found = ["slots", "to", "ends_gathering"].map(|field| &preview[field]);
+        assert_eq!(json!(found), json!([10_922, [2, 3], true]));
+        preview["bytes"].as_u64() > Some(400_000)
+    });
+    assert_eq!(cluster.ctl().done(&["query"])["epoch"], epoch);
     cluster.ctl().done(&["spread"]);
     assert_eq!(count_until(&cluster, &mut redis, "spread"), json!([1, 2]));
+
+    // A group may return before its slots have left.
+    cluster.ctl().done(&["leave", "g2"]);
+    cluster.ctl().done(&["join", "g2", "--wait"]);
+    assert_eq!(status(&cluster)["keys"]["groups"], json!([1, 2]));
+    assert_eq!(redis.ask("STRLEN foo"), ":500001");
+    let said = cluster.ctl().command(&["join"]).output().unwrap();
+    assert!(said.stderr.starts_with(b"the join moves 5461 of 16384 slots (33%)"), "{said:?}");
 }
 
 #[test]
 fn a_cluster_that_was_founded_otherwise_stays_as_it_is() {
     for at_first in ["--resp-forward=false", "--auto-placement=false", "--cluster-version-max=4"] {
         let (mut cluster, _) = start_redis(ONE_SMP2, &["--resp-forward", at_first]);
+        for new in ["g3", "--members=n1", "--dry-run"].iter().filter(|_| at_first.ends_with("=4")) {
+            let (code, refusal) = cluster.ctl().json(&["join", new]);
+            assert!(code == 1 && refusal.to_string().contains("needs version 8"), "{refusal}");
+        }
         cluster.kill_all();
         cluster.set("resp-forward", true);
         cluster.node(0).config_mut().unset("auto-placement").unset("cluster-version-max");

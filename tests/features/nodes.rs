@@ -1,9 +1,10 @@
 //! Tests adding and removing nodes and groups, and moving slots, with `sunstar ctl` and real processes.
 
+use serde_json::{Value, json};
 use sunstar_test_appends::{append_during, assert_all_found};
-use sunstar_testbed::{Node, NodeConfig, free_address};
+use sunstar_testbed::{Ctl, Node, NodeConfig, free_address, http, wait_until};
 
-use crate::support::{THREE, node_ids, sunstar, testbed};
+use crate::support::{THREE, items, node_ids, sunstar, testbed};
 
 const CLIENTS: usize = 6;
 
@@ -37,6 +38,66 @@ fn a_fourth_node_joins_starts_again_and_another_of_its_name_is_refused() {
         node.assert_start_fails(cause);
         assert!(node.log_since_start().contains(hint), "{hint}");
     }
+
+    // One address shows all nodes, and the exit code is still that node's alone.
+    let ctl = cluster.node(0).ctl();
+    let of_n4 = |field: &str| ctl.json(&["status"]).1["overview"]["nodes"][3][field].clone();
+    wait_until("n1 shows n4 as ready", || of_n4("ready") == true);
+    cluster.node(3).pause();
+    wait_until("n1 shows n4 as down", || of_n4("up") == false);
+    wait_until("n1 is ready without it", || ctl.json(&["status"]).0 == 0);
+    wait_until("the shard master misses it too", || {
+        ctl.json(&["join", "--members=n1,n2,n4", "--dry-run"]).1["reason"] == "node-down"
+    });
+}
+
+fn assert_refused(ctl: &Ctl, line: &str, cause: &str) {
+    let (code, refusal) = ctl.json(&line.split(' ').collect::<Vec<_>>());
+    assert!(code == 1 && refusal["message"].to_string().contains(cause), "{line}: {refusal}");
+}
+
+/// Adds g6 on named nodes, and has it leave and return on others. Needs four nodes, and g5 to be forgotten.
+fn join_leave_and_return(ctl: &Ctl) {
+    let g6 = |words: &[&str]| items(&ctl.done(words)["groups"]).last().cloned().expect("a group");
+    let join = ["join", "g6", "--members=n4,n2,n3", "--lanes=2", "--wait"];
+    for _ in 0..2 {
+        let joined = g6(&join);
+        assert_eq!([&joined["group"], &joined["members"]], [&json!(6), &json!([2, 3, 4])]);
+    }
+    for (line, cause) in [
+        ("join g5", "forgotten"),
+        ("join g8", "there is no g8"),
+        ("join g0", "not a group that can own slots"),
+        ("join g6 --members=n1,n2,n3", "with other members"),
+        ("join g6 --lanes=3", "--lanes 2"),
+        ("join --members=n1,n2,n9", "n9 is not in the cluster"),
+        ("join --members=n1,n2,n2", "n2 is named twice"),
+        ("join --members=n1", "must be 3"),
+        ("query 999", "does not exist"),
+    ] {
+        assert_refused(ctl, line, cause);
+    }
+    assert_eq!(g6(&["leave", "g6", "--wait"])["left"], true);
+    let back = g6(&["join", "g6", "--members=n1,n3,n4", "--wait"]);
+    assert_eq!([&back["left"], &back["slot_count"]], [&json!(false), &json!(3276)]);
+    assert_eq!(ctl.done(&["group", "members", "g6.1"])["voters"], json!([1, 3, 4]));
+}
+
+/// Checks epoch 1 of a cluster that began with three groups and has changed since.
+fn assert_first_map_is_as_it_was(node: &Node) {
+    let query = r#"{"operation":"query","epoch":1}"#;
+    let (ctl, mut body) = (node.ctl(), String::new());
+    wait_until("the shard master answers", || {
+        body = http::post(node.config().admin, "/placement", query).expect("an answer").1;
+        body.contains("slot_count")
+    });
+    assert!(!body.contains("arriving"), "{body}");
+    assert_eq!(ctl.done(&["query", "1"]), serde_json::from_str::<Value>(&body).expect("JSON"));
+    assert!(ctl.done(&["nodes", "--epoch=1"])["nodes"][0]["up"].is_null());
+    for key in [&["--find=foo"][..], &["--find=a{foo}b"], &["--find=00ff7b666f6f7d", "--hex-key"]] {
+        let found = ctl.done(&[&["query", "1"], key].concat());
+        assert_eq!([&found["slot"], &found["group"]], [12_182, 3], "{key:?}");
+    }
 }
 
 #[test]
@@ -53,8 +114,11 @@ fn groups_slots_and_nodes_come_and_go_under_load() {
         cluster.ctl().done(&["move", "--half-of", "g1", "--to", "g2", "--wait"]);
         cluster.ctl().done(&["leave", "g5", "--wait"]);
         cluster.ctl().done(&["forget", "g5"]);
+        join_leave_and_return(&cluster.ctl());
+        assert_first_map_is_as_it_was(cluster.node(0));
         progress.await_more("with other owners", 10);
         cluster.ctl().done(&["drain", "n1", "--wait"]);
+        assert_refused(&cluster.ctl(), "join --members=n1,n2,n3", "n1 is drained");
         progress.await_more("with one node drained", 10);
         let view = cluster.ctl().done(&["decommission", "n1"]);
         assert_eq!(node_ids(&view), [2, 3, 4]);

@@ -31,4 +31,5 @@ fn large_values_pass_and_client_certificates_can_be_required() {
     assert!(site.client(&access).unwrap_err().to_string().contains("certificate is required"));
     assert!(!site.try_ctl("nodes", "").0);
     site.ctl("nodes", "--cert $/client.pem");
+    assert!(site.ctl("status", "--cert $/client.pem").contains("shard master"));
 }

@@ -10,7 +10,7 @@ use sunstar_remote::master::{admin_addr_flag, admin_command};
 
 use super::force::force_flag;
 use super::watch::watch_flag;
-use super::{backups, plan, usage};
+use super::{backups, plan, query, usage};
 
 /// The command line of `sunstar ctl`, with all its subcommands.
 pub fn command() -> Command {
@@ -20,10 +20,19 @@ pub fn command() -> Command {
             status_command(),
             watchable_command("health", "Check the cluster's health and list any problems")
                 .after_help(HEALTH_HELP),
-            watchable_command("nodes", "List nodes: whether each is up or draining, and what it holds").arg(epoch_arg()),
-            watchable_command("groups", "List groups with their members, slots and progress").arg(epoch_arg()),
-            watchable_command("shards", "Show which group owns which slots, and which slots are moving")
+            query::command(),
+            watchable_command(
+                "nodes",
+                "List nodes: whether each is up or draining, and what it holds",
+            )
+            .arg(epoch_arg()),
+            watchable_command("groups", "List groups with their members, slots and progress")
                 .arg(epoch_arg()),
+            watchable_command(
+                "shards",
+                "Show which group owns which slots, and which slots are moving",
+            )
+            .arg(epoch_arg()),
             watchable_command("epochs", "List changes to the shard map, newest last").arg(
                 number_flag("last", "COUNT").default_value("20").help("Number of epochs to show"),
             ),
@@ -31,32 +40,50 @@ pub fn command() -> Command {
         ])
         .subcommands(plan::commands())
         .subcommands([
-            map_change_command("join", "Add groups and give them an even share of the slots")
-                .arg(count_flag("groups", "Number of groups to add"))
-                .arg(count_flag("lanes", "Leaders per new group, each on a different node; clients can write to any of them")),
+            join_command(),
             map_change_command("leave", "Move all slots of these groups to the other groups")
-                .arg(required_arg("groups", "GROUP,…", "Such as g5,g6")),
-            admin_command("forget", "Remove a group from the shard map once it has left and holds no slots").arg(
-                required_arg("group", "GROUP", "A group, such as g5"),
-            ),
+                .args([required_arg("groups", "GROUP,…", "Such as g5,g6"), dry_run_flag()]),
+            admin_command(
+                "forget",
+                "Remove a group from the shard map once it has left and holds no slots",
+            )
+            .arg(required_arg("group", "GROUP", "A group, such as g5")),
             user_command(),
             Command::new("reload")
-                .about("Have nodes read their log level, certificates and [security] settings again")
+                .about(
+                    "Have nodes read their log level, certificates and [security] settings again",
+                )
                 .args([admin_addr_flag("Admin addresses of the nodes to reload"), output_flag()]),
             move_command(),
             gather_slots_command(),
-            map_change_command("spread", "Give every group an even share of the slots, to use all cores"),
-            map_change_command("drain", "Move all replicas off a node, so that it can be stopped").arg(node_arg()),
+            map_change_command(
+                "spread",
+                "Give every group an even share of the slots, to use all cores",
+            ),
+            map_change_command("drain", "Move all replicas off a node, so that it can be stopped")
+                .arg(node_arg()),
             admin_command("undrain", "Let a node hold replicas again").arg(node_arg()),
-            admin_command("decommission", "Drain a node, wait until it holds nothing, and remove it")
-                .args([node_arg(), timeout_arg(), force_flag()]),
-            group_change_command("move-leader", "Make one of its voters the leader of a group or lane")
-                .arg(group_node_arg()),
+            admin_command(
+                "decommission",
+                "Drain a node, wait until it holds nothing, and remove it",
+            )
+            .args([node_arg(), timeout_arg(), force_flag()]),
+            group_change_command(
+                "move-leader",
+                "Make one of its voters the leader of a group or lane",
+            )
+            .arg(group_node_arg()),
             group_commands(),
             member_command(),
-            backup::add_backup_args(admin_command("backup", "Back up one moment of the whole cluster while it serves")),
+            backup::add_backup_args(admin_command(
+                "backup",
+                "Back up one moment of the whole cluster while it serves",
+            )),
             backups::command(),
-            backup::add_restore_args(admin_command("restore", "Load a backup into a cluster of any shape")),
+            backup::add_restore_args(admin_command(
+                "restore",
+                "Load a backup into a cluster of any shape",
+            )),
         ])
 }
 
@@ -78,8 +105,10 @@ Exit codes: 0 healthy; 1 unhealthy, with the reasons; 3 health could not be dete
 fn status_command() -> Command {
     let hash_help = "Show each replica's state hash; hashes must match at the same applied index";
     Command::new("status")
-        .about("Show nodes, cores and groups; exit with 0 if every queried node is ready")
-        .arg(admin_addr_flag("Admin addresses of the nodes to query; all are queried"))
+        .about("Show all nodes and groups; exit with 0 if every queried node is ready")
+        .arg(admin_addr_flag(
+            "Admin addresses of the nodes to query; the replicas of each are listed",
+        ))
         .args([bool_flag("hash", hash_help), watch_flag(), output_flag()])
 }
 
@@ -130,6 +159,31 @@ fn gather_slots_command() -> Command {
         .arg(auto)
 }
 
+fn join_command() -> Command {
+    let help = "A group that has left, or the next new one, such as g4; default: a new one";
+    let group = Arg::new("group").value_name("GROUP").help(help);
+    let help = "The nodes that hold the group, such as n1,n2,n3; default: the cluster chooses";
+    let members = value_flag("members", "NODE,…", help);
+    let groups =
+        count_flag("groups", "Number of groups to add").conflicts_with_all(["group", "members"]);
+    let help = "Leaders per new group, each on a different node; clients can write to any of them";
+    map_change_command("join", "Add groups, or take back one that has left, and even out the slots")
+        .args([group, members, groups, count_flag("lanes", help), dry_run_flag()])
+        .after_help(JOIN_HELP)
+}
+
+const JOIN_HELP: &str = "\
+Examples:
+  sunstar ctl join --dry-run
+  sunstar ctl join g4 --members n2,n3,n4 --wait
+
+All groups get an even share of the slots, also idle ones, so a join spreads gathered keys.
+With GROUP the command is safe to repeat. Without it, each run adds groups.";
+
+fn dry_run_flag() -> Arg {
+    bool_flag("dry-run", "Show how much would move and the resulting map, and change nothing")
+}
+
 fn move_command() -> Command {
     let slots =
         Arg::new("slots").value_name("SLOTS").help("Slots and slot ranges, such as 0-99,200");
@@ -138,7 +192,7 @@ fn move_command() -> Command {
     let to = value_flag("to", "GROUP", "The destination group").required(true);
     let which = ArgGroup::new("which").args(["slots", "half-of"]).required(true);
     let command = map_change_command("move", "Move slots to a group");
-    command.args([slots, half, to]).group(which).after_help(MOVE_HELP)
+    command.args([slots, half, to, dry_run_flag()]).group(which).after_help(MOVE_HELP)
 }
 
 const MOVE_HELP: &str = "\

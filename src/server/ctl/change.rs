@@ -7,18 +7,21 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::ArgMatches;
-use sunstar_admin::{GroupError, GroupMembers, PlacementOperation, PlacementView};
-use sunstar_base::{GroupId, NodeId, slot_runs};
+use clap::parser::ValueSource;
+use sunstar_admin::{ChangePreview, GroupError, GroupMembers, PlacementOperation, PlacementView};
+use sunstar_base::{GroupId, NodeId, SLOT_COUNT, slot_runs};
 use sunstar_cli::failure::Failure;
 use sunstar_cli::{errln, wants_json};
+use sunstar_placement::format_mebibytes;
 use sunstar_remote::admin_request::{AdminError, PollTimer};
 use sunstar_remote::master::MasterClient;
 
 use super::force::is_forced;
 use super::outcome::{ChangeError, print_outcome};
-use super::views::{PendingMoves, all_groups, format_nodes, groups_table, lane_ids};
+use super::views::{PendingMoves, all_groups, format_nodes, groups_table, lane_ids, map_table};
 
 const POLLS_PER_PROGRESS_LINE: u128 = 20;
+const GROUPS_NAMED_MAX: usize = 8;
 
 type ChangeResult<T = PlacementView> = Result<T, ChangeError>;
 
@@ -30,6 +33,7 @@ pub(crate) struct ChangeCommand {
     /// How long to wait for the change to finish. `None` means not to wait.
     wait_timeout: Option<Duration>,
     is_forced: bool,
+    is_dry_run: bool,
     as_json: bool,
 }
 
@@ -59,7 +63,16 @@ impl ChangeCommand {
             "join" => {
                 let count = |id| u16::try_from(number(id).unwrap_or(1)).map_err(Failure::usage);
                 let (groups, lanes) = (count("groups")?.into(), count("lanes")?);
-                single(PlacementOperation::Join { groups, lanes })
+                let group = text("group").as_deref().map(parse_group).transpose()?;
+                let members = text("members").as_deref().map(parse_nodes).transpose()?;
+                if group.is_none() && members.is_none() {
+                    single(PlacementOperation::Join { groups, lanes })
+                } else {
+                    // A group that returns keeps its lanes, whatever the flag's default.
+                    let is_given = matches.value_source("lanes") != Some(ValueSource::DefaultValue);
+                    let lanes = is_given.then_some(lanes);
+                    single(PlacementOperation::JoinGroup { group, members, lanes })
+                }
             }
             "leave" => {
                 let groups = text("groups").unwrap_or_default();
@@ -82,14 +95,15 @@ impl ChangeCommand {
             "decommission" => MapChange::Decommission(node()?),
             _ => unreachable!("every command is matched above"),
         };
-        let waits = name == "decommission"
-            || matches.try_get_one::<bool>("wait").ok().flatten() == Some(&true);
+        let flag = |id: &str| matches.try_get_one::<bool>(id).ok().flatten() == Some(&true);
+        let waits = name == "decommission" || flag("wait");
         let seconds = number("timeout").unwrap_or_default();
         Ok(Self {
             master: MasterClient::from_args(matches),
             change,
             wait_timeout: waits.then(|| Duration::from_secs(seconds)),
             is_forced: is_forced(matches),
+            is_dry_run: flag("dry-run"),
             as_json: wants_json(matches),
         })
     }
@@ -97,7 +111,11 @@ impl ChangeCommand {
     /// Starts the change, optionally waits for it, and prints the groups. Exit code 0: the change has started (or
     /// finished, if waiting), or there was nothing to do; 1: rejected; 3: no node responded, or the wait timed out.
     pub(crate) fn run(&self) -> ExitCode {
-        print_outcome(self.execute(), self.as_json, groups_table)
+        print_outcome(
+            self.execute(),
+            self.as_json,
+            if self.is_dry_run { dry_run_text } else { groups_table },
+        )
     }
 
     fn execute(&self) -> ChangeResult {
@@ -112,7 +130,21 @@ impl ChangeCommand {
     }
 
     fn submit_and_wait(&self, operation: &PlacementOperation) -> ChangeResult {
-        let view = self.submit(operation)?;
+        use PlacementOperation::{Join, JoinGroup};
+        if self.is_dry_run {
+            return Ok(self.submit(&self.preview_of(operation))?);
+        }
+        if matches!(operation, Join { .. } | JoinGroup { .. }) && !self.as_json {
+            self.announce_join(operation)?;
+        }
+        let view = self.submit(operation).map_err(|error| match operation {
+            Join { .. } | JoinGroup { group: None, .. } if error.is_no_response() => {
+                let remedy = "see whether the node runs, and in `sunstar ctl epochs` whether the join \
+                    happened: a second one would add groups again";
+                ChangeError::new(Failure::no_response, "silent", error.cause(), remedy)
+            }
+            _ => error.into(),
+        })?;
         let Some(time) = self.wait_timeout else { return Ok(view) };
         let mut timer = PollTimer::with_timeout(time);
         if let PlacementOperation::Drain { node } = operation {
@@ -120,6 +152,24 @@ impl ChangeCommand {
         } else {
             self.await_moves(view.epoch, &mut timer)
         }
+    }
+
+    fn preview_of(&self, operation: &PlacementOperation) -> PlacementOperation {
+        let change = Box::new(operation.clone().override_safety_check_if(self.is_forced));
+        PlacementOperation::Preview { change }
+    }
+
+    /// Says how much a join is about to move. Fails only if the shard master stays unavailable: a cluster without
+    /// previews still takes the join, and the join itself reports any other refusal.
+    fn announce_join(&self, join: &PlacementOperation) -> Result<(), AdminError> {
+        match self.master.request(&self.preview_of(join)) {
+            Ok(PlacementView { preview: Some(preview), .. }) => {
+                errln!("the join moves {}", describe_preview(&preview));
+            }
+            Err(error) if error.has_reason(GroupError::NoLeader) => return Err(error),
+            _ => {}
+        }
+        Ok(())
     }
 
     /// Submits `operation` to the shard master. Succeeds if the cluster is already in the requested state.
@@ -191,7 +241,12 @@ impl ChangeCommand {
                 return None;
             }
             let total = all_groups(view).flat_map(lane_ids).count();
-            let names = hosted.iter().take(8).map(String::as_str).collect::<Vec<_>>().join(",");
+            let names = hosted
+                .iter()
+                .take(GROUPS_NAMED_MAX)
+                .map(String::as_str)
+                .collect::<Vec<_>>()
+                .join(",");
             let count = hosted.len();
             let text =
                 format!("{node} holds {count} of {total} groups ({names}), leads {leader_count}");
@@ -238,6 +293,36 @@ impl ChangeCommand {
     }
 }
 
+fn dry_run_text(view: &PlacementView) -> String {
+    let amount = view.preview.as_deref().map_or("nothing".to_owned(), describe_preview);
+    format!("this would move {amount}\n\n{}", map_table(view))
+}
+
+fn describe_preview(
+    ChangePreview { slots, bytes, to, replicas, ends_gathering }: &ChangePreview,
+) -> String {
+    let percent = (100 * slots + u32::from(SLOT_COUNT) / 2) / u32::from(SLOT_COUNT);
+    let size =
+        bytes.map_or("of unknown size".to_owned(), |it| format!("about {}", format_mebibytes(it)));
+    let names: Vec<_> = to.iter().map(GroupId::to_string).collect();
+    let to = if names.len() > GROUPS_NAMED_MAX {
+        format!("{} groups", names.len())
+    } else {
+        names.join(",")
+    };
+    let mut parts = vec![match slots {
+        0 => "no slots".to_owned(),
+        _ => format!("{slots} of {SLOT_COUNT} slots ({percent}%), {size}, to {to}"),
+    }];
+    parts.extend(
+        (*replicas > 0).then(|| format!(", and {replicas} of the replicas to other nodes")),
+    );
+    let note =
+        "\nthe keys are then no longer gathered; `sunstar ctl gather --auto` gathers them again";
+    parts.extend(ends_gathering.then(|| note.to_owned()));
+    parts.concat()
+}
+
 fn invalid_request_error(message: &str, remedy: &str) -> ChangeError {
     ChangeError::new(Failure::general, "invalid", message, remedy)
 }
@@ -251,6 +336,10 @@ fn has_exact_voters(members: &GroupMembers, wanted: &[NodeId]) -> bool {
 
 fn parse_group(text: &str) -> Result<GroupId, Failure> {
     text.trim().parse::<GroupId>().map_err(Failure::usage)
+}
+
+fn parse_nodes(text: &str) -> Result<Vec<NodeId>, Failure> {
+    text.split(',').map(|node| node.trim().parse().map_err(Failure::usage)).collect()
 }
 
 fn upper_half_of_slots(view: &PlacementView, group: GroupId) -> ChangeResult<Vec<slot_runs::Run>> {
@@ -289,6 +378,11 @@ mod tests {
             (&["join", "--groups", "2"][..], O::Join { groups: 2, lanes: 1 }),
             (&["join"], O::Join { groups: 1, lanes: 1 }),
             (&["join", "--lanes", "3"], O::Join { groups: 1, lanes: 3 }),
+            (&["join", "g3"], O::JoinGroup { group: Some(g3), members: None, lanes: None }),
+            (
+                &["join", "--members=n1", "--lanes=1"],
+                O::JoinGroup { group: None, members: Some(vec![n1]), lanes: Some(1) },
+            ),
             (&["leave", "g1,3"], O::Leave { groups: vec![g1, g3] }),
             (&["forget", "g3"], O::Forget { group: g3 }),
             (&["move", "0-9,12", "--to", "g3"], O::Move { slots: vec![(0, 9), (12, 12)], to: g3 }),
@@ -306,6 +400,8 @@ mod tests {
             (&["move", "1", "--half-of", "g1", "--to", "g3"], "cannot be used"),
             (&["move", "1"], "--to"),
             (&["join", "--groups", "0"], "not in 1.."),
+            (&["join", "g3", "--groups", "2"], "cannot be used"),
+            (&["join", "--members="], "node id"),
             (&["drain", "x"], "node id"),
             (&["leave", "g1,x"], "group"),
         ] {

@@ -8,7 +8,9 @@ mod group;
 mod health;
 mod member;
 mod outcome;
+mod overview;
 mod plan;
+mod query;
 mod status;
 mod usage;
 mod users;
@@ -35,6 +37,7 @@ use self::views::ViewCommand;
 pub fn run(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     match (name, matches.subcommand()) {
         ("status", _) => Ok(status::print_status(matches)),
+        ("query", _) => query::run(matches),
         ("backup", _) => backup::backup(matches),
         ("restore", _) => backup::restore(matches),
         ("backups", _) => Ok(backups::run(matches)),

@@ -1,19 +1,21 @@
-//! `sunstar ctl status`: prints the status that running nodes report.
+//! `sunstar ctl status`: prints all nodes and groups, and the replicas of the nodes that it asks.
 
 use std::process::ExitCode;
 
 use clap::ArgMatches;
 use serde_json::{Value, json};
-use sunstar_base::GroupId;
+use sunstar_base::{GroupId, NodeId};
 use sunstar_cli::table::render;
 use sunstar_cli::wants_json;
 use sunstar_remote::master::MasterClient;
-use sunstar_remote::status::{NodeStatus, cluster_mismatch, fetch_node_status};
+use sunstar_remote::status::{NodeStatus, cluster_mismatch, fetch_each_status, fetch_overview};
 
+use super::overview::ClusterOverview;
+use super::views::format_nodes;
 use super::watch::{CommandOutput, print_or_watch, watch_interval};
 
-/// Prints the status of the nodes in `--admin-addr`. Exit code 0: all are ready; 1: one is not ready; 3: one does not
-/// respond.
+/// Prints the cluster's status. The exit code concerns only the nodes in `--admin-addr`. 0: all are ready; 1: one is
+/// not ready; 3: one does not respond.
 pub(crate) fn print_status(matches: &ArgMatches) -> ExitCode {
     let addresses = MasterClient::from_args(matches).addresses;
     let as_json = wants_json(matches);
@@ -22,23 +24,36 @@ pub(crate) fn print_status(matches: &ArgMatches) -> ExitCode {
 }
 
 fn query_and_render(addresses: &[String], with_hash: bool, as_json: bool) -> CommandOutput {
-    let answer_of =
-        |address| fetch_node_status(address, with_hash).map_err(|why| why.cause().to_owned());
-    let answers: Vec<_> = addresses.iter().map(|address| (address, answer_of(address))).collect();
+    let answers = fetch_each_status(addresses, with_hash).into_iter();
+    let answers = answers.map(|answer| answer.map_err(|why| why.cause().to_owned()));
+    let answers: Vec<_> = addresses.iter().zip(answers).collect();
+    let answered =
+        answers.iter().filter_map(|(address, answer)| Some((address, answer.as_ref().ok()?)));
+    let asked: Vec<_> = answered.clone().map(|it| it.1).collect();
+    let mismatch = cluster_mismatch(asked.iter().copied());
+    // A node that is cut off would show all others as down.
+    let best = answered.rev().max_by_key(|(_, it)| (it.is_ready, it.json["epoch"].as_u64()));
+    let overview = best.filter(|_| mismatch.is_none()).map(|it| fetch_overview(it.0)).transpose();
+    let (cluster, trouble) = match overview {
+        Ok(overview) => (overview.map(|it| ClusterOverview::new(&it, &asked)), None),
+        Err(error) => {
+            (None, Some(format!("the rest of the cluster is not shown: {}", error.cause())))
+        }
+    };
     let text = if as_json {
         let all: Vec<Value> =
             answers.iter().map(|(address, answer)| node_json(address, answer)).collect();
-        format!("{}\n", json!({ "nodes": all }))
+        format!("{}\n", json!({ "nodes": all, "overview": cluster }))
     } else {
-        render_tables(&answers)
+        render_tables(&answers, cluster.as_ref())
     };
     let code_of = |answer: &Result<NodeStatus, String>| match answer {
         Ok(status) => u8::from(!status.is_ready),
         Err(_) => 3,
     };
     let code = answers.iter().map(|(_, answer)| code_of(answer)).max().unwrap_or(0);
-    let error = cluster_mismatch(answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()));
-    CommandOutput { text, exit_code: code.max(u8::from(error.is_some())), error }
+    let exit_code = code.max(u8::from(mismatch.is_some()));
+    CommandOutput { text, exit_code, error: mismatch.or(trouble.filter(|_| !as_json)) }
 }
 
 fn node_json(address: &str, answer: &Result<NodeStatus, String>) -> Value {
@@ -57,7 +72,10 @@ const GROUP_COLUMNS: [&str; 10] =
 const LANE_COLUMNS: [&str; 6] =
     ["LANE", "AS SEEN BY", "LEADER", "FRONTIER", "BEHIND BY MS", "ENTRIES THAT WAIT"];
 
-fn render_tables(answers: &[(&String, Result<NodeStatus, String>)]) -> String {
+fn render_tables(
+    answers: &[(&String, Result<NodeStatus, String>)],
+    cluster: Option<&ClusterOverview>,
+) -> String {
     let mut nodes = vec![NODE_COLUMNS.map(str::to_owned)];
     let mut groups = vec![GROUP_COLUMNS.map(str::to_owned)];
     let mut lanes = vec![LANE_COLUMNS.map(str::to_owned)];
@@ -80,12 +98,31 @@ fn render_tables(answers: &[(&String, Result<NodeStatus, String>)]) -> String {
             Err(cause) => errors.extend([cause.as_str(), "\n"]),
         }
     }
+    let mut all_groups = String::new();
+    if let Some(cluster) = cluster {
+        refused.extend(add_other_nodes(&mut nodes, cluster));
+        all_groups = format!("{}\n", cluster.groups_table());
+    }
     groups[1..].sort_by_key(group_sort_key);
     lanes[1..].sort_by_key(group_sort_key);
     let lanes = if lanes.len() > 1 { format!("\n{}", render(&lanes)) } else { String::new() };
     let keys = key_placement_note(answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()))
         .unwrap_or_default();
-    format!("{}{refused}{keys}\n{}{lanes}{errors}", render(&nodes), render(&groups))
+    format!("{}{refused}{keys}\n{all_groups}{}{lanes}{errors}", render(&nodes), render(&groups))
+}
+
+/// Adds the nodes that `rows` lacks. Returns a note on where their figures come from, if there are any.
+fn add_other_nodes(rows: &mut Vec<Row>, cluster: &ClusterOverview) -> Option<String> {
+    let id = |row: &Row| row[0].parse::<NodeId>().ok();
+    let asked: Vec<_> = rows[1..].iter().filter_map(id).collect();
+    let mut others = cluster.nodes.iter().filter(|it| !asked.contains(&it.node)).peekable();
+    others.peek()?;
+    rows.extend(others.map(|it| cluster.node_row(it)));
+    rows[1..].sort_by_key(id);
+    let (asked, seen_by) = (format_nodes(&asked), cluster.seen_by);
+    Some(format!(
+        "{asked} answered; the other rows are what {seen_by} has heard in the last seconds\n"
+    ))
 }
 
 /// Describes where keys are placed, according to the node with the newest shard map. `None` for older releases.
@@ -228,7 +265,7 @@ pub(crate) mod tests {
         };
         status.json["cores"][0]["groups"][1]["lanes"] = json!([lane(0, 2, 0), lane(1, 1, 12_000)]);
         let here = "a:1".to_owned();
-        let text = render_tables(&[(&here, Ok(status))]);
+        let text = render_tables(&[(&here, Ok(status))], None);
         let lanes: Vec<&str> = text.lines().skip_while(|line| !line.starts_with("LANE")).collect();
         expect![[r#"
             LANE  AS SEEN BY  LEADER  FRONTIER           BEHIND BY MS  ENTRIES THAT WAIT
@@ -261,6 +298,46 @@ pub(crate) mod tests {
             g2     n1    follower  n2      2     4       3        1     -           0
             b:1: refused
         "#]]
-        .assert_eq(&render_tables(&answers));
+        .assert_eq(&render_tables(&answers, None));
+    }
+
+    #[test]
+    fn the_overview_adds_other_nodes_and_groups_and_yields_to_newer_answers() {
+        let core =
+            json!({ "replicas": 3, "commands": 4, "reads": 5, "state_bytes": 6, "stalls": 0 });
+        let led = |term: u64| json!({ "leader": 3, "term": term, "keys": 0, "lags": [[3, 0], [4, 0]], "learners": [4] });
+        let overview = json!({
+            "node": 1,
+            "nodes": [
+                { "node": 1, "up": true }, { "node": 2, "up": false },
+                { "node": 3, "up": true, "load": { "ready": false, "cores": [core, core] } },
+                { "node": 4, "up": true },
+            ],
+            "groups": [
+                { "group": 1, "led": led(0) }, { "group": GroupId(1).with_lane(1), "led": led(1) },
+                { "group": 2, "members": [1, 2] }, { "group": 3, "led": led(1), "leaving": true },
+            ],
+            "slots": [[0, 9, 1], [10, 19, 2], [20, 16_383, 1]],
+        });
+        let status = sample_status(true);
+        let cluster = ClusterOverview::new(&overview, &[&status]);
+        expect![[r"
+            NODE  READY  CORES  GROUPS  LEADS  COMMANDS  READS  STATE BYTES  STALLS
+            n1    yes    1      2       1      7         0      0            0
+            n2    down   -      -       0      -         -      -            -
+            n3    no     2      6       2      8         10     12           0
+            n4    up     -      -       0      -         -      -            -
+            n1 answered; the other rows are what n1 has heard in the last seconds
+
+            GROUP  LED BY  MEMBERS         KEYS  SLOTS
+            g1     n1,n3   n3,n4(learner)  5     16374
+            g2     -       n1,n2(down)     1     10
+            g3     n3      n3,n4(learner)  0     left
+
+            GROUP  NODE  ROLE      LEADER  TERM  COMMIT  APPLIED  KEYS  STATE HASH  CORE
+            g1     n1    leader    n1      1     9       9        5     -           0
+            g2     n1    follower  n2      2     4       3        1     -           0
+        "]]
+        .assert_eq(&render_tables(&[(&"a:1".to_owned(), Ok(status))], Some(&cluster)));
     }
 }

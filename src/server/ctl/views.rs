@@ -17,6 +17,9 @@ use sunstar_remote::master::MasterClient;
 
 use super::watch::{CommandOutput, print_or_watch, watch_interval};
 
+/// The most slot ranges in a group's row. `ctl shards` lists all.
+const RUNS_SHOWN_MAX: usize = 8;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ViewKind {
     Nodes,
@@ -30,7 +33,7 @@ enum ViewKind {
 pub(crate) struct ViewCommand {
     kind: ViewKind,
     master: MasterClient,
-    query: PlacementOperation,
+    epoch: Option<u64>,
     epoch_count: usize,
     as_json: bool,
     interval: Option<Duration>,
@@ -47,13 +50,10 @@ impl ViewCommand {
         };
         let number = |name| matches.try_get_one::<u64>(name).ok().flatten().copied();
         let last = number("last").and_then(|last| usize::try_from(last).ok()).unwrap_or(usize::MAX);
-        let query = match kind {
-            ViewKind::Epochs => PlacementOperation::History { last },
-            _ => PlacementOperation::Query { epoch: number("epoch") },
-        };
+        let epoch = number("epoch");
         let as_json = wants_json(matches);
         let master = MasterClient::from_args(matches);
-        Self { kind, master, query, epoch_count: last, as_json, interval: watch_interval(matches) }
+        Self { kind, master, epoch, epoch_count: last, as_json, interval: watch_interval(matches) }
     }
 
     /// Queries the shard master and prints the response. Exits with 0 if the query succeeds.
@@ -65,21 +65,70 @@ impl ViewCommand {
     }
 
     fn query_and_render(&self) -> Result<CommandOutput, AdminError> {
-        let view = self.master.request(&self.query)?;
-        let liveness = || self.master.fetch_node_liveness().unwrap_or_default();
+        let map = if self.kind == ViewKind::Epochs {
+            let view =
+                self.master.request(&PlacementOperation::History { last: self.epoch_count })?;
+            EpochView { newest: view.epoch, view }
+        } else {
+            EpochView::fetch(&self.master, self.epoch)?
+        };
+        let view = &map.view;
+        let liveness = || {
+            if map.is_past() {
+                Vec::new()
+            } else {
+                self.master.fetch_node_liveness().unwrap_or_default()
+            }
+        };
         let text = match (self.kind, self.as_json) {
-            (ViewKind::Nodes, true) => nodes_json(&view, &liveness()),
-            (_, true) => render_json(&view),
-            (ViewKind::Nodes, false) => nodes_table(&view, &liveness()),
-            (ViewKind::Groups, false) => groups_table(&view),
-            (ViewKind::Shards, false) => shards_table(&view),
-            (ViewKind::Epochs, false) => epochs_table(&view, self.epoch_count),
+            (ViewKind::Nodes, true) => nodes_json(view, &liveness()),
+            (_, true) => render_json(view),
+            (ViewKind::Nodes, false) => nodes_table(view, &liveness()),
+            (ViewKind::Groups, false) => groups_table(view),
+            (ViewKind::Shards, false) => shards_table(&map),
+            (ViewKind::Epochs, false) => epochs_table(view, self.epoch_count),
         };
         Ok(CommandOutput { text, ..CommandOutput::default() })
     }
 }
 
-fn render_json(view: &PlacementView) -> String {
+/// The shard map of one epoch. Only the newest has the groups' progress.
+pub(super) struct EpochView {
+    pub(super) view: PlacementView,
+    newest: u64,
+}
+
+impl EpochView {
+    /// Fetches the map of `epoch`, or the newest.
+    pub(super) fn fetch(master: &MasterClient, epoch: Option<u64>) -> Result<Self, AdminError> {
+        let view = master.request(&PlacementOperation::Query { epoch })?;
+        let newest = if epoch.is_some() { master.placement()?.epoch } else { view.epoch };
+        Ok(Self::new(view, newest))
+    }
+
+    pub(super) fn new(mut view: PlacementView, newest: u64) -> Self {
+        // Nodes of older releases attach the present progress to any map.
+        for group in view.groups.iter_mut().filter(|_| view.epoch < newest) {
+            (group.progress, group.left) = (None, group.leaving);
+        }
+        Self { view, newest }
+    }
+
+    pub(super) const fn is_past(&self) -> bool {
+        self.view.epoch < self.newest
+    }
+
+    pub(super) fn heading(&self) -> String {
+        let state = if self.is_past() {
+            "a past map".to_owned()
+        } else {
+            PendingMoves::from_view(&self.view).describe()
+        };
+        format!("epoch {}: {state}", self.view.epoch)
+    }
+}
+
+pub(super) fn render_json(view: &PlacementView) -> String {
     let text = serde_json::to_string(view).expect("a view is plain data");
     format!("{text}\n")
 }
@@ -146,21 +195,12 @@ pub(super) fn groups_table(view: &PlacementView) -> String {
         ["GROUP", "STATE", "SLOTS", "MEMBERS", "TO LEAD", "EPOCH", "ARRIVING", "LEAVING"];
     let mut rows = vec![header_row(&headings)];
     for group in all_groups(view) {
-        let state = if group.group == view.meta.group {
-            "shard master"
-        } else if group.stranded {
-            "stranded"
-        } else if group.leaving {
-            "leaves"
-        } else {
-            "serving"
-        };
         let count_cell = |count: fn(&GroupProgress) -> u64| {
             group.progress.as_ref().map_or("-".to_owned(), |progress| count(progress).to_string())
         };
         rows.push(vec![
             group.group.to_string(),
-            state.to_owned(),
+            group_state(view, group).to_owned(),
             group.slot_count.to_string(),
             format_nodes(&group.members),
             format_nodes(&preferred_leaders(group)),
@@ -172,9 +212,44 @@ pub(super) fn groups_table(view: &PlacementView) -> String {
     format!("epoch {}\n\n{}", view.epoch, render(&rows))
 }
 
-fn shards_table(view: &PlacementView) -> String {
+/// Renders what the map assigns to each group.
+pub(super) fn map_table(view: &PlacementView) -> String {
+    let mut rows = vec![header_row(&["GROUP", "STATE", "MEMBERS", "TO LEAD", "COUNT", "SLOTS"])];
+    for group in all_groups(view) {
+        let slots = match group.slots.split_at(group.slots.len().min(RUNS_SHOWN_MAX)) {
+            ([], _) => "-".to_owned(),
+            (all, []) => slot_runs::format(all),
+            (first, rest) => {
+                format!("{} and {} more", slot_runs::format(first), slot_runs::count(rest))
+            }
+        };
+        rows.push(vec![
+            group.group.to_string(),
+            group_state(view, group).to_owned(),
+            format_nodes(&group.members),
+            format_nodes(&preferred_leaders(group)),
+            group.slot_count.to_string(),
+            slots,
+        ]);
+    }
+    render(&rows)
+}
+
+fn group_state(view: &PlacementView, group: &GroupPlacement) -> &'static str {
+    // Nodes of older releases do not say whether a group has left.
+    let has_given_all = group.progress.is_some_and(|at| at.epoch >= view.epoch && at.leaving == 0);
+    match group {
+        _ if group.group == view.meta.group => "shard master",
+        GroupPlacement { stranded: true, .. } => "stranded",
+        GroupPlacement { leaving: false, .. } => "serving",
+        _ if group.left || has_given_all => "left",
+        _ => "leaving",
+    }
+}
+
+fn shards_table(map: &EpochView) -> String {
     let mut runs: Vec<(slot_runs::Run, &GroupPlacement)> = Vec::new();
-    for group in &view.groups {
+    for group in &map.view.groups {
         runs.extend(group.slots.iter().map(|&run| (run, group)));
     }
     runs.sort_unstable_by_key(|(run, _)| *run);
@@ -183,8 +258,7 @@ fn shards_table(view: &PlacementView) -> String {
         let (slots, count) = (slot_runs::format(&[run]), slot_runs::count(&[run]).to_string());
         rows.push(vec![slots, count, group.group.to_string(), format_nodes(&group.members)]);
     }
-    let moving = PendingMoves::from_view(view);
-    format!("epoch {}: {}\n\n{}", view.epoch, moving.describe(), render(&rows))
+    format!("{}\n\n{}", map.heading(), render(&rows))
 }
 
 /// Renders a table of the `last` most recent shard map changes (epochs) that are still recorded.
@@ -268,7 +342,7 @@ pub(super) fn lane_ids(placed: &GroupPlacement) -> impl Iterator<Item = GroupId>
     (0..GroupId::LANES_MAX).map(move |lane| group.with_lane(lane)).take(1 + others)
 }
 
-fn preferred_leaders(group: &GroupPlacement) -> Vec<NodeId> {
+pub(super) fn preferred_leaders(group: &GroupPlacement) -> Vec<NodeId> {
     std::iter::once(group.preferred_leader).chain(group.other_leaders.iter().copied()).collect()
 }
 
@@ -361,7 +435,7 @@ pub(super) mod tests {
             g0     shard master  0      n1,n2    n1       -      -         -
             g1     serving       8192   n1,n2    n1       6      100       0
             g2     serving       8192   n1       n1       7      0         0
-            g3     leaves        0      n2       n2       7      0         0
+            g3     left          0      n2       n2       7      0         0
         "]]
         .assert_eq(&groups_table(&view));
         expect![[r"
@@ -371,7 +445,7 @@ pub(super) mod tests {
             0-8191      8192   g1     n1,n2
             8192-16383  8192   g2     n1
         "]]
-        .assert_eq(&shards_table(&view));
+        .assert_eq(&shards_table(&EpochView::new(view.clone(), 7)));
         expect![[r#"
             EPOCH  BEGAN                 WHAT  BY
             7      2023-11-14T22:13:20Z  a     ann@10.0.0.9:1
@@ -387,6 +461,17 @@ pub(super) mod tests {
         let json: serde_json::Value =
             serde_json::from_str(&nodes_json(&view, &[(1, true)])).expect("one object");
         assert_eq!((&json["nodes"][0]["up"], &json["nodes"][1]["up"]), (&true.into(), &().into()));
+    }
+
+    #[test]
+    fn a_group_is_leaving_while_it_has_slots_and_a_past_map_has_no_progress() {
+        let mut view = sample_placement_view();
+        view.groups[2].progress =
+            Some(GroupProgress { epoch: 7, leaving: 1, ..GroupProgress::default() });
+        assert_eq!(group_state(&view, &view.groups[2]), "leaving");
+        let past = EpochView::new(view, 8);
+        assert!(past.view.groups.iter().all(|it| it.progress.is_none()));
+        assert_eq!(past.heading(), "epoch 7: a past map");
     }
 
     #[test]

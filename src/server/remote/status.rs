@@ -1,12 +1,13 @@
 //! Fetches a node's `/status`, and reads the fields that commands display or wait on.
 
 use std::collections::BTreeMap;
+use std::thread;
 use std::time::Duration;
 
 use serde_json::Value;
 use sunstar_base::ClusterVersion;
 
-use super::admin_request::AdminError;
+use super::admin_request::{AdminError, parse_json_response};
 use super::http;
 
 /// One node's answer to `/status`.
@@ -44,6 +45,33 @@ pub fn fetch_node_status(address: &str, with_hash: bool) -> Result<NodeStatus, A
         .map_err(|error| fail(format!("answered what is not JSON: {error}")))?;
     let reason = String::from_utf8_lossy(&ready.body).lines().next().unwrap_or_default().to_owned();
     Ok(NodeStatus { json, is_ready: ready.code == 200, reason })
+}
+
+/// Fetches the status of all `addresses` at once, so that the timeouts of frozen nodes do not add up.
+pub fn fetch_each_status(
+    addresses: &[String],
+    with_hash: bool,
+) -> Vec<Result<NodeStatus, AdminError>> {
+    thread::scope(|scope| {
+        let start = |address| {
+            thread::Builder::new()
+                .spawn_scoped(scope, move || fetch_node_status(address, with_hash))
+        };
+        let threads: Vec<_> = addresses.iter().map(String::as_str).map(start).collect();
+        let answers = threads.into_iter().zip(addresses).map(|(thread, address)| match thread {
+            Ok(thread) => thread.join().expect("a request does not panic"),
+            Err(_) => fetch_node_status(address, with_hash),
+        });
+        answers.collect()
+    })
+}
+
+/// Fetches the whole cluster as the node at `address` sees it.
+///
+/// # Errors
+/// If the node is silent, or of a release without `/overview`.
+pub fn fetch_overview(address: &str) -> Result<Value, AdminError> {
+    parse_json_response(address, http::get(address, "/overview", REQUEST_TIMEOUT))
 }
 
 /// Returns a message that lists each cluster's nodes, or `None` if all nodes are in one cluster.
