@@ -14,6 +14,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_lite::{AsyncRead, AsyncWrite, future};
+use glommio::channels::oneshot::oneshot;
 use glommio::{LocalExecutorBuilder, Placement};
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderValue};
@@ -165,12 +166,15 @@ async fn with_periodic_wake(work: impl Future<Output = ()>) {
 async fn wake_periodically() {
     let waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
     // Sleep in a separate task, because glommio adds a timer each time a sleep is polled.
-    let _pulse = glommio::spawn_local(async move {
+    let pulse = async move {
         loop {
             glommio::timer::sleep(POLL_INTERVAL).await;
             waker.wake_by_ref();
         }
-    });
+    };
+    // The task ends by itself, because glommio never frees one that is cancelled.
+    let (_running, stopped) = oneshot::<()>();
+    glommio::spawn_local(future::or(async { _ = stopped.await }, pulse)).detach();
     future::pending::<()>().await;
 }
 
@@ -252,6 +256,16 @@ mod tests {
     fn a_connection_that_ends_at_once_sets_no_timer() {
         // Creating a glommio timer outside an executor panics, so this passes only if none is created.
         future::block_on(with_periodic_wake(async {}));
+    }
+
+    #[test]
+    fn connections_that_have_waited_leave_no_memory_behind() {
+        let made = LocalExecutorBuilder::default().preempt_timer(TIME_SLICE).io_memory(0).make();
+        let Some(executor) = sunstar_testbed::machine::or_stand_aside(made) else { return };
+        let kept = allocation_counter::measure(|| {
+            (0..1_000).for_each(|_| executor.run(with_periodic_wake(future::yield_now())));
+        });
+        assert!(kept.count_current < 100, "{kept:?}");
     }
 
     #[test]

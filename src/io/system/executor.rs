@@ -2,7 +2,7 @@
 //!
 //! Sockets work as glommio's own do: the executor reports readiness, and bytes move by non-blocking calls.
 //!
-//! No timer of glommio is ever due. If one fires just before tasks would run, the executor parks although it has work. And
+//! The core sets no timer of glommio. If one fires just before tasks would run, the executor parks although it has work. And
 //! at 256 timers it changes to a wheel, which stalls for two seconds for each day of uptime. So a wait ends by a timerfd,
 //! and the time slice is endless.
 
@@ -15,8 +15,10 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use futures_lite::FutureExt;
+use glommio::channels::oneshot::{Sender, oneshot};
 use glommio::io::PollableFd;
-use glommio::{LocalExecutor, LocalExecutorBuilder, Placement, Task, spawn_local};
+use glommio::{LocalExecutor, LocalExecutorBuilder, Placement, spawn_local};
 use rustix::event::{EventfdFlags, eventfd};
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
@@ -40,9 +42,10 @@ const TIMER_TAG: u64 = u64::MAX;
 
 pub(crate) struct Executor {
     pub(super) glommio: Rc<LocalExecutor>,
-    /// What the next wait starts. Tasks can be spawned and dropped only while the executor runs.
+    /// What the next wait starts. Tasks can be spawned and woken only while the executor runs.
     queued: VecDeque<Operation>,
-    watches: Map<(u64, Interest), Task<()>>,
+    /// Dropping a sender ends its watch's task. glommio would never free a task that is cancelled.
+    watches: Map<(u64, Interest), Sender<()>>,
     files: DmaFiles,
     transfers_in_flight: usize,
     inbox: Rc<Inbox>,
@@ -135,11 +138,13 @@ impl Executor {
 
     fn start_watch(&mut self, tag: u64, fd: RawFd, interest: Interest) {
         self.watches.entry((tag, interest)).or_insert_with(|| {
-            let inbox = self.inbox.clone();
-            spawn_local(async move {
+            let (inbox, (running, stopped)) = (self.inbox.clone(), oneshot());
+            let watch = async move {
                 await_readiness(fd, interest).await;
                 inbox.post(readiness(tag, interest));
-            })
+            };
+            spawn_local(async { _ = stopped.await }.or(watch)).detach();
+            running
         });
     }
 

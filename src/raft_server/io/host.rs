@@ -9,7 +9,7 @@ use rustix::thread::{CpuSet, sched_setaffinity};
 use super::clock::{SystemClock, run_time_sliced};
 use super::disk::DiskStorage;
 use super::os_error::os_error;
-use super::runtime::{IoBackend, spawn};
+use super::runtime::{IoBackend, spawn_detached};
 use super::tcp::TcpTransport;
 #[cfg(feature = "tls")]
 use super::tls::TlsConfig;
@@ -80,7 +80,7 @@ impl Host {
     /// Outside a glommio executor or [`IoBackend::run`]. [`HostHandle::spawn`] works anywhere.
     pub async fn open(config: HostConfig, io: impl Into<IoConfig>) -> Result<Self, Error> {
         let (host, work) = build_host(config, io.into()).await?;
-        spawn(work).detach();
+        spawn_detached(work);
         Ok(host)
     }
 
@@ -97,7 +97,7 @@ impl Host {
         parts: Parts<S, T, D, C>,
     ) -> Result<Self, Error> {
         let (host, work) = Self::new(config, parts)?;
-        spawn(run_time_sliced(work)).detach();
+        spawn_detached(run_time_sliced(work));
         Ok(host)
     }
 }

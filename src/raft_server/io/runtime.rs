@@ -9,6 +9,7 @@ use std::rc::{Rc, Weak};
 use std::task::{Context, Poll};
 
 use async_executor::LocalExecutor;
+use futures_channel::oneshot;
 use futures_lite::FutureExt;
 use glommio::{LocalExecutorBuilder, Placement};
 use rustix::event::epoll::{self, CreateFlags};
@@ -96,40 +97,62 @@ pub(super) fn is_on_epoll() -> bool {
 
 /// Returns a watchdog that, until dropped, keeps this thread's executor (possibly the caller's own) from stalling.
 pub(super) fn executor_stall_watchdog() -> Option<Rc<Watchdog>> {
-    (!is_on_epoll())
-        .then(|| Watchdog::for_executor(glommio::executor().id(), |work| spawn(work).detach()))
+    (!is_on_epoll()).then(|| Watchdog::for_executor(glommio::executor().id(), spawn_detached))
 }
 
 /// Starts a task on this thread's executor, which may poll it at once.
-pub(super) fn spawn<T: 'static>(work: impl Future<Output = T> + 'static) -> SpawnedTask<T> {
+pub(super) fn spawn(work: impl Future<Output = ()> + 'static) -> SpawnedTask {
+    if let Some(executor) = ON_EPOLL.with_borrow(Weak::upgrade) {
+        return SpawnedTask::Epoll(executor.spawn(work));
+    }
+    let (handle, dropped) = oneshot::channel();
+    spawn_detached(async { _ = dropped.await }.or(work));
+    SpawnedTask::Glommio(handle)
+}
+
+/// Like [`spawn`], for a task that runs to its end.
+pub(super) fn spawn_detached<T: 'static>(work: impl Future<Output = T> + 'static) {
     match ON_EPOLL.with_borrow(Weak::upgrade) {
-        Some(executor) => SpawnedTask::Epoll(executor.spawn(work)),
-        None => SpawnedTask::Glommio(glommio::spawn_local(work)),
+        Some(executor) => executor.spawn(work).detach(),
+        None => drop(glommio::spawn_local(work).detach()),
     }
 }
 
 /// A running future. Dropping it cancels it.
-pub(super) enum SpawnedTask<T> {
-    Glommio(glommio::Task<T>),
-    Epoll(async_executor::Task<T>),
+pub(super) enum SpawnedTask {
+    /// The task ends by itself when this is dropped, because glommio never frees a task that it cancels.
+    Glommio(oneshot::Sender<()>),
+    Epoll(async_executor::Task<()>),
 }
 
-impl<T> SpawnedTask<T> {
-    pub(super) fn detach(self) {
-        match self {
-            Self::Glommio(task) => drop(task.detach()),
-            Self::Epoll(task) => task.detach(),
+impl Future for SpawnedTask {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        match self.get_mut() {
+            Self::Glommio(handle) => handle.poll_canceled(context),
+            Self::Epoll(task) => task.poll(context),
         }
     }
 }
 
-impl<T> Future for SpawnedTask<T> {
-    type Output = T;
+#[cfg(test)]
+mod tests {
+    use futures_lite::future;
 
-    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
-        match self.get_mut() {
-            Self::Glommio(task) => task.poll(context),
-            Self::Epoll(task) => task.poll(context),
-        }
+    use super::*;
+    use crate::io::tests::run_test;
+
+    #[test]
+    fn cancelled_tasks_leave_no_memory_behind() {
+        let kept = allocation_counter::measure(|| {
+            run_test(async {
+                for _ in 0..2_000 {
+                    drop(spawn(future::pending()));
+                    future::yield_now().await;
+                }
+            });
+        });
+        assert!(kept.count_total > 2_000 && kept.count_current < 500, "{kept:?}");
     }
 }

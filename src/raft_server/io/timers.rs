@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use futures_lite::FutureExt;
 
-use super::runtime::{SpawnedTask, is_on_epoll, spawn};
+use super::runtime::{SpawnedTask, is_on_epoll, spawn, spawn_detached};
 
 /// The longest sleep. A much longer one would overflow the clock.
 const SLEEP_MAX: Duration = Duration::from_hours(1);
@@ -31,7 +31,7 @@ thread_local! {
 /// A running timer. It may be polled any number of times, and dropped at any time.
 pub(super) enum Sleep {
     Glommio(QueuedSleep),
-    Epoll(SpawnedTask<()>),
+    Epoll(SpawnedTask),
 }
 
 /// A sleep's registration in the timer queue.
@@ -119,7 +119,7 @@ impl SleepQueue {
             sleep_and_poll_io(span, glommio::timer::Timer::new).await;
             queue.wake_due_sleeps(now + span);
         };
-        spawn(alarm).detach();
+        spawn_detached(alarm);
     }
 
     /// Wakes the sleeps due by `alarm`, the expired timer's deadline. Later sleeps keep waiting, because they may have

@@ -175,3 +175,19 @@ fn more_watches_than_a_ring_holds_all_end_once_and_free_their_sockets() {
         sunstar_testbed::wait_until("the socket is closed", || matches!(far.read(&mut [0]), Ok(0)));
     }
 }
+
+#[test]
+fn cancelled_watches_leave_no_memory_behind() {
+    for mut ring in all_backends() {
+        let (near, _far) = UnixStream::pair().unwrap();
+        let kept = allocation_counter::measure(|| {
+            for tag in 0..1_000 {
+                ring.watch_fd(tag, &near, Interest::Readable);
+                ring.wait_blocking(WaitParams::NON_BLOCKING);
+                ring.cancel(tag, Interest::Readable);
+                while ring.next_completions().is_empty() {}
+            }
+        });
+        assert!(kept.count_current < 100, "{}: {kept:?}", ring.backend());
+    }
+}

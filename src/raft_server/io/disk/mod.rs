@@ -46,7 +46,7 @@ use self::journal::{Journal, JournalRequest, Reply};
 use self::options::Options;
 use self::snapshot::SnapshotFiles;
 pub use self::snapshot::{DiskSnapshotReader, DiskSnapshotWriter};
-use super::runtime::{executor_stall_watchdog, spawn};
+use super::runtime::{executor_stall_watchdog, spawn_detached};
 use crate::parts::{Entry, Record, Spill, Storage, StorageError, StoredLog};
 
 /// Keeps a host's logs and snapshots in one directory.
@@ -93,7 +93,7 @@ impl DiskStorage {
             SnapshotFiles::new(&directory, files, found.marker_file.log_owner(), reporter);
         let is_disk_full = Rc::default();
         let writer = Journal::open(found, options, Rc::clone(&is_disk_full)).await?;
-        spawn(writer.serve(requests, outcomes)).detach();
+        spawn_detached(writer.serve(requests, outcomes));
         Ok(Self { directory, journal_sender, snapshots, is_disk_full })
     }
 

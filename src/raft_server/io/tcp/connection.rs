@@ -33,7 +33,7 @@ pub(super) struct Connection {
     /// Wakes the writing task, which sleeps while the send queue is empty.
     writer_waker: Cell<Option<Waker>>,
     /// The reading and the writing task. Dropping them cancels them.
-    tasks: RefCell<Vec<SpawnedTask<()>>>,
+    tasks: RefCell<Vec<SpawnedTask>>,
     is_closed: Cell<bool>,
 }
 

@@ -50,7 +50,7 @@ pub struct TcpTransport {
     pool: Rc<ConnectionPool>,
     ports: Vec<ListeningPort>,
     /// The accept tasks and the timeout sweep, which run until dropped.
-    tasks: Vec<SpawnedTask<()>>,
+    tasks: Vec<SpawnedTask>,
 }
 
 impl TcpTransport {
