@@ -21,15 +21,15 @@ const NOT_ON_GLOMMIO: &str = "falling back from glommio";
 ///
 /// # Errors
 /// If `io_uring` or glommio is required but unavailable.
-pub(super) fn choose_backend(wanted: IoBackend) -> Result<IoBackend, PreflightError> {
+pub(super) fn choose_backend(wanted: IoBackend, cores: usize) -> Result<IoBackend, PreflightError> {
     raise_memlock();
     if wanted == IoBackend::Epoll {
         tracing::info!("running on epoll, as --io-backend says");
         return Ok(wanted);
     }
     if wanted.is_glommio() {
-        let opened = or_fall_back(wanted, NOT_ON_GLOMMIO, open_glommio(wanted))?;
-        return if opened.is_some() { Ok(wanted) } else { choose_backend(IoBackend::Auto) };
+        let opened = or_fall_back(wanted, NOT_ON_GLOMMIO, open_glommio(wanted, cores))?;
+        return if opened.is_some() { Ok(wanted) } else { choose_backend(IoBackend::Auto, cores) };
     }
     let probed = or_fall_back(wanted, ON_EPOLL, retry_on_memlock(wanted, probe_io_uring))?;
     Ok(probed.map_or(IoBackend::Epoll, |()| wanted))
@@ -40,7 +40,7 @@ pub(super) fn choose_backend(wanted: IoBackend) -> Result<IoBackend, PreflightEr
 pub(super) fn open_core_ring(config: &NodeConfig) -> Result<Option<Ring>, PreflightError> {
     let wanted = config.io_backend;
     if wanted.is_glommio()
-        && let Some(ring) = or_fall_back(wanted, NOT_ON_GLOMMIO, open_glommio(wanted))?
+        && let Some(ring) = or_fall_back(wanted, NOT_ON_GLOMMIO, open_glommio(wanted, config.smp))?
     {
         return Ok(Some(ring));
     }
@@ -52,10 +52,12 @@ pub(super) fn open_core_ring(config: &NodeConfig) -> Result<Option<Ring>, Prefli
     or_fall_back(wanted, ON_EPOLL, open_io_uring(config, features))
 }
 
-pub(super) fn open_glommio(wanted: IoBackend) -> Result<Ring, PreflightError> {
-    // glommio reports these two causes only as text.
+pub(super) fn open_glommio(wanted: IoBackend, cores: usize) -> Result<Ring, PreflightError> {
+    // glommio reports a refusal and a low limit only as text.
     retry_on_memlock(wanted, probe_io_uring)?;
-    if memlock_limit() < EXECUTOR_MEMLOCK {
+    // Under a mere preference, the first cores must not take the locked memory that the others need for any ring.
+    let executors = if wanted.may_fall_back() { cores as u64 } else { 1 };
+    if memlock_limit() < executors * EXECUTOR_MEMLOCK {
         return Err(PreflightError::MemlockLimit { limit: memlock_limit() });
     }
     retry_on_memlock(wanted, Ring::glommio)

@@ -49,7 +49,7 @@ use super::system::Clock;
 pub fn run_preflight(config: &NodeConfig) -> Result<(), PreflightError> {
     check_settings(config)?;
     check_system(config)?;
-    backend::choose_backend(config.io_backend)?;
+    backend::choose_backend(config.io_backend, config.smp)?;
     create_directory(&config.data_dir)?;
     check_disk(&config.data_dir)?;
     DataDir::check(config)?;
@@ -100,7 +100,7 @@ fn serve<F: FnOnce()>(
 ) -> Result<(), RunError> {
     check_settings(&config)?;
     check_system(&config)?;
-    config.io_backend = backend::choose_backend(config.io_backend)?;
+    config.io_backend = backend::choose_backend(config.io_backend, config.smp)?;
     create_directory(&config.data_dir)?;
     let write_path = check_disk(&config.data_dir)?;
     if write_path == WriteMode::PageCache {

@@ -39,7 +39,13 @@ enum OpenFile {
 
 impl DmaFiles {
     pub(super) fn new() -> io::Result<Self> {
-        let explain = |error| io::Error::other(format!("glommio needs /proc ({error}): mount it"));
+        let explain = |error| {
+            io::Error::other(format!(
+                "glommio must read /proc and /sys ({error}): mount them, and allow that"
+            ))
+        };
+        // glommio looks up the disk at the first write, and panics if it may not.
+        Path::new("/sys/dev/block/0:0").try_exists().map_err(explain)?;
         let descriptors = std::fs::canonicalize("/proc/self/fd").map_err(explain)?;
         Ok(Self { descriptors, twins: Vec::new() })
     }

@@ -62,7 +62,7 @@ fn check_io_uring(config: &NodeConfig) -> Finding {
         return found.warn_if(true, &error.to_string());
     }
     if config.io_backend.is_glommio() {
-        return match open_glommio(config.io_backend) {
+        return match open_glommio(config.io_backend, config.smp) {
             Err(error) if config.io_backend.may_fall_back() => {
                 Finding::ok("io_uring", "available, but the node falls back from glommio")
                     .warn_if(true, &error.to_string())
