@@ -25,6 +25,8 @@ mod inspect;
 mod keys;
 mod node;
 pub mod parsers;
+#[cfg(test)]
+mod reference;
 
 use std::process::ExitCode;
 use std::sync::Arc;
