@@ -37,6 +37,7 @@ mod supervision;
 #[expect(dead_code, unused_imports, reason = "`tests/features` uses the rest")]
 #[path = "../support/cluster/mod.rs"]
 mod support;
+mod tour;
 
 const SERVER: &str = env!("CARGO_BIN_EXE_sunstar-tested");
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");

@@ -150,7 +150,7 @@ fn command_lines(page: &str) -> Vec<String> {
     [("$ sunstar ", "\n"), ("$ cargo run --release -- ", "\n"), ("`sunstar ", "`")]
         .into_iter()
         .flat_map(|(start, end)| between(&page, start, end))
-        .filter_map(|line| line.split('#').next().map(str::to_owned))
+        .filter_map(|line| line.split('#').next()?.split(" 2>").next().map(str::to_owned))
         .collect()
 }
 
