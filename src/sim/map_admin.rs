@@ -3,7 +3,7 @@
 //! ```text
 //!   fault ──▶ task ────asked of any node, again and again──▶ answered: done, or permanently rejected
 //!                ▲                                                                            │
-//!                └── a drained node is undrained or removed, a group that left is forgotten ──┘
+//!                └── a drained node or a group that left is taken back, or is removed ────────┘
 //! ```
 //! A request is retried until it is answered, although an unanswered attempt may have succeeded. After the faults stop,
 //! the run waits for all started changes to finish.
@@ -282,6 +282,14 @@ impl World {
             PlacementOperation::Leave { groups } if random.bool() => {
                 let operation = PlacementOperation::Forget { group: groups[0] };
                 AdminAction::SendRequest(Some(Fault::Forget), operation)
+            }
+            PlacementOperation::Leave { groups } if random.bool() => {
+                let nodes = self.env.newest_map.nodes.iter().map(|node| node.id);
+                let members =
+                    random.bool().then(|| random.choose_multiple(nodes, DEFAULT_REPLICAS));
+                let operation =
+                    PlacementOperation::JoinGroup { group: Some(groups[0]), members, lanes: None };
+                AdminAction::SendRequest(Some(Fault::Join), operation)
             }
             PlacementOperation::RemoveNode { node } => return self.retire_node(*node),
             _ => return,
