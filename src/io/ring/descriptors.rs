@@ -68,8 +68,8 @@ impl FdBudget {
     /// leave descriptors for clients.
     pub(super) fn new(limit: u64, size: ClusterSize) -> Self {
         let ClusterSize { local_cores: cores, other_nodes, remote_cores, group_count, .. } = size;
-        let glommio = if size.is_on_glommio { GLOMMIO_FDS_PER_CORE * cores } else { 0 };
-        let spare = limit.saturating_sub(BASE_FDS_PER_NODE + BASE_FDS_PER_CORE * cores + glommio);
+        let executors = if size.is_on_glommio { GLOMMIO_FDS_PER_CORE * cores } else { 0 };
+        let spare = limit.saturating_sub(BASE_FDS_PER_NODE + BASE_FDS_PER_CORE * cores + executors);
         // Count one connection from each local core to each other node, plus one from each remote core to this node.
         let ends = cores * other_nodes + remote_cores;
         // Each node pair has a failure detector connection per direction, and each communicating core pair has a link.
@@ -79,7 +79,7 @@ impl FdBudget {
             JOINING_NODE_FDS + 2 * other_nodes + 2 * (cores * remote_cores).min(ends + group_count);
         let direct = cores * remote_cores.min(group_count) + remote_cores * cores.min(group_count);
         let forwards = if size.connects_per_node { direct.min(2 * ends) } else { direct };
-        let files = (FILE_FDS_PER_NODE + FILE_FDS_PER_CORE * cores + glommio).min(spare / 4);
+        let files = (FILE_FDS_PER_NODE + FILE_FDS_PER_CORE * cores + executors).min(spare / 4);
         let (peers, admin) = (links.min(spare / 16), ADMIN_CONNECTION_COUNT.min(spare / 16));
         let shared = spare - files - peers - admin;
         Self {
