@@ -5,7 +5,7 @@
 //! | folder | job |
 //! |---|---|
 //! | `node` | checks the machine, starts the cores and stops them |
-//! | `ring` | a core's loop: one `io_uring` or `epoll`, its sockets, and the mesh between cores |
+//! | `ring` | a core's loop: its sockets, and the mesh between cores |
 //! | `starting` | answers connections until the cores have loaded their data |
 //! | `data_dir` | the data directory: formatting, recovery, and small files |
 //! | `disk` | a running core's log segments and snapshots |

@@ -75,7 +75,7 @@ pub struct CoreReport {
     /// The status reported by the core's reactor.
     #[serde(flatten)]
     pub status: CoreStatus,
-    /// `io_uring` or `epoll`.
+    /// `io_uring`, `glommio` or `epoll`.
     pub io_backend: &'static str,
     /// The total system calls made for waiting, I/O or waking another core.
     pub system_calls: u64,

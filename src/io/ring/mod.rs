@@ -1,4 +1,4 @@
-//! A core's loop: one thread, one `io_uring`, and one system call per turn.
+//! A core's loop: one thread and one ring. On `io_uring`, a turn takes one system call.
 //!
 //! ```text
 //!   ┌─▶ submit sends, log writes and wake-ups, and wait                     waiting.rs
