@@ -5,15 +5,14 @@ use std::fs::File;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 use serde::Serialize;
 use signal_hook::consts::{SIGINT, SIGTERM};
-use signal_hook::flag;
+use signal_hook::iterator::Signals;
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::slot_runs;
 use sunstar_cli::access::AccessFlags;
@@ -279,18 +278,14 @@ fn run_benchmark(arguments: &Arguments) -> Result<bool, String> {
     if let Some(rates) = &arguments.sweep {
         return measure_sweep(arguments, &options, type_workload, rates);
     }
-    let is_stopped = Arc::new(AtomicBool::new(false));
-    if arguments.history.is_some() {
-        // A history that lacks its last commands cannot be checked, so only a second signal ends the process at once.
-        for signal in [SIGINT, SIGTERM] {
-            flag::register_conditional_shutdown(signal, 128 + signal, Arc::clone(&is_stopped))
-                .and_then(|_| flag::register(signal, Arc::clone(&is_stopped)))
-                .expect("the signal can be caught");
-        }
-    }
+    // A history that lacks its last commands cannot be checked.
+    let signal = arguments.history.is_some().then(catch_first_signal).transpose();
+    let signal = signal.map_err(|error| format!("cannot catch signals: {error}"))?;
+    let mut is_stopped = false;
     let mut on_progress = |progress| {
         errln!("{progress}");
-        !is_stopped.load(Ordering::Relaxed)
+        is_stopped |= signal.as_ref().is_some_and(|it| it.try_recv().is_ok());
+        !is_stopped
     };
     let report = super::run_with_data_type(&options, type_workload, &mut on_progress)
         .map_err(|error| error.to_string())?;
@@ -299,6 +294,17 @@ fn run_benchmark(arguments: &Arguments) -> Result<bool, String> {
         write_file(path, &report.to_hdr_histogram_text())?;
     }
     Ok(report.all_succeeded())
+}
+
+/// Turns the first SIGINT or SIGTERM into a message. A second one ends the process.
+fn catch_first_signal() -> std::io::Result<Receiver<()>> {
+    let (mut signals, (sender, first)) = (Signals::new([SIGINT, SIGTERM])?, channel());
+    std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
+        if let Some(second) = signals.forever().inspect(|_| _ = sender.send(())).nth(1) {
+            std::process::exit(128 + second);
+        }
+    })?;
+    Ok(first)
 }
 
 fn measure_sweep(
