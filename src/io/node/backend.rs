@@ -42,6 +42,7 @@ pub(super) fn open_core_ring(config: &NodeConfig) -> Result<Option<Ring>, Prefli
     if wanted.is_glommio()
         && let Some(ring) = or_fall_back(wanted, NOT_ON_GLOMMIO, open_glommio(wanted, config.smp))?
     {
+        tracing::info!("a core runs on glommio");
         return Ok(Some(ring));
     }
     let features = match (wanted, config.reactor_backend) {

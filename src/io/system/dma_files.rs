@@ -44,8 +44,7 @@ impl DmaFiles {
                 "glommio must read /proc and /sys ({error}): mount them, and allow that"
             ))
         };
-        // glommio looks up the disk at the first write, and panics if it may not.
-        Path::new("/sys/dev/block/0:0").try_exists().map_err(explain)?;
+        check_disks_are_visible(Path::new("/sys/dev/block")).map_err(explain)?;
         let descriptors = std::fs::canonicalize("/proc/self/fd").map_err(explain)?;
         Ok(Self { descriptors, twins: Vec::new() })
     }
@@ -81,6 +80,16 @@ impl DmaFiles {
             self.twins.push_mut(Rc::new(twin)).clone()
         })
     }
+}
+
+/// glommio follows the disk's link at the first write. It accepts a missing one, but panics at any other error.
+fn check_disks_are_visible(links: &Path) -> io::Result<()> {
+    if links.try_exists()? {
+        for link in links.read_dir()? {
+            link?.path().try_exists()?;
+        }
+    }
+    Ok(())
 }
 
 async fn open(original: &File, path: &Path) -> glommio::Result<OpenFile, ()> {
@@ -120,4 +129,22 @@ impl OpenFile {
 /// Keeps the system's error number, which glommio's own conversion drops. Callers tell a full disk by it.
 pub(super) fn os_error(error: GlommioError<()>) -> io::Error {
     error.raw_os_error().map_or_else(|| error.into(), io::Error::from_raw_os_error)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn a_disk_may_be_missing_but_not_out_of_reach() {
+        let links = tempfile::tempdir().unwrap();
+        check_disks_are_visible(&links.path().join("missing")).unwrap();
+        symlink("missing", links.path().join("8:0")).unwrap();
+        check_disks_are_visible(links.path()).unwrap();
+        // A loop fails for root too, as a forbidden directory would not.
+        symlink("8:1", links.path().join("8:1")).unwrap();
+        check_disks_are_visible(links.path()).unwrap_err();
+    }
 }
