@@ -176,7 +176,8 @@ fn print_suggestions(nodes: &[Node]) {
     if let Some((node, pid)) = running {
         errln!("Kill a node under that load, and bring it back:");
         errln!("  kill -9 {pid}");
-        errln!("  {program} start --config {}", node.setup.config_path.display());
+        let backend = node.backend_flag.as_ref().map(|it| format!(" {it}")).unwrap_or_default();
+        errln!("  {program} start --config {}{backend}", node.setup.config_path.display());
     }
 }
 

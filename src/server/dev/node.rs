@@ -24,6 +24,8 @@ pub(crate) struct Node {
     child: Option<Child>,
     /// The file with the process ID. It is removed when the node exits, because another process may then get that ID.
     pid_file: Option<TempPath>,
+    /// The flag that this run adds to the configuration file, which later runs may reuse.
+    pub(crate) backend_flag: Option<String>,
 }
 
 /// A node's files and addresses.
@@ -46,12 +48,13 @@ impl Node {
     pub(crate) fn start(setup: NodeSetup, io_backend: Option<&str>) -> io::Result<Self> {
         let log_path = setup.config_path.with_extension("log");
         let log = OpenOptions::new().create(true).append(true).open(&log_path)?;
+        let backend_flag = io_backend.map(|name| format!("--io-backend={name}"));
         let mut command = Command::new(std::env::current_exe()?);
         command
             .args(["start", "--initial-cluster-state=new", "--config"])
             .arg(&setup.config_path)
             .arg(format!("--{EXIT_WITH_PARENT_FLAG}={}", std::process::id()))
-            .args(io_backend.map(|name| format!("--io-backend={name}")))
+            .args(&backend_flag)
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
@@ -62,7 +65,7 @@ impl Node {
         for setting in SETTINGS.iter().filter(|setting| setting.section() != "logging") {
             command.env_remove(setting.env_variable());
         }
-        Ok(Self { setup, log_path, child: Some(command.spawn()?), pid_file: None })
+        Ok(Self { setup, log_path, child: Some(command.spawn()?), pid_file: None, backend_flag })
     }
 
     /// Writes the process ID to a file beside the log, for scripts that kill the node.
