@@ -179,6 +179,11 @@ impl ChangeCommand {
             Err(error) if error.has_reason(GroupError::NoChange) => {
                 if !self.as_json {
                     errln!("nothing to do: the cluster is already in that state");
+                    if matches!(operation, PlacementOperation::JoinGroup { .. }) {
+                        errln!(
+                            "if the group is idle, `sunstar ctl spread` or `sunstar ctl move` gives it slots"
+                        );
+                    }
                 }
                 self.master.placement()
             }

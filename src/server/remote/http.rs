@@ -118,6 +118,9 @@ fn describe_error(error: &(dyn Error + 'static)) -> io::Error {
     let mut causes = std::iter::successors(Some(error), |&it| it.source());
     let is_foreign = error.downcast_ref::<hyper::Error>().is_none_or(hyper::Error::is_parse);
     match causes.find_map(|cause| cause.downcast_ref::<io::Error>()) {
+        Some(cause) if cause.kind() == ErrorKind::WouldBlock => {
+            io::Error::new(cause.kind(), "it has not answered in time")
+        }
         Some(cause) if cause.kind() != ErrorKind::UnexpectedEof => {
             io::Error::new(cause.kind(), cause.to_string())
         }
