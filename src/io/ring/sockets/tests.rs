@@ -86,8 +86,13 @@ fn the_replies_of_a_turn_take_one_system_call() {
             table.socket(*token).send(b"ok".to_vec()).unwrap();
         }
         table.turn();
-        // With epoll, each socket also costs one system call to send and one to watch.
-        let expected = if matches!(table.ring, Ring::Epoll(_)) { 21 } else { 1 };
+        let expected = match table.ring {
+            Ring::Uring(_) => 1,
+            // A send for each socket, and the timer. glommio's own calls are not counted.
+            Ring::Glommio(_) => 11,
+            // Each socket also costs one system call to send and one to watch.
+            Ring::Epoll(_) => 21,
+        };
         assert_eq!(syscall_count::syscall_total() - before, expected);
         assert!(table.sockets.all_sent());
     });
