@@ -17,6 +17,7 @@ mod planted {
 
     use sunstar::client::Options;
     use sunstar_test_appends::{append_during, assert_all_found};
+    use sunstar_testbed::Testbed;
     use sunstar_testbed::wait::TIMEOUT;
 
     use super::*;
@@ -36,7 +37,9 @@ mod planted {
 
     /// Nodes that abort in `BLPOP`.
     fn start_faulty(smp: usize) -> Cluster {
-        let mut cluster = testbed().prepare(Shape { nodes: 3, smp });
+        // `SUNSTAR_TESTBED_PROGRAM` may name a release build.
+        let testbed = Testbed::new(crate::SERVER).with_scratch(env!("CARGO_TARGET_TMPDIR"));
+        let mut cluster = testbed.prepare(Shape { nodes: 3, smp });
         cluster.set("groups", 1);
         cluster.set_env("SUNSTAR_CRASH_ON", "BLPOP");
         cluster.set_env("RUST_BACKTRACE", 0);
