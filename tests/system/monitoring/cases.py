@@ -343,7 +343,7 @@ def learner_down(cluster):
     cluster[3].kill()
 
 
-@trouble("move_stalled", {"Slots move to a group that is down": ["0-99 --to g2"]})
+@trouble("move_stalled", {"Slots move to a group that is down": ["0-99 --to g2 --force"]})
 @trouble("slots_moving", {"Slots move from a group that is down": ["6000-6099 --to g1"]})
 def move_without_partner(cluster, move):
     group_ends(cluster)

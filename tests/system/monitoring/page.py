@@ -110,7 +110,7 @@ def check_failures(tab, look, cluster):
     shows(tab, "#verdict", "Critical")
     # Before that is known, a change may be passed to n3, and its outcome stays unknown.
     shows(tab, "#problems", "n3 is down")
-    cluster.ctl("move 1000-1999 --to g3")
+    cluster.ctl("move 1000-1999 --to g3 --force")
     shows(tab, "#problems", "g3 has no leader")
     cluster.ctl("move 6000-6999 --to g1")
     shows(tab, "#moves", "1000–1999 to g3; 6000–6999 to g1")
