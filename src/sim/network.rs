@@ -17,7 +17,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use sunstar_base::collections::VecMap;
-use sunstar_base::{NodeId, Time};
+use sunstar_base::{Micros, NodeId, Time};
 
 use super::hardware::BandwidthLimit;
 use super::network_conditions::{LinkQuality, percent_chance};
@@ -61,6 +61,8 @@ pub(super) struct Network {
     blocked_routes: VecMap<HostRoute, u32>,
     /// The outbound and inbound bandwidth limits of the hosts that have any.
     bandwidth_limits: VecMap<NodeId, [BandwidthLimit; 2]>,
+    /// What distance adds to the latency of each route between distant hosts.
+    distances: VecMap<HostRoute, Micros>,
     pub(super) conditions: LinkQuality,
     /// Whether single batches of peer messages can be lost, duplicated and reordered.
     is_lossy: bool,
@@ -106,6 +108,7 @@ impl Network {
             packet_arrivals: Schedule::new(),
             blocked_routes: VecMap::new(),
             bandwidth_limits: VecMap::new(),
+            distances: VecMap::new(),
             conditions,
             is_lossy,
             random,
@@ -115,6 +118,12 @@ impl Network {
 
     pub(super) fn limit_bandwidth(&mut self, host: NodeId, bytes_per_us: u64) {
         self.bandwidth_limits.insert(host, [BandwidthLimit::new(bytes_per_us); 2]);
+    }
+
+    pub(super) fn set_round_trip(&mut self, one: NodeId, other: NodeId, round_trip: Micros) {
+        for route in [(one, other), (other, one)] {
+            self.distances.insert(route, Micros(round_trip.0 / 2));
+        }
     }
 
     pub(super) fn has_bandwidth_limit(&self, host: NodeId) -> bool {
@@ -159,6 +168,7 @@ impl Network {
             delay.0 += self.conditions.retransmit_delay(&mut self.random).0;
         }
         let Some(connection) = self.connections.get_mut(&wire) else { return };
+        delay.0 += self.distances.get(&connection.hosts.into()).map_or(0, |it| it.0);
         let mut passed = now;
         for (direction, side) in [from, to].into_iter().enumerate() {
             if let Some(link) = self.bandwidth_limits.get_mut(&connection.hosts[side.index()]) {

@@ -201,6 +201,13 @@ impl World {
         }
     }
 
+    /// Sends bytes that arrive together and unchanged.
+    pub(super) fn send_whole(&mut self, connection: ConnectionId, bytes: Vec<u8>) {
+        if let Some(&wire) = self.wire_ids.get(&connection) {
+            self.env.send(wire, Side::Caller, Packet::Bytes(bytes));
+        }
+    }
+
     /// Half-closes a connection. Incoming data is still delivered.
     pub(super) fn half_close(&mut self, connection: ConnectionId) {
         if let Some(&wire) = self.wire_ids.get(&connection) {

@@ -120,7 +120,7 @@ impl Connection {
 }
 
 /// Reads a value of RESP2 or RESP3, if it is whole. Maps and pushes become arrays.
-fn parse_reply(reader: &mut Reader<'_>) -> Option<Reply> {
+pub(crate) fn parse_reply(reader: &mut Reader<'_>) -> Option<Reply> {
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     let count = match reader.token() {
         Err(ReadError::Incomplete) => return None,

@@ -102,7 +102,7 @@ pub(crate) fn is_refusal(error: &str) -> bool {
     REJECTION_CODES.iter().any(|code| error.starts_with(code))
 }
 
-pub(super) fn encode_command(arguments: &[&[u8]], out: &mut Vec<u8>) {
+pub(crate) fn encode_command(arguments: &[&[u8]], out: &mut Vec<u8>) {
     let mut writer = Writer::new(out, Protocol::default());
     writer.array(arguments.len());
     for argument in arguments {

@@ -1,0 +1,1 @@
+//! The round trips of each kind of call.

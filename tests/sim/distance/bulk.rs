@@ -1,0 +1,1 @@
+//! Snapshots and slots fill their link.

@@ -1,0 +1,1 @@
+//! Long values and long pipelines of reads take few round trips.

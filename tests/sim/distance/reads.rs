@@ -1,0 +1,1 @@
+//! Reads at followers, and with leases.
