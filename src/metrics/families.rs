@@ -5,6 +5,7 @@ use sunstar_base::Micros;
 use sunstar_base::histogram::Histogram;
 use sunstar_peering::ClockOffset;
 use sunstar_reactor::{GroupStatus, MemberProgress};
+use sunstar_wire::retries::{Repeat, RetryCounts, Timeout};
 
 use self::MetricSource::{
     CoreSum, Labelled, LeaderSum, Node, PerCore, PerHealthRule, PerMember, PerPeer, PerReplica,
@@ -136,6 +137,16 @@ const COMMAND_METRICS: &[MetricFamily] = &[
         .help("Clients closed because their buffers were too large"),
     counter("sunstar_protocol_errors", CoreSum(|it| it.meters.protocol_errors))
         .help("Native and peer connections closed for malformed frames or a refused handshake"),
+    counter(
+        "sunstar_timeouts",
+        Labelled(&["kind"], |it| retry_series(it, &Timeout::LABELS, |it| &it.timeouts)),
+    )
+    .help("Timeouts that have fired because an answer was missing"),
+    counter(
+        "sunstar_repeats",
+        Labelled(&["kind"], |it| retry_series(it, &Repeat::LABELS, |it| &it.repeats)),
+    )
+    .help("Messages sent again because they were not answered or were refused"),
 ];
 
 const DATA_METRICS: &[MetricFamily] = &[
@@ -339,6 +350,17 @@ fn oldest_prepared_txn_age(sample: &Sample) -> MetricValue {
 fn redis_error_series(sample: &Sample) -> Vec<Series> {
     let errors = sample.command_stats.redis_errors.iter();
     errors.map(|(code, &count)| (vec![code.clone()], count.into())).collect()
+}
+
+fn retry_series(
+    sample: &Sample,
+    labels: &[&str],
+    counts: fn(&RetryCounts) -> &[u64],
+) -> Vec<Series> {
+    let total = |at: usize| {
+        sample.report.cores.iter().map(|it| counts(&it.meters.retries)[at]).sum::<u64>()
+    };
+    labels.iter().enumerate().map(|(at, &it)| (vec![it.to_owned()], total(at).into())).collect()
 }
 
 impl MetricSource {

@@ -11,6 +11,7 @@ use sunstar_reactor::{
     CoreStatus, CoreUsage, GroupMembers, GroupStatus, SlotLocalityStats, readiness_replicas,
 };
 use sunstar_wire::map::SlotRun;
+use sunstar_wire::retries::RetryCounts;
 
 use crate::problem::join_truncated;
 use crate::requests::NativeCommandStats;
@@ -117,6 +118,8 @@ pub struct CoreMetrics {
     pub overflowed_clients: u64,
     /// Connections closed for malformed frames or a refused handshake.
     pub protocol_errors: u64,
+    /// The timeouts that have fired on this core, and the messages that it has sent again.
+    pub retries: RetryCounts,
     /// This core's counts of denied access, which are summed into the node's [`SecurityReport`].
     pub denials: SecurityReport,
     /// The result counts and latencies of native-protocol commands.

@@ -26,6 +26,7 @@ pub mod peer;
 pub mod placement;
 pub mod pubsub;
 pub mod resp;
+pub mod retries;
 
 pub use error::WireError;
 

@@ -8,6 +8,7 @@ use sunstar_base::{ConnectionId, Micros};
 use sunstar_metrics::{CoreMetrics, CoreReport, DialTracker, RequestTracker, SecurityReport};
 use sunstar_peering::PeerCloseReason::{MalformedMessage, Refused, UnexpectedFrame};
 use sunstar_resp::Gateway;
+use sunstar_wire::retries::RetryCounts;
 
 use super::core::Core;
 use super::role::{CloseReason, Role};
@@ -82,6 +83,7 @@ impl Core {
             oldest_write_age: self.disk.write_timer.oldest_write_age(),
             overflowed_clients: self.metrics.dropped_clients,
             protocol_errors: self.metrics.protocol_errors,
+            retries: RetryCounts::of_thread(),
             denials: self.denial_counts(),
             native_commands: self.metrics.request_tracker.command_stats().clone(),
             redis_commands: gateway.map(Gateway::totals).unwrap_or_default(),

@@ -8,6 +8,7 @@ use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
 use sunstar_placement::{
     FIRST_EPOCH, LayoutPlanner, META, Master, MasterView, ShardMap, Supervisor,
 };
+use sunstar_wire::retries::Repeat;
 
 use super::reconciler::SlotReconciler;
 use crate::admin::AdminCaller;
@@ -135,6 +136,9 @@ impl MasterLeader {
 
     pub(super) fn record_map_sent(&mut self, node: NodeId, epoch: u64, now: Time) {
         let before = self.sent_maps.get(&node).filter(|it| it.0 == epoch);
+        if before.is_some() {
+            Repeat::Map.count();
+        }
         self.sent_maps.insert(node, (epoch, now, before.map_or(0, |it| it.2.saturating_add(1))));
     }
 

@@ -14,6 +14,7 @@
 use sunstar_base::{CoreId, Micros, NodeId, Time};
 use sunstar_kv::EVICTION_RANK_MIN;
 use sunstar_wire::peer::MemoryMessage;
+use sunstar_wire::retries::Timeout;
 
 use crate::core::Core;
 use crate::host::Host;
@@ -49,6 +50,9 @@ pub(super) fn advance_eviction_poll(host: &mut Host, now: Time) {
     let is_over = |poll: &mut EvictionPoll| poll.pending.is_empty() || poll.deadline <= now;
     let finished = core.memory.pressure.eviction_poll.take_if(is_over);
     if let Some(EvictionPoll { pending, mut reports, .. }) = finished {
+        if !pending.is_empty() {
+            Timeout::Memory.count();
+        }
         let silent = replicas.iter().filter(|it| pending.contains(&it.group));
         reports.extend(silent.map(Replica::report_for_silent_leader));
         core.send_memory_message(now, BALANCER_CORE, MemoryMessageBody::EvictionReports(reports));

@@ -10,6 +10,7 @@
 use sunstar_base::{AlignedBuf, Index, Micros, NodeId, Time};
 use sunstar_kv::RequiredMemory;
 use sunstar_wire::peer::{MemoryMessage, MemoryOffer, ReserveRequest};
+use sunstar_wire::retries::Repeat;
 
 use crate::core::Core;
 use crate::replica::Replica;
@@ -357,6 +358,7 @@ impl Replica {
             reserver.last_asked_at = now;
             let request = reserver.last_request;
             for node in reserver.offers.pending_members(request.number).collect::<Vec<_>>() {
+                Repeat::Memory.count();
                 self.send_memory_message(core, now, node, MemoryMessage::Ask(request));
             }
         } else if reserver.clear_stale_oom_size(now, size) {

@@ -7,6 +7,7 @@ use sunstar_base::{Bytes, GroupId, Index, Micros, NodeId, Time, WallTime};
 use sunstar_placement::ShardMap;
 use sunstar_raft::ReadError;
 use sunstar_wire::client::Outcome;
+use sunstar_wire::retries::Timeout;
 
 use super::lane_reader::{fail_waiters, handle_message_from_lane};
 use crate::effects::CoreMessage;
@@ -225,6 +226,9 @@ pub(crate) fn request_state_snapshot(host: &mut Host, now: Time, i: usize) -> bo
     let is_first = sender.snapshot_requested_at.is_none();
     if sender.snapshot_requested_at.is_some_and(|at| now < at + SNAPSHOT_TIMEOUT) {
         return true;
+    }
+    if !is_first {
+        Timeout::Snapshot.count();
     }
     sender.snapshot_requested_at = Some(now);
     send_to_state_machine(host, now, lane, MessageFromLane::LogFull);

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, Micros, NodeId, PeerCore, Time};
 use sunstar_wire::pubsub::{Batch, BatchId, KeyspaceEventsConfig, Packet, PubSubReply, Request};
+use sunstar_wire::retries::Timeout;
 
 use super::stream::{QueuedBatch, RESEND_AFTER, SendQueue};
 
@@ -105,7 +106,11 @@ impl Broker {
         let is_over = |&mut (number, until): &mut (u64, Time)| {
             until <= now || awaited.is_none_or(|awaited| number < awaited)
         };
-        while self.pending_script_batches.pop_front_if(is_over).is_some() {}
+        while let Some((_, until)) = self.pending_script_batches.pop_front_if(is_over) {
+            if until <= now {
+                Timeout::Publish.count();
+            }
+        }
         Some(self.pending_script_batches.front()?.0..=last)
     }
 

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use sunstar_base::limits::LONG_VALUE_MAX;
 use sunstar_base::{Micros, Time};
 use sunstar_wire::pubsub::{Batch, BatchId, KeyspaceEventsConfig, PubSubReply, Request};
+use sunstar_wire::retries::{Repeat, Timeout};
 
 /// The bytes that may be queued. Beyond that, the oldest requests that no publisher waits for are dropped.
 pub(super) const QUEUED_BYTES_MAX: usize = 32 << 20;
@@ -144,6 +145,7 @@ impl SendQueue {
     /// Returns the batch in flight if its retry is due, and schedules the next retry.
     pub(super) fn resend_if_due(&mut self, now: Time) -> Option<(u64, Batch)> {
         let in_flight = self.in_flight.as_mut().filter(|in_flight| in_flight.resend_at <= now)?;
+        Repeat::Publish.count();
         in_flight.resend_at =
             now + now.since(in_flight.started_at).clamp(RESEND_AFTER, ACK_TIMEOUT);
         Some((in_flight.number, in_flight.batch.clone()))
@@ -183,6 +185,7 @@ impl SendQueue {
     pub(super) fn mark_stalled(&mut self, now: Time) -> Vec<u64> {
         let mut jobs = Vec::new();
         if !std::mem::replace(&mut self.is_stalled, true) {
+            Timeout::Publish.count();
             jobs.extend(self.queue.iter_mut().filter_map(|queued| queued.fan_out_job_id.take()));
         }
         let has_expired = |since| now.since(since) >= UNREACHABLE_QUEUE_TTL;

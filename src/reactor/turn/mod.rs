@@ -11,6 +11,7 @@ mod raft_output;
 use sunstar_base::{ClusterVersion, Time};
 use sunstar_raft as raft;
 use sunstar_wire::peer::PeerVersions;
+use sunstar_wire::retries::Timeout;
 
 use crate::admin::{AdminCaller, AdminRequests};
 use crate::agreement::HashCheckSchedule;
@@ -306,12 +307,17 @@ impl Reactor {
                 let grace = core.peers.large_batches.extra_quorum_timeout(now, timeout);
                 replicas[i].raft.allow_silence(grace);
                 self.host.step_raft(now, i, raft::Input::Tick);
+                // Only a leader has periodic work. Any other timer means that an answer is missing.
+                if !self.host.replicas[i].is_leader() {
+                    Timeout::Raft.count();
+                }
                 let next = self.host.replicas[i].raft.deadline();
                 assert!(next > now, "a tick moves the deadline on: {next:?} at {now:?}");
             }
             self.host.rearm_timer(i);
         }
         for (group, to) in self.host.core.snapshots.outgoing.check_timeouts(now) {
+            Timeout::Snapshot.count();
             let Some(i) = self.host.index_of(group) else { continue };
             self.host.step_raft(now, i, raft::Input::SnapshotFailed { to });
         }

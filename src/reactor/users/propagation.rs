@@ -9,6 +9,7 @@ use sunstar_placement::{GroupInfo, META};
 use sunstar_raft::Configuration;
 use sunstar_wire::peer::{PeerBody, UsersMessage};
 use sunstar_wire::pubsub::KeyspaceEventsConfig;
+use sunstar_wire::retries::Repeat;
 
 use super::state::{AclUserReplicator, TableVersions};
 use crate::admin::AdminRequests;
@@ -189,6 +190,7 @@ impl AclUserReplicator {
         self.next_query_at = waits
             .then(|| self.next_query_at.unwrap_or(now + QUERY_BACKOFF.after(self.query_retries)));
         for node in nodes.into_iter().filter(|_| is_due) {
+            Repeat::Users.count();
             self.send_table_versions(core, node, true, false);
         }
     }

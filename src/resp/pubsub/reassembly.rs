@@ -5,6 +5,7 @@
 use sunstar_base::Micros;
 use sunstar_base::glob::Budget;
 use sunstar_wire::pubsub::{BatchId, Kind};
+use sunstar_wire::retries::Timeout;
 
 use super::fanout::{
     FANOUT_TOO_LARGE, FanoutBudget, GLOB_STEPS_MIN, MISSED_MESSAGES_REASON, fanout_bytes_max,
@@ -80,6 +81,7 @@ impl PubSub {
         let is_over =
             |_: &BatchId, it: &mut PartialMessage| cx.now.since(it.last_piece_at) >= PIECE_TIMEOUT;
         for (_, arrival) in self.partial_messages.extract_if(.., is_over).collect::<Vec<_>>() {
+            Timeout::Publish.count();
             let budget = &mut FanoutBudget::new(cx);
             self.deliver(cx, arrival.kind, &arrival.channel, Err(MISSED_MESSAGES_REASON), budget);
         }

@@ -6,6 +6,7 @@
 use sunstar_base::backoff::Backoff;
 use sunstar_base::{Micros, SlotSet};
 use sunstar_txn::Unfinished;
+use sunstar_wire::retries::Timeout;
 
 use super::commit::CommitDriver;
 use super::state::{MultiStepJob, Router, UnfinishedTxn};
@@ -43,6 +44,7 @@ impl Router {
             let is_abandoned = age.0 >= u64::from(left.transaction.lease_ms) * 1_000 + delay;
             let is_retry_due = |at| cx.now.since(at) >= RETRY_BACKOFF.after_failing(age);
             if is_abandoned && entry.last_tried.is_none_or(is_retry_due) {
+                Timeout::Transaction.count();
                 entry.last_tried = Some(cx.now);
                 let mut steps = cx.new_steps(RedisMode::Plain, 0);
                 let shared = self.txn_context.clone();

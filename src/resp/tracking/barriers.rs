@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, VecDeque};
 use sunstar_base::{AlignedBuf, ConnectionId, GroupId, Micros, Time};
 use sunstar_placement::ShardMap;
 use sunstar_wire::client::{Outcome, ReplyHead, RequestBuilder};
+use sunstar_wire::retries::Timeout;
 
 use super::tracker::KeyTracker;
 use crate::connection::Connection;
@@ -149,6 +150,9 @@ impl InvalidationBarriers {
 
     pub(crate) fn tick(&mut self, now: Time) {
         let late = self.pending_by_barrier_id.iter().take_while(|(_, it)| it.deadline <= now);
-        self.finished_barrier_ids.extend(late.map(|(number, _)| number));
+        for (&number, _) in late {
+            Timeout::Invalidation.count();
+            self.finished_barrier_ids.push(number);
+        }
     }
 }

@@ -27,6 +27,7 @@ use sunstar_base::limits::SESSION_WINDOW_MAX;
 use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, Sequence, SessionId, Time};
 use sunstar_wire::client::{FLAG_ORDERED, encode_open_owned_session, encode_open_session};
 use sunstar_wire::map::GroupView;
+use sunstar_wire::retries::Repeat;
 
 use self::members::{Lanes, LeaderProbe};
 use super::batch::{Batch, BatchState, StagedBatch};
@@ -324,6 +325,7 @@ impl Channel {
         for batch in &mut self.in_flight {
             if batch.state == BatchState::WaitingToSend {
                 shared.counters.frames_repeated += 1;
+                Repeat::Request.count();
                 send_batch(batch, self.index_in_channels, link, shared);
             }
         }

@@ -2,6 +2,7 @@
 
 use sunstar_base::{ConnectionId, Sequence};
 use sunstar_wire::client::encode_close_session;
+use sunstar_wire::retries::Timeout;
 
 use super::reply::fail_batch;
 use super::{Channel, SessionState};
@@ -15,6 +16,7 @@ impl Channel {
     pub(crate) fn handle_timeouts(&mut self, shared: &mut SharedState) {
         self.fail_overdue(shared);
         while let Some(link) = self.unresponsive_link(shared) {
+            Timeout::Request.count();
             if shared.is_link_silent(link) {
                 shared.unresponsive_links.push(link);
             }
@@ -60,6 +62,7 @@ impl Channel {
                 at += 1;
                 continue;
             }
+            Timeout::Command.count();
             shared.map_stale = true;
             if self.split_off_blocking_calls(at, shared) {
                 continue;
@@ -75,6 +78,7 @@ impl Channel {
             }
             for staged in std::mem::take(queue) {
                 if staged.deadline <= now {
+                    Timeout::Command.count();
                     shared.map_stale = true;
                     reject_staged_batch(staged, rejection, shared);
                 } else {

@@ -13,6 +13,7 @@ use std::slice;
 use sunstar_base::{GroupId, Micros, Slot};
 use sunstar_txn::Step;
 use sunstar_wire::client::OperationKind;
+use sunstar_wire::retries::Timeout;
 
 use super::Core;
 use crate::api::Rejection;
@@ -194,6 +195,9 @@ impl Core {
     }
 
     fn reject_command(&mut self, command: &UnroutedCommand, reason: Rejection) {
+        if matches!(reason, Rejection::SlotMoving | Rejection::Unreachable) {
+            Timeout::Command.count();
+        }
         for caller in command.callers() {
             self.shared.completions.reject(caller.ticket, reason);
         }

@@ -1,6 +1,7 @@
 //! The connection lifecycle (handshake, loss, timeout, idle close) and its effect on channels.
 
 use sunstar_base::{ConnectionId, PeerCore};
+use sunstar_wire::retries::Timeout;
 
 use super::{BadFrame, Core};
 use crate::core::link::{IDLE_TIMEOUT, LinkPhase, LinkPurpose};
@@ -68,6 +69,7 @@ impl Core {
         }
         for (connection, phase, purpose) in expired {
             if phase != LinkPhase::Ready || purpose == LinkPurpose::MapFetch {
+                Timeout::Connection.count();
                 self.abort_link(connection);
             } else if self.channels.iter().any(|channel| channel.awaits_reply_on(connection)) {
                 self.reset_idle_timer(connection);

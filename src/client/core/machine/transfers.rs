@@ -17,6 +17,7 @@ use sunstar_base::limits::{CALL_MAX, LONG_CALL_MAX, LONG_VALUE_MAX};
 use sunstar_base::stage::{CROWDED, Envelope, GONE, Handle, RAW, Stage, Token};
 use sunstar_base::{Slot, Time};
 use sunstar_wire::client::RequestBuilder;
+use sunstar_wire::retries::Repeat;
 
 use super::Core;
 use crate::api::{Command, CommandError, Doubt, Evidence, Outcome, Rejection};
@@ -477,6 +478,7 @@ impl Core {
         transfer: &mut PiecewiseTransfer,
         rejection: Rejection,
     ) -> Option<TransferOutcome> {
+        Repeat::Request.count();
         let progressed_at = transfer.deadline - self.shared.options.operation_timeout;
         let resume_at =
             self.shared.now + READ_BACKOFF.after_failing(self.shared.now.since(progressed_at));

@@ -3,6 +3,7 @@
 use sunstar_base::{Micros, NodeId, Time};
 use sunstar_wire::peer::MemoryOffer;
 use sunstar_wire::peer::ReservationStatus::{self, Evicting, Exhausted, Pending};
+use sunstar_wire::retries::Timeout;
 
 /// The election timeout divided by this is how long to wait for a member that has never answered. The wait is short
 /// because that member is usually the failed previous leader, and clients have already waited for an election.
@@ -76,6 +77,9 @@ impl MemberMemoryOffers {
         for member in &mut self.0 {
             let part = if member.offer.is_some() { 1 } else { FIRST_REPLY_TIMEOUT_DIVISOR };
             if member.unanswered_since.is_some_and(|since| now.since(since).0 >= timeout.0 / part) {
+                if !member.is_down_or_unresponsive {
+                    Timeout::Memory.count();
+                }
                 (member.offer, member.is_down_or_unresponsive) = (None, true);
             }
         }

@@ -15,6 +15,7 @@ use std::collections::VecDeque;
 use sunstar_base::collections::Map;
 use sunstar_base::{GroupId, Micros, Time};
 use sunstar_txn::coordinator::Method;
+use sunstar_wire::retries::Timeout;
 
 use super::batch::{BatchMember, PooledBatchState, TxnBatch, TxnBatchHandle};
 
@@ -166,7 +167,10 @@ impl TxnBatchPool {
         while self.deadline().is_some_and(|at| at <= now)
             && let Some(batch) = self.batches.pop_front()
         {
-            batch.borrow_mut().pool_state.iter_mut().for_each(|pool| pool.is_overdue = true);
+            if let Some(pool) = &mut batch.borrow_mut().pool_state {
+                Timeout::Transaction.count();
+                pool.is_overdue = true;
+            }
         }
         self.batches.len() < count
     }

@@ -12,6 +12,7 @@ use sunstar_client::Outcome;
 use sunstar_kv::KeyLock;
 use sunstar_txn::Step as Kind;
 use sunstar_txn::locks::{ACQUIRE_REPLY_PREFIX, ANY_OWNER, LockOp};
+use sunstar_wire::retries::Timeout;
 
 use super::wakeup_keys::{may_wake_waiter, repeated_wakeup_keys};
 use crate::connection::{CommandQueue, Pending, QueueReason, ReplyShape, SequencerRequest};
@@ -182,6 +183,9 @@ impl PipelineLock {
             self.phase = LockPhase::Acquiring;
             self.send_requests(cx);
             return false;
+        }
+        if self.pending_replies > 0 {
+            Timeout::Lock.count();
         }
         self.phase = LockPhase::Running;
         true
