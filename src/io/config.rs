@@ -65,8 +65,10 @@ pub struct NodeConfig {
     pub election_timeout: Micros,
     /// The interval between a leader's heartbeats while it has work in flight.
     pub heartbeat_interval: Micros,
-    /// The clock drift that lease reads tolerate, in percent; 0 disables leases.
+    /// The clock drift that lease reads tolerate, in percent; 0 disables leases, unless they have a length.
     pub lease_drift_percent: u64,
+    /// The length of short leases; 0 for none.
+    pub lease_length: Micros,
     /// The size of a log segment in bytes.
     pub segment_bytes: u64,
     /// Whether new segments are filled with zeros, and not only allocated.
@@ -238,6 +240,7 @@ impl Default for NodeConfig {
             election_timeout: Micros::from_secs(1),
             heartbeat_interval: Micros::from_millis(100),
             lease_drift_percent: 0,
+            lease_length: Micros(0),
             segment_bytes: 64 << 20,
             idle_poll_time_us: 0,
             zeroes_segments: true,

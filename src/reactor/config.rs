@@ -33,6 +33,8 @@ pub struct ReactorConfig {
     pub heartbeat_interval: Micros,
     /// Whether and how leaders read under a lease: see `raft::RaftConfig`.
     pub lease: Option<Lease>,
+    /// The length of leases, if they have their own: see `Raft::with_lease_length`.
+    pub lease_length: Option<Micros>,
     /// The bytes of one log segment.
     pub segment_bytes: u64,
     /// The seed of the log's checksum salts: see `wal::LogConfig`.

@@ -11,7 +11,8 @@
 use sunstar_base::collections::VecMap;
 use sunstar_base::{ConnectionId, Time};
 use sunstar_client::core::{Action, Core};
-use sunstar_wire::client::{LOCAL_CONNECTION_ID_BIT, LocalReply};
+use sunstar_wire::client::{LOCAL_CONNECTION_ID_BIT, LocalReply, VOUCHER_CONNECTION};
+use sunstar_wire::frame::trusted_frames;
 
 use crate::context::Output;
 use crate::gateway::Gateway;
@@ -68,6 +69,11 @@ impl<S: Copy> Transport<S> {
             }
             return;
         }
+        if connection == VOUCHER_CONNECTION {
+            let requests = self.gateway.cx.calls.client.voucher_requests();
+            trusted_frames(requests).for_each(|frame| receive(frame.bytes));
+            return requests.clear();
+        }
         self.gateway.cx.calls.client.lend_frames(to_client_core_id(connection), receive);
     }
 
@@ -88,7 +94,11 @@ impl<S: Copy> Transport<S> {
         }
         let (core, now) = self.advance_time_and_get_client(now);
         for reply in replies {
-            core.handle_local_reply(to_client_core_id(connection), reply, now);
+            if connection == VOUCHER_CONNECTION {
+                core.handle_voucher_reply(&reply, now);
+            } else {
+                core.handle_local_reply(to_client_core_id(connection), reply, now);
+            }
         }
     }
 
@@ -119,6 +129,9 @@ impl<S: Copy> Transport<S> {
     pub fn poll(&mut self, now: Time, stats: &dyn Fn() -> NodeStats) -> Option<TransportOutput<S>> {
         loop {
             let Some(output) = self.gateway.poll_with_stats(stats) else {
+                if !self.gateway.cx.calls.client.voucher_requests().is_empty() {
+                    return Some(TransportOutput::ToLocalReactor(VOUCHER_CONNECTION));
+                }
                 let has_reads = self.gateway.invalidation_barriers.has_unsent_reads();
                 return has_reads
                     .then_some(TransportOutput::ToLocalReactor(CATCH_UP_READ_CONNECTION));

@@ -32,6 +32,8 @@ pub struct ClusterSpec {
     pub heartbeat_interval: Micros,
     /// The settings of lease reads, if enabled. Injected clock faults then stay within the allowed drift.
     pub read_lease: Option<Lease>,
+    /// The length of those leases, if they have their own.
+    pub lease_length: Option<Micros>,
     /// Bytes of one log segment.
     pub segment_bytes: u64,
     /// The number of live log segments above which groups must take snapshots; see `reactor::ReactorConfig`.
@@ -71,6 +73,7 @@ impl ClusterSpec {
             election_timeout: Micros::from_millis(1_000),
             heartbeat_interval: Micros::from_millis(100),
             read_lease: None,
+            lease_length: None,
             segment_bytes: 128 << 10,
             live_segments_max: 3,
             entry_cache_bytes_max: 64 << 10,

@@ -230,6 +230,7 @@ impl Node {
             election_timeout: spec.election_timeout,
             heartbeat_interval: spec.heartbeat_interval,
             lease: spec.read_lease,
+            lease_length: spec.lease_length,
             segment_bytes: spec.segment_bytes,
             segment_salt_seed: superblock.segment_salt_seed,
             log_writes_in_flight_max: 4,

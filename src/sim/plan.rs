@@ -196,6 +196,9 @@ fn random_spec(random: &mut fastrand::Rng) -> ClusterSpec {
     spec.read_lease = (random.u32(0..3) == 0).then_some(Lease { drift_percent: 10 });
     spec.live_segments_max = random.usize(2..6);
     spec.entry_cache_bytes_max = 16 << (10 + random.u32(0..6));
+    // A fork of a copy leaves the seed's other choices as they are without leases.
+    let lease_ms = [None, Some(20), Some(50), Some(200)][random.clone().fork().usize(0..4)];
+    spec.lease_length = spec.read_lease.and(lease_ms).map(Micros::from_millis);
     spec.lossy_links = random.u32(0..4) == 0;
     spec.migration_piece_bytes = 64 << random.u32(0..13);
     spec
@@ -297,7 +300,11 @@ impl fmt::Display for RunPlan {
             spec.groups,
             if spec.lanes > 1 { format!("up to {} lanes", spec.lanes) } else { "one lane".into() },
             spec.election_timeout.0 / 1_000,
-            if spec.read_lease.is_some() { "leases" } else { "no leases" },
+            match (spec.read_lease, spec.lease_length) {
+                (None, _) => "no leases",
+                (_, None) => "leases",
+                _ => "short leases",
+            },
             spec.segment_bytes >> 10,
             workload.keys().count(),
             workload.client_count,

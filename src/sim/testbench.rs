@@ -3,6 +3,8 @@
 //! Simulated time has no noise, so a test can assert how many round trips a call takes, or what share of a link a transfer
 //! gets. A client is next to the node that it connects to.
 
+mod lag;
+
 use std::collections::VecDeque;
 
 use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, Slot, Time};

@@ -8,9 +8,10 @@ mod local;
 mod reply;
 mod request;
 mod request_builder;
+mod voucher;
 
 pub use answer::{Answer, Outcome, Status};
-pub use local::{LOCAL_CONNECTION_ID_BIT, LocalReply, is_local_connection};
+pub use local::{LOCAL_CONNECTION_ID_BIT, LocalReply, VOUCHER_CONNECTION, is_local_connection};
 pub use reply::{
     AnswerIter, OwnedReply, REPLY_VALUES_MAX, ReplyBuilder, ReplyHead, ReplyView, parse_reply,
 };
@@ -23,6 +24,7 @@ pub use request_builder::{
     RequestBuilder, SealedRequest, encode_close_session, encode_map_request,
     encode_open_owned_session, encode_open_session,
 };
+pub use voucher::Voucher;
 
 #[cfg(test)]
 mod tests;

@@ -184,6 +184,10 @@ pub(crate) fn settings(random: &mut fastrand::Rng, world: &mut World, seed: u64)
     let rates = if random.u8(0..4) == 0 { 500..2_000 } else { 900..1_100 };
     let some_promise_nothing = random.u8(0..4) == 0;
     let read_patience = [None, Some(1), Some(30)][(seed % 3) as usize].map(Micros::from_millis);
+    // In half of the runs, the length of leases differs between nodes, and between the starts of a node.
+    let mut lengths = fastrand::Rng::with_seed(seed);
+    let choices: &[_] =
+        if lengths.bool() { &[None] } else { &[None, Some(50), Some(300), Some(300)] };
     for node in &mut world.nodes {
         node.clock_rate = random.u64(rates.clone());
         node.disk_held = random.u8(0..4) > 0;
@@ -196,6 +200,8 @@ pub(crate) fn settings(random: &mut fastrand::Rng, world: &mut World, seed: u64)
             node.config.lease = None;
         }
         node.read_patience = read_patience;
+        node.lease_lengths =
+            (0..3).map(|_| pick(&mut lengths, choices).map(Micros::from_millis)).collect();
         node.config.in_flight_bytes_max = 4 * common.message_bytes_max;
     }
 }

@@ -42,6 +42,8 @@ pub(crate) struct Node {
     pub(crate) plain: bool,
     /// The timeout that the host passes to `Raft::ask_quorum_first`, if it enables that mode.
     pub(crate) read_patience: Option<Micros>,
+    /// The lengths that the host passes to `Raft::with_lease_length`, one for each start in turn.
+    pub(crate) lease_lengths: Vec<Option<Micros>>,
     /// The global time at which this node's clock showed 0.
     clock_origin: Time,
 }
@@ -66,6 +68,7 @@ impl Node {
             lives: 0,
             plain: false,
             read_patience: None,
+            lease_lengths: vec![None],
             clock_origin: Time(0),
         }
     }
@@ -87,16 +90,21 @@ impl Node {
         self.lives += 1;
         self.applied = self.disk.snapshot.clone();
         let (config, stored) = (self.config.clone(), self.disk.recover());
-        let raft = self.raft.insert(if self.plain {
+        let mut raft = if self.plain {
             self.clock_origin = now;
             Raft::new(self.clock(now), config, stored)
         } else {
             let life = config.seed ^ (self.lives << 20);
             Raft::with_life(self.clock(now), config, stored, life)
-        });
+        };
+        if let Some(length) = self.lease_lengths[0] {
+            raft = raft.with_lease_length(length);
+        }
+        self.lease_lengths.rotate_left(1);
         if let Some(patience) = self.read_patience {
             raft.ask_quorum_first(patience);
         }
+        self.raft = Some(raft);
     }
 
     /// Crashes the node. The first `survivors` writes in flight reach the disk without being reported.
@@ -151,7 +159,8 @@ impl Node {
 }
 
 /// Applies an option of a script's `nodes` command.
-pub(crate) fn set_option(config: &mut RaftConfig, name: &str, value: &str) {
+pub(crate) fn set_option(node: &mut Node, name: &str, value: &str) {
+    let config = &mut node.config;
     let number = || value.parse::<usize>().unwrap_or_else(|_| panic!("{name}={value}"));
     match name {
         "pre-vote" => config.pre_vote = value == "on",
@@ -169,6 +178,7 @@ pub(crate) fn set_option(config: &mut RaftConfig, name: &str, value: &str) {
         "preferred" => config.preferred_leader = Some(notation::node(value)),
         "shared-detector" => config.shared_detector = value == "on",
         "lease-drift" => config.lease = Some(Lease { drift_percent: number() as u64 }),
+        "lease-ms" => node.lease_lengths = vec![Some(Micros::from_millis(number() as u64))],
         _ => panic!("unknown option {name}"),
     }
 }

@@ -158,7 +158,7 @@ fn create(words: &[&str]) -> World {
     }
     world.start_all(|node| {
         for (name, value) in &options {
-            set_option(&mut node.config, name, value);
+            set_option(node, name, value);
         }
         (node.plain, node.disk.doubt) = (plain, blank.then_some(Doubt::Blank));
     });

@@ -1,7 +1,7 @@
 //! Tests that a leader asks only a majority to confirm its reads.
 
-use sunstar::base::NodeId;
-use sunstar::wire::client::Outcome;
+use sunstar::base::{Incarnation, NodeId, Term};
+use sunstar::wire::client::{Outcome, RequestBuilder, SealedRequest, Voucher};
 
 use super::client::Client;
 use super::cluster::{Cluster, G1};
@@ -69,4 +69,32 @@ fn a_follower_that_falls_silent_delays_one_read() {
     reader.cluster.cuts.insert((witness, reader.leader));
     assert_eq!(reader.read(), usual + 2);
     assert!((0..100).all(|_| reader.read() == usual));
+}
+
+#[test]
+fn a_voucher_counts_only_from_a_followers_known_disk_in_the_leaders_term() {
+    let Reader { mut cluster, mut client, leader, key } = Reader::new(73);
+    let followers = cluster.others(leader);
+    let (node, incarnation) = (followers[0], cluster.incarnation(followers[0]));
+    let term = cluster.replica(node, G1).expect("a replica").term;
+    let valid = Voucher { node, incarnation, term };
+    cluster.cuts.extend(followers.iter().map(|&follower| (follower, leader)));
+    for voucher in [
+        Voucher { term: term.next(), ..valid },
+        Voucher { term: Term(term.0 - 1), ..valid },
+        Voucher { incarnation: Incarnation(incarnation.0 + 1), ..valid },
+        Voucher { node: leader, incarnation: cluster.incarnation(leader), term },
+        valid,
+    ] {
+        let connection = client.send(&mut cluster, leader, &|request, out| {
+            let mut builder = RequestBuilder::new();
+            builder.push_get(key.as_bytes());
+            builder.set_voucher(Some(voucher));
+            let mut frame = builder.seal(request, G1, None, SealedRequest::default());
+            frame.add_checksums();
+            out.extend_from_slice(frame.bytes());
+        });
+        let outcome = Client::answer(&mut cluster, connection, 5).map(|reply| reply.outcome);
+        assert_eq!(outcome, (voucher == valid).then_some(Outcome::Ok), "{voucher:?}");
+    }
 }

@@ -219,6 +219,7 @@ impl Node {
             election_timeout: Micros::from_millis(1_000),
             heartbeat_interval: Micros::from_millis(100),
             lease: None,
+            lease_length: None,
             segment_bytes: 64 << 20,
             segment_salt_seed: id.0,
             log_writes_in_flight_max: 4,

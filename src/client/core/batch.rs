@@ -27,11 +27,14 @@ pub(super) struct StagedBatch {
     pub(super) atomic: bool,
     /// Whether this batch must wait until all earlier writes have completed, to preserve their order.
     pub(super) awaits_earlier_writes: bool,
+    /// Whether a voucher was requested for these reads. No read may be added, because the voucher would not cover it.
+    pub(super) precedes_voucher: bool,
 }
 
 impl StagedBatch {
     pub(super) fn lacks_space_for(&self, size: usize, options: &Options) -> bool {
         self.atomic
+            || self.precedes_voucher
             || !self.callers.is_empty()
                 && (self.callers.len() >= options.frame_commands_max
                     || self.builder.data_len() + size > options.frame_bytes_max)
@@ -54,7 +57,7 @@ impl StagedBatch {
     pub(super) fn clear(&mut self) {
         self.builder.clear();
         self.callers.clear();
-        (self.atomic, self.awaits_earlier_writes) = (false, false);
+        (self.atomic, self.awaits_earlier_writes, self.precedes_voucher) = (false, false, false);
     }
 }
 

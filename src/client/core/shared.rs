@@ -31,6 +31,8 @@ pub(super) struct SharedState {
     pub(super) flags_chained_writes: bool,
     /// The gateway that this client belongs to, if any.
     pub(super) session_owner: Option<SessionOwner>,
+    /// The unsent frames that ask the gateway's own node for vouchers; `None` if the driver does not pass them on.
+    pub(super) voucher_requests: Option<Vec<u8>>,
     /// Which core of each remote node forwards this client's frames, if the client limits its connections per node.
     pub(super) relay_route: Option<RelayRoute>,
     /// The latest time reported by the driver. Never decreases.
@@ -116,6 +118,7 @@ impl SharedState {
             waits_while_busy: false,
             flags_chained_writes: true,
             session_owner: None,
+            voucher_requests: None,
             relay_route: None,
             routing: None,
             map_stale: true,

@@ -201,8 +201,9 @@ pub(super) fn reactor_config(
         wall_clock_offset_us: clock.wall_offset_at_start(),
         election_timeout: config.election_timeout,
         heartbeat_interval: config.heartbeat_interval,
-        lease: (config.lease_drift_percent > 0)
+        lease: (config.lease_drift_percent > 0 || config.lease_length.0 > 0)
             .then_some(Lease { drift_percent: config.lease_drift_percent }),
+        lease_length: Some(config.lease_length).filter(|length| length.0 > 0),
         segment_bytes: config.segment_bytes,
         segment_salt_seed: superblock.segment_salt_seed,
         log_writes_in_flight_max: LOG_WRITES_IN_FLIGHT_MAX,

@@ -172,7 +172,13 @@ impl Raft {
         output: &mut Output,
     ) {
         let free = term > self.hard_state.term || self.may_vote_for(from);
-        let granted = free && self.may_vote() && self.log.is_no_newer_than(last.index, last.term);
+        let covered = self.log.is_no_newer_than(last.index, last.term);
+        let granted = free && self.may_vote() && covered;
+        if !covered && self.config.lease.is_some() && self.role() == RoleKind::PreCandidate {
+            // Promises end at different times, so the sender may have ignored this replica's request. It is free now, but
+            // cannot win this vote. Without a second request, both would wait for an election timeout.
+            self.resend_vote_request(from, output);
+        }
         let mut response = self.build_message(from, MessageBody::PreVoteResponse { granted });
         if granted {
             response.term = term;

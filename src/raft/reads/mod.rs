@@ -3,3 +3,4 @@
 mod fast_quorum;
 mod lease;
 mod read_index;
+mod vouching;

@@ -10,15 +10,16 @@
 //!  follower ◀─index─────── and its own reads: confirmed
 //! ```
 //!
-//! Reads under a lease need no round (`lease`), and a round need not go to every follower (`fast_quorum`). A
-//! response confirms all rounds up to its own, because it was sent after all of them began.
+//! Reads under a lease need no round (`lease`), nor do those of a follower that completes the quorum (`vouching`).
+//! A round need not go to every follower (`fast_quorum`).
+//! A response confirms all rounds up to its own, because it was sent after all of them began.
 //!
 //! Source: thesis, section 6.4.
 
 use sunstar_base::{Index, NodeId, Time};
 
 use crate::state::{PendingRead, Progress, Raft, ReadOrigin, Role, quorum};
-use crate::types::{MessageBody, Output, ReadError, ReadState};
+use crate::types::{MessageBody, Output, ReadError, ReadState, VOUCHED_REQUEST_BIT};
 
 impl Raft {
     /// Starts a linearizable read: `Output::reads` will carry `context` and the index to wait for,
@@ -49,7 +50,7 @@ impl Raft {
     }
 
     /// Whether no other member can have a higher commit index than this leader.
-    fn has_highest_commit_index(&self) -> bool {
+    pub(super) fn has_highest_commit_index(&self) -> bool {
         self.commit_upper_bound() <= self.log.commit_index()
     }
 
@@ -146,9 +147,10 @@ impl Raft {
             return Err(ReadError::NoLeader);
         };
         self.init_request_ids(now);
+        let vouched_bit = self.vouch().map_or(0, |_| VOUCHED_REQUEST_BIT);
         let Role::Follower(follower) = &mut self.role else { return Err(ReadError::NoLeader) };
         self.last_forwarded_read_id += 1;
-        let request = self.last_forwarded_read_id;
+        let request = (self.last_forwarded_read_id & !VOUCHED_REQUEST_BIT) | vouched_bit;
         let deadline = now + self.config.election_timeout;
         follower.forwarded_reads.push(request, context, deadline);
         self.send_to_leader(leader, MessageBody::ReadIndex { request }, output);
@@ -162,7 +164,10 @@ impl Raft {
         request: u64,
         output: &mut Output,
     ) {
-        if self.holds_lease(now) && self.has_highest_commit_index() {
+        // Only a request of the current term gets here.
+        let is_vouched = request & VOUCHED_REQUEST_BIT != 0
+            && self.vouched_read_index(from, self.term()).is_some();
+        if is_vouched || self.holds_lease(now) && self.has_highest_commit_index() {
             let index = Some(self.log.commit_index());
             self.send(from, MessageBody::ReadIndexResponse { request, index }, output);
         } else if matches!(self.role, Role::Leader(_)) && self.has_committed_in_term() {

@@ -56,6 +56,7 @@ impl Raft {
         let vote_promise = VotePromise::after_restart(now, config.lease, config.election_timeout);
         let mut raft = Self {
             role: Role::Follower(Follower::new(now)),
+            lease_length: config.election_timeout,
             config,
             random,
             hard_state,

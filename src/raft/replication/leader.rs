@@ -207,6 +207,7 @@ impl Raft {
         output: &mut Output,
     ) {
         let HeartbeatAck { round, commit_index, lease_duration, provisional, .. } = ack;
+        let lease_length = self.lease_length;
         let Some((leader, sender)) = self.as_leader() else { return };
         let current_round = leader.reads.latest_round();
         let begun_at = leader.reads.round_start_time(round);
@@ -215,7 +216,7 @@ impl Raft {
         peer.reported_commit_index = commit_index;
         let within_drift = sender.config.lease.is_some_and(|lease| {
             let sample = ClockSample { received_at: now, voter_time: ack.follower_time };
-            peer.drift_check.check_sample(sample, begun_at, lease, sender.config.election_timeout)
+            peer.drift_check.check_sample(sample, begun_at, lease, lease_length)
         });
         let interval = sender.config.heartbeat_interval;
         if peer.handle_heartbeat_ack(now, interval) == HeartbeatAction::Probe {
@@ -224,7 +225,7 @@ impl Raft {
         sender.send_appends(peer, now, output);
         if !provisional && round <= current_round && round > peer.acked_read_round {
             peer.acked_read_round = round;
-            if within_drift && lease_duration >= sender.config.election_timeout {
+            if within_drift && lease_duration >= lease_length {
                 peer.acked_lease_round = round;
             }
             self.confirm_reads(output);

@@ -20,10 +20,10 @@ use sunstar_base::{Micros, Time};
 
 use crate::types::Lease;
 
-/// Clock drift is measured over at least the election timeout divided by this, as shorter periods are imprecise.
+/// Clock drift is measured over at least the lease's length divided by this, as shorter periods are imprecise.
 const DRIFT_PERIOD_DIVISOR: u64 = 10;
-/// A drift measurement spans at most this many election timeouts. A longer average could hide a change of rate.
-const SPAN_ELECTION_TIMEOUTS_MAX: u64 = 2;
+/// A drift measurement spans at most this many lease lengths. A longer average could hide a change of rate.
+const SPAN_LEASE_LENGTHS_MAX: u64 = 2;
 
 /// A leader's measurement of one voter's clock drift.
 #[derive(Debug, Default)]
@@ -48,18 +48,18 @@ impl VoterClockDriftCheck {
         sample: ClockSample,
         begun_at: Option<Time>,
         lease: Lease,
-        election_timeout: Micros,
+        lease_length: Micros,
     ) -> bool {
         let Some(baseline) = self.baseline else {
             self.baseline = Some(sample);
             return false;
         };
         let is_old = sample.received_at.since(baseline.received_at).0
-            > election_timeout.0 * SPAN_ELECTION_TIMEOUTS_MAX;
+            > lease_length.0 * SPAN_LEASE_LENGTHS_MAX;
         let has_restarted = sample.voter_time < baseline.voter_time;
         let own_elapsed =
             begun_at.map_or(Micros(0), |begun_at| begun_at.since(baseline.received_at));
-        let long_enough = own_elapsed.0 >= election_timeout.0 / DRIFT_PERIOD_DIVISOR;
+        let long_enough = own_elapsed.0 >= lease_length.0 / DRIFT_PERIOD_DIVISOR;
         let voter_elapsed = sample.voter_time.since(baseline.voter_time);
         let is_comparable = long_enough && !is_old && !has_restarted;
         let passes = is_comparable && lease.tolerates_clock_drift(own_elapsed, voter_elapsed);
@@ -74,7 +74,7 @@ impl VoterClockDriftCheck {
 mod tests {
     use super::*;
 
-    const ELECTION_TIMEOUT: Micros = Micros::from_millis(1_000);
+    const LEASE_LENGTH: Micros = Micros::from_millis(1_000);
     const TEST_LEASE: Lease = Lease { drift_percent: 10 };
 
     fn at_millis(millis: u64) -> Time {
@@ -85,12 +85,11 @@ mod tests {
     fn check_second_sample(received_ms: u64, start_ms: Option<u64>, clock: u64) -> bool {
         let mut drift = VoterClockDriftCheck::default();
         let baseline = ClockSample { received_at: at_millis(1_000), voter_time: at_millis(5_000) };
-        let passed =
-            drift.check_sample(baseline, Some(at_millis(999)), TEST_LEASE, ELECTION_TIMEOUT);
+        let passed = drift.check_sample(baseline, Some(at_millis(999)), TEST_LEASE, LEASE_LENGTH);
         assert!(!passed, "there is nothing to compare");
         let sample =
             ClockSample { received_at: at_millis(received_ms), voter_time: at_millis(clock) };
-        drift.check_sample(sample, start_ms.map(at_millis), TEST_LEASE, ELECTION_TIMEOUT)
+        drift.check_sample(sample, start_ms.map(at_millis), TEST_LEASE, LEASE_LENGTH)
     }
 
     #[test]
@@ -120,7 +119,7 @@ mod tests {
         let mut check = |received_ms, start_ms, clock| {
             let sample =
                 ClockSample { received_at: at_millis(received_ms), voter_time: at_millis(clock) };
-            drift.check_sample(sample, Some(at_millis(start_ms)), TEST_LEASE, ELECTION_TIMEOUT)
+            drift.check_sample(sample, Some(at_millis(start_ms)), TEST_LEASE, LEASE_LENGTH)
         };
         assert!(!check(0, 0, 0));
         assert!(!check(110, 90, 100), "the way was long");

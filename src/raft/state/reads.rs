@@ -36,7 +36,7 @@ pub(crate) enum ReadOrigin {
 /// The reads that a follower has forwarded to its leader, and that await a read index.
 #[derive(Debug, Default)]
 pub(crate) struct ForwardedReads {
-    /// The unanswered reads, in order of request ID and deadline.
+    /// The unanswered reads, in order of deadline.
     pending: VecDeque<ForwardedRead>,
 }
 
@@ -167,9 +167,9 @@ impl Lease {
         scaled <= u128::from(own.0) * 100
     }
 
-    /// Returns the length of a lease: the election `timeout` less the allowed drift.
-    pub(crate) fn duration(self, timeout: Micros) -> Micros {
-        Micros(timeout.0 / 100 * 100_u64.saturating_sub(self.drift_percent))
+    /// Returns how long a leader uses a lease: its voters' `promise` less the allowed drift.
+    pub(crate) fn duration(self, promise: Micros) -> Micros {
+        Micros(promise.0 / 100 * 100_u64.saturating_sub(self.drift_percent))
     }
 }
 

@@ -25,6 +25,9 @@ pub struct Raft {
     pub(crate) node_liveness: Liveness,
     /// This replica's promise not to help elect a new leader while the last leader's lease may be valid.
     pub(crate) vote_promise: VotePromise,
+    /// With leases, how long this replica's promises last, and the shortest promise that it relies on as leader.
+    /// `lease_length <= config.election_timeout`, which is how long a restarted replica withholds its vote.
+    pub(crate) lease_length: Micros,
     /// The non-members that recently sent a message, and so may be sent a response.
     pub(crate) non_member_contacts: NonMemberContacts,
     /// The progress of recovery from possible data loss. While this is set, the replica is a follower that does not

@@ -82,7 +82,8 @@ pub struct RaftConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
     /// The percentage by which a voter's clock may run faster than the leader's. A lease lasts for the election
-    /// timeout less this percentage, so 100 disables leases.
+    /// timeout less this percentage, so 100 disables leases. [`Raft::with_lease_length`](super::super::Raft::with_lease_length)
+    /// makes it shorter.
     pub drift_percent: u64,
 }
 

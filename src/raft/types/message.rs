@@ -4,6 +4,10 @@ use sunstar_base::{Bytes, Index, Micros, NodeId, Term, Time};
 
 use super::{Entry, EntryKind, Refusal};
 
+/// Marks the ID of a `ReadIndex` whose sender counts in the read's quorum. Earlier releases, which also ask while in doubt,
+/// number their requests below this bit, and as leaders only echo it.
+pub(crate) const VOUCHED_REQUEST_BIT: u64 = 1 << 63;
+
 /// A message between two replicas of one group. The host's framing identifies the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
@@ -99,7 +103,7 @@ pub enum MessageBody {
     },
     /// A follower asks its leader for a read index.
     ReadIndex {
-        /// The follower's request ID, echoed in the response.
+        /// The follower's request ID, echoed in the response. Its top bit is set if the follower counts in the read's quorum.
         request: u64,
     },
     /// The response to `ReadIndex`.
@@ -157,7 +161,7 @@ pub struct Standing {
 
 impl MessageBody {
     /// Whether the receiver counts this message towards a quorum: true of responses to votes, appends, heartbeats
-    /// and recovery surveys.
+    /// and recovery surveys, and of a read request whose sender counts for that read.
     pub fn is_counted(&self) -> bool {
         match self {
             Self::PreVoteResponse { .. }
@@ -166,11 +170,11 @@ impl MessageBody {
             | Self::AppendReject { .. }
             | Self::HeartbeatResponse { .. }
             | Self::SurveyResponse { .. } => true,
+            Self::ReadIndex { request } => *request & VOUCHED_REQUEST_BIT != 0,
             Self::PreVote { .. }
             | Self::Vote { .. }
             | Self::Append { .. }
             | Self::Heartbeat { .. }
-            | Self::ReadIndex { .. }
             | Self::ReadIndexResponse { .. }
             | Self::TimeoutNow
             | Self::WhoLeads

@@ -21,6 +21,7 @@ pub use io::{
     EntriesRequest, Forwarded, Input, Outcome, Output, ReadState, RoleKind, SnapshotRequest,
     WaitFor,
 };
+pub(crate) use message::VOUCHED_REQUEST_BIT;
 pub use message::{Message, MessageBody, Standing};
 #[cfg(feature = "planted-bugs")]
 pub use released::Bug;

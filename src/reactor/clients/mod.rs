@@ -10,6 +10,7 @@ mod out_of_space;
 mod proposing;
 pub(crate) mod read_copies;
 pub(crate) mod routing;
+mod vouchers;
 
 use sunstar_base::Change;
 

@@ -8,7 +8,7 @@ use sunstar_placement::{META, ShardMap};
 use sunstar_wire::backup::BackupRequest;
 use sunstar_wire::client::{
     FLAG_BY_SLOT, FLAG_ORDERED, Operation, OperationKind, Outcome, Request, RequestBuilder,
-    is_local_connection, parse_request, peek_id_and_group,
+    VOUCHER_CONNECTION, is_local_connection, parse_request, peek_id_and_group,
 };
 use sunstar_wire::frame::{self, Frame, FrameKind};
 use sunstar_wire::map::{ClusterView, GroupView, NodeView, SlotRun};
@@ -189,6 +189,9 @@ fn route_read(host: &mut Host, now: Time, waiting: Waiter, group: GroupId, frame
     let Some(i) = host.client_facing_replica_index(group) else {
         return route_elsewhere(&mut host.core, waiting, group, frame);
     };
+    if waiting.origin.connection == VOUCHER_CONNECTION {
+        return host.replicas[i].issue_voucher(&mut host.core, waiting);
+    }
     let length = frame.bytes.len();
     let behind = host.core.persistence.is_disk_reserve_low() || host.core.disk_stall.is_active();
     let is_overloaded = host.exceeds_in_flight_limit(length);
@@ -203,6 +206,10 @@ fn route_read(host: &mut Host, now: Time, waiting: Waiter, group: GroupId, frame
     let is_full = is_overloaded || replica.requests.reads.is_full(length);
     if is_full || needs_newer_version(&host.core, &host.replicas[i], frame, now) {
         return host.replicas[i].refuse_waiters(&mut host.core, &[waiting], Outcome::Overloaded);
+    }
+    if let Some(index) = host.replicas[i].vouched_read_index(&host.core, frame) {
+        host.replicas[i].requests.reads.push_confirmed(waiting, frame.bytes, index);
+        return host.update_memory_usage(i);
     }
     host.replicas[i].requests.reads.push(waiting, frame.bytes);
     if host.core.config.lease.is_none() {

@@ -283,7 +283,12 @@ pub(crate) fn placeholder_replica(
 ) -> Replica {
     let mut raft_config = raft_config(config, group, None);
     raft_config.seed ^= salt << 40;
-    let raft = start_raft(now, raft_config, Stored { hard_state, doubt, ..Stored::default() });
+    let raft = start_raft(
+        now,
+        raft_config,
+        config.lease_length,
+        Stored { hard_state, doubt, ..Stored::default() },
+    );
     let mut replica = Replica::new(group, raft, initial_state(group));
     replica.membership.presence = Presence::ReplicaDeleted;
     replica
@@ -329,7 +334,7 @@ fn restore_replica(
     let stored = Stored { hard_state, snapshot: meta, entries, doubt };
     let raft_config = raft_config(config, info.id, Some(info.preferred_leader));
     // The seed identifies this run of the replica, because it is drawn anew at each start of the process.
-    let mut raft = start_raft(now, raft_config, stored);
+    let mut raft = start_raft(now, raft_config, config.lease_length, stored);
     if let Some(first_unloaded_index) = first_unloaded_index {
         raft.leave_on_disk(first_unloaded_index, &unloaded_payload_lengths);
     }
@@ -370,9 +375,12 @@ fn initial_snapshot_meta(info: &GroupInfo, log: &RecoveredGroup) -> SnapshotMeta
     SnapshotMeta { configuration, ..Default::default() }
 }
 
-fn start_raft(now: Time, config: RaftConfig, stored: Stored) -> Raft {
+fn start_raft(now: Time, config: RaftConfig, lease_length: Option<Micros>, stored: Stored) -> Raft {
     let run_id = config.seed;
     let mut raft = Raft::with_life(now, config, stored, run_id);
+    if let Some(length) = lease_length {
+        raft = raft.with_lease_length(length);
+    }
     raft.ask_quorum_first(READ_INDEX_ASK_ALL_DELAY);
     raft
 }

@@ -64,7 +64,7 @@ impl Replica {
         if self.lanes.take_read_indexes(&mut self.raft_output) {
             return;
         }
-        while let Some(read) = self.raft_output.reads.pop() {
+        for read in self.raft_output.reads.drain(..) {
             self.requests.reads.confirm(read.context, read.index);
         }
         while let Some(context) = self.raft_output.reads_failed.pop() {

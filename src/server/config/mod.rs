@@ -77,6 +77,7 @@ impl Config {
         resources::fit_config_to_machine(&mut settings.node, layers, machine)?;
         let membership = Membership::from_settings(&mut settings, layers)?;
         check_heartbeat_interval(&settings.node, layers)?;
+        check_lease_length(&settings.node, layers)?;
         ports::check_addresses(&settings, &membership, layers)?;
         security::check_settings(&settings, layers)?;
         Ok(Self { settings, membership })
@@ -209,6 +210,14 @@ impl Config {
             (chosen, _) => (chosen, ReactorBackend::IoUring),
         }
     }
+}
+
+fn check_lease_length(node: &NodeConfig, layers: &Layers) -> Result<(), ConfigError> {
+    if node.lease_length <= node.election_timeout {
+        return Ok(());
+    }
+    let cause = format!("at most the election timeout ({} ms)", node.election_timeout.0 / 1_000);
+    Err(layers.value_error("raft.lease_ms", &cause))
 }
 
 fn check_heartbeat_interval(node: &NodeConfig, layers: &Layers) -> Result<(), ConfigError> {

@@ -405,6 +405,14 @@ pub static SETTINGS: &[Setting] = &[
              are suspended when a larger drift is detected, but a stale read is possible before \
              that",
         ),
+    setting("raft.lease_ms", "lease-ms", "MS")
+        .field(&SettingField(Millis(0, 600_000), |it| &mut it.node.lease_length))
+        .with_default("0")
+        .help(
+            "Serve reads under short leases of this length, such as 50, which is also how long \
+             they delay a failover. The leader uses half of each, whatever the drift \
+             percentage. At most the election timeout; 0 for no short leases",
+        ),
     setting("storage.log_segment_bytes", "log-segment-bytes", "SIZE")
         .field(&SettingField(SEGMENT_SIZE, |it| &mut it.node.segment_bytes))
         .with_default("64MiB")

@@ -120,6 +120,7 @@ fn invalid_settings_are_rejected_with_a_remedy() {
         (&[("cluster.join_as", "a:1"), ("cluster.join", "a:7402")], "no client address"),
         (&[("cluster.lanes", "2")], "the cluster begins with 1"),
         (&[("cluster.lanes", "2"), ("cluster.join", "a:7402")], "ctl join --lanes"),
+        (&[("raft.lease_ms", "1001")], "at most the election timeout (1000 ms)"),
         (&[("raft.heartbeat_interval_ms", "400")], "a third of the election timeout (1000 ms)"),
         (&[("reactor.overprovisioned", "perhaps")], "true or false"),
         (&[("reactor.idle_poll_time_us", "5"), ("reactor.overprovisioned", "true")], "drop one"),

@@ -8,7 +8,7 @@ use sunstar_base::limits::{
 use sunstar_base::{GroupId, Sequence, SessionId, SessionOwner};
 
 use super::request::EncodedOperation;
-use super::{Operation, OperationKind};
+use super::{Operation, OperationKind, Voucher};
 use crate::flat::{Field, append_flat_frame, write_prefix};
 use crate::frame::{FrameKind, HEADER_LEN, add_checksums, finish_frame};
 use crate::generated::client as schema;
@@ -29,6 +29,8 @@ pub struct RequestBuilder {
     prefix_buffer: Vec<u8>,
     /// Whether the commands are all-or-nothing. `clear` resets it.
     atomic: bool,
+    /// The voucher for a frame of reads. `clear` resets it.
+    voucher: Option<Voucher>,
 }
 
 /// A `Write` or `Read` frame, in the buffer in which its commands were gathered.
@@ -63,6 +65,11 @@ impl RequestBuilder {
     /// Makes the commands all-or-nothing. Their sequences must be consecutive, and their keys must share one slot.
     pub const fn make_atomic(&mut self) {
         self.atomic = true;
+    }
+
+    /// Sets the voucher that [`seal`](Self::seal) puts into a `Read` frame.
+    pub const fn set_voucher(&mut self, voucher: Option<Voucher>) {
+        self.voucher = voucher;
     }
 
     /// Returns the number of commands.
@@ -199,6 +206,12 @@ impl RequestBuilder {
                 fields_of_write(request, group, session, lowest_awaited, atomic, rows, data);
             write_prefix(&fields, &mut self.prefix_buffer);
             FrameKind::Write
+        } else if let Some(Voucher { node, incarnation, term }) = self.voucher {
+            let [request, group, rows, data] = fields_of_read(request, group, &self.headers, data);
+            let [node, incarnation, term] = [node.0, incarnation.0, term.0].map(Field::U64);
+            let fields = [request, group, rows, data, node, incarnation, term];
+            write_prefix(&fields, &mut self.prefix_buffer);
+            FrameKind::Read
         } else {
             let fields = fields_of_read(request, group, &self.headers, data);
             write_prefix(&fields, &mut self.prefix_buffer);
@@ -228,6 +241,7 @@ impl RequestBuilder {
         self.headers.clear();
         self.buffer.resize(self.reserved_prefix_bytes, 0);
         self.atomic = false;
+        self.voucher = None;
     }
 
     fn append<const N: usize>(&self, kind: FrameKind, fields: &[Field<'_>; N], out: &mut Vec<u8>) {

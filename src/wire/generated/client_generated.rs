@@ -1289,6 +1289,9 @@ impl<'a> Read<'a> {
   pub const VT_GROUP: ::flatbuffers::VOffsetT = 6;
   pub const VT_OPERATIONS: ::flatbuffers::VOffsetT = 8;
   pub const VT_DATA: ::flatbuffers::VOffsetT = 10;
+  pub const VT_VOUCHER_NODE: ::flatbuffers::VOffsetT = 12;
+  pub const VT_VOUCHER_INCARNATION: ::flatbuffers::VOffsetT = 14;
+  pub const VT_VOUCHER_TERM: ::flatbuffers::VOffsetT = 16;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -1300,6 +1303,9 @@ impl<'a> Read<'a> {
     args: &'args ReadArgs<'args>
   ) -> ::flatbuffers::WIPOffset<Read<'bldr>> {
     let mut builder = ReadBuilder::new(_fbb);
+    builder.add_voucher_term(args.voucher_term);
+    builder.add_voucher_incarnation(args.voucher_incarnation);
+    builder.add_voucher_node(args.voucher_node);
     builder.add_request(args.request);
     if let Some(x) = args.data { builder.add_data(x); }
     if let Some(x) = args.operations { builder.add_operations(x); }
@@ -1336,6 +1342,27 @@ impl<'a> Read<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(Read::VT_DATA, None).unwrap()}
   }
+  #[inline]
+  pub fn voucher_node(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Read::VT_VOUCHER_NODE, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn voucher_incarnation(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Read::VT_VOUCHER_INCARNATION, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn voucher_term(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Read::VT_VOUCHER_TERM, Some(0)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Read<'_> {
@@ -1348,6 +1375,9 @@ impl ::flatbuffers::Verifiable for Read<'_> {
      .visit_field::<u32>("group", Self::VT_GROUP, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, Operation>>>("operations", Self::VT_OPERATIONS, true)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("data", Self::VT_DATA, true)?
+     .visit_field::<u64>("voucher_node", Self::VT_VOUCHER_NODE, false)?
+     .visit_field::<u64>("voucher_incarnation", Self::VT_VOUCHER_INCARNATION, false)?
+     .visit_field::<u64>("voucher_term", Self::VT_VOUCHER_TERM, false)?
      .finish();
     Ok(())
   }
@@ -1357,6 +1387,9 @@ pub struct ReadArgs<'a> {
     pub group: u32,
     pub operations: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, Operation>>>,
     pub data: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub voucher_node: u64,
+    pub voucher_incarnation: u64,
+    pub voucher_term: u64,
 }
 impl<'a> Default for ReadArgs<'a> {
   #[inline]
@@ -1366,6 +1399,9 @@ impl<'a> Default for ReadArgs<'a> {
       group: 0,
       operations: None, // required field
       data: None, // required field
+      voucher_node: 0,
+      voucher_incarnation: 0,
+      voucher_term: 0,
     }
   }
 }
@@ -1392,6 +1428,18 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ReadBuilder<'a, 'b, A> {
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Read::VT_DATA, data);
   }
   #[inline]
+  pub fn add_voucher_node(&mut self, voucher_node: u64) {
+    self.fbb_.push_slot::<u64>(Read::VT_VOUCHER_NODE, voucher_node, 0);
+  }
+  #[inline]
+  pub fn add_voucher_incarnation(&mut self, voucher_incarnation: u64) {
+    self.fbb_.push_slot::<u64>(Read::VT_VOUCHER_INCARNATION, voucher_incarnation, 0);
+  }
+  #[inline]
+  pub fn add_voucher_term(&mut self, voucher_term: u64) {
+    self.fbb_.push_slot::<u64>(Read::VT_VOUCHER_TERM, voucher_term, 0);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ReadBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     ReadBuilder {
@@ -1415,6 +1463,9 @@ impl ::core::fmt::Debug for Read<'_> {
       ds.field("group", &self.group());
       ds.field("operations", &self.operations());
       ds.field("data", &self.data());
+      ds.field("voucher_node", &self.voucher_node());
+      ds.field("voucher_incarnation", &self.voucher_incarnation());
+      ds.field("voucher_term", &self.voucher_term());
       ds.finish()
   }
 }

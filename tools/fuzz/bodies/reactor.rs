@@ -71,6 +71,7 @@ impl Host {
             election_timeout: Micros::from_millis(100),
             heartbeat_interval: Micros::from_millis(10),
             lease: None,
+            lease_length: None,
             segment_bytes: SEGMENT_BYTES as u64,
             segment_salt_seed: 2,
             log_writes_in_flight_max: 4,

@@ -1,4 +1,4 @@
-//! A channel's per-member state: leader probes and lane leaders.
+//! A channel's per-member state: leader probes, requests for vouchers, and lane leaders.
 
 use sunstar_base::{ConnectionId, NodeId, Time};
 
@@ -12,6 +12,14 @@ pub(super) struct LeaderProbe {
     /// The request ID of the probe in flight, if any.
     pub(super) request_id: Option<u64>,
     pub(super) due_at: Time,
+}
+
+/// A gateway's unanswered request for a voucher from its own node.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct VoucherRequest {
+    pub(super) id: u64,
+    /// When the reads stop waiting for the voucher.
+    pub(super) deadline: Time,
 }
 
 /// A channel's view of the leaders of its group's parallel Raft logs (lanes).

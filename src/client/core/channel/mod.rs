@@ -20,6 +20,7 @@ mod removal;
 mod reply;
 mod timeouts;
 mod transfer_replies;
+mod vouchers;
 
 use std::collections::VecDeque;
 
@@ -29,7 +30,7 @@ use sunstar_wire::client::{FLAG_ORDERED, encode_open_owned_session, encode_open_
 use sunstar_wire::map::GroupView;
 use sunstar_wire::retries::Repeat;
 
-use self::members::{Lanes, LeaderProbe};
+use self::members::{Lanes, LeaderProbe, VoucherRequest};
 use super::batch::{Batch, BatchState, StagedBatch};
 use super::shared::SharedState;
 use super::unrouted::Caller;
@@ -69,6 +70,10 @@ pub(super) struct Channel {
     next_sequence: Sequence,
     staged_writes: VecDeque<StagedBatch>,
     staged_reads: VecDeque<StagedBatch>,
+    /// The request for a voucher that is in flight. It stays past its deadline, so that a stalled core is asked only once.
+    voucher_request: Option<VoucherRequest>,
+    /// The earliest time to request another voucher.
+    next_voucher_at: Time,
     /// The encoded frames awaiting a reply, oldest first, so the writes of a session have ascending sequence numbers.
     in_flight: VecDeque<Batch>,
     /// The end of the current back-off, before which nothing is sent.
@@ -120,6 +125,8 @@ impl Channel {
             next_sequence: Sequence(1),
             staged_writes: VecDeque::new(),
             staged_reads: VecDeque::new(),
+            voucher_request: None,
+            next_voucher_at: Time(0),
             in_flight: VecDeque::new(),
             resume_at: Time(0),
             failure_count: 0,
@@ -349,6 +356,9 @@ impl Channel {
 
     fn send_staged_reads(&mut self, link: ConnectionId, shared: &mut SharedState) {
         while self.count_in_flight(false) < shared.options.frames_in_flight_max {
+            if self.waits_for_voucher(shared) {
+                break;
+            }
             let Some(staged) = self.staged_reads.pop_front() else { break };
             self.seal_and_send(staged, None, link, shared);
         }

@@ -88,6 +88,29 @@ impl Core {
         self.script_notes.get_or_insert_default()
     }
 
+    /// Returns the frames for `VOUCHER_CONNECTION` to drain. The first call enables vouchers.
+    #[inline]
+    pub fn voucher_requests(&mut self) -> &mut Vec<u8> {
+        self.shared.voucher_requests.get_or_insert_default()
+    }
+
+    /// Handles a reply on `VOUCHER_CONNECTION`.
+    pub fn handle_voucher_reply(&mut self, reply: &LocalReply, now: Time) {
+        self.shared.advance_clock(now);
+        let (request, group, voucher) = match reply {
+            &LocalReply::Voucher { request, group, voucher } => (request, group, Some(voucher)),
+            LocalReply::Answers(refusal) => {
+                let head = refusal.view().head;
+                (head.request, head.group, None)
+            }
+            LocalReply::Map(_) => return,
+        };
+        if let Some(&position) = self.channel_by_group.get(&group) {
+            self.channels[position].on_voucher(request, voucher, self.shared.now);
+            self.mark_channel_dirty(position);
+        }
+    }
+
     /// Handles a reply on a local connection, in place of `handle_bytes`.
     pub fn handle_local_reply(&mut self, connection: ConnectionId, reply: LocalReply, now: Time) {
         self.shared.advance_clock(now);
@@ -105,7 +128,9 @@ impl Core {
                 self.update_lane_leaders(connection, &view);
                 Ok(())
             }
-            (LinkPurpose::MapFetch, LocalReply::Answers(_)) => Err(BadFrame),
+            (LinkPurpose::MapFetch, LocalReply::Answers(_)) | (_, LocalReply::Voucher { .. }) => {
+                Err(BadFrame)
+            }
         };
         if result.is_err() {
             self.abort_link(connection);

@@ -7,6 +7,7 @@ mod leaders;
 mod migration;
 mod order;
 mod shared_links;
+mod vouchers;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -32,6 +32,7 @@ fn config() -> ReactorConfig {
         election_timeout: Micros::from_secs(1),
         heartbeat_interval: Micros::from_millis(100),
         lease: None,
+        lease_length: None,
         segment_bytes: 8 << 20,
         segment_salt_seed: 1,
         log_writes_in_flight_max: 2,

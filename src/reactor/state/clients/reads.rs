@@ -9,7 +9,7 @@
 //! (`expiring`).
 //!
 //! A leader skips the round trip if all reads may be stale: those of a rehearsal at the gateway, which validates
-//! its keys later.
+//! its keys later. A frame with a follower's voucher is confirmed on arrival (`clients/vouchers`).
 //!
 //! Source: Ongaro's thesis, section 6.4.
 
@@ -42,6 +42,15 @@ pub(crate) struct ReadRound {
     read_index_lane: Option<GroupId>,
     /// The log time that the next frame must wait for, because it read a key whose expiry is not applied yet.
     pub awaited_log_time: WallTime,
+    /// The highest read index of the confirmed frames that joined this round while it was in flight.
+    read_index_min: Index,
+}
+
+impl ReadRound {
+    fn push(&mut self, waiting: Waiter, frame: &[u8]) {
+        self.request_frames.extend_from_slice(frame);
+        self.waiters.push(waiting);
+    }
 }
 
 /// The pending reads of one group, batched into read-index rounds.
@@ -70,8 +79,28 @@ impl PendingReads {
 
     pub(crate) fn push(&mut self, waiting: Waiter, frame: &[u8]) {
         self.frame_bytes += frame.len();
-        self.next_round.request_frames.extend_from_slice(frame);
-        self.next_round.waiters.push(waiting);
+        self.next_round.push(waiting, frame);
+    }
+
+    /// Adds a frame whose read index in the group's main log is known. If an earlier frame of its connection is not
+    /// confirmed yet, it joins that frame's round. Otherwise a pipeline's later reads could see older data.
+    pub(crate) fn push_confirmed(&mut self, waiting: Waiter, frame: &[u8], index: Index) {
+        self.frame_bytes += frame.len();
+        let precedes =
+            |round: &ReadRound| round.waiters.iter().any(|it| it.origin == waiting.origin);
+        match self.in_flight.iter_mut().map(|(_, round)| round).rfind(|round| precedes(round)) {
+            _ if precedes(&self.next_round) => self.next_round.push(waiting, frame),
+            Some(round) if round.read_index_lane.is_some() => self.next_round.push(waiting, frame),
+            Some(round) => {
+                round.read_index_min = round.read_index_min.max(index);
+                round.push(waiting, frame);
+            }
+            None => {
+                let mut round = ReadRound::default();
+                round.push(waiting, frame);
+                self.confirmed.push_back((index, round));
+            }
+        }
     }
 
     /// Returns the ID for a new read-index round, if one should start.
@@ -101,7 +130,7 @@ impl PendingReads {
 
     pub(crate) fn confirm(&mut self, context: u64, index: Index) {
         if let Some(round) = self.remove(context) {
-            self.confirmed.push_back((index, round));
+            self.confirmed.push_back((index.max(round.read_index_min), round));
         }
     }
 
@@ -195,6 +224,21 @@ mod tests {
         let (mut reads, waiters) = (PendingReads::default(), [1, 2].map(pending_request).to_vec());
         reads.put_back(ReadRound { waiters, answered_count: 1, ..ReadRound::default() });
         assert!(matches!(reads.take_all()[..], [Waiter { request_id: 2, .. }]));
+    }
+
+    #[test]
+    fn a_confirmed_frame_stays_behind_its_connection_and_keeps_its_index() {
+        let mut reads = PendingReads::default();
+        reads.push(pending_request(1), b"first");
+        reads.push_confirmed(pending_request(2), b"second", Index(7));
+        reads.start_round(1, None);
+        reads.push_confirmed(pending_request(3), b"third", Index(9));
+        assert!(!reads.has_confirmed_round());
+        reads.confirm(1, Index(7));
+        assert!(!reads.has_answerable_round(Index(8), WallTime(0)));
+        let round = reads.pop_confirmed(WallTime(0), |_, index| index <= Index(9));
+        assert!(round.expect("confirmed").waiters.iter().map(|it| it.request_id).eq(1..=3));
+        assert_eq!(reads.frame_bytes(), 0);
     }
 
     /// Raft may still confirm a round after its reads were rejected.

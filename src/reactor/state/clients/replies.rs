@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 
-use sunstar_base::ConnectionId;
-use sunstar_wire::client::{LocalReply, ReplyBuilder, ReplyHead, is_local_connection};
+use sunstar_base::{ConnectionId, GroupId};
+use sunstar_wire::client::{LocalReply, ReplyBuilder, ReplyHead, Voucher, is_local_connection};
 use sunstar_wire::map::ClusterView;
 
 use crate::effects::{CloseConnection, CoreMessage, CoreSend, Effects, RepliesForGateway, Reply};
@@ -93,6 +93,11 @@ impl Replies {
         } else {
             view.encode(request_id, &mut buffer.frames);
         }
+    }
+
+    pub(crate) fn send_voucher(&mut self, waiting: Waiter, group: GroupId, voucher: Voucher) {
+        let reply = LocalReply::Voucher { request: waiting.request_id, group, voucher };
+        self.buffer_for_client(waiting.origin).gateway_replies.push(reply);
     }
 
     /// Whether the replies of this event-loop turn have reached the limit on bytes of values.

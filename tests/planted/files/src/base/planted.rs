@@ -336,6 +336,8 @@ planted_bugs! {
     PipelinePassesHold,
     /// After resending reads to another node, a client that must keep order still accepts the first node's late reply.
     AbandonedReadCounts,
+    /// A gateway sends a read with a voucher that it requested before that read arrived.
+    VoucherCoversLaterReads,
 
     // --- txn ---
     /// Bug: a gateway releases a transaction's locks although it does not know whether the transaction has committed.

@@ -140,6 +140,10 @@ sunstar_base::planted_bugs! {
     SnapshotKeepsTheLog,
     /// A snapshot that was lost is not sent again.
     LostSnapshotStaysLost,
+    /// A follower in doubt counts for the reads that it forwards.
+    VouchesInDoubt,
+    /// A forwarded read needs no round, even if its follower and the leader are no quorum.
+    VouchesWithoutQuorum,
 
     // --- leases ---
     /// A lease runs from the arrival of a heartbeat response, instead of from the sending of the heartbeat.
@@ -154,6 +158,10 @@ sunstar_base::planted_bugs! {
     LeaseNeedsNoPromise,
     /// A restarted voter does not wait for a possible lease to expire before it votes.
     RestartedVoterVotesAtOnce,
+    /// A restarted voter waits only for its new length of leases, although it may have promised a longer one.
+    RestartWaitsOneShortLease,
+    /// A voter with short leases states a promise, but does not keep it.
+    ShortLeaseNotPromised,
 
     // --- recovery from data loss ---
     /// A replica votes although it may have lost the record of an earlier vote in the same term.

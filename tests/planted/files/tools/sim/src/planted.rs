@@ -252,6 +252,9 @@ fn elsewhere(name: &str) -> Option<&'static str> {
         "AbandonedReadCounts" => {
             "takes a pipeline of reads that fills several frames: the client's own tests"
         }
+        "VoucherCoversLaterReads" => {
+            "takes an election while a voucher passes between cores: the client's own tests"
+        }
         "ExecutedSentAgain" => {
             "only servers of earlier releases answer a write so: the client's own tests"
         }
