@@ -186,17 +186,21 @@ fn merge_and_apply_group(
     merger.is_apply_backlogged =
         has_more && matches!(merger.merge.admit(group, 0), Err(Refusal::Stalled { .. }));
     let has_gap = request_next_lane_entries(host, &mut merger, readers) || !whole;
-    start_read_round(host, now, base, &merger, readers);
-    let last = host.replicas[base].raft.last_timestamp();
-    if let Some(stamp) = merger.merge.wanted(group, last) {
+    let (has_applied, lane) =
+        (merger.merge.index() > before, merger.lane_for_requests(&host.replicas[base], readers));
+    let wanted = merger.merge.wanted(group, host.replicas[base].raft.last_timestamp());
+    // Put the merger back first. Without it the replica would confirm a read as if it had one log, at an index of the
+    // merged order, and the read would wait for the first lane to grow that long.
+    host.replicas[base].lanes.merger = Some(merger);
+    start_read_round(host, now, base, lane, readers);
+    if let Some(stamp) = wanted {
         propose_timestamp_entry(host, now, base, stamp);
     }
     let replica = &mut host.replicas[base];
-    let mut touched = merger.merge.index() > before
+    let mut touched = has_applied
         || !replica.raft_output.is_empty()
         || replica.machine.is_suspended()
         || replica.clock_state.expirer.has_read_awaiting_expiry && !was_awaited;
-    replica.lanes.merger = Some(merger);
     if has_gap && !is_quarantined {
         replica.quarantine_for_log_gap(&mut host.core, now);
         touched = true;
@@ -236,16 +240,15 @@ fn apply_merged_entries(
     true
 }
 
-/// Requests a read index for waiting reads, from the group's Raft log that this node leads, or else its main log.
+/// Requests a read index for waiting reads, from `lane`, or else from the group's main log.
 fn start_read_round(
     host: &mut Host,
     now: Time,
     base: usize,
-    merger: &LaneMerger,
+    lane: Option<GroupId>,
     readers: &mut LaneReaders,
 ) {
     let replica = &mut host.replicas[base];
-    let lane = merger.lane_for_requests(replica, readers);
     let Some((lane, reader)) = lane.and_then(|lane| Some((lane, readers.get_mut(&lane)?))) else {
         return replica.start_read_round(&mut host.core, now);
     };
