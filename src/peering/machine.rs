@@ -16,7 +16,7 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
-use sunstar_base::collections::VecMap;
+use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::limits::{HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX, PING_BODY_MAX};
 use sunstar_base::{ClusterId, CoreId, Incarnation, Micros, NodeId, PeerCore, Time, WallTime};
 use sunstar_placement::ShardMap;
@@ -105,6 +105,8 @@ pub struct Peering<S> {
     handshake_deadlines: HandshakeDeadlines<S>,
     /// Outgoing links, made when first needed.
     links: VecMap<PeerCore, Link<S>>,
+    /// The nodes to which a link has come up since the last loss, and has reported it. A new link to one need not.
+    linked_nodes: VecSet<NodeId>,
     /// On core 0: a failure detector for each monitored node.
     detectors: VecMap<NodeId, FailureDetector<S>>,
     on_demand_monitoring: OnDemandMonitoring,
@@ -171,6 +173,7 @@ impl<S: Copy + Ord> Peering<S> {
             socket_roles: VecMap::new(),
             handshake_deadlines: HandshakeDeadlines::default(),
             links: VecMap::new(),
+            linked_nodes: VecSet::new(),
             detectors: VecMap::new(),
             on_demand_monitoring: OnDemandMonitoring::default(),
             close_idle_links_at: now,
@@ -317,6 +320,7 @@ impl<S: Copy + Ord> Peering<S> {
         self.digests.forget(node);
         self.map_corrections.forget_addresses(node);
         self.links.retain(|peer, _| peer.node != node);
+        self.linked_nodes.remove(&node);
         let other_end = |role: SocketRole| {
             role.inbound_node().or(role.purpose().map(|dial| dial.target().node))
         };

@@ -66,6 +66,7 @@ impl<S: Copy + Ord> Peering<S> {
         for (node, _) in self.on_demand_monitoring.last_used.take_if(is_idle) {
             self.on_demand_monitoring.unmonitored_nodes.insert(node);
             self.links.retain(|peer, _| peer.node != node);
+            self.linked_nodes.remove(&node);
             self.close_if(now, |role| role.is_link_to(node), || PeerCloseReason::IdleTimeout);
             self.send_to_core_0(now, PeerEvent::MonitoringUnneeded(node));
         }

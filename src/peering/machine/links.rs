@@ -2,6 +2,9 @@
 //!
 //! Raft tolerates loss, so a link that is down drops what it is given, and reports that once it is up again. No link
 //! is tried while its node is down.
+//!
+//! A further link to a node reports nothing if it has lost nothing. A report makes all groups of the core send their
+//! entries again and give up their forwarded reads, and any move or published message may need a new link.
 
 use sunstar_base::collections::VecSet;
 use sunstar_base::{Micros, NodeId, PeerCore, Time};
@@ -26,6 +29,8 @@ pub(super) struct Link<S> {
     queue: Vec<u8>,
     /// Whether anything was sent since the last check for unused links.
     is_recently_used: bool,
+    /// Whether messages may have been lost since the link was last up.
+    may_have_lost: bool,
 }
 
 impl<S: Copy + Ord> Peering<S> {
@@ -33,8 +38,12 @@ impl<S: Copy + Ord> Peering<S> {
     pub fn route(&mut self, now: Time, to: PeerCore, bytes: Vec<u8>) -> Option<(S, Vec<u8>)> {
         self.nodes.get(&to.node).filter(|peer| peer.up)?;
         self.mark_used(now, to.node);
-        let new_link =
-            || Link { dialer: Dialer::default(), queue: Vec::new(), is_recently_used: true };
+        let new_link = || Link {
+            dialer: Dialer::default(),
+            queue: Vec::new(),
+            is_recently_used: true,
+            may_have_lost: !self.linked_nodes.contains(&to.node),
+        };
         let link = self.links.entry(to).or_insert_with(new_link);
         link.is_recently_used = true;
         if let Some(socket) = link.dialer.ready_socket() {
@@ -44,6 +53,8 @@ impl<S: Copy + Ord> Peering<S> {
         let fits = link.queue.is_empty() || link.queue.len() + bytes.len() <= QUEUED_BYTES_MAX;
         if fits && !link.dialer.is_down() {
             link.queue.extend(bytes);
+        } else {
+            link.may_have_lost = true;
         }
         if should_dial {
             self.dial(now, DialPurpose::Link(to));
@@ -81,7 +92,10 @@ impl<S: Copy + Ord> Peering<S> {
         let link = self.links.get_mut(&peer).expect("a link outlives its socket");
         link.dialer.mark_up(socket);
         self.socket_roles.insert(socket, SocketRole::OutboundEstablished(DialPurpose::Link(peer)));
-        self.outputs.push_back(Output::LinkReset(peer));
+        if std::mem::take(&mut link.may_have_lost) {
+            self.linked_nodes.insert(peer.node);
+            self.outputs.push_back(Output::LinkReset(peer));
+        }
         if !link.queue.is_empty() {
             self.outputs.push_back(Output::Send(socket, std::mem::take(&mut link.queue)));
         }
@@ -91,7 +105,8 @@ impl<S: Copy + Ord> Peering<S> {
     pub(super) fn link_socket_closed(&mut self, now: Time, peer: PeerCore) {
         if let Some(link) = self.links.get_mut(&peer) {
             link.dialer.mark_down(now);
-            link.queue = Vec::new();
+            (link.queue, link.may_have_lost) = (Vec::new(), true);
+            self.linked_nodes.remove(&peer.node);
         }
     }
 
@@ -115,8 +130,10 @@ impl<S: Copy + Ord> Peering<S> {
     /// Closes the connections to a node that is down, and resets their backoff to reconnect at once when it returns.
     pub(super) fn drop_links(&mut self, now: Time, node: NodeId) {
         self.close_if(now, |role| role.is_link_to(node), || PeerCloseReason::NodeDown);
+        self.linked_nodes.remove(&node);
         for (_, link) in self.links.iter_mut().filter(|(peer, _)| peer.node == node) {
             link.dialer.reset_backoff();
+            link.may_have_lost = true;
         }
     }
 }

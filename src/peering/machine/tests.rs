@@ -109,6 +109,20 @@ fn a_bounded_queue_waits_for_a_new_link() {
 }
 
 #[test]
+fn a_further_link_reports_only_a_loss() {
+    for (batches, reports) in [(1, 0), (2, 1)] {
+        let (mut pair, other) = (NodePair::connected(), PeerCore { core: CoreId(1), ..N2 });
+        pair.nodes[1].settings.core_count = 2;
+        pair.nodes[0].route(pair.now, N2, vec![0]);
+        assert_eq!(pair.run(10), ["link to n2"]);
+        for _ in 0..batches {
+            pair.nodes[0].route(pair.now, other, vec![0; QUEUED_BYTES_MAX]);
+        }
+        assert_eq!(pair.run(10).len(), reports);
+    }
+}
+
+#[test]
 fn an_unused_cross_core_link_is_closed_and_reopened() {
     let (mut pair, other) = (NodePair::connected(), PeerCore { core: CoreId(1), ..N2 });
     pair.nodes[1].settings.core_count = 2;
@@ -119,7 +133,7 @@ fn an_unused_cross_core_link_is_closed_and_reopened() {
     assert!(pair.run(60_000).is_empty());
     assert_eq!((pair.nodes[0].link_count(), pair.nodes[1].socket_roles.len()), (0, 2));
     pair.nodes[0].route(pair.now, other, vec![0]);
-    assert_eq!((pair.run(10).len(), pair.link_bytes), (1, 2));
+    assert_eq!((pair.run(10).len(), pair.link_bytes), (0, 2), "it has lost nothing");
     pair.nodes[0].route(pair.now, N2, vec![0]);
     pair.run(60_000);
     assert!(pair.nodes[0].route(pair.now, N2, vec![0]).is_some(), "that to its counterpart stays");
