@@ -21,6 +21,9 @@ const QUEUED_BATCH_OVERHEAD: usize = 128;
 
 /// The pause before a batch is first sent again. It then doubles, up to [`ACK_TIMEOUT`].
 pub(super) const RESEND_AFTER: Micros = Micros::from_millis(100);
+/// The time that a batch gets before those pauses begin. It may have to open a link in each direction, which takes four
+/// round trips.
+const LINK_SETUP_TIME: Micros = Micros::from_millis(400);
 /// How long publishers wait for a node that is up but does not acknowledge.
 pub(super) const ACK_TIMEOUT: Micros = Micros::from_secs(2);
 /// How long requests are kept for a node that cannot be reached.
@@ -137,7 +140,7 @@ impl SendQueue {
             partial_message_bytes_sent,
             newest_dropped_at: self.newest_dropped_at,
             started_at: now,
-            resend_at: now + RESEND_AFTER,
+            resend_at: now + LINK_SETUP_TIME + RESEND_AFTER,
         });
         Some((number, batch))
     }
@@ -146,8 +149,8 @@ impl SendQueue {
     pub(super) fn resend_if_due(&mut self, now: Time) -> Option<(u64, Batch)> {
         let in_flight = self.in_flight.as_mut().filter(|in_flight| in_flight.resend_at <= now)?;
         Repeat::Publish.count();
-        in_flight.resend_at =
-            now + now.since(in_flight.started_at).clamp(RESEND_AFTER, ACK_TIMEOUT);
+        in_flight.resend_at = now
+            + now.since(in_flight.started_at + LINK_SETUP_TIME).clamp(RESEND_AFTER, ACK_TIMEOUT);
         Some((in_flight.number, in_flight.batch.clone()))
     }
 
