@@ -13,10 +13,9 @@ mod serving;
 
 use sunstar_base::{GroupId, Index, Term, Time};
 use sunstar_kv::{Machine, UserDataSize};
-use sunstar_raft::{self as raft, MessageBody, Raft, RoleKind};
+use sunstar_raft::{self as raft, Raft, RoleKind};
 use sunstar_wire::movement::Message;
 use sunstar_wire::peer::PeerBody;
-use sunstar_wire::retries::Repeat;
 
 use crate::core::Core;
 use crate::pubsub::events::KeyEventPublisher;
@@ -127,12 +126,6 @@ impl Replica {
     }
 
     pub(crate) fn step(&mut self, now: Time, input: raft::Input) {
-        if let raft::Input::Message(raft::Message {
-            body: MessageBody::AppendReject { .. }, ..
-        }) = input
-        {
-            Repeat::Append.count();
-        }
         self.raft.step(now, input, &mut self.raft_output);
         self.leadership.update_from_raft(now, self.is_leader(), &self.raft);
         self.catching_up.clamp_to_log(&self.raft);

@@ -6,6 +6,7 @@ use sunstar_raft as raft;
 use sunstar_wire::frame;
 use sunstar_wire::movement::{Message, parse_message};
 use sunstar_wire::peer::{self, PeerBody, PeerMessage, StateHashMessage};
+use sunstar_wire::retries::Repeat;
 
 use super::Reactor;
 use crate::admin::{AdminCaller, AdminRequestToLeader, RequestKind};
@@ -92,6 +93,9 @@ impl Reactor {
                 if matches!(message.body, raft::MessageBody::AppendResponse { .. }) {
                     host.replicas[i].step(now, raft::Input::Message(message));
                     return host.schedule_replica_if_needed(i);
+                }
+                if matches!(message.body, raft::MessageBody::AppendReject { .. }) {
+                    Repeat::Append.count();
                 }
                 if let raft::MessageBody::Append { commit_index, .. } = message.body {
                     host.replicas[i].catching_up.set_target_index(commit_index);
