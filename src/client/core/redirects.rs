@@ -32,6 +32,8 @@ pub(super) struct SlotRedirects {
     by_slot: BTreeMap<Slot, RedirectState>,
     /// A lower bound on when the earliest pause ends. `None` if no command is waiting.
     next_resume_at: Option<Time>,
+    /// When a group last answered that it does not serve a slot.
+    pub(super) last_redirected_at: Time,
 }
 
 /// The current target and back-off state of a redirected slot.

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use sunstar_base::Micros;
+use sunstar_wire::retries::Timeout;
 
 use super::commit::{
     BatchAdmission, CommitDriver, CommitProgressEvents, CommitRequest, KeyOrPipeline,
@@ -95,9 +96,14 @@ impl BatchCommit {
 
     /// Aborts a shared commit that takes too long, if still possible, so that its unrelated transactions retry alone.
     fn split_batch_if_overdue(&mut self, steps: &mut Steps<'_>) {
-        if self.batch.borrow().delays_unrelated_txns(!self.driver.is_unblocked_first_attempt())
+        let has_met_lock = !self.driver.is_unblocked_first_attempt();
+        if self.batch.borrow().delays_unrelated_txns(has_met_lock)
             && self.driver.maybe_abandon(steps)
         {
+            // A batch that waits for a lock misses no answer.
+            if !has_met_lock {
+                Timeout::Transaction.count();
+            }
             self.report_commit_outcome(Err(Refusal::BatchFailed.into()));
             self.commit_events.unlocked_keys_and_pipelines.borrow_mut().append(&mut self.locks);
         }

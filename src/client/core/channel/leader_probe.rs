@@ -52,6 +52,12 @@ impl Channel {
         self.latency = Micros(if before == 0 { taken } else { average });
     }
 
+    /// Returns how long the group usually takes to answer, unless the next write must first open a session.
+    pub(crate) fn usual_write_latency(&self) -> Option<Micros> {
+        (self.latency.0 > 0 && matches!(self.session, SessionState::Open(_)))
+            .then_some(self.latency)
+    }
+
     /// Returns how long the channel waits for a reply before it probes for a new leader.
     const fn stall_timeout(&self) -> Micros {
         Micros(STALL_TIMEOUT_MIN.0 + 2 * self.latency.0)

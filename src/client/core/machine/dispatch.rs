@@ -10,7 +10,7 @@
 
 use std::slice;
 
-use sunstar_base::{GroupId, Micros, Slot};
+use sunstar_base::{GroupId, Micros, Slot, Time};
 use sunstar_txn::Step;
 use sunstar_wire::client::OperationKind;
 use sunstar_wire::retries::Timeout;
@@ -102,7 +102,10 @@ impl Core {
             self.shared.counters.rerouted += command.len() as u64;
             if !blocking_lock.is_empty() {
                 self.wait_for_lock(command, blocking_lock);
-            } else if self.channel_for_slot(slot) != Some(source_channel) {
+                continue;
+            }
+            self.redirects.last_redirected_at = self.shared.now;
+            if self.channel_for_slot(slot) != Some(source_channel) {
                 self.shared.unrouted_commands.push(command);
             } else if let Some(target_channel) = self.channel_of_group(target) {
                 let map_owner = self.mapped_channel_for_slot(slot);
@@ -161,6 +164,18 @@ impl Core {
     #[inline]
     pub fn group_of(&self, slot: Slot) -> Option<GroupId> {
         self.channel_for_slot(slot).map(|position| self.channels[position].group)
+    }
+
+    /// Returns how long a write to `slot` usually takes, or `None` before the first write to its group.
+    #[doc(hidden)]
+    pub fn usual_write_latency(&self, slot: Slot) -> Option<Micros> {
+        self.channels[self.channel_for_slot(slot)?].usual_write_latency()
+    }
+
+    /// Returns whether a command has had to follow a moving slot since `time`.
+    #[doc(hidden)]
+    pub fn has_followed_move_since(&self, time: Time) -> bool {
+        self.redirects.last_redirected_at >= time
     }
 
     fn mapped_channel_for_slot(&self, slot: Slot) -> Option<usize> {

@@ -15,7 +15,6 @@ use std::collections::VecDeque;
 use sunstar_base::collections::Map;
 use sunstar_base::{GroupId, Micros, Time};
 use sunstar_txn::coordinator::Method;
-use sunstar_wire::retries::Timeout;
 
 use super::batch::{BatchMember, PooledBatchState, TxnBatch, TxnBatchHandle};
 
@@ -142,7 +141,9 @@ impl TxnBatchPool {
     pub(super) fn adapt_to_commit_duration(&mut self, now: Time, batch: &TxnBatch) {
         let Some(pool) = &batch.pool_state else { return };
         let took = now.since(pool.started_at).min(BATCH_DURATION_SAMPLE_MAX);
-        self.mean_duration = Micros((7 * self.mean_duration.0 + took.0) / 8);
+        // Begin at the first sample. From zero, the first commits between distant nodes would all seem overdue.
+        let before = if self.mean_duration.0 == 0 { took } else { self.mean_duration };
+        self.mean_duration = Micros((7 * before.0 + took.0) / 8);
         if pool.has_commit_restarted && pool.has_unrelated_txns {
             // Halve the limit that this batch started with, not the current one, so concurrent failures halve it only once.
             self.batch_weight_max = self.batch_weight_max.min(pool.weight_max / 2);
@@ -167,10 +168,7 @@ impl TxnBatchPool {
         while self.deadline().is_some_and(|at| at <= now)
             && let Some(batch) = self.batches.pop_front()
         {
-            if let Some(pool) = &mut batch.borrow_mut().pool_state {
-                Timeout::Transaction.count();
-                pool.is_overdue = true;
-            }
+            batch.borrow_mut().pool_state.iter_mut().for_each(|pool| pool.is_overdue = true);
         }
         self.batches.len() < count
     }

@@ -24,9 +24,12 @@ use crate::plan::AccessMode;
 const COMMAND_BYTES_PER_LOCK_MAX: usize = 4 << 20;
 
 /// After the first group grants the lock, the wait for the other groups is limited to this time plus
-/// `LOCK_GRANT_LATENCY_FACTOR` times as long as the first one took.
+/// `LOCK_GRANT_LATENCY_FACTOR` times as long as the first one took, or as the slowest usually takes if that is longer.
 const LOCK_GRANT_BASE_TIMEOUT: Micros = Micros::from_millis(100);
 const LOCK_GRANT_LATENCY_FACTOR: u64 = 4;
+
+/// The latency assumed for a group that this gateway has not written to: it may be far away, and needs a session first.
+const UNKNOWN_GROUP_LATENCY: Micros = Micros::from_millis(150);
 
 /// The timeout for a group to grant a lock. After a longer wait, the lock might expire before the commands arrive.
 const LOCK_GRANT_TIMEOUT: Micros = Micros::from_secs(1);
@@ -38,6 +41,8 @@ pub(super) struct PipelineLock {
     pub(super) lock_queue_ticket: Option<u64>,
     phase: LockPhase,
     started_at: Time,
+    /// How long the slowest of the lock's groups usually takes.
+    usual_latency: Micros,
     pending_replies: usize,
     /// When the current locking phase stops waiting for groups, and continues with the responses received so far.
     deadline: Time,
@@ -142,6 +147,8 @@ impl PipelineLock {
                 (call, SequencerRequest::LockGroupKeys(self.lock_id, at))
             };
             let slot = part.lock_record_slot;
+            let latency = cx.calls.client.usual_write_latency(slot);
+            self.usual_latency = self.usual_latency.max(latency.unwrap_or(UNKNOWN_GROUP_LATENCY));
             let sent = cx.submit_short_call(slot, &call, false);
             let background = cx.pending_without_client(AccessMode::Write.on_slot(slot));
             let pending =
@@ -168,7 +175,7 @@ impl PipelineLock {
             part.group = applied.place.group;
             part.refused_keys =
                 applied.value.strip_prefix(ACQUIRE_REPLY_PREFIX).and_then(KeyLock::decode_list);
-            let latency = now.since(self.started_at);
+            let latency = now.since(self.started_at).max(self.usual_latency);
             let grace = Micros(LOCK_GRANT_BASE_TIMEOUT.0 + LOCK_GRANT_LATENCY_FACTOR * latency.0);
             self.deadline = self.deadline.min(now + grace);
         }
@@ -184,7 +191,8 @@ impl PipelineLock {
             self.send_requests(cx);
             return false;
         }
-        if self.pending_replies > 0 {
+        // A request that follows a moving slot is late, but misses no answer.
+        if self.pending_replies > 0 && !cx.calls.client.has_followed_move_since(self.started_at) {
             Timeout::Lock.count();
         }
         self.phase = LockPhase::Running;
