@@ -89,7 +89,7 @@ impl SimulatedProcess {
     pub(super) fn pump_gateway(&mut self, core: CoreId, io: &mut IoContext<'_>) {
         let now = io.now;
         if self.core(core).transport.as_ref().is_some_and(|it| !it.gateway.keeps_pipeline_order()) {
-            io.env.pipeline_order_last_off_at = now;
+            io.env.pipeline_order_last_off_at = io.env.now;
         }
         if let Core { transport: Some(transport), reactor, .. } = self.core(core) {
             let awaited = reactor.awaited_version(now);
