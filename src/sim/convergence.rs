@@ -83,6 +83,15 @@ impl World {
         self.map_admin.is_done(self.shard_map().epoch) && self.lagging_member().is_none()
     }
 
+    /// Whether every replica follows the newest map and keeps up, and every group has its preferred leader.
+    pub(super) fn has_settled(&self) -> bool {
+        let preferred = |group| Some(self.shard_map().group(group)?.preferred_leader);
+        self.is_caught_up()
+            && self
+                .reactors()
+                .all(|core| core.replicas().all(|it| it.leader == preferred(it.group)))
+    }
+
     /// Returns a member for which [`Self::is_caught_up`] does not hold, with its replica if it runs one.
     pub(super) fn lagging_member(&self) -> Option<(GroupId, NodeId, Option<ReplicaView>)> {
         let map = self.shard_map();

@@ -37,6 +37,8 @@ pub(super) struct Environment {
     pub(super) gateway_config: Option<GatewayConfig>,
     /// Whether gateways send their longer requests in small pieces.
     pub(super) uses_small_pieces: bool,
+    /// Whether cores wake between ticks, as real ones do. That costs turns, and matters only where time is judged.
+    pub(super) has_precise_timers: bool,
     /// Whether to flip a bit in the next bytes that a native client sends.
     pub(super) corrupt_next_send: bool,
     processes_started: u64,
@@ -62,6 +64,7 @@ impl Environment {
             pipeline_order_last_off_at: Time(0),
             gateway_config: None,
             uses_small_pieces: false,
+            has_precise_timers: false,
             corrupt_next_send: false,
             processes_started: 0,
         }

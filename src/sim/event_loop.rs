@@ -5,6 +5,7 @@ use sunstar_reactor::{
     AdminAnswer, CloseConnection, CoreMessage, CoreSend, Effects, Input, LogRead, LogWrite,
     PeerSend, RepliesForGateway, Reply, ShardMapWrite, SnapshotWrite,
 };
+use sunstar_resp::{Gateway, Transport};
 use sunstar_wal::SegmentId;
 use sunstar_wire::client::is_local_connection;
 use sunstar_wire::pubsub::ToGateway;
@@ -13,7 +14,7 @@ use super::disk::Disk;
 use super::environment::{Environment, to_wire_id};
 use super::event::Event;
 use super::inbox::InboxItem;
-use super::process::SimulatedProcess;
+use super::process::{Core, SimulatedProcess};
 
 /// The maximum random time that each simulated event-loop iteration takes on top of its CPU cost, in µs.
 const TURN_JITTER_MICROS_MAX: u64 = 50;
@@ -77,6 +78,12 @@ impl SimulatedProcess {
         for item in std::mem::take(&mut self.core(core).inbox) {
             self.handle_inbox_item(core, io, item);
         }
+        if io.env.has_precise_timers
+            && let Some(Transport { gateway, .. }) = &mut self.core(core).transport
+            && gateway_due_at(gateway).is_some_and(|due| due <= io.now)
+        {
+            gateway.begin_turn(io.now);
+        }
         self.pump_gateway(core, io);
         let outcome = self.finish_turn(core, io);
         if outcome != TurnOutcome::Crashed
@@ -88,8 +95,30 @@ impl SimulatedProcess {
         let own = self.core(core);
         if own.has_input || own.reactor.deadline() == Time(0) {
             self.wake(io.env, core);
+        } else if io.env.has_precise_timers {
+            self.set_precise_timer(core, io);
         }
         outcome
+    }
+
+    /// Wakes the core for the deadlines that `io` does not leave to its next tick.
+    fn set_precise_timer(&mut self, core: CoreId, io: &mut IoContext<'_>) {
+        let Core { reactor, transport, precise_timer_at, .. } = self.core(core);
+        let deadlines = [
+            transport.as_ref().and_then(|it| gateway_due_at(&it.gateway)),
+            reactor.log_write_deadline(),
+            reactor.read_fan_out_deadline(),
+            reactor.batch_deadline(),
+        ];
+        let Some(due) = deadlines.into_iter().flatten().min() else { return };
+        if *precise_timer_at <= io.now || due < *precise_timer_at {
+            *precise_timer_at = due;
+            let tick = Box::new(InboxItem::Input(Input::Tick));
+            io.env.schedule_in(
+                due.max(io.now).since(io.now),
+                Event::CoreMessage(self.address(core), tick),
+            );
+        }
     }
 
     pub(super) fn on_tick(&mut self, core: CoreId, io: &mut IoContext<'_>) {
@@ -216,6 +245,11 @@ impl SimulatedProcess {
             Effect::RemoveSnapshots(group) => io.disk.remove_snapshots(true_now, core, group),
         }
     }
+}
+
+/// Returns when a gateway needs a turn without any input.
+fn gateway_due_at(gateway: &Gateway) -> Option<Time> {
+    if gateway.is_copying_large_payload() { Some(Time(0)) } else { gateway.batching_deadline() }
 }
 
 /// Lists a reactor's requested I/O actions, usually in the order in which `io` performs them. The kinds of action are

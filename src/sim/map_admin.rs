@@ -131,6 +131,15 @@ impl World {
         self.edit_map(fault, operation);
     }
 
+    /// Moves a few slots that clients use to a random group.
+    pub(super) fn move_slots_with_keys(&mut self) {
+        let MapAdmin { random, slots_with_client_keys, .. } = &mut self.map_admin;
+        let to = random.choice(&self.env.newest_map.groups).expect("a map has groups").id.base();
+        let slots = slots_with_client_keys.iter().map(|slot| (slot.number(), slot.number()));
+        let slots = random.choose_multiple(slots, 8);
+        self.edit_map(Fault::Move, PlacementOperation::Move { slots, to });
+    }
+
     /// Requests a shard map change, and retries until it is answered.
     pub(super) fn edit_map(&mut self, fault: Fault, operation: PlacementOperation) {
         self.map_admin.add_task(AdminAction::SendRequest(Some(fault), operation), self.env.now);

@@ -32,10 +32,41 @@ pub(super) struct RunPlan {
     pub(super) version_upgrade_delay: Option<Micros>,
 }
 
+/// The settings that calm runs combine.
+#[derive(Clone, Copy, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the settings are independent")]
+pub(super) struct CalmSettings {
+    has_lanes: bool,
+    spreads_keys: bool,
+    has_many_cores: bool,
+    has_leases: bool,
+    forwards_commands: bool,
+    pub(super) is_distant: bool,
+    pub(super) has_moves: bool,
+}
+
+impl CalmSettings {
+    /// Each setting is the parity of some bits of the seed. The masks differ in their three low bits, so the 8 seeds from a
+    /// multiple of 8 have every pair of values. They are linearly independent, so 128 seeds have every combination.
+    pub(super) fn from_seed(seed: u64) -> Self {
+        let is_even = |mask: u64| (seed & mask).count_ones().is_multiple_of(2);
+        Self {
+            has_lanes: is_even(0b000_0001),
+            spreads_keys: is_even(0b000_0010),
+            is_distant: !is_even(0b000_0100),
+            forwards_commands: is_even(0b000_1011),
+            has_many_cores: is_even(0b001_0101),
+            has_leases: is_even(0b010_0110),
+            has_moves: is_even(0b100_0111),
+        }
+    }
+}
+
 /// The approximate number of commands per run, which dominates the run's cost.
 const COMMANDS_PER_RUN: std::ops::Range<u64> = 300..2_500;
 
 const PIPELINE_PAUSES_PER_RUN: u64 = 100;
+const CALM_PAUSES_PER_RUN: u64 = 10;
 
 /// The typical and maximum time for one shard map change, in simulations that change the map constantly.
 const MAP_CHANGE_DURATION: Micros = Micros::from_millis(400);
@@ -170,6 +201,39 @@ impl RunPlan {
     pub(super) fn enable_auto_repair(&mut self) {
         self.spec.core_counts = self.spec.core_counts.iter().copied().cycle().take(6).collect();
         (self.spec.groups, self.fault_phase) = (self.spec.groups.max(2), Micros::from_secs(60));
+    }
+
+    /// Sets up a calm run. Timeouts and limits are the server's defaults: the small ones of other runs are meant to be hit.
+    pub(super) fn make_calm(&mut self, settings: CalmSettings) {
+        let random = &self.spec;
+        let cores = |&count: &u16| if settings.has_many_cores { count + 1 } else { 1 };
+        self.spec = ClusterSpec {
+            core_counts: random.core_counts.iter().map(cores).collect(),
+            concentrates_slots: !settings.spreads_keys,
+            lanes: match random.lanes {
+                _ if !settings.has_lanes => 1,
+                1 => 3,
+                lanes => lanes,
+            },
+            read_lease: settings.has_leases.then_some(Lease { drift_percent: 10 }),
+            segment_bytes: 8 << 20,
+            entry_cache_bytes_max: 32 << 20,
+            live_segments_max: random.live_segments_max,
+            cpu_wait: random.cpu_wait,
+            free_disk_bytes: random.free_disk_bytes,
+            ..ClusterSpec::small(random.core_counts.len(), random.groups.max(2))
+        };
+        self.gateway_config = Some(GatewayConfig {
+            forwards_commands: settings.forwards_commands,
+            command_timeout: Micros::from_secs(4),
+        });
+        (self.client_options, self.version_upgrade_delay) = (Options::default(), None);
+        // A native client that ends in a lock's queue is a fault: its place stays until its lease is over.
+        self.client_lifetime = Micros(u64::MAX / 8);
+        self.fault_phase = Micros::from_secs(if settings.is_distant { 12 } else { 3 });
+        let pause_us = self.fault_phase.0 / CALM_PAUSES_PER_RUN;
+        self.workload.pause_us = pause_us / 2;
+        self.redis_workload = self.workload.for_redis(2, pause_us);
     }
 
     /// Makes the run long and large enough for `changes` shard map changes.
@@ -331,6 +395,26 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+
+    #[test]
+    fn eight_calm_seeds_have_every_pair_of_settings() {
+        let mut pairs = BTreeSet::new();
+        for it in (40..48).map(CalmSettings::from_seed) {
+            let values = [
+                it.has_lanes,
+                it.spreads_keys,
+                it.has_many_cores,
+                it.has_leases,
+                it.forwards_commands,
+                it.is_distant,
+                it.has_moves,
+            ];
+            for one in 0..values.len() {
+                pairs.extend((0..one).map(|other| (one, other, values[one], values[other])));
+            }
+        }
+        assert_eq!(pairs.len(), 4 * (7 * 6 / 2));
+    }
 
     #[test]
     fn plans_are_deterministic_and_differ_between_seeds() {

@@ -57,6 +57,8 @@ pub(super) struct Core {
     pub(super) busy_until: Time,
     /// Whether a tick was deferred because the core was busy.
     pub(super) tick_is_due: bool,
+    /// When the core is woken between ticks, by the node's clock; in the past if it is not.
+    pub(super) precise_timer_at: Time,
     pub(super) peering: Peering<WireId>,
     /// The core's gateway, in runs with Redis clients.
     pub(super) transport: Option<Transport<WireId>>,
@@ -186,6 +188,7 @@ impl Core {
             has_input: false,
             busy_until: Time(0),
             tick_is_due: false,
+            precise_timer_at: Time(0),
             peering,
             transport,
             handshake_deadlines: HandshakeDeadlines::default(),

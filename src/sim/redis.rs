@@ -29,6 +29,7 @@ mod pipelines;
 mod request;
 mod scripts;
 mod sender;
+mod tour;
 
 pub(super) use bank::BankWorkload;
 pub(super) use client::RedisClient;
@@ -40,3 +41,4 @@ pub(super) use observations::Observations;
 pub(super) use pipelines::PipelineChecker;
 pub(super) use request::{encode_command, is_refusal};
 pub(super) use scripts::ScriptClient;
+pub(super) use tour::TourClients;

@@ -14,6 +14,7 @@
 //! election timeouts each group takes a write, every command gets an outcome, and in the end all replicas hold the
 //! same, and every slot is where the newest shard map has it.
 
+mod calm;
 mod final_checks;
 mod half_close;
 mod lasting_fault;
@@ -34,10 +35,10 @@ use self::limit_tester::{HASH_TAGS, LimitTester};
 use super::client::{Client, CommandHistory};
 use super::faults::{Fault, FaultCounts};
 use super::lasting_fault::{LastingFaultInjector, LastingFaultKind};
-use super::plan::RunPlan;
+use super::plan::{CalmSettings, RunPlan};
 use super::redis::{
     BankWorkload, CollectionClients, Fuzzers, HalfCloseClients, Observations, PipelineChecker,
-    RedisClient, ScriptClient,
+    RedisClient, ScriptClient, TourClients,
 };
 use super::run_report::{CommandCounts, Failure, Report, RunOptions};
 use super::workload::UNKNOWN_WRITES_MAX;
@@ -74,6 +75,10 @@ pub fn run(seed: u64, limits: &RunOptions, watch: &mut RunMonitor<'_>) -> Report
     let mut plan = limits
         .siege
         .map_or_else(|| RunPlan::from_seed(seed), |kind| RunPlan::for_lasting_fault(seed, kind));
+    let calm = limits.calm.then(|| CalmSettings::from_seed(seed));
+    if let Some(settings) = calm {
+        plan.make_calm(settings);
+    }
     if let Some(changes) = limits.map_changes {
         plan.scale_for_map_changes(changes);
     }
@@ -90,8 +95,11 @@ pub fn run(seed: u64, limits: &RunOptions, watch: &mut RunMonitor<'_>) -> Report
         plan.spec.disable_full_mesh();
     }
     let mut run = Run::new(seed, plan, limits, watch);
-    let failure = run.run_phases().err();
-    run.report(seed, failure)
+    let outcome = match calm {
+        Some(settings) => run.run_calm(settings),
+        None => run.run_phases(),
+    };
+    run.report(seed, outcome.err())
 }
 
 struct Run<'a, 'b> {
@@ -107,6 +115,9 @@ struct Run<'a, 'b> {
     bank_workload: BankWorkload,
     pipeline_checker: PipelineChecker,
     fuzzers: Fuzzers,
+    tour_clients: TourClients,
+    /// The settings of a calm run, once its checks have begun.
+    calm: Option<CalmSettings>,
     next_load_report_at: Time,
     next_state_report_at: Time,
     /// The mean pause of the bank and pipeline clients, in µs. Set only while the simulation delays commits on purpose.
@@ -179,6 +190,8 @@ impl<'a, 'b> Run<'a, 'b> {
             bank_workload: BankWorkload::default(),
             pipeline_checker: PipelineChecker::default(),
             fuzzers: Fuzzers::default(),
+            tour_clients: TourClients::default(),
+            calm: None,
             next_load_report_at: Time(0),
             next_state_report_at: Time(0),
             bank_client_pause_us: None,
@@ -259,6 +272,7 @@ impl<'a, 'b> Run<'a, 'b> {
                 if let Some(event) = event {
                     self.handle_event(&event)?;
                 }
+                self.check_calm()?;
                 if let Some(injector) = &mut self.lasting_fault {
                     injector.poll(&mut self.world);
                 }
@@ -367,6 +381,8 @@ impl<'a, 'b> Run<'a, 'b> {
         let addresses = self.world.client_addresses();
         let random = self.random.fork();
         let mut client = Client::new(number, &addresses, options, random, ends_at);
+        // Without the time, the client would give up its first connection at once.
+        client.handle_client_event(&ClientEvent::Timer { client: number }, self.world.now());
         if self.plan.spec.limits.inline_reply_bytes_max < self.plan.spec.limits.reply_max
             && number.is_multiple_of(2)
             && self.all_groups_support_rollback()
@@ -418,7 +434,10 @@ impl<'a, 'b> Run<'a, 'b> {
         let events = self.observations.coverage_counts.iter();
         Report {
             seed,
-            shape: self.plan.to_string(),
+            shape: match self.calm {
+                Some(settings) => format!("{}; {settings:?}", self.plan),
+                None => self.plan.to_string(),
+            },
             simulated: Micros(self.world.now().0),
             stormy: Micros(self.faults_stopped_at.0),
             faults: counts_by_name(&self.world.fault_totals()),
@@ -438,10 +457,10 @@ fn counts_by_name(counts: &FaultCounts) -> BTreeMap<String, u64> {
     nonzero.map(|(fault, count)| (fault.name().to_owned(), count)).collect()
 }
 
-/// Returns when the simulation stops delaying transaction commits. Returns 0 (no delays) in runs with a lasting fault,
-/// with constant shard map changes, or without one-way partitions.
+/// Returns when the simulation stops delaying transaction commits. Returns 0 (no delays) in calm runs, with a lasting
+/// fault, with constant shard map changes, or without one-way partitions.
 fn commit_delay_end_time(plan: &RunPlan, limits: &RunOptions) -> Time {
-    let has_random_faults = limits.siege.is_none() && limits.map_changes.is_none();
+    let has_random_faults = limits.siege.is_none() && limits.map_changes.is_none() && !limits.calm;
     if !has_random_faults || limits.without.contains(Fault::OneWayCut.name()) {
         return Time(0);
     }

@@ -38,6 +38,9 @@ pub struct RunOptions {
     /// Simulates years of operator actions on two clusters, instead of random faults.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lives: bool,
+    /// Injects no faults, and fails at the first timeout, repeat or transient error.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub calm: bool,
     /// If set, the run lasts until this many shard map changes are done, and injects faults that disrupt such changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub map_changes: Option<u64>,
@@ -122,6 +125,7 @@ impl fmt::Display for RunOptions {
         let modes = [
             (self.sparse, "sparse"),
             (self.lives, "lives"),
+            (self.calm, "calm"),
             (self.supervised, "supervised"),
             (self.spreading, "spreading"),
         ];

@@ -113,12 +113,7 @@ impl Testbench {
 
     /// Whether every replica follows the newest map and keeps up, and every group has its preferred leader.
     pub fn has_settled(&self) -> bool {
-        let preferred = |group| Some(self.world.shard_map().group(group)?.preferred_leader);
-        self.world.is_caught_up()
-            && self
-                .world
-                .reactors()
-                .all(|core| core.replicas().all(|it| it.leader == preferred(it.group)))
+        self.world.has_settled()
     }
 
     /// Opens a Redis connection to `node`.

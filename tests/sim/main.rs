@@ -1,5 +1,6 @@
 //! Tests the simulator: the production code works in it, and its faults occur and have an effect.
 
+mod calm;
 mod distance;
 mod large;
 mod lives;

@@ -57,6 +57,11 @@ impl Connection {
         self.pending_replies.push_back((awaited, 1));
     }
 
+    /// Subscribes to a channel in RESP3, where the confirmation is a push and not a reply.
+    pub(super) fn subscribe(&mut self, channel: &str) {
+        encode_command(&[b"SUBSCRIBE", channel.as_bytes()], &mut self.output);
+    }
+
     pub(super) fn queue_request(&mut self, request: Request) {
         let count = request.encode(&mut self.output);
         self.pending_replies.push_back((PendingReply::Request(request), count));
@@ -102,13 +107,22 @@ impl Connection {
             let (is_push, length) = (self.input[0] == b'>', reader.position());
             self.input.drain(..length);
             if let (true, Reply::Array(message)) = (is_push, &reply) {
-                observed.count("invalidation");
+                let is_invalidation =
+                    matches!(&message[0], Reply::Bulk(kind) if kind == b"invalidate");
+                observed.count(if is_invalidation {
+                    "invalidation"
+                } else {
+                    "push to a subscriber"
+                });
                 if let Some(cache) = &mut self.cache {
                     cache.invalidate(&message[1]);
                 }
                 continue;
             }
             assert!(!self.pending_replies.is_empty(), "a reply to no command: {reply:?}");
+            if let Reply::Error(error) = &reply {
+                observed.record_error(error);
+            }
             self.replies.push(reply);
             if let Some((awaited, _)) =
                 self.pending_replies.pop_front_if(|(_, count)| *count == self.replies.len())

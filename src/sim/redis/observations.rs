@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_base::{ConnectionId, Time};
+use sunstar_base::{ConnectionId, Micros, Time};
 use sunstar_history::{Operation, Record};
 
 use super::order::{CommandPosition, PipelineOrderChecker};
+use super::request::is_refusal;
 use crate::workload::LIST_PREFIX;
 
 #[derive(Debug, Default)]
@@ -13,6 +14,10 @@ pub(crate) struct Observations {
     pub(crate) pipeline_order_checker: PipelineOrderChecker,
     /// Counts of notable events, which show that the checks were exercised.
     pub(crate) coverage_counts: BTreeMap<&'static str, u64>,
+    /// The first error reply that a later attempt might not get, other than a redirect.
+    pub(crate) first_transient_error: Option<String>,
+    /// The longest time that a command has taken without being meant to block, and that command.
+    pub(crate) slowest_command: (Micros, String),
     /// The greatest observed length of each list.
     list_lengths: BTreeMap<Vec<u8>, usize>,
     /// When the latest acknowledged overwrite of each key began.
@@ -22,6 +27,20 @@ pub(crate) struct Observations {
 impl Observations {
     pub(crate) fn count(&mut self, event: &'static str) {
         *self.coverage_counts.entry(event).or_default() += 1;
+    }
+
+    pub(super) fn record_error(&mut self, error: &str) {
+        // `EXECABORT` follows another error, which is judged by itself.
+        let is_expected = error.starts_with("MOVED") || error.starts_with("EXECABORT");
+        if is_refusal(error) && !is_expected || error.starts_with("UNCERTAIN") {
+            self.first_transient_error.get_or_insert_with(|| error.to_owned());
+        }
+    }
+
+    pub(super) fn record_duration(&mut self, command: &str, took: Micros) {
+        if took > self.slowest_command.0 {
+            self.slowest_command = (took, command.to_owned());
+        }
     }
 
     /// Records a completed command, with the connection on which it ran if that is known.

@@ -124,6 +124,7 @@ impl PipelineChecker {
         let pipeline = self.clients[at].handle_client_event(event, world, observed);
         let pipeline = pipeline.filter(|it| world.env.pipeline_order_last_off_at < it.sent_at);
         let Some(pipeline) = pipeline else { return Ok(()) };
+        observed.record_duration(&pipeline.description, world.now().since(pipeline.sent_at));
         observed.count("pipeline across slots");
         if let Some(counter) = migration_coverage_label(world) {
             observed.count(counter);

@@ -79,7 +79,7 @@ impl ScriptClient {
         let over_limit_script = if work_max == HIGH_INSTRUCTION_LIMIT {
             Some(MEMORY_HOG_SCRIPT)
         } else {
-            (work_max <= TIME_SLICES_PER_REQUEST_MAX * time_slice_work
+            (work_max <= HIGH_INSTRUCTION_LIMIT.min(TIME_SLICES_PER_REQUEST_MAX * time_slice_work)
                 && random.u8(..LOOPING_SCRIPT_ONE_IN) == 0)
                 .then_some(LOOPING_SCRIPT)
         };

@@ -3,7 +3,7 @@
 use fastrand::Rng;
 use sunstar_base::{ConnectionId, Micros, NodeId, Time};
 use sunstar_client::Reply;
-use sunstar_commands::Command;
+use sunstar_commands::{Command, Flags};
 
 use super::connection::{Connection, PendingReply};
 use super::observations::Observations;
@@ -112,6 +112,12 @@ impl RetryingSender {
             ClientEvent::Received { bytes, .. } => {
                 connection.receive(bytes, world);
                 let (_, mut replies) = connection.poll(observed)?;
+                if let Some((command, began)) = &self.command
+                    && self.failures == 0
+                    && !may_block(command)
+                {
+                    observed.record_duration(command, world.now().since(*began));
+                }
                 return self.handle_reply(replies.pop()?, world);
             }
             ClientEvent::Closed { .. } => self.fail_attempt(world),
@@ -176,6 +182,11 @@ impl RetryingSender {
         self.sent_eof = false;
         self.due_at = Some(world.now() + Micros(200 << (2 * self.failures.min(6))));
     }
+}
+
+fn may_block(line: &str) -> bool {
+    let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+    Command::from_args(&args).expect("a command").has(Flags::BLOCKING)
 }
 
 /// Returns a write command's first key, or `None` for a read-only command.

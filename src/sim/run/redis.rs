@@ -50,6 +50,8 @@ impl Run<'_, '_> {
             scripts.handle_client_event(event, world, observed)
         } else if self.bank_workload.has_client(number) {
             self.bank_workload.handle_client_event(event, world, observed)
+        } else if self.tour_clients.has_client(number) {
+            self.tour_clients.handle_client_event(event, world, observed)
         } else if self.fuzzers.has_client(number) {
             self.fuzzers.handle_client_event(event, world, observed)
         } else if self.pipeline_checker.has_client(number) {
@@ -149,6 +151,7 @@ impl Run<'_, '_> {
             .or_else(|| self.bank_workload.pending_command())
             .or_else(|| self.pipeline_checker.pending_pipeline())
             .or_else(|| self.fuzzers.pending_command())
+            .or_else(|| self.tour_clients.pending_request())
     }
 
     fn poll_redis_clients(&mut self) {
@@ -161,6 +164,7 @@ impl Run<'_, '_> {
         let relay_pause_us = pause_us.map(|usual| self.pipeline_pause_us().unwrap_or(usual));
         self.pipeline_checker.poll(relay_pause_us, &mut self.world);
         self.bank_workload.poll(pause_us, &mut self.world);
+        self.tour_clients.poll(pause_us, &mut self.world);
         // Wait for the upgrade, because earlier cluster versions lack some commands and cross-group transactions.
         self.fuzzers
             .poll(pause_us.filter(|_| self.limit_tester.supports_rollback), &mut self.world);

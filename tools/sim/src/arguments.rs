@@ -47,6 +47,9 @@ pub(crate) struct Arguments {
     /// Instead of a storm, two clusters on one pool of addresses gain, retire and revive nodes, and disks lose data.
     #[arg(long, conflicts_with_all = ["map_changes", "siege"])]
     lives: bool,
+    /// Instead of a storm nothing fails, and no timeout, repeat or transient error may occur.
+    #[arg(long, conflicts_with_all = ["map_changes", "siege", "lives"])]
+    calm: bool,
     /// Runs each seed once instead of twice: without checking that both runs are the same.
     #[arg(long)]
     pub(crate) once: bool,
@@ -81,6 +84,7 @@ impl Arguments {
             map_changes: self.map_changes.or(limits.map_changes),
             siege: self.siege.or(limits.siege),
             lives: self.lives || limits.lives,
+            calm: self.calm || limits.calm,
             ..limits
         }
     }

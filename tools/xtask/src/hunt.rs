@@ -23,6 +23,8 @@ pub(crate) const STEPS: &[Step] = &[
     Step::new("nemesis", "Random faults against real nodes; needs root", nemesis).with_weight(2),
     Step::new("sieges", "Fresh simulated clusters under a lasting fault", sieges).with_weight(2),
     Step::new("lives", "Fresh lives of two simulated clusters", lives).with_weight(3),
+    Step::new("calm", "Fresh simulated clusters without faults, and so without retries", calm)
+        .with_weight(2),
     Step::new("fresh-seeds", "Fresh simulated clusters under storms", seeds).with_weight(9),
 ];
 
@@ -84,6 +86,11 @@ fn sieges(context: &Context) -> Result<()> {
 
 fn lives(context: &Context) -> Result<()> {
     simulate(context, 48, &["--lives"])
+}
+
+/// Any 128 consecutive seeds cover every combination of settings.
+fn calm(context: &Context) -> Result<()> {
+    simulate(context, 128, &["--calm"])
 }
 
 fn seeds(context: &Context) -> Result<()> {

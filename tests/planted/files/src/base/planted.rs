@@ -174,6 +174,8 @@ planted_bugs! {
     FullMemoryRefusesFrames,
     /// A multi-leader group's Raft log discards entries once they are applied, before a snapshot includes them.
     LaneForgetsTooSoon,
+    /// A script's read waits until a group's first lane is as long as all lanes together, or until it is sent again.
+    ReadAwaitsMergedIndex,
     /// A replica applies entries without commands at its own wall clock, not at the leader's
     /// timestamp.
     OwnTime,

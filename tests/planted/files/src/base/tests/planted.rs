@@ -23,6 +23,7 @@ const FOR_THE_SIMULATOR: &[&str] = &[
     "EpochBeginsTooSoon",
     "NothingPassedOn",
     "LanesStayApart",
+    "ReadAwaitsMergedIndex",
     "NeverThaws",
     "FrozenAwaitsMemory",
     "FullOwnerHidesSlots",

@@ -81,6 +81,7 @@ fn hunt_one(name: &str) -> io::Result<Hunt> {
         let limits = RunOptions {
             siege: siege(name),
             lives: IN_LIVES.contains(&name),
+            calm: IN_CALM_RUNS.contains(&name),
             ..RunOptions::default()
         };
         let order =
@@ -141,6 +142,9 @@ const IN_LIVES: &[&str] = &[
     "MissingSnapshotIgnored",
     "IdleGroupBlocksReadiness",
 ];
+
+/// The planted bugs that only cause delays, which a calm run (`--calm`) reveals.
+const IN_CALM_RUNS: &[&str] = &["ReadAwaitsMergedIndex"];
 
 /// The planted bugs that only a seed with cross-group transactions can reveal.
 const ACROSS_GROUPS: &[&str] = &[
