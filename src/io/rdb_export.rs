@@ -38,6 +38,7 @@ impl RdbExport {
         let ((sender, chunks), (creation_guard, file_creation_done_signal)) =
             (flume::bounded(QUEUED_CHUNKS_MAX), flume::bounded(0));
         let run = move || {
+            threads::give_way_to_cores();
             let file = make();
             // Release unused memory first, because a slow client may block this thread for long.
             allocator::release_free_pages();

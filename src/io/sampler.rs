@@ -60,6 +60,13 @@ impl MetricsSamplerHandle {
     ) -> io::Result<Self> {
         let uptime = Micros::from_secs(clock.uptime_seconds());
         let started_at = WallTime(clock.wall_time(clock.now()).0.saturating_sub(uptime.0));
+        let (node, open_stores, inbox) =
+            (config.node, config.open_backup_stores, query_sender.clone());
+        let (rejected_nodes_sender, backup_thread) = threads::start_in_background(move || {
+            let readmission = readmission::spawn_thread(inbox.clone())?;
+            threads::give_way_to_cores();
+            Ok((readmission, BackupThread::start(node, open_stores, inbox)?))
+        })?;
         let mut sampling = SamplerThread {
             node: config.node,
             monitor: HealthMonitor::new(config.node).with_redis_listeners(redis_listeners(config)),
@@ -74,12 +81,8 @@ impl MetricsSamplerHandle {
             cpuset: config.cpuset.clone(),
             reports_load: config.auto_placement,
             clock,
-            rejected_nodes_sender: readmission::spawn_thread(query_sender.clone())?,
-            backup_thread: BackupThread::start(
-                config.node,
-                config.open_backup_stores,
-                query_sender.clone(),
-            )?,
+            rejected_nodes_sender,
+            backup_thread,
             base_node_report: NodeState {
                 zone: config.zone.clone(),
                 flags: config.policy_overrides.clone(),

@@ -1,9 +1,11 @@
 //! Tests `--cpuset` on a node that shares its CPUs, and on one that pins its cores.
 
 use std::fs;
+use std::path::Path;
 
+use rustix::process::{Pid, getpriority_process};
 use rustix::thread::{CpuSet, sched_getaffinity};
-use sunstar_testbed::Shape;
+use sunstar_testbed::{Shape, wait_for, wait_until};
 
 use crate::support::testbed;
 
@@ -17,9 +19,62 @@ fn all_threads_of_a_pinned_node_stay_on_its_cpus() {
     assert_confined(1, "--overprovisioned=false");
 }
 
+#[test]
+fn background_work_takes_the_free_cpus_or_all_and_backups_give_way() {
+    let cpus: Vec<_> = allowed_cpus().into_iter().take(2).collect();
+    let cpuset =
+        format!("--cpuset={}", cpus.iter().map(usize::to_string).collect::<Vec<_>>().join(","));
+    for smp in 1..=cpus.len() {
+        let cluster =
+            testbed().start_with(Shape { nodes: 1, smp }, &["--overprovisioned=false", &cpuset]);
+        let background = cpus[smp % cpus.len()..].to_vec();
+        let place = cluster.directory().join("backups");
+        wait_until("the cluster has a list", || cluster.ctl().json(&["backups"]).0 == 0);
+        cluster.ctl().done(&[
+            "backups",
+            "schedule",
+            place.to_str().unwrap(),
+            "--every=1s",
+            "--keep=2",
+        ]);
+        let node = cluster.all()[0].process().pid().to_string();
+        let thread = |name: &str| {
+            let (tasks, name) = (format!("/proc/{node}/task"), format!("Name:\t{name}\n"));
+            wait_for("the thread runs", || placement(Path::new(&tasks), &name))
+        };
+        let (first, nice) = thread("core-0");
+        assert_eq!(first, cpus[..1]);
+        for name in ["admin", "sampler", "snapshots", "segments"] {
+            assert_eq!(thread(name), (background.clone(), nice), "{name}");
+        }
+        let child = wait_for("a backup runs", || {
+            placement(Path::new("/proc"), &format!("PPid:\t{node}\n"))
+        });
+        assert_eq!(child, (background, (nice + 10).min(19)));
+        assert_eq!(thread("backups"), child);
+    }
+}
+
+/// Returns the CPUs and the `nice` value of a task whose status has `line`.
+fn placement(tasks: &Path, line: &str) -> Option<(Vec<usize>, i32)> {
+    fs::read_dir(tasks).ok()?.flatten().find_map(|task| {
+        fs::read_to_string(task.path().join("status")).ok().filter(|it| it.contains(line))?;
+        let id = Pid::from_raw(task.file_name().to_str()?.parse().ok()?);
+        Some((cpus_of(id)?, getpriority_process(id).ok()?))
+    })
+}
+
+fn allowed_cpus() -> Vec<usize> {
+    cpus_of(None).expect("the kernel knows")
+}
+
+fn cpus_of(task: Option<Pid>) -> Option<Vec<usize>> {
+    let set = sched_getaffinity(task).ok()?;
+    Some((0..CpuSet::MAX_CPU).filter(|&cpu| set.is_set(cpu)).collect())
+}
+
 fn assert_confined(smp: usize, sharing: &str) {
-    let allowed = sched_getaffinity(None).expect("the kernel knows");
-    let cpu = (0..CpuSet::MAX_CPU).rfind(|&cpu| allowed.is_set(cpu)).expect("this runs on one");
+    let cpu = *allowed_cpus().last().expect("this runs on one");
     let cluster =
         testbed().start_with(Shape { nodes: 1, smp }, &[sharing, &format!("--cpuset={cpu}")]);
     let tasks = fs::read_dir(format!("/proc/{}/task", cluster.all()[0].process().pid()))

@@ -21,8 +21,8 @@ use crate::data_dir::{RecoveredFiles, recover_core_files};
 use crate::disk::{Disk, create_first_segment};
 use crate::ring::{Core, CoreMesh, CoreParts, Listeners, StateSharedByCores};
 use crate::system::fatal_signals::reserve_signal_stack;
-use crate::system::scheduling::{pin_to, use_batch_scheduling};
-use crate::system::{Clock, Features, Ring, is_disk_full};
+use crate::system::scheduling::use_batch_scheduling;
+use crate::system::{Clock, Features, Ring, is_disk_full, threads};
 
 /// The number of live log segments above which a core forces its groups to take snapshots.
 pub(super) const LIVE_SEGMENTS_MAX: usize = 4;
@@ -57,18 +57,18 @@ impl CoreStartup {
         let (core, config) = (self.id, &self.node.config);
         let system = |source| RunError::CoreStartFailed { core, source };
         if !config.overprovisioned {
-            pin_to(config.cpuset[usize::from(core.0)]).map_err(system)?;
+            threads::pin_core(core.0.into(), config.smp, &config.cpuset).map_err(system)?;
         } else if let Err(error) = use_batch_scheduling() {
             tracing::debug!(%core, %error, "no batch scheduling");
         }
         reserve_signal_stack().map_err(system)?;
         let ring = self.open_ring()?;
         let started_at = self.node.clock.now();
-        let mut found = self.read_log()?;
+        let mut found = threads::start_beside_core(|| self.read_log())?;
         if found.segments.is_empty() {
             self.create_log(&mut found).map_err(system)?;
         }
-        let reactor = self.recover(&mut found, started_at)?;
+        let reactor = threads::start_beside_core(|| self.recover(&mut found, started_at))?;
         let NodeConfig { segment_bytes, zeroes_segments, .. } = *config;
         let (directory, notifier) = (&self.directory, self.node.notifier(core));
         let disk = Disk::open(directory, segment_bytes, zeroes_segments, &found.segments, notifier);

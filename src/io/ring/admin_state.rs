@@ -14,7 +14,7 @@ use sunstar_reactor::AdminOutcome;
 use super::shared::StateSharedByCores;
 use crate::config::IoBackend;
 use crate::sampler::{MetricsSamplerHandle, with_process_usage};
-use crate::system::WakingSender;
+use crate::system::{WakingSender, threads};
 
 /// The maximum number of pending queries per kind. The oldest is evicted, since a group's leader may never respond.
 const PENDING_QUERIES_MAX: usize = 256;
@@ -45,9 +45,12 @@ impl AdminState {
         let progress = node.startup_reporter.progress.clone();
         let sampler =
             MetricsSamplerHandle::start(&node.config, node.clock, progress, inbox.clone())?;
+        let cluster = node.config.cluster;
+        let start_server =
+            move || Server::start(cluster, inbox, with_process_usage, allows_io_uring);
         Ok(Self {
             _sampler: sampler,
-            server: Server::start(node.config.cluster, inbox, with_process_usage, allows_io_uring)?,
+            server: threads::start_in_background(start_server)?,
             query_receiver,
             pending_operations: PendingQueries::new(),
             pending_reports: PendingQueries::new(),

@@ -65,9 +65,11 @@ impl FileIoThreads {
 
     fn add_thread(&mut self) -> io::Result<()> {
         let (mailbox, thread_index) = (self.completion_sender.clone(), self.threads.len());
-        let worker = Worker::start("log-io", move |mut file_io, _| {
-            let result = read_or_write(&mut file_io);
-            mailbox.post(FinishedIo { thread_index, file_io, result });
+        let worker = super::threads::start_beside_core(|| {
+            Worker::start("log-io", move |mut file_io, _| {
+                let result = read_or_write(&mut file_io);
+                mailbox.post(FinishedIo { thread_index, file_io, result });
+            })
         })?;
         self.threads.push(IoThread { worker, in_flight_count: 0 });
         Ok(())

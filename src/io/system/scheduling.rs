@@ -2,15 +2,6 @@
 
 use std::io;
 
-use rustix::thread::{CpuSet, sched_setaffinity};
-
-/// Keeps this thread, and those that it starts, on one CPU.
-pub(crate) fn pin_to(cpu: usize) -> io::Result<()> {
-    let mut cpus = CpuSet::new();
-    cpus.set(cpu);
-    Ok(sched_setaffinity(None, &cpus)?)
-}
-
 /// Selects `SCHED_BATCH` (sched(7)), so that a woken core does not preempt another in the middle of an event-loop turn.
 ///
 /// Cores that share CPUs (`--overprovisioned`) wake each other with every message. By default the woken core may run
