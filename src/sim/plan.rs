@@ -216,6 +216,7 @@ impl RunPlan {
                 lanes => lanes,
             },
             read_lease: settings.has_leases.then_some(Lease { drift_percent: 10 }),
+            lease_length: random.lease_length.filter(|_| settings.has_leases),
             segment_bytes: 8 << 20,
             entry_cache_bytes_max: 32 << 20,
             live_segments_max: random.live_segments_max,

@@ -23,12 +23,16 @@ const REPETITIONS_MAX: u32 = 4;
 /// The size of the word `LONG`: more than fits into one call.
 const LONG_BYTES: usize = CALL_MAX + 1;
 
+/// A pipeline that locks its keys, and how often two clients send it so that their gateway comes to expect them.
+const LOCKED_PIPELINE: &str = "INCR {a}#;INCR {b}#;GET {c}#;INCR {a}#;INCR {c}#;GET {b}#";
+const CLOSED_LOOP_COUNTS: [u32; 2] = [8, 12];
+
 /// Pipelines, with `;` between their commands. `#` is the client's number.
 const REQUESTS: &[&str] = &[
     "MSET {a}# 1 {b}# 2 {c}# 3",
     "MSET {a}all 1 {b}all 2 {c}all 3;MGET {a}all {b}all {c}all",
     "DEL {a}# {b}# {c}#;MSETNX {a}# 1 {c}# 3",
-    "INCR {a}#;INCR {b}#;GET {c}#;INCR {a}#;INCR {c}#;GET {b}#",
+    LOCKED_PIPELINE,
     "INCR {a}all;INCR {b}all;INCR {c}all;GET {a}all",
     "MULTI;INCR {a}all;INCR {b}#;GET {c}all;EXEC",
     "WATCH {a}all {b}#;MULTI;INCR {c}#;INCR {a}#;EXEC",
@@ -68,8 +72,11 @@ impl TourClients {
         let (ids, mut position) =
             (*next_client..*next_client + CLIENT_COUNT, random.usize(..REQUESTS.len()));
         *next_client = ids.end;
-        let clients = ids.map(|id| {
-            let node = random.choice(world.members()).expect("a cluster has members");
+        let mut nodes = world.members();
+        random.shuffle(&mut nodes);
+        // The first two share a node, for `begin_quiet_request`.
+        nodes.insert(0, nodes[0]);
+        let clients = ids.zip(nodes).map(|(id, node)| {
             let mut connection =
                 Connection::open(ConnectionId(id << PER_CLIENT_CONN_ID_BITS), node, world);
             connection.queue_command("HELLO 3", PendingReply::Ignored);
@@ -89,6 +96,20 @@ impl TourClients {
         Self(clients.collect())
     }
 
+    /// Returns the positions of the requests to send on an otherwise idle cluster.
+    pub(crate) fn quiet_positions() -> impl Iterator<Item = usize> {
+        (0..REQUESTS.len()).filter(|&at| !REQUESTS[at].contains("LONG"))
+    }
+
+    /// Makes two clients of a node send a request. One stops before the other, which must then not wait for it.
+    pub(crate) fn begin_quiet_request(&mut self, position: usize) {
+        let counts =
+            if REQUESTS[position] == LOCKED_PIPELINE { CLOSED_LOOP_COUNTS } else { [1, 2] };
+        for (client, count) in self.0.iter_mut().zip(counts) {
+            (client.position, client.repetitions_left) = (position, count);
+        }
+    }
+
     pub(crate) fn has_client(&self, number: u64) -> bool {
         self.0.iter().any(|client| client.id == number)
     }
@@ -97,10 +118,10 @@ impl TourClients {
         self.0.iter().find_map(|client| client.request.as_ref()).map(|(request, _)| request)
     }
 
-    /// Sends pending output. Starts new requests only if `pause_us`, the mean pause, is given.
+    /// Sends pending output. Goes on to the next request only if `pause_us`, the mean pause, is given.
     pub(crate) fn poll(&mut self, pause_us: Option<u64>, world: &mut World) {
         for client in &mut self.0 {
-            if let Some(pause_us) = pause_us.filter(|_| client.request.is_none()) {
+            if client.request.is_none() {
                 client.queue_request_if_due(pause_us, world);
             }
             client.connection.flush(world);
@@ -140,12 +161,10 @@ impl TourClients {
 }
 
 impl TourClient {
-    fn queue_request_if_due(&mut self, pause_us: u64, world: &mut World) {
+    fn queue_request_if_due(&mut self, pause_us: Option<u64>, world: &mut World) {
         let now = world.now();
         if self.repetitions_left == 0 {
-            if now < self.idle_until {
-                return;
-            }
+            let Some(pause_us) = pause_us.filter(|_| self.idle_until <= now) else { return };
             self.position = (self.position + 1) % REQUESTS.len();
             let is_long = REQUESTS[self.position].contains("LONG");
             self.repetitions_left = if is_long { 1 } else { self.random.u32(1..=REPETITIONS_MAX) };

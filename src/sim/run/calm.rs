@@ -43,6 +43,11 @@ impl Run<'_, '_> {
         self.run_calm_load(settings)?;
         self.await_pending_commands()?;
         self.await_convergence()?;
+        // Under load, another client's request can end a wait that has no timer.
+        for position in TourClients::quiet_positions() {
+            self.tour_clients.begin_quiet_request(position);
+            self.await_retrying_clients()?;
+        }
         self.run_until(self.world.now() + IDLE_TIME)?;
         self.audit_retrying_clients()?;
         self.check_hashes()?;
