@@ -61,5 +61,6 @@ pub use futures_lite::future::block_on;
 pub use glommio;
 pub use io::host::IoConfig;
 pub use io::runtime::IoBackend;
+pub use io::unblock::unblock;
 pub use sunstar_base::{GroupId, NodeId, WallTime};
 pub use sunstar_raft::Lease;

@@ -11,6 +11,7 @@ mod tests;
 mod timers;
 #[cfg(feature = "tls")]
 mod tls;
+pub(crate) mod unblock;
 mod watchdog;
 
 pub use clock::SystemClock;

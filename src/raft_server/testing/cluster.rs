@@ -133,7 +133,7 @@ impl<D: DiskStateMachine> Cluster<OnDisk<D>> {
     /// Starts a group of machines on disk. At each start of a host, `open` gets the simulation and the number of the host's
     /// disk, under which it keeps its data. A wiped disk gets a new number.
     ///
-    /// Virtual time does not wait for other threads, so the machine's futures must not either. At the end, call
+    /// Virtual time does not wait for other threads, so the machine's futures may use only [`unblock`](crate::unblock). At the end, call
     /// [`end_faults`](Self::end_faults), and compare the servers that [`settle`](Self::settle) returns.
     ///
     /// # Panics

@@ -18,6 +18,11 @@ const MAIN_TASK: u64 = 0;
 /// The number of consecutive polling rounds with a ready task, after which the tasks are considered livelocked.
 const LIVELOCK_POLL_ROUNDS_MAX: u32 = 1_000_000;
 
+thread_local! {
+    /// The calls of `block_on` in progress on this thread.
+    static RUNNING_COUNT: Cell<u32> = const { Cell::new(0) };
+}
+
 /// Runs futures on this thread, in an order that the seed chooses. When all of them wait, time jumps to the next timer.
 ///
 /// Clones mean the same simulation. Dropping the original drops all tasks, though they may hold clones.
@@ -128,7 +133,8 @@ impl Simulation {
         let (mut future, waker) = (pin!(future), self.waker(MAIN_TASK));
         let (started, limit) = (self.elapsed(), self.executor.time_limit.get());
         let (mut ready, mut busy_rounds) = (Vec::new(), 0);
-        let mut reporter = SeedReporter(Some(self));
+        let mut guard = RunGuard(Some(self));
+        RUNNING_COUNT.set(RUNNING_COUNT.get() + 1);
         waker.wake_by_ref();
         loop {
             self.take_woken_tasks(&mut ready);
@@ -149,7 +155,7 @@ impl Simulation {
             // Advance time after each round, so that effects are later than their causes and timestamps order a history.
             self.executor.now.set(self.now() + Micros(u64::from(!ready.is_empty())));
             if let Poll::Ready(output) = output {
-                reporter.0 = None;
+                guard.0 = None;
                 return output;
             }
             busy_rounds += 1;
@@ -160,6 +166,10 @@ impl Simulation {
                 self.fail(format_args!("the test hangs: it has not ended after {limit:?}"));
             }
         }
+    }
+
+    pub(crate) fn is_running_on_this_thread() -> bool {
+        RUNNING_COUNT.get() > 0
     }
 
     pub(super) fn fail(&self, message: impl fmt::Display) -> ! {
@@ -249,11 +259,12 @@ impl fmt::Debug for Simulation {
     }
 }
 
-/// Prints the seed when a panic unwinds through `block_on`.
-struct SeedReporter<'a>(Option<&'a Simulation>);
+/// Ends a call of `block_on`, and prints the seed if a panic unwinds through it.
+struct RunGuard<'a>(Option<&'a Simulation>);
 
-impl Drop for SeedReporter<'_> {
+impl Drop for RunGuard<'_> {
     fn drop(&mut self) {
+        RUNNING_COUNT.set(RUNNING_COUNT.get() - 1);
         if let Some(simulation) = self.0 {
             let (seed, elapsed) = (simulation.seed(), simulation.elapsed());
             eprintln!("the simulation of seed {seed} failed after {elapsed:?} of virtual time");
