@@ -148,7 +148,7 @@ mod calls {
             // The `tls` field exists only if another package of the build enables the feature.
             count += usize::from(field != "tls");
         }
-        assert_eq!(count, 10);
+        assert_eq!(count, 11);
     }
 
     pub(super) fn new_members(count: u64) -> Members {

@@ -30,11 +30,15 @@ pub struct HostConfig {
     pub request_timeout: Duration,
     /// Lets leaders answer reads without asking a majority, which trusts the rates of the clocks. Off by default.
     pub lease: Option<Lease>,
+    /// How long voters wait for a leader's [`lease`](Self::lease) to end before they elect another, at most an election
+    /// timeout. The leader uses half of it. By default a lease lasts an election timeout.
+    pub lease_length: Option<Duration>,
     /// The log size that triggers snapshots, divided evenly among the host's groups; 64 MiB by default. A group also
     /// waits until its log is as large as its last snapshot.
     pub log_bytes: u64,
-    /// Bytes of log that a leader with a machine on disk keeps while a member fetches its snapshot: 1 GiB. If
-    /// more is written meanwhile, that member needs another snapshot. The bundled storage keeps this log on disk.
+    /// The size limit of the trailing log, which a host keeps on disk for members that are away or fetch a snapshot:
+    /// 1 GiB. A member that has missed more needs a snapshot. The host's groups share the limit, but a group has all of
+    /// it while one of its members fetches a snapshot.
     pub catch_up_bytes_max: u64,
     /// The size limit of one group's pending requests, beyond which new ones are rejected. Defaults to 64 MiB.
     pub pending_bytes_max: usize,
@@ -50,6 +54,7 @@ impl HostConfig {
             heartbeat_interval: Duration::from_millis(100),
             request_timeout: Duration::from_secs(10),
             lease: None,
+            lease_length: None,
             log_bytes: 64 << 20,
             catch_up_bytes_max: 1 << 30,
             pending_bytes_max: 64 << 20,
@@ -67,6 +72,11 @@ impl HostConfig {
         let is_valid = (MILLISECOND..=self.election_timeout / 5).contains(&self.heartbeat_interval);
         require(is_valid, "heartbeat_interval", "between 1 ms and a fifth of election_timeout")?;
         require(self.request_timeout >= MILLISECOND, "request_timeout", "at least 1 ms")?;
+        if let Some(length) = self.lease_length {
+            require(self.lease.is_some(), "lease_length", "set only together with lease")?;
+            let is_valid = (MILLISECOND..=self.election_timeout).contains(&length);
+            require(is_valid, "lease_length", "between 1 ms and election_timeout")?;
+        }
         let drift = self.lease.map_or(0, |lease| lease.drift_percent);
         require(drift <= 100, "lease.drift_percent", "at most 100")
     }

@@ -9,7 +9,7 @@ use super::machine::{BoxError, MemberChange, Position, Replicated, Sealed};
 ///
 /// The rules of [`StateMachine`](crate::StateMachine) hold: `apply` is deterministic, and all methods run on the host's
 /// thread. The futures are polled there too, while further commands are applied. So they own what they need, and leave
-/// long work to another thread.
+/// long work to another thread, as by [`unblock`](crate::unblock). They have no tokio context.
 ///
 /// Snapshots only carry the state to another member or into an export. None has to survive a restart, so remove what is
 /// left of them when you open the machine.
@@ -68,6 +68,9 @@ pub trait DiskStateMachine: Sized + 'static {
 
     /// Frees what is left of a snapshot, after its reader or writer is gone. The server calls this once for each ID,
     /// however the snapshot ended, unless the host fails first. An error is logged.
+    ///
+    /// A server that stops waits an election timeout for the futures of its snapshots, except that of `load_snapshot`.
+    /// Then it drops them, and may leave out this call.
     fn drop_snapshot(
         &mut self,
         id: SnapshotId,

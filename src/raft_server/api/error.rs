@@ -80,7 +80,7 @@ pub enum Reason {
     /// A later membership or leader change replaced this change before it completed.
     #[error("a later change took its place")]
     Superseded,
-    /// The leader's state machine has refused a change of the members, with this error.
+    /// The leader's state machine has refused a change of the members, or this joining host, with this error.
     #[error("the state machine has vetoed the change: {0}")]
     Vetoed(String),
     /// A conditional membership change failed because the current members, given here, are not the expected ones.

@@ -16,6 +16,8 @@ pub struct Metrics {
     pub pending_bytes: u64,
     /// The bytes of log in memory.
     pub log_bytes: u64,
+    /// The bytes of the trailing log, which is kept for members that lag. Limited by `catch_up_bytes_max`.
+    pub trailing_log_bytes: u64,
     /// Counts the leader changes that this server has observed, in all lanes.
     pub leader_changes: u64,
     /// Counts the snapshots that this server has stored of its own state, or the syncs of an on-disk machine.

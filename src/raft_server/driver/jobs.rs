@@ -8,6 +8,7 @@ use futures_lite::StreamExt;
 use sunstar_base::{GroupId, Index, Term};
 
 use super::records::JobPacer;
+use super::trail;
 use crate::api::disk_machine::SnapshotId;
 use crate::api::error::{Error, Reason};
 use crate::parts::{SnapshotReader, SnapshotWriter, Storage, StorageError, StoredLog};
@@ -44,22 +45,28 @@ impl<S: Storage> JobWorker<'_, S> {
             Job::ImportSnapshot(header, chunks) => {
                 JobResult::SaveSnapshot(self.import_snapshot(*header, chunks).await)
             }
-            Job::SpillEntries(lane, entries) => {
-                let spilled = self.storage.spill(entries).await.inspect_err(|error| {
-                    tracing::warn!(group = %self.group, "keeping a follower's entries in memory: {error}");
-                });
-                JobResult::SpillEntries(lane, spilled.unwrap_or_default())
-            }
-            Job::ReadSpilledEntries(lane, request, spill) => {
-                let entries = spill.read(request.from).await.inspect_err(|error| {
-                    tracing::warn!(group = %self.group, "a follower needs another snapshot: {error}");
-                });
-                JobResult::ReadSpilledEntries(lane, request, entries.unwrap_or_default())
-            }
-            Job::RemoveSnapshot => JobResult::RemoveSnapshot(
-                self.storage.remove_snapshot(self.group).await.map_err(Reason::from),
+            Job::WriteTrail { lane, name, entries, may_spill } => JobResult::WriteTrail(
+                lane,
+                trail::write(self.storage, name, entries, may_spill).await,
             ),
+            Job::ReadTrail(lane, request, part) => {
+                let entries = trail::read(self.storage, part, request.from).await;
+                JobResult::ReadTrail(lane, request, entries)
+            }
+            Job::RemoveTrail(lane, parts) => {
+                trail::remove(self.storage, parts).await;
+                JobResult::RemoveTrail(lane)
+            }
+            Job::RemoveSnapshot => {
+                self.remove_trails().await;
+                let removed = self.storage.remove_snapshot(self.group).await;
+                JobResult::RemoveSnapshot(removed.map_err(Reason::from))
+            }
         }
+    }
+
+    async fn remove_trails(&self) {
+        trail::remove(self.storage, trail::list(self.storage, self.group).await).await;
     }
 
     async fn load_group(
@@ -85,12 +92,13 @@ impl<S: Storage> JobWorker<'_, S> {
         }
         let mut logs = Vec::new();
         if header.body_kind == SnapshotBodyKind::Tombstone {
-            return Ok(Some((StoredSnapshot { header, bytes }, logs)));
+            return Ok(Some((StoredSnapshot { header, bytes }, logs, Vec::new())));
         }
         for log in header.founding_record.raft_log_ids(group) {
             let stored_log = storage.read_log(log).await?;
             logs.push(stored_log.ok_or_else(|| damage_error("log", log, "it is missing"))?);
         }
+        let parts = trail::list(storage, group).await;
         if let Some((machine, id)) = machine
             && needs_restore(&header, machine.stored())?
         {
@@ -102,10 +110,10 @@ impl<S: Storage> JobWorker<'_, S> {
             self.pacer.unpack_records(get, &mut *sink, header.command_count).await?;
             sink.install();
             if machine.stored().is_some() {
-                return Ok(Some((self.save_header_only_snapshot(header).await?, logs)));
+                return Ok(Some((self.save_header_only_snapshot(header).await?, logs, parts)));
             }
         }
-        Ok(Some((StoredSnapshot { header, bytes }, logs)))
+        Ok(Some((StoredSnapshot { header, bytes }, logs, parts)))
     }
 
     async fn save_snapshot(
@@ -118,6 +126,9 @@ impl<S: Storage> JobWorker<'_, S> {
             // This read waits for the state machine's disk sync. Do it first, so no storage error masks its failure.
             self.pacer.run_step(source.read()).await?;
             return self.save_header_only_snapshot(header).await;
+        }
+        if header.body_kind == SnapshotBodyKind::Tombstone {
+            self.remove_trails().await;
         }
         let (mut writer, mut bytes) = (self.storage.create_snapshot(self.group).await?, 0);
         let put = async |chunk: Vec<u8>| {

@@ -15,4 +15,5 @@ pub(crate) mod remote_calls;
 pub(crate) mod server;
 pub(crate) mod shared_machine;
 mod startup;
+mod trail;
 mod turns;

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::future::poll_fn;
 use std::task::Poll;
 
+use futures_lite::future::or;
 use sunstar_base::{Micros, Time};
 
 use crate::api::error::Reason;
@@ -15,6 +16,8 @@ pub(super) struct JobPacer<'a> {
     clock: &'a dyn Fn() -> Time,
     time_slice: Micros,
     slice_ends_at: Cell<Time>,
+    /// Whether the server of the job that has the time slice has stopped, and waits for it no longer.
+    is_abandoned: Cell<bool>,
     /// Whether a snapshot job has yielded until the next event-loop turn. A flag is used because a waker would resume
     /// the job before the host polls its I/O.
     pub has_yielded: Cell<bool>,
@@ -22,10 +25,17 @@ pub(super) struct JobPacer<'a> {
 
 impl<'a> JobPacer<'a> {
     pub(super) fn new(clock: &'a dyn Fn() -> Time, time_slice: Micros) -> Self {
-        Self { clock, time_slice, slice_ends_at: Cell::default(), has_yielded: Cell::new(false) }
+        Self {
+            clock,
+            time_slice,
+            slice_ends_at: Cell::default(),
+            is_abandoned: Cell::new(false),
+            has_yielded: Cell::new(false),
+        }
     }
 
-    pub(super) fn begin_time_slice(&self) {
+    pub(super) fn begin_time_slice(&self, is_abandoned: bool) {
+        self.is_abandoned.set(is_abandoned);
         self.slice_ends_at.set((self.clock)() + self.time_slice);
     }
 
@@ -40,6 +50,17 @@ impl<'a> JobPacer<'a> {
         poll_fn(|_| if std::mem::take(&mut is_over) { Poll::Pending } else { Poll::Ready(()) })
             .await;
         result
+    }
+
+    /// Awaits `work`, or drops it once the job is abandoned. This needs no waker, because every turn polls every job.
+    async fn unless_abandoned(
+        &self,
+        work: impl Future<Output = Result<(), Reason>>,
+    ) -> Result<(), Reason> {
+        let abandoned = poll_fn(|_| {
+            if self.is_abandoned.get() { Poll::Ready(Err(Reason::Stopped)) } else { Poll::Pending }
+        });
+        or(work, abandoned).await
     }
 
     /// Emits a snapshot to `put`: the chunks in `front`, then the records of `source` in chunks. Closes `source`.
@@ -62,7 +83,7 @@ impl<'a> JobPacer<'a> {
             }
             if let Some(chunk) = packer.finish() { put(chunk).await } else { Ok(()) }
         };
-        let packed = packing.await;
+        let packed = self.unless_abandoned(packing).await;
         self.close_snapshot(source.close()).await;
         packed
     }
@@ -82,17 +103,20 @@ impl<'a> JobPacer<'a> {
                     self.run_step(sink.write(&record)).await?;
                 }
             }
-            unpacker.finish()?;
-            self.run_step(sink.finish(commands)).await
+            Ok(unpacker.finish()?)
         };
-        let unpacked = unpacking.await;
+        let mut unpacked = self.unless_abandoned(unpacking).await;
+        if unpacked.is_ok() {
+            // This step is never abandoned: it could replace the stored state under the group's next server.
+            unpacked = self.run_step(sink.finish(commands)).await;
+        }
         self.close_snapshot(sink.close()).await;
         unpacked
     }
 
     async fn close_snapshot(&self, closing: MaybeAsync<'_, ()>) {
-        if let Err(reason) = self.run_step(closing).await {
-            tracing::warn!("{reason}");
+        if let Err(reason) = self.unless_abandoned(self.run_step(closing)).await {
+            tracing::warn!("a snapshot may have left files: {reason}");
         }
     }
 }

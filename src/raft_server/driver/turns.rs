@@ -199,7 +199,7 @@ impl<S: Storage, T: Transport, C: Clock> EventLoop<'_, S, T, C> {
             has_completed = true;
         }
         self.jobs.retain_mut(|job| {
-            self.pacer.begin_time_slice();
+            self.pacer.begin_time_slice(protocol.has_abandoned_snapshots(job.group));
             let Poll::Ready(report) = job.task.as_mut().poll(context) else { return true };
             protocol.job_completed(job.group, report);
             has_completed = true;
@@ -241,8 +241,9 @@ impl<S: Storage, T: Transport, C: Clock> EventLoop<'_, S, T, C> {
                 Job::LoadGroup(..)
                 | Job::SaveSnapshot(..)
                 | Job::RemoveSnapshot
-                | Job::SpillEntries(..)
-                | Job::ReadSpilledEntries(..) => self.waiting_jobs.push_back(job),
+                | Job::WriteTrail { .. }
+                | Job::RemoveTrail(..)
+                | Job::ReadTrail(..) => self.waiting_jobs.push_back(job),
             }
         }
         let free = DISK_JOBS_MAX - self.jobs.iter().filter(|job| job.is_disk_job).count();

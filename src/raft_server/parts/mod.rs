@@ -12,7 +12,7 @@ mod transport;
 pub use clock::Clock;
 pub use detector::{FailureDetector, TimeoutDetector};
 pub use storage::{
-    CHUNK_BYTES_MAX, Record, SnapshotReader, SnapshotWriter, Spill, Storage, StoredLog,
+    CHUNK_BYTES_MAX, Record, SnapshotReader, SnapshotWriter, Spill, Storage, StoredLog, TrailPart,
 };
 pub use sunstar_base::{Bytes, Index, Micros, Term, Time};
 pub use sunstar_raft::{Doubt, Entry, EntryKind, HardState};

@@ -60,10 +60,41 @@ pub trait Storage: 'static {
     /// Removes the group's snapshot durably, if it has one.
     fn remove_snapshot(&self, group: GroupId) -> impl Future<Output = Result<(), StorageError>>;
 
+    /// Stores a part of a *trailing log*: a few megabytes of entries that a snapshot covers, but that another member
+    /// lacks. Returns whether this storage keeps such parts, which by default it does not.
+    ///
+    /// Implement all four methods for trailing logs, or none. The host verifies what it reads, and a part that is lost or
+    /// damaged costs only a snapshot.
+    fn write_trail(
+        &self,
+        _part: TrailPart,
+        _bytes: Vec<u8>,
+    ) -> impl Future<Output = Result<bool, StorageError>> {
+        async { Ok(false) }
+    }
+
+    /// Returns the bytes of a part of a trailing log.
+    fn read_trail(&self, _part: TrailPart) -> impl Future<Output = Result<Vec<u8>, StorageError>> {
+        async { Ok(Vec::new()) }
+    }
+
+    /// Returns the stored parts of a group's trailing logs, in any order.
+    fn list_trail(
+        &self,
+        _group: GroupId,
+    ) -> impl Future<Output = Result<Vec<TrailPart>, StorageError>> {
+        async { Ok(Vec::new()) }
+    }
+
+    /// Removes a part of a trailing log. The removal need not be durable.
+    fn remove_trail(&self, _part: TrailPart) -> impl Future<Output = Result<(), StorageError>> {
+        async { Ok(()) }
+    }
+
     /// Stores consecutive entries outside memory until the result is dropped. They need not survive a crash.
     ///
-    /// A leader spills the entries written while a member fetches an on-disk machine's snapshot. If this returns `None`
-    /// (the default) or an error, the leader keeps the entries in memory.
+    /// The host calls this only while a member fetches a snapshot, for entries that [`write_trail`](Self::write_trail)
+    /// has not taken. If this returns `None` (the default) or an error, the entries stay in memory.
     fn spill(
         &self,
         entries: Vec<Entry>,
@@ -94,6 +125,40 @@ pub trait SnapshotWriter: 'static {
 pub trait SnapshotReader: 'static {
     /// Returns the next chunk, or `None` once the snapshot is known to be complete.
     fn read(&mut self) -> impl Future<Output = Result<Option<Vec<u8>>, StorageError>>;
+}
+
+/// Names a part of a trailing log: see [`Storage::write_trail`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct TrailPart {
+    pub(crate) log: GroupId,
+    /// The group's random identity, which tells it from an earlier group of the same ID.
+    pub(crate) identity: u64,
+    pub(crate) first: Index,
+    pub(crate) last: Index,
+    /// The size that the entries count for in `catch_up_bytes_max`.
+    pub(crate) bytes: u64,
+}
+
+impl TrailPart {
+    /// The group that the part belongs to.
+    pub fn group(&self) -> GroupId {
+        self.log.base()
+    }
+
+    /// A name of digits and hyphens, which is unique on its host.
+    pub fn name(&self) -> String {
+        let Self { log, identity, first, last, bytes } = self;
+        format!("{}-{identity}-{}-{}-{bytes}", log.0, first.0, last.0)
+    }
+
+    /// Returns the part with this [`name`](Self::name), or `None` if the text is no such name.
+    pub fn from_name(name: &str) -> Option<Self> {
+        let numbers: Vec<u64> = name.split('-').map(|it| it.parse().ok()).collect::<Option<_>>()?;
+        let [log, identity, first, last, bytes] = numbers[..] else { return None };
+        let (log, first, last) = (GroupId(log.try_into().ok()?), Index(first), Index(last));
+        let is_valid = (Index(1)..=last).contains(&first) && u32::try_from(bytes).is_ok();
+        is_valid.then_some(Self { log, identity, first, last, bytes })
+    }
 }
 
 /// Log entries that one call of [`Storage::spill`] moved out of memory, and that can be read back.

@@ -43,8 +43,8 @@ pub(crate) struct Context {
     pub jobs_to_start: Vec<(GroupId, Job)>,
     pub transfers: ActiveTransfers,
     pub group_count: usize,
-    /// Why the last join request was vetoed. No caller receives that error, so it is logged at the next join request.
-    pub last_join_veto: Rc<Cell<Option<String>>>,
+    /// The size of the trailing logs of all running groups. Each log keeps its own share up to date.
+    pub trail_bytes: Rc<Cell<u64>>,
     /// The time until which `warn_throttled` logs nothing.
     next_warning_at: Time,
     clock_reader: ClockReader,
@@ -76,7 +76,7 @@ impl Context {
             jobs_to_start: Vec::new(),
             transfers: ActiveTransfers::default(),
             group_count: 0,
-            last_join_veto: Rc::default(),
+            trail_bytes: Rc::default(),
             next_warning_at: Time(0),
             clock_reader,
             address_validator,

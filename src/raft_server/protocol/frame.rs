@@ -41,6 +41,8 @@ pub(crate) enum HostMsg<'a> {
     Uninitialized(Option<InitialConfig>),
     /// The group's creation settings and membership, as the sender knows them.
     GroupInfo(Box<GroupInfo>),
+    /// The leader's state machine has refused to admit the recipient, with this error.
+    JoinVetoed(String),
     /// No server of this group runs on the sender.
     NotRunning,
     /// A message between two members of a group. `unique_id` is the random ID chosen when the group was created.
@@ -97,14 +99,19 @@ pub(crate) enum GroupMsg<'a> {
     /// The lane's leader offers a snapshot that ends at `lane_index` in the lane's log, and at `merged_index` in the
     /// merged order of all lanes.
     SnapshotOffer { lane: u16, lane_index: Index, merged_index: Index },
-    /// Requests a chunk of the receiver's snapshot. The requester picks a random transfer id.
-    FetchChunk { transfer_id: u64, sequence: u64 },
+    /// Requests a chunk of the recipient's snapshot and `further_count` after it, which an older host ignores.
+    /// Acknowledges the chunks before. The requester picks a random transfer id.
+    FetchChunk { transfer_id: u64, sequence: u64, further_count: u64 },
     /// Answers a fetch. An empty chunk ends the snapshot.
     SnapshotChunk { transfer_id: u64, sequence: u64, bytes: &'a [u8] },
     /// Reports that the sender has fetched `chunk_count` chunks of a snapshot, and will need the log after it.
     FetchProgress { transfer_id: u64, chunk_count: u64 },
     /// Answers a repeated request for a snapshot chunk that is still being read or in flight.
     ChunkPending { transfer_id: u64 },
+    /// No further chunk will come, because the snapshot cannot be read (`has_failed`) or the transfer is unknown.
+    TransferEnded { transfer_id: u64, has_failed: bool },
+    /// The lane's leader reports that every member has its log up to `index`.
+    CommonIndex { lane: u16, index: Index },
     /// The leader rejects a membership change that the recipient proposed.
     ChangeDenied { proposal_id: ProposalId, denial: MembershipDenial },
 }
@@ -139,6 +146,9 @@ const KIND_FRAGMENT: u8 = 12;
 const KIND_CHUNK_PENDING: u8 = 13;
 const KIND_CHANGE_DENIED: u8 = 14;
 const KIND_FETCH_PROGRESS: u8 = 15;
+const KIND_TRANSFER_ENDED: u8 = 16;
+const KIND_COMMON_INDEX: u8 = 17;
+const KIND_JOIN_VETOED: u8 = 18;
 
 impl<'a> Frame<'a> {
     pub(crate) fn encode_head(sender: &SenderInfo<'_>, to: Option<NodeId>, out: &mut Vec<u8>) {
@@ -184,6 +194,7 @@ impl<'a> HostMsg<'a> {
                 out.extend_from_slice(piece.bytes);
             }
             Self::Discover { wants_to_join } => out.push((*wants_to_join).into()),
+            Self::JoinVetoed(text) => out.put_bytes(text.as_bytes()),
             Self::Uninitialized(Some(founding)) => encode_initial_config(founding, out),
             Self::GroupInfo(description) => {
                 description.founding_record.encode(out);
@@ -216,6 +227,9 @@ impl<'a> HostMsg<'a> {
             Self::Group { body: GroupMsg::ChunkPending { .. }, .. } => KIND_CHUNK_PENDING,
             Self::Group { body: GroupMsg::FetchProgress { .. }, .. } => KIND_FETCH_PROGRESS,
             Self::Group { body: GroupMsg::ChangeDenied { .. }, .. } => KIND_CHANGE_DENIED,
+            Self::Group { body: GroupMsg::TransferEnded { .. }, .. } => KIND_TRANSFER_ENDED,
+            Self::Group { body: GroupMsg::CommonIndex { .. }, .. } => KIND_COMMON_INDEX,
+            Self::JoinVetoed(_) => KIND_JOIN_VETOED,
         }
     }
 
@@ -240,7 +254,10 @@ impl<'a> HostMsg<'a> {
                 has_converged: body.read_bool()?,
             })),
             KIND_NOT_RUNNING => Self::NotRunning,
-            KIND_RAFT..=KIND_SNAPSHOT_CHUNK | KIND_CHUNK_PENDING..=KIND_FETCH_PROGRESS => {
+            KIND_JOIN_VETOED => {
+                Self::JoinVetoed(String::from_utf8_lossy(body.read_bytes()?).into())
+            }
+            KIND_RAFT..=KIND_SNAPSHOT_CHUNK | KIND_CHUNK_PENDING..=KIND_COMMON_INDEX => {
                 Self::Group { unique_id: body.u64()?, body: GroupMsg::decode(kind, body)? }
             }
             _ => return Ok(None),
@@ -289,10 +306,23 @@ impl<'a> GroupMsg<'a> {
                 out.put_u64(lane_index.0);
                 out.put_u64(merged_index.0);
             }
-            Self::FetchChunk { transfer_id, sequence }
+            Self::FetchChunk { transfer_id, sequence, further_count: 0 }
             | Self::FetchProgress { transfer_id, chunk_count: sequence } => {
                 out.put_u64(*transfer_id);
                 out.put_u64(*sequence);
+            }
+            Self::FetchChunk { transfer_id, sequence, further_count } => {
+                out.put_u64(*transfer_id);
+                out.put_u64(*sequence);
+                out.put_u64(*further_count);
+            }
+            Self::TransferEnded { transfer_id, has_failed } => {
+                out.put_u64(*transfer_id);
+                out.push((*has_failed).into());
+            }
+            Self::CommonIndex { lane, index } => {
+                out.put_u16(*lane);
+                out.put_u64(index.0);
             }
             Self::ChangeDenied { proposal_id, denial } => {
                 out.put_u64(proposal_id.proposer_id);
@@ -326,9 +356,15 @@ impl<'a> GroupMsg<'a> {
                 lane_index: Index(body.u64()?),
                 merged_index: Index(body.u64()?),
             },
-            KIND_FETCH_CHUNK => {
-                Self::FetchChunk { transfer_id: body.u64()?, sequence: body.u64()? }
+            KIND_FETCH_CHUNK => Self::FetchChunk {
+                transfer_id: body.u64()?,
+                sequence: body.u64()?,
+                further_count: body.trailing_u64()?.unwrap_or(0),
+            },
+            KIND_TRANSFER_ENDED => {
+                Self::TransferEnded { transfer_id: body.u64()?, has_failed: body.read_bool()? }
             }
+            KIND_COMMON_INDEX => Self::CommonIndex { lane: body.u16()?, index: Index(body.u64()?) },
             KIND_CHANGE_DENIED => Self::ChangeDenied {
                 proposal_id: ProposalId { proposer_id: body.u64()?, attempt: body.u64()? },
                 denial: if body.read_bool()? {

@@ -14,12 +14,15 @@ use super::machine::{Machine, RecordSink, RecordSource};
 use super::snapshot::{SnapshotHeader, StoredSnapshot};
 use crate::api::disk_machine::SnapshotId;
 use crate::api::error::Reason;
-use crate::parts::{Spill, StoredLog};
+use crate::parts::{Spill, StoredLog, TrailPart};
 
 /// The limit on a host's concurrent snapshot transfers in each direction. Each holds a file and a few chunks.
 const TRANSFERS_MAX: usize = 8;
 
-/// The number of snapshot chunks that a pipe buffers, enough to overlap disk and network I/O.
+/// The chunks that a host's transfers share in each direction, in flight or waiting to be stored.
+const WINDOW_CHUNKS: usize = 32;
+
+/// The number of snapshot chunks that a sender reads ahead, enough to overlap disk and network I/O.
 const PIPE_CAPACITY: usize = 2;
 
 /// A background job, which yields the corresponding [`JobResult`]. A cancelled job fails with [`Reason::Stopped`].
@@ -36,14 +39,29 @@ pub(crate) enum Job {
     /// Stores the header and the imported chunks as the group's snapshot, with the same result as saving a snapshot.
     ImportSnapshot(Box<SnapshotHeader>, mpsc::Receiver<Vec<u8>>),
     RemoveSnapshot,
-    /// Moves log entries from memory to disk. The number says which of the group's Raft logs (lanes) they belong to.
-    SpillEntries(usize, Vec<Entry>),
-    /// Reads spilled entries back for a follower.
-    ReadSpilledEntries(usize, EntriesRequest, Rc<dyn Spill>),
+    /// Stores a part of a lane's trailing log.
+    WriteTrail {
+        lane: usize,
+        name: TrailPart,
+        entries: Vec<Entry>,
+        may_spill: bool,
+    },
+    /// Reads a part of a lane's trailing log for a follower.
+    ReadTrail(usize, EntriesRequest, StoredPart),
+    /// Removes parts of a lane's trailing log.
+    RemoveTrail(usize, Vec<TrailPart>),
 }
 
-/// A group's stored snapshot and logs. There are no logs if the snapshot is a deleted group's tombstone.
-pub(crate) type LoadedGroup = (StoredSnapshot, Vec<StoredLog>);
+/// A part of a trailing log that is no longer in memory.
+#[derive(Clone)]
+pub(crate) struct StoredPart {
+    pub name: TrailPart,
+    /// The entries, if the storage has taken them by `Storage::spill`.
+    pub spill: Option<Rc<dyn Spill>>,
+}
+
+/// A group's stored snapshot, logs and trailing logs. There are no logs if the snapshot is a deleted group's tombstone.
+pub(crate) type LoadedGroup = (StoredSnapshot, Vec<StoredLog>, Vec<TrailPart>);
 
 pub(crate) enum JobResult {
     /// The loaded group, or `None` if the storage has no data of it.
@@ -53,10 +71,11 @@ pub(crate) enum JobResult {
     SendSnapshot(Result<(), Reason>),
     Export,
     RemoveSnapshot(Result<(), Reason>),
-    /// The result of moving one Raft log's entries to disk: a handle to them, or `None` if they must stay in memory.
-    SpillEntries(usize, Option<Box<dyn Spill>>),
-    /// The spilled entries read for a follower. Empty if the read failed.
-    ReadSpilledEntries(usize, EntriesRequest, Vec<Entry>),
+    /// The lane's new part, or `None` if the storage has not taken it.
+    WriteTrail(usize, Option<StoredPart>),
+    /// The entries read for a follower. Empty if the read failed.
+    ReadTrail(usize, EntriesRequest, Vec<Entry>),
+    RemoveTrail(usize),
 }
 
 /// Lets a job detect its cancellation. The group cancels by dropping the `Rc`.
@@ -82,6 +101,16 @@ impl ActiveTransfers {
 
     pub(super) fn may_receive(&self) -> bool {
         self.receiving_groups.len() < TRANSFERS_MAX
+    }
+
+    /// The most chunks that one transfer may have sent without an acknowledgement.
+    pub(super) fn send_window(&self) -> usize {
+        WINDOW_CHUNKS / self.sending_groups.len().max(1)
+    }
+
+    /// The most chunks that one transfer may have requested and not yet stored.
+    pub(super) fn receive_window(&self) -> usize {
+        WINDOW_CHUNKS / self.receiving_groups.len().max(1)
     }
 
     pub(super) fn groups(&self) -> impl Iterator<Item = GroupId> {
@@ -120,8 +149,8 @@ impl SnapshotChunkPipe {
         Rc::strong_count(&self.0) == 1 && self.0.borrow().queue.is_empty()
     }
 
-    pub(super) fn has_capacity(&self) -> bool {
-        self.0.borrow().queue.len() < PIPE_CAPACITY
+    pub(super) fn chunk_count(&self) -> usize {
+        self.0.borrow().queue.len()
     }
 
     pub(crate) fn push(&self, chunk: Vec<u8>) {
@@ -136,7 +165,7 @@ impl SnapshotChunkPipe {
     }
 
     pub(crate) fn poll_capacity(&self, context: &Context<'_>) -> Poll<Result<(), Reason>> {
-        self.ready_or_wait(context, self.has_capacity().then_some(()))
+        self.ready_or_wait(context, (self.chunk_count() < PIPE_CAPACITY).then_some(()))
     }
 
     pub(crate) fn poll_pop(&self, context: &Context<'_>) -> Poll<Result<Vec<u8>, Reason>> {

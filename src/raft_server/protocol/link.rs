@@ -63,6 +63,8 @@ struct SentPing {
 pub(super) struct Link {
     send_window: Window,
     election_timeout: Micros,
+    /// How long the last answered ping took. Zero before the first.
+    pub round_trip: Micros,
     /// The total bytes acknowledged. Invariant: `acked_bytes <= bytes_at_last_ping <= sent_bytes`.
     acked_bytes: u64,
     bytes_at_last_ping: u64,
@@ -84,6 +86,7 @@ impl Link {
         Self {
             send_window: Window::new(SEND_WINDOW_BYTES, election_timeout),
             election_timeout,
+            round_trip: Micros(0),
             acked_bytes: 0,
             bytes_at_last_ping: 0,
             sent_bytes: 0,
@@ -103,6 +106,13 @@ impl Link {
             .is_some_and(|(message, until)| message.strong_count() > 0 || now < *until)
     }
 
+    /// Drops copies of a message that is being sent, until its response is due.
+    pub(super) fn await_response(&mut self, now: Time, subject: DedupKey) {
+        let is_measured = self.round_trip.0 > 0;
+        let round_trip = if is_measured { self.round_trip.0 } else { self.election_timeout.0 / 10 };
+        self.sent_message_dedup.entry(subject).or_default().1 = now + Micros(round_trip * 3 / 2);
+    }
+
     /// Counts a message of this size as sent and returns true, if it may bypass the queues.
     pub(super) fn try_bypass_queue(&mut self, bytes: usize) -> bool {
         let passes = self.queues.is_empty()
@@ -111,6 +121,14 @@ impl Link {
             && self.sent_bytes - self.acked_bytes + bytes as u64 <= self.send_window.bytes();
         self.sent_bytes += if passes { bytes as u64 } else { 0 };
         passes
+    }
+
+    /// Whether the window could take all of a queue's messages but the last fragment, so that the queue needs more.
+    pub(super) fn is_running_dry(&self, queue: QueueId) -> bool {
+        let queued: usize =
+            self.queues.get(&queue).into_iter().flatten().map(|it| it.1.len()).sum();
+        let room = self.send_window.bytes().saturating_sub(self.sent_bytes - self.acked_bytes);
+        (queued as u64) < room + FRAGMENT_BYTES_MAX as u64 && self.queued_bytes < QUEUED_BYTES_MAX
     }
 
     pub(super) fn enqueue(&mut self, message: QueuedMessage) {
@@ -186,6 +204,7 @@ impl Link {
             .extend(self.pending_pings.drain(..at).filter_map(|mark| mark.attached_fragment));
         let mark = self.pending_pings.pop_front().expect("found just now");
         self.acked_bytes = mark.total_sent;
+        self.round_trip = now.since(mark.sent_at);
         self.send_window.acknowledged(now, mark.sent_at, mark.bytes_in_flight);
         let large = mark.attached_fragment.filter(|part| part.0.bytes.len() >= LARGE_MESSAGE_BYTES);
         let recent = large.and_then(|part| self.sent_message_dedup.get_mut(&part.0.dedup_key?));

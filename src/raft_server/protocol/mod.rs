@@ -28,6 +28,7 @@ pub(crate) mod session_record;
 pub(crate) mod snapshot;
 #[cfg(test)]
 mod tests;
+pub(crate) mod trail_part;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -179,6 +180,11 @@ impl Protocol {
         self.dirty_groups.insert(id);
     }
 
+    /// Whether a group has stopped, and waits no longer for its state machine's snapshots.
+    pub(crate) fn has_abandoned_snapshots(&self, id: GroupId) -> bool {
+        self.context.now >= self.groups[&id].abandons_snapshots_at
+    }
+
     pub(crate) fn finish_turn(&mut self, is_disk_full: bool) {
         let now = self.context.now;
         self.update_disk_health(is_disk_full);
@@ -309,6 +315,7 @@ impl Protocol {
                 HostMsg::Discover { .. }
                 | HostMsg::Uninitialized(_)
                 | HostMsg::GroupInfo(_)
+                | HostMsg::JoinVetoed(_)
                 | HostMsg::NotRunning => {
                     self.deliver_to_group(&sender, id, message);
                 }

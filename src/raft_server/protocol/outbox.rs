@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use sunstar_base::{GroupId, Micros, NodeId, Time};
-use sunstar_raft::MessageBody;
+use sunstar_raft::{EntryKind, MessageBody};
 
 use super::frame::{Frame, GroupMsg, HostMsg, PingInfo, SenderInfo};
 use super::link::{DedupKey, Link, QueueId, QueuedMessage};
@@ -74,10 +74,23 @@ impl Outbox {
             link.enqueue(QueuedMessage { message_id, queue_id, dedup_key, bytes });
             frame.shrink_to(2 * start);
         }
+        if let Some(key) = dedup_key
+            && may_be_probe(message)
+        {
+            link.await_response(self.now, key);
+        }
     }
 
     pub(super) fn is_in_flight(&self, to: NodeId, subject: DedupKey) -> bool {
         self.links_by_peer.get(&to).is_some_and(|link| link.is_in_flight(self.now, subject))
+    }
+
+    pub(super) fn has_room_for_chunk(&self, to: NodeId, group: GroupId) -> bool {
+        self.links_by_peer.get(&to).is_none_or(|link| link.is_running_dry(QueueId::Snapshot(group)))
+    }
+
+    pub(super) fn longest_round_trip(&self) -> Micros {
+        self.links_by_peer.values().map(|link| link.round_trip).max().unwrap_or_default()
     }
 
     pub(super) fn ping(&mut self, to: NodeId) {
@@ -171,6 +184,14 @@ fn put_ping(ping_info: &mut PingInfo, frame: &mut Vec<u8>) -> u64 {
     ping_info.sequence += 1;
     HostMsg::Ping(Some(ping_info.clone())).encode(GroupId(0), frame);
     ping_info.sequence
+}
+
+/// Whether the message is an append to a follower that lags, or a new leader's first. Raft repeats such a probe after a
+/// heartbeat interval, which on a long link is before the response can arrive.
+fn may_be_probe(msg: &HostMsg<'_>) -> bool {
+    let HostMsg::Group { body: GroupMsg::Raft { message, .. }, .. } = msg else { return false };
+    let MessageBody::Append { commit_index, entries, .. } = &message.body else { return false };
+    entries.first().is_some_and(|it| it.index <= *commit_index || it.kind == EntryKind::Noop)
 }
 
 /// Returns a message's send queue, or `None` if it bypasses flow control. Even an append without entries is queued: it

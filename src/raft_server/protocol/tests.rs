@@ -15,8 +15,9 @@ use super::frame::{
 use super::payload::{Payload, PayloadBuf, ProposalId};
 use super::roster::{FoundingRecord, MembershipChange, Roster};
 use super::snapshot::{RecordPacker, RecordUnpacker, SnapshotBodyKind, SnapshotHeader};
+use super::trail_part;
 use crate::api::config::InitialConfig;
-use crate::parts::CHUNK_BYTES_MAX;
+use crate::parts::{Bytes, CHUNK_BYTES_MAX, Entry, EntryKind, TrailPart};
 
 const GROUP: GroupId = GroupId(5);
 const SENDER: SenderInfo<'static> = SenderInfo { node: NodeId(1), boot_id: 0xAB, address: "a" };
@@ -51,7 +52,7 @@ fn sample_messages() -> Vec<HostMsg<'static>> {
         GroupMsg::Raft { lane: 1, message },
         GroupMsg::AdvanceLane { lane: 1, target_timestamp: WallTime(7) },
         GroupMsg::SnapshotOffer { lane: 1, lane_index: Index(7), merged_index: Index(8) },
-        GroupMsg::FetchChunk { transfer_id: 7, sequence: 8 },
+        GroupMsg::FetchChunk { transfer_id: 7, sequence: 8, further_count: 0 },
         GroupMsg::SnapshotChunk { transfer_id: 7, sequence: 8, bytes: b"xy" },
     ];
     let plain = [
@@ -159,10 +160,14 @@ fn later_encodings_are_stable() {
         denied(MembershipDenial::Veto("no".to_owned())),
         denied(MembershipDenial::MembersDiffer(members.clone())),
         GroupMsg::FetchProgress { transfer_id: 7, chunk_count: 8 },
+        GroupMsg::FetchChunk { transfer_id: 7, sequence: 8, further_count: 9 },
+        GroupMsg::TransferEnded { transfer_id: 7, has_failed: true },
+        GroupMsg::CommonIndex { lane: 1, index: Index(7) },
     ];
     let plain = [
         HostMsg::Ping(Some(PingInfo { sequence: 7, wall_time: WallTime(8), health })),
         HostMsg::Fragment(Fragment { message_id: 7, message_length: 9, offset: 4, bytes: b"xy" }),
+        HostMsg::JoinVetoed("no".to_owned()),
     ];
     let mut lines = String::new();
     let for_group = words.map(|body| HostMsg::Group { unique_id: 0xEF, body });
@@ -189,11 +194,15 @@ fn later_encodings_are_stable() {
     expect![[r#"
         01050000001e000000070000000000000008000000000000000100010000000300000000000000
         0c0500000012000000070000000000000009000000040000007879
+        120500000006000000020000006e6f
         0d0500000010000000ef000000000000000700000000000000
         0e050000001f000000ef00000000000000cd00000000000000030000000000000001020000006e6f
         0e050000002e000000ef00000000000000cd000000000000000300000000000000000100000001000000000000000100
         00006100000000
         0f0500000018000000ef0000000000000007000000000000000800000000000000
+        0a0500000020000000ef00000000000000070000000000000008000000000000000900000000000000
+        100500000011000000ef00000000000000070000000000000001
+        110500000012000000ef0000000000000001000700000000000000
         000700000000000000
         0000000000000000000500000000000000
         030000000000000000
@@ -281,4 +290,25 @@ fn unknown_versions_fail_and_unknown_message_kinds_are_skipped() {
     (frame[0], header[0]) = (2, 3);
     assert_eq!(Frame::decode(&frame), Err(Malformed::UnknownVersion(2)));
     assert!(SnapshotHeader::decode(&header).unwrap_err().to_string().contains("version 3"));
+}
+
+#[test]
+fn a_part_of_a_trailing_log_is_stable_and_verified() {
+    let part = |name| TrailPart::from_name(name).unwrap();
+    let (own, kind, payload) = (part("5-239-7-7-50"), EntryKind::Command, Bytes::copy_of(b"xy"));
+    let entries = [Entry { term: Term(3), index: Index(7), timestamp: WallTime(8), kind, payload }];
+    let bytes = trail_part::encode(own, &entries);
+    expect![[r#"
+        01ef00000000000000050000000700000000000000030000000000000008000000000000000002000000787966c55bb3
+    "#]].assert_eq(&hex_dump(&bytes));
+    assert_eq!(trail_part::decode(own, &bytes).unwrap(), entries);
+    for other in ["6-239-7-7-50", "5-1-7-7-50", "5-239-8-8-50", "5-239-7-8-50"] {
+        assert!(trail_part::decode(part(other), &bytes).is_err(), "{other}");
+    }
+    for at in 0..bytes.len() {
+        let mut damaged = bytes.clone();
+        damaged[at] ^= 1;
+        assert!(trail_part::decode(own, &damaged).is_err());
+        assert!(trail_part::decode(own, &bytes[..at]).is_err());
+    }
 }

@@ -3,17 +3,16 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use sunstar_base::{GroupId, Index};
+use sunstar_base::GroupId;
 
 use super::simulation::Simulation;
 use crate::parts::{
-    CHUNK_BYTES_MAX, Entry, Record, SnapshotReader, SnapshotWriter, Spill, Storage, StorageError,
-    StoredLog,
+    CHUNK_BYTES_MAX, Record, SnapshotReader, SnapshotWriter, Storage, StorageError, StoredLog,
+    TrailPart,
 };
 
 const FULL_DISK_RESERVE_BYTES: usize = 16 << 20;
@@ -27,6 +26,7 @@ struct DiskState {
     latency: RefCell<RangeInclusive<Duration>>,
     logs: RefCell<BTreeMap<GroupId, Option<StoredLog>>>,
     snapshots: RefCell<BTreeMap<GroupId, Rc<Snapshot>>>,
+    trails: RefCell<BTreeMap<TrailPart, Vec<u8>>>,
     /// An ID that is unique among disks, and changes with each wipe.
     id: Cell<u64>,
     is_open: Cell<bool>,
@@ -70,6 +70,7 @@ impl Disk {
             latency: RefCell::new(Self::LATENCY),
             logs: RefCell::default(),
             snapshots: RefCell::default(),
+            trails: RefCell::default(),
             id: Cell::new(simulation.next_id()),
             is_open: Cell::new(false),
             is_hung: Cell::new(false),
@@ -99,6 +100,7 @@ impl Disk {
         assert!(!self.0.is_open.get(), "the disk is in use");
         self.0.logs.take();
         self.0.snapshots.take();
+        self.0.trails.take();
         self.0.id.set(self.0.simulation.next_id());
     }
 
@@ -115,6 +117,7 @@ impl Disk {
         assert!(!self.0.is_open.get(), "the disk is in use");
         self.0.logs.replace(source.0.logs.borrow().clone());
         self.0.snapshots.replace(source.0.snapshots.borrow().clone());
+        self.0.trails.replace(source.0.trails.borrow().clone());
     }
 
     /// Sets how long each operation takes.
@@ -153,13 +156,14 @@ impl Disk {
 
     /// Whether the disk holds no log and no snapshot.
     pub fn is_empty(&self) -> bool {
-        self.0.snapshots.borrow().is_empty() && self.0.logs.borrow().values().all(Option::is_none)
+        self.0.snapshots.borrow().is_empty()
+            && self.0.trails.borrow().is_empty()
+            && self.0.logs.borrow().values().all(Option::is_none)
     }
 
-    /// The number of references to the disk, from handles, open files and log entries spilled to it.
     #[cfg(test)]
-    pub(crate) fn ref_count(&self) -> usize {
-        Rc::strong_count(&self.0)
+    pub(crate) fn trails(&self) -> &RefCell<BTreeMap<TrailPart, Vec<u8>>> {
+        &self.0.trails
     }
 
     /// Whether a member of `group` that restarts from this disk could vote in each of the group's Raft logs.
@@ -262,28 +266,28 @@ impl Storage for MemoryStorage {
         Ok(())
     }
 
-    async fn spill(&self, entries: Vec<Entry>) -> Result<Option<Box<dyn Spill>>, StorageError> {
+    async fn write_trail(&self, part: TrailPart, bytes: Vec<u8>) -> Result<bool, StorageError> {
         self.0.simulate_snapshot_write().await?;
-        Ok(Some(Box::new(MemorySpill { disk: self.0.clone(), entries })))
+        self.0.0.trails.borrow_mut().insert(part, bytes);
+        self.0.simulate_latency().await;
+        Ok(true)
     }
-}
 
-struct MemorySpill {
-    disk: Disk,
-    entries: Vec<Entry>,
-}
+    async fn read_trail(&self, part: TrailPart) -> Result<Vec<u8>, StorageError> {
+        self.0.simulate_latency().await;
+        let bytes = self.0.0.trails.borrow().get(&part).cloned();
+        bytes.ok_or_else(|| StorageError::io("read a trailing log", io::ErrorKind::NotFound.into()))
+    }
 
-impl Spill for MemorySpill {
-    fn read(
-        &self,
-        from: Index,
-    ) -> Pin<Box<dyn Future<Output = Result<Vec<Entry>, StorageError>> + '_>> {
-        Box::pin(async move {
-            self.disk.simulate_latency().await;
-            let rest = &self.entries[self.entries.partition_point(|entry| entry.index < from)..];
-            let last = self.disk.0.simulation.random(64);
-            Ok(rest.iter().zip(0..=last).map(|it| it.0.clone()).collect())
-        })
+    async fn list_trail(&self, group: GroupId) -> Result<Vec<TrailPart>, StorageError> {
+        self.0.simulate_latency().await;
+        Ok(self.0.0.trails.borrow().keys().copied().filter(|it| it.group() == group).collect())
+    }
+
+    async fn remove_trail(&self, part: TrailPart) -> Result<(), StorageError> {
+        self.0.simulate_latency().await;
+        self.0.0.trails.borrow_mut().remove(&part);
+        Ok(())
     }
 }
 

@@ -246,3 +246,25 @@ fn closed_loop_callers_are_batched_and_pausing_callers_are_not() {
     let (closed, pausing) = (count_batched_entries(100), count_batched_entries(10_000));
     assert!(closed < 150 && pausing >= 395, "{closed} and {pausing} entries");
 }
+
+#[test]
+fn a_short_lease_delays_no_failover_by_an_election_timeout() {
+    // The seed decides whether the others see the connections close, without which they wait for a timeout anyway.
+    let pauses = (0..4).map(|seed| {
+        let mut config = ClusterConfig::new(seed, 3);
+        config.host.lease = Some(Lease { drift_percent: 5 });
+        config.host.lease_length = Some(50 * MILLISECOND);
+        let cluster = Cluster::with_config(config, Store::default);
+        cluster.block_on(async {
+            cluster.sleep(8 * SECOND).await;
+            cluster.server(N1).await.submit("kx").await.unwrap();
+            cluster.crash(N1);
+            let started = cluster.simulation().elapsed();
+            cluster.server(N2).await.submit("kx").await.unwrap();
+            cluster.simulation().elapsed().saturating_sub(started)
+        })
+    });
+    let pauses: Vec<_> = pauses.collect();
+    println!("{pauses:?}");
+    assert!(pauses.iter().any(|&pause| pause < 300 * MILLISECOND));
+}

@@ -151,3 +151,17 @@ fn a_query_that_panics_fails_alone() {
         server.submit("kx").await.unwrap();
     });
 }
+
+#[test]
+fn a_vetoed_joiner_is_told_why() {
+    let cluster = Cluster::new(1, 3, MemberChangeVetoMachine::default);
+    cluster.block_on(async {
+        cluster.settle().await;
+        let join =
+            |contact| cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(contact)]));
+        for joiner in [N1, N2, N2].map(join) {
+            let read = cluster.server(joiner).await.read_barrier().await;
+            assert_rejected!(read, Reason::Vetoed(text) if text == "not so");
+        }
+    });
+}

@@ -251,7 +251,7 @@ fn membership_versions_rise_through_repeated_imports() {
             server.host().handle().import_async(config.clone(), &bytes[..]).await.unwrap();
             server = server.host().start(config, LastVersion::default).await.unwrap();
         }
-        // The last group still waits for its second founder.
-        assert_rejected!(server.read_barrier().await, Reason::NotFound);
+        // The last group still waits for its second founder, without which it has no majority.
+        assert_rejected!(server.read_barrier().await, Reason::TimedOut);
     });
 }

@@ -4,8 +4,14 @@ use super::disk_store::{DiskCluster, DiskStore, SimDevice, disk_cluster};
 use super::*;
 
 fn run_on_disk_clusters(test: impl AsyncFn(&DiskCluster) + Copy) {
+    run_with_trailing_log(1 << 30, test);
+}
+
+fn run_with_trailing_log(bytes_max: u64, test: impl AsyncFn(&DiskCluster) + Copy) {
     for seed in seed_range(0..extent(1, 2)) {
-        let cluster = disk_cluster(seeded_config(seed, 3));
+        let mut config = seeded_config(seed, 3);
+        config.host.catch_up_bytes_max = bytes_max;
+        let cluster = disk_cluster(config);
         cluster.simulation().set_time_limit(600 * SECOND);
         cluster.block_on(async {
             fill_and_settle(&cluster).await;
@@ -15,11 +21,11 @@ fn run_on_disk_clusters(test: impl AsyncFn(&DiskCluster) + Copy) {
     }
 }
 
-async fn disk_of(cluster: &DiskCluster, node: NodeId) -> Rc<SimDevice> {
+pub(super) async fn disk_of(cluster: &DiskCluster, node: NodeId) -> Rc<SimDevice> {
     cluster.server(node).await.read_stale(|it| it.device.clone())
 }
 
-async fn list_length(cluster: &DiskCluster, node: NodeId) -> usize {
+pub(super) async fn list_length(cluster: &DiskCluster, node: NodeId) -> usize {
     let server = cluster.server(node).await;
     server.ready().await.expect("it is a member");
     server.read_stale(|it| it.committed.store.get(b'f').map_or(0, |list| list.len()))
@@ -60,7 +66,7 @@ fn an_idle_machine_syncs_once() {
 /// The leader needs the lagging follower for a majority, so it must send the snapshot before applying anything.
 #[test]
 fn a_machine_that_is_ahead_of_its_log_sends_a_snapshot() {
-    run_on_disk_clusters(async |cluster| {
+    run_with_trailing_log(0, async |cluster| {
         cluster.crash(N3);
         fill_log(cluster, N1).await;
         cluster.server(N1).await.snapshot().await.unwrap();
@@ -107,6 +113,7 @@ fn the_log_kept_for_a_joiner_respects_its_limit() {
             cluster.sleep(SECOND).await;
             cluster.server(N1).await.submit(vec![0; 1 << 20]).await.unwrap();
             assert!(metrics(&cluster, N1).await.log_bytes < 6 << 20);
+            assert!(metrics(&cluster, N1).await.trailing_log_bytes <= 4 << 20);
         }
         disk_of(&cluster, joiner).await.operation_to_hang.take();
         assert_eq!(list_length(&cluster, joiner).await, 600);
@@ -114,7 +121,7 @@ fn the_log_kept_for_a_joiner_respects_its_limit() {
 }
 
 #[test]
-fn writes_during_a_transfer_are_spilled_and_reach_the_joiner() {
+fn writes_during_a_transfer_leave_memory_and_reach_the_joiner() {
     run_on_disk_clusters(async |cluster| {
         cluster.server(N1).await.submit(vec![0; 1 << 20]).await.unwrap();
         let joiner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N1)]));
@@ -128,26 +135,6 @@ fn writes_during_a_transfer_are_spilled_and_reach_the_joiner() {
         disk_of(cluster, joiner).await.operation_to_hang.take();
         assert_eq!(list_length(cluster, joiner).await, 630);
         assert_eq!(metrics(cluster, joiner).await.snapshots_installed, 1);
-    });
-}
-
-#[test]
-fn an_idle_leader_drops_entries_kept_on_disk_for_a_dead_joiner() {
-    let cluster = disk_cluster(ClusterConfig::new(1, 1));
-    cluster.block_on(async {
-        fill_log(&cluster, N1).await;
-        cluster.sleep(5 * SECOND).await;
-        let users = cluster.disk(N1).ref_count();
-        let joiner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N1)]));
-        disk_of(&cluster, joiner).await.operation_to_hang.set("write");
-        for _ in 0..12 {
-            cluster.server(N1).await.submit(vec![0; 1 << 20]).await.unwrap();
-            cluster.sleep(SECOND).await;
-        }
-        assert!(cluster.disk(N1).ref_count() > users);
-        cluster.crash(joiner);
-        cluster.sleep(30 * SECOND).await;
-        assert_eq!(cluster.disk(N1).ref_count(), users);
     });
 }
 
@@ -273,7 +260,7 @@ fn a_machine_with_more_commands_than_its_group_stops_whatever_is_called() {
 
 #[test]
 fn a_foreign_machine_is_not_sent_to_a_member_that_lags() {
-    run_on_disk_clusters(async |cluster| {
+    run_with_trailing_log(0, async |cluster| {
         cluster.crash(N3);
         fill_log(cluster, N1).await;
         cluster.crash(N2);

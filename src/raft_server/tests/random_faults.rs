@@ -49,6 +49,8 @@ fn run_with_faults(seed: u64) -> Vec<Record> {
     config.host.lease = random.bool().then_some(Lease { drift_percent: 5 });
     config.host.log_bytes = [200, 1000, 20_000][random.usize(..3)];
     config.host.request_timeout = [1, 3, 10][random.usize(..3)] * SECOND;
+    config.host.catch_up_bytes_max = [0, 20_000, 1 << 30][random.usize(..3)];
+    config.host.lease_length = config.host.lease.and(random.bool().then_some(50 * MILLISECOND));
     let (group, cluster) = (config.group, Cluster::with_config(config, Store::default));
     drop_messages(&cluster, |_, _| false);
     // Disable some kinds of faults, so that the run exercises the remaining ones more.

@@ -51,6 +51,7 @@ fn retried_commands_run_once_under_all_faults_in_memory_and_on_disk() {
         unknown += retry_under_faults(&cluster, |it| it);
         cluster.check();
 
+        config.host.catch_up_bytes_max = [20_000, 1 << 30, 2_000][(seed % 3) as usize];
         let cluster = disk_cluster(config);
         unknown += retry_under_faults(&cluster, |it| &it.committed.store);
         cluster.end_faults();

@@ -35,7 +35,9 @@ impl StateMachine for RecordListStateMachine {
 fn a_snapshot_of_many_chunks_reaches_a_member_under_load_and_loss() {
     const CHUNK: usize = CHUNK_BYTES_MAX;
     for seed in seed_range(0..2) {
-        let cluster = Cluster::with_config(seeded_config(seed, 3), RecordListStateMachine::default);
+        let mut config = seeded_config(seed, 3);
+        config.host.catch_up_bytes_max = 0;
+        let cluster = Cluster::with_config(config, RecordListStateMachine::default);
         let last_chunk = Rc::new(Cell::new(0));
         let seen = last_chunk.clone();
         drop_messages(&cluster, move |_, message| {

@@ -227,7 +227,7 @@ fn to_hard_state_record(HardState { term, vote }: HardState) -> HardStateRecord 
     HardStateRecord { term, vote }
 }
 
-pub(super) fn to_entry_record(entry: &Entry) -> EntryRecord {
+fn to_entry_record(entry: &Entry) -> EntryRecord {
     let &Entry { term, index, timestamp, kind, ref payload } = entry;
     let kind = match kind {
         EntryKind::Command => 0,
@@ -260,7 +260,7 @@ fn to_stored_log(reset: SnapshotPosition, group: RecoveredGroup) -> Option<Store
     Some(StoredLog { hard_state: HardState { term, vote }, doubt, reset: reset.index, entries })
 }
 
-pub(super) fn entry_from_record(record: EntryRecord) -> Option<Entry> {
+fn entry_from_record(record: EntryRecord) -> Option<Entry> {
     let EntryRecord { term, index, timestamp, kind, payload } = record;
     let kind = match kind {
         0 => EntryKind::Command,

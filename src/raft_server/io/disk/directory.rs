@@ -14,6 +14,9 @@ use sunstar_wal::{EndMark, SegmentId};
 use crate::parts::StorageError;
 
 pub(super) const MARKER_FILE_NAME: &str = "raft-host";
+/// A file that only holds space. Freeing the log takes a new snapshot file or marker, even on a disk with no free byte.
+const RESERVE_FILE_NAME: &str = "reserve";
+const RESERVE_BYTES: usize = 256 << 10;
 const TEMP_SUFFIX: &str = ".tmp";
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(10);
 
@@ -111,7 +114,7 @@ impl Directory {
                 listing.has_marker_file = true;
             } else if name == EndMark::FILE_NAME {
                 listing.has_end_mark = true;
-            } else if name != "lost+found" {
+            } else if name != "lost+found" && name != RESERVE_FILE_NAME {
                 listing.foreign_files.push(name);
             }
         }
@@ -135,13 +138,36 @@ impl Directory {
     /// Replaces a small file durably: after a crash it is the old one or the new one.
     pub(super) fn replace_file(&self, path: &Path, bytes: &[u8]) -> Result<(), StorageError> {
         let temporary = temp_path(path);
-        let written = File::create(&temporary)
-            .and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()));
+        let written = self.with_reserve(|| {
+            File::create(&temporary)
+                .and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()))
+        });
         if let Err(error) = written {
             _ = fs::remove_file(&temporary);
             return Err(io_error("write", &temporary)(error));
         }
         self.rename(&temporary, path)
+    }
+
+    /// Runs `write`. If the disk is full, gives up the reserve and runs it again.
+    pub(super) fn with_reserve<T>(&self, write: impl Fn() -> io::Result<T>) -> io::Result<T> {
+        match write() {
+            Err(error)
+                if is_disk_full(&error)
+                    && self.remove(&self.path.join(RESERVE_FILE_NAME)).is_ok() =>
+            {
+                write()
+            }
+            written => written,
+        }
+    }
+
+    /// Takes as much of the reserve's space as the disk has.
+    pub(super) fn refill_reserve(&self) {
+        let path = self.path.join(RESERVE_FILE_NAME);
+        if !fs::metadata(&path).is_ok_and(|it| it.len() >= RESERVE_BYTES as u64) {
+            _ = fs::write(path, vec![0; RESERVE_BYTES]);
+        }
     }
 
     /// Renames an already synced file, and syncs the directory.
@@ -203,7 +229,7 @@ pub(super) fn is_out_of_space(error: &StorageError) -> bool {
     matches!(error, StorageError::Io { source, .. } if is_disk_full(source))
 }
 
-fn create_dir_durably(path: &Path) -> Result<(), StorageError> {
+pub(super) fn create_dir_durably(path: &Path) -> Result<(), StorageError> {
     let Some(parent) = path.parent().filter(|_| !path.exists()) else { return Ok(()) };
     create_dir_durably(parent)?;
     match fs::create_dir(path) {
@@ -214,7 +240,7 @@ fn create_dir_durably(path: &Path) -> Result<(), StorageError> {
     }
 }
 
-fn sync_directory(directory: &Path) -> Result<(), StorageError> {
+pub(super) fn sync_directory(directory: &Path) -> Result<(), StorageError> {
     File::open(directory).and_then(|it| it.sync_all()).map_err(io_error("sync", directory))
 }
 

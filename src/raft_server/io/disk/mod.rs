@@ -5,7 +5,7 @@
 //!  DiskStorage ─▶ journal ─▶ io_uring, O_DIRECT   ╎
 //!       │            ├─▶ end_mark ────────────────╎─▶ the file that says how far the log was durable
 //!       │            └─▶ spares ──────────────────╎─▶ segment files and the marker
-//!       └───────▶ snapshot ───────────────────────╎─▶ snapshot files, and spilled entries
+//!       └───────▶ snapshot ───────────────────────╎─▶ snapshot files, and trailing logs
 //! ```
 //!
 //! On `epoll`, a fourth thread makes the journal's writes.
@@ -27,9 +27,9 @@ mod recovery;
 mod segment;
 mod snapshot;
 mod spares;
-mod spill;
 #[cfg(test)]
 mod tests;
+mod trail;
 mod worker;
 
 use std::cell::Cell;
@@ -47,7 +47,7 @@ use self::options::Options;
 use self::snapshot::SnapshotFiles;
 pub use self::snapshot::{DiskSnapshotReader, DiskSnapshotWriter};
 use super::runtime::{executor_stall_watchdog, spawn_detached};
-use crate::parts::{Entry, Record, Spill, Storage, StorageError, StoredLog};
+use crate::parts::{Record, Storage, StorageError, StoredLog, TrailPart};
 
 /// Keeps a host's logs and snapshots in one directory.
 ///
@@ -133,13 +133,23 @@ impl Storage for DiskStorage {
     }
 
     async fn remove_snapshot(&self, group: GroupId) -> Result<(), StorageError> {
-        self.snapshots.remove(group).await
+        self.snapshots.run(move |it| it.remove(&it.snapshot_path(group))).await
     }
 
-    async fn spill(&self, entries: Vec<Entry>) -> Result<Option<Box<dyn Spill>>, StorageError> {
-        let mut file = self.snapshots.create_spill_file().await?;
-        file.write_entries(entries).await?;
-        Ok(Some(Box::new(file)))
+    async fn write_trail(&self, part: TrailPart, bytes: Vec<u8>) -> Result<bool, StorageError> {
+        self.snapshots.run(move |it| trail::write(it, part, &bytes)).await.map(|()| true)
+    }
+
+    async fn read_trail(&self, part: TrailPart) -> Result<Vec<u8>, StorageError> {
+        self.snapshots.run(move |it| trail::read(it, part)).await
+    }
+
+    async fn list_trail(&self, group: GroupId) -> Result<Vec<TrailPart>, StorageError> {
+        self.snapshots.run(move |it| trail::list(it, group)).await
+    }
+
+    async fn remove_trail(&self, part: TrailPart) -> Result<(), StorageError> {
+        self.snapshots.run(move |it| trail::remove(it, part)).await
     }
 
     async fn close(self) -> Result<(), StorageError> {

@@ -17,7 +17,6 @@ use sunstar_base::GroupId;
 use sunstar_wal::{BLOCK, LogOwner, SnapshotError, SnapshotHeader};
 
 use super::directory::{Directory, damaged_error, io_error, is_out_of_space};
-use super::spill::SpillFile;
 use super::worker::WorkerThread;
 use crate::parts::{CHUNK_BYTES_MAX, SnapshotReader, SnapshotWriter, StorageError};
 
@@ -70,9 +69,11 @@ impl SnapshotFiles {
             outcome_sender: AssertUnwindSafe(self.outcome_sender.clone()),
         };
         let created = self.worker.run(move |()| {
-            let _lock = directory;
-            let file = File::create(&path).map_err(io_error("create", &path))?;
-            file.write_all_at(&header, 0).map_err(io_error("write", &path)).map(|()| file)
+            let file = directory
+                .with_reserve(|| File::create(&path))
+                .map_err(io_error("create", &path))?;
+            let written = directory.with_reserve(|| file.write_all_at(&header, 0));
+            written.map_err(io_error("write", &path)).map(|()| file)
         });
         writer.file = Some(created.await.inspect_err(|error| writer.report_no_space(error))?);
         Ok(writer)
@@ -104,16 +105,13 @@ impl SnapshotFiles {
         }))
     }
 
-    pub(super) async fn remove(&self, group: GroupId) -> Result<(), StorageError> {
+    /// Runs a blocking call on the thread of the snapshots.
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&Directory) -> Result<T, StorageError> + Send + 'static,
+    ) -> Result<T, StorageError> {
         let directory = Directory::upgrade_weak(&self.directory)?;
-        self.worker.run(move |()| directory.remove(&directory.snapshot_path(group))).await
-    }
-
-    pub(super) async fn create_spill_file(&self) -> Result<SpillFile, StorageError> {
-        let directory = Directory::upgrade_weak(&self.directory)?;
-        let path = directory
-            .temp_snapshot_path(GroupId(0), self.next_temp_id.replace(self.next_temp_id.get() + 1));
-        SpillFile::create(directory, self.worker.clone(), path).await
+        self.worker.run(move |()| call(&directory)).await
     }
 
     /// Waits until the worker has finished the jobs queued by dropped snapshot writers and readers.
@@ -165,14 +163,14 @@ impl SnapshotWriter for DiskSnapshotWriter {
         let path = self.path.clone();
         let directory = Weak::clone(&self.directory);
         let written = self.worker.run(move |()| {
-            let written = file
-                .write_all_at(&part, offset)
+            let (directory, write) = (directory.upgrade(), || file.write_all_at(&part, offset));
+            let written = directory
+                .as_ref()
+                .map_or_else(write, |it| it.with_reserve(write))
                 .and_then(|()| if needs_sync { sync_and_drop_cache(&file) } else { Ok(()) });
             // Delete the partial snapshot at once, as it may have filled the disk. Even deleting spare log segments
             // needs a free block, to update the segment list.
-            if written.is_err()
-                && let Some(_lock) = directory.upgrade()
-            {
+            if written.is_err() && directory.is_some() {
                 _ = fs::remove_file(path);
             }
             written.map(|()| file)
@@ -187,8 +185,9 @@ impl SnapshotWriter for DiskSnapshotWriter {
         let (file, footer, offset) = (self.take_file()?, self.encoder.encode_footer(), self.length);
         let (path, group) = (self.path.clone(), self.group);
         let committed = self.worker.run(move |()| {
-            let written =
-                file.write_all_at(&footer, offset).and_then(|()| sync_and_drop_cache(&file));
+            let written = directory
+                .with_reserve(|| file.write_all_at(&footer, offset))
+                .and_then(|()| sync_and_drop_cache(&file));
             written.map_err(io_error("write", &path))?;
             directory.rename(&path, &directory.snapshot_path(group))
         });
@@ -205,7 +204,8 @@ impl Drop for DiskSnapshotWriter {
         let (path, file) = (std::mem::take(&mut self.path), self.file.take());
         drop(self.worker.queue_job(move |()| {
             _ = fs::remove_file(path);
-            drop((file, directory));
+            drop(file);
+            directory.refill_reserve();
         }));
     }
 }

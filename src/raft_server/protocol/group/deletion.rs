@@ -28,7 +28,7 @@ impl Deletion {
         report: JobResult,
     ) -> Result<(), Reason> {
         match report {
-            JobResult::LoadGroup(Ok(Some((snapshot, logs)))) => {
+            JobResult::LoadGroup(Ok(Some((snapshot, logs, _)))) => {
                 let tombstone = tombstone_of(snapshot.header, logs);
                 let SnapshotHeader { founding_record, roster, .. } = &tombstone;
                 let founders = &founding_record.config.members;

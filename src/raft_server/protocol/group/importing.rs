@@ -62,7 +62,7 @@ impl Importer {
         report: JobResult,
     ) -> Result<(), Reason> {
         let stored = match report {
-            JobResult::LoadGroup(loaded) => loaded?.map(|(snapshot, _)| snapshot),
+            JobResult::LoadGroup(loaded) => loaded?.map(|(snapshot, ..)| snapshot),
             JobResult::SaveSnapshot(saved) => Some(saved?),
             _ => unreachable!("an import has no other jobs"),
         };

@@ -7,9 +7,9 @@ use sunstar_raft::{
     Stored,
 };
 
-use super::state::spills::SpilledEntries;
+use super::state::trail::{Trail, cost};
 use crate::api::status::LaneStatus;
-use crate::parts::{Record, StorageError, StoredLog};
+use crate::parts::{Record, StorageError, StoredLog, TrailPart};
 use crate::protocol::context::Context;
 use crate::protocol::payload::Payload;
 use crate::protocol::roster::{FoundingRecord, PLACEHOLDER_INCARNATION};
@@ -21,7 +21,7 @@ pub(super) struct Lane {
     pub log: GroupId,
     pub raft: Raft,
     pub output: Output,
-    pub spilled_entries: SpilledEntries,
+    pub trail: Trail,
     /// The term of the last entry that Raft handed out as committed.
     pub committed_term: Term,
     /// This log's Raft configuration, counting only the entries already merged with those of the group's other logs.
@@ -54,6 +54,7 @@ impl Lane {
         header: &SnapshotHeader,
         log: GroupId,
         stored: StoredLog,
+        parts: Vec<TrailPart>,
     ) -> Result<Self, StorageError> {
         let number = u16::try_from(log.lane()).expect("a lane's number fits its bits");
         let snapshot = snapshot_meta(&header.founding_record, &header.cut.lanes[&log]);
@@ -64,11 +65,18 @@ impl Lane {
                 format!("it ends at entry {}, but its log begins after {start}", snapshot.index);
             return Err(StorageError::damaged(format!("the snapshot of {}", log.base()), detail));
         }
-        let entries = entries_after(&snapshot, entries);
-        let SnapshotMeta { index, term, .. } = snapshot;
-        let record =
-            if entries.is_empty() { Record::Reset { index, term } } else { Record::Trim(index) };
-        context.write_queue.stage(log, record);
+        let (covered, entries) = split_at_snapshot(&snapshot, entries);
+        if covered.is_empty() {
+            let SnapshotMeta { index, term, .. } = snapshot;
+            let record = if entries.is_empty() {
+                Record::Reset { index, term }
+            } else {
+                Record::Trim(index)
+            };
+            context.write_queue.stage(log, record);
+        }
+        let identity = header.founding_record.unique_id;
+        let trail = Trail::recover(context.trail_bytes.clone(), identity, parts, covered);
         let config = RaftConfig {
             incarnation: Some(PLACEHOLDER_INCARNATION),
             seed: context.random.u64(..),
@@ -88,12 +96,16 @@ impl Lane {
         let last_change_index = entries.iter().rfind(|entry| is_membership_change(entry));
         let last_change_index = last_change_index.map_or(Index::ZERO, |entry| entry.index);
         let stored = Stored { hard_state, snapshot, entries, doubt };
+        let mut raft = Raft::with_life(context.now, config, stored, context.random.u64(..));
+        if let Some(length) = context.config.lease_length {
+            raft = raft.with_lease_length(length.into());
+        }
         Ok(Self {
             number,
             log,
-            raft: Raft::with_life(context.now, config, stored, context.random.u64(..)),
+            raft,
             output: Output::default(),
-            spilled_entries: SpilledEntries::default(),
+            trail,
             committed_term,
             config_at_last_merged_entry,
             last_change_index,
@@ -132,6 +144,11 @@ impl Lane {
             context.write_queue.stage(self.log, Record::Reset { index, term });
         }
         context.write_queue.stage(self.log, Record::Trim(index));
+    }
+
+    pub(super) fn bytes_in_memory(&self) -> u64 {
+        let older = self.trail.recent().iter().take_while(|it| it.index < self.raft.first_index());
+        self.raft.entries_bytes() as u64 + older.map(cost).sum::<u64>()
     }
 
     pub(super) fn is_leader(&self) -> bool {
@@ -189,11 +206,15 @@ pub(super) fn to_merge_entry(entry: Entry) -> merge::Entry {
     merge::Entry { index, term, timestamp, content }
 }
 
-/// Returns the stored entries that follow a snapshot. A snapshot can be durable before the log's last writes, so a log
-/// that lacks the snapshot's last entry is stale and is discarded.
-pub(super) fn entries_after(snapshot: &SnapshotMeta, mut entries: Vec<Entry>) -> Vec<Entry> {
+/// Splits the stored entries into those that a snapshot covers and those after it. A snapshot can be durable before the
+/// log's last writes, so a log that lacks the snapshot's last entry is stale and is discarded.
+pub(super) fn split_at_snapshot(
+    snapshot: &SnapshotMeta,
+    mut entries: Vec<Entry>,
+) -> (Vec<Entry>, Vec<Entry>) {
     let covered = entries.partition_point(|entry| entry.index <= snapshot.index);
     let last = entries[..covered].last();
     let follows = last.is_none_or(|it| (it.index, it.term) == (snapshot.index, snapshot.term));
-    if follows { entries.split_off(covered) } else { Vec::new() }
+    let after = entries.split_off(covered);
+    if follows { (entries, after) } else { (Vec::new(), Vec::new()) }
 }

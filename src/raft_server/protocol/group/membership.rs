@@ -12,8 +12,8 @@
 
 use std::collections::BTreeSet;
 
-use sunstar_base::{NodeId, Term, Time};
-use sunstar_raft::{Configuration, Doubt, Input};
+use sunstar_base::{Bytes, NodeId, Term, Time};
+use sunstar_raft::{Configuration, Doubt, Input, WaitFor};
 
 use super::commands::PendingReply;
 use super::lane::Lane;
@@ -30,6 +30,8 @@ use crate::protocol::roster::{MembershipChange, Roster, raft_config};
 
 /// The interval between Raft ticks on a server that was removed from its group, in election timeouts.
 const REMOVED_TICK_ELECTION_TIMEOUTS: u64 = 60;
+/// The most vetoes that are kept for joining hosts, which may never ask again.
+const JOIN_VETOES_MAX: usize = 64;
 
 impl Replica {
     pub(super) fn apply_change(
@@ -123,6 +125,7 @@ impl Replica {
         }
         (0..self.lanes.len()).for_each(|at| self.move_leader(context, at));
         self.answer_change_waiters(context);
+        self.await_configuration_commit(context);
         if context.now >= self.membership_state.next_query_at && self.needs_group_info(own) {
             (self.membership_state.next_query_at, self.membership_state.suspects_removal) =
                 (context.after_election_timeouts(1), false);
@@ -188,6 +191,24 @@ impl Replica {
         }
     }
 
+    /// Proposes an empty entry behind a configuration that a caller here waits for. A leader reports a commit at once
+    /// only to the proposer, and otherwise with its next heartbeat. With several lanes, followers count for themselves.
+    fn await_configuration_commit(&mut self, context: &Context) {
+        if !self.membership_state.waiters.is_empty()
+            && let [lane] = &self.lanes[..]
+            && let index = lane.raft.configuration_index()
+            && index
+                > lane.raft.commit_index().max(self.membership_state.awaited_configuration_index)
+            && lane.forwards_proposals()
+        {
+            self.membership_state.awaited_configuration_index = index;
+            let stamp = self.next_timestamp(context, 0);
+            let Lane { raft, output, .. } = &mut self.lanes[0];
+            // No batch of commands has the attempt number 0.
+            raft.submit(context.now, stamp, Bytes::new(), WaitFor::Committed, 0, output);
+        }
+    }
+
     /// Whether to ask other members for the current membership, because a removed member may get no more entries.
     fn needs_group_info(&self, own: NodeId) -> bool {
         let is_leaderless = self.lanes.iter().any(|lane| lane.raft.leader().is_none());
@@ -236,13 +257,19 @@ impl Replica {
         if let Err(error) = tried.and(context.check_address(&joiner.address.into())) {
             return context.warn_throttled(format_args!("{node} cannot join {group}: {error}"));
         }
-        let vetoed = context.last_join_veto.clone();
-        if let Some(text) = vetoed.take() {
-            context.warn_throttled(format_args!("{text}"));
+        let vetoes = self.membership_state.join_vetoes.clone();
+        for (_, text) in vetoes.borrow_mut().extract_if(.., |(vetoed, _)| *vetoed == node) {
+            let veto = Reason::Vetoed(text.clone());
+            context.warn_throttled(format_args!("{node} cannot join {group}: {veto}"));
+            context.outbox.reply(joiner, group, &HostMsg::JoinVetoed(text));
         }
         let done = move |result| {
-            if let Err(Error::Rejected(veto @ Reason::Vetoed(_))) = result {
-                vetoed.set(Some(format!("{node} cannot join {group}: {veto}")));
+            if let Err(Error::Rejected(Reason::Vetoed(text))) = result {
+                let mut vetoes = vetoes.borrow_mut();
+                if vetoes.len() == JOIN_VETOES_MAX {
+                    vetoes.remove(0);
+                }
+                vetoes.push((node, text));
             }
         };
         let payload = PayloadBuf::from_change(&change, None);

@@ -12,11 +12,11 @@ mod batch_delay;
 mod commands;
 mod deletion;
 mod exporting;
+mod fetching;
 mod first_election;
 mod importing;
 mod lane;
 mod leaders;
-mod log_retention;
 mod machine_check;
 mod membership;
 mod pending_work;
@@ -26,11 +26,11 @@ mod replica;
 mod salvage;
 mod seeker;
 mod snapshots;
-mod spilling;
 mod state;
 mod status;
 mod subscriber;
 mod time;
+mod trail;
 mod transfers;
 
 use std::cell::OnceCell;
@@ -73,6 +73,8 @@ pub(super) struct Group {
     stop_reason: Rc<OnceCell<Reason>>,
     /// The deadline that is registered for this group in the host's timer heap.
     pub timer_deadline: Time,
+    /// When a server that has stopped waits no longer for its state machine's snapshots, which may take hours.
+    pub abandons_snapshots_at: Time,
 }
 
 enum Stage {
@@ -170,6 +172,7 @@ impl Group {
             event_subscribers: Vec::new(),
             stop_reason,
             timer_deadline: NEVER,
+            abandons_snapshots_at: NEVER,
         }
     }
 
@@ -350,7 +353,8 @@ impl Group {
             (Stage::Initializing { machine, initial_state }, JobResult::SaveSnapshot(saved)) => {
                 let (machine, logs) = (machine.clone(), initial_state.new_empty_raft_logs());
                 let description = initial_state.group_info.take();
-                let replica = saved.and_then(|it| Replica::new(context, machine, it, logs));
+                let replica =
+                    saved.and_then(|it| Replica::new(context, machine, (it, logs, Vec::new())));
                 replica.map(|mut replica| {
                     if let Some(description) = description {
                         replica.adopt_newer_peer_group_info(context, description);
@@ -360,7 +364,7 @@ impl Group {
             }
             (Stage::Salvaging(machine), JobResult::LoadGroup(loaded)) => {
                 loaded.and_then(|loaded| {
-                    let (snapshot, logs) =
+                    let (snapshot, logs, _) =
                         loaded.filter(|it| !it.0.is_tombstone()).ok_or(Reason::NothingStored)?;
                     salvage::replay_logs(&**machine, &snapshot.header, logs)
                         .and(Err(Reason::Stopped))
@@ -385,15 +389,15 @@ impl Group {
             // Remove leftover logs, because a deletion or an import may have been interrupted.
             self.backlog.stage_raft_log_removal(context, LANES_MAX);
         }
-        let next = if let Some((snapshot, logs)) = loaded {
-            let founded = snapshot.header.founding_record.config.lanes;
+        let next = if let Some(loaded) = loaded {
+            let founded = loaded.0.header.founding_record.config.lanes;
             if let Bootstrap::Create(founding) = discovery.bootstrap()
                 && founding.lanes != founded
             {
                 let asked = founding.lanes;
                 return Err(Reason::Config(ConfigError::LanesDiffer { founded, asked }));
             }
-            let mut replica = Replica::new(context, machine, snapshot, logs)?;
+            let mut replica = Replica::new(context, machine, loaded)?;
             replica.address_hints = discovery.bootstrap().contact_addresses();
             Stage::Running(Box::new(replica))
         } else {
@@ -436,11 +440,8 @@ impl Group {
         }
         let timeout = match &self.stage {
             Stage::Running(_) if context.write_queue.is_disk_full() => Reason::DiskFull,
-            Stage::Running(replica) if !replica.awaits_founders() => Reason::TimedOut,
-            Stage::Discovering { discovery, .. } => discovery
-                .members_at_deletion(context)
-                .cloned()
-                .map_or(Reason::NotFound, Reason::Moved),
+            Stage::Running(replica) => replica.timeout_reason(context),
+            Stage::Discovering { discovery, .. } => discovery.timeout_reason(context),
             _ => Reason::NotFound,
         };
         let has_expired = self.backlog.commands.expire(context.now, &timeout)
@@ -512,6 +513,7 @@ impl Group {
             replica.announce_stop(context);
         }
         self.cancel_work(&reason);
+        self.abandons_snapshots_at = context.after_election_timeouts(1);
         self.backlog.request_log_flush(context);
     }
 

@@ -80,6 +80,22 @@ impl Replica {
         self.newest_roster().is_first_after_import() && !self.has_membership_converged()
     }
 
+    /// Returns why a request has timed out. After a restart, an imported group seems to await its founders until a
+    /// majority has committed its log again.
+    pub(super) fn timeout_reason(&self, context: &Context) -> Reason {
+        if !self.awaits_founders() {
+            return Reason::TimedOut;
+        }
+        let voters = &self.newest_roster().members.voters;
+        let have_joined = |lane: &Lane| lane.raft.configuration().voters.iter().eq(voters.keys());
+        let reachable = voters.keys().filter(|&&node| self.can_reach(context, node)).count();
+        if self.lanes.iter().all(have_joined) || 2 * reachable <= voters.len() {
+            Reason::TimedOut
+        } else {
+            Reason::NotFound
+        }
+    }
+
     /// Whether a membership or leader change may be proposed now. Such changes go to the first of the group's Raft logs.
     fn may_propose_change(
         &self,

@@ -2,8 +2,8 @@
 //!
 //! A group with one leader is a merge of one lane, so there is one path for both.
 //!
-//! Commands are executed in `applying`. The members and leaders are in `membership`, and snapshots in `snapshots` and
-//! `transfers`.
+//! Commands are executed in `applying`. The members and leaders are in `membership`, and snapshots in `snapshots`,
+//! `transfers` and `fetching`. `trail` keeps the log for members that lag.
 
 use std::rc::Rc;
 
@@ -19,16 +19,16 @@ use super::state::membership::MembershipState;
 use super::state::snapshots::SnapshotState;
 use crate::api::error::Reason;
 use crate::api::members::Address;
-use crate::parts::{Record, StoredLog};
+use crate::parts::Record;
 use crate::protocol::context::Context;
 use crate::protocol::deadline::NEVER;
 use crate::protocol::frame::{GroupMsg, HostMsg, SenderInfo};
+use crate::protocol::jobs::LoadedGroup;
 use crate::protocol::journal::PostWriteAction;
 use crate::protocol::machine::Machine;
 use crate::protocol::payload::Payload;
 use crate::protocol::peers::PeerEvent;
 use crate::protocol::roster::{FoundingRecord, Roster};
-use crate::protocol::snapshot::StoredSnapshot;
 
 const MERGE_CONFIG: MergeConfig =
     MergeConfig { clock_ahead_max: Micros::from_secs(1), backlog_bytes_max: 32 << 20 };
@@ -62,8 +62,7 @@ impl Replica {
     pub(super) fn new(
         context: &mut Context,
         machine: Rc<dyn Machine>,
-        snapshot: StoredSnapshot,
-        logs: Vec<StoredLog>,
+        (snapshot, logs, parts): LoadedGroup,
     ) -> Result<Self, Reason> {
         let header = &snapshot.header;
         for (node, address) in header.roster.addresses() {
@@ -72,7 +71,8 @@ impl Replica {
         let mut lanes = Vec::new();
         for (&log, stored) in header.cut.lanes.keys().zip(logs) {
             stored.entries.iter().for_each(|entry| learn_addresses(context, entry));
-            lanes.push(Lane::new(context, header, log, stored).map_err(Reason::Storage)?);
+            let parts = parts.iter().copied().filter(|part| part.log == log).collect();
+            lanes.push(Lane::new(context, header, log, stored, parts).map_err(Reason::Storage)?);
         }
         let mut replica = Self {
             id: header.cut.newest.base(),
@@ -187,6 +187,14 @@ impl Replica {
             GroupMsg::FetchProgress { transfer_id, chunk_count } => {
                 self.record_fetch_progress(context, from, transfer_id, chunk_count);
             }
+            GroupMsg::TransferEnded { transfer_id, has_failed } => {
+                self.handle_transfer_ended(transfer_id, has_failed);
+            }
+            GroupMsg::CommonIndex { lane, index } => {
+                if let Some(lane) = self.lanes.get_mut(usize::from(lane)) {
+                    lane.trail.common_index = index;
+                }
+            }
             GroupMsg::ChangeDenied { proposal_id, denial } => {
                 work.commands.fail_denied(proposal_id, &denial.into());
             }
@@ -201,11 +209,12 @@ impl Replica {
             GroupMsg::SnapshotOffer { lane, lane_index, merged_index } => {
                 self.handle_snapshot_offer(context, work, from, lane, lane_index, merged_index);
             }
-            GroupMsg::FetchChunk { transfer_id, sequence } => {
-                self.serve_chunk_request(context, from, transfer_id, sequence);
+            GroupMsg::FetchChunk { transfer_id, sequence, further_count } => {
+                let end = sequence.saturating_add(further_count).saturating_add(1);
+                self.serve_chunk_request(context, from, transfer_id, sequence..end);
             }
             GroupMsg::SnapshotChunk { transfer_id, sequence, bytes } => {
-                return self.handle_chunk(context, work, (transfer_id, sequence), bytes);
+                return self.handle_chunk(context, work, transfer_id, sequence, bytes);
             }
         }
         Ok(())
@@ -226,6 +235,7 @@ impl Replica {
                     if lane.raft.config().preferred_leader == Some(node) {
                         lane.leader_transfer_at = context.after_election_timeouts(2);
                     }
+                    lane.trail.announced_index = None;
                     Input::PeerUp { peer: node, incarnation: boot_id }
                 }
                 PeerEvent::Down(peer) => Input::PeerDown { peer },
@@ -392,7 +402,7 @@ impl Replica {
         for request in requests {
             self.offer_snapshot(context, at, request.to);
         }
-        self.read_spilled(context, work, at);
+        self.read_trail(context, work, at);
     }
 
     /// Appends empty entries to the group's idle Raft logs (lanes), since an entry is applied only once every log has
@@ -415,12 +425,13 @@ impl Replica {
             let reminder =
                 lane.timestamp_advance_reminder.take().filter(|&(lacked, _)| lacked > last);
             let Some(target_timestamp) = wanted else { continue };
-            if lane.propose_empty(context.now, target_timestamp) {
+            // A new or repaired member is still copying the lane, so it cannot tell whether the lane is idle.
+            if lane.propose_empty(context.now, target_timestamp) || lane.raft.doubt().is_some() {
                 continue;
             }
             let is_due = reminder.is_some_and(|(_, at)| at <= context.now);
-            let next = (target_timestamp, context.now + context.heartbeat_interval);
-            lane.timestamp_advance_reminder = reminder.filter(|_| !is_due).or(Some(next));
+            let next = || Some((target_timestamp, context.now + reminder_delay(context)));
+            lane.timestamp_advance_reminder = reminder.filter(|_| !is_due).or_else(next);
             if let Some(leader) = lane.raft.leader().filter(|_| is_due && !lane.is_leader()) {
                 let body = GroupMsg::AdvanceLane { lane: lane.number, target_timestamp };
                 self.send(context, leader, body);
@@ -468,6 +479,13 @@ impl Replica {
         self.membership_state.fail_waiters(reason);
         self.snapshots.close(reason);
     }
+}
+
+/// How long a follower waits before it reminds the leader of an idle lane. The entry that the leader must see may need
+/// several round trips to reach it, while the window of its link grows.
+fn reminder_delay(context: &Context) -> Micros {
+    let transit = 4 * context.outbox.longest_round_trip().0;
+    Micros(context.heartbeat_interval.0 + transit.min(context.election_timeout.0 / 2))
 }
 
 /// Records member addresses from an uncommitted entry, because committing it may need those members' votes.

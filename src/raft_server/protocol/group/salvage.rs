@@ -4,7 +4,7 @@
 
 use sunstar_raft::{Entry, EntryKind};
 
-use super::lane::{entries_after, snapshot_meta};
+use super::lane::{snapshot_meta, split_at_snapshot};
 use crate::api::error::Reason;
 use crate::api::machine::Position;
 use crate::parts::StoredLog;
@@ -42,7 +42,7 @@ pub(super) fn replay_logs(
 pub(super) fn unapplied_entries(header: &SnapshotHeader, logs: Vec<StoredLog>) -> Vec<Entry> {
     let lanes = header.cut.lanes.values().zip(logs);
     merge_entries(lanes.flat_map(|(point, log)| {
-        entries_after(&snapshot_meta(&header.founding_record, point), log.entries)
+        split_at_snapshot(&snapshot_meta(&header.founding_record, point), log.entries).1
     }))
 }
 

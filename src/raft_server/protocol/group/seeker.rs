@@ -42,6 +42,8 @@ pub(super) struct GroupDiscovery {
     group_info: Option<GroupInfo>,
     /// The group's remaining members, as this host recorded them when it deleted its replica.
     members_at_deletion: Option<Members>,
+    /// Why the group's state machine last refused to admit this host.
+    veto: Option<String>,
 }
 
 /// The initial state that a server stores before it participates in a group.
@@ -63,6 +65,7 @@ impl GroupDiscovery {
             next_query_at: Time(0),
             group_info: None,
             members_at_deletion: None,
+            veto: None,
         }
     }
 
@@ -94,8 +97,14 @@ impl GroupDiscovery {
         check_founder(context, &founding.members)
     }
 
+    /// Returns why a request has timed out during the search.
+    pub(super) fn timeout_reason(&self, context: &Context) -> Reason {
+        let moved = self.members_at_deletion(context).cloned().map(Reason::Moved);
+        moved.or_else(|| self.veto.clone().map(Reason::Vetoed)).unwrap_or(Reason::NotFound)
+    }
+
     /// If this host deleted its replica and must not create the group anew, returns the members at the deletion.
-    pub(super) fn members_at_deletion(&self, context: &Context) -> Option<&Members> {
+    fn members_at_deletion(&self, context: &Context) -> Option<&Members> {
         let has_left =
             |members: &Members| members.address(context.node()) != Some(&context.config.address);
         self.members_at_deletion
@@ -128,6 +137,12 @@ impl GroupDiscovery {
             (HostMsg::Uninitialized(Some(InitialConfig { members, lanes })), Some(_)) => {
                 let error = ConfigError::FoundersDiffer { node: sender.node, members, lanes };
                 return Err(Reason::Config(error));
+            }
+            (HostMsg::JoinVetoed(text), None) => {
+                context.warn_throttled(format_args!(
+                    "{group} has vetoed this host's admission: {text}"
+                ));
+                self.veto = Some(text);
             }
             (HostMsg::GroupInfo(description), _) => {
                 let members = &description.roster.members;

@@ -28,6 +28,8 @@ impl Replica {
 
     pub(super) fn advance_snapshots(&mut self, context: &mut Context, work: &mut Backlog) {
         self.advance_transfers(context, work);
+        self.advance_fetch(context);
+        self.advance_trails(context, work);
         let snapshots = &mut self.snapshots;
         let stored = snapshots.stored_snapshot.header.cut.index;
         let requests = &mut snapshots.waiters;
@@ -85,17 +87,21 @@ impl Replica {
                 return Ok(());
             }
             JobResult::SendSnapshot(Err(reason)) => {
-                tracing::error!(node = %context.node(), group = %self.id, "replacing the snapshot: {reason}");
-                self.snapshots.is_unreadable = true;
+                tracing::error!(node = %context.node(), group = %self.id, "cannot send a snapshot: {reason}");
+                self.snapshots.is_unreadable = self.machine.stored().is_none();
                 self.snapshots.counts.failed += 1;
                 return Ok(());
             }
-            JobResult::SpillEntries(at, spill) => {
-                self.on_spilled(context, at, spill);
+            JobResult::WriteTrail(at, part) => {
+                self.on_trail_written(context, at, part);
                 return Ok(());
             }
-            JobResult::ReadSpilledEntries(at, request, entries) => {
-                self.on_spilled_entries_read(context, at, request, entries);
+            JobResult::RemoveTrail(at) => {
+                self.on_trail_job_done(context, at);
+                return Ok(());
+            }
+            JobResult::ReadTrail(at, request, entries) => {
+                self.lanes[at].on_trail_read(context, request, entries);
                 return Ok(());
             }
             JobResult::LoadGroup(_) | JobResult::RemoveSnapshot(_) => {
@@ -141,6 +147,9 @@ impl Replica {
             machine.install();
             self.machine_count_at_start = 0;
             self.snapshots.counts.installed += 1;
+            self.snapshots.failed_senders.clear();
+            // The leader repeats its offer until it learns of this snapshot.
+            self.snapshots.next_fetch_at = context.after_election_timeouts(1);
             self.apply_state.abandon_entry(&Reason::SnapshotInstalled);
             (self.applied_count, self.roster) = (header.command_count, header.roster.clone());
             self.snapshots.log_bytes_since_snapshot = 0;
@@ -155,7 +164,7 @@ impl Replica {
         self.snapshots.is_unreadable = false;
         for at in 0..self.lanes.len() {
             if !self.skip_to_snapshot(context, at) {
-                self.compact(context, work, at, &previous);
+                self.compact(context, at, &previous);
             }
         }
     }
@@ -181,6 +190,7 @@ impl Replica {
         // Do not write the entries after the snapshot again. They are already on disk, and a crash between resetting
         // the log and rewriting them would lose them.
         lane.output.entries.clear();
+        lane.trail.clear();
         if follows {
             lane.trim_stored_log(context, index, term);
         } else {
@@ -190,7 +200,7 @@ impl Replica {
         true
     }
 
-    fn compact(&mut self, context: &mut Context, work: &mut Backlog, at: usize, previous: &Cut) {
+    fn compact(&mut self, context: &mut Context, at: usize, previous: &Cut) {
         let lane = &self.lanes[at];
         let point = &self.snapshots.stored_snapshot.header.cut.lanes[&lane.log];
         let snapshot = snapshot_meta(&self.founding_record, point);
@@ -199,24 +209,22 @@ impl Replica {
         if snapshot.index > lane.raft.applied_index() {
             return;
         }
+        self.extend_trail(context, at, snapshot.index);
+        let lane = &self.lanes[at];
         let followers =
             lane.raft.configuration().members().filter(|&it| self.can_reach(context, it));
         let slowest = followers.filter_map(|node| lane.raft.match_index(node)).min();
-        // Keep entries for lagging followers: back to the previous snapshot at most, or to one that is being fetched.
+        // Raft keeps the entries for followers that lag a little: back to the previous snapshot at most.
         let lagging = slowest.map(|index| index.max(previous.lanes[&lane.log].index));
-        let fetching = self.retention_index(context, lane);
-        let is_on_disk = self.machine.stored().is_some();
-        // With an on-disk state machine, do not free the last entry that the snapshot covers. The next snapshot
-        // transfer may have to spill the in-memory log to disk, starting with that entry.
-        let last_freed = Index(snapshot.index.0.saturating_sub(is_on_disk.into()));
-        let trailing = retained_tail_start(lane, snapshot.index, log_bytes_per_group(context) / 4)
-            .min(last_freed);
-        let keep_from = fetching.into_iter().chain(lagging).fold(trailing, Index::min).next();
-        lane.trim_stored_log(context, snapshot.index, snapshot.term);
-        self.lanes[at].step_raft(context, Input::Compacted { snapshot, keep_from });
-        if is_on_disk && fetching.is_some() {
-            self.spill_entries_to_disk(context, work, at, trailing);
+        let tail = retained_tail_start(lane, snapshot.index, log_bytes_per_group(context) / 4);
+        let mut keep_from = lagging.map_or(tail, |index| index.min(tail)).next();
+        // The append after a fetched snapshot names the term of its last entry. If this server has imported or fetched
+        // that snapshot itself, it lacks the entry, and only the start of Raft's log has the term.
+        let sends_stored = self.machine.stored().is_none() && self.snapshots.has_fetching_member();
+        if sends_stored && lane.trail.first_index() == Some(lane.raft.first_index()) {
+            keep_from = keep_from.min(lane.raft.first_index());
         }
+        self.lanes[at].step_raft(context, Input::Compacted { snapshot, keep_from });
     }
 }
 

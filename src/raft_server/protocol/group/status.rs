@@ -56,7 +56,8 @@ impl Replica {
         Metrics {
             applied: self.applied_count,
             unapplied_entries: self.merge.waiting() as u64,
-            log_bytes: self.lanes.iter().map(|lane| lane.raft.entries_bytes() as u64).sum(),
+            log_bytes: self.lanes.iter().map(Lane::bytes_in_memory).sum(),
+            trailing_log_bytes: self.lanes.iter().map(|lane| lane.trail.bytes()).sum(),
             leader_changes: self.lanes.iter().map(|lane| lane.leader_changes).sum(),
             snapshots_taken: counts.taken,
             snapshots_sent: counts.sent,

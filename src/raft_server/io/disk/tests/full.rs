@@ -111,3 +111,19 @@ fn a_snapshot_out_of_space_leaves_no_file_and_frees_a_spare() {
         close_storage(storage).await;
     });
 }
+
+#[test]
+fn a_snapshot_on_a_disk_without_a_free_byte_takes_the_reserve_and_restores_it() {
+    in_directory_with_timeout(async |path| {
+        let (storage, reserve) = (open_fillable_storage(path).await, path.join("reserve"));
+        for _ in 0..2 {
+            save_snapshot(&storage, GROUP, &[vec![1]]).await;
+            storage.snapshots.wait_idle().await;
+            assert!(fs::metadata(&reserve).unwrap().len() > 0);
+            let write =
+                || if reserve.exists() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) };
+            storage.directory.with_reserve(write).unwrap();
+        }
+        close_storage(storage).await;
+    });
+}

@@ -3,7 +3,7 @@
 use futures_lite::future::poll_once;
 
 use super::*;
-use crate::parts::CHUNK_BYTES_MAX;
+use crate::parts::{CHUNK_BYTES_MAX, TrailPart};
 
 const SNAPSHOT_FILE: &str = "snapshot-7.snap";
 
@@ -113,17 +113,18 @@ fn a_damaged_length_does_not_buffer_the_whole_file() {
 }
 
 #[test]
-fn spilled_entries_are_readable_from_an_unlinked_file() {
-    let sizes = [0, 7, 3 << 20, 1, 600 << 10, 600 << 10, 0];
-    let records = (5..).zip(sizes).map(|(index, bytes)| entry(2, index, bytes));
-    let entries = replay_records(records).unwrap().entries;
+fn a_trailing_log_survives_a_restart_and_leaves_no_file() {
+    let part = TrailPart::from_name(&format!("{}-9-5-6-100", GROUP.with_lane(1).0)).unwrap();
     with_new_storage(async |storage, directory| {
-        let spill = storage.spill(entries.clone()).await.unwrap().unwrap();
-        for (at, count) in [3, 2, 1, 3, 2, 1, 1].into_iter().enumerate() {
-            let found = spill.read(entries[at].index).await.unwrap();
-            assert!(found == entries[at..][..count], "from {at}");
-        }
-        assert!(!file_names(directory).iter().any(|name| name.starts_with("snapshot")));
+        assert!(storage.write_trail(part, b"xy".to_vec()).await.unwrap());
+        close_storage(storage).await;
+        fs::write(directory.join("trail-7/part.tmp"), "torn").unwrap();
+        let storage = open_storage(directory).await;
+        assert_eq!(storage.list_trail(GROUP).await.unwrap(), [part]);
+        assert_eq!(storage.read_trail(part).await.unwrap(), b"xy");
+        storage.remove_trail(part).await.unwrap();
+        assert_eq!(storage.list_trail(GROUP).await.unwrap(), []);
+        assert!(!directory.join("trail-7").exists());
         close_storage(storage).await;
     });
 }

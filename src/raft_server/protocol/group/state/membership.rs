@@ -1,6 +1,9 @@
 //! A replica's state for membership changes, and the callers that wait for them.
 
-use sunstar_base::Time;
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use sunstar_base::{Index, NodeId, Time};
 
 use crate::api::error::{Error, Reason};
 use crate::protocol::calls::Callback;
@@ -24,6 +27,10 @@ pub(crate) struct MembershipState {
     pub next_query_at: Time,
     /// The earliest time to send the membership to a non-member again.
     pub notify_ex_member_at: Time,
+    /// The vetoes of joining hosts, oldest first. Each answers that host's next request.
+    pub join_vetoes: Rc<RefCell<Vec<(NodeId, String)>>>,
+    /// The last configuration entry whose commit this server has asked to be told of.
+    pub awaited_configuration_index: Index,
     pub waiters: Vec<MembershipChangeWaiter>,
 }
 

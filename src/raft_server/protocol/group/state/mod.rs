@@ -3,5 +3,5 @@
 pub(super) mod applying;
 pub(super) mod membership;
 pub(super) mod snapshots;
-pub(super) mod spills;
+pub(super) mod trail;
 pub(super) mod transfers;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{Index, NodeId, Time};
 
-use super::transfers::{IncomingSnapshot, LaggingMember, OutgoingSnapshot};
+use super::transfers::{FetchingMember, IncomingSnapshot, OutgoingSnapshot};
 use crate::api::error::{Error, Reason};
 use crate::protocol::calls::{Callback, ExportRequest};
 use crate::protocol::context::Context;
@@ -22,7 +22,15 @@ pub(crate) struct SnapshotState {
     pub write_state: SnapshotWriteState,
     /// The followers that fetch a snapshot from here.
     pub outgoing: BTreeMap<NodeId, OutgoingSnapshot>,
-    pub lagging_members: BTreeMap<NodeId, LaggingMember>,
+    pub fetching_members: BTreeMap<NodeId, FetchingMember>,
+    /// The members that could not send this one a snapshot, since it last installed one or backed off.
+    pub failed_senders: Vec<NodeId>,
+    /// The time before which offers of a snapshot are ignored.
+    pub next_fetch_at: Time,
+    /// The earliest time of the next check of the trailing logs.
+    pub trail_check_at: Time,
+    /// Whether the group must wake up for that check.
+    pub awaits_trail_check: bool,
     /// Bytes of the entries applied since the last snapshot began.
     pub log_bytes_since_snapshot: u64,
     /// Whether the stored snapshot could not be read. A new snapshot of the intact in-memory state repairs that.
@@ -61,7 +69,11 @@ impl SnapshotState {
             stored_snapshot,
             write_state: SnapshotWriteState::Idle,
             outgoing: BTreeMap::new(),
-            lagging_members: BTreeMap::new(),
+            fetching_members: BTreeMap::new(),
+            failed_senders: Vec::new(),
+            next_fetch_at: Time(0),
+            trail_check_at: Time(0),
+            awaits_trail_check: false,
             log_bytes_since_snapshot: 0,
             is_unreadable: false,
             sync_idle_machine_at: NEVER,
@@ -70,6 +82,17 @@ impl SnapshotState {
             pending_exports: Vec::new(),
             counts: SnapshotCounts::default(),
         }
+    }
+
+    /// Whether another member fetches a snapshot, or is still catching up after one.
+    pub(crate) fn has_fetching_member(&self) -> bool {
+        !self.fetching_members.is_empty() || !self.outgoing.is_empty()
+    }
+
+    /// Returns this member's fetch, if it has this ID and still lacks chunks.
+    pub(crate) fn unfinished_fetch(&mut self, transfer_id: u64) -> Option<&mut IncomingSnapshot> {
+        let SnapshotWriteState::Fetching(fetching) = &mut self.write_state else { return None };
+        Some(fetching).filter(|it| it.transfer_id == transfer_id && !it.is_complete)
     }
 
     pub(crate) fn add_applied_bytes(&mut self, bytes: usize) {
@@ -100,8 +123,9 @@ impl SnapshotState {
             SnapshotWriteState::Fetching(fetching) => fetching.deadline(),
             _ => NEVER,
         };
-        let checks = self.lagging_members.values().map(|member| member.next_lag_check_at);
-        self.outgoing.values().map(OutgoingSnapshot::deadline).chain(checks).fold(own, Time::min)
+        let own = if self.awaits_trail_check { own.min(self.trail_check_at) } else { own };
+        let checks = self.fetching_members.values().map(|member| member.next_lag_check_at);
+        self.outgoing.values().map(|it| it.silence.give_up_at).chain(checks).fold(own, Time::min)
     }
 
     pub(crate) fn close(mut self, reason: &Reason) {
