@@ -73,6 +73,8 @@ struct Endpoint {
     inbox: BTreeMap<(Time, u64), Arrival>,
     /// For each source, the arrival time of its last in-order frame.
     last_arrival_times: BTreeMap<Address, Time>,
+    /// For each distant source, the delay beyond the latency of the `Conditions`.
+    delays: BTreeMap<Address, Duration>,
     /// When this endpoint finishes transmitting its queued frames.
     busy_until: Time,
     waker: Option<Waker>,
@@ -111,6 +113,12 @@ impl Network {
         self.state.borrow_mut().conditions = conditions;
     }
 
+    /// Adds a fixed delay to the frames from one address to another, as between regions.
+    pub fn set_delay(&self, from: impl Into<Address>, to: impl Into<Address>, delay: Duration) {
+        let mut state = self.state.borrow_mut();
+        state.endpoints.entry(to.into()).or_default().delays.insert(from.into(), delay);
+    }
+
     /// Silently drops the frames from one address to another. The reverse direction is unaffected.
     pub fn cut(&self, from: impl Into<Address>, to: impl Into<Address>) {
         self.state.borrow_mut().blocked_links.insert((from.into(), to.into()));
@@ -141,6 +149,7 @@ impl NetworkState {
         let leaves_at = self.endpoints.get(from).map_or(Time(0), |it| it.busy_until);
         let Some(endpoint) = self.endpoints.get_mut(to).filter(|it| it.is_bound) else { return };
         let mut at = simulation.now().max(leaves_at)
+            + endpoint.delays.get(from).copied().unwrap_or_default().into()
             + simulation.random_duration(&self.conditions.latency).into();
         if is_late {
             at = at + simulation.random_duration(&self.conditions.lateness).into();

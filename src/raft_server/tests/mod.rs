@@ -11,6 +11,7 @@ macro_rules! assert_rejected {
 }
 
 mod bug_detection;
+mod calm;
 mod catching_up;
 mod commands;
 mod disk_store;
