@@ -101,7 +101,7 @@ impl SimulatedProcess {
             }
         }
         while let Some(transport) = &mut self.core(core).transport
-            && let Some(output) = transport.poll(now, &NodeStats::default)
+            && let Some(output) = next_output(transport, now)
         {
             match output {
                 TransportOutput::Gateway(output) => self.perform_gateway_output(core, io, output),
@@ -233,5 +233,16 @@ impl Core {
             nodes.insert(id, NodeView { resp_address, plain_address: None, is_up, up_changed_at });
         }
         Some(TopologyView { map: map.clone(), leaders: leaders.collect(), nodes, ..*old })
+    }
+}
+
+/// Polls a gateway. A real core does not wait for a tick while a long command or reply is being copied.
+fn next_output(transport: &mut Transport<WireId>, now: Time) -> Option<TransportOutput<WireId>> {
+    loop {
+        let output = transport.poll(now, &NodeStats::default);
+        if output.is_some() || !transport.gateway.is_copying_large_payload() {
+            return output;
+        }
+        transport.gateway.begin_turn(now);
     }
 }
