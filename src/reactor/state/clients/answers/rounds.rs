@@ -2,7 +2,7 @@
 //!
 //! Plain key lookups run at once. A request with Redis commands runs as a task, which can be suspended.
 
-use sunstar_base::stage::owner_of;
+use sunstar_base::stage::{CROWDED, Handle, owner_of};
 use sunstar_base::{AlignedBuf, Index, Slot, WallTime, sources};
 use sunstar_kv::{self as kv, Machine, SuspendedTask, TimeSliceResult};
 use sunstar_wire::client::{
@@ -15,6 +15,9 @@ use super::{CommandExecutor, ReplyContext, SlotLocator, redirect_group_number};
 use crate::convert;
 use crate::state::clients::reads::ReadRound;
 use crate::state::clients::replies::Replies;
+
+/// The most long replies to one frame. Each takes little room in the frame's reply, but much work and memory here.
+const LONG_REPLIES_MAX: usize = 128;
 
 /// A suspended frame of reads.
 pub(crate) struct SuspendedRead(SuspendedTask<(ReplyBuilder, ReadResult)>);
@@ -142,22 +145,30 @@ fn execute_reads(machine: &Machine, batch: &ReadBatch<'_>, builder: &mut ReplyBu
     let (applied, ..) = machine.applied();
     let calls = batch.operations().filter(|it| it.kind == OperationKind::Call);
     let (mut ahead, mut fetched) = (calls.filter_map(|it| Some((it.slot()?, it.value))), 0_usize);
+    let mut long_reply_count = 0;
     for operation in batch.operations() {
         if fetched == 0 && batch.len() > 1 {
             fetched = machine.prefetch_keys_of_calls(&mut ahead);
         }
         fetched = fetched.saturating_sub(1);
-        if matches!(builder.last_status(), Some(Status::ReplyFull | Status::ValueTooLarge)) {
+        if matches!(builder.last_status(), Some(Status::ReplyFull | Status::ValueTooLarge))
+            || long_reply_count == LONG_REPLIES_MAX
+        {
             builder.push(answer(Status::ReplyFull, 0, applied), None);
         } else if operation.kind == OperationKind::Call {
-            execute_read_call(machine, &operation, builder);
+            long_reply_count += usize::from(execute_read_call(machine, &operation, builder));
         } else {
             execute_gets(machine, std::iter::once(operation), builder);
         }
     }
 }
 
-fn execute_read_call(machine: &Machine, operation: &Operation<'_>, builder: &mut ReplyBuilder) {
+/// Answers a call, and returns whether its reply is too long for a frame.
+fn execute_read_call(
+    machine: &Machine,
+    operation: &Operation<'_>,
+    builder: &mut ReplyBuilder,
+) -> bool {
     let (applied, ..) = machine.applied();
     let owner = owner_of(operation.expected);
     match operation.slot().map(|slot| machine.execute_read(owner, slot, operation.value)) {
@@ -170,10 +181,11 @@ fn execute_read_call(machine: &Machine, operation: &Operation<'_>, builder: &mut
         Some((status, reply)) => {
             let looked_up = machine.take_lookup_counts().to_packed_i64();
             builder.push(answer(convert::status_to_wire(status), looked_up, applied), Some(&reply));
+            return Handle::read(&reply).is_some() || reply == CROWDED;
         }
-
         None => builder.push(answer(Status::UnknownCommand, 0, applied), None),
     }
+    false
 }
 
 fn execute_gets<'a>(
@@ -182,14 +194,17 @@ fn execute_gets<'a>(
     builder: &mut ReplyBuilder,
 ) {
     let (applied, ..) = machine.applied();
-    // The client reads an oversized value again later. The reads after it must be retried too, or they would return
-    // older data than that second read.
+    // The client reads a value again later if it is oversized, or the reply is full. The reads after it must be retried
+    // too, or they would return older data than that second read.
     let mut is_truncated = false;
     machine.read_keys(operations.clone().map(|operation| operation.key), |value| {
         let operation = operations.next().expect("a value for each of them");
         match value {
             _ if is_truncated => builder.push(answer(Status::ReplyFull, 0, applied), None),
-            Ok(value) => builder.push(answer(Status::Ok, 0, applied), Some(value)),
+            Ok(value) => {
+                builder.push(answer(Status::Ok, 0, applied), Some(value));
+                is_truncated = builder.last_status() == Some(Status::ReplyFull);
+            }
             Err(kv::Status::WrongSlot) => builder.push(
                 wrong_slot_answer(&operation, applied),
                 Some(&machine.encode_locks_blocking_get(operation.key)),
