@@ -26,6 +26,7 @@ mod leadership;
 mod logged;
 mod long_calls;
 mod long_logs;
+mod long_replies;
 mod lost_files;
 mod lost_quorum;
 mod membership;

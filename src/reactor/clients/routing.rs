@@ -24,6 +24,7 @@ use crate::messages::requests::{ClientOrigin, Waiter};
 use crate::replica::Replica;
 use crate::state::clients::answers::ReplyContext;
 use crate::state::clients::blocked_clients::SUSPEND_REQUEST_SESSION_ID;
+use crate::state::clients::pieces::WantedReply;
 use crate::state::clients::queue::payload_of;
 
 /// Routes a frame from a client of this core. A malformed frame closes the connection.
@@ -206,6 +207,10 @@ fn route_read(host: &mut Host, now: Time, waiting: Waiter, group: GroupId, frame
     let is_full = is_overloaded || replica.requests.reads.is_full(length);
     if is_full || needs_newer_version(&host.core, &host.replicas[i], frame, now) {
         return host.replicas[i].refuse_waiters(&mut host.core, &[waiting], Outcome::Overloaded);
+    }
+    if let Some(reply) = WantedReply::of_frame(frame) {
+        host.replicas[i].requests.reads.push_piece(waiting, frame.bytes, reply);
+        return host.update_memory_usage(i);
     }
     if let Some(index) = host.replicas[i].vouched_read_index(&host.core, frame) {
         host.replicas[i].requests.reads.push_confirmed(waiting, frame.bytes, index);

@@ -105,6 +105,15 @@ impl Replica {
                     &round.waiters[round.answered_count..],
                     Outcome::NotLeader,
                 );
+            } else if round
+                .wanted_reply
+                .as_ref()
+                .is_some_and(|it| !it.is_held_by(&self.machine, time))
+            {
+                self.requests.reads.retry(round);
+                // This turn's read round has already started. An empty round earns the replica another turn.
+                self.requests.reads.put_back(ReadRound::default());
+                return true;
             } else if !self.answer_read_round(core, time, round, None) {
                 return true;
             }

@@ -6,6 +6,7 @@ pub(crate) mod blocked_clients;
 mod busy_notices;
 pub(crate) mod hot_spots;
 pub(crate) mod locality;
+pub(crate) mod pieces;
 pub(crate) mod proposed;
 pub(crate) mod queue;
 pub(crate) mod read_copies;

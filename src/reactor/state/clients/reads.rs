@@ -20,6 +20,7 @@ use sunstar_txn::envelope::allows_stale_read;
 use sunstar_wire::client::{Operation, OperationKind, Request, parse_request};
 use sunstar_wire::frame;
 
+use super::pieces::WantedReply;
 use crate::messages::requests::Waiter;
 
 /// The maximum read-index rounds in flight per group. Later reads are batched for the next round, so that rounds grow
@@ -42,6 +43,8 @@ pub(crate) struct ReadRound {
     read_index_lane: Option<GroupId>,
     /// The log time that the next frame must wait for, because it read a key whose expiry is not applied yet.
     pub awaited_log_time: WallTime,
+    /// Set if the round has no read index, because it only asks for a piece of this reply.
+    pub wanted_reply: Option<Box<WantedReply>>,
     /// The highest read index of the confirmed frames that joined this round while it was in flight.
     read_index_min: Index,
 }
@@ -101,6 +104,19 @@ impl PendingReads {
                 self.confirmed.push_back((index, round));
             }
         }
+    }
+
+    /// Queues a request for a piece of a long reply, to be answered without a read index.
+    #[cold]
+    pub(crate) fn push_piece(&mut self, waiting: Waiter, frame: &[u8], reply: WantedReply) {
+        self.frame_bytes += frame.len();
+        let round = ReadRound {
+            request_frames: AlignedBuf::copy_of(frame),
+            waiters: vec![waiting],
+            wanted_reply: Some(Box::new(reply)),
+            ..ReadRound::default()
+        };
+        self.confirmed.push_back((Index::ZERO, round));
     }
 
     /// Returns the ID for a new read-index round, if one should start.

@@ -1,0 +1,99 @@
+//! Replies that do not fit a frame. Their pieces need no read-index round, and nothing else may go without one.
+
+use sunstar::base::call::call_of;
+use sunstar::base::stage::{ANY_OWNER, Handle, RAW, Stage};
+use sunstar::base::{ConnectionId, NodeId, Sequence};
+use sunstar::kv::Limits;
+use sunstar::wire::client::{Operation, OperationKind, RequestBuilder, Status};
+
+use super::client::Client;
+use super::cluster::{Cluster, G1};
+
+/// Returns a cluster in which the reply with the value of `k` is long.
+fn cluster_with_long_value() -> (Cluster, Client) {
+    let mut cluster = Cluster::new(3, 1, 8 << 20, 1).once_led(1);
+    cluster.set_limits(Limits { inline_reply_bytes_max: 64, ..Limits::STANDARD });
+    let mut client = Client::open(&mut cluster, 1, G1);
+    client.put(&mut cluster, "k", &[b'x'; 100]);
+    cluster.run_rounds(500);
+    (cluster, client)
+}
+
+const fn call(value: &[u8]) -> Operation<'_> {
+    let (sequence, kind) = (Sequence(0), OperationKind::Call);
+    Operation { sequence, kind, flags: 0, key: b"k", value, expected: ANY_OWNER }
+}
+
+const fn get(key: &[u8]) -> Operation<'_> {
+    Operation { kind: OperationKind::Get, key, expected: &[], ..call(&[]) }
+}
+
+fn send_reads(
+    cluster: &mut Cluster,
+    client: &mut Client,
+    node: NodeId,
+    reads: &[Operation<'_>],
+) -> ConnectionId {
+    client.send(cluster, node, &|request, out| {
+        let mut builder = RequestBuilder::new();
+        for read in reads {
+            builder.push(read);
+        }
+        builder.encode_read(request, G1, out);
+    })
+}
+
+fn first_value(cluster: &mut Cluster, connection: ConnectionId) -> Option<Vec<u8>> {
+    Client::answer(cluster, connection, 200)?.answers.into_iter().next().map(|(_, value)| value)
+}
+
+fn request_for_header(handle: &[u8]) -> Vec<u8> {
+    Stage::Get(&Handle::read(handle).expect("the reply is long").token, 0, 4).to_call()
+}
+
+const HEADER: [u8; 5] = [RAW, b'$', b'1', b'0', b'0'];
+
+#[test]
+fn a_replica_that_is_cut_off_returns_a_piece_but_no_read_beside_it() {
+    let (mut cluster, mut client) = cluster_with_long_value();
+    let (_, follower) = cluster.leader_and_follower(G1);
+    let read = send_reads(&mut cluster, &mut client, follower, &[call(&call_of(["GET", "k"]))]);
+    let piece = request_for_header(&first_value(&mut cluster, read).expect("a handle"));
+    cluster.cut_off(follower, cluster.others(follower));
+    client.put(&mut cluster, "k", b"new");
+    let alone = send_reads(&mut cluster, &mut client, follower, &[call(&piece)]);
+    assert_eq!(first_value(&mut cluster, alone), Some(HEADER.to_vec()));
+    let mixed = send_reads(&mut cluster, &mut client, follower, &[call(&piece), get(b"k")]);
+    assert_eq!(first_value(&mut cluster, mixed), None);
+}
+
+#[test]
+fn a_lagging_replica_does_not_report_the_reply_of_a_write_as_gone() {
+    let (mut cluster, mut client) = cluster_with_long_value();
+    let (leader, follower) = cluster.leader_and_follower(G1);
+    cluster.cut(leader, follower);
+    let (session, sequence) = (client.session, Sequence(client.sequence + 1));
+    let written = client.until_applied(&mut cluster, |request, out| {
+        let mut builder = RequestBuilder::new();
+        builder.push(&Operation { sequence, ..call(&call_of(["GETDEL", "k"])) });
+        builder.encode_write(request, G1, session, sequence, out);
+    });
+    let piece = request_for_header(&written.answers[0].1);
+    cluster.cuts.clear();
+    let fetch = send_reads(&mut cluster, &mut client, follower, &[call(&piece)]);
+    assert_eq!(first_value(&mut cluster, fetch), Some(HEADER.to_vec()));
+}
+
+/// The client repeats a read that did not fit. If a later one were answered now, it would show an older state.
+#[test]
+fn no_read_is_answered_behind_one_that_does_not_fit() {
+    let (mut cluster, mut client) = cluster_with_long_value();
+    client.put(&mut cluster, "large", &vec![0; 1_000_000]);
+    let (leader, long) = (cluster.await_leader(1, G1), call_of(["GET", "k"]));
+    for mut reads in [vec![get(b"large"); 5], vec![call(&long); 129]] {
+        reads.push(get(b"k"));
+        let sent = send_reads(&mut cluster, &mut client, leader, &reads);
+        let answers = Client::answer(&mut cluster, sent, 200).expect("a reply").answers;
+        assert!(answers.iter().rev().take(2).all(|(it, _)| it.status == Status::ReplyFull));
+    }
+}
