@@ -9,7 +9,7 @@ use sunstar_wire::client::{
 };
 use sunstar_wire::frame::scan_trusted;
 
-use super::unrouted::{Caller, UnroutedCommand};
+use super::unrouted::{Caller, CommandRole, UnroutedCommand};
 use super::wire_fields::WireFields;
 use crate::api::{Evidence, Options, Place};
 
@@ -32,9 +32,14 @@ pub(super) struct StagedBatch {
 }
 
 impl StagedBatch {
+    pub(super) fn is_piece(&self) -> bool {
+        is_piece(&self.callers)
+    }
+
     pub(super) fn lacks_space_for(&self, size: usize, options: &Options) -> bool {
         self.atomic
             || self.precedes_voucher
+            || self.is_piece()
             || !self.callers.is_empty()
                 && (self.callers.len() >= options.frame_commands_max
                     || self.builder.data_len() + size > options.frame_bytes_max)
@@ -120,6 +125,12 @@ impl Batch {
         self.state = BatchState::WaitingToSend;
         self.may_have_executed = true;
     }
+}
+
+/// Whether the frame with these callers carries a piece of a long command or reply, and nothing else.
+#[inline]
+pub(super) fn is_piece(callers: &[Caller]) -> bool {
+    matches!(callers, [Caller { role: CommandRole::Piece, .. }])
 }
 
 /// Decodes one of this client's frames back into commands. This slow path moves unexecuted commands to another session

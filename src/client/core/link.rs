@@ -113,9 +113,12 @@ impl Link {
         self.written_bytes += count;
         let queued = self.output.len();
         assert!(self.written_bytes <= queued, "{} sent of {queued}", self.written_bytes);
-        if self.written_bytes == queued {
-            self.output.clear();
-            self.written_bytes = 0;
+        // The buffer may never run empty during a long upload. Moving no more than was written keeps the cost linear.
+        if self.written_bytes >= queued - self.written_bytes {
+            // The next frame must start at a multiple of eight bytes.
+            let kept = self.written_bytes % 8;
+            self.output.drain(..self.written_bytes - kept);
+            self.written_bytes = kept;
         }
     }
 }

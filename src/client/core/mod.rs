@@ -19,6 +19,7 @@ mod lock_waiters;
 mod long_call;
 mod machine;
 mod map_fetch;
+mod piece_windows;
 mod redirects;
 mod relay;
 mod routing;

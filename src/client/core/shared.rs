@@ -11,7 +11,7 @@ use sunstar_placement::ShardMap;
 use sunstar_wire::client::{SealedRequest, encode_map_request};
 
 use super::action::Action;
-use super::batch::{Batch, StagedBatch, decode_commands};
+use super::batch::{Batch, StagedBatch, decode_commands, is_piece};
 use super::blocked_calls::{BlockedCalls, WaitId};
 use super::completions::Completions;
 use super::link::{IDLE_TIMEOUT, Link, LinkPhase, LinkPurpose};
@@ -377,7 +377,8 @@ impl SharedState {
     }
 
     pub(super) fn recycle_batch(&mut self, frame: SealedRequest, mut callers: Vec<Caller>) {
-        if self.spare_frames.len() < SPARE_BUFFERS_MAX {
+        // The frames of a whole window of pieces are too large to keep.
+        if self.spare_frames.len() < SPARE_BUFFERS_MAX && !is_piece(&callers) {
             self.spare_frames.push(frame);
             callers.clear();
             self.spare_callers.push(callers);

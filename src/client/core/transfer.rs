@@ -1,18 +1,17 @@
 //! The state of piecewise transfers of long commands and replies. `machine/transfers.rs` drives them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 
-use sunstar_base::Time;
 use sunstar_base::limits::CALL_MAX;
 use sunstar_base::stage::{Handle, Token};
+use sunstar_base::{Micros, Time};
 
-use super::completions::FIRST_INTERNAL_TICKET;
+use super::completions::{FIRST_INTERNAL_TICKET, InternalOutcome};
 use super::long_call::{CommandKind, LongCall};
+use super::piece_windows::{PIECE_BYTES_MAX, PieceWindows};
 use super::unrouted::UnroutedCommand;
 use crate::api::Evidence;
-
-/// The maximum piece size. It limits the delay for the group's other commands to a few milliseconds.
-pub(super) const PIECE_BYTES_MAX: usize = 512 << 10;
 
 #[derive(Debug)]
 pub(super) struct PiecewiseTransfers {
@@ -22,6 +21,11 @@ pub(super) struct PiecewiseTransfers {
     /// Calls longer than this many bytes are uploaded in pieces.
     pub(super) piece_threshold: usize,
     pub(super) piece_bytes_min: usize,
+    pub(super) windows: PieceWindows,
+    /// The transfers that may have pieces to send, in the order of their turns.
+    pub(super) send_queue: VecDeque<u64>,
+    /// Whether `send_queue` or a window has changed since the last poll.
+    pub(super) may_send_pieces: bool,
     /// The commands that wait for free memory to download their large replies, as (submission order, request ID).
     pub(super) fetch_queue: BTreeSet<(u64, u64)>,
     /// The total size of the large replies being fetched. The next two fields are the memory that such fetches may use
@@ -48,6 +52,11 @@ pub(super) struct PiecewiseTransfer {
     /// Whether the command goes through the Raft log, in which case a large reply is stored in replicated state.
     pub(super) is_logged: bool,
     pub(super) phase: TransferPhase,
+    pub(super) progress: PieceProgress,
+    /// When the step in flight began.
+    pub(super) step_began_at: Time,
+    /// How long the previous step took. The step before the pieces is short, so it tells a far link from a slow one.
+    pub(super) round_trip: Micros,
     /// The deadline for retrying a read or waiting for memory. Each received piece extends it.
     pub(super) deadline: Time,
     /// The later writes that are held back until this piecewise command has executed, to preserve their order.
@@ -57,13 +66,48 @@ pub(super) struct PiecewiseTransfer {
 #[derive(Debug)]
 pub(super) enum TransferPhase {
     Opening,
-    /// A piece is being uploaded. Holds the number of bytes uploaded once it is acknowledged.
-    Uploading(Token, usize),
+    Uploading(Token),
     Running(Option<Token>),
     /// The reply cannot be fetched yet, because other replies use up the memory budget.
     AwaitingMemory(Handle, ReplyMetadata),
     Fetching(Handle, ReplyMetadata, Vec<u8>),
     BackingOff(Time),
+}
+
+/// How far a transfer's latest upload or fetch has come, in bytes: `delivered <= sent <= length`.
+#[derive(Debug, Default)]
+pub(super) struct PieceProgress {
+    pub(super) length: usize,
+    pub(super) sent: usize,
+    pub(super) delivered: usize,
+    /// The number of pieces without an outcome. The transfer's phase changes only while it is zero.
+    pub(super) in_flight: usize,
+    /// Whether no piece is sent until those in flight have ended. It stays set after a failure.
+    pub(super) is_paused: bool,
+    /// The outcome of the first piece that has failed for good.
+    pub(super) failure: Option<InternalOutcome>,
+}
+
+impl PieceProgress {
+    pub(super) fn new(length: usize) -> Self {
+        Self { length, ..Self::default() }
+    }
+
+    pub(super) const fn is_complete(&self) -> bool {
+        self.delivered == self.length
+    }
+
+    pub(super) const fn has_piece_to_send(&self) -> bool {
+        self.sent < self.length && !self.is_paused
+    }
+
+    /// Counts the next piece of up to `size` bytes as sent, and returns its place.
+    pub(super) fn begin_piece(&mut self, size: usize) -> Range<usize> {
+        let start = self.sent;
+        self.sent += size.min(self.length - start);
+        self.in_flight += 1;
+        start..self.sent
+    }
 }
 
 /// The numeric result and execution details of a call whose reply is fetched in pieces.
@@ -76,6 +120,9 @@ impl Default for PiecewiseTransfers {
             last_ticket: FIRST_INTERNAL_TICKET,
             piece_threshold: CALL_MAX,
             piece_bytes_min: PIECE_BYTES_MAX,
+            windows: PieceWindows::default(),
+            send_queue: VecDeque::new(),
+            may_send_pieces: false,
             fetch_queue: BTreeSet::new(),
             fetching_bytes: 0,
             fetch_budget: usize::MAX,
@@ -90,6 +137,14 @@ impl Default for PiecewiseTransfers {
 impl PiecewiseTransfers {
     pub(super) fn piece_size(&self, bytes: usize) -> usize {
         (bytes / 4).clamp(self.piece_bytes_min, PIECE_BYTES_MAX)
+    }
+
+    /// Lets a transfer send pieces from the next poll on.
+    pub(super) fn schedule_pieces(&mut self, id: u64) {
+        if !self.send_queue.contains(&id) {
+            self.send_queue.push_back(id);
+        }
+        self.may_send_pieces = true;
     }
 
     /// Returns the transfer ID and length of the next long reply to fetch. Writes past their deadline go first, because

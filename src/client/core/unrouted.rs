@@ -31,6 +31,16 @@ pub(super) struct Caller {
     pub(super) follows_previous: bool,
     /// Whether the command is a Redis command, whose reply is RESP instead of a raw value.
     pub(super) is_call: bool,
+    pub(super) role: CommandRole,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CommandRole {
+    Ordinary,
+    /// A piece of a long command or reply that is sent within a window, in a frame of its own.
+    Piece,
+    /// A read that is aborted instead of being submitted again.
+    Speculative,
 }
 
 /// A command that was held back to preserve order. It has had no effect, and is sent once its caller resumes it.

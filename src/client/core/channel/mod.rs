@@ -16,6 +16,7 @@ mod lanes;
 mod leader_probe;
 mod leader_switch;
 mod members;
+mod pieces;
 mod removal;
 mod reply;
 mod timeouts;
@@ -31,9 +32,9 @@ use sunstar_wire::map::GroupView;
 use sunstar_wire::retries::Repeat;
 
 use self::members::{Lanes, LeaderProbe, VoucherRequest};
-use super::batch::{Batch, BatchState, StagedBatch};
+use super::batch::{Batch, BatchState, StagedBatch, is_piece};
 use super::shared::SharedState;
-use super::unrouted::Caller;
+use super::unrouted::{Caller, CommandRole};
 use super::wire_fields::WireFields;
 use crate::api::Rejection;
 
@@ -167,6 +168,9 @@ impl Channel {
         caller: Caller,
         shared: &mut SharedState,
     ) {
+        if caller.role == CommandRole::Piece {
+            return self.stage_piece(&commands[0], caller, shared);
+        }
         let read = commands[0].is_read();
         let atomic = commands.len() > 1;
         let queue = if read { &mut self.staged_reads } else { &mut self.staged_writes };
@@ -179,7 +183,9 @@ impl Channel {
         });
         if begins {
             let staged = shared.new_staged_batch();
-            let awaits_earlier_writes = shared.options.in_order && !read && !queue.is_empty();
+            let awaits_earlier_writes = shared.options.in_order
+                && !read
+                && queue.back().is_some_and(|last| !last.is_piece());
             let deadline = caller.deadline;
             queue.push_back(StagedBatch { deadline, atomic, awaits_earlier_writes, ..staged });
             shared.schedule_wakeup(deadline);
@@ -340,7 +346,7 @@ impl Channel {
 
     fn send_staged_writes(&mut self, link: ConnectionId, shared: &mut SharedState) {
         let SessionState::Open(session) = self.session else { return };
-        while self.count_in_flight(true) < shared.options.frames_in_flight_max {
+        while self.may_send_staged(true, shared) {
             let min_pending = self.min_pending_sequence(session);
             let none_in_flight = self.count_in_flight(true) == 0;
             let fits = |staged: &mut StagedBatch| {
@@ -349,13 +355,15 @@ impl Channel {
                     && end - min_pending.0 <= SESSION_WINDOW_MAX
             };
             let Some(staged) = self.staged_writes.pop_front_if(fits) else { break };
-            let link = self.next_write_link(shared).unwrap_or(link);
+            // Pieces must arrive in order, so they all go to one leader.
+            let link =
+                if staged.is_piece() { link } else { self.next_write_link(shared).unwrap_or(link) };
             self.seal_and_send(staged, Some((session, min_pending)), link, shared);
         }
     }
 
     fn send_staged_reads(&mut self, link: ConnectionId, shared: &mut SharedState) {
-        while self.count_in_flight(false) < shared.options.frames_in_flight_max {
+        while self.may_send_staged(false, shared) {
             if self.waits_for_voucher(shared) {
                 break;
             }
@@ -410,8 +418,10 @@ impl Channel {
         sealed.chain(staged).flatten().any(|it| it.ticket == ticket)
     }
 
+    /// Counts the unanswered frames of writes, or of reads, other than pieces.
     fn count_in_flight(&self, writes: bool) -> usize {
-        self.in_flight.iter().filter(|batch| batch.session_sequence.is_some() == writes).count()
+        let frames = self.in_flight.iter().filter(|batch| !is_piece(&batch.callers));
+        frames.filter(|batch| batch.session_sequence.is_some() == writes).count()
     }
 
     /// Returns the lowest sequence number in `session` that has no outcome yet.

@@ -13,6 +13,7 @@ use crate::api::{Doubt, Evidence, Outcome, Place, Rejection};
 use crate::core::batch::{Batch, BatchState, decode_commands};
 use crate::core::completions::is_internal_ticket;
 use crate::core::shared::{MisroutedCommand, SharedState};
+use crate::core::unrouted::CommandRole;
 
 /// The reply does not match its request: the connection cannot be trusted any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -241,6 +242,10 @@ impl Channel {
             let (row, value) = rows.nth(command.len() - 1).expect("one for each command");
             let verdict = classifier.classify(row, value, &command.caller);
             let AnswerVerdict::Resubmit(no_effect) = verdict else { continue };
+            if command.caller.role == CommandRole::Speculative {
+                shared.completions.reject(command.caller.ticket, Rejection::Aborted);
+                continue;
+            }
             let is_put_off = matches!(row.status, Status::WindowExceeded | Status::ReplyFull);
             if is_put_off && row.number == sources::MISSING {
                 sent_sources = Some(BTreeSet::new());

@@ -27,7 +27,10 @@ const REQUEST_PAUSE: Micros = Micros::from_millis(250);
 impl Channel {
     /// Returns whether the first staged frame of reads must wait for a voucher, and requests one if that is due.
     pub(super) fn waits_for_voucher(&mut self, shared: &mut SharedState) -> bool {
-        let Some(first) = self.staged_reads.front() else { return false };
+        // A piece of a long reply needs no read index.
+        let Some(first) = self.staged_reads.front().filter(|it| !it.is_piece()) else {
+            return false;
+        };
         if !first.precedes_voucher && !self.maybe_request_voucher(shared) {
             return false;
         }

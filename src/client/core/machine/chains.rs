@@ -11,7 +11,7 @@ use sunstar_wire::client::OperationKind;
 
 use super::Core;
 use crate::api::Rejection;
-use crate::core::unrouted::{Caller, Parked, UnroutedCommand};
+use crate::core::unrouted::{Caller, CommandRole, Parked, UnroutedCommand};
 use crate::core::wire_fields::WireFields;
 
 #[doc(hidden)]
@@ -21,6 +21,14 @@ impl Core {
     #[inline]
     pub const fn chain(&mut self, follows: bool) {
         self.chains_commands = follows;
+    }
+
+    /// Sets whether the reads passed to `submit_with_tail` are speculative. Such a read is [aborted](Rejection::Aborted)
+    /// where another would be held back or submitted again, as when its reply does not fit the frame.
+    #[inline]
+    pub const fn speculate(&mut self, speculates: bool) {
+        self.submitted_role =
+            if speculates { CommandRole::Speculative } else { CommandRole::Ordinary };
     }
 
     /// Ends the current sequence of commands that keep their order by sharing a frame. A command that tries to continue
@@ -57,13 +65,18 @@ impl Core {
     #[inline]
     pub(super) fn chained_caller(&mut self, ticket: u64, kind: OperationKind) -> Caller {
         let (follows_previous, is_call) = (self.chains_commands, kind == OperationKind::Call);
-        Caller { follows_previous, is_call, ..self.new_caller(ticket) }
+        Caller { follows_previous, is_call, role: self.submitted_role, ..self.new_caller(ticket) }
     }
 
     #[inline]
     pub(super) fn chain_or_park(&mut self, slot: Slot, command: &WireFields<'_>, caller: Caller) {
         let channel = self.channel_for_slot(slot).map(|position| &mut self.channels[position]);
-        if !channel.is_some_and(|it| it.try_stage_chained(command, caller, &self.shared)) {
+        if channel.is_some_and(|it| it.try_stage_chained(command, caller, &self.shared)) {
+            return;
+        }
+        if caller.role == CommandRole::Speculative {
+            self.shared.completions.reject(caller.ticket, Rejection::Aborted);
+        } else {
             self.parked_commands.push_back(Parked(UnroutedCommand::new(&[*command], caller)));
         }
     }

@@ -6,6 +6,7 @@ mod links;
 mod local;
 mod lock_queue;
 mod map;
+mod pieces;
 #[cfg(test)]
 mod tests;
 mod transfers;
@@ -30,7 +31,7 @@ use super::map_fetch::MapFetch;
 use super::redirects::SlotRedirects;
 use super::shared::{Counters, SharedState};
 use super::transfer::PiecewiseTransfers;
-use super::unrouted::{Caller, Parked, UnroutedCommand};
+use super::unrouted::{Caller, CommandRole, Parked, UnroutedCommand};
 use super::wire_fields::{Tail, WireFields, check_batch};
 use crate::api::{Command, CommandError, Completion, Credentials, Options, Rejection};
 
@@ -67,6 +68,8 @@ pub struct Core {
     keeps_command_order: bool,
     /// Whether each new command must be sent directly after the previous one, in the same frame.
     chains_commands: bool,
+    /// The role of each new command. Set by `speculate`.
+    submitted_role: CommandRole,
     /// Commands that had to be sent right behind the previous one, but could not be. `take_parked` hands them back.
     parked_commands: VecDeque<Parked>,
     /// Set by `shut_down`. New commands are rejected.
@@ -104,6 +107,7 @@ impl Core {
             transfers: PiecewiseTransfers::default(),
             last_submit_order: 0,
             chains_commands: false,
+            submitted_role: CommandRole::Ordinary,
             parked_commands: VecDeque::new(),
             closing: false,
             pending_closes: VecMap::new(),
@@ -356,6 +360,7 @@ impl Core {
             && self.dirty_channels.is_empty()
             && self.shared.unrouted_commands.is_empty()
             && !self.shared.map_stale
+            && !self.transfers.may_send_pieces
             && !self.redirects.has_paused_commands();
         if is_idle { None } else { self.next_action() }
     }
@@ -438,6 +443,7 @@ impl Core {
             order_stream: self.last_order_stream,
             follows_previous: false,
             is_call: false,
+            role: CommandRole::Ordinary,
         }
     }
 
@@ -464,6 +470,18 @@ impl Core {
         self.route_pending();
         self.leave_unneeded_lock_queues();
         self.advance_transfers();
+        self.flush_channels();
+        // Pieces go last, so that the other commands of this poll do not wait behind them.
+        if std::mem::take(&mut self.transfers.may_send_pieces) {
+            self.send_pieces();
+            self.flush_channels();
+        }
+        if !self.closing {
+            self.map_fetch.start_if_due(&mut self.shared);
+        }
+    }
+
+    fn flush_channels(&mut self) {
         for at in 0..self.dirty_channels.len() {
             let position = self.dirty_channels[at];
             let channel = &mut self.channels[position];
@@ -474,9 +492,6 @@ impl Core {
             }
         }
         self.dirty_channels.clear();
-        if !self.closing {
-            self.map_fetch.start_if_due(&mut self.shared);
-        }
     }
 
     /// Handles every complete frame in `input`, and returns the number of bytes consumed.

@@ -7,15 +7,16 @@
 //! ```
 //!
 //! Each step is an ordinary call, so channels retry and redirect it like any other. A transfer has one step in flight,
-//! under its own ticket. Only the step that runs the call can have an effect. So an earlier failure is a rejection, and
-//! a later one leaves the outcome unknown, unless the call is read-only.
+//! under its own ticket; all pieces of an upload or fetch count as one step (`pieces.rs`). Only the step that runs the
+//! call can have an effect. So an earlier failure is a rejection, and a later one leaves the outcome unknown, unless the
+//! call is read-only.
 
 use std::ops::Range;
 
 use sunstar_base::backoff::Backoff;
 use sunstar_base::limits::{CALL_MAX, LONG_CALL_MAX, LONG_VALUE_MAX};
-use sunstar_base::stage::{CROWDED, Envelope, GONE, Handle, RAW, Stage, Token};
-use sunstar_base::{Slot, Time};
+use sunstar_base::stage::{CROWDED, Envelope, GONE, Handle, Stage, Token};
+use sunstar_base::{Micros, Slot, Time};
 use sunstar_wire::client::RequestBuilder;
 use sunstar_wire::retries::Repeat;
 
@@ -25,11 +26,12 @@ use crate::core::completions::{IGNORED_TICKET, InternalOutcome};
 use crate::core::long_call::{
     CallReply, CommandKind, INLINE_BYTES_MAX, LongCall, error_to_rejection,
 };
+use crate::core::piece_windows::PIECE_BYTES_MAX;
 use crate::core::transfer::{
-    PIECE_BYTES_MAX, PiecewiseTransfer, PiecewiseTransfers, ReplyMetadata, TransferPhase,
+    PieceProgress, PiecewiseTransfer, PiecewiseTransfers, ReplyMetadata, TransferPhase,
     reply_length,
 };
-use crate::core::unrouted::{Caller, UnroutedCommand};
+use crate::core::unrouted::{Caller, CommandRole, UnroutedCommand};
 use crate::core::wire_fields::WireFields;
 
 /// How long a read waits before it is tried again.
@@ -48,7 +50,7 @@ impl TransferOutcome {
 
 #[doc(hidden)]
 impl Core {
-    /// Returns whether a call of `call_bytes` bytes is uploaded in pieces, which takes many round trips.
+    /// Returns whether a call of `call_bytes` bytes is uploaded in pieces, which takes several round trips.
     #[inline]
     pub const fn is_long(&self, call_bytes: usize) -> bool {
         call_bytes > self.transfers.piece_threshold
@@ -194,7 +196,7 @@ impl Core {
 
     fn new_transfer(
         &mut self,
-        Caller { ticket, submit_order, .. }: Caller,
+        Caller { ticket, submit_order, deadline, .. }: Caller,
         call: LongCall,
         kind: CommandKind,
     ) -> (u64, PiecewiseTransfer) {
@@ -206,6 +208,9 @@ impl Core {
             is_logged: !call.reads,
             call,
             phase: TransferPhase::Running(None),
+            progress: PieceProgress::default(),
+            step_began_at: Time(deadline.0.saturating_sub(self.shared.options.operation_timeout.0)),
+            round_trip: Micros(0),
             deadline: self.shared.now + self.shared.options.operation_timeout,
             held_back_writes: Vec::new(),
         };
@@ -214,6 +219,7 @@ impl Core {
 
     /// Sends the first step of `transfer`, and registers the transfer as active.
     fn send_first_step(&mut self, id: u64, mut transfer: PiecewiseTransfer) {
+        transfer.step_began_at = self.shared.now;
         let call = &transfer.call;
         if self.is_long(call.len()) {
             (transfer.phase, transfer.is_logged) = (TransferPhase::Opening, true);
@@ -230,10 +236,21 @@ impl Core {
     }
 
     pub(super) fn send_internal_call(&mut self, ticket: u64, slot: Slot, reads: bool, call: &[u8]) {
+        self.send_internal_call_as(CommandRole::Ordinary, ticket, slot, reads, call);
+    }
+
+    pub(super) fn send_internal_call_as(
+        &mut self,
+        role: CommandRole,
+        ticket: u64,
+        slot: Slot,
+        reads: bool,
+        call: &[u8],
+    ) {
         if self.closing {
             return self.shared.completions.reject(ticket, Rejection::Closed);
         }
-        let (caller, mut number) = (self.new_caller(ticket), [0; 8]);
+        let (caller, mut number) = (Caller { role, ..self.new_caller(ticket) }, [0; 8]);
         let string_max = self.transfers.string_bytes_max;
         let fields = Command::CallSlot { slot, call, reads }.to_wire(&mut number);
         self.route_new_command(slot, &fields.with_string_length_limit(string_max.as_ref()), caller);
@@ -247,10 +264,11 @@ impl Core {
     }
 
     #[cold]
-    fn on_internal_outcome(&mut self, mut step: InternalOutcome) {
+    fn on_internal_outcome(&mut self, step: InternalOutcome) {
         if self.lock_waiters.entries.contains_key(&step.ticket) {
             return self.on_lock_queue_reply(&step);
         }
+        let Some(mut step) = self.collect_piece(step) else { return };
         let (id, mut transfer) = if let Some(command) = step.long_reply_command.take() {
             let (call, kind) = LongCall::new(&command.fields(), self.transfers.piece_threshold);
             let caller = Caller { ticket: step.ticket, ..command.caller };
@@ -277,18 +295,22 @@ impl Core {
         transfer: &mut PiecewiseTransfer,
         step: InternalOutcome,
     ) -> Option<TransferOutcome> {
-        let slot = transfer.call.slot;
+        let (slot, now) = (transfer.call.slot, self.shared.now);
+        transfer.round_trip = now.since(std::mem::replace(&mut transfer.step_began_at, now));
         match std::mem::replace(&mut transfer.phase, TransferPhase::Opening) {
             TransferPhase::Opening => match (step.outcome, Handle::read(&step.value)) {
-                (_, Some(Handle { token, .. })) => self.upload_piece(id, transfer, token, 0),
+                (_, Some(Handle { token, .. })) => {
+                    transfer.progress = PieceProgress::new(transfer.call.body.len());
+                    self.upload_or_run(id, transfer, token);
+                }
                 (outcome, None) => {
                     return Some(TransferOutcome::rejected(step_rejection(outcome, &step.value)));
                 }
             },
-            TransferPhase::Uploading(token, sent) if step.value.starts_with(b"+") => {
-                self.upload_piece(id, transfer, token, sent);
+            TransferPhase::Uploading(token) if transfer.progress.is_complete() => {
+                self.upload_or_run(id, transfer, token);
             }
-            TransferPhase::Uploading(token, _) => {
+            TransferPhase::Uploading(token) => {
                 self.send_piece_request(IGNORED_TICKET, slot, Stage::Drop(&token));
                 return Some(TransferOutcome::rejected(step_rejection(step.outcome, &step.value)));
             }
@@ -303,7 +325,7 @@ impl Core {
                 return self.on_call_reply(id, transfer, step);
             }
             TransferPhase::Fetching(handle, result, bytes) => {
-                return self.on_reply_piece(id, transfer, handle, result, bytes, &step);
+                return self.end_fetch(transfer, handle, result, bytes, &step);
             }
             phase @ (TransferPhase::AwaitingMemory(..) | TransferPhase::BackingOff(_)) => {
                 unreachable!("no step is in flight in {phase:?}")
@@ -312,27 +334,18 @@ impl Core {
         None
     }
 
-    /// Uploads the piece at offset `sent`, or runs the call if the upload is complete.
-    fn upload_piece(
-        &mut self,
-        id: u64,
-        transfer: &mut PiecewiseTransfer,
-        token: Token,
-        sent: usize,
-    ) {
+    /// Uploads what is left of the call's body, or runs the call if nothing is.
+    fn upload_or_run(&mut self, id: u64, transfer: &mut PiecewiseTransfer, token: Token) {
+        if !transfer.progress.is_complete() {
+            transfer.phase = TransferPhase::Uploading(token);
+            return self.transfers.schedule_pieces(id);
+        }
         let call = &mut transfer.call;
-        let rest = &call.body()[sent..];
-        if rest.is_empty() {
-            let envelope = Envelope { before: &call.before, after: &call.after, grants: &[] };
-            self.send_piece_request(id, call.slot, Stage::Run(&token, envelope));
-            transfer.phase = TransferPhase::Running(Some(token));
-            if !call.reads {
-                (call.buffer, call.body) = (Vec::new(), 0..0);
-            }
-        } else {
-            let piece = &rest[..rest.len().min(self.transfers.piece_size(call.body.len()))];
-            self.send_piece_request(id, call.slot, Stage::Put(&token, sent as u64, piece));
-            transfer.phase = TransferPhase::Uploading(token, sent + piece.len());
+        let envelope = Envelope { before: &call.before, after: &call.after, grants: &[] };
+        self.send_piece_request(id, call.slot, Stage::Run(&token, envelope));
+        transfer.phase = TransferPhase::Running(Some(token));
+        if !call.reads {
+            (call.buffer, call.body) = (Vec::new(), 0..0);
         }
     }
 
@@ -356,7 +369,7 @@ impl Core {
         if bytes == CROWDED {
             return self.retry_read(transfer, Rejection::Overloaded);
         }
-        let Some(handle) = Handle::read(&bytes) else {
+        let Some(handle) = Handle::read(&bytes).filter(|it| it.length > 0) else {
             let reply = CallReply { bytes, integer_result, evidence, is_piecewise: false };
             return Some(TransferOutcome::Replied(reply));
         };
@@ -403,51 +416,28 @@ impl Core {
             }
             transfer.deadline = now + self.shared.options.operation_timeout;
             self.transfers.fetching_bytes += length;
-            self.fetch_next_piece(id, &mut transfer, handle, result, bytes);
+            transfer.phase = TransferPhase::Fetching(handle, result, bytes);
+            transfer.progress = PieceProgress::new(length);
+            self.transfers.schedule_pieces(id);
             self.transfers.active.insert(id, transfer);
         }
     }
 
-    fn fetch_next_piece(
+    fn end_fetch(
         &mut self,
-        id: u64,
         transfer: &mut PiecewiseTransfer,
         handle: Handle,
         result: ReplyMetadata,
         bytes: Vec<u8>,
-    ) {
-        let piece = self.transfers.piece_size(reply_length(handle));
-        let get = Stage::Get(&handle.token, bytes.len() as u64, piece as u64);
-        self.send_piece_request(id, transfer.call.slot, get);
-        transfer.phase = TransferPhase::Fetching(handle, result, bytes);
-    }
-
-    fn on_reply_piece(
-        &mut self,
-        id: u64,
-        transfer: &mut PiecewiseTransfer,
-        handle: Handle,
-        result: ReplyMetadata,
-        mut bytes: Vec<u8>,
         step: &InternalOutcome,
     ) -> Option<TransferOutcome> {
         let length = reply_length(handle);
-        if let [RAW, piece @ ..] = &step.value[..]
-            && (1..=length - bytes.len()).contains(&piece.len())
-        {
-            bytes.extend_from_slice(piece);
-            transfer.deadline = self.shared.now + self.shared.options.operation_timeout;
-            if bytes.len() < length {
-                self.fetch_next_piece(id, transfer, handle, result, bytes);
-                return None;
-            }
-        }
         self.transfers.fetching_bytes -= length;
         if transfer.is_logged {
             self.free_reply_on_server(transfer, handle);
         }
         let (integer_result, evidence) = result;
-        if bytes.len() == length {
+        if transfer.progress.is_complete() {
             // The caller still holds the reply in memory, so deduct it from the memory budget for large replies.
             if self.transfers.fetch_budget < usize::MAX {
                 self.transfers.fetch_budget = self.transfers.fetch_budget.saturating_sub(length);
@@ -503,8 +493,9 @@ impl Core {
         self.transfers.last_piecewise_write = newest;
     }
 
-    /// Restarts the reads whose back-off has elapsed.
+    /// Restarts the reads whose back-off has elapsed, and checks whether a window has stalled.
     pub(super) fn resume_due_reads(&mut self) {
+        self.transfers.may_send_pieces |= !self.transfers.send_queue.is_empty();
         let pausing = |(&id, transfer): (&u64, &PiecewiseTransfer)| match transfer.phase {
             TransferPhase::BackingOff(until) => Some((id, until)),
             _ => None,
@@ -526,7 +517,8 @@ impl Core {
         self.transfers.fetch_queue.clear();
         while let Some((_, transfer)) = self.transfers.active.pop_first() {
             let end = match transfer.phase {
-                TransferPhase::AwaitingMemory(_, (_, evidence)) => {
+                TransferPhase::AwaitingMemory(_, (_, evidence))
+                | TransferPhase::Fetching(_, (_, evidence), _) => {
                     lost_reply_outcome(&transfer, Rejection::Closed, evidence)
                 }
                 _ => TransferOutcome::rejected(Rejection::Closed),
