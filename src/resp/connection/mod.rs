@@ -24,6 +24,7 @@ mod pushes;
 mod queue;
 mod registry;
 mod replies;
+mod speculation;
 mod state;
 mod subscriber;
 mod tracking;
@@ -51,6 +52,7 @@ pub(crate) use queue::{
 pub(crate) use registry::Connections;
 pub(crate) use replies::ReplyMode;
 pub use replies::UNREAD_MAX;
+pub(crate) use speculation::Speculation;
 pub(crate) use state::Connection;
 pub(crate) use subscriber::Subscriber;
 pub(crate) use tracking::{

@@ -12,6 +12,7 @@ use super::pacing::ClosedLoopDetector;
 use super::pending::{DeferredPublish, Pending};
 use super::queue::{CommandQueue, IN_FLIGHT_COMMANDS_MAX, QueueReason};
 use super::replies::Replies;
+use super::speculation::{SPECULATIVE_READS_MAX, Speculation};
 use crate::plan::{
     AccessMode, AccessSet, BatchRouting, CommitSharing, OneGroupCallKind, PipelineOrderScope, Plan,
     Route, SlotAccess, Traits,
@@ -23,11 +24,16 @@ const FIRST_BATCH_WRITES_MAX: usize = 64;
 /// The maximum reads in a connection's first pipelined batch. It is low because replies may be as large as values.
 const FIRST_BATCH_READS_MAX: usize = 16;
 
-/// The maximum reads in any pipelined batch. Large values may follow small ones, and all replies are in memory at once.
+/// The maximum reads in any pipelined batch, without speculative ones. Large values may follow small ones, and all replies
+/// are in memory at once.
 const BATCH_READS_MAX: usize = 128;
 
 /// The target size in bytes of a pipelined batch's replies, as estimated from the previous batch.
 const REPLY_BYTES_TARGET: usize = 1 << 20;
+
+/// The most groups that a batch with speculative reads may use. Each may answer with a full frame, and together they must
+/// not exceed what `BATCH_READS_MAX` large values take.
+const SPECULATION_GROUPS_MAX: usize = 32;
 
 const PREALLOCATED_BYTES_MAX: usize = 16 << 10;
 
@@ -61,6 +67,12 @@ pub(crate) struct PipelineBatch {
     /// The current limit on reads in one pipelined batch; `writes_max` is the limit on writes.
     reads_max: usize,
     writes_max: usize,
+    /// The batch's speculative reads. Once this is set, no other command is added.
+    pub(crate) speculation: Option<Box<Speculation>>,
+    /// How many replies of the last reads' mean size make up `REPLY_BYTES_TARGET`. Zero before the first read.
+    fitting_read_count: usize,
+    /// The current limit on speculative reads. It falls when some are abandoned, so that little work is wasted.
+    speculative_reads_max: usize,
 }
 
 impl Default for PipelineBatch {
@@ -83,6 +95,9 @@ impl Default for PipelineBatch {
             reply_capacity: 0,
             reads_max: FIRST_BATCH_READS_MAX,
             writes_max: FIRST_BATCH_WRITES_MAX,
+            speculation: None,
+            fitting_read_count: 0,
+            speculative_reads_max: SPECULATIVE_READS_MAX,
         }
     }
 }
@@ -139,6 +154,9 @@ impl PipelineBatch {
         reads_anywhere: bool,
     ) -> Option<Plan> {
         let is_plain = plan.route == Route::OneGroup(OneGroupCallKind::Plain);
+        if self.speculation.is_some() && !is_single_read(plan) {
+            return None;
+        }
         let joins = if plan.route == Route::LockedBatch || plan.shares_pipeline_commit() {
             // The planner has checked that the commands in flight use the same route as this one.
             self.in_flight == 0
@@ -161,6 +179,23 @@ impl PipelineBatch {
             self.mark_next_if_multi_group(plan, traits);
         }
         joins.then_some(plan)
+    }
+
+    /// Returns how many speculative reads may follow: none unless the batch is full, and has only reads.
+    pub(crate) fn speculation_room(&self, cluster_group_count: usize) -> usize {
+        let reads = self.used_slots.command_count(AccessMode::Read);
+        let has_one_group = self.routing == BatchRouting::SendImmediately
+            && self.order_scope != PipelineOrderScope::None;
+        let has_few_groups = has_one_group || cluster_group_count <= SPECULATION_GROUPS_MAX;
+        if reads != self.in_flight || reads < self.reads_max || !has_few_groups {
+            return 0;
+        }
+        self.fitting_read_count.saturating_sub(reads).min(self.speculative_reads_max)
+    }
+
+    /// Whether the batch's replies are still near their target size. The margin spares reads whose sizes merely vary.
+    pub(super) const fn has_room_for_speculative_reply(&self, replies: &Replies) -> bool {
+        self.reply_bytes + replies.queued_bytes < 2 * REPLY_BYTES_TARGET
     }
 
     /// If a command must wait because those in flight went to another group, assumes that the connection's next batch
@@ -252,6 +287,7 @@ impl PipelineBatch {
         use AccessMode::{Exclusive, Read, ReadViaLog, Write};
         let used = &self.used_slots;
         match mode {
+            Read if self.speculation.is_some() => true,
             Read | ReadViaLog => used.read_count() < self.reads_max,
             Write | Exclusive => used.command_count(Write) < self.writes_max,
         }
@@ -327,17 +363,36 @@ impl PipelineBatch {
     fn end(&mut self) {
         self.queue = None;
         self.reply_capacity = self.reply_bytes.min(PREALLOCATED_BYTES_MAX);
-        let reads = self.used_slots.read_count();
+        let mut reads = self.used_slots.read_count();
+        if let Some(speculation) = self.speculation.take() {
+            let Speculation { count, abandoned_count, .. } = *speculation;
+            reads = reads.saturating_sub(abandoned_count).max(self.reads_max);
+            let passed = if abandoned_count == 0 {
+                self.speculative_reads_max
+            } else {
+                count.saturating_sub(abandoned_count)
+            };
+            self.speculative_reads_max =
+                (2 * passed).clamp(FIRST_BATCH_READS_MAX, SPECULATIVE_READS_MAX);
+        }
         let count =
             if reads == 0 { self.used_slots.command_count(AccessMode::Write) } else { reads };
         let mean = self.reply_bytes / count.max(1);
         let fits = REPLY_BYTES_TARGET / mean.max(1);
         if reads > 0 {
             self.reads_max = (self.reads_max * 2).min(fits).clamp(1, BATCH_READS_MAX);
+            self.fitting_read_count = fits;
         }
         if reads == 0 || self.used_slots.command_count(AccessMode::ReadViaLog) > 0 {
             self.writes_max = (self.writes_max * 2).min(fits).clamp(1, IN_FLIGHT_COMMANDS_MAX);
         }
         self.reads_via_log.update_heuristics((reads > 0).then_some(mean));
     }
+}
+
+/// Whether a command is one read at one group, which has no further steps.
+#[inline]
+fn is_single_read(plan: Plan) -> bool {
+    matches!(plan.route, Route::OneGroup(OneGroupCallKind::Plain) | Route::LockedBatch)
+        && plan.access.mode == AccessMode::Read
 }

@@ -158,6 +158,17 @@ impl Replies {
         self.first_reply_position += 1;
     }
 
+    /// Empties the replies behind the pending one at `position`. Returns the number of positions from that one on.
+    pub(super) fn drop_from(&mut self, position: u64) -> usize {
+        let at =
+            usize::try_from(position - self.first_reply_position).expect("places are in memory");
+        for reply in self.queue.range_mut(at..).flatten() {
+            self.queued_bytes -= std::mem::take(reply).len();
+        }
+        self.long_replies_by_position.retain(|&other, _| other < position);
+        self.queue.len() - at
+    }
+
     /// Drops all output, because the client is gone.
     pub(super) fn discard(&mut self) {
         (self.out, self.chunked_output, self.long_replies_by_position, self.unsent_bytes) =

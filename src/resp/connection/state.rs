@@ -268,6 +268,7 @@ impl Connection {
             access,
             database: self.client_modes.database,
             command_input_offset: self.input.command_offset,
+            is_speculative: self.batch.speculation.is_some(),
             start,
         }
     }
@@ -326,6 +327,21 @@ impl Connection {
     ) {
         let Self { batch, replies, .. } = self;
         batch.answer_command(replies, |replies| replies.fill_reserved(position, silent, write));
+    }
+
+    /// Abandons a speculative read and all later ones, unless its reply can be used. Returns whether the read has ended so.
+    pub(crate) fn maybe_abandon_read(&mut self, read: &Pending, has_result: bool) -> bool {
+        let is_wanted = has_result && self.batch.has_room_for_speculative_reply(&self.replies);
+        let speculation = self.batch.speculation.as_mut().expect("it lasts as long as its batch");
+        if read.command_input_offset < speculation.raw_commands.len() {
+            if is_wanted {
+                return false;
+            }
+            speculation.abandoned_count = self.replies.drop_from(read.reply_position);
+            self.input.put_back(&speculation.raw_commands.split_off(read.command_input_offset));
+        }
+        self.complete(read.reply_position, true, |_| {});
+        true
     }
 
     pub(crate) fn complete_with_long_reply(

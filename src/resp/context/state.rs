@@ -1,6 +1,8 @@
 //! The gateway's shared state, and helpers that reject commands.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use sunstar_base::eviction::maxmemory;
 use sunstar_base::settings::ClusterSettings;
@@ -71,6 +73,8 @@ pub(crate) struct FlowControl {
     pub(crate) memory_short_until: Time,
     /// Whether another core reports a shortage of the memory budget.
     pub(crate) other_core_lacks_memory: bool,
+    /// The speculative reads of all connections. Each `Speculation` adds its own until it is dropped.
+    pub(crate) speculative_read_count: Rc<Cell<usize>>,
 }
 
 impl FlowControl {

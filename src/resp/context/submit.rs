@@ -237,6 +237,7 @@ impl Context {
             access,
             database: 0,
             command_input_offset: 0,
+            is_speculative: false,
             start: self.now,
         }
     }

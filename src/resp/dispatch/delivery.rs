@@ -119,7 +119,10 @@ impl Gateway {
                 self.cx.outbox.answered_connections.push(pending.connection);
             }
             let Some(state) = &mut current else { continue };
-            if state.batch.requeue_if_retryable(&pending, &completion) {
+            if pending.is_speculative
+                && state.maybe_abandon_read(&pending, has_result(&completion.outcome))
+                || state.batch.requeue_if_retryable(&pending, &completion)
+            {
                 continue;
             }
             if let (Some(tracking), Some(executed)) = (&mut state.tracking, executed) {
@@ -205,6 +208,10 @@ impl Gateway {
         }
         let timing = Timing { end: self.cx.wall_time(), elapsed: self.cx.now.since(pending.start) };
         let Some(state) = self.cx.connections.get_mut(pending.connection) else { return };
+        self.cx.outbox.answered_connections.push(pending.connection);
+        if pending.is_speculative && state.maybe_abandon_read(&pending, reply.is_ok()) {
+            return;
+        }
         let Pending { reply_position, no_reply, .. } = pending;
         match (pending.reply_shape, reply) {
             (ReplyShape::ValueOrNull, Ok(value)) => {
@@ -216,7 +223,6 @@ impl Gateway {
             }
         }
         self.cx.stats.record_completed(state, reply_position, pending.command, timing);
-        self.cx.outbox.answered_connections.push(pending.connection);
     }
 
     /// Handles a group's response to a blocking command, or to putting back elements popped for a departed client.
@@ -315,4 +321,9 @@ impl Gateway {
         }
         Some(Output::Send { connection, bytes })
     }
+}
+
+/// Whether a group has executed a read. A key of the wrong type is reported as `UnknownCommand`.
+const fn has_result(outcome: &Outcome<'_>) -> bool {
+    matches!(outcome, Outcome::Applied(_) | Outcome::Rejected(Rejection::UnknownCommand))
 }

@@ -233,6 +233,7 @@ impl Gateway {
                     } else if !parser.is_empty() && self.execute(state, args) == Verdict::Wait {
                         // The command will be parsed again from its beginning.
                         parser = RequestParser::default();
+                        taken += self.begin_speculative_reads(state, rest);
                         break;
                     }
                     taken += length;

@@ -7,5 +7,6 @@ mod execute;
 mod input;
 mod script_events;
 mod sizes;
+mod speculation;
 mod transaction;
 mod users;

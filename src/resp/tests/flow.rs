@@ -104,3 +104,30 @@ fn a_client_that_reads_is_slowed_down_and_never_closed() {
         assert!(env.paused_connections == [client] && ahead < ahead_max, "{ahead} bytes");
     }
 }
+
+#[test]
+fn large_values_behind_many_small_ones_wait_for_the_client() {
+    let (mut env, client, reply) = harness_with_stuck_client();
+    assert!(env.try_write(client, &("GET no\r\n".repeat(200) + &"GET k\r\n".repeat(4_000)), 1));
+    assert!(env.unread_bytes[&client] + env.gateway.cx.budget.used() < 4 * MIB);
+    env.gateway.input_ended(client, env.now);
+    assert!(env.read_all(client) == "$-1\r\n".repeat(200) + &reply.repeat(4_000));
+    let other = env.connect(2);
+    env.check_contains(other, "INFO commandstats\r\n", "cmdstat_get:calls=4200,");
+}
+
+#[test]
+fn connections_share_a_limit_on_speculative_reads() {
+    let (mut env, clients) = Harness::with_clients::<4>();
+    for client in clients {
+        env.send(client, "GET k\r\n");
+    }
+    for client in clients {
+        env.gateway.on_input(client, "GET k\r\n".repeat(5_000).as_bytes(), env.now);
+    }
+    assert_eq!(env.gateway.cx.flow_control.speculative_read_count.get(), 8_192);
+    env.gateway.on_close(clients[0]);
+    env.run_until_idle();
+    assert_eq!(env.gateway.cx.flow_control.speculative_read_count.get(), 0);
+    assert!(env.take_replies(clients[3]) == "$-1\r\n".repeat(5_000));
+}

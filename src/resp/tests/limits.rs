@@ -58,14 +58,17 @@ fn commands_wait_for_replies_to_be_read() {
     assert!(env.closed.is_empty());
 }
 
-/// The size of a read's reply is unknown until it arrives, so any read may return a large value.
+/// The size of a read's reply is unknown until it arrives, so any read may return a large value. The large replies of
+/// speculative reads are dropped (`flow.rs`).
 #[test]
 fn the_number_of_reads_in_flight_is_bounded() {
     let (mut env, client) = Harness::with_client();
     assert_eq!(env.send(client, &"GET k\r\n".repeat(5_000)), "$-1\r\n".repeat(5_000));
     env.is_partitioned = true;
     env.send(client, &"GET k\r\n".repeat(5_000));
-    assert_eq!(env.gateway.cx.calls.pending_by_ticket.iter().flatten().count(), 128);
+    let reads = env.gateway.cx.calls.pending_by_ticket.iter().flatten();
+    let count = |speculative| reads.clone().filter(|it| it.is_speculative == speculative).count();
+    assert_eq!([false, true].map(count), [128, 4_096]);
 }
 
 #[test]

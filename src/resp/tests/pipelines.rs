@@ -176,3 +176,21 @@ fn order_holds_while_slots_move_and_sessions_end() {
         }
     }
 }
+
+#[test]
+fn abandoned_reads_are_answered_once_and_before_the_next_write() {
+    for seed in 0..10 {
+        let faults =
+            Faults { leader_changes: 5, slots_move: 20, replies_full: 1, ..Faults::default() };
+        let mut env = Harness::new(faults);
+        env.cluster.random.seed(seed);
+        let (client, mut input, mut expected) = (env.connect(1), String::new(), String::new());
+        for round in 0..3 {
+            input += &concat_numbered_texts(7, |n| format!("SET k{n} {round}.{n}\r\n"));
+            input += &concat_numbered_texts(7, |n| format!("GET k{n}\r\n")).repeat(100);
+            expected += &"+OK\r\n".repeat(7);
+            expected += &concat_numbered_texts(7, |n| bulk(&format!("{round}.{n}"))).repeat(100);
+        }
+        assert_eq!(env.send(client, &input), expected, "seed {seed}");
+    }
+}

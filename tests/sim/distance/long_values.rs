@@ -1,1 +1,220 @@
 //! Long values and long pipelines of reads take few round trips.
+
+use sunstar::base::{ConnectionId, GroupId, Micros, NodeId};
+use sunstar::client::core::{Action, Core};
+use sunstar::client::{Command, Options, Outcome, Reply};
+use sunstar::sim::{ClientEvent, ClusterSpec, Testbench};
+use sunstar::wire::retries::{Repeat, RetryCounts};
+
+use super::{ROUND_TRIP, distant};
+
+const MIB: usize = 1 << 20;
+const CLIENT_HOST: NodeId = NodeId(0);
+const LEADER: NodeId = NodeId(1);
+const FOLLOWER: NodeId = NodeId(2);
+
+/// Returns a value whose pieces all differ.
+fn value_of(bytes: usize) -> String {
+    let blocks: Vec<_> = (0..bytes / 1_024).map(|at| format!("{at:8}").repeat(128)).collect();
+    blocks.concat()
+}
+
+/// Connects to a node whose gateway then has its session and connection.
+fn warm_client(bench: &mut Testbench, node: NodeId) -> ConnectionId {
+    let client = bench.connect(node);
+    bench.call(client, &["SET", "small", "1"]);
+    client
+}
+
+#[track_caller]
+fn assert_round_trips(what: &str, took: Micros, max: u64) {
+    let count = (took.0 + ROUND_TRIP.0 / 2) / ROUND_TRIP.0;
+    assert!(count <= max, "{what} takes {count} round trips, not {max}");
+}
+
+#[track_caller]
+fn assert_bulk(reply: &Reply, value: &str) {
+    assert!(
+        matches!(reply, Reply::Bulk(it) if it == value.as_bytes()),
+        "{:.200}",
+        format!("{reply:?}")
+    );
+}
+
+#[test]
+fn a_long_value_is_written_and_read_in_few_round_trips() {
+    let (mut bench, value) = (distant(ClusterSpec::for_measuring(1)), value_of(16 * MIB));
+    for (node, set_max, get_max) in [(LEADER, 10, 2), (FOLLOWER, 16, 7)] {
+        let client = warm_client(&mut bench, node);
+        RetryCounts::take();
+        assert_round_trips("SET", bench.call(client, &["SET", "long", &value]).1, set_max);
+        let (reply, took) = bench.call(client, &["GET", "long"]);
+        assert_bulk(&reply, &value);
+        assert_round_trips("GET", took, get_max);
+        let (reply, took) = bench.call(client, &["GETDEL", "long"]);
+        assert_bulk(&reply, &value);
+        assert_round_trips("GETDEL", took, get_max);
+        assert_eq!(RetryCounts::take(), RetryCounts::default());
+    }
+}
+
+#[test]
+fn the_long_reply_of_a_collection_takes_one_round_trip_at_the_leader() {
+    let (mut bench, element) = (distant(ClusterSpec::for_measuring(1)), value_of(MIB / 8));
+    let client = bench.connect(LEADER);
+    bench.call(client, &[&["RPUSH", "list"][..], &[element.as_str(); 64]].concat());
+    let (reply, took) = bench.call(client, &["LRANGE", "list", "0", "-1"]);
+    assert!(reply == Reply::Array(vec![Reply::Bulk(element.into_bytes()); 64]));
+    assert_round_trips("LRANGE", took, 1);
+}
+
+/// Runs a command of the Rust client, and returns its value and the time that it took.
+fn call_native(
+    bench: &mut Testbench,
+    client: &mut Core,
+    command: Command<'_>,
+) -> (Vec<u8>, Micros) {
+    let began = bench.world.now();
+    client.submit(began, 0, command).expect("a valid command");
+    loop {
+        while let Some(action) = client.poll_action() {
+            match action {
+                Action::Connect { connection, address } => {
+                    bench.world.connect(connection, &address)
+                }
+                Action::Send { connection } => {
+                    bench.world.send(connection, &client.take_unsent(connection))
+                }
+                Action::Close { connection } => bench.world.close(connection),
+            }
+        }
+        if let Some(completion) = client.poll_completion() {
+            let Outcome::Applied(applied) = completion.outcome else { panic!("{completion:?}") };
+            return (applied.value.to_vec(), bench.world.now().since(began));
+        }
+        let (event, now) = (bench.world.step(), bench.world.now());
+        match event {
+            Some(ClientEvent::Connected { connection }) => client.handle_connected(connection, now),
+            Some(ClientEvent::Received { connection, bytes }) => {
+                client.handle_bytes(connection, &bytes, now)
+            }
+            Some(ClientEvent::Closed { connection }) => client.handle_closed(connection, now),
+            Some(ClientEvent::Timer { .. }) | None => client.handle_timeout(now),
+        }
+    }
+}
+
+#[test]
+fn a_distant_rust_client_sends_and_fetches_many_pieces_at_once() {
+    let mut bench = Testbench::new(1, ClusterSpec::for_measuring(1));
+    bench.set_round_trip(CLIENT_HOST, LEADER, ROUND_TRIP);
+    let (mut client, key) = (Core::new(&["n1:7000".to_owned()], Options::default()), b"long");
+    let value = value_of(16 * MIB).into_bytes();
+    call_native(&mut bench, &mut client, Command::Delete { key });
+    assert_round_trips(
+        "put",
+        call_native(&mut bench, &mut client, Command::Put { key, value: &value }).1,
+        8,
+    );
+    let (read, took) = call_native(&mut bench, &mut client, Command::Get { key });
+    assert!(read == value);
+    assert_round_trips("get", took, 7);
+}
+
+#[test]
+fn long_replies_fill_a_gigabit_link() {
+    let (mut bench, value) = (distant(ClusterSpec::for_measuring(1)), value_of(8 * MIB));
+    let [near, far] = [LEADER, FOLLOWER].map(|node| warm_client(&mut bench, node));
+    bench.call(near, &["SET", "long", &value]);
+    bench.limit_link(LEADER, 125);
+    // The first reply opens the window. The other two differ by 32 MiB, and not by the read that begins them.
+    let [_, short, long] = [3, 1, 5].map(|count| {
+        let (reply, took) = bench.call(far, &[vec!["MGET"], vec!["long"; count]].concat());
+        assert!(matches!(reply, Reply::Array(values) if values.len() == count));
+        took.0
+    });
+    let percent = 100 * 32 * MIB as u64 / (125 * (long - short));
+    assert!(percent >= 50, "{percent} % of the link");
+}
+
+#[test]
+fn other_clients_are_served_during_long_transfers() {
+    let (mut bench, value) = (distant(ClusterSpec::for_measuring(1)), value_of(8 * MIB));
+    let [long, other] = [FOLLOWER; 2].map(|node| warm_client(&mut bench, node));
+    bench.send(long, &[&["SET", "long", &value], &["GET", "long"]]);
+    for command in ["INCR", "GET"] {
+        while bench.take_reply(long).is_none() {
+            assert_round_trips(command, bench.call(other, &[command, "small"]).1, 3);
+        }
+    }
+}
+
+#[test]
+fn transfers_that_share_a_slow_link_cause_no_timeout() {
+    let (mut bench, value) = (distant(ClusterSpec::for_measuring(1)), value_of(4 * MIB));
+    let clients = [FOLLOWER; 3].map(|node| warm_client(&mut bench, node));
+    bench.limit_link(LEADER, 2);
+    RetryCounts::take();
+    let (ok, bulk) = (Reply::Simple("OK".to_owned()), Reply::Bulk(value.clone().into_bytes()));
+    for (command, reply) in [(&["SET", "long", &value][..], ok), (&["GET", "long"], bulk)] {
+        for client in clients {
+            bench.send(client, &[command]);
+        }
+        assert!(clients.iter().all(|&client| bench.await_reply(client).0 == reply));
+    }
+    let mut counts = RetryCounts::take();
+    // A leader asks again for memory sooner than one piece crosses this link.
+    counts.repeats[Repeat::Memory as usize] = 0;
+    assert!(counts.timeouts.iter().chain(&counts.repeats).all(|&it| it == 0), "{counts:?}");
+}
+
+#[test]
+fn transfers_go_on_while_their_slot_moves() {
+    let (mut bench, value) = (distant(ClusterSpec::for_measuring(2)), value_of(8 * MIB));
+    let (client, key) = (bench.connect(NodeId(3)), bench.tag_in(GroupId(1)));
+    bench.send(client, &[&["SET", &key, &value]]);
+    bench.begin_move(&key, GroupId(2));
+    assert_eq!(bench.await_reply(client).0, Reply::Simple("OK".to_owned()));
+    assert_bulk(&bench.call(client, &["GET", &key]).0, &value);
+}
+
+#[test]
+fn a_long_pipeline_of_small_reads_takes_few_round_trips() {
+    let keys: Vec<_> = (0..2_000).map(|at| format!("k{at}")).collect();
+    let gets: Vec<_> = keys.iter().map(|key| ["GET", key]).collect();
+    let gets: Vec<_> = gets.iter().map(|get| &get[..]).collect();
+    for (groups, node, max) in [(1, LEADER, 2), (1, FOLLOWER, 2), (3, LEADER, 8)] {
+        let mut bench = distant(ClusterSpec::for_measuring(groups));
+        let client = bench.connect(node);
+        for key in keys.iter().step_by(100) {
+            bench.call(client, &["SET", key, key]);
+        }
+        let (replies, took) = bench.pipeline(client, &gets);
+        keys.iter().zip(&replies).step_by(100).for_each(|(key, reply)| assert_bulk(reply, key));
+        assert_round_trips("the pipeline", took, max);
+    }
+}
+
+#[test]
+fn large_values_among_many_small_ones_keep_their_places() {
+    let (large, long) = (value_of(MIB / 2), value_of(3 * MIB));
+    let pairs = [["a", "1"], ["b", "2"], ["c", "3"], ["large", &large], ["long", &long]];
+    let pair_at = |at| match at {
+        300..320 | 900 => pairs[3],
+        700 => pairs[4],
+        _ => pairs[at % 3],
+    };
+    let gets: Vec<_> = (0..1_500).map(|at| ["GET", pair_at(at)[0]]).collect();
+    let gets: Vec<_> = gets.iter().map(|get| &get[..]).collect();
+    for groups in [1, 3] {
+        let mut bench = distant(ClusterSpec::for_measuring(groups));
+        let client = bench.connect(FOLLOWER);
+        for [key, value] in pairs {
+            bench.call(client, &["SET", key, value]);
+        }
+        for (at, reply) in bench.pipeline(client, &gets).0.iter().enumerate() {
+            assert_bulk(reply, pair_at(at)[1]);
+        }
+        assert_bulk(&bench.call(client, &["ECHO", "end"]).0, "end");
+    }
+}

@@ -25,6 +25,7 @@ fn new_write(key: &str, reply_position: u64) -> Pending {
         access: AccessMode::Write.on_slot(Slot::of_key(key.as_bytes())),
         database: 0,
         command_input_offset: 0,
+        is_speculative: false,
         start: Time(0),
     }
 }

@@ -264,6 +264,7 @@ fn send(
     reads: bool,
 ) {
     let &QueuedCommand { pending, slot, .. } = command;
+    cx.calls.client.speculate(pending.is_speculative);
     let ticket = if let Some((_, rest)) = sources::split(call) {
         // Insert `head` after the Lua sources. They must come first, so those that the group has can be stripped.
         let whole = [&call[..call.len() - rest.len()], head, rest].concat();
@@ -273,6 +274,7 @@ fn send(
         let begun = client::Command::CallSlot { slot, call: head, reads };
         cx.submit(begun, Some(&Tail::new(call.len(), &write)), slot)
     };
+    cx.calls.client.speculate(false);
     let mode =
         if command.is_read() && !reads { AccessMode::ReadViaLog } else { pending.access.mode };
     let reply_shape = ReplyShape::ToPipelineSequencer(kind);
