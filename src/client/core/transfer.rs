@@ -53,6 +53,9 @@ pub(super) struct PiecewiseTransfer {
     pub(super) is_logged: bool,
     pub(super) phase: TransferPhase,
     pub(super) progress: PieceProgress,
+    /// Whether the last piece waits until all others have arrived. A replica frees a read's reply when its end is fetched,
+    /// so an earlier piece that is retried finds it gone. Waiting costs a round trip, so it begins after the first loss.
+    pub(super) holds_back_last_piece: bool,
     /// When the step in flight began.
     pub(super) step_began_at: Time,
     /// How long the previous step took. The step before the pieces is short, so it tells a far link from a slow one.

@@ -40,7 +40,9 @@ impl Core {
             && self.channel_for_slot(slot).is_some_and(|at| self.channels[at].has_waiting_writes());
         let full_since = self.transfers.windows.full_since(flow);
         let is_outside_window = is_behind_writes || full_since.is_some();
-        if is_outside_window && follows_others {
+        let size = self.transfers.piece_size(transfer.progress.length);
+        let is_last = transfer.progress.sent + size >= transfer.progress.length;
+        if follows_others && (is_outside_window || is_last && transfer.holds_back_last_piece) {
             return false;
         }
         // If the window does not move, each transfer sends one piece as an ordinary command. Otherwise the transfers
@@ -50,7 +52,6 @@ impl Core {
             self.shared.schedule_wakeup(at);
             return false;
         }
-        let size = self.transfers.piece_size(transfer.progress.length);
         let transfer = self.transfers.active.get_mut(&id).expect("found above");
         let range = transfer.progress.begin_piece(size);
         transfer.progress.is_paused = is_outside_window;

@@ -211,6 +211,7 @@ impl Core {
             progress: PieceProgress::default(),
             step_began_at: Time(deadline.0.saturating_sub(self.shared.options.operation_timeout.0)),
             round_trip: Micros(0),
+            holds_back_last_piece: false,
             deadline: self.shared.now + self.shared.options.operation_timeout,
             held_back_writes: Vec::new(),
         };
@@ -446,7 +447,8 @@ impl Core {
             let reply = CallReply { bytes, integer_result, evidence, is_piecewise: true };
             Some(TransferOutcome::Replied(reply))
         } else if transfer.call.reads && step.value == GONE {
-            // The channel has switched away from the replica that stored the reply, so repeat the read.
+            // The channel has switched away from the replica that stored the reply, or that has freed it. Repeat the read.
+            transfer.holds_back_last_piece = true;
             self.retry_read(transfer, Rejection::TimedOut)
         } else {
             let cause = step_rejection(step.outcome, &step.value);
