@@ -160,7 +160,9 @@ struct SlotVersionSum(Option<u64>);
 impl SlotVersionSum {
     fn start_reading_versions(steps: &mut Steps<'_>) -> SlotRangeReadAhead<Self> {
         request_slot_versions(Slot::default(), steps);
-        SlotRangeReadAhead::new(Self(Some(0)), ReadAheadWindow::AllSlotRanges)
+        let mut stamps = SlotRangeReadAhead::new(Self(Some(0)), ReadAheadWindow::AllSlotRanges);
+        stamps.read_ahead(steps);
+        stamps
     }
 }
 

@@ -22,7 +22,7 @@ impl Router {
         cx: &mut Context,
         state: &mut Connection,
         args: Args<'_>,
-        job: impl MultiStepJob + 'static,
+        mut job: impl MultiStepJob + 'static,
         start: impl FnOnce(&mut Steps<'_>),
     ) -> Verdict {
         let (command, database) = (state.command(), state.client_modes.database);
@@ -50,7 +50,12 @@ impl Router {
             Route::CheckedMultiGroupRead(_) => {
                 work.traits.remove(Traits::WALKS);
                 let repeat = (self.plan_command_route(cx, state, work.summary()), work);
-                let scan = LockAwareScan::new(job, cx.new_steps(state.mode(), database), start);
+                let mut first_reads = cx.new_steps(state.mode(), database);
+                start(&mut first_reads);
+                if !cx.is_single_group {
+                    job.read_ahead(&mut first_reads);
+                }
+                let scan = LockAwareScan::new(job, first_reads);
                 let is_one_step = command.id == Id::DBSIZE && cx.is_single_group;
                 let validated =
                     ConsistentScan::begin(shared, scan, repeat, is_one_step, &mut steps);

@@ -29,9 +29,8 @@ impl<J> LockAwareScan<J> {
         scan
     }
 
-    /// Wraps the scan `job`. Its first request, which `start` builds, is not sent until [`Self::send_reads`].
-    pub(super) fn new(job: J, mut steps: Steps<'_>, start: impl FnOnce(&mut Steps<'_>)) -> Self {
-        start(&mut steps);
+    /// Wraps the scan `job`. Its first requests, which are in `steps`, are not sent until [`Self::send_reads`].
+    pub(super) fn new(job: J, steps: Steps<'_>) -> Self {
         let in_flight = steps.requests.into_iter().map(|it| (it.step_id, it.call)).collect();
         Self { job, in_flight }
     }

@@ -28,7 +28,8 @@ pub(crate) enum ReadAheadWindow {
     Growing,
 }
 
-/// Reads ahead for a command that visits slot ranges in turn. Its first read is often its only one, so goes alone.
+/// Reads ahead for a command that visits slot ranges in turn. Its first read is often its only one, so it goes alone
+/// unless [`MultiStepJob::read_ahead`] is called.
 #[derive(Debug)]
 pub(crate) struct SlotRangeReadAhead<J> {
     pub(super) job: J,
@@ -62,7 +63,7 @@ impl<J> SlotRangeReadAhead<J> {
             ReadAheadWindow::AllSlotRanges => SLOT_COUNT.into(),
             ReadAheadWindow::FixedRangeCount(_) if steps.free_memory_bytes == 0 => 0,
             ReadAheadWindow::FixedRangeCount(runs) => runs,
-            ReadAheadWindow::Growing => self.consumed_reply_count - 1,
+            ReadAheadWindow::Growing => self.consumed_reply_count.saturating_sub(1),
         };
         while let Some(last) = self.last_slot.filter(|_| self.prefetched.len() < window) {
             self.last_slot = steps.next_range_start(last);
@@ -99,6 +100,13 @@ impl<J: MultiStepJob> MultiStepJob for SlotRangeReadAhead<J> {
             }
         }
         Ok(())
+    }
+
+    fn read_ahead(&mut self, steps: &mut Steps<'_>) {
+        if let Some(first) = steps.requests.pop_if(|it| it.step_id.tag != NO_READ_AHEAD_TAG) {
+            self.request_next_slot_ranges(&first, steps);
+            steps.requests.push(first);
+        }
     }
 
     fn has_reply(&self) -> bool {

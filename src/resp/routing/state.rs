@@ -100,6 +100,9 @@ pub(crate) trait MultiStepJob: fmt::Debug {
         None
     }
 
+    /// Adds the reads that may go along with the first step of a walk through all slots, which is in `steps`.
+    fn read_ahead(&mut self, _: &mut Steps<'_>) {}
+
     /// Tells a running command that one more group seems down. It may add requests to `steps`, but cannot reply yet.
     fn review_outages(&mut self, _: &mut Steps<'_>) {}
 
