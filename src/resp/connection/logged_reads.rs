@@ -5,6 +5,7 @@
 //! Every replica executes it and the session stores its reply, so a read is logged only where that saves a round:
 //!
 //! - behind a logged command on its slot;
+//! - while its client's last commit across groups still has to unlock its slot;
 //! - throughout a batch, if a write followed a read of its slot in the previous batch of the same pipeline.
 //!
 //! **Fallback.** A full disk refuses a whole frame, and so does full memory unless the frame only deletes. Yet
@@ -27,7 +28,8 @@ const MEAN_REPLY_BYTES_MAX: usize = 4 << 10;
 pub(crate) struct ReadsViaLogPolicy {
     /// Whether a write followed a read of its slot in this batch. Becomes `expects_writes` when the batch ends.
     pub(crate) saw_read_then_write_of_slot: bool,
-    /// Whether reads go through the Raft log even if no write precedes them, because writes are likely to follow.
+    /// Whether reads go through the Raft log even if no write of their batch precedes them, because writes are likely to
+    /// follow, or those of a commit are still to run.
     pub(crate) expects_writes: bool,
     /// Whether the mean reply size of the last batch with reads exceeded [`MEAN_REPLY_BYTES_MAX`].
     pub(crate) has_large_replies: bool,

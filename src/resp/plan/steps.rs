@@ -60,6 +60,8 @@ pub(crate) struct StepRequest {
     pub(crate) script_sources: Vec<Rc<ScriptSource>>,
     /// The delay before the call is sent. An empty call is only a timer, which ends after this delay.
     pub(crate) delay: Micros,
+    /// Whether the call waits until a commit of this core has unlocked its slot.
+    pub(crate) awaits_unlock: bool,
     /// The data for batching a cross-group transaction with others into one commit; `None` for any other request.
     pub(crate) batching_info: Option<Box<CommitBatchingInfo>>,
 }
@@ -121,10 +123,15 @@ impl Steps<'_> {
         call: Rope,
         is_read: bool,
     ) {
-        let script_sources = Vec::new();
-        let request =
-            StepRequest { step_id, call, is_read, script_sources, delay, batching_info: None };
-        self.requests.push(request);
+        self.requests.push(StepRequest {
+            step_id,
+            call,
+            is_read,
+            script_sources: Vec::new(),
+            delay,
+            awaits_unlock: false,
+            batching_info: None,
+        });
     }
 
     /// Queues a cross-group transaction, which may be batched into one two-phase commit with others on the same keys.

@@ -145,8 +145,8 @@ impl AtomicCommandJob {
         // A command such as `FLUSHALL` locks ranges of slots, which only the slot that decides the commit can arrange.
         // So choose that home slot now.
         let is_keyspace = work.has_any_trait(Traits::KEYSPACE);
-        let home_slot =
-            home_slot.or(is_keyspace.then(|| self.txn_context.most_contested_slot(&work.slots)));
+        let choose = || self.txn_context.most_contested_slot(&work.slots).unwrap_or(work.slots[0]);
+        let home_slot = home_slot.or(is_keyspace.then(choose));
         let encoded_txn = (work.script_sources.encode_as_call_prefix(), encoded_txn);
         let clients = work.waiting_since.map_or(OneClient, BlockedClientRetry);
         let request =

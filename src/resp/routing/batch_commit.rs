@@ -6,7 +6,7 @@ use sunstar_base::Micros;
 use sunstar_wire::retries::Timeout;
 
 use super::commit::{
-    BatchAdmission, CommitDriver, CommitProgressEvents, CommitRequest, KeyOrPipeline,
+    BatchAdmission, CommitDriver, CommitProgressEvents, CommitRequest, DistantNodes, KeyOrPipeline,
     TxnBatchHandle,
 };
 use super::state::{MultiStepJob, Router};
@@ -49,6 +49,7 @@ impl Router {
         }
 
         for shared in self.commit_batcher.take_batches(cx.now) {
+            self.txn_context.distant_nodes.replace(DistantNodes::of(cx));
             let mut batch = shared.borrow_mut();
             let (mut steps, slots) =
                 (cx.new_steps(RedisMode::Plain, 0), batch.slots().collect::<Vec<_>>());

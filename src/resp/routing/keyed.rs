@@ -54,6 +54,12 @@ impl Router {
             size += usize::from(is_untouched) * NO_TOUCH_PREFIX_BYTES;
             traits |= Traits::DIRECT.only_if(is_untouched)
                 | Traits::UNLOGGED.only_if(is_untouched || !may_read_via_log(cx, state, args));
+            // In the log, the read runs behind the step that unlocks what its client has just committed.
+            if self.commit_batcher.is_releasing_for(state.id)
+                && self.txn_context.unlocking_slots.borrow().contains(slot)
+            {
+                state.batch.reads_via_log.expects_writes = true;
+            }
         }
         let plan =
             match self.admit(cx, state, called, CommandSummary { slots: &[slot], traits, size }) {

@@ -114,6 +114,9 @@ impl Router {
             track_remaining_steps(cx, &pending, number, in_flight.pending_steps);
         }
         self.multi_step_jobs.extend((in_flight.pending_steps > 0).then_some((number, in_flight)));
+        if !self.steps_awaiting_unlock.is_empty() {
+            self.send_unlocked_steps(cx);
+        }
     }
 
     /// Makes transactions release their locks if they wait for a group that seems down, or delay unrelated transactions.
@@ -139,11 +142,23 @@ impl Router {
 
     pub(crate) fn send_delayed_steps(&mut self, cx: &mut Context) {
         while let Some(due) = self.delayed_steps.first_entry().filter(|it| *it.key() <= cx.now) {
-            for (number, request, pending) in due.remove() {
-                let step = request.step_id;
-                if let Err(error) = submit_request(cx, number, request, pending) {
-                    self.handle_step(cx, number, step, Err(error), pending);
-                }
+            let due = due.remove();
+            self.send_waiting_steps(cx, due);
+        }
+    }
+
+    fn send_unlocked_steps(&mut self, cx: &mut Context) {
+        let is_unlocked = |slot| !self.txn_context.unlocking_slots.borrow().contains(slot);
+        let waiting = &mut self.steps_awaiting_unlock;
+        let due = waiting.extract_if(.., |(_, it, _)| is_unlocked(it.step_id.slot)).collect();
+        self.send_waiting_steps(cx, due);
+    }
+
+    fn send_waiting_steps(&mut self, cx: &mut Context, steps: Vec<(u64, StepRequest, Pending)>) {
+        for (number, request, pending) in steps {
+            let step = request.step_id;
+            if let Err(error) = submit_request(cx, number, request, pending) {
+                self.handle_step(cx, number, step, Err(error), pending);
             }
         }
     }
@@ -164,6 +179,8 @@ impl Router {
             } else if request.delay > Micros(0) {
                 let due = cx.now + request.delay;
                 self.delayed_steps.entry(due).or_default().push((number, request, pending));
+            } else if request.awaits_unlock {
+                self.steps_awaiting_unlock.push((number, request, pending));
             } else if let Err(error) = submit_request(cx, number, request, pending) {
                 let mut steps = cx.new_steps(in_flight.listener_mode, in_flight.database);
                 steps.in_flight_count = in_flight.pending_steps + requests.len();

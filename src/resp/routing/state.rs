@@ -27,6 +27,8 @@ pub(crate) struct Router {
     pub(super) next_job_id: u64,
     /// The delayed requests to groups, by due time, each with the ID of its job.
     pub(super) delayed_steps: BTreeMap<Time, Vec<(u64, StepRequest, Pending)>>,
+    /// The requests that [await an unlock](StepRequest::awaits_unlock), each with the ID of its job.
+    pub(super) steps_awaiting_unlock: Vec<(u64, StepRequest, Pending)>,
     /// The replies of blocking pops that ran as transactions, until `blocking` hands them to their clients.
     pub(crate) blocking_pop_replies: Vec<(PopReply, Pending)>,
     pub(crate) txn_context: Rc<TxnContext>,
@@ -56,6 +58,7 @@ impl Router {
             single_group_scripts: SingleGroupScripts::default(),
             next_job_id: 0,
             delayed_steps: BTreeMap::new(),
+            steps_awaiting_unlock: Vec::new(),
             blocking_pop_replies: Vec::new(),
             txn_context: Rc::new(txn_context),
             commit_batcher: TxnCommitBatcher::default(),

@@ -10,7 +10,7 @@
 
 use std::slice;
 
-use sunstar_base::{GroupId, Micros, Slot, Time};
+use sunstar_base::{GroupId, Micros, NodeId, Slot, Time};
 use sunstar_txn::Step;
 use sunstar_wire::client::OperationKind;
 use sunstar_wire::retries::Timeout;
@@ -176,6 +176,12 @@ impl Core {
     #[doc(hidden)]
     pub fn has_followed_move_since(&self, time: Time) -> bool {
         self.redirects.last_redirected_at >= time
+    }
+
+    /// Returns the round trip to `node`, as measured when the client last connected to it.
+    #[doc(hidden)]
+    pub fn round_trip_to(&self, node: NodeId) -> Option<Micros> {
+        self.shared.round_trip_time(node)
     }
 
     fn mapped_channel_for_slot(&self, slot: Slot) -> Option<usize> {

@@ -3,9 +3,10 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-use sunstar_base::{Micros, Rules, Slot, Time, WallTime};
+use sunstar_base::{Micros, Rules, Slot, SlotSet, Time, WallTime};
 use sunstar_kv::KeyCopyCache;
 
+use super::home::DistantNodes;
 use super::script_killer::ScriptKiller;
 use crate::node::{Settings, TopologyView};
 use crate::protocol::MemoryCharge;
@@ -19,6 +20,11 @@ pub(crate) struct TxnContext {
     /// The number of lock conflicts per slot. A transaction prefers its most contended slot as the one that decides the
     /// commit (the home), because that slot rarely has to be locked.
     conflicts_by_slot: RefCell<BTreeMap<Slot, u64>>,
+    /// The distances by which a home is chosen otherwise. They are renewed whenever a batch begins its commit.
+    pub(crate) distant_nodes: RefCell<DistantNodes>,
+    /// The slots in which a commit of this core is decided, while its `RUN` is unanswered. A read would overtake that, meet
+    /// the lock, and take two more rounds. Each `CommitDriver` adds and removes its own. Only speed depends on it.
+    pub(crate) unlocking_slots: RefCell<SlotSet>,
     /// An empty reservation, through which transactions that run at the gateway charge key copies to the memory budget.
     pub(crate) memory_budget_handle: MemoryCharge,
     /// The last non-zero fencing number of each slot. A slot raises it to keep aborted transactions from committing.
@@ -51,6 +57,8 @@ impl TxnContext {
             lock_timeout: settings.command_timeout,
             random,
             conflicts_by_slot: RefCell::default(),
+            distant_nodes: RefCell::default(),
+            unlocking_slots: RefCell::default(),
             memory_budget_handle,
             last_fencing_token_by_slot: RefCell::default(),
             clock_offset: Cell::default(),
@@ -100,14 +108,14 @@ impl TxnContext {
         WallTime(start)
     }
 
-    /// Chooses the home slot: the one with the most lock conflicts, or else the first.
+    /// Returns the slot with the most lock conflicts, if any has had one. It makes the best home slot.
     /// Ties go to the lowest slot, so that competing transactions choose the same one and do not lock each other's.
-    pub(crate) fn most_contested_slot(&self, slots: &[Slot]) -> Slot {
+    pub(crate) fn most_contested_slot(&self, slots: &[Slot]) -> Option<Slot> {
         let conflicts = self.conflicts_by_slot.borrow();
         let counts = slots.iter().filter_map(|slot| Some((*slot, *conflicts.get(slot)?)));
         let max = counts.clone().map(|(_, count)| count).max().unwrap_or(0);
         let contested = counts.filter(|&(_, count)| count > max / 4).map(|(slot, _)| slot);
-        contested.min().or(slots.first().copied()).unwrap_or_default()
+        contested.min()
     }
 
     /// A random pause of up to `longest`, so that transactions that have collided do not collide again.

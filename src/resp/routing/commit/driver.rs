@@ -30,6 +30,8 @@ pub(crate) struct CommitDriver {
     reply_bytes: usize,
     /// The groups from which to choose the home slot, whose log decides the transaction; empty if any will do.
     preferred_groups: Vec<GroupId>,
+    /// This transaction's part of [`TxnContext::unlocking_slots`].
+    unlocking_slots: Vec<Slot>,
 }
 
 /// The commands and options with which a cross-group transaction is started.
@@ -85,8 +87,16 @@ impl CommitDriver {
             rehearsal: &mut rehearsal,
         };
         let coordinator = Coordinator::begin(encoded_txn, (slots, home_slot), start, &mut host);
-        let size_checks = None;
-        Self { txn_context, coordinator, rehearsal, size_checks, reply_bytes: 0, preferred_groups }
+        let (size_checks, unlocking_slots) = Default::default();
+        Self {
+            txn_context,
+            coordinator,
+            rehearsal,
+            size_checks,
+            reply_bytes: 0,
+            preferred_groups,
+            unlocking_slots,
+        }
     }
 
     /// Creates a driver that takes over an unfinished transaction, whose gateway or client may have crashed.
@@ -102,8 +112,16 @@ impl CommitDriver {
             rehearsal: &mut None,
         };
         let coordinator = Coordinator::take_over(left, &mut host);
-        let (rehearsal, size_checks, preferred_groups) = Default::default();
-        Self { txn_context, coordinator, rehearsal, size_checks, reply_bytes: 0, preferred_groups }
+        let (rehearsal, size_checks, preferred_groups, unlocking_slots) = Default::default();
+        Self {
+            txn_context,
+            coordinator,
+            rehearsal,
+            size_checks,
+            reply_bytes: 0,
+            preferred_groups,
+            unlocking_slots,
+        }
     }
 
     /// Handles the outcome of a step. Returns the transaction's reply, exactly once, when that is known.
@@ -113,8 +131,10 @@ impl CommitDriver {
         mut outcome: CallResult,
         steps: &mut Steps<'_>,
     ) -> Option<CallResult> {
-        let is_receipt =
-            matches!(outcome.as_deref().ok().and_then(Answer::read), Some(Answer::Receipt(_)));
+        let (is_receipt, committed_slots) = match outcome.as_deref().ok().and_then(Answer::read) {
+            Some(Answer::Committed(slots, _)) => (false, slots),
+            answer => (matches!(answer, Some(Answer::Receipt(_))), Vec::new()),
+        };
         // Prepare responses are kept, so charge them to the memory budget. The exception is a transaction that the
         // gateway runs itself on copies of the keys: it keeps no responses, and counts its own memory.
         if is_receipt && self.rehearsal.is_none() {
@@ -131,12 +151,26 @@ impl CommitDriver {
         let mut host = CoordinatorEnv { txn_context, preferred_groups, steps, rehearsal };
         let result = self.coordinator.take(slot, outcome.map_err(failure_to_txn_error), &mut host);
         self.rehearsal.take_if(|_| !self.coordinator.needs_rehearsal());
+        self.update_unlocking_slots(slot, committed_slots, steps);
         let result = result?;
         let rehearsal = self.rehearsal.take().filter(|_| result.is_ok());
         let (killer, events) = (&self.txn_context.script_killer, &mut steps.script_events);
         let own = rehearsal.and_then(|(it, _)| killer.take_reply(it, steps.now, events));
         let own = own.map(|it| it.map(Into::into).map_err(Failure::from_error));
         Some(own.unwrap_or(result.map_err(txn_error_to_failure)))
+    }
+
+    /// Counts the group of `answered` as unlocked, and the slots that its answer has `committed` as still locked.
+    fn update_unlocking_slots(&mut self, answered: Slot, committed: Vec<Slot>, steps: &Steps<'_>) {
+        let (topology, is_done) = (steps.topology, self.coordinator.has_released());
+        let mut all = self.txn_context.unlocking_slots.borrow_mut();
+        for &slot in &committed {
+            all.insert(slot);
+        }
+        self.unlocking_slots.extend(committed);
+        let group = topology.group_of(answered);
+        let is_unlocked = |slot: &mut Slot| is_done || topology.group_of(*slot) == group;
+        self.unlocking_slots.extract_if(.., is_unlocked).for_each(|slot| all.remove(slot));
     }
 
     pub(crate) fn check_invariants(&self) {
@@ -231,7 +265,10 @@ impl Host<Rope> for CoordinatorEnv<'_, '_> {
         let topology = self.steps.topology;
         let is_preferred = |slot: &Slot| self.preferred_groups.contains(&topology.group_of(*slot));
         let fit: Vec<_> = slots.iter().copied().filter(is_preferred).collect();
-        self.txn_context.most_contested_slot(if fit.is_empty() { slots } else { &fit })
+        let candidates = if fit.is_empty() { slots } else { &fit };
+        let contested = self.txn_context.most_contested_slot(candidates);
+        let distant = self.txn_context.distant_nodes.borrow();
+        contested.or_else(|| distant.best_home(candidates, slots, topology)).unwrap_or_default()
     }
 
     fn pause(&mut self, longest: Micros) -> Micros {
@@ -244,6 +281,8 @@ impl Host<Rope> for CoordinatorEnv<'_, '_> {
 
     fn read(&mut self, pause: Micros, slot: Slot, call: Rope) {
         self.steps.queue_after_delay(pause, StepId { slot, tag: 0 }, call, true);
+        let request = self.steps.last_queued_request().expect("queued just now");
+        request.awaits_unlock = self.txn_context.unlocking_slots.borrow().contains(slot);
     }
 
     fn range_starts(&self) -> Vec<Slot> {

@@ -40,8 +40,8 @@ pub(crate) struct TxnCommitBatcher {
     unbatched_txns: Vec<BatchMember>,
     /// Maps each key, and each client's pipeline, to the batch of transactions being committed that uses it.
     batch_by_key_or_pipeline: Map<KeyOrPipeline, TxnBatchHandle>,
-    /// For each key or pipeline, how many batches have committed or aborted but not yet released their lock on it.
-    locks_of_decided_commits: Map<KeyOrPipeline, usize>,
+    /// For each key or pipeline, the batches that have committed or aborted but not yet released their lock on it.
+    locks_of_decided_commits: Map<KeyOrPipeline, DecidedBatches>,
     batch_pool: TxnBatchPool,
     /// For each connection, how many of its transaction batches are paused because a group is down.
     suspended_batches_by_client: Map<ConnectionId, usize>,
@@ -51,6 +51,13 @@ pub(crate) struct TxnCommitBatcher {
     /// Whether `take_batches` must look at `unbatched_txns` again: one was added, or a running batch is taking too long.
     has_new_or_overdue_txns: bool,
     pub(crate) commit_events: Rc<CommitProgressEvents>,
+}
+
+#[derive(Debug, Default)]
+struct DecidedBatches {
+    count: usize,
+    /// The client of the newest batch, if all its transactions are from one.
+    only_client: Option<ConnectionId>,
 }
 
 /// Progress reports from batched commits in flight, such as decisions and stalls, for the `TxnCommitBatcher` to handle.
@@ -122,6 +129,13 @@ impl TxnCommitBatcher {
             && slots.iter().any(|slot| self.locks_of_decided_commits.contains_key(&resource(slot)))
     }
 
+    /// Whether a commit of this client is decided, but has not yet released its locks.
+    #[inline]
+    pub(crate) fn is_releasing_for(&self, client: ConnectionId) -> bool {
+        !self.locks_of_decided_commits.is_empty()
+            && self.locks_of_decided_commits.contains_key(&KeyOrPipeline::ClientPipeline(client))
+    }
+
     #[inline]
     pub(crate) fn has_work(&self) -> bool {
         self.has_new_or_overdue_txns
@@ -146,7 +160,9 @@ impl TxnCommitBatcher {
 
     /// Frees the keys of a batch whose commit is decided, and returns its transactions with their outcomes. The next
     /// batch may prepare at once, since its requests follow this batch's commit messages (`RUN`) on the same channels.
-    /// Reads may overtake those, so a transaction that runs at the gateway waits until they are answered.
+    /// Reads may overtake those, so a transaction that runs at the gateway waits until they are answered, and the clients
+    /// that compete for the keys gather meanwhile. A client that follows only itself begins at once, and only its reads of
+    /// the locked slots wait.
     ///
     /// If the batch has timed out, the transactions queued behind it would too. They fail now if they have waited for
     /// half a timeout.
@@ -165,9 +181,12 @@ impl TxnCommitBatcher {
         } else {
             self.rehearsal_count -= usize::from(batch.commit_method.may_rehearse());
         }
+        let mut clients = batch.members.iter().map(|it| it.pending_command.connection);
+        let only_client = clients.next().filter(|&first| clients.all(|it| it == first));
         for resource in batch.used_keys_and_pipelines() {
             self.batch_by_key_or_pipeline.remove(&resource);
-            *self.locks_of_decided_commits.entry(resource).or_default() += 1;
+            let decided = self.locks_of_decided_commits.entry(resource).or_default();
+            *decided = DecidedBatches { count: decided.count + 1, only_client };
         }
         let mut timed_out = Vec::new();
         if outcome.as_ref().is_err_and(|it| it.is_outage() || *it == UNANSWERED_WRITE_FAILURE) {
@@ -207,9 +226,11 @@ impl TxnCommitBatcher {
         self.has_new_or_overdue_txns = false;
         self.commit_events.has_reopened_batch.set(false);
         for resource in self.commit_events.unlocked_keys_and_pipelines.take() {
-            let count =
+            let mut decided =
                 self.locks_of_decided_commits.remove(&resource).expect("its batch has ended");
-            self.locks_of_decided_commits.extend((count > 1).then_some((resource, count - 1)));
+            decided.count -= 1;
+            self.locks_of_decided_commits
+                .extend((decided.count > 0).then_some((resource, decided)));
         }
         let (mut batches, mut wanted) = (Vec::new(), Set::default());
         self.batch_pool.recount_in_flight();
@@ -229,10 +250,10 @@ impl TxnCommitBatcher {
                     && shared.all(|other| Rc::ptr_eq(other, batch))
             };
             let may_rehearse = member.batching_info.commit_method.may_rehearse();
-            let is_locked = |it: &KeyOrPipeline| self.locks_of_decided_commits.contains_key(it);
+            let mut decided = needs.iter().filter_map(|it| self.locks_of_decided_commits.get(it));
             let is_early = may_rehearse && self.rehearsal_count >= REHEARSALS_MAX
                 || member.batching_info.commit_method == Method::Rehearsed
-                    && needs.iter().any(is_locked);
+                    && decided.any(|it| it.only_client != Some(member.pending_command.connection));
             if found.as_ref().is_none_or(fits)
                 && !is_early
                 && !needs.iter().any(|resource| wanted.contains(resource))

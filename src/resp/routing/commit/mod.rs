@@ -3,6 +3,7 @@
 mod batch;
 mod coordination;
 mod driver;
+mod home;
 mod merger;
 mod pool;
 mod script_killer;
@@ -11,4 +12,5 @@ mod size_probes;
 pub(super) use batch::{BatchAdmission, KeyOrPipeline, TxnBatchHandle};
 pub(super) use coordination::TxnContext;
 pub(super) use driver::{CommitClients, CommitDriver, CommitRequest};
+pub(super) use home::DistantNodes;
 pub(super) use merger::{CommitProgressEvents, TxnCommitBatcher};
