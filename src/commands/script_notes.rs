@@ -1,7 +1,8 @@
 //! The records of script activity that a group sends to a gateway with the replies (`schema/scripts.md`). They are not
-//! replicated: only statistics, `MONITOR` and `ACL LOG` depend on them.
+//! replicated: only statistics, `MONITOR`, `ACL LOG` and the time of a reply depend on them.
 
 use sunstar_base::call::{arguments_of, call_of, push_argument};
+use sunstar_base::{GroupId, Index};
 
 /// The script flag that lets a script keep writing at the memory limit, using the memory reserve.
 pub const ALLOW_OOM: &[u8] = b"allow-oom";
@@ -10,7 +11,10 @@ pub const MONITOR_FLAG: &[u8] = b"monitored";
 /// The prefix of the flag that passes the calling client's ID along with a script.
 pub const CLIENT_ID_PREFIX: &[u8] = b"client=";
 
-/// A record of script activity, for statistics, `ACL LOG` or `MONITOR`.
+/// A command's group, log entry, and position in that entry.
+pub type CommandPlace = (GroupId, Index, u32);
+
+/// A record of script activity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScriptEvent<'a> {
     /// The statistics of one command that scripts have called.
@@ -40,6 +44,10 @@ pub enum ScriptEvent<'a> {
         /// The command's name and arguments, each length-prefixed.
         call: &'a [u8],
     },
+    /// This command has published messages. A later reply has [`Self::Delivered`] for it, unless that is lost.
+    Published(CommandPlace),
+    /// Every node that answers has the messages of this command, and of its group's earlier ones.
+    Delivered(CommandPlace),
 }
 
 impl<'a> ScriptEvent<'a> {
@@ -59,6 +67,8 @@ impl<'a> ScriptEvent<'a> {
                 push(b'D', &[], &call_of([client_id, user, reason, denied_name]));
             }
             Self::CommandForMonitor { database, call } => push(b'M', &[database], call),
+            Self::Published(place) => push(b'P', &[], &encode_place(place)),
+            Self::Delivered(place) => push(b'A', &[], &encode_place(place)),
         }
     }
 
@@ -82,9 +92,22 @@ impl<'a> ScriptEvent<'a> {
                 Self::DeniedByAcl { client_id, user, reason, denied_name }
             }
             (b'M', [database, call @ ..]) => Self::CommandForMonitor { database: *database, call },
+            (b'P', place) => Self::Published(decode_place(place)?),
+            (b'A', place) => Self::Delivered(decode_place(place)?),
             _ => return None,
         })
     }
+}
+
+fn encode_place((group, index, position): CommandPlace) -> Vec<u8> {
+    [&group.0.to_le_bytes()[..], &index.0.to_le_bytes(), &position.to_le_bytes()].concat()
+}
+
+fn decode_place(bytes: &[u8]) -> Option<CommandPlace> {
+    let (group, rest) = bytes.split_first_chunk()?;
+    let (index, rest) = rest.split_first_chunk()?;
+    let position = u32::from_le_bytes(*rest.first_chunk()?);
+    Some((GroupId(u32::from_le_bytes(*group)), Index(u64::from_le_bytes(*index)), position))
 }
 
 /// Encodes a command for [`ScriptEvent::CommandForMonitor`], truncated to about `bytes_max`. `name` is as the script wrote it.
@@ -110,6 +133,8 @@ mod tests {
             CommandStats { name: b"hset", calls: 7, failed_calls: 1 },
             DeniedByAcl { client_id: b"3", user: b"app", reason: b"key", denied_name: b"" },
             CommandForMonitor { database: 9, call: &call },
+            ScriptEvent::Published((GroupId(1), Index(2), 3)),
+            ScriptEvent::Delivered((GroupId(4), Index(5), 6)),
         ];
         let mut bytes = call_of(["?of a later program"]);
         for note in &notes {

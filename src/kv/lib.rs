@@ -58,6 +58,7 @@ mod snapshot;
 mod state;
 
 pub use sunstar_commands::rights::RESTORE_MARKER;
+pub use sunstar_commands::script_notes::{CommandPlace, ScriptEvent};
 pub use sunstar_meter::TimeSliceResult;
 pub use sunstar_store::effects::PubSubEvent;
 #[doc(hidden)]

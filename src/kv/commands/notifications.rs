@@ -10,6 +10,7 @@ use sunstar_commands::KeyspaceEventRule::{
 use sunstar_store::effects::{DEL_EVENT, EventRecorder, EventType, KeyChange, NEW_KEY_EVENT};
 
 use crate::calls::failure::static_limit_error;
+use crate::calls::keyspace::GroupLogPosition;
 use crate::calls::{Args, Keyspace, Outcome, Reply};
 
 /// Handles `PUBLISH` and `SPUBLISH`. Always replies 0: the reply is replicated, so it cannot count subscribers.
@@ -25,6 +26,12 @@ pub(crate) fn publish(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
         space.check_working_memory(0)?;
     }
     space.tables_mut().events_mut().add_message(args.id() == Id::CALL_SPUBLISH, args[1], args[2]);
+    let GroupLogPosition { group, log_position } = space.group_position;
+    let place = (group, log_position.index, log_position.within_entry);
+    let publishers = &mut space.state_mut().script_activity.get_mut().publishers;
+    if publishers.last() != Some(&place) {
+        publishers.push(place);
+    }
     reply.integer(0);
     Ok(())
 }

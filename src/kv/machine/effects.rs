@@ -1,6 +1,7 @@
 //! The side effects that the host collects after entries and reads: events, changed keys, served waiters and counts.
 
 use sunstar_base::{Change, WallTime};
+use sunstar_commands::script_notes::CommandPlace;
 use sunstar_store::effects::{KeyChangeLog, PubSubEvent};
 use sunstar_txn::locks::LOCK_AVAILABLE_REPLY;
 
@@ -47,6 +48,12 @@ impl Machine {
     #[inline]
     pub fn drain_script_activity(&mut self, activity: Option<&mut Vec<u8>>) {
         self.state_mut().script_activity.get_mut().drain_counts_and_events(activity);
+    }
+
+    /// Takes the commands that have published messages since the last call, in their order.
+    #[inline]
+    pub fn take_publishers(&mut self) -> Vec<CommandPlace> {
+        std::mem::take(&mut self.state_mut().script_activity.get_mut().publishers)
     }
 
     /// If a script was just aborted for exceeding a limit, records `now` as the time, which `SCRIPT KILL` asks for.

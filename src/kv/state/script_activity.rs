@@ -1,7 +1,7 @@
-//! Collects scripts' command counts, `MONITOR` lines and ACL denials for the reply frame. Not replicated.
+//! Collects scripts' command counts, `MONITOR` lines, ACL denials and publishers for the reply frame. Not replicated.
 
 use sunstar_commands::Command;
-use sunstar_commands::script_notes::ScriptEvent;
+use sunstar_commands::script_notes::{CommandPlace, ScriptEvent};
 
 /// The approximate size limit of the script events in one frame, excluding the command counts.
 const EVENT_BYTES_MAX: usize = 1 << 20;
@@ -17,6 +17,8 @@ pub(crate) struct ScriptActivity {
     /// The encoded `MONITOR` lines and ACL denials. Those from `running_script_events_start` on belong to the running script.
     monitor_and_acl_events: Vec<u8>,
     running_script_events_start: usize,
+    /// The commands that have published messages, in their order.
+    pub(crate) publishers: Vec<CommandPlace>,
     pub(crate) last_script_aborted_at: ScriptAbortTime,
 }
 

@@ -1,13 +1,11 @@
 //! One core's Pub/Sub broker: fans requests out, and sums their responses.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::ops::RangeInclusive;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use sunstar_base::collections::VecMap;
-use sunstar_base::{CoreId, Micros, NodeId, PeerCore, Time};
+use sunstar_base::{CoreId, NodeId, PeerCore, Time};
 use sunstar_wire::pubsub::{Batch, BatchId, KeyspaceEventsConfig, Packet, PubSubReply, Request};
-use sunstar_wire::retries::Timeout;
 
 use super::stream::{QueuedBatch, RESEND_AFTER, SendQueue};
 
@@ -15,10 +13,6 @@ use super::stream::{QueuedBatch, RESEND_AFTER, SendQueue};
 pub(super) const REMOTE_WINDOW_BYTES: usize = 256 << 10;
 /// The approximate limit on Pub/Sub bytes in flight to another core of this node or to the gateway.
 const LOCAL_WINDOW_BYTES: usize = 1 << 20;
-
-/// How long a core delays replies until a message published by a script is delivered. This also delays other clients,
-/// so it is shorter than a publisher's timeout.
-const SCRIPT_PUBLISH_TIMEOUT: Micros = Micros::from_millis(100);
 
 /// An endpoint with which a broker exchanges packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,8 +61,6 @@ pub(crate) struct Broker {
     pub(super) events_config: KeyspaceEventsConfig,
     /// Whether each core of this node needs published messages. A core that has not said so gets them.
     listening_cores: VecMap<CoreId, bool>,
-    /// The IDs of undelivered batches with messages published by scripts, each with its deadline.
-    pending_script_batches: VecDeque<(u64, Time)>,
     flush_at: Option<Time>,
     /// The packets to send at the end of the event-loop turn.
     pub(super) outgoing_packets: Vec<(Endpoint, Packet)>,
@@ -82,9 +74,8 @@ impl Broker {
         Self { core, core_count, run_id, ..Self::default() }
     }
 
-    pub(crate) fn deadline(&self) -> Option<Time> {
-        let script_timeout = self.pending_script_batches.front().map(|&(_, until)| until);
-        self.flush_at.into_iter().chain(script_timeout).min()
+    pub(crate) const fn deadline(&self) -> Option<Time> {
+        self.flush_at
     }
 
     /// Takes the value of `notify-keyspace-events` that the cluster has stored, if any.
@@ -92,26 +83,14 @@ impl Broker {
         self.events_config = self.events_config.max(stored.unwrap_or_default());
     }
 
-    /// Records that the batch just submitted has a script's message, which replies must wait for.
-    pub(super) fn track_script_batch(&mut self, now: Time) {
-        self.pending_script_batches
-            .push_back((self.last_job_or_batch_id, now + SCRIPT_PUBLISH_TIMEOUT));
+    /// Returns a number that no batch so far exceeds, and that every later batch does.
+    pub(crate) const fn last_batch(&self) -> u64 {
+        self.last_job_or_batch_id
     }
 
-    /// Returns the batch IDs of the messages published by scripts that have yet to reach every responsive gateway.
-    #[inline]
-    pub(crate) fn undelivered_script_batches(&mut self, now: Time) -> Option<RangeInclusive<u64>> {
-        let &(last, _) = self.pending_script_batches.back()?;
-        let awaited = self.send_queues.values().filter_map(SendQueue::oldest_unacked).min();
-        let is_over = |&mut (number, until): &mut (u64, Time)| {
-            until <= now || awaited.is_none_or(|awaited| number < awaited)
-        };
-        while let Some((_, until)) = self.pending_script_batches.pop_front_if(is_over) {
-            if until <= now {
-                Timeout::Publish.count();
-            }
-        }
-        Some(self.pending_script_batches.front()?.0..=last)
+    /// Returns the number of the oldest batch that has yet to reach a responsive gateway.
+    pub(crate) fn oldest_undelivered_batch(&self) -> Option<u64> {
+        self.send_queues.values().filter_map(SendQueue::oldest_unacked).min()
     }
 
     /// Sends requests to these other `nodes`, and to the gateways of this node that may need them.

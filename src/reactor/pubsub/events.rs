@@ -72,9 +72,6 @@ impl Broker {
                 self.submit_to(nodes, now, None, audience(event), std::mem::take(&mut batch));
             }
         }
-        if events.iter().any(|event| matches!(event, PubSubEvent::Message { .. })) {
-            self.track_script_batch(now);
-        }
     }
 }
 

@@ -216,7 +216,8 @@ impl Reactor {
             let bytes = send.bytes.len() as u64;
             core.peers.large_batches.record_sent_batch(now, bytes, core.config.election_timeout);
         }
-        core.outbox.replies.drain(core.broker.undelivered_script_batches(now), effects);
+        core.outbox.executor.report_deliveries(&core.broker, &mut core.outbox.replies);
+        core.outbox.replies.drain(effects);
         effects.core_sends.append(&mut core.cross_core_sends);
         core.snapshots.drain_into_effects(effects);
         self.handle_address_answers(now);

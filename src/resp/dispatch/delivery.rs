@@ -46,6 +46,14 @@ impl Gateway {
         let mut current: Option<&mut Connection> = None;
         while let Some(mut completion) = self.cx.calls.client.poll_completion() {
             let ticket = usize::try_from(completion.ticket).expect("tickets are positions");
+            if !self.pubsub.held_replies.is_empty() {
+                current = None;
+                let sender = self.cx.calls.pending_by_ticket[ticket].map(|it| it.connection);
+                let sender = sender.filter(|&it| self.cx.connections.get(it).is_some());
+                if self.pubsub.held_replies.maybe_hold(&completion, sender) {
+                    continue;
+                }
+            }
             let mut pending =
                 self.cx.calls.pending_by_ticket[ticket].take().expect("an outcome comes once");
             self.cx.calls.free_tickets.push(ticket);

@@ -210,6 +210,7 @@ impl Gateway {
         self.cx.stats.statistics.tick(self.cx.now);
         self.cx.update_long_reply_budget();
         self.cx.calls.client.handle_timeout(self.cx.now);
+        self.pubsub.held_replies.tick(self.cx.now, &mut self.cx.calls.client);
         self.router.send_delayed_steps(&mut self.cx);
         self.router.sequencer.tick(self.cx.now);
         if self.router.commit_batcher.mark_overdue_batches(self.cx.now) {
@@ -246,6 +247,7 @@ impl Gateway {
             self.pop_delivery.deadline(),
             self.router.deadline(),
             self.invalidation_barriers.deadline(),
+            self.pubsub.held_replies.deadline(),
             self.sentinel.deadline(),
             self.scripts.loader.is_busy().then_some(self.cx.now),
             self.cx.stats.statistics.next_sample_at(),

@@ -1,4 +1,4 @@
-//! Forwards the events that groups report about this core's scripts to the statistics, `MONITOR` and `ACL LOG`.
+//! Forwards the events that groups report about this core's scripts to the statistics, `MONITOR`, `ACL LOG` and Pub/Sub.
 
 use sunstar_acl::{DenialEvent, DenialReason};
 use sunstar_base::decimal::read as integer;
@@ -37,6 +37,12 @@ impl Gateway {
                 }
                 ScriptEvent::CommandForMonitor { database, call } => {
                     self.monitors.show_script_call(&self.cx, database, call);
+                }
+                ScriptEvent::Published(place) => {
+                    self.pubsub.held_replies.add_publisher(place, self.cx.now);
+                }
+                ScriptEvent::Delivered(last) => {
+                    self.pubsub.held_replies.release_up_to(last, &mut self.cx.calls.client);
                 }
             }
         }

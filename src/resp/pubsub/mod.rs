@@ -5,6 +5,7 @@
 //! the cores that have no client (`listening`).
 
 mod fanout;
+mod held_replies;
 mod listening;
 mod notifications;
 mod reassembly;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use sunstar_base::{ConnectionId, Time};
 use sunstar_wire::pubsub::{BatchId, KeyspaceEventsConfig, Kind};
 
+use super::held_replies::HeldReplies;
 use super::waiter::ResponseWaiter;
 use crate::context::DropReason;
 use crate::stats::PubSubCounts;
@@ -21,6 +22,7 @@ pub(crate) struct PubSub {
     pub(super) last_request_id: u64,
     pub(crate) keyspace_events_config: KeyspaceEventsConfig,
     pub(super) listening: Listening,
+    pub(crate) held_replies: HeldReplies,
 }
 
 /// What this core has told the node's Pub/Sub brokers about its need for messages.

@@ -16,7 +16,7 @@ use sunstar_wire::client::OperationKind;
 use sunstar_wire::retries::Timeout;
 
 use super::Core;
-use crate::api::Rejection;
+use crate::api::{Applied, Completion, Outcome, Rejection};
 use crate::core::redirects::{Redirect, take_expired};
 use crate::core::shared::MisroutedCommand;
 use crate::core::unrouted::{Caller, UnroutedCommand};
@@ -152,6 +152,18 @@ impl Core {
         let waiters = std::mem::take(&mut self.lock_waiters).entries.into_values();
         unrouted.extend(waiters.flat_map(|it| it.commands));
         self.reject_commands(&unrouted, Rejection::Closed);
+    }
+
+    /// Queues a completion again, which the caller has taken and held back. `value` replaces the value in its outcome.
+    #[doc(hidden)]
+    pub fn complete_again(&mut self, completion: Completion<'static>, value: Vec<u8>) {
+        let (Completion { ticket, outcome, evidence }, all) = (completion, 0..value.len());
+        let completions = &mut self.shared.completions;
+        if let Outcome::Applied(Applied { effect, number, .. }) = outcome {
+            completions.push_with_buffer(ticket, (effect, number), evidence, value, all, false);
+        } else {
+            completions.fail(ticket, outcome, evidence);
+        }
     }
 
     /// Returns the channel that `slot` is routed to, by a redirect or else by the shard map.

@@ -1,7 +1,10 @@
 //! Builds the answers to clients: results of applied entries (`entries`), values read (`rounds`), and rejections.
 
+mod deliveries;
 pub(crate) mod entries;
 pub(crate) mod rounds;
+
+use std::collections::VecDeque;
 
 use sunstar_base::{GroupId, Index, NodeId, SessionId, Slot};
 use sunstar_kv::Limits;
@@ -9,6 +12,7 @@ use sunstar_placement::ShardMap;
 use sunstar_wire::client::{Answer, Outcome, ReplyBuilder, ReplyHead, Status};
 use sunstar_wire::map::SlotRun;
 
+use self::deliveries::AwaitedDelivery;
 use super::blocked_clients::BlockedClients;
 use super::hot_spots::HotSpots;
 use super::locality::SlotLocalityStats;
@@ -35,6 +39,8 @@ pub(crate) struct CommandExecutor {
     builder: ReplyBuilder,
     /// The number of out-of-memory errors in the reply being built, without cached ones repeated for retried writes.
     new_oom_rejections: usize,
+    /// The answered frames whose messages are still on their way, oldest first.
+    awaited_deliveries: VecDeque<AwaitedDelivery>,
     pub limits: Limits,
     pub skipped_commands: CommandSkipList,
     pub counters: CommandCounters,

@@ -1,8 +1,7 @@
 //! Buffers each connection's replies, so that it gets one write per event-loop turn. A local connection gets its
 //! replies as values, without encoding.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::ops::RangeInclusive;
+use std::collections::BTreeMap;
 
 use sunstar_base::{ConnectionId, GroupId};
 use sunstar_wire::client::{LocalReply, ReplyBuilder, ReplyHead, Voucher, is_local_connection};
@@ -18,9 +17,6 @@ const READ_BYTES_PER_TURN_MAX: usize = 16 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct Replies {
     buffers: BTreeMap<ClientOrigin, ReplyBuffer>,
-    /// Replies from earlier event-loop turns that are held until Pub/Sub messages have been delivered, each with the
-    /// sequence number of the last message that it waits for.
-    awaiting_pubsub: VecDeque<(u64, BTreeMap<ClientOrigin, ReplyBuffer>)>,
     connections_to_close: Vec<CloseConnection>,
     /// The bytes of read replies in the current event-loop turn.
     value_bytes: usize,
@@ -114,17 +110,8 @@ impl Replies {
         self.buffers.is_empty() && self.connections_to_close.is_empty()
     }
 
-    /// Passes the buffered replies to `effects` for sending, but holds them while messages that scripts published are
-    /// `undelivered`. Otherwise a client could get its reply and publish via another core, overtaking those messages.
-    pub(crate) fn drain(
-        &mut self,
-        undelivered: Option<RangeInclusive<u64>>,
-        effects: &mut Effects,
-    ) {
-        if undelivered.is_some() || !self.awaiting_pubsub.is_empty() {
-            let awaited = undelivered.filter(|_| self.connections_to_close.is_empty());
-            self.hold_until_pubsub_delivered(awaited);
-        }
+    /// Passes the buffered replies to `effects` for sending.
+    pub(crate) fn drain(&mut self, effects: &mut Effects) {
         while let Some((ClientOrigin { core, connection }, buffer)) = self.buffers.pop_first() {
             let ReplyBuffer { frames: bytes, gateway_replies: replies } = buffer;
             let is_local = is_local_connection(connection);
@@ -143,22 +130,5 @@ impl Replies {
         }
         effects.connections_to_close.append(&mut self.connections_to_close);
         self.value_bytes = 0;
-    }
-
-    /// Holds back buffered replies until the Pub/Sub messages that scripts published before them are delivered. Each
-    /// connection's replies keep their order.
-    #[cold]
-    fn hold_until_pubsub_delivered(&mut self, undelivered: Option<RangeInclusive<u64>>) {
-        let (first, last) = undelivered.map_or((u64::MAX, 0), RangeInclusive::into_inner);
-        let own = std::mem::take(&mut self.buffers);
-        self.awaiting_pubsub.extend((!own.is_empty()).then_some((last, own)));
-        while let Some((_, buffers)) = self.awaiting_pubsub.pop_front_if(|(last, _)| *last < first)
-        {
-            for (origin, ReplyBuffer { frames, gateway_replies }) in buffers {
-                let buffer = self.buffer_for_client(origin);
-                buffer.frames.extend(frames);
-                buffer.gateway_replies.extend(gateway_replies);
-            }
-        }
     }
 }

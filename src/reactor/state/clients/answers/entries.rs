@@ -214,7 +214,7 @@ impl CommandExecutor {
     fn apply_batch(
         &mut self,
         hosted: &mut ReplicatedGroupState<'_>,
-        EntryContext { entry, waiters, .. }: EntryContext<'_>,
+        EntryContext { entry, waiters, reply_context }: EntryContext<'_>,
         batch: &WriteBatch<'_>,
         at: FramePositionInEntry,
         task: Option<SuspendedTask<BatchResult>>,
@@ -255,7 +255,9 @@ impl CommandExecutor {
         };
         self.counters.deduplicated += deduplicated_count;
         machine.drain_script_activity(origin.map(|_| self.builder.notes_mut()));
+        let publishers = machine.take_publishers();
         if let Some(recipient) = recipient(machine) {
+            self.note_publishers(&publishers, recipient.origin, reply_context);
             for (answer, operation) in command_answers.iter().zip(batch.operations()) {
                 // Most replies can be built from the result alone, without looking at the command.
                 let needs_command =

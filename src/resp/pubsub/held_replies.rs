@@ -1,0 +1,107 @@
+//! Holds the outcome of a script that has published, until all nodes have its messages.
+//!
+//! A script's messages leave from its group's leader. The connection's next message may leave from another core or node,
+//! and would overtake them. So the connection waits, and no other does.
+//!
+//! The later outcomes of its pipeline are held too, because one of them may start a script in another group.
+
+use std::collections::BTreeMap;
+
+use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
+use sunstar_base::{ConnectionId, Index, Micros, Time};
+use sunstar_client::core::Core;
+use sunstar_client::{Applied, Completion, Outcome, Place};
+use sunstar_commands::script_notes::CommandPlace;
+use sunstar_wire::retries::Timeout;
+
+/// The longest wait, for when a node hangs or the leader's notice is lost. A delivery over a new link takes six round
+/// trips. The wait must stay below a transaction's lease, because a script across groups keeps its locks meanwhile.
+const DELIVERY_WAIT_MAX: Micros = Micros::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(crate) struct HeldReplies {
+    /// The commands whose messages are on their way.
+    publishers: BTreeMap<CommandPlace, Publisher>,
+    /// The newest of `publishers` that each connection waits for.
+    awaited_by_connection: BTreeMap<ConnectionId, CommandPlace>,
+    /// No publisher's wait ends before this time. `None` if there is no publisher.
+    deadline: Option<Time>,
+}
+
+#[derive(Debug)]
+struct Publisher {
+    deadline: Time,
+    /// The command's own outcome and those behind it, each with its value.
+    held: Vec<(Completion<'static>, Vec<u8>)>,
+}
+
+impl HeldReplies {
+    pub(crate) const fn deadline(&self) -> Option<Time> {
+        self.deadline
+    }
+
+    #[inline]
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.deadline.is_none()
+    }
+
+    /// Records that a command has published. Its outcome comes next.
+    pub(crate) fn add_publisher(&mut self, place: CommandPlace, now: Time) {
+        let deadline = now + DELIVERY_WAIT_MAX;
+        self.publishers.entry(place).or_insert(Publisher { deadline, held: Vec::new() });
+        self.deadline.get_or_insert(deadline);
+    }
+
+    /// Keeps a copy of an outcome if it has to wait. `connection` is `None` for a step of a shared commit.
+    #[inline(never)]
+    pub(crate) fn maybe_hold(
+        &mut self,
+        completion: &Completion<'_>,
+        connection: Option<ConnectionId>,
+    ) -> bool {
+        let &Completion { ticket, outcome, evidence } = completion;
+        let (outcome, value) = match outcome {
+            // Such a reply was fetched in pieces, which has given the messages several rounds. A copy would stall the core.
+            Outcome::Applied(it) if it.value.len() > CLIENT_FRAME_BODY_MAX => return false,
+            Outcome::Applied(Applied { effect, number, value, place }) => {
+                (Outcome::Applied(Applied { effect, number, value: &[], place }), value)
+            }
+            Outcome::Rejected(reason) => (Outcome::Rejected(reason), &[][..]),
+            Outcome::Unknown(doubt) => (Outcome::Unknown(doubt), &[][..]),
+        };
+        // A read has the place of the last entry before it, but no session.
+        let Place { group, index, position } = evidence.place;
+        let own = Some((group, index, position))
+            .filter(|place| evidence.session.0 != 0 && self.publishers.contains_key(place));
+        let awaited = own.or_else(|| self.awaited_by_connection.get(&connection?).copied());
+        let Some(place) = awaited else { return false };
+        self.awaited_by_connection.extend(connection.map(|it| (it, place)));
+        let publisher = self.publishers.get_mut(&place).expect("only publishers are awaited");
+        publisher.held.push((Completion { ticket, outcome, evidence }, value.to_vec()));
+        true
+    }
+
+    /// Gives `client` the outcomes that have waited for the messages of `last`, or for earlier ones of its group.
+    pub(crate) fn release_up_to(&mut self, last: CommandPlace, client: &mut Core) {
+        let delivered = (last.0, Index::ZERO, 0)..=last;
+        self.awaited_by_connection.retain(|_, place| !delivered.contains(place));
+        for (_, publisher) in self.publishers.extract_if(delivered, |_, _| true) {
+            for (completion, value) in publisher.held {
+                client.complete_again(completion, value);
+            }
+        }
+        self.deadline.take_if(|_| self.publishers.is_empty());
+    }
+
+    /// Ends the waits that have taken too long.
+    pub(crate) fn tick(&mut self, now: Time, client: &mut Core) {
+        if self.deadline.is_none_or(|deadline| now < deadline) {
+            return;
+        }
+        while let Some((&last, _)) = self.publishers.iter().rfind(|(_, it)| it.deadline <= now) {
+            Timeout::Publish.count();
+            self.release_up_to(last, client);
+        }
+        self.deadline = self.publishers.values().map(|it| it.deadline).min();
+    }
+}
