@@ -133,24 +133,12 @@ impl Gateway {
             {
                 continue;
             }
-            if let (Some(tracking), Some(executed)) = (&mut state.tracking, executed) {
-                tracking.record_command_executed(executed);
-            }
             if state.replies.out.capacity() == 0 {
                 state.replies.out = self.cx.outbox.spare_buffers.pop().unwrap_or_default();
             }
-            let Pending { reply_position, no_reply, .. } = pending;
-            if pending.reply_shape == ReplyShape::PartOfExecReplies {
-                let replies = reply_or_failure(&completion.outcome)
-                    .map(|it| split_exec_reply(&it.to_vec().into()));
-                let reply = state.store_exec_replies(replies);
-                state.complete_with(reply_position, no_reply, Some(reply));
-            } else {
-                let outcome = &completion.outcome;
-                state.complete(reply_position, no_reply, |it| pending.write_reply(outcome, it));
-            }
+            write_reply(state, &pending, &completion.outcome, executed);
             let timing = Timing { end, elapsed: self.cx.now.since(pending.start) };
-            self.cx.stats.record_completed(state, reply_position, pending.command, timing);
+            self.cx.stats.record_completed(state, pending.reply_position, pending.command, timing);
         }
         self.resume_answered_connections();
     }
@@ -334,4 +322,25 @@ impl Gateway {
 /// Whether a group has executed a read. A key of the wrong type is reported as `UnknownCommand`.
 const fn has_result(outcome: &Outcome<'_>) -> bool {
     matches!(outcome, Outcome::Applied(_) | Outcome::Rejected(Rejection::UnknownCommand))
+}
+
+/// Fills a command's place among its connection's replies.
+#[inline]
+fn write_reply(
+    state: &mut Connection,
+    pending: &Pending,
+    outcome: &Outcome<'_>,
+    executed: Option<CommandTrackingInfo>,
+) {
+    if let (Some(tracking), Some(executed)) = (&mut state.tracking, executed) {
+        tracking.record_command_executed(executed);
+    }
+    let &Pending { reply_position, no_reply, .. } = pending;
+    if pending.reply_shape == ReplyShape::PartOfExecReplies {
+        let replies = reply_or_failure(outcome).map(|it| split_exec_reply(&it.to_vec().into()));
+        let reply = state.store_exec_replies(replies);
+        state.complete_with(reply_position, no_reply, Some(reply));
+    } else {
+        state.complete(reply_position, no_reply, |it| pending.write_reply(outcome, it));
+    }
 }
