@@ -20,10 +20,10 @@ const SCRIPTS: [(&str, &str); 4] = [
 ];
 
 /// The calls for each row of the tables, by the row's first words. [`Client::time`] has the notation.
-const CALLS: [(&str, &[&str]); 28] = [
+const CALLS: [(&str, &[&str]); 29] = [
     ("A read,", &["GET @a", "MGET @a @a2", "HGETALL @a", "EVAL_RO reader 1 @a"]),
     ("A write,", &["SET @a 1", "MULTI; INCR @a; GET @a2; EXEC", "EVAL writer 1 @a"]),
-    ("A pipeline of reads", &["16 * GET @a"]),
+    ("A pipeline of reads", &["16 * GET @a", "1000 * GET @a"]),
     ("A pipeline with writes", &["30 * SET @a 1; INCR @a2", "8 * INCR @a; GET @a"]),
     ("`WATCH` of a key that exists", &["SET @a 1; UNWATCH | WATCH @a"]),
     ("`WATCH` of a missing key", &["UNWATCH | WATCH @a"]),
@@ -49,6 +49,7 @@ const CALLS: [(&str, &[&str]); 28] = [
     ("From a push to a later key", &["BLPOP @a @b 0 & RPUSH @b x"]),
     ("`DBSIZE`", &["DBSIZE", "KEYS none"]),
     ("`FLUSHALL`", &["FLUSHALL"]),
+    ("`GET` of 8 MiB", &["SETRANGE @a 8388607 x | GET @a"]),
 ];
 
 #[test]
