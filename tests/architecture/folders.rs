@@ -49,6 +49,7 @@ pub(crate) const ORDERS: &[(&str, &[&str])] = &[
         "src/raft",
         &[
             "types",
+            "hosting",
             "state",
             "elections",
             "replication",
@@ -56,7 +57,6 @@ pub(crate) const ORDERS: &[(&str, &[&str])] = &[
             "reads",
             "recovery",
             "step",
-            "hosting",
         ],
     ),
     ("src/raft_server", &["api", "parts", "protocol", "driver", "sessions", "testing", "io"]),

@@ -1,6 +1,6 @@
 //! Policies that both of Sunstar's hosts of Raft need: the program's reactor, and the Raft server.
 //!
-//! The core does not use them, and they are not part of this crate's promised interface.
+//! The core uses only the window. They are not part of this crate's promised interface.
 
 mod fitness;
 mod log_clock;

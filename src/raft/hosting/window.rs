@@ -4,6 +4,9 @@
 //! elections and retries, or leaves a fast link idle. So the window adapts to the measured delay: it holds the bytes
 //! that the link delivers in about one round trip plus a tenth of the election timeout.
 //!
+//! That queue is harmless to elections, but clients would notice it. So a transfer that no client waits for *yields*:
+//! above a size of its choice, its window grows only while it adds little to the round trip.
+//!
 //! Source: the target delay is an idea from LEDBAT (RFC 6817).
 
 use std::ops::RangeInclusive;
@@ -12,6 +15,12 @@ use sunstar_base::{Micros, Time};
 
 /// The flow-control window grows to at most this multiple of the bytes observed in flight.
 const GROWTH_FACTOR_MAX: u64 = 3;
+
+/// A yielding window may add this much to a round trip, besides a quarter of it.
+const YIELDING_DELAY: Micros = Micros::from_millis(2);
+
+/// After yielding all that it can for this many election timeouts, a window measures its round trip anew.
+const TIMEOUTS_BEFORE_RESTART: u64 = 5;
 
 /// An adaptive flow-control window: the limit on unacknowledged bytes on the connection to one peer.
 #[derive(Clone, Debug)]
@@ -24,13 +33,34 @@ pub struct Window {
     round_trip: Micros,
     /// When an acknowledgement last set `limit_bytes`.
     updated_at: Time,
+    /// The limit above which the window yields, if it does.
+    yields_above: Option<u64>,
+    /// Since when the limit has been at most `yields_above`.
+    narrow_since: Option<Time>,
+    /// Messages that were sent before this time say nothing about the link.
+    restarted_at: Time,
 }
 
 impl Window {
     /// Creates a flow-control window whose limit stays within `range` and starts at its minimum.
     pub fn new(range: RangeInclusive<u64>, election_timeout: Micros) -> Self {
         let (limit_bytes, round_trip) = (*range.start(), election_timeout);
-        Self { limit_bounds: range, election_timeout, limit_bytes, round_trip, updated_at: Time(0) }
+        Self {
+            limit_bounds: range,
+            election_timeout,
+            limit_bytes,
+            round_trip,
+            updated_at: Time(0),
+            yields_above: None,
+            narrow_since: None,
+            restarted_at: Time(0),
+        }
+    }
+
+    /// Lets the limit exceed `bytes` only while that hardly delays other traffic.
+    #[must_use]
+    pub fn yielding_above(self, bytes: u64) -> Self {
+        Self { yields_above: Some(bytes), ..self }
     }
 
     /// Returns the current limit on bytes in flight.
@@ -39,17 +69,47 @@ impl Window {
         self.limit_bytes
     }
 
+    /// Whether a message of about `bytes` may follow those `in_flight`: it is the only one, or at least half of it fits
+    /// both the window and the caller's `bytes_max`.
+    pub fn has_room(&self, in_flight: u64, bytes: u64, bytes_max: u64) -> bool {
+        in_flight == 0 || in_flight + bytes / 2 < self.limit_bytes.min(bytes_max)
+    }
+
+    /// Forgets what was measured and returns to the minimum, as after a loss.
+    pub fn restart(&mut self, now: Time) {
+        (self.limit_bytes, self.round_trip) = (*self.limit_bounds.start(), self.election_timeout);
+        (self.narrow_since, self.restarted_at) = (None, now);
+    }
+
     /// Adjusts the window when a message is acknowledged. It was sent at `sent_at`, as the last of `in_flight` bytes.
     pub fn acknowledged(&mut self, now: Time, sent_at: Time, in_flight: u64) {
+        if sent_at < self.restarted_at {
+            return;
+        }
         let (delay, timeout) = (now.since(sent_at), self.election_timeout.0);
         // Keep the lowest delay as the round-trip time, but accept a higher one if little was in flight: then the cause
         // is a slower network, not queueing.
         if in_flight <= *self.limit_bounds.start() || delay < self.round_trip {
             self.round_trip = delay;
         }
-        let allowed = (self.round_trip.0 * 3 / 2 + timeout / 10).min(timeout / 2);
+        let mut allowed = (self.round_trip.0 * 3 / 2 + timeout / 10).min(timeout / 2);
         let mut bytes =
             (in_flight.saturating_mul(allowed) / delay.0.max(1)).min(GROWTH_FACTOR_MAX * in_flight);
+        if let Some(threshold) = self.yields_above {
+            if self.limit_bytes > threshold {
+                self.narrow_since = None;
+            } else if now.since(*self.narrow_since.get_or_insert(now)).0
+                > TIMEOUTS_BEFORE_RESTART * timeout
+            {
+                // What looks like a queue may be a longer route.
+                return self.restart(now);
+            }
+            let (yielding_bytes, yielding_delay) = self.yielding_limits(delay, in_flight);
+            bytes = bytes.min(threshold).max(yielding_bytes);
+            if self.limit_bytes > threshold {
+                allowed = yielding_delay;
+            }
+        }
         if delay.0 <= allowed && bytes < self.limit_bytes {
             // Gradually shrink a window that is not being filled, because the network may have slowed down unnoticed.
             if now.since(self.updated_at).0 < timeout {
@@ -59,6 +119,16 @@ impl Window {
         }
         (self.limit_bytes, self.updated_at) =
             (bytes.clamp(*self.limit_bounds.start(), *self.limit_bounds.end()), now);
+    }
+
+    /// Returns the bytes in flight and the delay that a yielding window aims at, given that `in_flight` took `delay`.
+    fn yielding_limits(&self, delay: Micros, in_flight: u64) -> (u64, u64) {
+        let queue = self.round_trip.0 / 4 + YIELDING_DELAY.0;
+        let longest = self.election_timeout.0 * 3 / 4;
+        let allowed = (self.round_trip.0 + queue).min(longest);
+        // Without a queue the link's rate is still unknown. Steps of a quarter would take dozens of round trips to find it.
+        let aim = if delay.0 <= self.round_trip.0 + queue / 2 { longest } else { allowed };
+        ((in_flight.saturating_mul(aim) / delay.0.max(1)).min(2 * in_flight), allowed)
     }
 }
 
@@ -84,5 +154,21 @@ mod tests {
         assert!((90_000..=110_000).contains(&settle(1_000, 1, u64::MAX)), "a tenth of a second");
         assert_eq!(settle(1_000_000, 200, u64::MAX), *WINDOW_BYTES_RANGE.end(), "a longer route");
         assert_eq!(settle(1_000_000, 200, 100), *WINDOW_BYTES_RANGE.start());
+    }
+
+    #[test]
+    fn a_yielding_window_fills_its_link_with_a_short_queue() {
+        let window = Window::new(WINDOW_BYTES_RANGE, Micros::from_secs(1));
+        let (mut window, mut now) = (window.yielding_above(50_000), Time(0));
+        let mut settle = |bytes_per_us: u64, round_trip_ms: u64| {
+            for _ in 0..200 {
+                let (sent_at, bytes) = (now, window.bytes());
+                now = now + Micros((round_trip_ms * 1_000).max(bytes / bytes_per_us));
+                window.acknowledged(now, sent_at, bytes);
+            }
+            window.bytes() / bytes_per_us / 1_000
+        };
+        assert_eq!(settle(100, 4), 7, "the milliseconds that the window takes on the link");
+        assert_eq!(settle(10, 80), 102, "a longer route");
     }
 }

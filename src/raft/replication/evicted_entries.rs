@@ -26,6 +26,16 @@ use crate::state::{LeaderMessageBuilder, Progress, Raft};
 use crate::types::{EntriesRequest, Entry, Output};
 
 impl Raft {
+    /// Limits the bytes in flight to `follower` for as long as it is catching up. A host with many groups calls this to
+    /// share its memory among them.
+    #[doc(hidden)]
+    pub fn limit_catching_up(&mut self, follower: NodeId, bytes_max: u64) {
+        let peer = self.as_leader().and_then(|(leader, _)| leader.peer_mut(follower));
+        if let Some(catch_up) = peer.and_then(|peer| peer.catch_up.as_mut()) {
+            catch_up.bytes_max = bytes_max;
+        }
+    }
+
     /// Drops the entries before `keep_from` from memory. The disk has the entries from `stored_from` on.
     ///
     /// # Panics
@@ -67,7 +77,8 @@ impl Raft {
             let base = sender.log.base_term();
             assert!(*term <= base, "read {index} of term {term}, but the log goes on in {base}");
         }
-        if !sender.send_fetched_entries(peer, &entries, now, output) {
+        if !sender.send_fetched_entries(peer, &entries, now, output) || peer.has_room_to_catch_up()
+        {
             sender.send_appends(peer, now, output);
         }
     }
@@ -100,7 +111,7 @@ impl LeaderMessageBuilder<'_> {
     }
 
     /// Sends entries read from disk, from the follower's next index on, while its window allows. Returns whether
-    /// any were sent; if so, the follower's response triggers the next read.
+    /// any were sent.
     fn send_fetched_entries(
         &self,
         peer: &mut Progress,
@@ -122,6 +133,7 @@ impl LeaderMessageBuilder<'_> {
             let Some(last) = last else { break };
             peer.disk_fetch.last_read_entry = Some((last.index, last.term));
             peer.record_sent_append(now, last.index, entries.iter().map(Entry::cost).sum());
+            peer.update_catch_up(now, self.log.last_index(), self.config);
             let append = self.build_append(previous_index, previous_term, entries.to_vec());
             output.messages.push(self.build_message(peer.node, append));
             sent = true;

@@ -163,7 +163,7 @@ impl Raft {
             peer.config_applied_index = peer.config_applied_index.max(match_index);
         }
         peer.handle_ack(now, match_index, sender.log.lowest_previous_index());
-        sender.send_appends(peer, now, output);
+        sender.refill_window(peer, now, output);
         if advanced {
             self.maybe_commit(now, output);
             self.advance_transfer(from, output);

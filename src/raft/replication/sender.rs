@@ -6,8 +6,21 @@ use crate::state::{EntryId, LeaderMessageBuilder, Progress};
 use crate::types::{Entry, Message, MessageBody, Output, SnapshotRequest};
 
 impl LeaderMessageBuilder<'_> {
-    /// Sends a follower its next append, if the in-flight window allows. Further appends wait for the response, so
-    /// that catching up a lagging follower does not stall either node.
+    /// Sends a follower its next append after an acknowledgement, or as many as its window allows if it is catching up.
+    pub(crate) fn refill_window(&self, peer: &mut Progress, now: Time, output: &mut Output) {
+        if peer.catch_up.is_none() {
+            return self.send_appends(peer, now, output);
+        }
+        while peer.has_room_to_catch_up() {
+            let next_index = peer.next_index;
+            self.send_appends(peer, now, output);
+            if peer.next_index == next_index {
+                break;
+            }
+        }
+    }
+
+    /// Sends a follower its next append, if the limits on appends in flight allow.
     pub(crate) fn send_appends(&self, peer: &mut Progress, now: Time, output: &mut Output) {
         self.extend_last_append(peer, output);
         if !peer.may_send(self.config) {
@@ -29,6 +42,7 @@ impl LeaderMessageBuilder<'_> {
         let bytes = self.log.read_entries(peer.next_index, bytes_max, entries_max, &mut entries);
         let last_index = previous_index.plus(entries.len() as u64);
         peer.record_sent_append(now, last_index, bytes);
+        peer.update_catch_up(now, self.log.last_index(), self.config);
         peer.record_sent_commit(self.log.commit_index().min(last_index));
         let append = self.build_append(previous_index, previous_term, entries);
         output.messages.push(self.build_message(peer.node, append));

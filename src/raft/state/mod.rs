@@ -1,5 +1,6 @@
 //! A replica's data structures. The protocol's rules, which change them, are in the other folders.
 
+mod catch_up;
 mod clock_drift;
 mod data_loss;
 mod forwarding;

@@ -20,6 +20,7 @@ use std::collections::VecDeque;
 use sunstar_base::{Incarnation, Index, Micros, NodeId, Term, Time};
 
 use super::VoterClockDriftCheck;
+use super::catch_up::CatchUp;
 use crate::types::RaftConfig;
 
 /// The leader's view of one follower, valid for one term.
@@ -51,6 +52,8 @@ pub(crate) struct Progress {
     pub(crate) state: ProgressState,
     /// The state of reading evicted entries from disk for this follower.
     pub(crate) disk_fetch: DiskFetch,
+    /// Set while the follower is in `Replicate`, and the last append to it did not reach the end of the log.
+    pub(crate) catch_up: Option<Box<CatchUp>>,
     /// When the follower last sent a response that counts for check-quorum; initially the time of the election.
     pub(crate) last_contact: Time,
     /// When the last append or heartbeat was sent. Either resets the follower's election timer.
@@ -156,6 +159,28 @@ impl Progress {
             ProgressState::Probe { probed_at } => probed_at.is_none(),
             ProgressState::Replicate { window, .. } => !window.is_full(config),
             ProgressState::Snapshot { .. } => false,
+        }
+    }
+
+    /// Whether the follower is catching up, and its window has room for another append like the last.
+    pub(crate) fn has_room_to_catch_up(&self) -> bool {
+        let (Some(catch_up), ProgressState::Replicate { window, .. }) =
+            (&self.catch_up, &self.state)
+        else {
+            return false;
+        };
+        catch_up.has_room(window.bytes, window.appends.back().map_or(0, |append| append.1))
+    }
+
+    /// Begins, continues or ends catching up, after an append was sent. The leader's log ends at `last_index`.
+    pub(crate) fn update_catch_up(&mut self, now: Time, last_index: Index, config: &RaftConfig) {
+        match &self.state {
+            ProgressState::Replicate { window, .. } if self.next_index <= last_index => {
+                let begin = || Box::new(CatchUp::new(window.bytes, config));
+                let catch_up = self.catch_up.get_or_insert_with(begin);
+                catch_up.record_sent(now, self.next_index.previous(), window.bytes);
+            }
+            _ => self.catch_up = None,
         }
     }
 
@@ -280,6 +305,9 @@ impl Progress {
             ProgressState::Probe { .. } => self.become_replicate(now),
             ProgressState::Replicate { window, last_progress_at } => {
                 window.free_up_to(index);
+                if let Some(catch_up) = &mut self.catch_up {
+                    catch_up.handle_ack(now, index);
+                }
                 if advanced {
                     *last_progress_at = now;
                 }
@@ -318,6 +346,7 @@ impl Progress {
 
     /// Pauses appends until the follower has installed a snapshot.
     pub(crate) fn become_snapshot(&mut self, now: Time) {
+        self.catch_up = None;
         self.state = ProgressState::Snapshot { probed_at: now };
     }
 
@@ -383,6 +412,7 @@ impl Progress {
     fn become_probe(&mut self, next_index: Index) {
         assert!(next_index > self.match_index, "probes {next_index}, has {}", self.match_index);
         self.next_index = next_index;
+        self.catch_up = None;
         self.sent_commit_index = Index::ZERO;
         self.state = ProgressState::Probe { probed_at: None };
     }
