@@ -102,6 +102,11 @@ impl ReactorConfig {
         (self.memory_max / u64::from(self.core_count) / 2)
             .clamp(IN_FLIGHT_BYTES_RANGE.0, IN_FLIGHT_BYTES_RANGE.1)
     }
+
+    /// The bytes that the windows of one kind of bulk transfer share on this core. Clients keep most of what may be in flight.
+    pub(crate) fn window_bytes_max(&self) -> u64 {
+        (self.in_flight_bytes_max() / 4).min(WINDOW_BYTES_MAX)
+    }
 }
 
 /// Why a reactor cannot start from what is on its disk.
@@ -162,3 +167,6 @@ const MEMORY_OVERCOMMIT_BYTES: u64 = 8 << 20;
 /// The lower and upper bound on a core's limit of bytes in flight. The lower one fits a few of the
 /// largest frames.
 const IN_FLIGHT_BYTES_RANGE: (u64, u64) = (16 << 20, 128 << 20);
+
+/// The widest window of a bulk transfer: a quarter of a second at 1 Gbit/s, and half of what `io` queues for one link.
+pub(crate) const WINDOW_BYTES_MAX: u64 = 32 << 20;

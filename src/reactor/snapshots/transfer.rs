@@ -23,7 +23,7 @@ use crate::core::Core;
 use crate::host::Host;
 use crate::replica::Replica;
 use crate::state::snapshots::PendingInstall;
-use crate::state::snapshots::outgoing::{RetainedBytesMax, TransferProgress};
+use crate::state::snapshots::outgoing::{RetainedBytesMax, TransferProgress, WindowLimits};
 use crate::state::snapshots::receiving::{ChunkResult, SnapshotReceiver, TransferId};
 use crate::state::snapshots::stream::{CHUNK_BYTES, SnapshotContents, SnapshotStream};
 
@@ -68,8 +68,11 @@ impl Replica {
         let identity = core.config.log_owner();
         let stream = SnapshotStream::from_machine(identity, self.group, &self.machine, meta, cut);
         let (transfer, term) = (core.next_id(), self.raft.term());
-        let timeout = core.config.election_timeout;
-        core.snapshots.outgoing.start(now, (self.group, to), transfer, term, stream, timeout);
+        let limits = WindowLimits {
+            election_timeout: core.config.election_timeout,
+            bytes_max: core.config.window_bytes_max(),
+        };
+        core.snapshots.outgoing.start(now, (self.group, to), transfer, term, stream, limits);
     }
 
     /// Handles a follower's acknowledgement of snapshot chunks, or its report that the transfer failed.

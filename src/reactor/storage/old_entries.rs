@@ -112,6 +112,10 @@ fn deliver_entries(
     entries: Vec<raft::Entry>,
 ) {
     if let Some(i) = host.index_of(group) {
+        let followers = host.core.log_retention.lagging_followers.len().max(1) as u64;
+        host.replicas[i]
+            .raft
+            .limit_catching_up(to, host.core.config.window_bytes_max() / followers);
         host.step_raft(now, i, raft::Input::EntriesRead { to, from, entries });
     }
 }

@@ -8,7 +8,7 @@
 //!
 //! Chunks are kept until the follower has them, so that a transfer survives its link: chunks that were in flight when
 //! the link was reset are resent. The follower's acknowledgements are authoritative. The number of transfers is
-//! limited, which bounds the bytes in flight, and so is the size of their states, which bounds the memory that they
+//! limited, and so are their bytes in flight and the size of their states, which bounds the memory that they
 //! keep while it is overwritten. A follower beyond these limits asks again by itself.
 //!
 //! An event-loop turn sends a chunk or two, whatever the number of transfers. A node that does not answer is sent no
@@ -16,13 +16,14 @@
 //! link's speed, and the size of the chunks follows the window.
 
 use std::collections::VecDeque;
-use std::ops::{Range, RangeInclusive};
+use std::ops::Range;
 
 use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
 use sunstar_kv::Machine;
 use sunstar_raft::hosting::Window;
 use sunstar_wire::peer::{ChunkAck, PeerBody, SnapshotChunk};
+use sunstar_wire::retries::Repeat;
 
 use super::stream::{CHUNK_BYTES, SnapshotStream};
 use crate::peers::Peers;
@@ -36,8 +37,11 @@ const TRANSFERS_MAX: usize = 8;
 /// The approximate snapshot bytes sent per event-loop turn: a fraction of a millisecond of work.
 const SEND_BYTES_PER_TURN: usize = CHUNK_BYTES;
 
-/// How many bytes one node may leave unacknowledged. Beyond that it is sent only one chunk of each transfer.
-const SEND_WINDOW_BYTES: RangeInclusive<u64> = 32 << 10..=4 * CHUNK_BYTES as u64;
+/// The narrowest window. Beyond its window, a node is sent only one chunk of each transfer.
+const WINDOW_BYTES_MIN: u64 = 32 << 10;
+
+/// The window that snapshots keep even if that delays clients, because a group lacks a replica until they end.
+const FIRM_WINDOW_BYTES: u64 = (WINDOW_CHUNKS_MIN * CHUNK_BYTES) as u64;
 
 /// The fewest chunks that fill a window, so that the link is busy while one is acknowledged.
 const WINDOW_CHUNKS_MIN: usize = 4;
@@ -73,6 +77,14 @@ impl UnackedChunk {
     }
 }
 
+/// A core's settings for the windows of its snapshots.
+#[derive(Clone, Copy)]
+pub(crate) struct WindowLimits {
+    pub election_timeout: Micros,
+    /// The limit on all windows together.
+    pub bytes_max: u64,
+}
+
 /// The flow control state of the link to one node.
 #[derive(Clone, Copy)]
 struct LinkWindow {
@@ -96,8 +108,8 @@ struct Transfer {
     unacked_chunks: VecDeque<UnackedChunk>,
     /// How many of `unacked_chunks`, from the first on, are in flight as far as is known.
     in_flight_count: usize,
-    /// The offset of the last gap that the follower reported and that was resent. Every chunk after a lost one brings
-    /// the same report, so it is resent only once.
+    /// A gap that the follower reports up to this offset was resent already. Every chunk after a lost one brings the
+    /// same report, and so does every chunk that a timeout has resent without need.
     last_resent_offset: Option<u64>,
     /// When the follower's last acknowledgement arrived, or else when the transfer began.
     acked_at: Time,
@@ -115,8 +127,11 @@ impl Transfer {
     }
 
     fn has_chunk_to_send(&self, link: LinkWindow) -> bool {
+        if let Some(lost) = self.unacked_chunks.get(self.in_flight_count) {
+            return lost.offset - self.acked_offset() < link.window_bytes;
+        }
         let may_send = link.unacked_bytes < link.window_bytes || self.unacked_chunks.is_empty();
-        self.in_flight_count < self.unacked_chunks.len() || !self.is_stream_done && may_send
+        !self.is_stream_done && may_send
     }
 
     fn next_chunk(&mut self, now: Time, link: LinkWindow) -> Option<&UnackedChunk> {
@@ -132,6 +147,9 @@ impl Transfer {
             self.next_chunk_offset = chunk.end();
             self.is_stream_done = is_last;
             self.unacked_chunks.push_back(chunk);
+        } else if !self.unacked_chunks[0].is_last {
+            // The few bytes of the last chunk are repeated only to ask whether the follower is still installing.
+            Repeat::Snapshot.count();
         }
         self.in_flight_count += 1;
         self.unacked_chunks.get(self.in_flight_count - 1)
@@ -164,7 +182,7 @@ impl Transfer {
 
     /// Resends the chunks from `next_offset` on, once for each gap.
     fn resend_missing_chunks(&mut self, next_offset: u64) {
-        if self.last_resent_offset != Some(next_offset) {
+        if self.last_resent_offset < Some(next_offset) {
             self.last_resent_offset = Some(next_offset);
             self.in_flight_count = 0;
         }
@@ -177,6 +195,8 @@ pub(crate) struct OutgoingSnapshots {
     in_flight: VecMap<TransferKey, Transfer>,
     /// The flow control window of each node to which a snapshot is being sent.
     link_windows: VecMap<NodeId, Window>,
+    /// The limit on all of `link_windows` together, which they share equally.
+    window_bytes_max: u64,
     /// When to next check for unresponsive followers; set while any snapshot transfer is active.
     timeout_check_at: Option<Time>,
     /// The transfer that sent the last chunk, for round-robin scheduling.
@@ -247,7 +267,7 @@ impl OutgoingSnapshots {
         transfer: u64,
         term: Term,
         stream: SnapshotStream,
-        election_timeout: Micros,
+        limits: WindowLimits,
     ) {
         let free = self.in_flight.len() < TRANSFERS_MAX;
         assert!(free && !self.contains(group, to), "{group} to {to}: not to begin");
@@ -263,8 +283,9 @@ impl OutgoingSnapshots {
             acked_at: now,
         };
         self.in_flight.insert((group, to), outgoing);
-        let window = Window::new(SEND_WINDOW_BYTES, election_timeout);
-        self.link_windows.entry(to).or_insert(window);
+        let window = Window::new(WINDOW_BYTES_MIN..=limits.bytes_max, limits.election_timeout);
+        self.link_windows.entry(to).or_insert(window.yielding_above(FIRM_WINDOW_BYTES));
+        self.window_bytes_max = limits.bytes_max;
         self.timeout_check_at.get_or_insert(now + RESEND_AFTER);
     }
 
@@ -297,11 +318,12 @@ impl OutgoingSnapshots {
     fn link_to(&self, node: NodeId) -> LinkWindow {
         let transfers = || self.in_flight.iter().filter(|((_, to), _)| *to == node);
         let unacked_bytes = transfers().map(|(_, transfer)| transfer.unacked_bytes()).sum();
-        let window_bytes = self.link_windows[&node].bytes();
+        let share = self.window_bytes_max / self.link_windows.len() as u64;
+        let window_bytes = self.link_windows[&node].bytes().min(share);
         let chunk_count = transfers().count().max(WINDOW_CHUNKS_MIN);
-        // Split chunks to fit the send window, unless it is at its maximum: on so fast a link, splitting only costs copies.
+        // Split chunks to fit the send window, unless it is wide: on so fast a link, splitting only costs copies.
         let narrow =
-            usize::try_from(window_bytes).ok().filter(|_| window_bytes < *SEND_WINDOW_BYTES.end());
+            usize::try_from(window_bytes).ok().filter(|_| window_bytes < FIRM_WINDOW_BYTES);
         let chunk_bytes_max = narrow.map_or(usize::MAX, |bytes| bytes / chunk_count);
         LinkWindow { unacked_bytes, window_bytes, chunk_bytes_max }
     }
@@ -387,10 +409,15 @@ impl OutgoingSnapshots {
         }
         let silent = |transfer: &Transfer| now.since(transfer.acked_at);
         let lost = self.end_matching(|_, transfer| silent(transfer) >= TRANSFER_TIMEOUT);
-        for transfer in self.in_flight.values_mut() {
+        for ((_, to), transfer) in &mut self.in_flight {
             // Resend with exponential backoff. Otherwise a slow link would fill up with duplicates.
             if (silent(transfer).0 / RESEND_AFTER.0).is_power_of_two() {
                 transfer.in_flight_count = 0;
+                transfer.last_resent_offset = Some(transfer.next_chunk_offset);
+                // If only the last chunk is left, the follower is writing the state to its disk, and the link is sound.
+                if transfer.unacked_chunks.front().is_some_and(|chunk| !chunk.is_last) {
+                    self.link_windows.get_mut(to).expect("a transfer has a window").restart(now);
+                }
             }
         }
         self.timeout_check_at = (!self.is_empty()).then(|| now + RESEND_AFTER);

@@ -9,6 +9,7 @@ const GROUP: GroupId = GroupId(1);
 const TRANSFER_KEY: (GroupId, NodeId) = (GROUP, NodeId(2));
 const TERM: Term = Term(3);
 const TIMEOUT: Micros = Micros::from_secs(1);
+const LIMITS: WindowLimits = WindowLimits { election_timeout: TIMEOUT, bytes_max: 1 << 20 };
 
 /// Returns a snapshot stream of `keys` values, each of which fills one chunk.
 fn stream(keys: u64) -> SnapshotStream {
@@ -29,7 +30,7 @@ fn stream(keys: u64) -> SnapshotStream {
 
 fn with_transfer(keys: u64) -> OutgoingSnapshots {
     let mut outgoing = OutgoingSnapshots::default();
-    outgoing.start(Time(0), TRANSFER_KEY, 1, TERM, stream(keys), TIMEOUT);
+    outgoing.start(Time(0), TRANSFER_KEY, 1, TERM, stream(keys), LIMITS);
     outgoing
 }
 
@@ -61,7 +62,7 @@ fn chunks_follow_each_other_within_the_window_to_the_end() {
         }
         let transfer = &outgoing.in_flight[&TRANSFER_KEY];
         let in_flight = next - transfer.acked_offset();
-        assert!(in_flight < SEND_WINDOW_BYTES.end() + 2 * CHUNK_BYTES as u64, "{in_flight}");
+        assert!(in_flight < LIMITS.bytes_max + 2 * CHUNK_BYTES as u64, "{in_flight}");
         if ack(&mut outgoing, next, Time(1)) == TransferProgress::Finished {
             break;
         }
@@ -140,6 +141,28 @@ fn a_silent_follower_is_sent_the_same_again_and_then_given_up() {
 }
 
 #[test]
+fn chunks_that_a_timeout_repeated_cause_no_further_repeats() {
+    let mut outgoing = with_transfer(12);
+    let end = send_chunks(&mut outgoing).last().expect("a window").1;
+    let now = Time(0) + RESEND_AFTER;
+    outgoing.check_timeouts(now);
+    send_chunks(&mut outgoing);
+    ack(&mut outgoing, end, now);
+    send_chunks(&mut outgoing);
+    ack(&mut outgoing, end, now);
+    assert_eq!(send_chunks(&mut outgoing), []);
+}
+
+#[test]
+fn the_windows_to_all_nodes_share_one_bound() {
+    let mut outgoing = with_transfer(1);
+    let widest = LIMITS.bytes_max;
+    outgoing.link_windows.insert(NodeId(2), Window::new(widest..=widest, TIMEOUT));
+    outgoing.start(Time(0), (GROUP, NodeId(3)), 2, TERM, stream(1), LIMITS);
+    assert_eq!(outgoing.link_to(NodeId(2)).window_bytes, widest / 2);
+}
+
+#[test]
 fn transfers_end_with_their_term() {
     let mut outgoing = with_transfer(1);
     outgoing.end_stale_transfers(GroupId(2), None);
@@ -155,7 +178,7 @@ fn the_number_of_transfers_is_bounded() {
     let is_full = |outgoing: &OutgoingSnapshots| outgoing.is_full(0, RetainedBytesMax(u64::MAX));
     for follower in 1..=TRANSFERS_MAX as u64 {
         assert!(!is_full(&outgoing));
-        outgoing.start(Time(0), (GROUP, NodeId(follower)), follower, TERM, stream(1), TIMEOUT);
+        outgoing.start(Time(0), (GROUP, NodeId(follower)), follower, TERM, stream(1), LIMITS);
     }
     assert!(is_full(&outgoing));
 }
@@ -166,7 +189,7 @@ fn held_state_is_bounded_except_for_a_single_transfer() {
     let max = RetainedBytesMax(bytes_max);
     let mut outgoing = OutgoingSnapshots::default();
     assert!(!outgoing.is_full(5 * bytes_max, max), "one state of any size can be sent");
-    outgoing.start(Time(0), TRANSFER_KEY, 1, TERM, stream(1), TIMEOUT);
+    outgoing.start(Time(0), TRANSFER_KEY, 1, TERM, stream(1), LIMITS);
     let frozen = outgoing.retained_bytes_max();
     assert!(frozen > 0 && frozen < bytes_max, "a key and what it costs: {frozen}");
     assert!(!outgoing.is_full(bytes_max - frozen, max));
@@ -187,9 +210,9 @@ fn chunks_are_sent_round_robin_until_the_window_is_full() {
     let groups: Vec<GroupId> = (1..=6).map(GroupId).collect();
     peers.mark_up(Time(0), NodeId(2), Incarnation(2), 1);
     for &group in &groups {
-        outgoing.start(Time(0), (group, NodeId(2)), u64::from(group.0), TERM, stream(12), TIMEOUT);
+        outgoing.start(Time(0), (group, NodeId(2)), u64::from(group.0), TERM, stream(12), LIMITS);
     }
-    let widest = *SEND_WINDOW_BYTES.end();
+    let widest = LIMITS.bytes_max;
     outgoing.link_windows.insert(NodeId(2), Window::new(widest..=widest, TIMEOUT));
     let (mut turns, mut bytes) = (0, 0);
     loop {
@@ -201,7 +224,7 @@ fn chunks_are_sent_round_robin_until_the_window_is_full() {
         }
     }
     assert!(turns >= 4, "{turns} turns for {bytes} bytes");
-    let window = usize::try_from(*SEND_WINDOW_BYTES.end()).expect("a moderate number");
+    let window = usize::try_from(LIMITS.bytes_max).expect("a moderate number");
     let most = window + (groups.len() + 1) * CHUNK_BYTES;
     assert!(bytes > window && bytes < most, "{bytes} bytes on their way");
     let has_some = |group: &GroupId| outgoing.in_flight[&(*group, NodeId(2))].next_chunk_offset > 0;
