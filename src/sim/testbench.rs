@@ -4,6 +4,7 @@
 //! gets. A client is next to the node that it connects to.
 
 mod lag;
+mod traffic;
 
 use std::collections::VecDeque;
 

@@ -12,7 +12,7 @@
 //! | state that snapshots freeze, as far as it was written over since | the largest group's for the one being written; those being sent: `memory_max`, or one | followers ask again |
 //! | images for backups, as far as they were written over since | of a group: 3 cuts and an attempt for each of 4 backups, for 2 minutes after the last request | another backup is refused |
 //! | what those three kinds of images hold of overwritten data | 1.4 times `--memory`, with states and states being received | dropped, or writes wait (`images`) |
-//! | chunks of snapshots on their way to followers | 1 MiB to a node, less on a slow link, and a chunk of each of 8 | they wait |
+//! | windows: snapshots sent, entries read back, slots sent, slots received | each a quarter of the limit on bytes in flight, and a message of each transfer | they wait |
 //! | states being received | `--memory` and 64 MiB, with the other cores | refused, and sent again later |
 //! | Pub/Sub messages that are not acknowledged | 32 MiB, shared by their destinations | the oldest are dropped, and subscribers there disconnected |
 //! | values read, in one turn | 16 MiB and one reply | answered in the next turn |

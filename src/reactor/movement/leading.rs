@@ -23,6 +23,7 @@ impl Replica {
     fn has_pending_migrations(&self, newest: u64) -> bool {
         self.slots.has_moving_slots()
             || self.slots.epoch() < newest
+            || self.slot_migration.exporter.has_early_requests()
             // A membership change may complete after the slot moves, and must be reported too.
             || self.slots.members_epoch() < self.membership.assigned_in_epoch
             || self.slot_migration.reporter.repeats_left > 0

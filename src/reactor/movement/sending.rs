@@ -137,5 +137,9 @@ fn known_leader(host: &Host, group: GroupId) -> Option<NodeId> {
 fn send(peers: &mut Peers, to: &[NodeId], group: GroupId, sender: GroupId, sent: u8, body: &[u8]) {
     for &node in to {
         peers.send_body(node, group, Term(0), &PeerBody::Movement { body, sender, sent });
+        // Pieces in one frame would arrive together, which their window would take for a queue.
+        if body.len() > MULTIPATH_MESSAGE_BYTES_MAX {
+            peers.close_outgoing_frame(node, group);
+        }
     }
 }

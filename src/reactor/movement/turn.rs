@@ -210,15 +210,21 @@ impl SlotMover {
         let segment = if disk_full { 0 } else { persistence.log().segment_bytes() };
         let mut import_budget =
             ImportBudget::new(host.replicas[i].import_capacity_with_loans(&host.core.map), segment);
+        let mut imports = 0;
         for &i in &self.leaders_with_import_capacity {
             let importer = &host.replicas[i].slot_migration.importer;
             importer.reserved_bytes_per_slot().for_each(|it| import_budget.deduct_log_space(it));
+            imports += importer.flowing_fetch_count();
         }
+        let window_share = |count: usize| config.window_bytes_max() / count.max(1) as u64;
         MigrationResources {
             import_budget,
             disk_full,
             is_cow_memory_high: host.core.is_cow_memory_high(),
             piece_bytes: config.slot_piece_bytes.min(config.entry_bytes_max()),
+            export_window_bytes: window_share(self.exporting_replicas.len()),
+            import_window_bytes: window_share(imports),
+            election_timeout: config.election_timeout,
             log_time: host.replicas[i].clock_state.estimate_log_time(now),
             map_epoch: host.core.shard_map_for_migration().epoch,
             cluster_version: host.core.cluster_version(),
@@ -247,7 +253,16 @@ impl SlotMover {
         if host.replicas[i].slot_migration.exporter.has_exports() {
             self.exporting_replicas.insert(i);
         }
-        let MigrationEffects { messages, control_frames, leader_queries, wake_at } = effects;
+        let MigrationEffects {
+            messages,
+            control_frames,
+            leader_queries,
+            wake_at,
+            has_more_to_send,
+        } = effects;
+        if has_more_to_send {
+            self.replicas_to_advance.insert(i);
+        }
         for (frame, reserved) in control_frames {
             host.queue_control_frame(i, &frame, reserved);
         }

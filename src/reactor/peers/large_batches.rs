@@ -7,7 +7,7 @@
 use sunstar_base::{Micros, Time};
 
 /// The bytes that even a slow link delivers in one election timeout.
-const SLOW_LINK_BYTES_PER_TIMEOUT: u64 = 256 << 10;
+pub(crate) const SLOW_LINK_BYTES_PER_TIMEOUT: u64 = 256 << 10;
 
 /// The number of extra election timeouts that a leader waits for a quorum while large batches are in transit.
 const EXTRA_ELECTION_TIMEOUTS: u64 = 4;

@@ -17,6 +17,7 @@ use sunstar_placement::{META, ShardMap};
 use sunstar_raft as raft;
 use sunstar_wire::peer::{PeerBatchBuilder, PeerBody, PeerClock, PeerVersions};
 
+pub(crate) use self::large_batches::SLOW_LINK_BYTES_PER_TIMEOUT;
 use crate::effects::{Effects, PeerSend};
 
 /// The size at which a batch is closed and the next one started. One more entry of maximum size still fits the frame.

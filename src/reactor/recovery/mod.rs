@@ -29,8 +29,8 @@ use crate::state::membership::Presence;
 use crate::state::snapshots::stream::{LoadedSnapshot, SnapshotContents};
 use crate::state::storage::persistence::Persistence;
 
-/// The most append messages in flight to one follower.
-const IN_FLIGHT_MESSAGES_MAX: usize = 256;
+/// The most append messages in flight to one follower. A full window of slot pieces must leave some for clients.
+const IN_FLIGHT_MESSAGES_MAX: usize = 1_024;
 
 /// The most bytes of append messages in flight to one follower.
 const IN_FLIGHT_BYTES_MAX: usize = 32 << 20;

@@ -47,7 +47,7 @@ pub enum Message<'a> {
         /// The refused slots.
         slots: Vec<SlotRun>,
     },
-    /// Requests the next piece of a slot from the source group.
+    /// Requests the next pieces of a slot from the source group, and acknowledges the earlier ones.
     Pull {
         /// The shard map epoch of the migration.
         epoch: u64,
@@ -57,10 +57,14 @@ pub enum Message<'a> {
         slot: Slot,
         /// The log index that identifies this transfer of the slot.
         transfer: Index,
-        /// The number of the requested piece.
+        /// The number of the first piece that the destination has not applied.
         piece: u64,
         /// The further bytes that the destination has reserved for the slot, in memory and on disk. Older releases send 0.
         quota: u64,
+        /// The bytes that may be in flight, from `piece` on. Older releases send 0, and take one piece at a time.
+        window: u32,
+        /// Whether the destination still awaits the pieces in flight. Otherwise they are to be sent again.
+        continues: bool,
     },
     /// Informs the destination group that the slot is queued for migration. An `Offer` follows when it is ready.
     SlotQueued {
@@ -199,8 +203,29 @@ impl Message<'_> {
             Message::Transition { epoch, gained_slots: ref gained, lost_slots: ref lost } => {
                 AllFields { kind: Kind::Transition, epoch, gained, lost, ..none }
             }
-            Message::Pull { epoch, group, slot, transfer: name, piece: next, quota: room } => {
-                AllFields { kind: Kind::Pull, epoch, group, slot, name, next, room, ..none }
+            Message::Pull {
+                epoch,
+                group,
+                slot,
+                transfer: name,
+                piece: next,
+                quota: room,
+                window,
+                continues,
+            } => {
+                let (arriving, leaving) = (window, continues.into());
+                AllFields {
+                    kind: Kind::Pull,
+                    epoch,
+                    group,
+                    slot,
+                    name,
+                    next,
+                    room,
+                    arriving,
+                    leaving,
+                    ..none
+                }
             }
             // `SlotQueued` is encoded as a `RoomWanted` for 0 bytes, which is harmless to older releases.
             Message::SlotQueued { epoch, slot } => {
@@ -282,7 +307,19 @@ pub fn parse_message<'a>(frame: &Frame<'a>) -> Result<Option<Message<'a>>, WireE
         Kind::Transition => {
             Message::Transition { epoch, gained_slots: gained()?, lost_slots: lost()? }
         }
-        Kind::Pull => Message::Pull { epoch, group, slot, transfer: name, piece, quota: room },
+        Kind::Pull => {
+            let (window, continues) = (step.arriving(), step.leaving() > 0);
+            Message::Pull {
+                epoch,
+                group,
+                slot,
+                transfer: name,
+                piece,
+                quota: room,
+                window,
+                continues,
+            }
+        }
         Kind::RoomWanted if room == 0 => Message::SlotQueued { epoch, slot },
         Kind::RoomWanted => Message::RoomWanted { epoch, slot, transfer: name, bytes: room },
         Kind::PieceSent => Message::PieceSent { epoch, slot, transfer: name, bytes: data },

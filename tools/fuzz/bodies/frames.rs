@@ -191,7 +191,17 @@ pub(super) fn control_seeds() -> Vec<Vec<u8>> {
     add(&|out| {
         Message::Transition { epoch, gained_slots: runs(0), lost_slots: runs(50) }.encode(out);
     });
-    add(&|out| Message::Pull { epoch, group, slot, transfer, piece: 1, quota: 99 }.encode(out));
+    let pull = Message::Pull {
+        epoch,
+        group,
+        slot,
+        transfer,
+        piece: 1,
+        quota: 99,
+        window: 9,
+        continues: true,
+    };
+    add(&|out| pull.encode(out));
     add(&|out| Message::PieceSent { epoch, slot, transfer, bytes: b"piece" }.encode(out));
     let memory = [(NodeId(1), 1 << 30)];
     add(&|out| encode_allowance(1 << 20, OnMemoryFull::Reject, None, memory.into_iter(), out));

@@ -5,6 +5,7 @@ use sunstar_base::{GroupId, Time};
 use sunstar_placement::{FIRST_EPOCH, META, ShardMap};
 use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Message, Order};
+use sunstar_wire::retries::Repeat;
 
 use super::MigrationState;
 use super::effects::MigrationEffects;
@@ -70,10 +71,25 @@ impl MigrationState {
                     effects.propose(&Order::BeginEpoch { epoch, gained_slots, lost_slots });
                 }
             }
-            Message::Pull { epoch, group, slot, transfer: transfer_id, piece, quota } => {
+            Message::Pull {
+                epoch,
+                group,
+                slot,
+                transfer: transfer_id,
+                piece,
+                quota,
+                window,
+                continues,
+            } => {
                 let destination = SlotMove { group, epoch };
-                let wanted =
-                    PieceRequest { slot, transfer_id, piece_number: piece, reserved_bytes: quota };
+                let wanted = PieceRequest {
+                    slot,
+                    transfer_id,
+                    piece_number: piece,
+                    reserved_bytes: quota,
+                    window_bytes: window.into(),
+                    continues,
+                };
                 self.exporter.handle_pull(view, destination, wanted, now, &mut effects);
             }
             Message::Offer { epoch, group, slots } => {
@@ -142,6 +158,9 @@ impl MigrationState {
         if !skips_maps {
             view.begin_next_map_epoch(map, retry_at.is_some(), effects);
         } else if let Some(order) = view.command_to_adopt_shard_map(map) {
+            if retry_at.is_some() {
+                Repeat::Move.count();
+            }
             effects.propose(&order);
         }
     }

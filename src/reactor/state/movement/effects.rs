@@ -15,6 +15,8 @@ pub(crate) struct MigrationEffects {
     pub leader_queries: Vec<GroupId>,
     /// When the leader must run its next slot migration step, even if no event occurs before.
     pub wake_at: Option<Time>,
+    /// Whether the leader must run a step as soon as possible, because it may have pieces to send.
+    pub has_more_to_send: bool,
 }
 
 #[derive(Debug)]

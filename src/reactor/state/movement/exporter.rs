@@ -7,27 +7,30 @@
 //! ```
 //!
 //! A slot is written to while it is exported. So its content is followed by rounds of what changed meanwhile, until so
-//! little is left that it can be sent with the slot frozen; a small slot is frozen at once. The new owner's leader sets
-//! the pace: one piece for each request. What it has been sent is remembered only in this leader's memory, so with
-//! another leader the import restarts.
+//! little is left that one round trip carries it; a small slot is frozen at once. Writers that outrun the copy are slowed
+//! (`write_throttle`). Each request of the new owner's leader acknowledges pieces, and says how many bytes may follow them.
+//! What it has been sent is remembered only in this leader's memory, so with another leader the import restarts.
 //!
 //! Clients of both groups are served meanwhile, and every piece goes through a log. So the copy rate is limited
 //! (`congestion`), and destination groups are served in order (`export_queue`). A frozen slot is exempt from both.
 //!
 //! Each request says how much capacity (room) the new owner has reserved, and it is told if it needs more. A round
 //! begins when there is room for what the slot has grown by: the rest replaces what has arrived. The slot is frozen
-//! only when there is room for the whole last round.
+//! only when there is room for the whole last round. Pieces in flight would use up some of the reported room, so a round
+//! begins only when the one before is acknowledged.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Index, Micros, Slot, Time};
-use sunstar_kv::{Machine, SlotExport, SlotPieceProducer, SlotState};
+use sunstar_kv::{Machine, SlotExport, SlotState};
 use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Message, Order};
+use sunstar_wire::retries::Repeat;
 
-use super::congestion::{CongestionWindow, MoveConcurrencyLimiter};
+use super::congestion::{ExportWindow, MoveConcurrencyLimiter, PIECE_PER_SLOT_BYTES_MAX};
+use super::copy_round::CopyRound;
 use super::effects::MigrationEffects;
 use super::export_queue::ExportQueue;
 use super::fetch::IMPORT_RECHECK_DELAY;
@@ -36,11 +39,14 @@ use super::import_budget::INITIAL_RESERVATION_MAX;
 use super::slot_moves::SlotMove;
 use super::state::{slots_of, to_slot_ranges};
 use super::view::{MigrationInputs, MigrationResources};
+use super::write_throttle::WriteThrottle;
 use crate::state::memory::image_cost::{CowImageMemoryCost, CowImagePurpose, IDLE_TIMEOUT};
 
-/// The maximum number of copy rounds before a slot is frozen, however much is left to send. Otherwise the export of a
-/// slot that is written faster than it is sent would never end.
-const COPY_ROUNDS_MAX: u32 = 8;
+/// The most pieces that may be left when a slot is frozen, however wide the window is.
+const LAST_ROUND_PIECES_MAX: u64 = 16;
+
+/// The approximate bytes of pieces that a group sends in one event-loop turn.
+const SEND_BYTES_PER_TURN: u64 = 256 << 10;
 
 /// The maximum number of slots exported concurrently: for large slots, and for small slots. Frozen slots are exempt.
 const EXPORTS_MAX: RangeInclusive<usize> = 64..=512;
@@ -48,13 +54,16 @@ const EXPORTS_MAX: RangeInclusive<usize> = 64..=512;
 /// How long an export is kept without a request for its pieces.
 const EXPORT_TTL: Micros = Micros::from_secs(5);
 
-/// How long an export that waits for its destination still counts against `EXPORTS_MAX`.
+/// How long an export that waits for its destination still counts against `EXPORTS_MAX` and the others' window.
 const EXPORT_IDLE_AFTER: Micros = Micros::from_secs(1);
 
 #[derive(Default)]
 pub(crate) struct SlotExporter {
     exports: VecMap<Slot, OutgoingSlotExport>,
-    send_window: CongestionWindow,
+    /// The window of all exports, from the first on.
+    send_window: Option<ExportWindow>,
+    /// The requests of groups that adopted a map before this one did, with their times of arrival.
+    early_requests: BTreeMap<Slot, (SlotMove, PieceRequest, Time)>,
     concurrency_limiter: MoveConcurrencyLimiter,
     queue: ExportQueue,
     /// The shard map epoch in which the slots in `queue` were requested.
@@ -75,18 +84,28 @@ struct OutgoingSlotExport {
     frozen_at_log_index: Option<Index>,
     /// The current copy round: the slot's content, or its changes since the last round. `None` before the first piece.
     round: Option<CopyRound>,
-    /// The number of the requested piece that is not sent yet, because it waits for the freeze or the rate limit.
-    requested_piece: Option<u64>,
+    /// Whether the destination has all pieces so far, and waits for the next round or a request for capacity.
+    awaits_round: bool,
+    /// The bytes that the destination allows in flight.
+    window_bytes: u64,
+    /// The bytes of the last piece, as an estimate of the next.
+    last_piece_bytes: u64,
+    /// The expected bytes of the last round, while the slot is being frozen. They count as in flight already, because
+    /// they will not wait for the window.
+    freezing_bytes: Option<u64>,
+    throttle: WriteThrottle,
     /// The bytes that the destination has reserved; `u64::MAX` if it does not report them.
     reserved_bytes: u64,
     /// The space that the destination group was asked to reserve for the next pass of copying the slot, until it starts.
     needed_capacity: Option<CapacityNeeded>,
     /// When the command to freeze the slot was last proposed.
-    freeze_asked_at: Option<Time>,
+    freeze_asked_at: Time,
     /// When a piece was last requested.
     last_requested_at: Time,
-    /// When a piece was sent last.
-    last_piece_sent_at: Time,
+    /// Whether pieces were taken as lost, and none has been acknowledged since.
+    is_resending: bool,
+    /// When the export last made progress: it sent a piece other than while `is_resending`, or began to freeze the slot.
+    advanced_at: Time,
     /// The bytes retained only by this export and no longer by the live state machine, at the last measurement.
     retained_bytes: u64,
 }
@@ -99,41 +118,27 @@ struct CapacityNeeded {
     freezes_slot: bool,
 }
 
-/// One pass of copying a migrating slot: first all its data, then only the changes since the previous pass.
-struct CopyRound {
-    /// The snapshot of the slot that the destination group will have once this pass of copying is complete.
-    image: SlotExport,
-    /// The position before the last piece sent, which may be requested again.
-    resend_piece_cursor: SlotPieceProducer,
-    next_piece_cursor: SlotPieceProducer,
-    bytes: u64,
-    /// The number of copy rounds so far, including this one.
-    number: u32,
-}
-
-enum ExportStep {
-    Piece(Vec<u8>),
+/// What must happen before the next copy round can begin.
+enum Prerequisite {
     /// The slot must be frozen first. Its final copy pass has about this many bytes.
-    NeedsFreeze(u64),
+    Freeze(u64),
     /// The group that receives the slot must reserve this many bytes before the next piece is sent.
-    NeedsCapacity(u64),
-    /// There is nothing to send, for instance because a later piece was requested since.
-    NothingToSend,
-    /// The requested piece belongs to a copy pass over the slot that this leader has no record of.
-    UnknownCopyRound,
+    Capacity(u64),
 }
 
-/// The piece that a destination group asks for: the fields of the same names in its `Pull` message.
+/// The pieces that a destination group asks for: the fields of its `Pull` message.
 #[derive(Clone, Copy)]
 pub(super) struct PieceRequest {
     pub slot: Slot,
     pub transfer_id: Index,
     pub piece_number: u64,
     pub reserved_bytes: u64,
+    pub window_bytes: u64,
+    pub continues: bool,
 }
 
 impl SlotExporter {
-    /// Sends delayed pieces, drops abandoned exports, admits queued slots, and queries destinations about frozen slots.
+    /// Sends pieces, drops abandoned exports, admits queued slots, and queries destinations about frozen slots.
     pub(super) fn advance_exports(
         &mut self,
         view: MigrationInputs<'_>,
@@ -143,31 +148,39 @@ impl SlotExporter {
         self.exports.retain(|slot, export| {
             export.is_still_needed(view, *slot) && now < export.last_requested_at + EXPORT_TTL
         });
-        self.send_window.drop_stale_pieces(now, |slot| self.exports.contains_key(slot));
-        let waiting = self.exports.iter().filter(|(_, export)| export.requested_piece.is_some());
-        let oldest_first: BTreeSet<_> =
-            waiting.map(|(slot, it)| (it.last_piece_sent_at, *slot)).collect();
-        for (_, slot) in oldest_first {
-            self.send_requested_piece(view, slot, now, effects);
+        if let Some(ExportWindow { round_trips, .. }) = &mut self.send_window {
+            round_trips.retain(|group, _| self.exports.values().any(|it| it.destination == *group));
+        }
+        self.handle_early_requests(view, now, effects);
+        self.send_pieces(view, now, effects);
+        if self.exports.values().any(|it| it.has_work() || it.throttle.is_active()) {
+            // Time alone may end the wait of a piece, a freeze or a writer.
+            effects.schedule_step(now + IMPORT_RECHECK_DELAY);
         }
         if let Some(oldest) = self.exports.values().map(|export| export.last_requested_at).min() {
             effects.schedule_step(oldest + EXPORT_TTL);
         }
         self.notify_waiting_destinations(view, now, effects);
-        self.handover_queries.send_due_handover_queries(view, now, effects);
+        let is_exported = |slot: &Slot| self.exports.contains_key(slot);
+        self.handover_queries.send_due_handover_queries(view, is_exported, now, effects);
     }
 
-    /// Handles a request of the destination group's leader for a piece.
+    /// Handles a request of the destination group's leader for pieces.
     pub(super) fn handle_pull(
         &mut self,
         view: MigrationInputs<'_>,
         destination: SlotMove,
-        PieceRequest { slot, transfer_id: import_id, piece_number: next, reserved_bytes: quota }: PieceRequest,
+        request: PieceRequest,
         now: Time,
         effects: &mut MigrationEffects,
     ) {
-        let Some(handover) = outgoing_move_of(view, slot) else { return };
+        let PieceRequest { slot, transfer_id: import_id, piece_number: next, .. } = request;
         let is_served = view.machine.slot_state(slot) == SlotState::Served;
+        if is_served && destination.epoch > view.slots.epoch() {
+            self.early_requests.insert(slot, (destination, request, now));
+            return effects.schedule_step(now + EXPORT_IDLE_AFTER);
+        }
+        let Some(handover) = outgoing_move_of(view, slot) else { return };
         // An export ends by freezing the slot, which a stale shard map must not cause. So while the slot is still
         // served, both groups must be in the same epoch.
         let agrees =
@@ -175,7 +188,6 @@ impl SlotExporter {
         if destination.group != handover.group || !agrees {
             return;
         }
-        let reserved_bytes = if quota == 0 { u64::MAX } else { quota };
         // A delayed request from an earlier import attempt must not cancel the current export.
         let is_outdated =
             |it: &OutgoingSlotExport| it.import_id < import_id || !it.is_still_needed(view, slot);
@@ -190,35 +202,42 @@ impl SlotExporter {
                     .send(destination.group, &Message::SlotQueued { epoch: handover.epoch, slot });
             }
         }
-        match self.exports.get_mut(&slot) {
-            Some(export) if export.import_id > import_id => return,
-            Some(export) => {
-                if export
-                    .round
-                    .as_ref()
-                    .is_some_and(|round| round.next_piece_cursor.next_sequence() == next)
-                {
-                    self.send_window.record_ack(now, slot, destination.group);
-                }
-                (export.requested_piece, export.reserved_bytes, export.last_requested_at) =
-                    (Some(next), reserved_bytes, now);
-            }
-            None if next > 0 => return reply_transfer_is_unknown(view, slot, import_id, effects),
-            None => {
-                let export = OutgoingSlotExport {
-                    destination: destination.group,
-                    import_id,
-                    requested_piece: Some(next),
-                    reserved_bytes,
-                    last_requested_at: now,
-                    last_piece_sent_at: now,
-                    ..OutgoingSlotExport::default()
-                };
-                self.exports.insert(slot, export);
-            }
+        let export = self.exports.entry(slot).or_insert_with(|| OutgoingSlotExport {
+            destination: destination.group,
+            import_id,
+            advanced_at: now,
+            ..OutgoingSlotExport::default()
+        });
+        if export.import_id > import_id {
+            return;
         }
-        effects.schedule_step(now + EXPORT_TTL);
-        self.send_requested_piece(view, slot, now, effects);
+        if next > export.round.as_ref().map_or(0, |it| it.next_piece_cursor.next_sequence()) {
+            self.exports.remove(&slot);
+            return reply_transfer_is_unknown(view, slot, import_id, effects);
+        }
+        let timeout = view.resources.election_timeout;
+        let window = self.send_window.get_or_insert_with(|| ExportWindow::new(timeout));
+        if export.handle_request(request, window, timeout, now) {
+            // An answer from here takes the path of its request, which may be the only one that works.
+            self.advance_export(view, slot, 0, now, effects);
+        }
+        effects.has_more_to_send = true;
+    }
+
+    pub(crate) fn has_early_requests(&self) -> bool {
+        !self.early_requests.is_empty()
+    }
+
+    /// Whether the group's writes must wait for the copy of a slot.
+    #[inline]
+    pub(crate) fn holds_writes(&self, now: Time) -> bool {
+        self.exports.values().any(|export| export.throttle.holds_writes(now))
+    }
+
+    /// Records that the group has proposed `bytes` of commands.
+    #[inline]
+    pub(crate) fn record_written(&mut self, now: Time, bytes: u64) {
+        self.exports.values_mut().for_each(|export| export.throttle.record_written(now, bytes));
     }
 
     pub(crate) fn has_exports(&self) -> bool {
@@ -236,7 +255,7 @@ impl SlotExporter {
         for (&slot, export) in served {
             let Some(round) = &export.round else { continue };
             if !machine.is_suspended() {
-                export.retained_bytes = round.resend_piece_cursor.retained_bytes(machine);
+                export.retained_bytes = round.retained_bytes(machine);
             }
             costs.push(CowImageMemoryCost {
                 group: machine.group(),
@@ -244,7 +263,7 @@ impl SlotExporter {
                 bytes: export.retained_bytes,
                 worst_case_bytes: 2 * round.image.bytes(),
                 is_undroppable: self.once_dropped_slots.contains(&slot)
-                    && now.since(export.last_piece_sent_at) < IDLE_TIMEOUT,
+                    && now.since(export.advanced_at) < IDLE_TIMEOUT,
             });
         }
     }
@@ -265,8 +284,11 @@ impl SlotExporter {
         effects: &mut MigrationEffects,
     ) {
         for (slot, freeze_index) in slots_frozen_in_epoch(view, epoch, slots) {
-            if let Some(export) = self.exports.get(&slot) {
-                self.send_window.record_ack(now, slot, export.destination);
+            if let Some(export) = self.exports.get_mut(&slot)
+                && let Some(window) = &mut self.send_window
+            {
+                export.acknowledge(u64::MAX, window, now);
+                effects.has_more_to_send = true;
             }
             effects.propose(&Order::Drop { epoch, slot, freeze_index });
         }
@@ -286,57 +308,121 @@ impl SlotExporter {
         }
     }
 
-    fn send_requested_piece(
+    /// Handles the requests whose map the group has adopted since. Drops old ones, whose reservations may be gone.
+    fn handle_early_requests(
         &mut self,
         view: MigrationInputs<'_>,
-        slot: Slot,
         now: Time,
         effects: &mut MigrationEffects,
     ) {
+        let mut due = Vec::new();
+        self.early_requests.retain(|_, &mut (destination, request, at)| {
+            let (is_fresh, is_early) =
+                (now < at + EXPORT_IDLE_AFTER, destination.epoch > view.slots.epoch());
+            due.extend((is_fresh && !is_early).then_some((destination, request)));
+            is_fresh && is_early
+        });
+        for (destination, request) in due {
+            self.handle_pull(view, destination, request, now, effects);
+        }
+        if self.has_early_requests() {
+            effects.schedule_step(now + EXPORT_IDLE_AFTER);
+        }
+    }
+
+    /// Sends what the windows allow, a piece of each slot in turn. Slots that clients wait for come first.
+    fn send_pieces(
+        &mut self,
+        view: MigrationInputs<'_>,
+        now: Time,
+        effects: &mut MigrationEffects,
+    ) {
+        let mut in_flight = 0;
+        let mut turns = BTreeSet::new();
+        for (&slot, export) in &mut self.exports {
+            export.frozen_at_log_index = slot_frozen_at_log_index(view, slot);
+            in_flight += export.bytes_in_window(now);
+            if export.has_work() {
+                let can_wait = export.frozen_at_log_index.is_none() && !export.throttle.is_active();
+                turns.insert((can_wait, export.advanced_at, slot));
+            }
+        }
+        // What leaves in one turn tends to be logged and acknowledged together, so a window is spread over several.
+        let window_part = self.send_window.as_ref().map_or(0, ExportWindow::piece_bytes_max);
+        let (mut sent, bytes_max) = (0, SEND_BYTES_PER_TURN.min(window_part as u64));
+        while let Some((can_wait, turn, slot)) = turns.pop_first() {
+            if sent >= bytes_max {
+                effects.has_more_to_send = true;
+                return;
+            }
+            let before = self.exports[&slot].bytes_in_window(now);
+            let bytes = self.advance_export(view, slot, in_flight, now, effects);
+            in_flight = in_flight - before + self.exports[&slot].bytes_in_window(now);
+            if bytes > 0 {
+                sent += bytes;
+                turns.insert((can_wait, turn.max(now) + Micros(1), slot));
+            }
+        }
+    }
+
+    /// Sends a slot's next piece and returns its length, or else asks for what it needs. The group has `in_flight` bytes.
+    fn advance_export(
+        &mut self,
+        view: MigrationInputs<'_>,
+        slot: Slot,
+        in_flight: u64,
+        now: Time,
+        effects: &mut MigrationEffects,
+    ) -> u64 {
+        let MigrationResources { mut piece_bytes, export_window_bytes, .. } = view.resources;
         let export = self.exports.get_mut(&slot).expect("the caller has looked");
+        let send_window @ ExportWindow { window, .. } =
+            self.send_window.as_ref().expect("an export has a window");
+        if export.frozen_at_log_index.is_none() && export.window_bytes > 0 {
+            piece_bytes = piece_bytes.min(send_window.piece_bytes_max());
+        }
+        let own = export.in_flight_bytes();
+        let is_exempt = export.frozen_at_log_index.is_some()
+            || export.freezing_bytes.is_some()
+            || own == 0
+                && (in_flight < PIECE_PER_SLOT_BYTES_MAX || view.resources.is_cow_memory_high);
+        // With nothing in flight any room will do, or smaller pieces of other slots would always take it first.
+        let next_bytes = export.last_piece_bytes.min(own);
+        let has_room = window.has_room(in_flight.max(own), next_bytes, export_window_bytes);
+        if own > export.window_bytes || !(has_room || is_exempt) {
+            return 0;
+        }
         let SlotMove { group, epoch } =
             outgoing_move_of(view, slot).expect("its export is current");
-        export.frozen_at_log_index = slot_frozen_at_log_index(view, slot);
-        let (transfer, is_served) = (export.import_id, export.frozen_at_log_index.is_none());
-        if view.resources.is_cow_memory_high {
-            self.send_window.reset_rate_limit(now);
-        } else if is_served && let Some(until) = self.send_window.blocked_until(now) {
-            return effects.schedule_step(until);
-        }
-        let round = export.round.as_ref();
-        let is_new = round
-            .is_none_or(|it| export.requested_piece == Some(it.next_piece_cursor.next_sequence()));
-        match export.next_response(view, slot) {
-            ExportStep::Piece(mut bytes) => {
-                if is_new {
-                    export.last_piece_sent_at = now;
-                }
-                view.machine.set_piece_send_time(slot, &mut bytes, view.resources.log_time);
-                self.send_window.record_sent(now, slot, bytes.len() as u64);
-                self.concurrency_limiter.record_piece_size(bytes.len());
-                let bytes = &bytes[..];
-                effects.send(group, &Message::PieceSent { epoch, slot, transfer, bytes });
-            }
-            ExportStep::NeedsFreeze(bytes) => {
-                self.send_window.reserve(now, slot, bytes.min(view.resources.piece_bytes as u64));
-                let retry_at =
-                    export.freeze_asked_at.map(|asked_at| asked_at + IMPORT_RECHECK_DELAY);
-                if retry_at.is_none_or(|at| now >= at && !view.has_pending_control_entry) {
-                    export.freeze_asked_at = Some(now);
+        let transfer = export.import_id;
+        if export.awaits_round && !export.awaits_freeze(view, now) {
+            let was_freezing = export.freezing_bytes.take().is_some();
+            match export.begin_copy_round(view, slot, window.bytes()) {
+                None => export.awaits_round = false,
+                Some(Prerequisite::Freeze(bytes)) => {
+                    (export.freezing_bytes, export.freeze_asked_at) = (Some(bytes), now);
+                    if !was_freezing {
+                        export.advanced_at = now;
+                    }
+                    export.throttle.release();
                     effects.propose(&Order::Freeze { epoch, slot });
                 }
-                return effects.schedule_step(now + IMPORT_RECHECK_DELAY);
-            }
-            ExportStep::NeedsCapacity(bytes) => {
-                effects.send(group, &Message::RoomWanted { epoch, slot, transfer, bytes });
-            }
-            ExportStep::NothingToSend => {}
-            ExportStep::UnknownCopyRound => {
-                self.exports.remove(&slot);
-                return reply_transfer_is_unknown(view, slot, transfer, effects);
+                Some(Prerequisite::Capacity(bytes)) => {
+                    export.awaits_round = false;
+                    effects.send(group, &Message::RoomWanted { epoch, slot, transfer, bytes });
+                }
             }
         }
-        export.requested_piece = None;
+        let piece = export.round.as_mut().and_then(|it| it.next_piece(now, piece_bytes, in_flight));
+        let Some(mut piece) = piece else { return 0 };
+        if !export.is_resending {
+            export.advanced_at = now;
+        }
+        export.last_piece_bytes = piece.len() as u64;
+        view.machine.set_piece_send_time(slot, &mut piece, view.resources.log_time);
+        self.concurrency_limiter.record_piece_size(piece.len());
+        effects.send(group, &Message::PieceSent { epoch, slot, transfer, bytes: &piece });
+        export.last_piece_bytes
     }
 
     /// Notifies each queued destination group whose slots can now be exported, so that it requests them.
@@ -372,7 +458,7 @@ impl SlotExporter {
     /// or full destination cannot hold up the exports to other groups.
     fn startable_export_count(&self, now: Time) -> usize {
         let is_active = |it: &&OutgoingSlotExport| {
-            it.requested_piece.is_some() || now < it.last_piece_sent_at + EXPORT_IDLE_AFTER
+            it.has_work() && it.in_flight_bytes() == 0 || now < it.advanced_at + EXPORT_IDLE_AFTER
         };
         let active = self.exports.values().filter(is_active).count();
         self.concurrency_limiter.concurrent_slots_max(EXPORTS_MAX).saturating_sub(active)
@@ -395,6 +481,7 @@ fn reply_transfer_is_unknown(
     effects: &mut MigrationEffects,
 ) {
     if let Some(SlotMove { group, epoch }) = outgoing_move_of(view, slot) {
+        Repeat::Move.count();
         effects.send(group, &Message::SourceForgotTransfer { epoch, slot, transfer });
     }
 }
@@ -436,41 +523,80 @@ impl OutgoingSlotExport {
             && self.frozen_at_log_index.is_none_or(is_current)
     }
 
-    /// Returns the requested piece, or what must happen before it can be sent.
-    fn next_response(&mut self, view: MigrationInputs<'_>, slot: Slot) -> ExportStep {
-        let Some(wanted) = self.requested_piece else { return ExportStep::NothingToSend };
-        let MigrationResources { piece_bytes, .. } = view.resources;
-        if let Some(round) = &mut self.round {
-            let last_sent = round.resend_piece_cursor.next_sequence();
-            match wanted {
-                _ if wanted == last_sent => {
-                    let resent = round.resend_piece_cursor.clone().next_piece(piece_bytes);
-                    return ExportStep::Piece(resent.expect("it was sent before"));
-                }
-                _ if wanted < last_sent => return ExportStep::NothingToSend,
-                _ if wanted > round.next_piece_cursor.next_sequence() => {
-                    return ExportStep::UnknownCopyRound;
-                }
-                _ => {}
-            }
-            if let Some(piece) = round.next_piece(piece_bytes) {
-                return ExportStep::Piece(piece);
-            }
-        } else if wanted > 0 {
-            return ExportStep::UnknownCopyRound;
-        }
-        self.begin_copy_round(view, slot)
+    fn has_work(&self) -> bool {
+        self.awaits_round || self.round.as_ref().is_some_and(CopyRound::has_piece_to_send)
     }
 
-    /// Starts the next copy pass over the slot, once all pieces of the previous pass are sent.
-    fn begin_copy_round(&mut self, view: MigrationInputs<'_>, slot: Slot) -> ExportStep {
-        let Ok(image) = view.machine.export_slot(slot) else { return ExportStep::NothingToSend };
-        let MigrationResources { piece_bytes, .. } = view.resources;
-        let number = self.round.as_ref().map_or(1, |round| round.number.saturating_add(1));
-        if !image.is_frozen()
-            && let Some(first) = self.copy_round_prerequisite(image.bytes(), number, piece_bytes)
-        {
-            return first;
+    fn in_flight_bytes(&self) -> u64 {
+        self.round.as_ref().map_or(0, CopyRound::in_flight_bytes)
+    }
+
+    /// Returns the bytes that count against other exports. A failed destination or a locked slot must not block them.
+    fn bytes_in_window(&self, now: Time) -> u64 {
+        let is_alive = now < self.advanced_at + EXPORT_IDLE_AFTER;
+        if is_alive { self.freezing_bytes.unwrap_or_else(|| self.in_flight_bytes()) } else { 0 }
+    }
+
+    /// Whether the proposal to freeze the slot may still take effect.
+    fn awaits_freeze(&self, view: MigrationInputs<'_>, now: Time) -> bool {
+        self.freezing_bytes.is_some()
+            && self.frozen_at_log_index.is_none()
+            && (view.has_pending_control_entry || now < self.freeze_asked_at + IMPORT_RECHECK_DELAY)
+    }
+
+    /// Takes a request for pieces that were produced or come next. Returns whether some must be sent again.
+    fn handle_request(
+        &mut self,
+        request: PieceRequest,
+        window: &mut ExportWindow,
+        election_timeout: Micros,
+        now: Time,
+    ) -> bool {
+        let PieceRequest { piece_number, reserved_bytes, window_bytes, continues, .. } = request;
+        if self.round.as_ref().is_some_and(|round| piece_number < round.first_unacked()) {
+            return false;
+        }
+        self.reserved_bytes = if reserved_bytes == 0 { u64::MAX } else { reserved_bytes };
+        (self.window_bytes, self.last_requested_at) = (window_bytes, now);
+        self.acknowledge(piece_number, window, now);
+        let is_complete = |it: &CopyRound| !it.has_piece_to_send() && it.in_flight_bytes() == 0;
+        self.awaits_round = self.round.as_ref().is_none_or(is_complete);
+        let rewinds = !continues
+            && self.round.as_mut().is_some_and(|it| it.maybe_rewind(now, election_timeout));
+        if rewinds && !std::mem::replace(&mut self.is_resending, true) {
+            window.window.restart(now);
+        }
+        rewinds
+    }
+
+    /// Records that the destination has logged the pieces below `next`.
+    fn acknowledge(&mut self, next: u64, window: &mut ExportWindow, now: Time) {
+        while let Some(piece) = self.round.as_mut().and_then(|round| round.pop_acked(next)) {
+            self.is_resending = false;
+            self.throttle.record_acked(now, piece.bytes);
+            if let Some((sent_at, in_flight)) = piece.departure {
+                window.record_ack(now, self.destination, sent_at, in_flight);
+            }
+        }
+    }
+
+    /// Starts the next copy pass over the slot, or returns what it must wait for. The group's window has `window_bytes`.
+    fn begin_copy_round(
+        &mut self,
+        view: MigrationInputs<'_>,
+        slot: Slot,
+        window_bytes: u64,
+    ) -> Option<Prerequisite> {
+        let image = view.machine.export_slot(slot).ok()?;
+        if !image.is_frozen() {
+            let little =
+                self.bytes_left_if_little(&image, view.resources.piece_bytes, window_bytes);
+            if let Some(first) = self.copy_round_prerequisite(image.bytes(), little) {
+                return Some(first);
+            }
+            if let Some(round) = &self.round {
+                self.throttle.begin_round(round.bytes, little.is_some());
+            }
         }
         self.needed_capacity = None;
         let next_piece_cursor = match &self.round {
@@ -480,29 +606,49 @@ impl OutgoingSlotExport {
                 image.changes_since(&round.image, self.import_id, sequence)
             }
         };
-        let resend_piece_cursor = next_piece_cursor.clone();
-        let mut round =
-            CopyRound { image, resend_piece_cursor, next_piece_cursor, bytes: 0, number };
-        let piece = round.next_piece(piece_bytes).expect("every round has a piece");
-        self.round = Some(round);
-        ExportStep::Piece(piece)
+        self.round = Some(CopyRound::new(image, next_piece_cursor));
+        None
     }
 
-    /// A slot is copied in several passes while it still accepts writes. Returns what pass `number` must wait for, if
-    /// anything: more space at the destination, or a freeze of the slot's writes. The slot has `size` bytes.
-    fn copy_round_prerequisite(
-        &mut self,
-        size: u64,
-        number: u32,
+    /// Returns the bytes that the destination lacks of `image`, if one round trip carries them.
+    fn bytes_left_if_little(
+        &self,
+        image: &SlotExport,
         piece_bytes: usize,
-    ) -> Option<ExportStep> {
-        // Assume that this copy round will be as large as the previous one.
-        let (arrived, length) =
+        window_bytes: u64,
+    ) -> Option<u64> {
+        let one_piece = piece_bytes as u64;
+        let Some(round) = &self.round else {
+            return Some(image.bytes()).filter(|&bytes| bytes <= one_piece);
+        };
+        let little =
+            window_bytes.min(self.window_bytes).clamp(one_piece, LAST_ROUND_PIECES_MAX * one_piece);
+        let (mut changes, mut bytes) = (image.changes_since(&round.image, self.import_id, 0), 0);
+        // Pieces can be short and still costly to find, so their number is limited too.
+        for _ in 0..LAST_ROUND_PIECES_MAX {
+            bytes += changes.next_piece(piece_bytes)?.len() as u64;
+            if changes.is_finished() || bytes > little {
+                break;
+            }
+        }
+        if changes.is_finished() {
+            Some(bytes)
+        } else {
+            Some(round.bytes).filter(|&last| last.max(bytes) <= little)
+        }
+    }
+
+    /// Returns what the next pass must wait for, if anything: more space at the destination, or a freeze of the slot's
+    /// writes. The slot has `size` bytes. `little` is what the destination lacks, if that is little.
+    fn copy_round_prerequisite(&mut self, size: u64, little: Option<u64>) -> Option<Prerequisite> {
+        let (arrived, last_length) =
             self.round.as_ref().map_or((0, size), |round| (round.image.bytes(), round.bytes));
-        let is_last = length <= piece_bytes as u64 || number > COPY_ROUNDS_MAX;
+        // Assume that a long copy round will be as large as the previous one.
+        let length = little.unwrap_or(last_length);
+        let is_last = little.is_some() || self.throttle.has_given_up();
         // Accept a reservation of the size requested earlier. Using the current size, a growing slot would never move.
         if let Some(met) = self.needed_capacity.filter(|it| it.bytes <= self.reserved_bytes) {
-            return (met.freezes_slot && is_last).then_some(ExportStep::NeedsFreeze(length));
+            return (met.freezes_slot && is_last).then_some(Prerequisite::Freeze(length));
         }
         // The final copy pass freezes the slot. If that pass is large and the destination lacks space, keep serving the
         // slot instead: a later pass may be smaller.
@@ -512,18 +658,8 @@ impl OutgoingSlotExport {
         let bytes = if freezes_slot { growth.max(length) } else { growth };
         if bytes > self.reserved_bytes {
             self.needed_capacity = Some(CapacityNeeded { bytes, freezes_slot });
-            return Some(ExportStep::NeedsCapacity(bytes));
+            return Some(Prerequisite::Capacity(bytes));
         }
-        freezes_slot.then_some(ExportStep::NeedsFreeze(length))
-    }
-}
-
-impl CopyRound {
-    fn next_piece(&mut self, piece_bytes: usize) -> Option<Vec<u8>> {
-        let before = self.next_piece_cursor.clone();
-        let piece = self.next_piece_cursor.next_piece(piece_bytes)?;
-        self.resend_piece_cursor = before;
-        self.bytes += piece.len() as u64;
-        Some(piece)
+        freezes_slot.then_some(Prerequisite::Freeze(length))
     }
 }

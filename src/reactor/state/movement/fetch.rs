@@ -1,8 +1,11 @@
-//! Tracks the import of one slot from another group: the piece requested, its arrival, and the space reserved.
+//! Tracks the import of one slot from another group: the pieces requested, their arrival, and the space reserved.
+
+use std::collections::VecDeque;
 
 use sunstar_base::backoff::Backoff;
 use sunstar_base::{GroupId, Index, Micros, Time};
 use sunstar_kv::ImportProgress;
+use sunstar_wire::retries::Repeat;
 
 use super::effects::MigrationEffects;
 use super::import_budget::{INITIAL_RESERVATION_MAX, ImportBudget};
@@ -33,7 +36,7 @@ pub(super) struct IncomingSlotFetch {
     pub is_frozen: bool,
     /// The shard map epoch of the slot's migration, as carried by the last piece.
     pub epoch: Option<u64>,
-    /// The piece last requested, if any, as (import ID, piece number). An import's ID is a log index.
+    /// The first of the pieces last requested, if any, as (import ID, piece number). An import's ID is a log index.
     requested_piece: Option<(Index, u64)>,
     /// When the piece was last requested.
     pub asked_at: Time,
@@ -43,8 +46,10 @@ pub(super) struct IncomingSlotFetch {
     is_queued_at_source: bool,
     /// How often the piece was requested.
     tries: u32,
-    /// Whether the requested piece has arrived and was proposed.
-    is_piece_received: bool,
+    /// The number of the next piece to accept. Those from `requested_piece` up to it have been proposed.
+    next_piece: u64,
+    /// Whether a message seems to have been lost since the last piece was accepted.
+    suspects_loss: bool,
     /// How often the requested piece was logged but rejected by the state machine.
     rejections: u32,
     /// The bytes still to be received, according to the source group.
@@ -52,8 +57,8 @@ pub(super) struct IncomingSlotFetch {
     reserved_bytes: u64,
     /// The bytes by which the last reservation for the slot fell short.
     reservation_shortfall_bytes: u64,
-    /// How much of the space reserved for the slot is taken by a piece that has arrived but is not applied yet.
-    unapplied_bytes: u64,
+    /// For each proposal that is not applied yet, oldest first: how much of the space reserved for the slot it takes.
+    unapplied: VecDeque<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +69,8 @@ pub(super) enum FetchStep {
         also_via_relay_nodes: bool,
         /// The bytes reserved for the slot.
         reserved_bytes: u64,
+        /// Whether the pieces in flight are still awaited.
+        continues: bool,
     },
     /// Restart the import, because the state machine keeps rejecting the pieces.
     Restart,
@@ -76,13 +83,18 @@ impl IncomingSlotFetch {
         Self { source_group, ..Self::default() }
     }
 
-    /// Returns the bytes reserved for the slot, including those of the piece being applied.
-    pub(super) const fn total_reserved_bytes(&self) -> u64 {
-        self.reserved_bytes + self.unapplied_bytes
+    /// Returns the bytes reserved for the slot, including those of the pieces being applied.
+    pub(super) fn total_reserved_bytes(&self) -> u64 {
+        self.reserved_bytes + self.unapplied.iter().sum::<u64>()
     }
 
     pub(super) const fn reservation_shortfall_bytes(&self) -> u64 {
         self.reservation_shortfall_bytes
+    }
+
+    /// Whether the slot waits neither for capacity here nor for its turn at the source.
+    pub(super) const fn is_flowing(&self) -> bool {
+        self.reservation_shortfall_bytes == 0 && !self.is_queued_at_source
     }
 
     /// Whether the slot's piece has not come in time.
@@ -97,15 +109,19 @@ impl IncomingSlotFetch {
 
     /// Records that the source group has queued the request for the first piece.
     pub(super) fn mark_queued(&mut self) {
-        if !self.is_piece_received && self.requested_piece.is_some_and(|(_, number)| number == 0) {
+        if self.unapplied.is_empty() && self.requested_piece.is_some_and(|(_, number)| number == 0)
+        {
             (self.is_queued_at_source, self.overdue_at) = (true, None);
         }
     }
 
     /// Resets the retry backoff, because the group that has the slot has said that it is ready to be asked for it.
-    pub(super) fn reset_backoff(&mut self) {
+    /// `suspects_loss`: it would hardly have said so if it had the last request.
+    pub(super) fn reset_backoff(&mut self, suspects_loss: bool) {
         if std::mem::take(&mut self.is_queued_at_source) {
             self.requested_piece = None;
+        } else {
+            self.suspects_loss |= suspects_loss && self.requested_piece.is_some();
         }
         self.tries = self.tries.min(1);
     }
@@ -132,18 +148,23 @@ impl IncomingSlotFetch {
         newly_reserved
     }
 
-    /// Records a received piece. Returns whether it is the requested one, which the caller then proposes.
-    pub(super) fn accept_piece(&mut self, piece_id: (Index, u64), bytes: u64) -> bool {
-        if self.requested_piece != Some(piece_id) || self.is_piece_received {
+    /// Records a received piece. Returns whether it is the next one, which the caller then proposes.
+    pub(super) fn accept_piece(&mut self, import_id: Index, number: u64, bytes: u64) -> bool {
+        if self.requested_piece.is_none_or(|(id, _)| id != import_id) || number < self.next_piece {
             return false;
         }
-        (self.is_piece_received, self.is_queued_at_source) = (true, false);
+        self.suspects_loss = number > self.next_piece;
+        if self.suspects_loss {
+            return false;
+        }
+        (self.next_piece, self.is_queued_at_source) = (number + 1, false);
         // The source may send more than it announced. The copy continues as long as more capacity can be reserved.
         let unforeseen = bytes.saturating_sub(self.remaining_bytes);
         self.remaining_bytes = self.remaining_bytes.saturating_sub(bytes);
         let needed = self.remaining_bytes.max(INITIAL_RESERVATION_MAX);
         let kept = self.reserved_bytes.min(needed).saturating_sub(unforeseen);
-        (self.reserved_bytes, self.unapplied_bytes) = (kept, self.reserved_bytes - kept);
+        self.unapplied.push_back(self.reserved_bytes - kept);
+        self.reserved_bytes = kept;
         true
     }
 
@@ -157,10 +178,14 @@ impl IncomingSlotFetch {
         now: Time,
         effects: &mut MigrationEffects,
     ) -> FetchStep {
-        let was_denied = self.reserved_bytes < self.remaining_bytes && !self.is_piece_received;
+        self.release_applied(arrival);
+        let was_denied = self.reserved_bytes < self.remaining_bytes && self.unapplied.is_empty();
         if self.try_reserve(budget) && was_denied {
             // Memory for the slot is now reserved. Ask again at once, as the source sends nothing until it learns that.
             self.requested_piece = None;
+        }
+        if self.reservation_shortfall_bytes > 0 {
+            effects.schedule_step(now + IMPORT_RECHECK_DELAY);
         }
         let has_room = self.reserved_bytes > 0;
         if !self.is_frozen && (!has_room || view.resources.disk_full) {
@@ -170,18 +195,20 @@ impl IncomingSlotFetch {
             return FetchStep::Wait;
         }
         let piece_id = (arrival.id, arrival.next);
-        let (due, mut probe) = (self.asked_at + self.timeout(source), 0);
+        let (due, mut probe) = (self.deadline(view, source), 0);
+        let continues = self
+            .requested_piece
+            .is_some_and(|(id, number)| id == arrival.id && number < arrival.next);
         if self.requested_piece != Some(piece_id) {
-            (self.requested_piece, self.tries, self.rejections, self.is_piece_received) =
-                (Some(piece_id), 0, 0, false);
-            (self.unapplied_bytes, self.overdue_at, self.is_queued_at_source) = (0, None, false);
+            (self.requested_piece, self.tries, self.rejections, self.overdue_at) =
+                (Some(piece_id), 0, 0, None);
         } else if now < due {
             effects.schedule_step(due);
             return FetchStep::Wait;
-        } else if self.is_piece_received && view.has_pending_control_entry {
+        } else if !self.unapplied.is_empty() && view.has_pending_control_entry {
             effects.schedule_step(now + IMPORT_RECHECK_DELAY);
             return FetchStep::Wait;
-        } else if self.is_piece_received {
+        } else if !self.unapplied.is_empty() {
             self.rejections += 1;
         } else if !self.is_queued_at_source {
             self.overdue_at.get_or_insert(now);
@@ -193,9 +220,17 @@ impl IncomingSlotFetch {
                 }
             }
         }
-        (self.asked_at, self.is_piece_received, self.is_queued_at_source) = (now, false, false);
+        if !continues {
+            self.unapplied.clear();
+            self.next_piece = arrival.next;
+        }
+        // A slot that waits for capacity or for its turn was answered, and only renews its request.
+        if self.tries > 0 && self.is_flowing() {
+            Repeat::Move.count();
+        }
+        (self.asked_at, self.is_queued_at_source) = (now, false);
         self.tries = self.tries.saturating_add(1);
-        effects.schedule_step(now + self.timeout(source));
+        effects.schedule_step(self.deadline(view, source));
         if probe > 0 && probe.is_multiple_of(RETRIES_BEFORE_LEADER_LOOKUP) {
             effects.query_leader(self.source_group);
             // Responses may be going to our group's previous leader. Looking up our own group announces the current one.
@@ -204,24 +239,35 @@ impl IncomingSlotFetch {
         if self.rejections >= REJECTED_PIECES_MAX {
             FetchStep::Restart
         } else if arrival.is_round_done && arrival.is_final {
-            self.is_piece_received = true;
+            self.unapplied.push_back(0);
+            self.next_piece += 1;
             FetchStep::ServeSlot
         } else {
             // Retries are also relayed through other nodes, in case a link is broken. The first is not if the source
             // group still serves the slot, because that group is usually just busy.
             let also_via_relay_nodes = probe > u32::from(!self.is_frozen);
             let reserved_bytes = self.reserved_bytes.max(1);
-            FetchStep::RequestPiece { also_via_relay_nodes, reserved_bytes }
+            FetchStep::RequestPiece { also_via_relay_nodes, reserved_bytes, continues }
         }
     }
 
-    /// Returns the timeout of the last piece request.
-    fn timeout(&self, source: &SourceGroup) -> Micros {
+    /// Releases the space of the pieces that have been applied, which the state now counts.
+    fn release_applied(&mut self, arrival: ImportProgress) {
+        self.next_piece = self.next_piece.max(arrival.next);
+        while self.unapplied.len() as u64 > self.next_piece - arrival.next {
+            self.unapplied.pop_front();
+        }
+    }
+
+    /// Returns when the last request is overdue.
+    fn deadline(&self, view: MigrationInputs<'_>, source: &SourceGroup) -> Time {
         let repeats = self.tries.saturating_sub(1);
         if self.is_queued_at_source {
-            QUEUED_SLOT_RETRY_BACKOFF.after(repeats)
+            self.asked_at + QUEUED_SLOT_RETRY_BACKOFF.after(repeats)
+        } else if repeats > 0 || self.suspects_loss || !self.unapplied.is_empty() {
+            self.asked_at + source.timeout(repeats)
         } else {
-            source.timeout(repeats)
+            source.patient_deadline(self.asked_at, view.resources.election_timeout)
         }
     }
 }

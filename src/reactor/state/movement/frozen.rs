@@ -7,6 +7,7 @@ use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Index, Slot, Time};
 use sunstar_kv::SlotState;
 use sunstar_wire::movement::Message;
+use sunstar_wire::retries::Timeout;
 
 use super::effects::MigrationEffects;
 use super::slot_moves::SlotMove;
@@ -34,9 +35,11 @@ struct HandoverQuery {
 
 impl HandoverQueries {
     /// Sends the due queries that ask destination groups whether they have taken over the frozen slots.
+    /// A slot that `is_exported` is on its way, and first gets the time that this takes between distant nodes.
     pub(super) fn send_due_handover_queries(
         &mut self,
         view: MigrationInputs<'_>,
+        is_exported: impl Fn(&Slot) -> bool,
         now: Time,
         effects: &mut MigrationEffects,
     ) {
@@ -50,11 +53,15 @@ impl HandoverQueries {
         let before = std::mem::take(&mut self.0);
         for (key @ (to, epoch), slots) in frozen {
             let oldest_freeze = slots.iter().map(|it| it.1).min().expect("an entry has a slot");
-            let new =
-                HandoverQuery { oldest_freeze, attempts: 0, due_at: now + QUERY_BACKOFF.first };
+            let mut wait = QUERY_BACKOFF.first;
+            if slots.iter().all(|(slot, _)| is_exported(slot)) {
+                wait = wait.max(view.resources.election_timeout);
+            }
+            let new = HandoverQuery { oldest_freeze, attempts: 0, due_at: now + wait };
             let mut query =
                 *before.get(&key).filter(|it| it.oldest_freeze == oldest_freeze).unwrap_or(&new);
             if query.due_at <= now {
+                Timeout::Move.count();
                 let slots = to_slot_ranges(slots.into_iter().map(|(slot, _)| (slot, to)));
                 let message = Message::TakenAsked { epoch, group: view.group, slots };
                 effects.send_or_resend(to, &message, query.attempts > 0);

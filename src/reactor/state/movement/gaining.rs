@@ -2,10 +2,10 @@
 //!
 //! ```text
 //!  Arriving ── Pull(next) ──▶ old owner's leader
-//!           ◀── piece ────── through our log ── next + 1 … ── the last of a frozen source ──▶ Served ── Taken ──▶
+//!           ◀── pieces ───── through our log ── Pull(…) …  ── the last of a frozen source ──▶ Served ── Taken ──▶
 //! ```
 //!
-//! The leader asks for the piece that the state says is missing, so nothing here need outlive it:
+//! The leader asks for the pieces that the state says are missing, so nothing here need outlive it:
 //! the next leader asks again. So does this one if there is no answer for a while (`source`), unless the
 //! old owner has queued the slot (`export_queue`).
 //!
@@ -102,9 +102,13 @@ impl SlotImporter {
 
     /// Handles group `holder`'s notice that it has `slots` and is ready for this group to fetch them.
     pub(super) fn handle_offer(&mut self, holder: GroupId, slots: &[SlotRun], now: Time) {
-        self.source_groups.entry(holder).or_default().record_message_received(now);
+        let source = self.source_groups.entry(holder).or_default();
+        source.record_message_received(now);
         for slot in slots_of(slots) {
-            self.fetches.get_mut(&slot).into_iter().for_each(IncomingSlotFetch::reset_backoff);
+            if let Some(fetch) = self.fetches.get_mut(&slot) {
+                // The first offer of a distant group crosses the first requests.
+                fetch.reset_backoff(source.has_sent_pieces());
+            }
         }
         if self.unresponsive_source_groups.contains(&holder) {
             self.slots_offered_by_sources.extend(slots_of(slots));
@@ -118,7 +122,7 @@ impl SlotImporter {
         }
     }
 
-    /// Handles a slot piece sent for the move of `epoch`, and proposes it if it is the requested one.
+    /// Handles a slot piece sent for the move of `epoch`, and proposes it if it is the next one.
     pub(super) fn handle_piece(
         &mut self,
         view: MigrationInputs<'_>,
@@ -133,14 +137,19 @@ impl SlotImporter {
         let PieceRoutingHeader { slot, import_id, sequence, makes_slot_servable, is_final } =
             header;
         let Some(fetch) = self.fetches.get_mut(&slot) else { return };
+        // The piece may reveal a gap, or its proposal may be dropped.
+        effects.schedule_step(now + IMPORT_RECHECK_DELAY);
         if !view.slots.accepts_pieces(slot, epoch)
-            || !fetch.accept_piece((import_id, sequence), bytes.len() as u64)
+            || !fetch.accept_piece(import_id, sequence, bytes.len() as u64)
         {
             return;
         }
         let source = self.source_groups.entry(fetch.source_group).or_default();
         source.record_message_received(now);
-        source.record_latency(now.since(fetch.asked_at));
+        // Later pieces may have left before the last request, so they do not tell how long an answer takes.
+        if sequence == 0 || is_final {
+            source.record_latency(now.since(fetch.asked_at));
+        }
         if !fetch.is_overdue() {
             self.concurrency_limiter.record_piece_size(bytes.len());
         }
@@ -202,7 +211,7 @@ impl SlotImporter {
             let from = view.slots.source_of(slot).expect("what arrives comes from somewhere");
             let fetch = self.fetches.entry(slot).or_insert_with(|| IncomingSlotFetch::new(from));
             fetch.is_frozen = true;
-            fetch.reset_backoff();
+            fetch.reset_backoff(true);
             let source = self.source_groups.entry(fetch.source_group).or_default();
             source.record_message_received(now);
             let no_budget = &mut ImportBudget::default();
@@ -231,6 +240,11 @@ impl SlotImporter {
     /// The source group of each slot that is being fetched.
     pub(crate) fn source_groups(&self) -> impl Iterator<Item = GroupId> {
         self.fetches.values().map(|fetch| fetch.source_group)
+    }
+
+    /// Returns the number of slots whose pieces may be on their way.
+    pub(crate) fn flowing_fetch_count(&self) -> usize {
+        self.fetches.values().filter(|fetch| fetch.is_flowing()).count()
     }
 
     pub(crate) fn reserved_bytes_per_slot(&self) -> impl Iterator<Item = u64> {
@@ -306,8 +320,18 @@ fn advance_slot_fetch(
     let (epoch, group, piece) = (view.slots.epoch(), view.group, arrival.next);
     match fetch.step(view, arrival, budget, source, now, effects) {
         FetchStep::Wait => {}
-        FetchStep::RequestPiece { also_via_relay_nodes, reserved_bytes: quota } => {
-            let message = Message::Pull { epoch, group, slot, transfer: arrival.id, piece, quota };
+        FetchStep::RequestPiece { also_via_relay_nodes, reserved_bytes: quota, continues } => {
+            let window = u32::try_from(view.resources.import_window_bytes).unwrap_or(u32::MAX);
+            let message = Message::Pull {
+                epoch,
+                group,
+                slot,
+                transfer: arrival.id,
+                piece,
+                quota,
+                window,
+                continues,
+            };
             effects.send_or_resend(fetch.source_group, &message, also_via_relay_nodes);
         }
         FetchStep::Restart => {

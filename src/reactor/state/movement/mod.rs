@@ -3,6 +3,7 @@
 //! Decisions (`deciding`) read a `view` and return `effects`, which `movement::turn` carries out.
 
 mod congestion;
+mod copy_round;
 pub(crate) mod deciding;
 pub(crate) mod effects;
 mod export_queue;
@@ -20,6 +21,7 @@ mod slot_moves;
 mod source;
 pub(crate) mod state;
 pub(crate) mod view;
+mod write_throttle;
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{NodeId, Term, Time};

@@ -4,7 +4,6 @@
 //! epochs. Only the source knows for sure, so it repeats its offer until the slot has moved, even while it cannot
 //! append to its own log.
 
-use sunstar_base::backoff::Backoff;
 use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{GroupId, Micros, Slot, Time};
 use sunstar_placement::ShardMap;
@@ -16,9 +15,6 @@ use super::exporter::SlotExporter;
 use super::fetch::IMPORT_RECHECK_DELAY;
 use super::state::{NO_GROUP, slots_of, to_slot_ranges};
 use super::view::MigrationInputs;
-
-/// The backoff between rounds of offering slots to their new owners.
-const SLOT_OFFER_RETRY_BACKOFF: Backoff = Backoff::from_millis(100, 800);
 
 /// Multiplied by the number of destination groups, the minimum pause before they are reminded to fetch their slots.
 const OFFER_DELAY_PER_GROUP: Micros = Micros::from_millis(5);
@@ -71,8 +67,7 @@ impl SlotOffers {
                 let is_retry = self.rounds_sent > 0 && !requesters.contains(&owner);
                 effects.send_or_resend(owner, &Message::Offer { epoch, group, slots }, is_retry);
             }
-            self.next_offer_at =
-                now + SLOT_OFFER_RETRY_BACKOFF.after(self.rounds_sent).max(min_pause);
+            self.next_offer_at = now + view.resources.election_timeout.max(min_pause);
             self.rounds_sent = self.rounds_sent.saturating_add(1);
         }
         effects.schedule_step(self.next_offer_at);

@@ -1,5 +1,8 @@
 //! Retry timing for the piece requests that a slot's new owner sends to its old owner.
 //!
+//! An answer may take a round trip to a distant node, a commit there, and a wait for the window. So a request is first
+//! given an election timeout. Retries are quick only after a sign of a loss.
+//!
 //! If the old owner has sent anything since a request, it is reachable, so just that request is resent. If it is
 //! silent, only one of the pending requests is resent, as a probe, both directly and relayed through other nodes.
 
@@ -8,6 +11,10 @@ use sunstar_base::{Micros, Time};
 
 /// The backoff between probes of an unresponsive group, and the minimum backoff between requests for one piece.
 const RETRY_BACKOFF: Backoff = Backoff::from_millis(100, 1_600);
+
+/// How many timeouts a request waits while its source group is answering others. The product stays below the time for
+/// which the source keeps an export.
+const BUSY_SOURCE_TIMEOUTS: u64 = 3;
 
 /// The responsiveness of a group from which slots are being fetched.
 #[derive(Debug, Default)]
@@ -27,6 +34,18 @@ impl SourceGroup {
 
     pub(super) fn record_latency(&mut self, took: Micros) {
         self.peak_latency = took.max(Micros(self.peak_latency.0 - self.peak_latency.0 / 8));
+    }
+
+    /// Whether the group has sent a piece, so that its distance is known.
+    pub(super) const fn has_sent_pieces(&self) -> bool {
+        self.peak_latency.0 > 0
+    }
+
+    /// Returns when a request of `asked_at` is overdue, if nothing suggests that a message was lost.
+    pub(super) fn patient_deadline(&self, asked_at: Time, election_timeout: Micros) -> Time {
+        let timeout = self.timeout(0).max(election_timeout).min(RETRY_BACKOFF.longest);
+        let latest = asked_at + Micros(BUSY_SOURCE_TIMEOUTS * timeout.0);
+        (asked_at.max(self.last_message_at) + timeout).min(latest)
     }
 
     /// Returns the timeout of a piece request that has been retried `repeats` times.

@@ -1,6 +1,6 @@
 //! The read-only inputs of a leader's slot migration decisions.
 
-use sunstar_base::{ClusterVersion, GroupId, WallTime};
+use sunstar_base::{ClusterVersion, GroupId, Micros, WallTime};
 use sunstar_kv::Machine;
 
 use super::import_budget::ImportBudget;
@@ -27,8 +27,14 @@ pub(crate) struct MigrationResources {
     pub disk_full: bool,
     /// Whether copy-on-write snapshots use so much memory that slots must be sent at full speed, to free it sooner.
     pub is_cow_memory_high: bool,
-    /// The approximate piece size in bytes. A migrating slot stops being served once at most this much is left to send.
+    /// The approximate piece size in bytes.
     pub piece_bytes: usize,
+    /// The group's share of the bytes of pieces that the core may have on their way out.
+    pub export_window_bytes: u64,
+    /// One incoming slot's share of the bytes of pieces that may be on their way to the core.
+    pub import_window_bytes: u64,
+    /// The election timeout, which exceeds a few round trips between any two nodes.
+    pub election_timeout: Micros,
     /// The current time on the clock that timestamps the group's log entries.
     pub log_time: WallTime,
     /// The epoch of the map that drives slot migration on this core.
