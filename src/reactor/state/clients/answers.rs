@@ -7,17 +7,16 @@ pub(crate) mod rounds;
 use std::collections::VecDeque;
 
 use sunstar_base::{GroupId, Index, NodeId, SessionId, Slot};
-use sunstar_kv::Limits;
+use sunstar_kv::{CommandPlace, Limits};
 use sunstar_placement::ShardMap;
 use sunstar_wire::client::{Answer, Outcome, ReplyBuilder, ReplyHead, Status};
 use sunstar_wire::map::SlotRun;
 
-use self::deliveries::AwaitedDelivery;
 use super::blocked_clients::BlockedClients;
 use super::hot_spots::HotSpots;
 use super::locality::SlotLocalityStats;
 use super::replies::Replies;
-use crate::messages::requests::Waiter;
+use crate::messages::requests::{ClientOrigin, Waiter};
 use crate::state::movement::state::GroupSlots;
 use crate::state::skipping::CommandSkipList;
 
@@ -48,6 +47,15 @@ pub(crate) struct CommandExecutor {
     pub write_hotspots: HotSpots,
     pub read_hotspots: HotSpots,
     pub blocked_clients: BlockedClients,
+}
+
+/// A frame whose sender awaits the delivery of the messages that it has published.
+struct AwaitedDelivery {
+    origin: ClientOrigin,
+    context: ReplyContext,
+    last_publisher: CommandPlace,
+    /// The broker's last batch at the end of the frame's turn, when it has all the frame's messages.
+    last_batch: Option<u64>,
 }
 
 /// The header fields shared by all replies of one group.

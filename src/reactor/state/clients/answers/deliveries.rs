@@ -6,19 +6,10 @@
 use sunstar_kv::{CommandPlace, ScriptEvent};
 use sunstar_wire::client::Outcome;
 
-use super::{CommandExecutor, ReplyContext};
+use super::{AwaitedDelivery, CommandExecutor, ReplyContext};
 use crate::messages::requests::ClientOrigin;
 use crate::pubsub::broker::Broker;
 use crate::state::clients::replies::Replies;
-
-/// A frame whose sender awaits the delivery of the messages that it has published.
-pub(super) struct AwaitedDelivery {
-    origin: ClientOrigin,
-    context: ReplyContext,
-    last_publisher: CommandPlace,
-    /// The broker's last batch at the end of the frame's turn, when it has all the frame's messages.
-    last_batch: Option<u64>,
-}
 
 impl CommandExecutor {
     /// Names `publishers` in the reply that is being built.
