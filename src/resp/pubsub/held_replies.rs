@@ -61,7 +61,7 @@ impl HeldReplies {
     ) -> bool {
         let &Completion { ticket, outcome, evidence } = completion;
         let (outcome, value) = match outcome {
-            // Such a reply was fetched in pieces, which has given the messages several rounds. A copy would stall the core.
+            // A copy of such a reply would stall the core, so it does not wait (`docs/redis.md` states this limit).
             Outcome::Applied(it) if it.value.len() > CLIENT_FRAME_BODY_MAX => return false,
             Outcome::Applied(Applied { effect, number, value, place }) => {
                 (Outcome::Applied(Applied { effect, number, value: &[], place }), value)
