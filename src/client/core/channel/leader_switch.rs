@@ -85,8 +85,9 @@ impl Channel {
         let Some((leader, _)) = self.next_target.filter(|it| shared.is_link_ready(it.1)) else {
             return false;
         };
-        let waits =
-            self.link.is_some_and(|link| self.awaits_reply_on(link)) && !self.is_stalled(shared);
+        // A slow target that still leads a lane will answer. If it has failed, the probes bring a map without it.
+        let may_answer = !self.is_stalled(shared) || self.lanes.has_leader(self.target_node);
+        let waits = self.link.is_some_and(|link| self.awaits_reply_on(link)) && may_answer;
         if !waits {
             self.switch_target(leader, shared);
         }
