@@ -23,7 +23,7 @@ pub enum Timeout {
     Request,
     /// A command's outcome, by its deadline.
     Command,
-    /// A pipeline's lock, or the notice that an awaited lock is free.
+    /// A pipeline's lock.
     Lock,
     /// The end of a transaction across groups.
     Transaction,

@@ -30,8 +30,7 @@ pub(super) struct LockWaiter {
     pub(super) commands: Vec<UnroutedCommand>,
     /// When to renew this place in the server's lock queue. `None` while a request to join or renew is in flight.
     pub(super) renew_at: Option<Time>,
-    /// The token of the notice that the lock is free. `None` until the group has queued this entry.
-    pub(super) wakeup_token: Option<i64>,
+    wakeup_token: Option<i64>,
 }
 
 #[derive(Debug)]

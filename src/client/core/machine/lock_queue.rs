@@ -10,7 +10,6 @@ use sunstar_base::{Micros, Slot};
 use sunstar_txn::locks::{
     LOCK_AVAILABLE_REPLY, LockOp, OVERDUE_LOCK_REPLY_PREFIX, WAIT_REPLY_PREFIX,
 };
-use sunstar_wire::retries::Timeout;
 
 use super::Core;
 use crate::api::collections::parse_wait_renewal_delay;
@@ -60,13 +59,7 @@ impl Core {
     pub(super) fn on_lock_queue_reply(&mut self, step: &InternalOutcome) {
         let InternalOutcome { ticket: id, outcome, value, .. } = step;
         match outcome {
-            _ if value == LOCK_AVAILABLE_REPLY => {
-                // If a renewal finds the lock free, the group's notice has not come.
-                if self.lock_waiters.entries[id].wakeup_token.is_some() {
-                    Timeout::Lock.count();
-                }
-                self.wake_lock_waiters(*id);
-            }
+            _ if value == LOCK_AVAILABLE_REPLY => self.wake_lock_waiters(*id),
             Outcome::Applied(applied) if value.starts_with(WAIT_REPLY_PREFIX) => {
                 let renew_at = self.shared.now + parse_wait_renewal_delay(value);
                 self.lock_waiters.set_wakeup_token(*id, applied.number, renew_at);
