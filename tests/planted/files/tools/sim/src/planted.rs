@@ -144,7 +144,7 @@ const IN_LIVES: &[&str] = &[
 ];
 
 /// The planted bugs that only cause delays, which a calm run (`--calm`) reveals.
-const IN_CALM_RUNS: &[&str] = &["ReadAwaitsMergedIndex"];
+const IN_CALM_RUNS: &[&str] = &["ReadAwaitsMergedIndex", "RegularAwaitedForEver"];
 
 /// The planted bugs that only a seed with cross-group transactions can reveal.
 const ACROSS_GROUPS: &[&str] = &[
@@ -172,7 +172,6 @@ const ACROSS_GROUPS: &[&str] = &[
     "MergedRepliesSwapped",
     "PrimaryOfStranger",
     "AbandonedAfterCommit",
-    "RegularAwaitedForEver",
     "HeldPopWaits",
     "CommitMeetsLimit",
     "AbsentKeyUnlocked",
