@@ -340,6 +340,10 @@ planted_bugs! {
     AbandonedReadCounts,
     /// A gateway sends a read with a voucher that it requested before that read arrived.
     VoucherCoversLaterReads,
+    /// Reads skip their read-index round if their frame begins with a request for a piece of a long reply.
+    ReadPassesAsPiece,
+    /// A replica reports a long reply as gone without a read-index round, although it may only lag.
+    MissingPieceTrusted,
 
     // --- txn ---
     /// Bug: a gateway releases a transaction's locks although it does not know whether the transaction has committed.

@@ -261,6 +261,9 @@ fn elsewhere(name: &str) -> Option<&'static str> {
         "ExecutedSentAgain" => {
             "only servers of earlier releases answer a write so: the client's own tests"
         }
+        "ReadPassesAsPiece" | "MissingPieceTrusted" => {
+            "clients ask for each piece alone, and seldom at a lagging replica: the reactor's tests"
+        }
         "LongCallHoldsCore" => "all simulated turns take the same time: the reactor's tests",
         "RecoveryKeepsOwners" => "the survivor has every committed entry here: the reactor's tests",
         "FullMemoryRefusesFrames" => {
