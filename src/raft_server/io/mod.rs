@@ -1,5 +1,6 @@
 //! The bundled I/O implementations, on glommio or `epoll`: a direct-I/O log, TCP, and the system clocks.
 
+mod affinity;
 mod clock;
 mod disk;
 pub(crate) mod host;

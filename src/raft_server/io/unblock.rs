@@ -3,9 +3,8 @@
 use std::thread;
 
 use futures_channel::oneshot;
-use rustix::process::getpid;
-use rustix::thread::{sched_getaffinity, sched_setaffinity};
 
+use super::affinity::leave_pinned_cpu;
 use crate::api::machine::BoxError;
 use crate::protocol::panics::catch_panic;
 use crate::testing::Simulation;
@@ -29,8 +28,7 @@ where
         Ok(())
     } else {
         let spawned = thread::Builder::new().name("raft-unblock".to_owned()).spawn(|| {
-            // A new thread inherits the one CPU of a pinned host. Take those of the main thread instead.
-            _ = sched_getaffinity(Some(getpid())).and_then(|cpus| sched_setaffinity(None, &cpus));
+            leave_pinned_cpu();
             run();
         });
         spawned.map(drop)

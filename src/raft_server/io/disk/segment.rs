@@ -39,7 +39,7 @@ impl Segment {
         wants_direct: bool,
     ) -> Result<Self, StorageError> {
         let opened = if is_on_epoll() {
-            let (worker, path) = (WorkerThread::start("raft-log", ())?, path.clone());
+            let (worker, path) = (WorkerThread::start_beside_host("raft-log", ())?, path.clone());
             let opened = worker.run(move |()| open_blocking(&path, wants_direct)).await;
             opened.map(|file| SegmentFile::OnWorkerThread(file.into(), worker))
         } else {

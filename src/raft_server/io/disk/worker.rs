@@ -8,6 +8,7 @@ use std::thread;
 
 use futures_channel::oneshot;
 
+use crate::io::affinity::leave_pinned_cpu;
 use crate::parts::StorageError;
 
 type Job<S> = Box<dyn FnOnce(&mut S) + Send>;
@@ -19,7 +20,15 @@ pub(super) struct WorkerThread<S> {
 }
 
 impl<S: Send + 'static> WorkerThread<S> {
-    pub(super) fn start(name: &str, mut state: S) -> Result<Self, StorageError> {
+    /// Starts a thread for background work, which leaves the CPU of a pinned host.
+    pub(super) fn start(name: &str, state: S) -> Result<Self, StorageError> {
+        let worker = Self::start_beside_host(name, state)?;
+        drop(worker.queue_job(|_| leave_pinned_cpu()));
+        Ok(worker)
+    }
+
+    /// Starts a thread on the host's CPUs, for I/O that every command waits for.
+    pub(super) fn start_beside_host(name: &str, mut state: S) -> Result<Self, StorageError> {
         let (job_sender, queue) = mpsc::channel::<Job<S>>();
         thread::Builder::new()
             .name(name.to_owned())
@@ -43,5 +52,34 @@ impl<S: Send + 'static> WorkerThread<S> {
         job: impl FnOnce(&mut S) -> T + Send + 'static,
     ) -> T {
         self.queue_job(job).await.expect("no job panics")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu, sched_setaffinity};
+
+    use super::*;
+    use crate::{block_on, unblock};
+
+    #[test]
+    fn background_work_leaves_the_cpu_of_a_pinned_host() {
+        let own_cpus = || sched_getaffinity(None).unwrap();
+        let background_cpus = move || {
+            let disk = block_on(WorkerThread::start("test", ()).unwrap().run(move |()| own_cpus()));
+            [disk, block_on(unblock(move || Ok(own_cpus()))).unwrap()]
+        };
+        let (mut expected, cpu) = (own_cpus(), sched_getcpu());
+        assert_eq!(background_cpus(), [expected; 2]);
+        let pinned_host = thread::Builder::new().spawn(move || {
+            let mut pinned = CpuSet::new();
+            pinned.set(cpu);
+            sched_setaffinity(None, &pinned).unwrap();
+            background_cpus()
+        });
+        if expected.count() > 1 {
+            expected.unset(cpu);
+        }
+        assert_eq!(pinned_host.unwrap().join().unwrap(), [expected; 2]);
     }
 }

@@ -13,6 +13,7 @@ use super::config::TlsConfig;
 use super::session::Session;
 use crate::api::error::Error;
 use crate::api::members::Address;
+use crate::io::affinity::leave_pinned_cpu;
 use crate::io::os_error::os_error;
 
 /// How often the certificate files are checked for changes.
@@ -45,6 +46,7 @@ impl Certificates {
         let (mut watcher, current) = CertificateWatcher::new(config, address)?;
         let ((sender, renewal_receiver), (running, rest)) = (mpsc::channel(), mpsc::channel());
         let watch = move || {
+            leave_pinned_cpu();
             while rest.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 if let Some(tls) = watcher.reload_if_changed() {
                     _ = sender.send(tls);
