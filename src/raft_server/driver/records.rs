@@ -52,15 +52,14 @@ impl<'a> JobPacer<'a> {
         result
     }
 
-    /// Awaits `work`, or drops it once the job is abandoned. This needs no waker, because every turn polls every job.
-    async fn unless_abandoned(
-        &self,
-        work: impl Future<Output = Result<(), Reason>>,
-    ) -> Result<(), Reason> {
+    /// Runs `step`, or drops it once the job is abandoned. This needs no waker, because every turn polls every job.
+    ///
+    /// A call of the storage is never dropped like this: it could take effect under the group's next server.
+    async fn run_unless_abandoned<T>(&self, step: MaybeAsync<'_, T>) -> Result<T, Reason> {
         let abandoned = poll_fn(|_| {
             if self.is_abandoned.get() { Poll::Ready(Err(Reason::Stopped)) } else { Poll::Pending }
         });
-        or(work, abandoned).await
+        or(self.run_step(step), abandoned).await
     }
 
     /// Emits a snapshot to `put`: the chunks in `front`, then the records of `source` in chunks. Closes `source`.
@@ -75,7 +74,7 @@ impl<'a> JobPacer<'a> {
                 put(chunk).await?;
             }
             let mut packer = RecordPacker::default();
-            while let Some(record) = self.run_step(source.read()).await? {
+            while let Some(record) = self.run_unless_abandoned(source.read()).await? {
                 packer.push(record);
                 while let Some(chunk) = packer.take_full_chunk() {
                     put(chunk).await?;
@@ -83,7 +82,7 @@ impl<'a> JobPacer<'a> {
             }
             if let Some(chunk) = packer.finish() { put(chunk).await } else { Ok(()) }
         };
-        let packed = self.unless_abandoned(packing).await;
+        let packed = packing.await;
         self.close_snapshot(source.close()).await;
         packed
     }
@@ -100,23 +99,41 @@ impl<'a> JobPacer<'a> {
             while let Some(chunk) = get().await? {
                 let mut rest = &chunk[..];
                 while let Some(record) = unpacker.take_record(&mut rest)? {
-                    self.run_step(sink.write(&record)).await?;
+                    self.run_unless_abandoned(sink.write(&record)).await?;
                 }
             }
-            Ok(unpacker.finish()?)
-        };
-        let mut unpacked = self.unless_abandoned(unpacking).await;
-        if unpacked.is_ok() {
+            unpacker.finish()?;
             // This step is never abandoned: it could replace the stored state under the group's next server.
-            unpacked = self.run_step(sink.finish(commands)).await;
-        }
+            self.run_step(sink.finish(commands)).await
+        };
+        let unpacked = unpacking.await;
         self.close_snapshot(sink.close()).await;
         unpacked
     }
 
     async fn close_snapshot(&self, closing: MaybeAsync<'_, ()>) {
-        if let Err(reason) = self.unless_abandoned(self.run_step(closing)).await {
+        if let Err(reason) = self.run_unless_abandoned(closing).await {
             tracing::warn!("a snapshot may have left files: {reason}");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_lite::future::{block_on, yield_now};
+
+    use super::*;
+
+    #[test]
+    fn an_abandoned_job_finishes_its_call_of_the_storage() {
+        let (pacer, mut is_written) = (JobPacer::new(&|| Time(0), Micros(1)), false);
+        pacer.begin_time_slice(true);
+        let put = async |_| {
+            yield_now().await;
+            is_written = true;
+            Ok(())
+        };
+        _ = block_on(pacer.pack_records(vec![vec![1]], Box::new(std::iter::empty()), put));
+        assert!(is_written);
     }
 }
