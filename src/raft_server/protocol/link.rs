@@ -63,7 +63,7 @@ struct SentPing {
 pub(super) struct Link {
     send_window: Window,
     election_timeout: Micros,
-    /// How long the last answered ping took. Zero before the first.
+    /// How long the last answered ping took, up to an election timeout. Zero before the first.
     pub round_trip: Micros,
     /// The total bytes acknowledged. Invariant: `acked_bytes <= bytes_at_last_ping <= sent_bytes`.
     acked_bytes: u64,
@@ -204,7 +204,8 @@ impl Link {
             .extend(self.pending_pings.drain(..at).filter_map(|mark| mark.attached_fragment));
         let mark = self.pending_pings.pop_front().expect("found just now");
         self.acked_bytes = mark.total_sent;
-        self.round_trip = now.since(mark.sent_at);
+        // A pong that a pause has held up says nothing about the link, and must not delay retries for as long again.
+        self.round_trip = now.since(mark.sent_at).min(self.election_timeout);
         self.send_window.acknowledged(now, mark.sent_at, mark.bytes_in_flight);
         let large = mark.attached_fragment.filter(|part| part.0.bytes.len() >= LARGE_MESSAGE_BYTES);
         let recent = large.and_then(|part| self.sent_message_dedup.get_mut(&part.0.dedup_key?));
@@ -231,5 +232,22 @@ impl MessageByteRange {
         let QueuedMessage { message_id, ref bytes, .. } = **message;
         let (message_length, offset) = (bytes.len(), range.start);
         Fragment { message_id, message_length, offset, bytes: &bytes[range.clone()] }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pong_after_a_long_pause_does_not_hold_back_retries() {
+        let (mut link, now) = (Link::new(Micros::from_secs(1)), Time(0) + Micros::from_secs(60));
+        let probe =
+            DedupKey::AppendEntries { log_id: GroupId(1), term: Term(1), prev_index: Index(1) };
+        link.record_ping(Time(0), 1, None);
+        link.acknowledge(now, 1);
+        link.await_response(now, probe);
+        assert!(link.is_in_flight(now, probe));
+        assert!(!link.is_in_flight(now + Micros::from_secs(2), probe));
     }
 }
