@@ -124,6 +124,12 @@ impl Network {
         self.state.borrow_mut().blocked_links.insert((from.into(), to.into()));
     }
 
+    /// Whether a dead host's connections were closed, as when a process ends. After a power loss they only fall silent.
+    #[cfg(test)]
+    pub(crate) fn refuses_connections(&self, address: &Address) -> bool {
+        self.state.borrow().endpoints[address].refuses_connections
+    }
+
     /// Restores all links that were cut.
     pub fn heal(&self) {
         self.state.borrow_mut().blocked_links.clear();

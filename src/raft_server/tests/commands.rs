@@ -250,7 +250,7 @@ fn closed_loop_callers_are_batched_and_pausing_callers_are_not() {
 #[test]
 fn a_short_lease_delays_no_failover_by_an_election_timeout() {
     // The seed decides whether the others see the connections close, without which they wait for a timeout anyway.
-    let pauses = (0..4).map(|seed| {
+    let pauses = (0..16).filter_map(|seed| {
         let mut config = ClusterConfig::new(seed, 3);
         config.host.lease = Some(Lease { drift_percent: 5 });
         config.host.lease_length = Some(50 * MILLISECOND);
@@ -261,10 +261,11 @@ fn a_short_lease_delays_no_failover_by_an_election_timeout() {
             cluster.crash(N1);
             let started = cluster.simulation().elapsed();
             cluster.server(N2).await.submit("kx").await.unwrap();
-            cluster.simulation().elapsed().saturating_sub(started)
+            let pause = cluster.simulation().elapsed().saturating_sub(started);
+            cluster.network().refuses_connections(&cluster.address(N1)).then_some((seed, pause))
         })
     });
     let pauses: Vec<_> = pauses.collect();
     println!("{pauses:?}");
-    assert!(pauses.iter().any(|&pause| pause < 300 * MILLISECOND));
+    assert!(!pauses.is_empty() && pauses.iter().all(|&(_, pause)| pause < 300 * MILLISECOND));
 }
