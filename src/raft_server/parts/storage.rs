@@ -163,7 +163,7 @@ impl TrailPart {
 
 /// Log entries that one call of [`Storage::spill`] moved out of memory, and that can be read back.
 pub trait Spill: 'static {
-    /// Returns the spilled entry at `from`, and about a megabyte of the entries after it.
+    /// Returns the spilled entry at `from`, and some of the entries after it: a megabyte is enough.
     fn read(
         &self,
         from: Index,

@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 use std::{fmt, io};
@@ -11,8 +12,8 @@ use sunstar_base::GroupId;
 
 use super::simulation::Simulation;
 use crate::parts::{
-    CHUNK_BYTES_MAX, Record, SnapshotReader, SnapshotWriter, Storage, StorageError, StoredLog,
-    TrailPart,
+    CHUNK_BYTES_MAX, Entry, Index, Record, SnapshotReader, SnapshotWriter, Spill, Storage,
+    StorageError, StoredLog, TrailPart,
 };
 
 const FULL_DISK_RESERVE_BYTES: usize = 16 << 20;
@@ -35,6 +36,8 @@ struct DiskState {
     remaining_reserve: Cell<Option<usize>>,
     fail_log_writes: Cell<bool>,
     fail_snapshots: Cell<bool>,
+    /// Whether the disk acts like a storage that lacks `write_trail`.
+    declines_trails: Cell<bool>,
 }
 
 struct Snapshot {
@@ -77,6 +80,7 @@ impl Disk {
             remaining_reserve: Cell::new(None),
             fail_log_writes: Cell::new(false),
             fail_snapshots: Cell::new(false),
+            declines_trails: Cell::new(false),
         }))
     }
 
@@ -164,6 +168,11 @@ impl Disk {
     #[cfg(test)]
     pub(crate) fn trails(&self) -> &RefCell<BTreeMap<TrailPart, Vec<u8>>> {
         &self.0.trails
+    }
+
+    #[cfg(test)]
+    pub(crate) fn decline_trails(&self) {
+        self.0.declines_trails.set(true);
     }
 
     /// Whether a member of `group` that restarts from this disk could vote in each of the group's Raft logs.
@@ -267,6 +276,9 @@ impl Storage for MemoryStorage {
     }
 
     async fn write_trail(&self, part: TrailPart, bytes: Vec<u8>) -> Result<bool, StorageError> {
+        if self.0.0.declines_trails.get() {
+            return Ok(false);
+        }
         self.0.simulate_snapshot_write().await?;
         self.0.0.trails.borrow_mut().insert(part, bytes);
         self.0.simulate_latency().await;
@@ -288,6 +300,28 @@ impl Storage for MemoryStorage {
         self.0.simulate_latency().await;
         self.0.0.trails.borrow_mut().remove(&part);
         Ok(())
+    }
+
+    async fn spill(&self, entries: Vec<Entry>) -> Result<Option<Box<dyn Spill>>, StorageError> {
+        self.0.simulate_snapshot_write().await?;
+        Ok(Some(Box::new(MemorySpill { disk: self.0.clone(), entries })))
+    }
+}
+
+struct MemorySpill {
+    disk: Disk,
+    entries: Vec<Entry>,
+}
+
+impl Spill for MemorySpill {
+    fn read(
+        &self,
+        from: Index,
+    ) -> Pin<Box<dyn Future<Output = Result<Vec<Entry>, StorageError>> + '_>> {
+        Box::pin(async move {
+            self.disk.simulate_latency().await;
+            Ok(self.entries.iter().filter(|entry| entry.index >= from).cloned().collect())
+        })
     }
 }
 

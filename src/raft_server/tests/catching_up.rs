@@ -155,6 +155,24 @@ fn a_slowly_taken_snapshot_outlasts_a_change_of_leader() {
 }
 
 #[test]
+fn a_storage_without_trailing_logs_spills_the_writes_during_a_transfer() {
+    run(1 << 30, async |cluster| {
+        cluster.nodes().into_iter().for_each(|node| cluster.disk(node).decline_trails());
+        hang_senders(cluster, "read").await;
+        cluster.wipe(N3);
+        cluster.restart(N3);
+        cluster.sleep(3 * SECOND).await;
+        write_padding(cluster, 30).await;
+        for node in [N1, N2] {
+            assert!(metrics(cluster, node).await.log_bytes < 400_000);
+        }
+        hang_senders(cluster, "").await;
+        assert_eq!(list_length(cluster, N3).await, 600);
+        assert_eq!(snapshots_sent(cluster).await, 1);
+    });
+}
+
+#[test]
 fn another_member_sends_the_snapshot_that_the_leader_cannot_take() {
     run(1 << 30, async |cluster| {
         disk_of(cluster, N1).await.failing_op.set("take");

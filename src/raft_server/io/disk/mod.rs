@@ -27,6 +27,7 @@ mod recovery;
 mod segment;
 mod snapshot;
 mod spares;
+mod spill;
 #[cfg(test)]
 mod tests;
 mod trail;
@@ -47,7 +48,7 @@ use self::options::Options;
 use self::snapshot::SnapshotFiles;
 pub use self::snapshot::{DiskSnapshotReader, DiskSnapshotWriter};
 use super::runtime::{executor_stall_watchdog, spawn_detached};
-use crate::parts::{Record, Storage, StorageError, StoredLog, TrailPart};
+use crate::parts::{Entry, Record, Spill, Storage, StorageError, StoredLog, TrailPart};
 
 /// Keeps a host's logs and snapshots in one directory.
 ///
@@ -150,6 +151,10 @@ impl Storage for DiskStorage {
 
     async fn remove_trail(&self, part: TrailPart) -> Result<(), StorageError> {
         self.snapshots.run(move |it| trail::remove(it, part)).await
+    }
+
+    async fn spill(&self, entries: Vec<Entry>) -> Result<Option<Box<dyn Spill>>, StorageError> {
+        self.snapshots.spill(&entries).await
     }
 
     async fn close(self) -> Result<(), StorageError> {

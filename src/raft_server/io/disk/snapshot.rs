@@ -17,8 +17,9 @@ use sunstar_base::GroupId;
 use sunstar_wal::{BLOCK, LogOwner, SnapshotError, SnapshotHeader};
 
 use super::directory::{Directory, damaged_error, io_error, is_out_of_space};
+use super::spill::SpillFile;
 use super::worker::WorkerThread;
-use crate::parts::{CHUNK_BYTES_MAX, SnapshotReader, SnapshotWriter, StorageError};
+use crate::parts::{CHUNK_BYTES_MAX, Entry, SnapshotReader, SnapshotWriter, Spill, StorageError};
 
 /// The bytes between two syncs. One sync of a whole snapshot would fill the disk's queue, and hold up the log.
 const BYTES_PER_SYNC: u64 = 2 << 20;
@@ -103,6 +104,16 @@ impl SnapshotFiles {
             length,
             final_result: None,
         }))
+    }
+
+    pub(super) async fn spill(
+        &self,
+        entries: &[Entry],
+    ) -> Result<Option<Box<dyn Spill>>, StorageError> {
+        let directory = Directory::upgrade_weak(&self.directory)?;
+        let id = self.next_temp_id.replace(self.next_temp_id.get() + 1);
+        let path = directory.temp_snapshot_path(GroupId(0), id);
+        SpillFile::create(directory, self.worker.clone(), path, entries).await
     }
 
     /// Runs a blocking call on the thread of the snapshots.

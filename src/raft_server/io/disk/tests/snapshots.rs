@@ -128,3 +128,22 @@ fn a_trailing_log_survives_a_restart_and_leaves_no_file() {
         close_storage(storage).await;
     });
 }
+
+#[test]
+fn spilled_entries_are_readable_and_leave_no_file() {
+    let records = (5..).zip([0, 7, 600 << 10, 0]).map(|(index, bytes)| entry(2, index, bytes));
+    let entries = replay_records(records).unwrap().entries;
+    with_new_storage(async |storage, directory| {
+        let count = || file_names(directory).iter().filter(|it| it.starts_with("snapshot")).count();
+        let spill = storage.spill(entries.clone()).await.unwrap().unwrap();
+        for (at, entry) in entries.iter().enumerate() {
+            assert!(spill.read(entry.index).await.unwrap() == entries[at..], "from {at}");
+        }
+        drop(spill);
+        let _left_behind = storage.spill(entries.clone()).await.unwrap();
+        close_storage(storage).await;
+        assert_eq!(count(), 1);
+        close_storage(open_storage(directory).await).await;
+        assert_eq!(count(), 0);
+    });
+}

@@ -33,7 +33,7 @@ pub(crate) struct Trail {
     host_bytes: Rc<Cell<u64>>,
     /// For each follower that is served from `parts`, the entries last read for it.
     read_ahead: Vec<(NodeId, Vec<Entry>)>,
-    /// The parts that the storage still has to remove.
+    /// The parts that the storage still has to remove. A spilled part goes when it is dropped.
     pub obsolete: Vec<TrailPart>,
     /// The last entry that every member has, as the leader last reported. Zero while unknown.
     pub common_index: Index,
@@ -108,12 +108,12 @@ impl Trail {
     /// Drops the entries before `keep_from`, and the oldest beyond `bytes_max`. The last entry always stays, because
     /// the append that follows it must name its term.
     pub(crate) fn prune(&mut self, keep_from: Index, bytes_max: u64) {
-        while let Some(StoredPart { name, .. }) =
+        while let Some(StoredPart { name, spill }) =
             self.parts.pop_front_if(|it| it.name.last < keep_from || self.bytes > bytes_max)
         {
             self.set_bytes(self.bytes - name.bytes);
             self.read_ahead.retain(|(_, entries)| entries[0].index > name.last);
-            self.obsolete.push(name);
+            self.obsolete.extend(spill.is_none().then_some(name));
         }
         while self.recent.len() > 1 && (self.recent[0].index < keep_from || self.bytes > bytes_max)
         {
@@ -141,7 +141,7 @@ impl Trail {
         if self.is_continued_by_recent(part.name) {
             self.replace_recent_by(part.name);
             self.parts.push_back(part);
-        } else {
+        } else if part.spill.is_none() {
             self.obsolete.push(part.name);
         }
     }
