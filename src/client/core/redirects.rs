@@ -32,8 +32,8 @@ pub(super) struct SlotRedirects {
     by_slot: BTreeMap<Slot, RedirectState>,
     /// A lower bound on when the earliest pause ends. `None` if no command is waiting.
     next_resume_at: Option<Time>,
-    /// When a group last answered that it does not serve a slot.
-    pub(super) last_redirected_at: Time,
+    /// When a newer map last replaced the redirects.
+    cleared_at: Time,
 }
 
 /// The current target and back-off state of a redirected slot.
@@ -97,6 +97,12 @@ impl SlotRedirects {
     #[inline]
     pub(super) const fn has_paused_commands(&self) -> bool {
         self.next_resume_at.is_some()
+    }
+
+    /// Whether a redirect or a newer map may have changed the target of `slot` since `time`.
+    pub(super) fn may_have_moved_since(&self, slot: Slot, time: Time) -> bool {
+        self.cleared_at >= time
+            || self.by_slot.get(&slot).is_some_and(|it| it.redirected_at >= time)
     }
 
     pub(super) fn is_paused(&self, slot: Slot, now: Time) -> bool {
@@ -185,8 +191,8 @@ impl SlotRedirects {
     }
 
     /// Discards all redirects when a newer shard map arrives. Returns the paused commands.
-    pub(super) fn clear(&mut self) -> Vec<UnroutedCommand> {
-        self.next_resume_at = None;
+    pub(super) fn clear(&mut self, now: Time) -> Vec<UnroutedCommand> {
+        (self.next_resume_at, self.cleared_at) = (None, now);
         std::mem::take(&mut self.by_slot)
             .into_values()
             .flat_map(|state| state.paused_commands)

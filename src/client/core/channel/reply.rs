@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use sunstar_base::{ConnectionId, NodeId, sources};
 use sunstar_wire::client::{Answer, Outcome as Fate, ReplyView, Status};
+use sunstar_wire::retries::Repeat;
 
 use super::classifier::{AnswerClassifier, AnswerVerdict};
 use super::transfer_replies::{may_need_download, transfer_step_outcome};
@@ -278,6 +279,7 @@ impl Channel {
         if batch.may_have_executed {
             fail_batch(batch, Outcome::Unknown(Doubt::SessionExpired), shared);
         } else {
+            Repeat::Request.count();
             shared.reroute_batch(batch);
         }
     }

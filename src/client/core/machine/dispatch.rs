@@ -102,10 +102,7 @@ impl Core {
             self.shared.counters.rerouted += command.len() as u64;
             if !blocking_lock.is_empty() {
                 self.wait_for_lock(command, blocking_lock);
-                continue;
-            }
-            self.redirects.last_redirected_at = self.shared.now;
-            if self.channel_for_slot(slot) != Some(source_channel) {
+            } else if self.channel_for_slot(slot) != Some(source_channel) {
                 self.shared.unrouted_commands.push(command);
             } else if let Some(target_channel) = self.channel_of_group(target) {
                 let map_owner = self.mapped_channel_for_slot(slot);
@@ -123,7 +120,7 @@ impl Core {
 
     /// Discards all slot redirects, which a newer map supersedes, and requeues their paused commands.
     pub(super) fn clear_redirects(&mut self) {
-        let waiting = self.redirects.clear();
+        let waiting = self.redirects.clear(self.shared.now);
         self.shared.unrouted_commands.extend(waiting);
     }
 
@@ -184,10 +181,10 @@ impl Core {
         self.channels[self.channel_for_slot(slot)?].usual_write_latency()
     }
 
-    /// Returns whether a command has had to follow a moving slot since `time`.
+    /// Returns whether a command for `slot` may have had to follow its move since `time`.
     #[doc(hidden)]
-    pub fn has_followed_move_since(&self, time: Time) -> bool {
-        self.redirects.last_redirected_at >= time
+    pub fn may_have_moved_since(&self, slot: Slot, time: Time) -> bool {
+        self.redirects.may_have_moved_since(slot, time)
     }
 
     /// Returns the round trip to `node`, as measured when the client last connected to it.

@@ -19,6 +19,7 @@ use sunstar_base::{AlignedBuf, GroupId, Index, WallTime};
 use sunstar_txn::envelope::allows_stale_read;
 use sunstar_wire::client::{Operation, OperationKind, Request, parse_request};
 use sunstar_wire::frame;
+use sunstar_wire::retries::Repeat;
 
 use super::pieces::WantedReply;
 use crate::messages::requests::Waiter;
@@ -160,6 +161,7 @@ impl PendingReads {
     /// Adds a failed round's reads to the next round. That is safe, because no client has had a
     /// reply.
     pub(crate) fn retry(&mut self, round: ReadRound) {
+        Repeat::Request.count();
         self.frame_bytes += round.request_frames.len();
         self.next_round.request_frames.extend_from_slice(&round.request_frames);
         self.next_round.waiters.extend(round.waiters);

@@ -187,12 +187,17 @@ impl PipelineLock {
             return false;
         }
         if self.phase == LockPhase::Queued {
+            // No timeout is counted here: a queue answers only when other clients have released their locks.
             self.phase = LockPhase::Acquiring;
             self.send_requests(cx);
             return false;
         }
         // A request that follows a moving slot is late, but misses no answer.
-        if self.pending_replies > 0 && !cx.calls.client.has_followed_move_since(self.started_at) {
+        let is_missing = |part: &GroupLock| {
+            part.refused_keys.is_none()
+                && !cx.calls.client.may_have_moved_since(part.lock_record_slot, self.started_at)
+        };
+        if self.pending_replies > 0 && self.group_locks.iter().any(is_missing) {
             Timeout::Lock.count();
         }
         self.phase = LockPhase::Running;
