@@ -195,7 +195,7 @@ impl Testbench {
     fn step(&mut self) {
         match self.world.step() {
             Some(ClientEvent::Connected { connection }) => {
-                self.connection(connection).is_open = true
+                self.connection(connection).is_open = true;
             }
             Some(ClientEvent::Closed { connection }) => self.connection(connection).is_open = false,
             Some(ClientEvent::Received { connection, bytes }) => {

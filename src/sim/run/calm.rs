@@ -30,6 +30,9 @@ const IDLE_TIME: Micros = Micros::from_secs(4);
 /// The longest wait for a reply among near nodes: above a disk's slowest flush, and below the renewal of a wait.
 const NEAR_REPLY_TIME_MAX: Micros = Micros::from_millis(400);
 
+/// How many of the longest round trips a pipeline may take on an idle cluster, behind that of one other client.
+const QUIET_ROUND_TRIPS_MAX: u64 = 40;
+
 impl Run<'_, '_> {
     pub(super) fn run_calm(&mut self, settings: CalmSettings) -> Result<(), Failure> {
         self.world.env.has_precise_timers = true;
@@ -43,11 +46,7 @@ impl Run<'_, '_> {
         self.run_calm_load(settings)?;
         self.await_pending_commands()?;
         self.await_convergence()?;
-        // Under load, another client's request can end a wait that has no timer.
-        for position in TourClients::quiet_positions() {
-            self.tour_clients.begin_quiet_request(position);
-            self.await_retrying_clients()?;
-        }
+        self.run_quiet_requests()?;
         self.run_until(self.world.now() + IDLE_TIME)?;
         self.audit_retrying_clients()?;
         self.check_hashes()?;
@@ -70,12 +69,27 @@ impl Run<'_, '_> {
         if let Some(error) = &self.observations.first_transient_error {
             return Err(self.failure("a client gets an error without a fault", error.clone()));
         }
+        // Between regions, the queue for a hot key has no bound that would tell it from a timer.
+        if settings.is_distant { Ok(()) } else { self.check_reply_times(NEAR_REPLY_TIME_MAX) }
+    }
+
+    fn check_reply_times(&self, limit: Micros) -> Result<(), Failure> {
         let (took, command) = &self.observations.slowest_command;
-        if !settings.is_distant && *took > NEAR_REPLY_TIME_MAX {
+        if *took > limit {
             let detail = format!("{} ms for {command}", took.0 / 1_000);
             return Err(self.failure("a reply is slow without a fault", detail));
         }
         Ok(())
+    }
+
+    /// Sends one kind of request at a time. Under load, another client's request can end a wait that has no timer.
+    fn run_quiet_requests(&mut self) -> Result<(), Failure> {
+        self.observations.slowest_command = Default::default();
+        for position in TourClients::quiet_positions() {
+            self.tour_clients.begin_quiet_request(position);
+            self.await_retrying_clients()?;
+        }
+        self.check_reply_times(Micros::from_millis(QUIET_ROUND_TRIPS_MAX * ROUND_TRIPS_MS[0][2]))
     }
 
     fn await_first_start(&mut self) -> Result<(), Failure> {
