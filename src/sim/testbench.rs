@@ -4,11 +4,12 @@
 //! gets. A client is next to the node that it connects to.
 
 mod lag;
+mod native;
 mod traffic;
 
 use std::collections::VecDeque;
 
-use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, Slot, Time};
+use sunstar_base::{ClusterVersion, ConnectionId, GroupId, Micros, NodeId, Slot, Time};
 use sunstar_client::Reply;
 use sunstar_reactor::PlacementOperation;
 use sunstar_wire::resp::Reader;
@@ -65,11 +66,17 @@ impl ClusterSpec {
 impl Testbench {
     /// Starts a cluster whose gateways forward commands, and waits until it has settled.
     pub fn new(seed: u64, spec: ClusterSpec) -> Self {
+        Self::at_version(seed, spec, ClusterVersion::NEWEST)
+    }
+
+    /// Like [`Self::new`], for a cluster that stays at `version`.
+    pub fn at_version(seed: u64, spec: ClusterSpec, version: ClusterVersion) -> Self {
         let mut world = World::new(seed, spec);
+        world.env.cluster_version_max = version;
         world.env.gateway_config =
             Some(GatewayConfig { forwards_commands: true, command_timeout: Micros::from_secs(4) });
         let mut bench = Self { world, connections: Vec::new() };
-        // The groups adopt the newest cluster version, and the gateways learn of it.
+        // The groups adopt the cluster version, and the gateways learn of it.
         bench.run_for(Micros::from_secs(3));
         bench.run_until("the first start", Self::has_settled);
         bench
@@ -193,7 +200,12 @@ impl Testbench {
     }
 
     fn step(&mut self) {
-        match self.world.step() {
+        let event = self.world.step();
+        self.handle_event(event);
+    }
+
+    fn handle_event(&mut self, event: Option<ClientEvent>) {
+        match event {
             Some(ClientEvent::Connected { connection }) => {
                 self.connection(connection).is_open = true;
             }

@@ -275,6 +275,11 @@ impl Machine {
         Ok(id)
     }
 
+    /// Whether `session` is open and has an owner, which only a gateway's has.
+    pub fn is_gateway_session(&self, session: SessionId) -> bool {
+        self.dataset().sessions.has_owner(session)
+    }
+
     /// Closes a session, if it is open, and forgets its results.
     pub fn close_session(&mut self, session: SessionId) {
         self.dataset_mut().sessions.close(session);

@@ -450,6 +450,10 @@ impl Sessions {
         hashes.fold(0, u64::wrapping_add)
     }
 
+    pub(crate) fn has_owner(&self, id: SessionId) -> bool {
+        self.index_of(id).is_some_and(|at| self.sorted_by_id[at].1.owner.is_some())
+    }
+
     fn index_of(&self, id: SessionId) -> Option<usize> {
         self.sorted_by_id.binary_search_by_key(&id, |&(id, _)| id).ok()
     }

@@ -216,7 +216,7 @@ impl Reactor {
             let bytes = send.bytes.len() as u64;
             core.peers.large_batches.record_sent_batch(now, bytes, core.config.election_timeout);
         }
-        core.outbox.executor.report_deliveries(&core.broker, &mut core.outbox.replies);
+        core.outbox.executor.report_deliveries(now, &core.broker, &mut core.outbox.replies);
         core.outbox.replies.drain(effects);
         effects.core_sends.append(&mut core.cross_core_sends);
         core.snapshots.drain_into_effects(effects);
@@ -247,6 +247,7 @@ impl Reactor {
             self.host.core.memory.deadline(),
             self.cow_image_limiter.deadline(),
             self.host.core.broker.deadline(),
+            self.host.core.outbox.replies.deadline(),
         ];
         deadlines.into_iter().flatten().fold(self.leader_transfers.deadline(), Time::min)
     }

@@ -50,7 +50,8 @@ impl Gateway {
                 current = None;
                 let sender = self.cx.calls.pending_by_ticket[ticket].map(|it| it.connection);
                 let sender = sender.filter(|&it| self.cx.connections.get(it).is_some());
-                if self.pubsub.held_replies.maybe_hold(&completion, sender) {
+                if let Some(held) = self.pubsub.held_replies.maybe_hold(&completion, sender) {
+                    held.take_long_value(&mut self.cx.calls.client);
                     continue;
                 }
             }

@@ -6,6 +6,7 @@
 //! The later outcomes of its pipeline are held too, because one of them may start a script in another group.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_base::{ConnectionId, Index, Micros, Time};
@@ -31,8 +32,25 @@ pub(crate) struct HeldReplies {
 #[derive(Debug)]
 struct Publisher {
     deadline: Time,
-    /// The command's own outcome and those behind it, each with its value.
-    held: Vec<(Completion<'static>, Vec<u8>)>,
+    /// The command's own outcome and those behind it.
+    held: Vec<HeldOutcome>,
+}
+
+#[derive(Debug)]
+pub(crate) struct HeldOutcome {
+    completion: Completion<'static>,
+    buffer: Vec<u8>,
+    /// Where the outcome's value is in `buffer`.
+    value: Range<usize>,
+}
+
+impl HeldOutcome {
+    /// Takes over the value's buffer if it was fetched in pieces. Call it before polling `client` again.
+    pub(crate) fn take_long_value(&mut self, client: &mut Core) {
+        if let Some(long) = client.take_long_value() {
+            (self.buffer, self.value) = long;
+        }
+    }
 }
 
 impl HeldReplies {
@@ -58,11 +76,9 @@ impl HeldReplies {
         &mut self,
         completion: &Completion<'_>,
         connection: Option<ConnectionId>,
-    ) -> bool {
+    ) -> Option<&mut HeldOutcome> {
         let &Completion { ticket, outcome, evidence } = completion;
         let (outcome, value) = match outcome {
-            // A copy of such a reply would stall the core, so it does not wait (`docs/redis.md` states this limit).
-            Outcome::Applied(it) if it.value.len() > CLIENT_FRAME_BODY_MAX => return false,
             Outcome::Applied(Applied { effect, number, value, place }) => {
                 (Outcome::Applied(Applied { effect, number, value: &[], place }), value)
             }
@@ -73,12 +89,14 @@ impl HeldReplies {
         let Place { group, index, position } = evidence.place;
         let own = Some((group, index, position))
             .filter(|place| evidence.session.0 != 0 && self.publishers.contains_key(place));
-        let awaited = own.or_else(|| self.awaited_by_connection.get(&connection?).copied());
-        let Some(place) = awaited else { return false };
+        let place = own.or_else(|| self.awaited_by_connection.get(&connection?).copied())?;
         self.awaited_by_connection.extend(connection.map(|it| (it, place)));
         let publisher = self.publishers.get_mut(&place).expect("only publishers are awaited");
-        publisher.held.push((Completion { ticket, outcome, evidence }, value.to_vec()));
-        true
+        // A copy of a long value would stall the core, so the caller moves it.
+        let buffer = if value.len() > CLIENT_FRAME_BODY_MAX { Vec::new() } else { value.to_vec() };
+        let (completion, value) = (Completion { ticket, outcome, evidence }, 0..buffer.len());
+        publisher.held.push(HeldOutcome { completion, buffer, value });
+        publisher.held.last_mut()
     }
 
     /// Gives `client` the outcomes that have waited for the messages of `last`, or for earlier ones of its group.
@@ -86,8 +104,8 @@ impl HeldReplies {
         let delivered = (last.0, Index::ZERO, 0)..=last;
         self.awaited_by_connection.retain(|_, place| !delivered.contains(place));
         for (_, publisher) in self.publishers.extract_if(delivered, |_, _| true) {
-            for (completion, value) in publisher.held {
-                client.complete_again(completion, value);
+            for HeldOutcome { completion, buffer, value } in publisher.held {
+                client.complete_again(completion, buffer, value);
             }
         }
         self.deadline.take_if(|_| self.publishers.is_empty());

@@ -1,7 +1,8 @@
 //! The round trips of each kind of call. The tables of `docs/regions.md` say what to expect.
 
-use sunstar::base::{ConnectionId, GroupId, Micros, NodeId, Slot};
-use sunstar::client::Reply;
+use sunstar::base::call::call_of;
+use sunstar::base::{ClusterVersion, ConnectionId, GroupId, Micros, NodeId, Slot};
+use sunstar::client::{Command, Reply};
 use sunstar::sim::{ClusterSpec, Testbench};
 
 use super::{ROUND_TRIP, distant};
@@ -123,7 +124,45 @@ fn a_client_that_waits_for_a_far_node_delays_no_other_client() {
 
 #[test]
 fn a_later_message_does_not_overtake_that_of_a_script() {
+    assert_order_of_messages(three_regions());
+}
+
+#[test]
+fn messages_keep_their_order_through_a_gateway_that_gets_no_notes() {
+    assert_order_of_messages(three_regions_at(ClusterVersion::SEVENTH));
+}
+
+#[test]
+fn a_long_reply_waits_for_the_message_of_its_script() {
     let mut bench = three_regions();
+    let [client, listener] = [1, 3].map(|node| bench.connect(NodeId(node)));
+    bench.call(listener, &["SUBSCRIBE", "news"]);
+    let script = "redis.call('publish', 'news', 1) return ('x'):rep(1024):rep(5 * 1024)";
+    let key = bench.tag_in(GroupId(1));
+    let (reply, _) = bench.call(client, &["EVAL", script, "1", &key]);
+    assert!(matches!(reply, Reply::Bulk(it) if it == vec![b'x'; 5 << 20]));
+    assert!(bench.take_reply(listener).is_some());
+}
+
+#[test]
+fn a_native_caller_waits_for_the_message_of_its_script_but_not_for_ever() {
+    let mut bench = three_regions();
+    let listener = bench.connect(NodeId(3));
+    bench.call(listener, &["SUBSCRIBE", "news"]);
+    let key = bench.tag_in(GroupId(1));
+    let call = call_of(["RUN", "", "", "", "return redis.call('publish', 'news', 1)", "1", &key]);
+    let command = Command::Call { key: key.as_bytes(), call: &call, reads: false };
+    assert_eq!(bench.call_natively(command), b":0\r\n");
+    assert!(bench.take_reply(listener).is_some());
+
+    bench.set_round_trip(NodeId(1), NodeId(3), Micros::from_secs(30));
+    let began = bench.world.now();
+    bench.call_natively(command);
+    let took = bench.world.now().since(began);
+    assert!((500..700).contains(&(took.0 / 1_000)), "{took:?}");
+}
+
+fn assert_order_of_messages(mut bench: Testbench) {
     let listener = Client::new(&mut bench, NodeId(3), &[]);
     listener.time(&mut bench, "SUBSCRIBE news");
     let [busy, client] = [1, 3].map(|node| Client::new(&mut bench, NodeId(node), &[1, 2]));
@@ -176,7 +215,11 @@ fn rows_of(heading: &str) -> Vec<Vec<&'static str>> {
 
 /// Starts the cluster of the page's example. Each node leads the group with its own number.
 fn three_regions() -> Testbench {
-    let mut bench = Testbench::new(1, ClusterSpec::for_measuring(3));
+    three_regions_at(ClusterVersion::NEWEST)
+}
+
+fn three_regions_at(version: ClusterVersion) -> Testbench {
+    let mut bench = Testbench::at_version(1, ClusterSpec::for_measuring(3), version);
     for (one, other, millis) in [(1, 2, 30), (1, 3, 80), (2, 3, 60)] {
         bench.set_round_trip(NodeId(one), NodeId(other), Micros::from_millis(millis));
     }

@@ -8,8 +8,10 @@
 //!               └── rerouted at the next poll ◀── a channel certainly did not execute it
 //! ```
 
+use std::ops::Range;
 use std::slice;
 
+use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_base::{GroupId, Micros, NodeId, Slot, Time};
 use sunstar_txn::Step;
 use sunstar_wire::client::OperationKind;
@@ -151,13 +153,26 @@ impl Core {
         self.reject_commands(&unrouted, Rejection::Closed);
     }
 
-    /// Queues a completion again, which the caller has taken and held back. `value` replaces the value in its outcome.
+    /// Queues a completion again, which the caller has taken and held back. Its value is `buffer[value]`.
     #[doc(hidden)]
-    pub fn complete_again(&mut self, completion: Completion<'static>, value: Vec<u8>) {
-        let (Completion { ticket, outcome, evidence }, all) = (completion, 0..value.len());
+    pub fn complete_again(
+        &mut self,
+        completion: Completion<'static>,
+        buffer: Vec<u8>,
+        value: Range<usize>,
+    ) {
+        let Completion { ticket, outcome, evidence } = completion;
+        let is_long = value.len() > CLIENT_FRAME_BODY_MAX;
         let completions = &mut self.shared.completions;
         if let Outcome::Applied(Applied { effect, number, .. }) = outcome {
-            completions.push_with_buffer(ticket, (effect, number), evidence, value, all, false);
+            completions.push_with_buffer(
+                ticket,
+                (effect, number),
+                evidence,
+                buffer,
+                value,
+                is_long,
+            );
         } else {
             completions.fail(ticket, outcome, evidence);
         }

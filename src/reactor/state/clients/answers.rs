@@ -40,6 +40,8 @@ pub(crate) struct CommandExecutor {
     new_oom_rejections: usize,
     /// The answered frames whose messages are still on their way, oldest first.
     awaited_deliveries: VecDeque<AwaitedDelivery>,
+    /// The connections that have published in this turn, and whose replies no gateway will hold.
+    connections_to_hold: Vec<ClientOrigin>,
     pub limits: Limits,
     pub skipped_commands: CommandSkipList,
     pub counters: CommandCounters,

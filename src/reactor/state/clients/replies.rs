@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_base::{ConnectionId, GroupId};
+use sunstar_base::{ConnectionId, GroupId, Micros, Time};
 use sunstar_wire::client::{LocalReply, ReplyBuilder, ReplyHead, Voucher, is_local_connection};
 use sunstar_wire::map::ClusterView;
+use sunstar_wire::retries::Timeout;
 
 use crate::effects::{CloseConnection, CoreMessage, CoreSend, Effects, RepliesForGateway, Reply};
 use crate::messages::requests::{ClientOrigin, Waiter};
@@ -13,10 +14,15 @@ use crate::messages::requests::{ClientOrigin, Waiter};
 /// The approximate limit on the bytes of values returned to readers in one event-loop turn.
 const READ_BYTES_PER_TURN_MAX: usize = 16 << 20;
 
+/// The longest [`Hold`]. It is shorter than a gateway's own wait, because many clients may share the connection.
+const HOLD_TIME_MAX: Micros = Micros::from_millis(500);
+
 /// The buffered replies of the current event-loop turn.
 #[derive(Debug, Default)]
 pub(crate) struct Replies {
     buffers: BTreeMap<ClientOrigin, ReplyBuffer>,
+    /// Oldest first.
+    holds: Vec<Hold>,
     connections_to_close: Vec<CloseConnection>,
     /// The bytes of read replies in the current event-loop turn.
     value_bytes: usize,
@@ -29,6 +35,23 @@ pub(super) struct ReplyBuffer {
     /// Whole frames, for a socket.
     pub(super) frames: Vec<u8>,
     pub(super) gateway_replies: Vec<LocalReply>,
+}
+
+/// A connection's replies from that of a script on, which wait until all nodes have the script's messages.
+#[derive(Debug)]
+struct Hold {
+    origin: ClientOrigin,
+    /// The last of the broker's batches that may have those messages.
+    last_batch: u64,
+    deadline: Time,
+    buffer: ReplyBuffer,
+}
+
+impl ReplyBuffer {
+    fn append(&mut self, later: Self) {
+        self.frames.extend(later.frames);
+        self.gateway_replies.extend(later.gateway_replies);
+    }
 }
 
 impl Replies {
@@ -107,7 +130,38 @@ impl Replies {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.buffers.is_empty() && self.connections_to_close.is_empty()
+        self.buffers.is_empty() && self.holds.is_empty() && self.connections_to_close.is_empty()
+    }
+
+    /// When the oldest hold ends at the latest.
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.holds.first().map(|hold| hold.deadline)
+    }
+
+    /// Holds a connection's replies from this turn on, until the broker has delivered `last_batch`.
+    pub(super) fn begin_hold(&mut self, now: Time, origin: ClientOrigin, last_batch: u64) {
+        let (deadline, buffer) = (now + HOLD_TIME_MAX, ReplyBuffer::default());
+        self.holds.push(Hold { origin, last_batch, deadline, buffer });
+    }
+
+    /// Moves this turn's replies to their connections' newest holds, and releases the holds that have ended.
+    pub(super) fn advance_holds(&mut self, now: Time, oldest_undelivered_batch: Option<u64>) {
+        for hold in self.holds.iter_mut().rev() {
+            hold.buffer.append(self.buffers.remove(&hold.origin).unwrap_or_default());
+        }
+        let has_ended = |hold: &mut Hold| {
+            let ClientOrigin { core, connection } = hold.origin;
+            hold.deadline <= now
+                || oldest_undelivered_batch.is_none_or(|batch| hold.last_batch < batch)
+                || core.is_none()
+                    && self.connections_to_close.iter().any(|it| it.connection == connection)
+        };
+        for hold in self.holds.extract_if(.., has_ended) {
+            if hold.deadline <= now {
+                Timeout::Publish.count();
+            }
+            self.buffers.entry(hold.origin).or_default().append(hold.buffer);
+        }
     }
 
     /// Passes the buffered replies to `effects` for sending.

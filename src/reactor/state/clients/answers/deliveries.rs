@@ -1,37 +1,60 @@
 //! Tells a gateway which of its commands have published, and later that their messages are delivered.
 //!
-//! The gateway holds those commands' replies in between (`resp/pubsub/held_replies.rs`). The reactor cannot do that
-//! itself, because one frame has the replies of many clients.
+//! The gateway holds those commands' replies in between (`resp/pubsub/held_replies.rs`). That spares the other clients in
+//! the frame. For native clients and older gateways, the reactor holds all replies on their connection instead.
 
-use sunstar_kv::{CommandPlace, ScriptEvent};
-use sunstar_wire::client::Outcome;
+use sunstar_base::{SessionId, Time};
+use sunstar_kv::{CommandPlace, Machine, ScriptEvent};
+use sunstar_wire::client::{Outcome, REPLY_VALUES_MAX, is_local_connection};
 
 use super::{AwaitedDelivery, CommandExecutor, ReplyContext};
 use crate::messages::requests::ClientOrigin;
 use crate::pubsub::broker::Broker;
 use crate::state::clients::replies::Replies;
 
+/// Whether the sender of a frame is known to be a gateway that holds the replies of its publishers.
+pub(super) fn reads_delivery_notes(
+    machine: &Machine,
+    session: SessionId,
+    origin: ClientOrigin,
+) -> bool {
+    // Like any rule of cluster version 8, this one implies that all nodes know the notes.
+    let do_all_gateways = machine.rules().previews_changes();
+    is_local_connection(origin.connection) || do_all_gateways && machine.is_gateway_session(session)
+}
+
 impl CommandExecutor {
-    /// Names `publishers` in the reply that is being built.
-    #[inline]
+    /// Names `publishers` in the reply, which has all its answers. If that is of no use, has the reply held here.
+    #[inline(never)]
     pub(super) fn note_publishers(
         &mut self,
         publishers: &[CommandPlace],
         origin: ClientOrigin,
         context: ReplyContext,
+        reads_notes: bool,
     ) {
         let Some(&last_publisher) = publishers.last() else { return };
+        if !reads_notes {
+            return self.connections_to_hold.push(origin);
+        }
         for &place in publishers {
             ScriptEvent::Published(place).encode_into(self.builder.notes_mut());
+        }
+        // A full frame loses its notes.
+        if self.builder.size() + self.builder.notes_mut().len() > REPLY_VALUES_MAX {
+            self.connections_to_hold.push(origin);
         }
         let awaited = AwaitedDelivery { origin, context, last_publisher, last_batch: None };
         self.awaited_deliveries.push_back(awaited);
     }
 
-    /// Reports the deliveries that have ended. Call it at the end of each turn.
+    /// Reports the deliveries that have ended, and holds or releases replies. Call it at the end of each turn.
     #[inline]
-    pub(crate) fn report_deliveries(&mut self, broker: &Broker, replies: &mut Replies) {
-        if self.awaited_deliveries.is_empty() {
+    pub(crate) fn report_deliveries(&mut self, now: Time, broker: &Broker, replies: &mut Replies) {
+        while let Some(origin) = self.connections_to_hold.pop() {
+            replies.begin_hold(now, origin, broker.last_batch());
+        }
+        if self.awaited_deliveries.is_empty() && replies.deadline().is_none() {
             return;
         }
         let newest_first = self.awaited_deliveries.iter_mut().rev();
@@ -46,5 +69,6 @@ impl CommandExecutor {
             let head = ended.context.reply_head(0, Outcome::Ok);
             replies.send(ended.origin, &head, &mut self.builder);
         }
+        replies.advance_holds(now, undelivered);
     }
 }

@@ -16,6 +16,7 @@ use sunstar_wire::client::{
 use sunstar_wire::frame::{self, Frame, FrameKind};
 use sunstar_wire::movement::Order;
 
+use super::deliveries::reads_delivery_notes;
 use super::{CommandExecutor, ReplyContext, SlotLocator, redirect_group_number};
 use crate::convert;
 use crate::messages::requests::{ClientOrigin, Waiter};
@@ -257,13 +258,16 @@ impl CommandExecutor {
         machine.drain_script_activity(origin.map(|_| self.builder.notes_mut()));
         let publishers = machine.take_publishers();
         if let Some(recipient) = recipient(machine) {
-            self.note_publishers(&publishers, recipient.origin, reply_context);
             for (answer, operation) in command_answers.iter().zip(batch.operations()) {
                 // Most replies can be built from the result alone, without looking at the command.
                 let needs_command =
                     answer.reply.is_some() || answer.status == kv::Status::WrongSlot;
                 let command = needs_command.then(|| convert::to_kv_command(&operation)).flatten();
                 self.push_write_result(&recipient, command, answer);
+            }
+            if !publishers.is_empty() {
+                let reads_notes = reads_delivery_notes(machine, batch.session, recipient.origin);
+                self.note_publishers(&publishers, recipient.origin, reply_context, reads_notes);
             }
         }
         TimeSliceResult::Done(session_result)
