@@ -4,7 +4,9 @@ use sunstar_base::{
     ClusterId, ClusterVersion, GroupId, Index, NodeId, Sequence, Slot, SlotSet, Term, WallTime,
     hex_dump,
 };
-use sunstar_kv::{Command, LogPosition, Machine, Operation, SlotContent, SlotPieceProducer};
+use sunstar_kv::{
+    Command, LogPosition, Machine, Operation, SlotContent, SlotPieceProducer, StreamingSlotExport,
+};
 use sunstar_wire::backup::{PinnedSnapshotInfo, SlotClockOffsets};
 
 use crate::cut::locate_slots;
@@ -41,6 +43,12 @@ fn load_piece(machine: &mut Machine, time_ms: u64, piece: &[u8]) -> String {
 
 fn collect_pieces(mut round: SlotPieceProducer, bytes: usize) -> Vec<Vec<u8>> {
     std::iter::from_fn(|| round.next_piece(bytes)).collect()
+}
+
+fn restore_pieces(content: &SlotContent, first: Option<(&[u8], &[u8])>) -> Vec<Vec<u8>> {
+    let source = content.piece_source(1);
+    let streamed = StreamingSlotExport::from_pieces(content.slot(), &source).unwrap();
+    streamed.restore_pieces(5, first, 1).map(|it| it.unwrap().bytes).collect()
 }
 
 /// Returns the pieces of a full copy of a slot, and those of a later incremental copy.
@@ -156,7 +164,7 @@ fn a_restored_slot_keeps_expiry_times_and_once_results() {
         collect_pieces(source.backup_view().slot_pieces(slot_of_test_key(), None), 1_000).remove(0);
     let mut content = SlotContent::new(slot_of_test_key());
     content.apply(&raw).unwrap();
-    let pieces = collect_pieces(content.export_for_restore(5, None).all_pieces(Index::ZERO), 1);
+    let pieces = restore_pieces(&content, None);
 
     let refusal = load_piece(&mut new_machine(ClusterVersion::SECOND), 1, &pieces[0]);
     assert!(refusal.starts_with("-ERR unknown command"), "{refusal}");
@@ -193,8 +201,8 @@ fn a_backup_file_reports_an_unfinished_restore() {
     let (slot, mut chain) = (Slot::of_key(crate::RESTORE_MARKER), Verifier::default());
     let mut writer = BackupWriter::new(Verifier::default());
     for (key, is_restoring) in [(crate::RESTORE_MARKER, true), (b"{sunstar:restoring}", false)] {
-        let export = SlotContent::new(slot).export_for_restore(1, Some((key, b"b1")));
-        writer.push_piece(&collect_pieces(export.all_pieces(Index::ZERO), 1_000)[0]).unwrap();
+        let pieces = restore_pieces(&SlotContent::new(slot), Some((key, b"b1")));
+        writer.push_piece(&pieces[0]).unwrap();
         assert_eq!(chain.read(&writer.seal().1).unwrap().mid_restore, is_restoring);
     }
 }

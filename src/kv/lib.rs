@@ -68,8 +68,8 @@ pub use sunstar_store::slots::{
     SlotCountsByState, SlotState, UserDataSize,
 };
 pub use sunstar_store::transfer::{
-    PieceRoutingHeader, SlotContent, SlotError, SlotExport, SlotPieceError, SlotPieceProducer,
-    SlotPieceSummary, StreamingSlotExport, incremental_base_hash,
+    PieceRoutingHeader, RestorePiece, SlotContent, SlotError, SlotExport, SlotPieceError,
+    SlotPieceProducer, SlotPieceSummary, StreamingSlotExport, incremental_base_hash,
 };
 pub use sunstar_txn::locks::WaitNotice;
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use sunstar_base::{Index, Slot};
 use sunstar_store::slots::{PAGE_SLOTS, Pages, SnapshotRetainedMemory};
 use sunstar_store::table::Table;
-use sunstar_store::transfer::{SlotExport, SlotPieceProducer};
+use sunstar_store::transfer::{SlotContent, SlotExport, SlotPieceProducer};
 
 use super::garbage_queue::GarbageQueue;
 use crate::machine::Machine;
@@ -18,6 +18,11 @@ pub struct BackupView {
 }
 
 impl Machine {
+    /// Returns one slot's present content, copy-on-write.
+    pub fn slot_content(&self, slot: Slot) -> SlotContent {
+        SlotContent::from_tables(self.tables(), slot)
+    }
+
     /// Returns a copy-on-write view of all slots, in constant time.
     pub fn backup_view(&self) -> BackupView {
         let (applied_index, slot_pages) = (self.applied().0, self.tables().snapshot_pages());

@@ -2,12 +2,12 @@
 //!
 //! The state machine runs at the cluster's version, so it rejects the same data and counts memory the same way.
 
-use sunstar_base::call::call_of;
+use sunstar_backup::RestorePoint;
 use sunstar_base::{ClusterVersion, GroupId, Index, Sequence, Slot, SlotSet, Term, WallTime};
 use sunstar_cli::failure::Failure;
-use sunstar_kv::{Command, LogPosition, Machine, Operation, SlotContent, SlotExport};
+use sunstar_kv::{Command, LogPosition, Machine, Operation, SlotContent, StreamingSlotExport};
 
-const LOAD_PIECE_BYTES: usize = 512 << 10;
+use super::load_queue::{Load, loads_of};
 
 pub(super) struct DryRun {
     /// A local state machine into which each slot is test-loaded, and then discarded again.
@@ -15,10 +15,16 @@ pub(super) struct DryRun {
     now: WallTime,
 }
 
-/// The size and key count of a slot after its expired keys are removed.
-#[derive(Default)]
-pub(super) struct SlotUsage {
+/// What a restore makes of a slot.
+#[derive(Clone, Copy, Default)]
+pub(super) struct CheckedSlot {
+    /// The content hash with all keys.
+    pub(super) hash: u64,
+    /// The slot's earliest expiry, if it has several pieces. From then on, keys may be gone before the last is loaded.
+    pub(super) first_expiry: Option<u64>,
+    /// The size without expired keys.
     pub(super) bytes: u64,
+    /// The number of keys that have not expired.
     pub(super) key_count: u64,
 }
 
@@ -28,24 +34,32 @@ impl DryRun {
         Self { state_machine: Machine::with_version(version, GroupId(1), &SlotSet::full()), now }
     }
 
-    /// Loads one slot and returns its size and key count. `export` must have been built from `content`.
+    /// Loads one slot. `id` is the value of the restore marker, if it is to be included.
     pub(super) fn load(
         &mut self,
-        content: &SlotContent,
-        export: &SlotExport,
-        date_ahead: i64,
-    ) -> Result<SlotUsage, Failure> {
-        if export.key_count() == 0 {
-            return Ok(SlotUsage::default());
+        content: &StreamingSlotExport<'_>,
+        point: &RestorePoint,
+        id: Option<&str>,
+    ) -> Result<CheckedSlot, Failure> {
+        let (slot, mut hash, mut is_split) = (content.slot(), 0, false);
+        for load in loads_of(content, point, id) {
+            let Load { call, piece, .. } = load?;
+            if piece.is_last && piece.content_hash == 0 {
+                return Ok(CheckedSlot::default());
+            }
+            self.execute(slot, &call).map_err(|cause| self.load_failure(slot, &cause))?;
+            (hash, is_split) = (piece.content_hash, piece.sequence > 0);
         }
-        let slot = content.slot();
+        let loaded = self.state_machine.slot_content(slot);
         // Reject an empty key name if the cluster version predates support for it: it would load, but be inaccessible.
-        if !self.state_machine.rules().has_long_values() && has_empty_key(content) {
+        if !self.state_machine.rules().has_long_values() && has_empty_key(&loaded) {
             return Err(self.load_failure(slot, "a key is empty"));
         }
-        for (call, _) in loadslot_commands(export, date_ahead) {
-            self.execute(slot, &call).map_err(|cause| self.load_failure(slot, &cause))?;
-        }
+        // With another hash, keys have already expired between the pieces.
+        let first_expiry = is_split
+            .then(|| if loaded.content_hash() == hash { loaded.first_expiry() } else { Some(0) })
+            .flatten();
+        drop(loaded);
         // Applying a log entry removes only some expired keys, so apply empty entries until memory stops shrinking.
         let mut bytes = u64::MAX;
         while self.state_machine.bytes() < bytes {
@@ -55,7 +69,7 @@ impl DryRun {
         let key_count = self.state_machine.key_count();
         self.state_machine.discard_slot(slot);
         self.state_machine.free_dropped_keys(usize::MAX);
-        Ok(SlotUsage { bytes: bytes - self.state_machine.bytes(), key_count })
+        Ok(CheckedSlot { hash, first_expiry, bytes: bytes - self.state_machine.bytes(), key_count })
     }
 
     fn execute(&mut self, slot: Slot, args: &[u8]) -> Result<(), String> {
@@ -93,18 +107,6 @@ impl DryRun {
             "the cluster cannot take slot {slot} of the backup ({cause}), and is unchanged; {remedy}"
         ))
     }
-}
-
-/// Returns the internal `LOADSLOT` commands that replace a slot's data, in order, each with an "is last" flag.
-pub(super) fn loadslot_commands(
-    export: &SlotExport,
-    date_ahead: i64,
-) -> impl Iterator<Item = (Vec<u8>, bool)> {
-    let (mut pieces, date_ahead) = (export.all_pieces(Index::ZERO), date_ahead.to_string());
-    std::iter::from_fn(move || {
-        let piece = pieces.next_piece(LOAD_PIECE_BYTES)?;
-        Some((call_of([b"LOADSLOT", date_ahead.as_bytes(), &piece]), pieces.is_finished()))
-    })
 }
 
 fn has_empty_key(content: &SlotContent) -> bool {

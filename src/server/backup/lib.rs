@@ -1,7 +1,7 @@
 //! `sunstar ctl backup`, `sunstar ctl restore`, `sunstar inspect backup` and `sunstar inspect backups`.
 //!
 //! ```text
-//! cluster ──link_pool──▶ backup_run ──uploads──▶ store ──reading──▶ scratch ──▶ dry_run ──▶ restoring ──native client──▶ cluster
+//! cluster ──link_pool──▶ backup_run ──uploads──▶ store ──reading──▶ scratch ──▶ dry_run ──▶ load_queue ──target_cluster──▶ cluster
 //! ```
 //!
 //! The crate `sunstar_backup` has the protocol and the format. This crate supplies the sockets, files and clocks.
@@ -18,6 +18,7 @@ mod env_vars;
 mod exporting;
 mod link_pool;
 mod listing;
+mod load_queue;
 mod progress;
 mod rate_limit;
 mod reading;
@@ -35,6 +36,7 @@ mod spreading;
 mod store;
 mod store_retry;
 mod summary;
+mod target_cluster;
 mod uploads;
 mod users_and_settings;
 

@@ -86,9 +86,9 @@ impl LinkPool {
         }
     }
 
-    pub(super) fn connect_client(&self) -> Result<Client, Failure> {
+    pub(super) fn connect_client(&self, options: Options) -> Result<Client, Failure> {
         let addresses: Vec<_> = self.addresses.values().collect();
-        let client = Client::connect_with(&addresses, Options::default(), &self.cluster_access);
+        let client = Client::connect_with(&addresses, options, &self.cluster_access);
         client.map_err(|error| match error {
             ConnectError::Refused(_) => {
                 Failure::no_response(format!("{error}; {WRONG_ADDRESS_HINT}"))

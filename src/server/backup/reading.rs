@@ -9,7 +9,7 @@ use sunstar_admin::UsersAndSettings;
 use sunstar_backup::{BackupFile, BackupIds, FileError, RestorePoint, Verifier, decompress_file};
 use sunstar_base::{ClusterId, SLOT_COUNT, WallTime};
 use sunstar_cli::failure::Failure;
-use sunstar_kv::SlotContent;
+use sunstar_kv::StreamingSlotExport;
 use sunstar_placement::{BackupName, StoredBackup};
 
 use super::downloads::{Download, READ_AHEAD_FILES, download_files};
@@ -240,11 +240,11 @@ impl VerifiedBackup {
         Err(Failure::general(format!("{store} {problem}")))
     }
 
-    /// Rebuilds each slot once, in no fixed order, and passes it to `visit`. `activity` labels the progress lines.
+    /// Passes each slot to `visit`, in no fixed order. `activity` labels the progress lines.
     pub(super) fn for_each_slot(
         &mut self,
         activity: &str,
-        mut visit: impl FnMut(&SlotContent) -> Result<(), Failure>,
+        mut visit: impl FnMut(&StreamingSlotExport<'_>) -> Result<(), Failure>,
     ) -> Result<KeyTotals, Failure> {
         let (mut totals, mut ticker) = (KeyTotals::default(), ProgressPrinter::new());
         let mut slots = 0;

@@ -19,6 +19,7 @@ use sunstar_base::call::call_of;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::scope::Scope;
 use sunstar_base::{ClusterId, Slot, WallTime};
+use sunstar_client::Options;
 use sunstar_client::{Answer, Command, Reply};
 
 use self::child::ChildProcess;
@@ -60,8 +61,9 @@ impl WorkerClient {
 
 impl BackupStoreOperations for WorkerClient {
     fn is_restoring(&self, source: &BackupSource) -> Result<bool, String> {
-        let mut client =
-            LinkPool::for_own_cluster(source).connect_client().map_err(|failure| failure.text)?;
+        let mut client = LinkPool::for_own_cluster(source)
+            .connect_client(Options::default())
+            .map_err(|failure| failure.text)?;
         let (slot, exists) = (Slot::of_key(RESTORE_MARKER), call_of([b"EXISTS", RESTORE_MARKER]));
         // `SWAPDB` may have moved the marker to any database.
         for database in 0..DATABASES {

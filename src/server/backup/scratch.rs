@@ -1,4 +1,4 @@
-//! Rebuilds the slots of a backup within a bound on temporary disk space.
+//! Reads the slots of a backup within a bound on temporary disk space.
 //!
 //! A backup that fits is copied to a temporary file (the spool) while it is verified, and not read again. For a larger
 //! backup, each pass over the slots rereads them into the spool, one batch at a time.
@@ -6,15 +6,12 @@
 use sunstar_backup::BackupFile;
 use sunstar_base::SlotSet;
 use sunstar_cli::failure::Failure;
-use sunstar_kv::SlotContent;
 
 use super::batches::{SlotBatch, SlotFileIndex, count_files_to_read};
 use super::downloads::download_files;
 use super::progress::{ProgressPrinter, format_size, log};
-use super::spool::{SpoolFile, interleaved_bucket_order};
+use super::spool::{SlotVisitor, SpoolFile, interleaved_bucket_order};
 use super::store::Store;
-
-type SlotVisitor<'a> = &'a mut dyn FnMut(&SlotContent) -> Result<(), Failure>;
 
 /// Temporary storage from which a backup's slots are rebuilt as of a restore point.
 pub(super) struct ScratchSpace {
@@ -103,14 +100,14 @@ impl ScratchSpace {
         self.spool
     }
 
-    /// Rebuilds each slot from the backup and passes it to `visit`, interleaved so that a restore fills groups evenly.
+    /// Passes each slot to `visit`, interleaved so that a restore fills groups evenly.
     pub(super) fn for_each_slot(&mut self, visit: SlotVisitor<'_>) -> Result<(), Failure> {
         if self.is_within_limit() {
-            return self.rebuild_slots(&SlotSet::full(), visit);
+            return self.stream_slots(&SlotSet::full(), visit);
         }
         for batch in 0..self.slot_batches_to_reread.len() {
             let slots = self.load_batch(batch)?;
-            self.rebuild_slots(&slots, visit)?;
+            self.stream_slots(&slots, visit)?;
         }
         Ok(())
     }
@@ -119,10 +116,9 @@ impl ScratchSpace {
         self.needed_bytes <= self.bytes_max
     }
 
-    fn rebuild_slots(&mut self, slots: &SlotSet, visit: SlotVisitor<'_>) -> Result<(), Failure> {
-        interleaved_bucket_order().try_for_each(|bucket| {
-            self.spool.rebuild_bucket(bucket, slots)?.try_for_each(|it| visit(&it?))
-        })
+    fn stream_slots(&mut self, slots: &SlotSet, visit: SlotVisitor<'_>) -> Result<(), Failure> {
+        interleaved_bucket_order()
+            .try_for_each(|bucket| self.spool.stream_bucket(bucket, slots, visit))
     }
 
     /// Refills the temporary file with the data of slot batch number `position`. Returns the batch's slots.

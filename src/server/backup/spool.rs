@@ -8,11 +8,10 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-use sunstar_base::{Index, SLOT_COUNT, Slot, SlotSet};
+use sunstar_base::checksum::crc32c;
+use sunstar_base::{SLOT_COUNT, Slot, SlotSet};
 use sunstar_cli::failure::Failure;
-use sunstar_kv::{
-    CommitDecisions, SlotContent, SlotExport, StreamingSlotExport, incremental_base_hash,
-};
+use sunstar_kv::{CommitDecisions, SlotContent, StreamingSlotExport, incremental_base_hash};
 
 const BUCKET_COUNT: usize = 256;
 pub(super) const SLOTS_PER_BUCKET: usize = SLOT_COUNT as usize / BUCKET_COUNT;
@@ -20,11 +19,14 @@ pub(super) const SLOTS_PER_BUCKET: usize = SLOT_COUNT as usize / BUCKET_COUNT;
 /// The write buffer size of each bucket (range of slots). A larger piece is written to the file on its own.
 const BUFFER_BYTES: usize = 16 << 10;
 
-/// The size of the pieces in which a slot is written back to the temporary file after its changes are merged.
-const PIECE_BYTES: usize = 512 << 10;
+/// The size of the pieces into which a slot is cut after its changes are merged, and for a restore.
+pub(super) const PIECE_BYTES: usize = 512 << 10;
 
-/// The size of each piece's header: the piece's length and its slot's index in the bucket.
-const PIECE_HEADER_BYTES: usize = 5;
+/// The size of each piece's header: the piece's length, its checksum and its slot's index in the bucket.
+const PIECE_HEADER_BYTES: usize = 9;
+
+pub(super) type SlotVisitor<'a> =
+    &'a mut dyn FnMut(&StreamingSlotExport<'_>) -> Result<(), Failure>;
 
 pub(super) struct SpoolFile {
     /// An anonymous temporary file, which is deleted when the process exits.
@@ -54,7 +56,8 @@ struct Extent {
 /// The pieces needed to rebuild one slot as of the last restore point.
 #[derive(Clone, Default)]
 struct SlotPieces {
-    piece_spans: Vec<Extent>,
+    /// Where each piece is, and its checksum.
+    pieces: Vec<(Extent, u32)>,
     /// Whether incremental changes follow the slot's full copy.
     has_incremental_changes: bool,
 }
@@ -113,6 +116,7 @@ impl SpoolFile {
         *piece_count += 1;
         buffer.reserve_exact(size.max(BUFFER_BYTES) - buffer.len());
         buffer.extend(u32::try_from(piece.len()).expect("it fits a part").to_le_bytes());
+        buffer.extend(crc32c(piece).to_le_bytes());
         let position = slot.position() % SLOTS_PER_BUCKET;
         buffer.push(u8::try_from(position).expect("a bucket has few slots"));
         buffer.extend_from_slice(piece);
@@ -127,54 +131,44 @@ impl SpoolFile {
             .for_each(|bucket| bucket.restore_point_piece_count = bucket.piece_count);
     }
 
-    /// Rebuilds the `slots` in `bucket` as of the last restore point, checking each against the source's hashes.
-    pub(super) fn rebuild_bucket(
-        &mut self,
-        bucket: usize,
-        slots: &SlotSet,
-    ) -> Result<impl Iterator<Item = Result<SlotContent, Failure>>, Failure> {
-        let histories = self.locate_slot_pieces(bucket)?.filter(|it| slots.contains(it.0));
-        Ok(histories.map(|(slot, history)| self.rebuild_slot(slot, &history)))
-    }
-
-    /// Calls `visit` for each slot in order, streaming its keys as of the backup's last restore point. A slot is loaded
-    /// into memory only if incremental changes or an unfinished transaction must be applied to it.
+    /// Calls `visit` for each slot in order, streaming its keys as of the backup's last restore point.
     pub(super) fn stream_slots(
         &mut self,
         mut visit: impl FnMut(Slot, &StreamingSlotExport<'_>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        for bucket in 0..BUCKET_COUNT {
-            for (slot, history) in self.locate_slot_pieces(bucket)? {
-                if !history.has_incremental_changes {
-                    let piece = |number| self.read_piece(&history.piece_spans, number);
-                    let round = with_tmpdir_hint(StreamingSlotExport::from_pieces(slot, &piece))?;
-                    if !self.restore_point_txn_outcomes.affects_slot(round.internal_records()) {
-                        visit(slot, &round)?;
-                        continue;
-                    }
+        let all = SlotSet::full();
+        (0..BUCKET_COUNT)
+            .try_for_each(|bucket| self.stream_bucket(bucket, &all, &mut |it| visit(it.slot(), it)))
+    }
+
+    /// Calls `visit` for the `slots` in `bucket`. A slot is loaded into memory only if incremental changes or an unfinished
+    /// transaction must be applied to it.
+    pub(super) fn stream_bucket(
+        &mut self,
+        bucket: usize,
+        slots: &SlotSet,
+        visit: SlotVisitor<'_>,
+    ) -> Result<(), Failure> {
+        for (slot, history) in self.locate_slot_pieces(bucket)?.filter(|it| slots.contains(it.0)) {
+            if !history.has_incremental_changes {
+                let piece =
+                    |number| history.pieces.get(number).map(|it| self.read_piece(it)).transpose();
+                let content = with_tmpdir_hint(StreamingSlotExport::from_pieces(slot, &piece))?;
+                if !self.restore_point_txn_outcomes.affects_slot(content.internal_records()) {
+                    visit(&content)?;
+                    continue;
                 }
-                let length = self.length;
-                let pieces = self.compact_slot(slot, &history)?;
-                let piece = |number| self.read_piece(&pieces, number);
-                visit(slot, &with_tmpdir_hint(StreamingSlotExport::from_pieces(slot, &piece))?)?;
-                self.length = length;
             }
+            let piece = self.rebuild_slot(slot, &history)?.piece_source(PIECE_BYTES);
+            visit(&with_tmpdir_hint(StreamingSlotExport::from_pieces(slot, &piece))?)?;
         }
         Ok(())
     }
 
-    /// Rebuilds a slot as of the last restore point, and appends it to the file as one full copy.
-    fn compact_slot(&mut self, slot: Slot, history: &SlotPieces) -> Result<Vec<Extent>, Failure> {
-        let content = self.rebuild_slot(slot, history)?;
-        let mut round =
-            SlotExport::for_backup(slot, Some(content.key_table())).all_pieces(Index::ZERO);
-        std::iter::from_fn(|| round.next_piece(PIECE_BYTES)).map(|it| self.append(&it)).collect()
-    }
-
     fn rebuild_slot(&self, slot: Slot, history: &SlotPieces) -> Result<SlotContent, Failure> {
         let mut content = SlotContent::new(slot);
-        for &span in &history.piece_spans {
-            content.apply(&with_tmpdir_hint(self.read(span))?).map_err(|_| {
+        for piece in &history.pieces {
+            content.apply(&with_tmpdir_hint(self.read_piece(piece))?).map_err(|_| {
                 Failure::general(format!(
                     "the backup is damaged: slot {slot} does not have the hash that it had in the cluster; try an earlier cut"
                 ))
@@ -194,21 +188,24 @@ impl SpoolFile {
         let (mut histories, mut left) =
             (vec![SlotPieces::default(); SLOTS_PER_BUCKET], *restore_point_piece_count);
         for &extent in extents {
-            let (bytes, mut at) = (with_tmpdir_hint(self.read(extent))?, 0);
+            // A larger extent has a single piece, of which only the start matters here.
+            let head = Extent { length: extent.length.min(BUFFER_BYTES), ..extent };
+            let (bytes, mut at) = (with_tmpdir_hint(self.read(head))?, 0);
             while left > 0
-                && let Some(&[a, b, c, d, position]) =
-                    bytes[at..].first_chunk::<PIECE_HEADER_BYTES>()
+                && let Some(header) = bytes.get(at..at + PIECE_HEADER_BYTES)
+                && let (&[length, checksum], &[position]) = header.as_chunks()
             {
                 let (start, length) =
-                    (at + PIECE_HEADER_BYTES, u32::from_le_bytes([a, b, c, d]) as usize);
+                    (at + PIECE_HEADER_BYTES, u32::from_le_bytes(length) as usize);
                 (at, left) = (start + length, left - 1);
                 let history = &mut histories[usize::from(position)];
-                match incremental_base_hash(&bytes[start..at]) {
+                match incremental_base_hash(&bytes[start..]) {
                     Some(0) => *history = SlotPieces::default(),
                     Some(_) => history.has_incremental_changes = true,
                     None => {}
                 }
-                history.piece_spans.push(Extent { offset: extent.offset + start as u64, length });
+                let piece = Extent { offset: extent.offset + start as u64, length };
+                history.pieces.push((piece, u32::from_le_bytes(checksum)));
             }
         }
         Ok(Slot::all().skip(bucket * SLOTS_PER_BUCKET).zip(histories))
@@ -230,8 +227,9 @@ impl SpoolFile {
         Ok(Extent { offset, length: bytes.len() })
     }
 
-    fn read_piece(&self, pieces: &[Extent], number: usize) -> io::Result<Option<Vec<u8>>> {
-        pieces.get(number).map(|&span| self.read(span)).transpose()
+    fn read_piece(&self, &(extent, checksum): &(Extent, u32)) -> io::Result<Vec<u8>> {
+        let piece = Some(self.read(extent)?).filter(|it| crc32c(it) == checksum);
+        piece.ok_or_else(|| io::Error::other("the file has changed since it was written"))
     }
 
     fn read(&self, Extent { offset, length }: Extent) -> io::Result<Vec<u8>> {
@@ -247,7 +245,7 @@ pub(super) fn interleaved_bucket_order() -> impl Iterator<Item = usize> {
     (0..BUCKET_COUNT).map(|step| step.reverse_bits() >> (usize::BITS - BUCKET_COUNT.ilog2()))
 }
 
-fn with_tmpdir_hint<T>(result: io::Result<T>) -> Result<T, Failure> {
+pub(super) fn with_tmpdir_hint<T>(result: io::Result<T>) -> Result<T, Failure> {
     result.map_err(|error| {
         Failure::general(format!(
             "cannot unpack the backup in {}: {error}; set TMPDIR to a directory with more room",

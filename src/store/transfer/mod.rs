@@ -3,6 +3,7 @@
 mod error;
 mod export;
 mod piece;
+mod restore_pieces;
 mod slot_content;
 mod streamed_slot;
 
@@ -12,5 +13,6 @@ pub use self::piece::{
     EntryChange, PieceRoutingHeader, SlotPiece, SlotPieceError, SlotPieceHeader, format_version,
     incremental_base_hash, set_piece_slot_time,
 };
+pub use self::restore_pieces::RestorePiece;
 pub use self::slot_content::{SlotContent, SlotPieceSummary};
 pub use self::streamed_slot::{SlotPieceSource, StreamingSlotExport};

@@ -192,6 +192,11 @@ pub(crate) fn mark_last_piece(piece: &mut [u8]) {
     piece[FLAGS_OFFSET] |= LAST_PIECE_FLAG;
 }
 
+pub(super) fn set_hash_after(piece: &mut [u8], hash: u64) {
+    piece[SLOT_TIME_OFFSET - size_of::<u64>()..SLOT_TIME_OFFSET]
+        .copy_from_slice(&hash.to_le_bytes());
+}
+
 /// Overwrites the timestamp in an encoded piece.
 pub fn set_piece_slot_time(piece: &mut [u8], time: WallTime) {
     piece[SLOT_TIME_OFFSET..][..size_of::<u64>()].copy_from_slice(&time.0.to_le_bytes());

@@ -1,22 +1,21 @@
 //! A slot's content outside any Raft group, rebuilt from the pieces in a backup.
 
 use std::borrow::Cow;
+use std::cell::RefCell;
+use std::io;
 
 use sunstar_base::call::arguments_of;
 use sunstar_base::limits::DATABASES;
-use sunstar_base::{Slot, WallTime};
+use sunstar_base::{Index, Slot};
 
 use super::error::SlotError;
 use super::export::SlotExport;
 use super::piece::{EntryChange, SlotPiece, SlotPieceError, SlotPieceHeader};
-use crate::indexes::{DATABASE_MAP_RECORD, DatabaseMap};
+use crate::indexes::DatabaseMap;
 use crate::slots::SlotTables;
 use crate::table::records::LIBRARIES_RECORD_NAME;
 use crate::table::{Entry, KeyMeta, Name, Table};
 use crate::tree::LazyFreeHandle;
-
-/// Key versions below this were written under cluster version 1. Later ones include a group ID, and so are higher.
-const V1_KEY_VERSION_END: u64 = 1 << 42;
 
 /// A summary of a piece of slot data, computed without the slot's earlier content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -169,30 +168,23 @@ impl SlotContent {
         deadlines.filter(|&expiry| expiry != 0).min()
     }
 
-    /// Returns an export for restoring this slot into a cluster. The key and value `first` come first.
-    ///
-    /// All entries get one version, derived from `salt`. Their old versions could equal those of later writes in
-    /// the new cluster, and `WATCH` would miss such a write.
-    pub fn export_for_restore(&self, salt: u64, first: Option<(&[u8], &[u8])>) -> SlotExport {
-        let version = (salt % V1_KEY_VERSION_END).max(1);
-        let database = DatabaseMap::from_table(&self.key_table).stored_number(0);
-        let first = first.map(|(key, value)| (Name { database, ..Name::of_user_key(key) }, value));
-        let mut restored = Self::new(self.slot);
-        // Export the `SWAPDB` mapping ahead of the key `first`. Otherwise that key would appear in the wrong database
-        // until the slot's last piece is restored.
-        if let Some(order) = self.key_table.get(DATABASE_MAP_RECORD) {
-            restored.put(DATABASE_MAP_RECORD, |new| *new = clone_with_key_version(order, version));
+    /// Returns a [source](super::SlotPieceSource) of this content's pieces, which encodes each when it is asked for.
+    pub fn piece_source(
+        &self,
+        about_bytes: usize,
+    ) -> impl Fn(usize) -> io::Result<Option<Vec<u8>>> + use<> {
+        let export = SlotExport::for_backup(self.slot, Some(&self.key_table));
+        // Where each piece starts. None is asked for before its predecessor.
+        let starts = RefCell::new(vec![export.all_pieces(Index::ZERO)]);
+        move |number| {
+            let mut starts = starts.borrow_mut();
+            let mut rest = starts[number].clone();
+            let piece = rest.next_piece(about_bytes);
+            if number + 1 == starts.len() {
+                starts.push(rest);
+            }
+            Ok(piece)
         }
-        if let Some((name, value)) = first {
-            restored.put(name, |entry| entry.set(value, KeyMeta { version, expiry: 0 }));
-        }
-        for entry in self
-            .non_transient_entries()
-            .filter(|it| first.is_none_or(|(name, _)| name != it.name()))
-        {
-            restored.put(entry.name(), |new| *new = clone_with_key_version(entry, version));
-        }
-        SlotExport::new(self.slot, restored.key_table, false, WallTime(0))
     }
 
     fn keys_in(&self, database: u8) -> impl Iterator<Item = &Entry> {

@@ -22,7 +22,7 @@ pub type SlotPieceSource<'a> = &'a dyn Fn(usize) -> io::Result<Option<Vec<u8>>>;
 
 /// A full slot export whose keys are streamed from its pieces instead of being loaded into memory.
 pub struct StreamingSlotExport<'a> {
-    piece_source: SlotPieceSource<'a>,
+    pub(super) piece_source: SlotPieceSource<'a>,
     internal_records: SlotContent,
     key_count: usize,
     restorable_digest: u64,
@@ -58,6 +58,11 @@ impl<'a> StreamingSlotExport<'a> {
             Ok(true)
         })?;
         Ok(round)
+    }
+
+    /// Returns the slot that is exported.
+    pub const fn slot(&self) -> Slot {
+        self.internal_records.slot()
     }
 
     /// Returns the slot's internal records, without its user keys.
@@ -130,7 +135,7 @@ impl<'a> StreamingSlotExport<'a> {
 }
 
 /// Passes each piece's number and changed keys to `visit`, starting at piece `first`, until it returns false.
-fn for_each_slot_piece(
+pub(super) fn for_each_slot_piece(
     pieces: SlotPieceSource<'_>,
     first: usize,
     mut visit: impl FnMut(usize, &[EntryChange<'_>]) -> io::Result<bool>,

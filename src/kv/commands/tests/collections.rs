@@ -76,13 +76,7 @@ fn replicas_moves_and_backups_agree_whatever_the_shapes_of_their_trees() {
         }
         let upgraded_to = destination.cluster_version();
         assert_eq!(upgraded_to, ClusterVersion::SIXTH, "it has taken packed entries");
-        let (export, mut target, mut sum) =
-            (backup.export_for_restore(1, None), TestHost::new(), 0_u64);
-        for piece in collect_pieces(export.all_pieces(Index::ZERO)) {
-            sum = sum.wrapping_add(SlotPieceSummary::parse(&piece).unwrap().written_entries_hash);
-            assert!(target.load_piece(&piece).starts_with("*3"), "seed {seed}");
-        }
-        assert_eq!([target.machine.content_hash(), sum], [export.content_hash(); 2], "seed {seed}");
+        TestHost::restored_from(&backup, 300);
     }
 }
 

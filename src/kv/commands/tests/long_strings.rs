@@ -46,14 +46,26 @@ impl TestHost {
             sum = sum.wrapping_add(SlotPieceSummary::parse(&piece).unwrap().written_entries_hash);
         }
         assert_eq!(sum, self.export().content_hash());
-        let (mut other, export) = (Self::new(), content.export_for_restore(5, None));
-        let mut pieces = export.all_pieces(Index::ZERO);
-        while let Some(piece) = pieces.next_piece(PIECE_BYTES) {
-            let reply = other.load_piece(&piece);
+        Self::restored_from(&content, PIECE_BYTES)
+    }
+
+    /// Loads `content` into a new machine as a restore does, and checks the result.
+    pub(super) fn restored_from(content: &SlotContent, piece_bytes: usize) -> Self {
+        let (mut other, mut sum, source) = (Self::new(), 0_u64, content.piece_source(piece_bytes));
+        let streamed = crate::StreamingSlotExport::from_pieces(content.slot(), &source).unwrap();
+        for piece in streamed.restore_pieces(5, None, piece_bytes).map(Result::unwrap) {
+            let reply = other.load_piece(&piece.bytes);
             assert!(reply.starts_with("*3"), "{reply}");
+            sum = sum
+                .wrapping_add(SlotPieceSummary::parse(&piece.bytes).unwrap().written_entries_hash);
+            assert_eq!(piece.content_hash, sum);
         }
         other.check_invariants();
-        assert_eq!(other.export().content_hash(), export.content_hash());
+        let restored = other.machine.slot_content(content.slot());
+        assert_eq!(
+            (restored.content_hash(), restored.restorable_digest()),
+            (sum, content.restorable_digest())
+        );
         other
     }
 

@@ -1,4 +1,4 @@
-//! Tests that an RDB file streamed from spooled pieces matches one written from the rebuilt slots.
+//! Tests that the RDB files and restores that are streamed from spooled pieces match the rebuilt slots.
 
 use std::collections::BTreeMap;
 use std::io::Cursor;
@@ -22,14 +22,17 @@ fn run_command(machine: &mut Machine, line: &str) {
         Some(length) => (1..=251).cycle().take(length).collect(),
         None => word.as_bytes().to_vec(),
     };
-    let (call, index, sequence) =
-        (call_of(line.split(' ').map(word)), machine.applied().0.next(), Sequence(1));
+    run_call(machine, &call_of(line.split(' ').map(word)));
+}
+
+fn run_call(machine: &mut Machine, call: &[u8]) {
+    let (index, sequence) = (machine.applied().0.next(), Sequence(1));
     machine.begin_entry(index, Term(1), WallTime(1_000_000));
     let session = machine.open_session(0).unwrap();
-    let command = Command { sequence, operation: Operation::Call { slot: slot(), args: &call } };
+    let command = Command { sequence, operation: Operation::Call { slot: slot(), args: call } };
     let mut batch = machine.begin_batch(session, sequence).unwrap();
     let reply = batch.apply(LogPosition { index, within_entry: 0 }, Some(command)).reply.unwrap();
-    assert_ne!(reply[0], b'-', "{line}: {}", reply.escape_ascii());
+    assert_ne!(reply[0], b'-', "{}", reply.escape_ascii());
 }
 
 /// Returns a state machine with every data type, small and large, long elements, TTLs and a consumer group.
@@ -89,8 +92,9 @@ fn rdb_keys(writer: Writer<Cursor<Vec<u8>>>) -> BTreeMap<Vec<u8>, String> {
 
 /// Asserts that the streamed RDB output matches the rebuilt slot, and returns that slot.
 fn assert_matches_rebuild(spool: &mut SpoolFile) -> SlotContent {
-    let (bucket, slots) = (slot().position() / SLOTS_PER_BUCKET, [slot()].into_iter().collect());
-    let content = spool.rebuild_bucket(bucket, &slots).unwrap().next().unwrap().unwrap();
+    let mut histories = spool.locate_slot_pieces(slot().position() / SLOTS_PER_BUCKET).unwrap();
+    let content =
+        spool.rebuild_slot(slot(), &histories.find(|it| it.0 == slot()).unwrap().1).unwrap();
     let [mut expected, mut found] = [(); 2].map(|()| Writer::new(Cursor::new(Vec::new())));
     let to_unix_ms =
         |expiry| (expiry != 0).then(|| CLOCK_OFFSET_MS.saturating_add_unsigned(expiry));
@@ -151,4 +155,38 @@ fn uncommitted_changes_and_incomplete_copies_are_ignored() {
     run_command(&mut machine, "DEL {a}set");
     push_snapshot(&mut spool, &machine.backup_view(), Some(&second), 9_000);
     assert_eq!(assert_matches_rebuild(&mut spool).content_hash(), second.content_hash(slot()));
+}
+
+#[test]
+fn restored_pieces_give_the_slot_in_any_order_that_they_allow() {
+    let content = populated_machine().slot_content(slot());
+    let source = content.piece_source(3_000);
+    let streamed = StreamingSlotExport::from_pieces(slot(), &source).unwrap();
+    let mut left: Vec<_> = streamed.restore_pieces(7, None, 2_000).map(Result::unwrap).collect();
+    let mut target = Machine::with_version(ClusterVersion::NEWEST, GroupId(1), &SlotSet::full());
+    let (mut overtaken, mut hash) = (0, 0);
+    while let Some(at) =
+        left.iter().rposition(|it| left.iter().all(|other| !it.awaited.contains(&other.sequence)))
+    {
+        let piece = left.remove(at);
+        run_call(&mut target, &call_of([b"LOADSLOT", &b"0"[..], &piece.bytes]));
+        assert_eq!(piece.is_last, left.is_empty());
+        (overtaken, hash) = (overtaken.max(at), piece.content_hash);
+    }
+    let restored = target.slot_content(slot());
+    assert!(overtaken > 10, "{overtaken}");
+    assert_eq!(
+        (restored.content_hash(), restored.restorable_digest()),
+        (hash, content.restorable_digest())
+    );
+}
+
+#[test]
+fn a_changed_byte_in_the_temporary_file_is_noticed() {
+    let mut spool = SpoolFile::new().unwrap();
+    push_snapshot(&mut spool, &populated_machine().backup_view(), None, PIECE_BYTES);
+    spool.mark_restore_point();
+    spool.file.write_all_at(&[255], spool.length / 2).unwrap();
+    let failure = spool.stream_slots(|_, _| Ok(())).unwrap_err();
+    assert!(failure.text.contains("has changed"), "{}", failure.text);
 }

@@ -1,0 +1,372 @@
+//! The cluster that a restore loads: the state of its slots, the marker of an unfinished restore, and the calls in flight.
+
+use std::collections::VecDeque;
+use std::fmt::Display;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use sunstar_backup::{RESTORE_MARKER as MARKER, RestorePoint};
+use sunstar_base::call::call_of;
+use sunstar_base::{Micros, Slot, SlotSet, Time, WallTime};
+use sunstar_cli::failure::Failure;
+use sunstar_client::blocking::{Client, Ticket};
+use sunstar_client::{ClientError, Command, Options, Rejection, Reply};
+use sunstar_kv::StreamingSlotExport;
+use sunstar_placement::BackupFilter;
+use sunstar_remote::admin_request::PollTimer;
+use sunstar_remote::master::MasterClient;
+use sunstar_remote::version;
+
+use super::dry_run::{CheckedSlot, DryRun};
+use super::link_pool::LinkPool;
+use super::load_queue::{Load, LoadQueue, SentLoad, loads_of};
+use super::progress::{backoff, now, sleep_until};
+use super::reading::VerifiedBackup;
+use super::spool::PIECE_BYTES;
+
+/// A running restore stores its backup's ID in a marker key. This suffix means that the backup was chosen as the newest
+/// scheduled one, so a rerun resumes it even if a newer one has appeared since.
+pub(super) const NEWEST_BACKUP_SUFFIX: &str = " newest";
+
+/// How many batches of calls are prepared during the wait for a reply.
+const READ_AHEAD_BATCHES: usize = 16;
+
+/// How long a new cluster may take to reach the newest cluster version.
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The minimum delay before retrying to read every slot's content hash (`SLOTHASH`) from the target cluster.
+const SLOTHASH_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// How long an emptied cluster may still report that its memory is full.
+const MEMORY_RECLAIM_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) struct TargetCluster {
+    pub(super) client: Client,
+    /// Each slot's state before the restore, except that the hash is updated when the slot is emptied.
+    slot_states: Vec<SlotState>,
+    /// What each slot is to become.
+    pub(super) checked_slots: Vec<CheckedSlot>,
+    queue: LoadQueue,
+    in_flight: VecDeque<(Ticket, SentLoad)>,
+    started: Instant,
+    /// Whether the user was warned that keys may be evicted.
+    pub(super) eviction_warned: bool,
+}
+
+/// A slot's hash, key count and time, as returned by the internal `SLOTHASH` and `LOADSLOT` commands.
+struct SlotState {
+    hash: u64,
+    key_count: u64,
+    /// The current time in the group that owns the slot, in milliseconds.
+    now_ms: u64,
+}
+
+impl TargetCluster {
+    pub(super) fn fetch_slot_states(master: &MasterClient) -> Result<Self, Failure> {
+        // The queue has its own window. Even at its smallest, that takes a while on a narrow link.
+        let options = Options { frames_in_flight_max: 256, ..Options::default() }
+            .with_request_timeout(Duration::from_secs(20))
+            .with_operation_timeout(Duration::from_mins(1));
+        let (mut client, call) =
+            (LinkPool::new(master)?.connect_client(options)?, call_of(["SLOTHASH"]));
+        let started = now();
+        loop {
+            let submit = |slot| client.submit(Command::CallSlot { slot, call: &call, reads: true });
+            let tickets: Result<Vec<_>, _> = Slot::all().map(submit).collect();
+            let tickets = tickets.map_err(Failure::general)?;
+            let states: Vec<_> =
+                tickets.into_iter().map(|it| await_slot_state(&mut client, it)).collect();
+            match states.into_iter().collect() {
+                Ok(slot_states) => {
+                    return Ok(Self {
+                        client,
+                        slot_states,
+                        checked_slots: Vec::new(),
+                        queue: LoadQueue::new(),
+                        in_flight: VecDeque::new(),
+                        started,
+                        eviction_warned: false,
+                    });
+                }
+                Err(_) if started.elapsed() < UPGRADE_TIMEOUT => {
+                    sleep_until(now() + backoff(started.elapsed(), SLOTHASH_RETRY_DELAY));
+                }
+                Err(cause) => {
+                    return Err(Failure::general(format!(
+                        "cannot look at the cluster's slots: {cause}; a restore needs a healthy cluster at cluster version 3 or later"
+                    )));
+                }
+            }
+        }
+    }
+
+    /// Builds the criteria for selecting a scheduled backup: this cluster's ID and any partly restored backup.
+    pub(super) fn backup_selection_filter(&mut self) -> Result<BackupFilter, Failure> {
+        let marker = self.client.get(MARKER).map_err(Failure::general)?.value.unwrap_or_default();
+        let id = str::from_utf8(&marker).ok().and_then(|it| it.strip_suffix(NEWEST_BACKUP_SUFFIX));
+        let resumed_backup_id = id.and_then(|it| u64::from_str_radix(it, 16).ok());
+        let target_cluster = Some(self.client.cluster());
+        Ok(BackupFilter { source: None, target_cluster, resumed_backup_id })
+    }
+
+    /// Fails unless the cluster is empty or holds an unfinished restore of backup `id` (of any backup, if `None`).
+    pub(super) fn check_empty_or_resuming(&mut self, id: Option<&str>) -> Result<(), Failure> {
+        let keys: u64 = self.slot_states.iter().map(|slot| slot.key_count).sum();
+        let marker = self.client.get(MARKER).map_err(Failure::general)?.value;
+        let id = id.unwrap_or_default().trim_end_matches(NEWEST_BACKUP_SUFFIX);
+        if keys == 0 || marker.is_some_and(|marker| marker.starts_with(id.as_bytes())) {
+            return Ok(());
+        }
+        Err(Failure::general(format!(
+            "the cluster holds {keys} keys; restore into an empty cluster, or delete them with --replace"
+        )))
+    }
+
+    /// Counts the keys that are missing but not expired, in the slots whose hash is not the `checked` one.
+    pub(super) fn count_evicted(
+        &mut self,
+        backup: &mut VerifiedBackup,
+        checked: &[CheckedSlot],
+        id: &str,
+    ) -> Result<u64, Failure> {
+        // A leader of an older release may evict the marker too, which must not count as a key of the backup.
+        let id = self.client.get(MARKER).map_err(partial_restore_error)?.value.map(|_| id);
+        let (slots, point) = (&self.slot_states, backup.restore_point.clone());
+        let has_changed = |slot: Slot| slots[slot.position()].hash != checked[slot.position()].hash;
+        let date_ms = |slot: Slot| {
+            slots[slot.position()].now_ms.saturating_add_signed(point.wall_clock_offsets.get(slot))
+        };
+        let Some(date_ms) = Slot::all().filter(|&it| has_changed(it)).map(date_ms).max() else {
+            return Ok(0);
+        };
+        let now = WallTime(date_ms.saturating_add(1).saturating_mul(1_000));
+        let (mut dry_run, mut lost) =
+            (DryRun::new(version::probe_version_by_backups(&mut self.client)?, now), 0);
+        backup.for_each_slot("comparing", |content| {
+            let slot = content.slot();
+            if has_changed(slot) {
+                let left = dry_run.load(content, &point, id)?;
+                lost += left.key_count.saturating_sub(slots[slot.position()].key_count);
+            }
+            Ok(())
+        })?;
+        Ok(lost)
+    }
+
+    /// Sets the restore-in-progress marker key and empties the slots that do not match the backup, so that old keys do
+    /// not occupy memory that the restore needs. Returns whether the marker could be set.
+    pub(super) fn clear_stale_slots(
+        &mut self,
+        point: &RestorePoint,
+        id: &str,
+    ) -> Result<bool, Failure> {
+        let (mut is_marked, mut emptied) = (self.try_mark_restoring(id)?, 0_u32);
+        for slot in Slot::all() {
+            if self.differs(slot) {
+                self.clear_slot(slot, point, is_marked.then_some(id))?;
+                // Retry writing the restore-in-progress key, or a backup would treat the half-emptied cluster as complete.
+                if !is_marked && self.slot_states[slot.position()].key_count > 0 {
+                    emptied += 1;
+                    if emptied.is_power_of_two() {
+                        self.await_all_replies()?;
+                        is_marked = self.try_mark_restoring(id)?;
+                    }
+                }
+            }
+        }
+        self.await_all_replies()?;
+        // Memory freed by one group becomes available to other groups only after a delay.
+        let mut timer = PollTimer::with_timeout(MEMORY_RECLAIM_TIMEOUT);
+        while !self.try_mark_restoring(id)? {
+            if !timer.wait() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns whether the restore-in-progress marker key is unchanged. A command that removed or changed it, such as
+    /// `FLUSHALL`, has affected the loaded keys too.
+    fn is_marker_intact(&mut self, id: &str) -> Result<bool, Failure> {
+        let marker = self.client.get(MARKER).map_err(partial_restore_error)?.value;
+        Ok(marker.map_or(self.eviction_warned, |it| it == id.as_bytes()))
+    }
+
+    /// Rewrites the restore-in-progress key if it is missing, so that a failed restore's data is not backed up.
+    pub(super) fn ensure_restore_marker(&mut self, id: &str) -> Result<(), Failure> {
+        if self.client.get(MARKER).map_err(partial_restore_error)?.value.is_none() {
+            self.try_mark_restoring(id)?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the restore-in-progress marker key. Fails if a client changed it, now or earlier (`was_intact` is false).
+    pub(super) fn mark_restore_done(&mut self, id: &str, was_intact: bool) -> Result<(), Failure> {
+        if was_intact && self.is_marker_intact(id)? {
+            return self.client.delete(MARKER).map(drop).map_err(partial_restore_error);
+        }
+        self.ensure_restore_marker(id)?;
+        Err(Failure::general(
+            "the restore is unfinished: keys were deleted meanwhile, or another restore has begun; keep clients away, \
+             and run the command again with --replace",
+        ))
+    }
+
+    /// Writes the key that marks a restore as in progress. Returns false if the cluster's memory is full.
+    fn try_mark_restoring(&mut self, id: &str) -> Result<bool, Failure> {
+        match self.client.put(MARKER, id.as_bytes()) {
+            Ok(_) => Ok(true),
+            Err(ClientError::Rejected(Rejection::MemoryFull)) => Ok(false),
+            Err(error) => Err(partial_restore_error(error)),
+        }
+    }
+
+    /// Loads the slots that differ from the backup. Returns false if the marker, which `is_marked` says was set, had changed.
+    pub(super) fn load_backup(
+        &mut self,
+        backup: &mut VerifiedBackup,
+        id: &str,
+        is_marked: bool,
+    ) -> Result<bool, Failure> {
+        let stale: SlotSet = Slot::all().filter(|&it| self.differs(it)).collect();
+        // Reading may stall for longer than a call's timeout, so it has a thread of its own.
+        thread::scope(|scope| {
+            let (sender, batches) = sync_channel(READ_AHEAD_BATCHES);
+            let reader = scope.spawn(move || read_loads(backup, &stale, id, &sender));
+            let mut is_intact = true;
+            while let Some(batch) = self.await_batch(&batches)? {
+                for load in batch {
+                    // A missing marker reveals a client's `FLUSHALL`. Check now, before loading this slot rewrites it.
+                    if is_marked && (load.slot, load.piece.sequence) == (Slot::of_key(MARKER), 0) {
+                        is_intact = self.is_marker_intact(id)?;
+                    }
+                    let is_last = load.piece.is_last;
+                    self.queue.push(load);
+                    // Nothing else is loaded between a value's parts, or it could evict the first and leave only the rest.
+                    if self.eviction_warned && !is_last {
+                        self.await_all_replies()?;
+                    }
+                }
+            }
+            reader.join().expect("reading does not panic").map(|()| is_intact)
+        })
+    }
+
+    /// Goes on loading until there is a batch, and room for it. Returns `None` when all are loaded.
+    fn await_batch(&mut self, batches: &Receiver<Vec<Load>>) -> Result<Option<Vec<Load>>, Failure> {
+        while !self.queue.is_empty() {
+            if self.queue.has_room()
+                && let Ok(batch) = batches.try_recv()
+            {
+                return Ok(Some(batch));
+            }
+            self.await_reply()?;
+        }
+        Ok(batches.recv().ok())
+    }
+
+    fn differs(&self, slot: Slot) -> bool {
+        self.slot_states[slot.position()].hash != self.checked_slots[slot.position()].hash
+    }
+
+    fn clear_slot(
+        &mut self,
+        slot: Slot,
+        point: &RestorePoint,
+        id: Option<&str>,
+    ) -> Result<(), Failure> {
+        let empty = StreamingSlotExport::from_pieces(slot, &|_| Ok(None)).expect("nothing is read");
+        let load = loads_of(&empty, point, id).next().expect("a slot has a piece")?;
+        let hash = load.piece.content_hash;
+        if std::mem::replace(&mut self.slot_states[slot.position()].hash, hash) != hash {
+            self.queue.push(load);
+        }
+        Ok(())
+    }
+
+    fn await_all_replies(&mut self) -> Result<(), Failure> {
+        while !self.queue.is_empty() {
+            self.await_reply()?;
+        }
+        Ok(())
+    }
+
+    /// Sends the calls that may be sent, and checks the reply to the oldest.
+    fn await_reply(&mut self) -> Result<(), Failure> {
+        while let Some((call, sent)) = self.queue.next_call(self.time()) {
+            let command = Command::CallSlot { slot: sent.slot, call: &call, reads: false };
+            self.in_flight
+                .push_back((self.client.submit(command).map_err(partial_restore_error)?, sent));
+        }
+        let (ticket, sent) =
+            self.in_flight.pop_front().expect("a call waits only for one in flight");
+        let SentLoad { slot, piece, .. } = &sent;
+        let failed = |cause: &str| partial_restore_error(format!("slot {slot}: {cause}"));
+        let state = await_slot_state(&mut self.client, ticket).map_err(|cause| failed(&cause))?;
+        self.queue.on_reply(self.time(), &sent);
+        let first_expiry = self.checked_slots[slot.position()].first_expiry;
+        let has_expired = first_expiry.is_some_and(|expiry| expiry <= state.now_ms);
+        let has_evicted = self.eviction_warned && state.key_count < piece.key_count;
+        if piece.is_last && piece.content_hash != state.hash && !has_expired && !has_evicted {
+            return Err(failed(
+                "it differs from the backup (is a client writing, or `maxmemory` too low?)",
+            ));
+        }
+        Ok(())
+    }
+
+    fn time(&self) -> Time {
+        Time(0) + Micros::from(self.started.elapsed())
+    }
+}
+
+/// Sends the calls that load `slots`, in batches of about a piece's size.
+fn read_loads(
+    backup: &mut VerifiedBackup,
+    slots: &SlotSet,
+    id: &str,
+    sender: &SyncSender<Vec<Load>>,
+) -> Result<(), Failure> {
+    let (point, mut batch, mut bytes) = (backup.restore_point.clone(), Vec::new(), 0);
+    let send = |batch| sender.send(batch).map_err(Failure::general);
+    backup.for_each_slot("restoring", |content| {
+        if !slots.contains(content.slot()) {
+            return Ok(());
+        }
+        for load in loads_of(content, &point, Some(id)) {
+            bytes += batch.push_mut(load?).call.len();
+            if bytes >= PIECE_BYTES {
+                bytes = 0;
+                send(std::mem::take(&mut batch))?;
+            }
+        }
+        Ok(())
+    })?;
+    send(batch)
+}
+
+fn await_slot_state(client: &mut Client, ticket: Ticket) -> Result<SlotState, String> {
+    let answer = client.wait(ticket).map_err(|error| error.to_string())?;
+    let fields = match Reply::read(&answer.value) {
+        Some(Reply::Error(error)) => return Err(error),
+        Some(Reply::Array(fields)) => fields,
+        _ => Vec::new(),
+    };
+    let [Reply::Integer(hash), Reply::Integer(key_count), Reply::Integer(now_ms)] = fields[..]
+    else {
+        return Err("the reply is malformed".to_owned());
+    };
+    let [hash, key_count, now_ms] = [hash, key_count, now_ms].map(i64::cast_unsigned);
+    Ok(SlotState { hash, key_count, now_ms })
+}
+
+fn partial_restore_error(cause: impl Display) -> Failure {
+    let text = format!("the restore is unfinished: {cause}; run the command again to continue");
+    Failure { has_cleanup_hint: true, ..Failure::general(text) }
+}
+
+/// Adds to an error that the restore is unfinished. Reading the backup or temporary file can fail mid-restore.
+pub(super) fn add_partial_restore_hint(failure: Failure) -> Failure {
+    if failure.has_cleanup_hint { failure } else { partial_restore_error(failure.text) }
+}

@@ -1,0 +1,169 @@
+//! Rewrites the pieces of a slot's backup into those that a restore loads, without rebuilding its keys in memory.
+
+use std::collections::VecDeque;
+use std::io;
+use std::ops::Range;
+
+use sunstar_base::{Index, Slot, WallTime};
+
+use super::piece::{EntryChange, SlotPieceHeader, mark_last_piece, set_hash_after};
+use super::streamed_slot::{StreamingSlotExport, for_each_slot_piece};
+use crate::collection::ValueFormat;
+use crate::indexes::{DATABASE_MAP_RECORD, DatabaseMap};
+use crate::table::{KeyMeta, Name};
+
+/// Key versions below this were written under cluster version 1. Later ones include a group ID, and so are higher.
+const V1_KEY_VERSION_END: u64 = 1 << 42;
+
+/// A piece may be this many times its usual size if it would end within a value, whose rest has to wait for it.
+const SIZE_FACTOR_WITHIN_VALUE: usize = 4;
+
+/// A piece of a slot that is being restored.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct RestorePiece {
+    /// The encoded piece.
+    pub bytes: Vec<u8>,
+    /// The piece's number in its slot.
+    pub sequence: u64,
+    /// The pieces that must be loaded before this one. Others may overtake it.
+    pub awaited: Range<u64>,
+    /// Whether this piece completes the slot.
+    pub is_last: bool,
+    /// The content hash of this piece and all earlier ones.
+    pub content_hash: u64,
+    /// The number of keys in this piece and all earlier ones.
+    pub key_count: u64,
+}
+
+struct PieceWriter {
+    slot: Slot,
+    version: u64,
+    open: RestorePiece,
+    sealed: VecDeque<RestorePiece>,
+}
+
+impl StreamingSlotExport<'_> {
+    /// Returns the pieces that restore this slot, at least one. The key and value `first` are in the first piece. A piece
+    /// exceeds `bytes_max` only for a large value.
+    ///
+    /// All entries get one version, derived from `salt`. Their old versions could equal those of later writes in
+    /// the new cluster, and `WATCH` would miss such a write.
+    pub fn restore_pieces(
+        &self,
+        salt: u64,
+        first: Option<(&[u8], &[u8])>,
+        bytes_max: usize,
+    ) -> impl Iterator<Item = io::Result<RestorePiece>> {
+        let records = self.internal_records().key_table();
+        let mut writer = PieceWriter::new(self.slot(), (salt % V1_KEY_VERSION_END).max(1));
+        // Without the `SWAPDB` mapping, the key `first` would appear in the wrong database.
+        if let Some(order) = records.get(DATABASE_MAP_RECORD) {
+            writer.put(
+                DATABASE_MAP_RECORD,
+                order.expiry(),
+                ValueFormat::String,
+                order.short_value(),
+            );
+        }
+        let database = DatabaseMap::from_table(records).stored_number(0);
+        let first = first.map(|(key, value)| (Name { database, ..Name::of_user_key(key) }, value));
+        if let Some((name, value)) = first {
+            writer.put(name, 0, ValueFormat::String, value);
+        }
+        let is_written = move |name: Name<'_>| {
+            name == DATABASE_MAP_RECORD || first.is_some_and(|it| it.0 == name)
+        };
+        let mut next_source = Some(0);
+        std::iter::from_fn(move || {
+            if let Some(from) = next_source.take_if(|_| writer.sealed.is_empty()) {
+                let read = for_each_slot_piece(self.piece_source, from, |number, changes| {
+                    for &change in changes {
+                        if let EntryChange::Put { name, meta, format, value } = change
+                            && !name.is_transient_record()
+                            && !is_written(name)
+                        {
+                            writer.make_room(name.key.len() + value.len(), format, bytes_max);
+                            writer.put(name, meta.expiry, format, value);
+                        }
+                    }
+                    next_source = (!writer.sealed.is_empty()).then_some(number + 1);
+                    Ok(next_source.is_none())
+                });
+                match read {
+                    Err(error) => return Some(Err(error)),
+                    Ok(()) if next_source.is_none() => writer.finish(),
+                    Ok(()) => {}
+                }
+            }
+            writer.sealed.pop_front().map(Ok)
+        })
+    }
+}
+
+impl PieceWriter {
+    fn new(slot: Slot, version: u64) -> Self {
+        let open = RestorePiece {
+            bytes: header(slot, 0),
+            sequence: 0,
+            awaited: 0..0,
+            is_last: false,
+            content_hash: 0,
+            key_count: 0,
+        };
+        Self { slot, version, open, sealed: VecDeque::new() }
+    }
+
+    /// Begins another piece if `bytes` more do not fit.
+    fn make_room(&mut self, bytes: usize, format: ValueFormat, bytes_max: usize) {
+        // Piece 0 empties the slot, and the parts of a value apply in order. Other pieces are independent.
+        let (factor, awaited) = if format.is_continuation() {
+            (SIZE_FACTOR_WITHIN_VALUE, self.open.sequence)
+        } else {
+            (1, 0)
+        };
+        if self.open.content_hash != 0 && self.open.bytes.len() + bytes > factor * bytes_max {
+            self.seal(awaited..awaited + 1);
+        }
+    }
+
+    fn put(&mut self, name: Name<'_>, expiry: u64, format: ValueFormat, value: &[u8]) {
+        let (open, meta) = (&mut self.open, KeyMeta { version: self.version, expiry });
+        EntryChange::Put { name, meta, format, value }.write(&mut open.bytes);
+        open.content_hash =
+            open.content_hash.wrapping_add(name.content_hash_delta(format, value, meta));
+        open.key_count += u64::from(!name.is_internal && !format.is_continuation());
+    }
+
+    fn finish(&mut self) {
+        mark_last_piece(&mut self.open.bytes);
+        // The reply to the last piece must show the hash of the whole slot.
+        (self.open.is_last, self.open.awaited) = (true, 0..self.open.sequence);
+        self.seal(0..0);
+    }
+
+    /// Ends the open piece, and begins one that follows `awaited`.
+    fn seal(&mut self, awaited: Range<u64>) {
+        set_hash_after(&mut self.open.bytes, self.open.content_hash);
+        let sequence = self.open.sequence + 1;
+        let next =
+            RestorePiece { bytes: header(self.slot, sequence), sequence, awaited, ..self.open };
+        self.sealed.push_back(std::mem::replace(&mut self.open, next));
+    }
+}
+
+fn header(slot: Slot, sequence: u64) -> Vec<u8> {
+    let header = SlotPieceHeader {
+        slot,
+        ends_round: false,
+        is_final: false,
+        import_id: Index::ZERO,
+        sequence,
+        hash_before: 0,
+        hash_after: 0,
+        slot_time: WallTime(0),
+    };
+    let mut bytes = Vec::new();
+    header.write(&mut bytes);
+    bytes
+}
