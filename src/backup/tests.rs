@@ -1,8 +1,7 @@
 use sunstar_base::call::call_of;
 use sunstar_base::collections::VecMap;
 use sunstar_base::{
-    ClusterId, ClusterVersion, GroupId, Index, NodeId, Sequence, Slot, SlotSet, Term, WallTime,
-    hex_dump,
+    ClusterId, ClusterVersion, GroupId, NodeId, Sequence, Slot, SlotSet, Term, WallTime, hex_dump,
 };
 use sunstar_kv::{
     Command, LogPosition, Machine, Operation, SlotContent, SlotPieceProducer, StreamingSlotExport,

@@ -80,10 +80,10 @@ fn call_native(
         while let Some(action) = client.poll_action() {
             match action {
                 Action::Connect { connection, address } => {
-                    bench.world.connect(connection, &address)
+                    bench.world.connect(connection, &address);
                 }
                 Action::Send { connection } => {
-                    bench.world.send(connection, &client.take_unsent(connection))
+                    bench.world.send(connection, &client.take_unsent(connection));
                 }
                 Action::Close { connection } => bench.world.close(connection),
             }
@@ -96,7 +96,7 @@ fn call_native(
         match event {
             Some(ClientEvent::Connected { connection }) => client.handle_connected(connection, now),
             Some(ClientEvent::Received { connection, bytes }) => {
-                client.handle_bytes(connection, &bytes, now)
+                client.handle_bytes(connection, &bytes, now);
             }
             Some(ClientEvent::Closed { connection }) => client.handle_closed(connection, now),
             Some(ClientEvent::Timer { .. }) | None => client.handle_timeout(now),

@@ -94,7 +94,7 @@ impl Core {
             (TransferPhase::Uploading(_), [b'+', ..]) => progress.delivered += range.len(),
             // The piece may have overtaken another. If not, it fails again when it is sent as the first.
             (TransferPhase::Uploading(_), [b'-', ..]) if follows_others => {
-                progress.is_paused = true
+                progress.is_paused = true;
             }
             (TransferPhase::Fetching(.., bytes), [RAW, piece @ ..])
                 if piece.len() == range.len() =>

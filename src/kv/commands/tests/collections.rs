@@ -3,7 +3,7 @@
 use sunstar_base::hex_dump;
 
 use super::*;
-use crate::{SlotContent, SlotPieceProducer, SlotPieceSummary};
+use crate::{SlotContent, SlotPieceProducer};
 
 const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
 
