@@ -251,8 +251,13 @@ impl Client {
     fn measure(&self, bench: &mut Testbench, call: &str) -> Micros {
         self.time(bench, call);
         bench.run_for(PAUSE);
-        let took = self.time(bench, call);
+        let mut took = self.time(bench, call);
         bench.run_for(PAUSE);
+        if call.contains(" & ") {
+            // A wait is renewed at each full second, which delays a reply just then. It cannot hit both runs.
+            took = took.min(self.time(bench, call));
+            bench.run_for(PAUSE);
+        }
         took
     }
 
