@@ -28,12 +28,10 @@ impl Replica {
         } else {
             self.commands_await_memory()
         };
-        if waits {
+        if waits || is_leader && self.slot_migration.exporter.holds_writes(now) {
             return;
         }
-        while !(is_leader && self.slot_migration.exporter.holds_writes(now))
-            && let Some(Proposal { mut payload, waiters }) = self.requests.unproposed.pop()
-        {
+        while let Some(Proposal { mut payload, waiters }) = self.requests.unproposed.pop() {
             self.slot_migration.exporter.record_written(now, payload.len() as u64);
             self.append_allowance(core, now, &mut payload);
             match self.raft.propose(now, wall, Bytes::from(payload), &mut self.raft_output) {

@@ -191,7 +191,9 @@ impl SlotImporter {
     ) {
         let SlotState::Arriving(current) = view.machine.slot_state(slot) else { return };
         let Some(fetch) = self.fetches.get(&slot) else { return };
-        if current.id == transfer && current.next > 0 && !view.has_pending_control_entry {
+        // Another slot's pieces may be pending for long, and clients wait for a frozen slot. A second order has no effect.
+        let is_due = fetch.is_frozen || !view.has_pending_control_entry;
+        if current.id == transfer && current.next > 0 && is_due {
             let restart = Order::RestartArrival { epoch: view.slots.epoch(), slot, transfer };
             effects.queue_control_command(&restart, fetch.is_frozen);
         }

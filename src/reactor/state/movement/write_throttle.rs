@@ -13,7 +13,7 @@ use sunstar_base::{Micros, Time};
 /// here: those of expiry, and those that the group's other lanes log.
 const FUTILE_ROUNDS_MAX: u32 = 8;
 
-/// The longest time between two entries of a slowed group, so that its clients do not take it for lost.
+/// The longest that a slowed group holds a command, so that neither its client nor a lock times out.
 const HOLD_MAX: Micros = Micros::from_millis(500);
 
 /// The time without an acknowledgement after which writers no longer wait for the copy.
@@ -29,7 +29,7 @@ pub(super) struct WriteThrottle {
     written_bytes: u64,
     /// The bytes of commands that the whole round allows; `None` if writers are not slowed.
     round_allowance: Option<u64>,
-    /// The bytes of commands that may be proposed now. An entry is proposed whole, so this can be negative.
+    /// The bytes of commands that may be proposed now. All that waits is proposed together, so this can be negative.
     credit: i128,
     last_acked_at: Time,
     last_written_at: Time,
@@ -43,7 +43,8 @@ impl WriteThrottle {
             self.futile_rounds = self.futile_rounds.saturating_add(1);
         }
         let written = std::mem::take(&mut self.written_bytes);
-        let slows = self.futile_rounds > 0 && !self.has_given_up() && !is_little_left;
+        let slows =
+            self.futile_rounds > 0 && !self.has_given_up() && !is_little_left && written > 0;
         (self.round_allowance, self.credit) = (slows.then_some(written / 4), 0);
     }
 
@@ -101,5 +102,13 @@ mod tests {
         assert!(throttle.holds_writes(now) && !throttle.holds_writes(now + HOLD_MAX));
         throttle.record_written(now + STALL_TIMEOUT, 1);
         assert!(!throttle.holds_writes(now + STALL_TIMEOUT), "the destination is silent");
+        for is_held in [true, false] {
+            throttle.begin_round(4_000, false);
+            assert_eq!(
+                throttle.holds_writes(now),
+                is_held,
+                "only writers of the last round are a cause"
+            );
+        }
     }
 }
