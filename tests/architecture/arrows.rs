@@ -19,6 +19,8 @@ const ARROWS: &[(&str, &[&str])] = &[
             "rdb",
             "lua",
             "base",
+            // For the window of bulk transfers.
+            "raft",
             "wal",
             "wire",
             "kv",

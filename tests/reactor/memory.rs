@@ -366,23 +366,27 @@ fn a_slot_moves_while_it_grows_with_every_turn() {
 }
 
 #[test]
-fn a_slot_without_room_for_a_long_last_round_moves_once_it_is_left_alone() {
+fn a_slot_without_room_for_a_long_last_round_is_served_until_a_short_one_moves_it() {
     let (mut cluster, mut writer) = with_writer(3, 2, 16 * MIB);
     let key = writer.keys[0].clone();
     let slot = Slot::of_key(key.as_bytes());
     let mut overwrite = |cluster: &mut Cluster, letter: u8| {
         // Each value fills about one piece, so the slot is written faster than it is copied.
-        for part in 0..4 {
+        (0..4).all(|part| {
             let (key, value) = (format!("{{{key}}}{part}"), vec![letter; 250 << 10]);
             let mut put = || writer.client.put(cluster, &key, &value).status;
-            assert!((0..10).any(|_| put() == Status::Ok));
-        }
+            (0..10).any(|_| put() == Status::Ok)
+        })
     };
-    overwrite(&mut cluster, 0);
+    assert!(overwrite(&mut cluster, 0));
     let memory = state(&cluster, N1) * 14 / 5;
     restart_with(&mut cluster, N3, memory);
     cluster.run_until(ROUNDS, is_ready);
     cluster.move_slot(slot, G2);
-    (1..100).for_each(|letter| overwrite(&mut cluster, letter));
-    cluster.run_until(ROUNDS, |cluster| cluster.brief(N1)[0].keys == 0);
+    assert!(
+        (1..100).any(|letter| !overwrite(&mut cluster, letter)),
+        "the writer prevents the move"
+    );
+    let keys: Vec<_> = cluster.brief(N1).iter().map(|it| it.keys).collect();
+    assert_eq!(keys, [0, 4], "writes are refused, but the slot has not moved");
 }
