@@ -311,9 +311,12 @@ impl<'a> EntryChange<'a> {
 
     /// Returns whether the change needs cluster version 3, as internal records without an expiry do, for example.
     fn needs_cluster_version_3(&self) -> bool {
-        let Self::Put { name, meta, format, .. } = *self else { return self.name().database != 0 };
+        let Self::Put { name, meta, format, value } = *self else {
+            return self.name().database != 0;
+        };
         format != ValueFormat::String
             || name.database != 0
+            || value.len() > VALUE_MAX
             || name.is_internal && (meta.expiry == 0 || name.key.starts_with(&[WAITER_PREFIX]))
     }
 
@@ -416,6 +419,19 @@ mod tests {
 
     const fn put_string<'a>(name: Name<'a>, meta: KeyMeta, value: &'a [u8]) -> EntryChange<'a> {
         EntryChange::Put { name, meta, format: ValueFormat::String, value }
+    }
+
+    /// A slot has such a record while a long value is being uploaded to it.
+    #[test]
+    fn an_expiring_record_that_is_longer_than_any_short_string_is_read_back() {
+        for length in [VALUE_MAX, VALUE_MAX + 1, PART_BYTES_MAX] {
+            let (mut bytes, value) = (Vec::new(), vec![1; length]);
+            let change =
+                put_string(Name::of_internal_record(b"told"), SAMPLE_META_WITH_TTL, &value);
+            sample_header().write(&mut bytes);
+            change.write(&mut bytes);
+            assert!(SlotPiece::parse(&bytes).unwrap().entry_changes().eq([change]), "{length}");
+        }
     }
 
     fn sample_encoded_piece() -> Vec<u8> {
