@@ -172,6 +172,8 @@ fn more_watches_than_a_ring_holds_all_end_once_and_free_their_sockets() {
         assert_all_end(&mut ring, &mut |ring, tag| ring.cancel(tag, Interest::Readable));
         drop(near);
         far.set_nonblocking(true).unwrap();
+        // The last cancellations may reach the kernel only with the next wait, which a core always has.
+        ring.wait_blocking(WaitParams::NON_BLOCKING);
         sunstar_testbed::wait_until("the socket is closed", || matches!(far.read(&mut [0]), Ok(0)));
     }
 }
