@@ -19,6 +19,7 @@ mod copy;
 mod cut;
 mod files;
 mod io;
+mod load_queue;
 mod restore_marker;
 mod source_queue;
 #[cfg(test)]
@@ -31,4 +32,5 @@ pub use files::{
     parse_file_number,
 };
 pub use io::{BackupError, BackupIo, FETCH_BYTES_MAX, Progress, ReplicaId, Request, Response};
+pub use load_queue::{LOAD_PIECE_BYTES, Load, LoadQueue, SentLoad, loads_of};
 pub use sunstar_kv::RESTORE_MARKER;

@@ -19,8 +19,6 @@ const ARROWS: &[(&str, &[&str])] = &[
             "rdb",
             "lua",
             "base",
-            // For the window of bulk transfers.
-            "raft",
             "wal",
             "wire",
             "kv",

@@ -2,12 +2,12 @@
 //!
 //! The state machine runs at the cluster's version, so it rejects the same data and counts memory the same way.
 
-use sunstar_backup::RestorePoint;
+use sunstar_backup::{Load, RestorePoint, loads_of};
 use sunstar_base::{ClusterVersion, GroupId, Index, Sequence, Slot, SlotSet, Term, WallTime};
 use sunstar_cli::failure::Failure;
 use sunstar_kv::{Command, LogPosition, Machine, Operation, SlotContent, StreamingSlotExport};
 
-use super::load_queue::{Load, loads_of};
+use super::spool::with_tmpdir_hint;
 
 pub(super) struct DryRun {
     /// A local state machine into which each slot is test-loaded, and then discarded again.
@@ -43,7 +43,7 @@ impl DryRun {
     ) -> Result<CheckedSlot, Failure> {
         let (slot, mut hash, mut is_split) = (content.slot(), 0, false);
         for load in loads_of(content, point, id) {
-            let Load { call, piece, .. } = load?;
+            let Load { call, piece, .. } = with_tmpdir_hint(load)?;
             if piece.is_last && piece.content_hash == 0 {
                 return Ok(CheckedSlot::default());
             }

@@ -1,7 +1,7 @@
 //! `sunstar ctl backup`, `sunstar ctl restore`, `sunstar inspect backup` and `sunstar inspect backups`.
 //!
 //! ```text
-//! cluster ──link_pool──▶ backup_run ──uploads──▶ store ──reading──▶ scratch ──▶ dry_run ──▶ load_queue ──target_cluster──▶ cluster
+//! cluster ──link_pool──▶ backup_run ──uploads──▶ store ──reading──▶ scratch ──▶ dry_run ──▶ restoring ──target_cluster──▶ cluster
 //! ```
 //!
 //! The crate `sunstar_backup` has the protocol and the format. This crate supplies the sockets, files and clocks.
@@ -18,7 +18,6 @@ mod env_vars;
 mod exporting;
 mod link_pool;
 mod listing;
-mod load_queue;
 mod progress;
 mod rate_limit;
 mod reading;

@@ -19,8 +19,8 @@ pub(super) const SLOTS_PER_BUCKET: usize = SLOT_COUNT as usize / BUCKET_COUNT;
 /// The write buffer size of each bucket (range of slots). A larger piece is written to the file on its own.
 const BUFFER_BYTES: usize = 16 << 10;
 
-/// The size of the pieces into which a slot is cut after its changes are merged, and for a restore.
-pub(super) const PIECE_BYTES: usize = 512 << 10;
+/// The size of the pieces into which a slot is cut after its changes are merged.
+const PIECE_BYTES: usize = 512 << 10;
 
 /// The size of each piece's header: the piece's length, its checksum and its slot's index in the bucket.
 const PIECE_HEADER_BYTES: usize = 9;

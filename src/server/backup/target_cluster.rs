@@ -6,7 +6,9 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use sunstar_backup::{RESTORE_MARKER as MARKER, RestorePoint};
+use sunstar_backup::{
+    LOAD_PIECE_BYTES, Load, LoadQueue, RESTORE_MARKER as MARKER, RestorePoint, SentLoad, loads_of,
+};
 use sunstar_base::call::call_of;
 use sunstar_base::{Micros, Slot, SlotSet, Time, WallTime};
 use sunstar_cli::failure::Failure;
@@ -20,10 +22,9 @@ use sunstar_remote::version;
 
 use super::dry_run::{CheckedSlot, DryRun};
 use super::link_pool::LinkPool;
-use super::load_queue::{Load, LoadQueue, SentLoad, loads_of};
 use super::progress::{backoff, now, sleep_until};
 use super::reading::VerifiedBackup;
-use super::spool::PIECE_BYTES;
+use super::spool::with_tmpdir_hint;
 
 /// A running restore stores its backup's ID in a marker key. This suffix means that the backup was chosen as the newest
 /// scheduled one, so a rerun resumes it even if a newer one has appeared since.
@@ -83,7 +84,7 @@ impl TargetCluster {
                         client,
                         slot_states,
                         checked_slots: Vec::new(),
-                        queue: LoadQueue::new(),
+                        queue: LoadQueue::default(),
                         in_flight: VecDeque::new(),
                         started,
                         eviction_warned: false,
@@ -277,7 +278,8 @@ impl TargetCluster {
         id: Option<&str>,
     ) -> Result<(), Failure> {
         let empty = StreamingSlotExport::from_pieces(slot, &|_| Ok(None)).expect("nothing is read");
-        let load = loads_of(&empty, point, id).next().expect("a slot has a piece")?;
+        let load =
+            with_tmpdir_hint(loads_of(&empty, point, id).next().expect("a slot has a piece"))?;
         let hash = load.piece.content_hash;
         if std::mem::replace(&mut self.slot_states[slot.position()].hash, hash) != hash {
             self.queue.push(load);
@@ -335,8 +337,8 @@ fn read_loads(
             return Ok(());
         }
         for load in loads_of(content, &point, Some(id)) {
-            bytes += batch.push_mut(load?).call.len();
-            if bytes >= PIECE_BYTES {
+            bytes += batch.push_mut(with_tmpdir_hint(load)?).call.len();
+            if bytes >= LOAD_PIECE_BYTES {
                 bytes = 0;
                 send(std::mem::take(&mut batch))?;
             }

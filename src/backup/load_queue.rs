@@ -4,16 +4,18 @@
 //! keep the link full.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::io;
 use std::ops::RangeInclusive;
 
-use sunstar_backup::{RESTORE_MARKER, RestorePoint};
 use sunstar_base::call::call_of;
 use sunstar_base::{Micros, Slot, Time};
-use sunstar_cli::failure::Failure;
-use sunstar_kv::{RestorePiece, StreamingSlotExport};
+use sunstar_kv::{RESTORE_MARKER, RestorePiece, StreamingSlotExport};
 use sunstar_raft::hosting::Window;
 
-use super::spool::{PIECE_BYTES, with_tmpdir_hint};
+use crate::files::RestorePoint;
+
+/// The usual size of the pieces that a restore loads.
+pub const LOAD_PIECE_BYTES: usize = 512 << 10;
 
 /// The bounds of the bytes in flight. With one more call, the upper one still fits the queues of the smallest node.
 const WINDOW_BYTES: RangeInclusive<u64> = 2 << 20..=13 << 20;
@@ -25,27 +27,31 @@ const READ_AHEAD_BYTES: u64 = 32 << 20;
 const ELECTION_TIMEOUT: Micros = Micros::from_secs(1);
 
 /// A `LOADSLOT` call.
-pub(super) struct Load {
-    pub(super) slot: Slot,
-    pub(super) call: Vec<u8>,
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Load {
+    /// The slot that it loads.
+    pub slot: Slot,
+    /// The encoded call.
+    pub call: Vec<u8>,
     /// The piece in the call, without its bytes.
-    pub(super) piece: RestorePiece,
+    pub piece: RestorePiece,
 }
 
 /// Returns the calls that replace a slot's data. `id` is the value of the restore marker, if it is to be included.
-pub(super) fn loads_of(
+pub fn loads_of(
     content: &StreamingSlotExport<'_>,
     point: &RestorePoint,
     id: Option<&str>,
-) -> impl Iterator<Item = Result<Load, Failure>> {
+) -> impl Iterator<Item = io::Result<Load>> {
     let slot = content.slot();
     // Loading a slot first empties it, so the marker must be part of the loaded data.
     let marker = id
         .filter(|_| slot == Slot::of_key(RESTORE_MARKER))
         .map(|id| (RESTORE_MARKER, id.as_bytes()));
     let date_ahead = point.wall_clock_offsets.get(slot).to_string();
-    content.restore_pieces(point.time.0, marker, PIECE_BYTES).map(move |piece| {
-        let mut piece = with_tmpdir_hint(piece)?;
+    content.restore_pieces(point.time.0, marker, LOAD_PIECE_BYTES).map(move |piece| {
+        let mut piece = piece?;
         let bytes = std::mem::take(&mut piece.bytes);
         let call = call_of([b"LOADSLOT", date_ahead.as_bytes(), &bytes]);
         Ok(Load { slot, call, piece })
@@ -53,7 +59,8 @@ pub(super) fn loads_of(
 }
 
 /// The calls that have no reply yet.
-pub(super) struct LoadQueue {
+#[derive(Debug)]
+pub struct LoadQueue {
     /// The calls that wait for room in the window.
     ready: VecDeque<Load>,
     /// The calls that wait for another's reply.
@@ -66,17 +73,20 @@ pub(super) struct LoadQueue {
 }
 
 /// A call in flight.
-pub(super) struct SentLoad {
-    pub(super) slot: Slot,
-    pub(super) piece: RestorePiece,
+#[derive(Debug)]
+pub struct SentLoad {
+    /// The slot that it loads.
+    pub slot: Slot,
+    /// The piece in the call, without its bytes.
+    pub piece: RestorePiece,
     bytes: u64,
     sent_at: Time,
     /// The bytes that were in flight with this call as the last.
     in_flight_bytes: u64,
 }
 
-impl LoadQueue {
-    pub(super) fn new() -> Self {
+impl Default for LoadQueue {
+    fn default() -> Self {
         Self {
             ready: VecDeque::new(),
             blocked: Vec::new(),
@@ -86,18 +96,21 @@ impl LoadQueue {
             window: Window::new(WINDOW_BYTES, ELECTION_TIMEOUT),
         }
     }
+}
 
+impl LoadQueue {
     /// Whether to read further ahead.
-    pub(super) const fn has_room(&self) -> bool {
+    pub const fn has_room(&self) -> bool {
         self.unsent_bytes < READ_AHEAD_BYTES
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    /// Whether all calls have their replies.
+    pub fn is_empty(&self) -> bool {
         self.unfinished.is_empty()
     }
 
     /// Adds a call. Those of one slot come in order.
-    pub(super) fn push(&mut self, load: Load) {
+    pub fn push(&mut self, load: Load) {
         self.unfinished.insert((load.slot, load.piece.sequence));
         self.unsent_bytes += load.call.len() as u64;
         if is_ready(&load, &self.unfinished) {
@@ -108,7 +121,7 @@ impl LoadQueue {
     }
 
     /// Takes a call that may be sent now.
-    pub(super) fn next_call(&mut self, now: Time) -> Option<(Vec<u8>, SentLoad)> {
+    pub fn next_call(&mut self, now: Time) -> Option<(Vec<u8>, SentLoad)> {
         let Load { slot, call, piece } =
             self.ready.pop_front_if(|_| self.in_flight_bytes < self.window.bytes())?;
         let bytes = call.len() as u64;
@@ -120,7 +133,8 @@ impl LoadQueue {
         ))
     }
 
-    pub(super) fn on_reply(&mut self, now: Time, sent: &SentLoad) {
+    /// Records a reply, which may let further calls go.
+    pub fn on_reply(&mut self, now: Time, sent: &SentLoad) {
         self.in_flight_bytes -= sent.bytes;
         self.window.acknowledged(now, sent.sent_at, sent.in_flight_bytes);
         self.unfinished.remove(&(sent.slot, sent.piece.sequence));
@@ -150,14 +164,14 @@ mod tests {
         let mut piece = empty.restore_pieces(1, None, 1).next().unwrap().unwrap();
         piece.sequence = sequence;
         piece.awaited = 0..if sequence + 1 == per_slot { sequence } else { sequence.min(1) };
-        Load { slot, call: vec![0; PIECE_BYTES], piece }
+        Load { slot, call: vec![0; LOAD_PIECE_BYTES], piece }
     }
 
     #[test]
     fn slots_of_any_size_fill_a_long_link_and_no_piece_overtakes_one_that_it_awaits() {
         for per_slot in [1, 2, 20, PIECES] {
             let (mut queue, mut in_flight, mut done) =
-                (LoadQueue::new(), VecDeque::new(), BTreeSet::new());
+                (LoadQueue::default(), VecDeque::new(), BTreeSet::new());
             let (mut numbers, mut now, mut free_at) = (0..PIECES, Time(0), Time(0));
             loop {
                 while queue.has_room()
@@ -176,7 +190,7 @@ mod tests {
                 queue.on_reply(now, &sent);
             }
             assert_eq!(done.len() as u64, PIECES);
-            let percent = 100 * PIECES * PIECE_BYTES as u64 / BYTES_PER_US / now.0;
+            let percent = 100 * PIECES * LOAD_PIECE_BYTES as u64 / BYTES_PER_US / now.0;
             assert!(percent >= 85, "{percent} % with {per_slot} pieces in a slot");
         }
     }
