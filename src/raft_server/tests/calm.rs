@@ -39,7 +39,7 @@ const SETTINGS: [Setting; 10] = [
     LargeCommands,
     QuickHeartbeats,
 ];
-/// So many consecutive seeds have all four combinations of every pair of settings.
+/// The number of consecutive seeds that together have all four combinations of every pair of settings.
 const SEEDS_PER_BLOCK: u64 = 6;
 /// The one-way delays between three regions, in milliseconds.
 const DELAYS: [[u32; 3]; 3] = [[0, 15, 40], [15, 0, 30], [40, 30, 0]];
