@@ -318,6 +318,8 @@ rules! {
             joins_named_groups,
             /// Whether the shard master's leader can say what a change would move, without making it.
             previews_changes,
+            /// Whether every gateway holds back a publisher's reply by the delivery notes that come with it.
+            reads_delivery_notes,
         }
     }
 }

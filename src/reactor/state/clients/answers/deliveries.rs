@@ -18,8 +18,7 @@ pub(super) fn reads_delivery_notes(
     session: SessionId,
     origin: ClientOrigin,
 ) -> bool {
-    // Like any rule of cluster version 8, this one implies that all nodes know the notes.
-    let do_all_gateways = machine.rules().previews_changes();
+    let do_all_gateways = machine.rules().reads_delivery_notes();
     is_local_connection(origin.connection) || do_all_gateways && machine.is_gateway_session(session)
 }
 
