@@ -1,15 +1,17 @@
-//! Loads a backup into a state machine in this process, one slot at a time, before the cluster is changed.
+//! Loads a backup into state machines in this process, slot by slot, before the cluster is changed.
 //!
-//! The state machine runs at the cluster's version, so it rejects the same data and counts memory the same way.
+//! Each runs at the cluster's version, so it rejects the same data and counts memory the same way.
 
 use sunstar_backup::{Load, RestorePoint, loads_of};
 use sunstar_base::{ClusterVersion, GroupId, Index, Sequence, Slot, SlotSet, Term, WallTime};
 use sunstar_cli::failure::Failure;
 use sunstar_kv::{Command, LogPosition, Machine, Operation, SlotContent, StreamingSlotExport};
 
+use super::passes::KeyTotals;
+use super::reading::VerifiedBackup;
 use super::spool::with_tmpdir_hint;
 
-pub(super) struct DryRun {
+struct DryRun {
     /// A local state machine into which each slot is test-loaded, and then discarded again.
     state_machine: Machine,
     now: WallTime,
@@ -28,14 +30,33 @@ pub(super) struct CheckedSlot {
     pub(super) key_count: u64,
 }
 
+/// Returns what a restore makes of each of `slots`, if keys expire as of `now`. `id` is the value of the restore marker, if
+/// it is to be included.
+pub(super) fn check_slots(
+    backup: &mut VerifiedBackup,
+    slots: &SlotSet,
+    version: ClusterVersion,
+    now: WallTime,
+    id: Option<&str>,
+) -> Result<(Vec<CheckedSlot>, KeyTotals), Failure> {
+    let point = &backup.restore_point.clone();
+    backup.map_slots("checking", || {
+        let mut dry_run = DryRun::new(version, now);
+        move |content: &StreamingSlotExport<'_>| {
+            if !slots.contains(content.slot()) {
+                return Ok(CheckedSlot::default());
+            }
+            dry_run.load(content, point, id)
+        }
+    })
+}
+
 impl DryRun {
-    /// Creates a dry run in which keys expire as of `now`.
-    pub(super) fn new(version: ClusterVersion, now: WallTime) -> Self {
+    fn new(version: ClusterVersion, now: WallTime) -> Self {
         Self { state_machine: Machine::with_version(version, GroupId(1), &SlotSet::full()), now }
     }
 
-    /// Loads one slot. `id` is the value of the restore marker, if it is to be included.
-    pub(super) fn load(
+    fn load(
         &mut self,
         content: &StreamingSlotExport<'_>,
         point: &RestorePoint,
@@ -44,11 +65,11 @@ impl DryRun {
         let (slot, mut hash, mut is_split) = (content.slot(), 0, false);
         for load in loads_of(content, point, id) {
             let Load { call, piece, .. } = with_tmpdir_hint(load)?;
-            if piece.is_last && piece.content_hash == 0 {
+            if piece.slot_hash == Some(0) {
                 return Ok(CheckedSlot::default());
             }
             self.execute(slot, &call).map_err(|cause| self.load_failure(slot, &cause))?;
-            (hash, is_split) = (piece.content_hash, piece.sequence > 0);
+            (hash, is_split) = (piece.slot_hash.unwrap_or(0), piece.sequence > 0);
         }
         let loaded = self.state_machine.slot_content(slot);
         // Reject an empty key name if the cluster version predates support for it: it would load, but be inaccessible.

@@ -22,9 +22,9 @@ use tempfile::{Builder, NamedTempFile};
 
 use super::arguments;
 use super::link_pool::LinkPool;
+use super::passes::KeyTotals;
 use super::progress::{ProgressPrinter, format_time, log};
 use super::rate_limit::RateLimit;
-use super::reading::KeyTotals;
 use super::selection::{self, SelectedBackup};
 use super::spool::SpoolFile;
 use super::spooler::spool_from_cluster;
@@ -140,8 +140,7 @@ fn write_rdb(
         round
             .write_rdb(writer, point.wall_clock_offsets.get(slot), &mut warn)
             .map_err(&unwritable)?;
-        totals.key_count += round.key_count();
-        totals.digest = totals.digest.wrapping_add(round.restorable_digest());
+        totals.add(&KeyTotals::of(round));
         let (slots, keys) = (slot.number(), totals.key_count);
         ticker.print_if_due(|| format!("exporting: {slots} of {SLOT_COUNT} slots, {keys} keys"));
         Ok(())

@@ -18,6 +18,7 @@ mod env_vars;
 mod exporting;
 mod link_pool;
 mod listing;
+mod passes;
 mod progress;
 mod rate_limit;
 mod reading;
@@ -90,7 +91,7 @@ fn verify(matches: &ArgMatches) -> Result<Summary, Failure> {
     let store = arguments::open_store(matches, &arguments::backup_location(matches))?;
     let (filter, scratch_max) = (BackupFilter::default(), arguments::scratch_bytes_max(matches));
     let (mut backup, origin) = selection::select_backup(matches, &store, filter, scratch_max)?;
-    let totals = backup.for_each_slot("verifying", |_| Ok(()))?;
+    let (_, totals) = backup.map_slots("verifying", || |_| Ok(()))?;
     let VerifiedBackup { identity, restore_point, restore_times, bytes_read, metadata, .. } =
         backup;
     let gap = restore_times.windows(2).map(|pair| pair[1].0 - pair[0].0).max().unwrap_or(0) / 1_000;

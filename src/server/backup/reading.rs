@@ -1,15 +1,12 @@
-//! Reads a backup: verifies its parts, selects a restore point, and rebuilds the slots as of that point.
+//! Reads a backup: verifies its parts, and selects a restore point.
 
-use std::fmt::{self, Display};
 use std::thread;
 use std::time::Duration;
 
-use serde_json::{Value, json};
 use sunstar_admin::UsersAndSettings;
 use sunstar_backup::{BackupFile, BackupIds, FileError, RestorePoint, Verifier, decompress_file};
-use sunstar_base::{ClusterId, SLOT_COUNT, WallTime};
+use sunstar_base::{ClusterId, WallTime};
 use sunstar_cli::failure::Failure;
-use sunstar_kv::StreamingSlotExport;
 use sunstar_placement::{BackupName, StoredBackup};
 
 use super::downloads::{Download, READ_AHEAD_FILES, download_files};
@@ -239,28 +236,6 @@ impl VerifiedBackup {
         };
         Err(Failure::general(format!("{store} {problem}")))
     }
-
-    /// Passes each slot to `visit`, in no fixed order. `activity` labels the progress lines.
-    pub(super) fn for_each_slot(
-        &mut self,
-        activity: &str,
-        mut visit: impl FnMut(&StreamingSlotExport<'_>) -> Result<(), Failure>,
-    ) -> Result<KeyTotals, Failure> {
-        let (mut totals, mut ticker) = (KeyTotals::default(), ProgressPrinter::new());
-        let mut slots = 0;
-        self.scratch.for_each_slot(&mut |content| {
-            visit(content)?;
-            totals.key_count += content.key_count();
-            totals.digest = totals.digest.wrapping_add(content.restorable_digest());
-            slots += 1;
-            let keys = totals.key_count;
-            ticker
-                .print_if_due(|| format!("{activity}: {slots} of {SLOT_COUNT} slots, {keys} keys"));
-            Ok(())
-        })?;
-        assert_eq!(slots, SLOT_COUNT, "each slot is in one batch");
-        Ok(totals)
-    }
 }
 
 /// Returns a warning if the backup does not cover the requested time. `next` is the next restore point's time.
@@ -281,24 +256,4 @@ fn time_not_in_backup_warning(
     let (requested, point, seconds) =
         (format_time(requested), describe(point), behind.as_secs_f64());
     Some(format!("{requested} is {place}: using {point}, which lacks the writes of {seconds:.1} s"))
-}
-
-#[derive(Default)]
-pub(super) struct KeyTotals {
-    pub(super) key_count: usize,
-    /// A hash of the data that is independent of the cluster that holds it.
-    pub(super) digest: u64,
-}
-
-impl KeyTotals {
-    pub(super) fn to_json(&self, cut: &RestorePoint) -> Value {
-        let digest = format!("{:016x}", self.digest);
-        json!({ "cut": cut.number, "time": format_time(cut.time), "keys": self.key_count, "digest": digest })
-    }
-}
-
-impl Display for KeyTotals {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} keys, digest {:016x}", self.key_count, self.digest)
-    }
 }

@@ -4,13 +4,13 @@
 //! hash is skipped, which is how an interrupted restore continues.
 
 use clap::ArgMatches;
-use sunstar_base::{ClusterVersion, Micros, SLOT_COUNT, WallTime};
+use sunstar_base::{ClusterVersion, Micros, SlotSet, WallTime};
 use sunstar_cli::failure::Failure;
 use sunstar_remote::master::MasterClient;
 use sunstar_remote::version;
 
 use super::capacity::{CapacityCheck, MemorySettings};
-use super::dry_run::{CheckedSlot, DryRun};
+use super::dry_run::check_slots;
 use super::progress::wall_time;
 use super::reading::{RestorePointSelector, VerifiedBackup};
 use super::summary::{Summary, describe};
@@ -31,7 +31,6 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
         }
         (version::probe_version_by_backups(&mut target.client)?, target.backup_selection_filter()?)
     };
-    let mut dry_run = DryRun::new(version, wall_time());
     let (mut backup, origin) =
         selection::select_backup(matches, &store, query, arguments::scratch_bytes_max(matches))?;
     let is_newest = origin.is_scheduled()
@@ -39,11 +38,8 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     let suffix = if is_newest { NEWEST_BACKUP_SUFFIX } else { "" };
     let (id, point) =
         (format!("{:016x}{suffix}", backup.identity.backup_id), backup.restore_point.clone());
-    let mut slots = vec![CheckedSlot::default(); SLOT_COUNT.into()];
-    let totals = backup.for_each_slot("checking", |content| {
-        slots[content.slot().position()] = dry_run.load(content, &point, Some(&id))?;
-        Ok(())
-    })?;
+    let (slots, totals) =
+        check_slots(&mut backup, &SlotSet::full(), version, wall_time(), Some(&id))?;
     origin.reject_ambiguous_empty(totals.key_count)?;
     let limits = MemorySettings::read(matches, &master, backup.metadata.as_ref())?;
     let unevictable = if limits.evicts_keys() && limits.evicts_only_volatile() {
@@ -98,11 +94,7 @@ fn no_ttl_bytes_by_slot(
     backup: &mut VerifiedBackup,
     version: ClusterVersion,
 ) -> Result<Vec<u64>, Failure> {
-    let mut dry_run = DryRun::new(version, WallTime(wall_time().0 + FINITE_TTL_MAX.0));
-    let (point, mut bytes) = (backup.restore_point.clone(), vec![0; SLOT_COUNT.into()]);
-    backup.for_each_slot("measuring", |content| {
-        bytes[content.slot().position()] = dry_run.load(content, &point, None)?.bytes;
-        Ok(())
-    })?;
-    Ok(bytes)
+    let far_future = WallTime(wall_time().0 + FINITE_TTL_MAX.0);
+    let (slots, _) = check_slots(backup, &SlotSet::full(), version, far_future, None)?;
+    Ok(slots.iter().map(|it| it.bytes).collect())
 }

@@ -3,6 +3,8 @@
 //! A backup that fits is copied to a temporary file (the spool) while it is verified, and not read again. For a larger
 //! backup, each pass over the slots rereads them into the spool, one batch at a time.
 
+use std::thread;
+
 use sunstar_backup::BackupFile;
 use sunstar_base::SlotSet;
 use sunstar_cli::failure::Failure;
@@ -10,8 +12,14 @@ use sunstar_cli::failure::Failure;
 use super::batches::{SlotBatch, SlotFileIndex, count_files_to_read};
 use super::downloads::download_files;
 use super::progress::{ProgressPrinter, format_size, log};
-use super::spool::{SlotVisitor, SpoolFile, interleaved_bucket_order};
+use super::spool::SpoolFile;
 use super::store::Store;
+
+/// The most bytes of slots that threads hold together, unless one slot is larger.
+const READERS_BYTES_MAX: u64 = 128 << 20;
+
+/// What a thread counts for, however small its slots are.
+const READER_BYTES_MIN: u64 = 16 << 20;
 
 /// Temporary storage from which a backup's slots are rebuilt as of a restore point.
 pub(super) struct ScratchSpace {
@@ -100,25 +108,29 @@ impl ScratchSpace {
         self.spool
     }
 
-    /// Passes each slot to `visit`, interleaved so that a restore fills groups evenly.
-    pub(super) fn for_each_slot(&mut self, visit: SlotVisitor<'_>) -> Result<(), Failure> {
-        if self.is_within_limit() {
-            return self.stream_slots(&SlotSet::full(), visit);
-        }
-        for batch in 0..self.slot_batches_to_reread.len() {
-            let slots = self.load_batch(batch)?;
-            self.stream_slots(&slots, visit)?;
+    /// Returns how many threads may each hold a slot in memory.
+    pub(super) fn reader_count(&self) -> usize {
+        let slot_bytes = self.backup_files_by_slot.largest_slot_bytes().max(READER_BYTES_MIN);
+        let fitting = usize::try_from(READERS_BYTES_MAX / slot_bytes).expect("they are few");
+        fitting.clamp(1, thread::available_parallelism().map_or(1, usize::from))
+    }
+
+    /// Passes the temporary file to `visit` with the slots that it holds, until it has held them all.
+    pub(super) fn for_each_batch(
+        &mut self,
+        mut visit: impl FnMut(&SpoolFile, &SlotSet) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        for batch in 0..self.slot_batches_to_reread.len().max(1) {
+            let slots =
+                if self.is_within_limit() { SlotSet::full() } else { self.load_batch(batch)? };
+            self.spool.flush()?;
+            visit(&self.spool, &slots)?;
         }
         Ok(())
     }
 
     const fn is_within_limit(&self) -> bool {
         self.needed_bytes <= self.bytes_max
-    }
-
-    fn stream_slots(&mut self, slots: &SlotSet, visit: SlotVisitor<'_>) -> Result<(), Failure> {
-        interleaved_bucket_order()
-            .try_for_each(|bucket| self.spool.stream_bucket(bucket, slots, visit))
     }
 
     /// Refills the temporary file with the data of slot batch number `position`. Returns the batch's slots.

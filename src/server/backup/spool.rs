@@ -136,15 +136,27 @@ impl SpoolFile {
         &mut self,
         mut visit: impl FnMut(Slot, &StreamingSlotExport<'_>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let all = SlotSet::full();
-        (0..BUCKET_COUNT)
-            .try_for_each(|bucket| self.stream_bucket(bucket, &all, &mut |it| visit(it.slot(), it)))
+        self.flush()?;
+        self.stream_buckets(0..BUCKET_COUNT, &SlotSet::full(), &mut |it| visit(it.slot(), it))
     }
 
-    /// Calls `visit` for the `slots` in `bucket`. A slot is loaded into memory only if incremental changes or an unfinished
-    /// transaction must be applied to it.
-    pub(super) fn stream_bucket(
-        &mut self,
+    pub(super) fn flush(&mut self) -> Result<(), Failure> {
+        (0..BUCKET_COUNT).try_for_each(|bucket| self.flush_bucket(bucket))
+    }
+
+    /// Calls `visit` for the `slots` in `buckets`, after a `flush`.
+    pub(super) fn stream_buckets(
+        &self,
+        mut buckets: impl Iterator<Item = usize>,
+        slots: &SlotSet,
+        visit: SlotVisitor<'_>,
+    ) -> Result<(), Failure> {
+        buckets.try_for_each(|bucket| self.stream_bucket(bucket, slots, visit))
+    }
+
+    /// Loads a slot into memory only if incremental changes or an unfinished transaction must be applied to it.
+    fn stream_bucket(
+        &self,
         bucket: usize,
         slots: &SlotSet,
         visit: SlotVisitor<'_>,
@@ -180,11 +192,12 @@ impl SpoolFile {
 
     /// Locates each slot's pieces for one bucket (slot range). A full copy of a slot supersedes its earlier pieces.
     fn locate_slot_pieces(
-        &mut self,
+        &self,
         bucket: usize,
     ) -> Result<impl Iterator<Item = (Slot, SlotPieces)> + use<>, Failure> {
-        self.flush_bucket(bucket)?;
-        let SlotBucket { extents, restore_point_piece_count, .. } = &self.slot_buckets[bucket];
+        let SlotBucket { extents, buffer, restore_point_piece_count, .. } =
+            &self.slot_buckets[bucket];
+        assert!(buffer.is_empty(), "bucket {bucket} was not flushed");
         let (mut histories, mut left) =
             (vec![SlotPieces::default(); SLOTS_PER_BUCKET], *restore_point_piece_count);
         for &extent in extents {

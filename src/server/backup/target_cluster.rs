@@ -20,7 +20,7 @@ use sunstar_remote::admin_request::PollTimer;
 use sunstar_remote::master::MasterClient;
 use sunstar_remote::version;
 
-use super::dry_run::{CheckedSlot, DryRun};
+use super::dry_run::{CheckedSlot, check_slots};
 use super::link_pool::LinkPool;
 use super::progress::{backoff, now, sleep_until};
 use super::reading::VerifiedBackup;
@@ -142,17 +142,14 @@ impl TargetCluster {
             return Ok(0);
         };
         let now = WallTime(date_ms.saturating_add(1).saturating_mul(1_000));
-        let (mut dry_run, mut lost) =
-            (DryRun::new(version::probe_version_by_backups(&mut self.client)?, now), 0);
-        backup.for_each_slot("comparing", |content| {
-            let slot = content.slot();
-            if has_changed(slot) {
-                let left = dry_run.load(content, &point, id)?;
-                lost += left.key_count.saturating_sub(slots[slot.position()].key_count);
-            }
-            Ok(())
-        })?;
-        Ok(lost)
+        let version = version::probe_version_by_backups(&mut self.client)?;
+        let changed = Slot::all().filter(|&it| has_changed(it)).collect();
+        let (left, _) = check_slots(backup, &changed, version, now, id)?;
+        Ok(left
+            .iter()
+            .zip(slots)
+            .map(|(left, it)| left.key_count.saturating_sub(it.key_count))
+            .sum())
     }
 
     /// Sets the restore-in-progress marker key and empties the slots that do not match the backup, so that old keys do
@@ -242,7 +239,7 @@ impl TargetCluster {
                     if is_marked && (load.slot, load.piece.sequence) == (Slot::of_key(MARKER), 0) {
                         is_intact = self.is_marker_intact(id)?;
                     }
-                    let is_last = load.piece.is_last;
+                    let is_last = load.piece.slot_hash.is_some();
                     self.queue.push(load);
                     // Nothing else is loaded between a value's parts, or it could evict the first and leave only the rest.
                     if self.eviction_warned && !is_last {
@@ -280,7 +277,7 @@ impl TargetCluster {
         let empty = StreamingSlotExport::from_pieces(slot, &|_| Ok(None)).expect("nothing is read");
         let load =
             with_tmpdir_hint(loads_of(&empty, point, id).next().expect("a slot has a piece"))?;
-        let hash = load.piece.content_hash;
+        let hash = load.piece.slot_hash.expect("it is the only piece");
         if std::mem::replace(&mut self.slot_states[slot.position()].hash, hash) != hash {
             self.queue.push(load);
         }
@@ -310,7 +307,7 @@ impl TargetCluster {
         let first_expiry = self.checked_slots[slot.position()].first_expiry;
         let has_expired = first_expiry.is_some_and(|expiry| expiry <= state.now_ms);
         let has_evicted = self.eviction_warned && state.key_count < piece.key_count;
-        if piece.is_last && piece.content_hash != state.hash && !has_expired && !has_evicted {
+        if piece.slot_hash.is_some_and(|it| it != state.hash) && !has_expired && !has_evicted {
             return Err(failed(
                 "it differs from the backup (is a client writing, or `maxmemory` too low?)",
             ));

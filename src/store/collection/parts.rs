@@ -98,6 +98,11 @@ impl ValueFormat {
         matches!(self, Self::NextPart(_) | Self::NextStringPart)
     }
 
+    /// Returns whether this part of a full copy builds on all earlier parts of its value, and not only on the first.
+    pub(crate) fn builds_on_earlier_parts(self, value: &[u8]) -> bool {
+        self == Self::NextPart(Kind::Stream) || self.needs_cluster_version_4(value)
+    }
+
     /// Returns whether the value has a long string or chunked items, which need cluster version 4.
     pub(crate) fn needs_cluster_version_4(self, value: &[u8]) -> bool {
         match self {

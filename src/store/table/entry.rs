@@ -574,6 +574,13 @@ impl<'a> Name<'a> {
         format.hash(key, value).wrapping_add(stamp)
     }
 
+    /// Returns how much more this entry adds to the content hash than it would with version 0.
+    pub(crate) fn version_hash_delta(&self, KeyMeta { version, expiry }: KeyMeta) -> u64 {
+        let key = self.hash();
+        content_hash::of_key_meta(key, version, expiry)
+            .wrapping_sub(content_hash::of_key_meta(key, 0, expiry))
+    }
+
     /// Returns the size above which this key's string value is split into blocks (`LongString`). Cluster versions 1 to
     /// 3 allowed no longer strings, so the hashes and formats of their data do not change.
     #[inline]

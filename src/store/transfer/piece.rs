@@ -351,6 +351,14 @@ impl<'a> SlotPiece<'a> {
     /// # Errors
     /// If the piece is malformed.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, SlotPieceError> {
+        Self::parse_with(bytes, drop)
+    }
+
+    /// Like [`Self::parse`], and passes on each change, although a later one may prove malformed.
+    pub(super) fn parse_with(
+        bytes: &'a [u8],
+        mut visit: impl FnMut(EntryChange<'a>),
+    ) -> Result<Self, SlotPieceError> {
         let mut reader = Reader(bytes);
         let header = SlotPieceHeader::read(&mut reader)?;
         let (encoded_changes, format) =
@@ -361,6 +369,7 @@ impl<'a> SlotPiece<'a> {
             if !name.is_internal && Slot::of_key(name.key) != header.slot {
                 return Err(SlotPieceError::BadKey(header.slot));
             }
+            visit(change);
         }
         Ok(Self { header, format, encoded_changes })
     }

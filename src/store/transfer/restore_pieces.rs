@@ -7,7 +7,7 @@ use std::ops::Range;
 use sunstar_base::{Index, Slot, WallTime};
 
 use super::piece::{EntryChange, SlotPieceHeader, mark_last_piece, set_hash_after};
-use super::streamed_slot::{StreamingSlotExport, for_each_slot_piece};
+use super::streamed_slot::StreamingSlotExport;
 use crate::collection::ValueFormat;
 use crate::indexes::{DATABASE_MAP_RECORD, DatabaseMap};
 use crate::table::{KeyMeta, Name};
@@ -15,7 +15,7 @@ use crate::table::{KeyMeta, Name};
 /// Key versions below this were written under cluster version 1. Later ones include a group ID, and so are higher.
 const V1_KEY_VERSION_END: u64 = 1 << 42;
 
-/// A piece may be this many times its usual size if it would end within a value, whose rest has to wait for it.
+/// A piece may be this many times its usual size if it would end within a value, whose rest may have to wait for it.
 const SIZE_FACTOR_WITHIN_VALUE: usize = 4;
 
 /// A piece of a slot that is being restored.
@@ -28,10 +28,8 @@ pub struct RestorePiece {
     pub sequence: u64,
     /// The pieces that must be loaded before this one. Others may overtake it.
     pub awaited: Range<u64>,
-    /// Whether this piece completes the slot.
-    pub is_last: bool,
-    /// The content hash of this piece and all earlier ones.
-    pub content_hash: u64,
+    /// The content hash of the whole slot, if this piece completes it.
+    pub slot_hash: Option<u64>,
     /// The number of keys in this piece and all earlier ones.
     pub key_count: u64,
 }
@@ -39,6 +37,10 @@ pub struct RestorePiece {
 struct PieceWriter {
     slot: Slot,
     version: u64,
+    /// The slot's hash, in which the entries that are still to be written have version 0.
+    hash: u64,
+    /// The piece in which the latest value begins, if there is a value.
+    value_start: Option<u64>,
     open: RestorePiece,
     sealed: VecDeque<RestorePiece>,
 }
@@ -56,7 +58,7 @@ impl StreamingSlotExport<'_> {
         bytes_max: usize,
     ) -> impl Iterator<Item = io::Result<RestorePiece>> {
         let records = self.internal_records().key_table();
-        let mut writer = PieceWriter::new(self.slot(), (salt % V1_KEY_VERSION_END).max(1));
+        let mut writer = PieceWriter::new(self, (salt % V1_KEY_VERSION_END).max(1));
         // Without the `SWAPDB` mapping, the key `first` would appear in the wrong database.
         if let Some(order) = records.get(DATABASE_MAP_RECORD) {
             writer.put(
@@ -69,20 +71,26 @@ impl StreamingSlotExport<'_> {
         let database = DatabaseMap::from_table(records).stored_number(0);
         let first = first.map(|(key, value)| (Name { database, ..Name::of_user_key(key) }, value));
         if let Some((name, value)) = first {
+            let added = name.content_hash_delta(ValueFormat::String, value, KeyMeta::default());
+            writer.hash = writer.hash.wrapping_add(added);
             writer.put(name, 0, ValueFormat::String, value);
         }
-        let is_written = move |name: Name<'_>| {
-            name == DATABASE_MAP_RECORD || first.is_some_and(|it| it.0 == name)
-        };
         let mut next_source = Some(0);
         std::iter::from_fn(move || {
             if let Some(from) = next_source.take_if(|_| writer.sealed.is_empty()) {
-                let read = for_each_slot_piece(self.piece_source, from, |number, changes| {
+                let read = self.for_each_piece(from, |number, changes| {
                     for &change in changes {
-                        if let EntryChange::Put { name, meta, format, value } = change
-                            && !name.is_transient_record()
-                            && !is_written(name)
-                        {
+                        let EntryChange::Put { name, meta, format, value } = change else {
+                            continue;
+                        };
+                        if first.is_some_and(|it| it.0 == name) {
+                            let replaced = name.content_hash_delta(
+                                format,
+                                value,
+                                KeyMeta { version: 0, ..meta },
+                            );
+                            writer.hash = writer.hash.wrapping_sub(replaced);
+                        } else if !name.is_transient_record() && name != DATABASE_MAP_RECORD {
                             writer.make_room(name.key.len() + value.len(), format, bytes_max);
                             writer.put(name, meta.expiry, format, value);
                         }
@@ -102,52 +110,57 @@ impl StreamingSlotExport<'_> {
 }
 
 impl PieceWriter {
-    fn new(slot: Slot, version: u64) -> Self {
+    fn new(content: &StreamingSlotExport<'_>, version: u64) -> Self {
+        let (slot, hash) = (content.slot(), content.restorable_digest());
         let open = RestorePiece {
             bytes: header(slot, 0),
             sequence: 0,
             awaited: 0..0,
-            is_last: false,
-            content_hash: 0,
+            slot_hash: None,
             key_count: 0,
         };
-        Self { slot, version, open, sealed: VecDeque::new() }
+        Self { slot, version, hash, value_start: None, open, sealed: VecDeque::new() }
     }
 
     /// Begins another piece if `bytes` more do not fit.
     fn make_room(&mut self, bytes: usize, format: ValueFormat, bytes_max: usize) {
-        // Piece 0 empties the slot, and the parts of a value apply in order. Other pieces are independent.
-        let (factor, awaited) = if format.is_continuation() {
-            (SIZE_FACTOR_WITHIN_VALUE, self.open.sequence)
-        } else {
-            (1, 0)
-        };
-        if self.open.content_hash != 0 && self.open.bytes.len() + bytes > factor * bytes_max {
-            self.seal(awaited..awaited + 1);
+        let factor = if format.is_continuation() { SIZE_FACTOR_WITHIN_VALUE } else { 1 };
+        if self.value_start.is_some() && self.open.bytes.len() + bytes > factor * bytes_max {
+            self.seal();
         }
+        self.open.bytes.reserve_exact(bytes_max.saturating_sub(self.open.bytes.len()));
     }
 
     fn put(&mut self, name: Name<'_>, expiry: u64, format: ValueFormat, value: &[u8]) {
         let (open, meta) = (&mut self.open, KeyMeta { version: self.version, expiry });
         EntryChange::Put { name, meta, format, value }.write(&mut open.bytes);
-        open.content_hash =
-            open.content_hash.wrapping_add(name.content_hash_delta(format, value, meta));
-        open.key_count += u64::from(!name.is_internal && !format.is_continuation());
+        if !format.is_continuation() {
+            self.hash = self.hash.wrapping_add(name.version_hash_delta(meta));
+            self.value_start = Some(open.sequence);
+            open.key_count += u64::from(!name.is_internal);
+        } else if let Some(start) = self.value_start.filter(|&it| it < open.sequence) {
+            let end = if format.builds_on_earlier_parts(value) { open.sequence } else { start + 1 };
+            open.awaited = start..end.max(open.awaited.end);
+        }
     }
 
     fn finish(&mut self) {
         mark_last_piece(&mut self.open.bytes);
+        set_hash_after(&mut self.open.bytes, self.hash);
         // The reply to the last piece must show the hash of the whole slot.
-        (self.open.is_last, self.open.awaited) = (true, 0..self.open.sequence);
-        self.seal(0..0);
+        (self.open.slot_hash, self.open.awaited) = (Some(self.hash), 0..self.open.sequence);
+        self.seal();
     }
 
-    /// Ends the open piece, and begins one that follows `awaited`.
-    fn seal(&mut self, awaited: Range<u64>) {
-        set_hash_after(&mut self.open.bytes, self.open.content_hash);
+    /// Ends the open piece, and begins the next. That awaits piece 0, which empties the slot.
+    fn seal(&mut self) {
         let sequence = self.open.sequence + 1;
-        let next =
-            RestorePiece { bytes: header(self.slot, sequence), sequence, awaited, ..self.open };
+        let next = RestorePiece {
+            bytes: header(self.slot, sequence),
+            sequence,
+            awaited: 0..1,
+            ..self.open
+        };
         self.sealed.push_back(std::mem::replace(&mut self.open, next));
     }
 }

@@ -40,13 +40,13 @@ impl SlotPieceSummary {
     /// # Errors
     /// If the piece is malformed.
     pub fn parse(bytes: &[u8]) -> Result<Self, SlotPieceError> {
-        let piece = SlotPiece::parse(bytes)?;
-        let hashes = piece.entry_changes().map(|change| match change {
-            EntryChange::Put { name, meta, format, value } => {
-                name.content_hash_delta(format, value, meta)
+        let mut written_entries_hash = 0_u64;
+        let piece = SlotPiece::parse_with(bytes, |change| {
+            if let EntryChange::Put { name, meta, format, value } = change {
+                let hash = name.content_hash_delta(format, value, meta);
+                written_entries_hash = written_entries_hash.wrapping_add(hash);
             }
-            EntryChange::Remove { .. } => 0,
-        });
+        })?;
         let SlotPieceHeader {
             slot, sequence, ends_round: is_last, hash_before, hash_after, ..
         } = piece.header;
@@ -56,7 +56,7 @@ impl SlotPieceSummary {
             is_last_in_round: is_last,
             hash_before,
             hash_after,
-            written_entries_hash: hashes.fold(0, u64::wrapping_add),
+            written_entries_hash,
         })
     }
 }

@@ -9,7 +9,7 @@ use sunstar_base::Slot;
 use sunstar_base::limits::DATABASES;
 use sunstar_rdb::Writer;
 
-use super::piece::{EntryChange, SlotPiece};
+use super::piece::{EntryChange, SlotPiece, SlotPieceError};
 use super::slot_content::SlotContent;
 use crate::collection::{ForEachValuePartFn, ValueFormat, write_collection};
 use crate::indexes::DatabaseMap;
@@ -17,12 +17,16 @@ use crate::string::StringPart;
 use crate::table::{Entry, KeyMeta};
 use crate::tree::LazyFreeHandle;
 
+/// How much of a slot stays in memory after the first scan, so that most slots are read only once.
+const KEPT_BYTES_MAX: usize = 4 << 20;
+
 /// A repeatable callback that returns an exported slot's piece by number, or `None` after the last.
 pub type SlotPieceSource<'a> = &'a dyn Fn(usize) -> io::Result<Option<Vec<u8>>>;
 
 /// A full slot export whose keys are streamed from its pieces instead of being loaded into memory.
 pub struct StreamingSlotExport<'a> {
-    pub(super) piece_source: SlotPieceSource<'a>,
+    piece_source: SlotPieceSource<'a>,
+    first_pieces: Vec<Vec<u8>>,
     internal_records: SlotContent,
     key_count: usize,
     restorable_digest: u64,
@@ -34,30 +38,47 @@ impl<'a> StreamingSlotExport<'a> {
     /// # Errors
     /// If a piece cannot be read.
     pub fn from_pieces(slot: Slot, piece_source: SlotPieceSource<'a>) -> io::Result<Self> {
-        let mut round = Self {
+        let mut export = Self {
             piece_source,
+            first_pieces: Vec::new(),
             internal_records: SlotContent::new(slot),
             key_count: 0,
             restorable_digest: 0,
         };
-        for_each_slot_piece(piece_source, 0, |_, changes| {
-            for &change in changes {
-                let EntryChange::Put { name, meta, format, value } = change else { continue };
-                if name.is_internal {
-                    let records = &mut round.internal_records;
-                    records.put(name, |it| it.load(format, value, meta, LazyFreeHandle::default()));
-                } else if !format.is_continuation() {
-                    round.key_count += 1;
-                }
-                if !name.is_transient_record() {
-                    let hash =
-                        name.content_hash_delta(format, value, KeyMeta { version: 0, ..meta });
-                    round.restorable_digest = round.restorable_digest.wrapping_add(hash);
-                }
+        let mut bytes_read = 0;
+        for number in 0.. {
+            let Some(bytes) = piece_source(number)? else { break };
+            let piece =
+                SlotPiece::parse_with(&bytes, |it| export.scan(it)).map_err(invalid_data)?;
+            if piece.header.ends_round {
+                export.restorable_digest =
+                    export.restorable_digest.wrapping_add(piece.header.hash_after);
             }
-            Ok(true)
-        })?;
-        Ok(round)
+            bytes_read += bytes.len();
+            if bytes_read <= KEPT_BYTES_MAX {
+                export.first_pieces.push(bytes);
+            }
+        }
+        Ok(export)
+    }
+
+    /// Hashes add up, so the digest is the slot's hash less what a restore drops. No key's value is hashed again.
+    fn scan(&mut self, change: EntryChange<'_>) {
+        let EntryChange::Put { name, meta, format, value } = change else { return };
+        if name.is_internal {
+            let records = &mut self.internal_records;
+            records.put(name, |it| it.load(format, value, meta, LazyFreeHandle::default()));
+        } else if !format.is_continuation() {
+            self.key_count += 1;
+        }
+        let dropped = if name.is_transient_record() {
+            name.content_hash_delta(format, value, meta)
+        } else if format.is_continuation() {
+            0
+        } else {
+            name.version_hash_delta(meta)
+        };
+        self.restorable_digest = self.restorable_digest.wrapping_sub(dropped);
     }
 
     /// Returns the slot that is exported.
@@ -92,7 +113,7 @@ impl<'a> StreamingSlotExport<'a> {
         mut on_versioned: impl FnMut(&[u8]),
     ) -> io::Result<()> {
         let order = DatabaseMap::from_table(self.internal_records.key_table());
-        for_each_slot_piece(self.piece_source, 0, |number, changes| {
+        self.for_each_piece(0, |number, changes| {
             for (at, &change) in changes.iter().enumerate() {
                 let EntryChange::Put { name, meta: KeyMeta { expiry, .. }, format, value } = change
                 else {
@@ -104,7 +125,7 @@ impl<'a> StreamingSlotExport<'a> {
                 let parts: ForEachValuePartFn<'_> = &|visit| {
                     visit(value)?;
                     if visit_continuation_parts(format, &changes[at + 1..], visit)? {
-                        for_each_slot_piece(self.piece_source, number + 1, |_, later| {
+                        self.for_each_piece(number + 1, |_, later| {
                             visit_continuation_parts(format, later, visit)
                         })?;
                     }
@@ -132,24 +153,29 @@ impl<'a> StreamingSlotExport<'a> {
             Ok(true)
         })
     }
+
+    /// Passes each piece's number and changed keys to `visit`, starting at piece `first`, until it returns false.
+    pub(super) fn for_each_piece(
+        &self,
+        first: usize,
+        mut visit: impl FnMut(usize, &[EntryChange<'_>]) -> io::Result<bool>,
+    ) -> io::Result<()> {
+        for number in first.. {
+            let kept = self.first_pieces.get(number);
+            let read = if kept.is_some() { None } else { (self.piece_source)(number)? };
+            let Some(bytes) = kept.or(read.as_ref()) else { break };
+            let mut changes = Vec::new();
+            SlotPiece::parse_with(bytes, |it| changes.push(it)).map_err(invalid_data)?;
+            if !visit(number, &changes)? {
+                break;
+            }
+        }
+        Ok(())
+    }
 }
 
-/// Passes each piece's number and changed keys to `visit`, starting at piece `first`, until it returns false.
-pub(super) fn for_each_slot_piece(
-    pieces: SlotPieceSource<'_>,
-    first: usize,
-    mut visit: impl FnMut(usize, &[EntryChange<'_>]) -> io::Result<bool>,
-) -> io::Result<()> {
-    let mut number = first;
-    while let Some(bytes) = pieces(number)? {
-        let piece =
-            SlotPiece::parse(&bytes).map_err(|it| io::Error::new(ErrorKind::InvalidData, it))?;
-        if !visit(number, &piece.entry_changes().collect::<Vec<_>>())? {
-            break;
-        }
-        number += 1;
-    }
-    Ok(())
+fn invalid_data(error: SlotPieceError) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, error)
 }
 
 /// A large value is split over consecutive changes; `first` is the format of its first part. Calls `visit` on its

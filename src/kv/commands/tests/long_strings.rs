@@ -58,7 +58,7 @@ impl TestHost {
             assert!(reply.starts_with("*3"), "{reply}");
             sum = sum
                 .wrapping_add(SlotPieceSummary::parse(&piece.bytes).unwrap().written_entries_hash);
-            assert_eq!(piece.content_hash, sum);
+            assert!(piece.slot_hash.is_none_or(|it| it == sum));
         }
         other.check_invariants();
         let restored = other.machine.slot_content(content.slot());

@@ -92,6 +92,7 @@ fn rdb_keys(writer: Writer<Cursor<Vec<u8>>>) -> BTreeMap<Vec<u8>, String> {
 
 /// Asserts that the streamed RDB output matches the rebuilt slot, and returns that slot.
 fn assert_matches_rebuild(spool: &mut SpoolFile) -> SlotContent {
+    spool.flush().unwrap();
     let mut histories = spool.locate_slot_pieces(slot().position() / SLOTS_PER_BUCKET).unwrap();
     let content =
         spool.rebuild_slot(slot(), &histories.find(|it| it.0 == slot()).unwrap().1).unwrap();
@@ -164,21 +165,56 @@ fn restored_pieces_give_the_slot_in_any_order_that_they_allow() {
     let streamed = StreamingSlotExport::from_pieces(slot(), &source).unwrap();
     let mut left: Vec<_> = streamed.restore_pieces(7, None, 2_000).map(Result::unwrap).collect();
     let mut target = Machine::with_version(ClusterVersion::NEWEST, GroupId(1), &SlotSet::full());
-    let (mut overtaken, mut hash) = (0, 0);
+    let (mut overtaken, mut hash) = (0, None);
     while let Some(at) =
         left.iter().rposition(|it| left.iter().all(|other| !it.awaited.contains(&other.sequence)))
     {
         let piece = left.remove(at);
         run_call(&mut target, &call_of([b"LOADSLOT", &b"0"[..], &piece.bytes]));
-        assert_eq!(piece.is_last, left.is_empty());
-        (overtaken, hash) = (overtaken.max(at), piece.content_hash);
+        assert_eq!(piece.slot_hash.is_some(), left.is_empty());
+        (overtaken, hash) = (overtaken.max(at), piece.slot_hash);
     }
     let restored = target.slot_content(slot());
     assert!(overtaken > 10, "{overtaken}");
     assert_eq!(
-        (restored.content_hash(), restored.restorable_digest()),
+        (Some(restored.content_hash()), restored.restorable_digest()),
         (hash, content.restorable_digest())
     );
+}
+
+#[test]
+fn the_parts_of_a_collection_await_only_its_first() {
+    for line in ["RPUSH a #", "SADD a m#", "ZADD a # m#", "HSET a f# #"] {
+        let mut machine =
+            Machine::with_version(ClusterVersion::NEWEST, GroupId(1), &SlotSet::full());
+        (0..2_000).for_each(|it| run_command(&mut machine, &line.replace('#', &it.to_string())));
+        let source = machine.slot_content(slot()).piece_source(300);
+        let streamed = StreamingSlotExport::from_pieces(slot(), &source).unwrap();
+        let mut pieces: Vec<_> =
+            streamed.restore_pieces(7, None, 300).map(Result::unwrap).collect();
+        let [_, middle @ .., _] = &mut pieces[..] else { panic!("{line} is not split") };
+        assert!(middle.len() > 5 && middle.iter().all(|it| it.awaited == (0..1)), "{line}");
+        middle.reverse();
+        assert_loads(&mut machine, &pieces);
+    }
+}
+
+#[test]
+fn the_hash_of_a_restored_slot_counts_a_marker_and_not_the_key_that_it_replaces() {
+    let mut machine = populated_machine();
+    let source = machine.slot_content(slot()).piece_source(3_000);
+    let streamed = StreamingSlotExport::from_pieces(slot(), &source).unwrap();
+    for key in ["{a}new", "{a}7", "{a}hash"] {
+        let pieces = streamed.restore_pieces(7, Some((key.as_bytes(), b"id")), PIECE_BYTES);
+        assert_loads(&mut machine, &pieces.map(Result::unwrap).collect::<Vec<_>>());
+    }
+}
+
+fn assert_loads(machine: &mut Machine, pieces: &[sunstar_kv::RestorePiece]) {
+    for piece in pieces {
+        run_call(machine, &call_of([b"LOADSLOT", &b"0"[..], &piece.bytes]));
+    }
+    assert_eq!(Some(machine.slot_content(slot()).content_hash()), pieces.last().unwrap().slot_hash);
 }
 
 #[test]
