@@ -6,11 +6,10 @@ import json
 import os
 import statistics
 import subprocess
-import tempfile
 import time
-from pathlib import Path
 
-LISTENERS = ["resp-plain", "client", "peer", "admin"]
+from single_node import argument_parser, warm_node
+
 # It only reads, and costs the server far more than the client.
 SCRIPT = "for i = 1, 500 do redis.call('exists', KEYS[1]) end"
 
@@ -24,39 +23,22 @@ def run_load(options: argparse.Namespace, *arguments: str) -> float:
 
 def measure(options: argparse.Namespace, cpus: list[int]) -> float:
     """The rate of a new node with one core during backups, over its rate before."""
-    start = [options.server, "start", "--smp=1", f"--cpuset={','.join(map(str, cpus))}", "--backup-rate=0"]
-    start += [f"--{name}-addr={options.port + number}" for number, name in enumerate(LISTENERS)]
-    warm_up = [options.server, "bench", f"--target={options.port + 1}", "--duration=1"]
     schedule = [options.server, "ctl", "backups", "schedule", "--every=1s", "--keep=2"]
     schedule += [f"--admin-addr={options.port + 3}"]
     scripts = ["-n", str(options.calls), "EVAL_RO", SCRIPT, "1", "key:__rand_int__"]
-    with (
-        tempfile.TemporaryDirectory(dir=options.dir) as place,
-        subprocess.Popen([*start, f"--data-dir={place}/data", "--log-level=error"]) as node,
-    ):
-        try:
-            while subprocess.run(warm_up, capture_output=True, check=False).returncode != 0:
-                if node.poll() is not None:
-                    raise SystemExit("the node has not started")
-            run_load(options, "-t", "set", "-d", "100", "-P", "32", "-n", str(options.keys))
-            alone = run_load(options, *scripts)
-            subprocess.check_output([*schedule, f"{place}/backups"])
-            while not Path(place, "backups").exists() and node.poll() is None:
-                time.sleep(0.05)
-            return alone / run_load(options, *scripts)
-        finally:
-            node.kill()
+    cpuset = ",".join(map(str, cpus))
+    with warm_node(options, "--smp=1", f"--cpuset={cpuset}", "--backup-rate=0") as (node, place):
+        run_load(options, "-t", "set", "-d", "100", "-P", "32", "-n", str(options.keys))
+        alone = run_load(options, *scripts)
+        subprocess.check_output([*schedule, place / "backups"])
+        while not (place / "backups").exists() and node.poll() is None:
+            time.sleep(0.05)
+        return alone / run_load(options, *scripts)
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("server", help="the sunstar program")
-    parser.add_argument("--benchmark", default="redis-benchmark", help="that program, or valkey-benchmark")
-    parser.add_argument("--rounds", type=int, default=3)
+    parser = argument_parser(__doc__, rounds=3)
     parser.add_argument("--keys", type=int, default=1_500_000)
-    parser.add_argument("--calls", type=int, default=10_000)
-    parser.add_argument("--port", type=int, default=21_800, help="the first of four")
-    parser.add_argument("--dir", help="where the node keeps its data and its backups")
     options = parser.parse_args()
     allowed = sorted(os.sched_getaffinity(0))
     for cpus in (allowed[:2], allowed[:1]):

@@ -9,10 +9,10 @@ import json
 import os
 import statistics
 import subprocess
-import tempfile
 import time
 
-LISTENERS = ["resp-plain", "client", "peer", "admin"]
+from single_node import argument_parser, warm_node
+
 SCRIPT = "for i = 1, 500 do redis.call('incr', KEYS[1]) end"
 
 
@@ -23,36 +23,18 @@ def children_cpu_seconds() -> float:
 
 def measure(options: argparse.Namespace, backend: str, cores: int) -> tuple[float, float]:
     """Scripts a second of a new node with a group for each core, and the share of a CPU that the client takes."""
-    start = [options.server, "start", f"--smp={cores}", f"--groups={cores}", "--overprovisioned=false"]
-    start += [f"--{name}-addr={options.port + number}" for number, name in enumerate(LISTENERS)]
-    start += [f"--io-backend={backend}", "--log-level=error"]
-    warm_up = [options.server, "bench", f"--target={options.port + 1}", "--duration=1"]
+    flags = [f"--smp={cores}", f"--groups={cores}", "--overprovisioned=false", f"--io-backend={backend}"]
     load = [options.benchmark, "-p", str(options.port), "-c", "200", "-r", "100000", "-n", str(options.calls)]
-    with (
-        tempfile.TemporaryDirectory(dir=options.dir) as place,
-        subprocess.Popen([*start, f"--data-dir={place}"]) as node,
-    ):
-        try:
-            while subprocess.run(warm_up, capture_output=True, check=False).returncode != 0:
-                if node.poll() is not None:
-                    raise SystemExit("the node has not started")
-            began, cpu = time.monotonic(), children_cpu_seconds()
-            subprocess.check_output([*load, "EVAL", SCRIPT, "1", "n:__rand_int__"])
-            seconds = time.monotonic() - began
-            return options.calls / seconds, (children_cpu_seconds() - cpu) / seconds
-        finally:
-            node.kill()
+    with warm_node(options, *flags):
+        began, cpu = time.monotonic(), children_cpu_seconds()
+        subprocess.check_output([*load, "EVAL", SCRIPT, "1", "n:__rand_int__"])
+        seconds = time.monotonic() - began
+        return options.calls / seconds, (children_cpu_seconds() - cpu) / seconds
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("server", help="the sunstar program")
-    parser.add_argument("--benchmark", default="redis-benchmark", help="that program, or valkey-benchmark")
+    parser = argument_parser(__doc__, rounds=5)
     parser.add_argument("--backends", nargs="+", default=["io_uring", "glommio", "epoll"])
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--calls", type=int, default=10_000)
-    parser.add_argument("--port", type=int, default=21_800, help="the first of four")
-    parser.add_argument("--dir", help="where the node keeps its data")
     options = parser.parse_args()
     for backend in options.backends:
         orders = [(2, 1) if number % 2 else (1, 2) for number in range(options.rounds)]
