@@ -51,6 +51,8 @@ pub struct StepParams {
     pub is_timestamp_confirmed: bool,
     /// Whether a leader may answer this read without confirming its leadership, as the result is validated later.
     pub allows_stale_read: bool,
+    /// Whether a transaction that locks slot ranges gives way to every blocked client that has a key reserved there.
+    pub yields_to_waiters: bool,
     /// The range of transaction timestamps for which the replies of all slots prepared so far stay correct.
     pub validity: ValidityWindow,
 }
@@ -145,7 +147,8 @@ impl StepParams {
             u8::from(self.was_blocked)
                 | u8::from(self.is_timestamp_confirmed) << 1
                 | u8::from(self.is_multi_client) << 2
-                | u8::from(self.allows_stale_read) << 3,
+                | u8::from(self.allows_stale_read) << 3
+                | u8::from(self.yields_to_waiters) << 4,
         );
         self.validity.write(out);
     }
@@ -164,6 +167,7 @@ impl StepParams {
             timestamp_age_ms,
             is_timestamp_confirmed,
             allows_stale_read,
+            yields_to_waiters: flags & 16 != 0,
             validity: ValidityWindow::read(bytes)?,
         })
     }

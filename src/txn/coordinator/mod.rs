@@ -71,6 +71,10 @@ const SLOW_PREPARE_ROUND_LIMIT: u32 = 16;
 /// other clients, which must not time out.
 const RANGE_LOCK_TIME_MAX: Micros = Micros::from_secs(2);
 
+/// How many attempts to lock the whole keyspace give way to blocked clients that a write has woken. Without a limit,
+/// the workers of a busy queue would starve the transaction.
+const YIELDING_ATTEMPTS_MAX: u32 = 8;
+
 /// The size limit of a command that the coordinator's side splits into per-slot requests itself, saving a round trip.
 const LOCAL_PLAN_CALL_BYTES_MAX: usize = 512 << 10;
 
@@ -105,6 +109,8 @@ pub struct Coordinator<B: Buffer, E> {
     phase: Phase<E>,
     /// The number of times the transaction has restarted.
     restarts: u32,
+    /// The number of attempts that have set out to lock `slot_ranges`.
+    range_attempts: u32,
     /// The number of prepare rounds in this attempt. `participants` are the slots in which it may hold locks.
     prepare_rounds: u32,
     participants: BTreeSet<Slot>,
@@ -250,6 +256,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             lease: BASE_LEASE,
             phase: Phase::TryingAtHome,
             restarts: 0,
+            range_attempts: 0,
             prepare_rounds: 0,
             participants: BTreeSet::new(),
             locked_slots: BTreeSet::new(),
@@ -618,6 +625,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         self.propose_timestamp(host);
         if let Some(ranges) = &mut self.slot_ranges {
             *ranges = SlotRanges::new(host.range_starts(), home);
+            self.range_attempts += 1;
+            self.params.yields_to_waiters = self.range_attempts <= YIELDING_ATTEMPTS_MAX;
         }
         let longest = (RETRY_PAUSE.0 << self.restarts.min(BACKOFF_DOUBLINGS_MAX)) - RETRY_PAUSE.0;
         self.restarts += 1;

@@ -20,6 +20,7 @@ const SAMPLE_TXN_STEP_PARAMS: StepParams = StepParams {
     timestamp_age_ms: 8,
     is_timestamp_confirmed: false,
     allows_stale_read: false,
+    yields_to_waiters: true,
     validity: ValidityWindow { locked_at: 9, key_expiry: 10, needs_exact_time: true },
 };
 const HEADER: StepHeader = StepHeader {

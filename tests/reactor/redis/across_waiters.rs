@@ -2,11 +2,12 @@
 
 use sunstar::base::{AlignedBuf, ConnectionId, NodeId};
 use sunstar::wire::frame::trusted_frames;
+use sunstar_testbed::extent;
 
 use super::histories::recorder::Recorder;
 use super::rivals::{
-    QUIET, STEPS, entries, gateway_setups, gateway_setups_with_clients, interrupt, multi,
-    three_groups, warm_client,
+    QUIET, Repeater, STEPS, entries, gateway_setups, gateway_setups_with_clients, interrupt, multi,
+    repeat, three_groups, warm_client,
 };
 use crate::gateways::Gateways;
 
@@ -101,6 +102,73 @@ fn so_it_does_under_once() {
             gateways.call(writer, &format!("{write}\r\nDEL b"));
             assert_eq!(soon(&mut gateways, worker), reply, "{wait}");
             assert_eq!(gateways.call(writer, &once), reply, "a copy of {wait}");
+        }
+    }
+}
+
+/// The flush waits for the locks of the transaction, whose commit then wakes the worker.
+#[test]
+fn so_it_does_before_a_flush_that_has_waited_for_the_write() {
+    let (mut gateways, [worker, flusher]) = three_groups().with_clients_at([1, 2]);
+    for wait in ["BLPOP a b 0", "BLPOP b 0"] {
+        // The first push locks its keys, and the second all slots.
+        for push in ["SET c 1; RPUSH b x", "SET c 1; RPUSH b x; DBSIZE"] {
+            for step in (0..QUIET).step_by(extent(6, 3)) {
+                block(&mut gateways, worker, wait);
+                let writer = interrupt(&mut gateways, &multi(push), step);
+                gateways.ask(flusher, "FLUSHALL");
+                gateways.unstall_after(QUIET);
+                assert_eq!(gateways.await_replies(flusher, 1), "+OK");
+                gateways.await_replies(writer, multi(push).lines().count());
+                let reply = soon(&mut gateways, worker);
+                assert_eq!(reply, "*2 $1 b $1 x", "{wait}: {push}, stalled after {step} rounds");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_flush_waits_for_a_chain_of_moves() {
+    let (mut gateways, [worker, writer]) = three_groups().with_clients_at([1, 2]);
+    for keys in ["b a", "a {b}1", "{b}1 {a}1", "{a}1 {b}2", "{b}2 {a}2", "{a}2 {b}3"] {
+        let mover = gateways.connect_to(3);
+        block(&mut gateways, mover, &format!("BLMOVE {keys} LEFT LEFT 0"));
+    }
+    block(&mut gateways, worker, "BLPOP {b}3 0");
+    assert_eq!(gateways.call(writer, "RPUSH b x\r\nFLUSHALL"), ":1 +OK");
+    assert_eq!(soon(&mut gateways, worker), "*2 $4 {b}3 $1 x");
+}
+
+/// The workers pass one element around for ever, so that a key is reserved at all times.
+#[test]
+fn busy_workers_do_not_starve_a_flush() {
+    let (mut gateways, [writer]) = three_groups().with_clients_at([2]);
+    let moves = ["BLMOVE a b LEFT LEFT 0", "BLMOVE b a LEFT LEFT 0"].repeat(8);
+    let mut workers: Vec<_> =
+        moves.iter().map(|it| Repeater::start(&mut gateways, 1, it)).collect();
+    gateways.pass(QUIET);
+    gateways.ask(writer, "RPUSH a x\r\nFLUSHALL");
+    repeat(&mut gateways, &mut workers, 10 * QUIET);
+    assert_eq!(gateways.heard(writer), ":1 +OK");
+}
+
+/// The first worker leaves, and the push commits, while a flush locks the slot. So that worker stays in the queue.
+#[test]
+fn a_waiter_that_has_left_a_locked_slot_is_passed_over() {
+    let (mut gateways, [next, flusher]) = three_groups().with_clients_at([1, 2]);
+    for push in ["SET c 1; RPUSH b x x", "RPUSH b x x; SET c 1"] {
+        for step in STEPS {
+            let first = gateways.connect_to(1);
+            gateways.stuck.push(first);
+            block(&mut gateways, first, "BLPOP a b 0");
+            block(&mut gateways, next, "BLPOP a b 0");
+            interrupt(&mut gateways, &multi(push), step);
+            gateways.ask_and_pass(flusher, "FLUSHALL", QUIET);
+            gateways.disconnect(first);
+            gateways.unstall_after(QUIET);
+            assert_eq!(gateways.hear(next), "*2 $1 b $1 x", "{push}, stalled after {step} rounds");
+            assert_eq!(gateways.await_replies(flusher, 1), "+OK");
+            gateways.call(flusher, "DEL b");
         }
     }
 }

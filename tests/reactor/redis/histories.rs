@@ -76,9 +76,9 @@ fn crowds_of_waiters_on_twelve_groups_are_serial() {
     run_each(12, seeds(), Workload::crowded);
 }
 
-/// In this seed a key is released while its slot is locked as a whole, and the first in its line has left.
+/// In this seed a transaction that locks all slots queues behind another, whose push wakes a blocked client.
 #[test]
-fn a_line_that_cannot_be_changed_is_served_to_its_end() {
+fn a_waiter_is_served_between_two_transactions_on_all_slots() {
     run_each(12, 222..223, |random| Workload::new(random, true));
 }
 

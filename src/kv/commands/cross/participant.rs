@@ -91,14 +91,15 @@ fn begin_slot_range_prepare(
     if let Some(unowned) = slots.find(|&slot| !tables.owns(slot)) {
         return write_answer(reply, &Answer::Lacks(unowned)).map(|()| None);
     }
-    // Locking the range would stall blocked clients that have a key reserved, so a first attempt waits for them.
-    let position = step.queue_position(space);
-    let has_priority = |it: &Lock| {
-        position.is_behind(it) || it.kind == LockKind::Reserved && position.arrival_rank.is_none()
+    // A blocked client with a reserved key goes first, or the transaction would see its element. The reservation may be
+    // newer than the transaction's record or its place in the queue: the lock holder that it has awaited may have pushed.
+    let (position, is_new) = (step.queue_position(space), existing.is_none());
+    let yields = step.yields_to_waiters(space.rules()) || is_new && position.arrival_rank.is_none();
+    let has_priority = |it: &Lock| match it.kind {
+        LockKind::Reserved => yields,
+        _ => is_new && position.is_behind(it),
     };
-    if existing.is_none()
-        && let Some(conflict) = conflict_in_slots(tables, &range, has_priority)
-    {
+    if let Some(conflict) = conflict_in_slots(tables, &range, has_priority) {
         return step.refuse(space, StepRejection::Locked(conflict), reply).map(|()| None);
     }
     let base = HoldRecord::new(space, step.transaction, existing.as_ref());

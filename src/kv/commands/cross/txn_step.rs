@@ -48,6 +48,11 @@ impl TxnStep {
         self.params.is_some_and(|params| params.was_blocked)
     }
 
+    pub(crate) fn yields_to_waiters(&self, rules: Rules) -> bool {
+        // Like any rule of cluster version 8, this one implies that all replicas know the flag.
+        rules.reads_delivery_notes() && self.params.is_some_and(|params| params.yields_to_waiters)
+    }
+
     pub(crate) fn queue_position(&self, space: &Keyspace<'_>) -> QueuePosition {
         let Transaction { since, nonce, .. } = self.transaction;
         let ticket = self.params.map_or(lock_queue_ticket(since, nonce), |it| it.lock_queue_ticket);
@@ -55,7 +60,7 @@ impl TxnStep {
     }
 
     /// Returns the initial lock-tracking state for the transaction's commands. A transaction that locks a slot range
-    /// has waited for existing locks, and ignores keys reserved later for blocked clients.
+    /// has waited for existing locks, and ignores the reserved keys that it did not give way to.
     pub(crate) fn initial_lock_state(&self, prepared: &HoldRecord) -> CallLockState {
         let priority = (self.is_for_woken_waiter() || prepared.locked_range_end.is_some())
             .then_some(self.transaction.since);
