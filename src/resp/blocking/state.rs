@@ -87,7 +87,7 @@ impl PopPushBack {
             (has_prefix(b"-ERR syntax"), has_prefix(b"-OOM"), has_prefix(b"-"));
         let popped = &mut self.reply;
         match (self.step, progress) {
-            (PopInFlight, WaitOutcome::Waiting | WaitOutcome::UnknownOutcome) => {
+            (PopInFlight, WaitOutcome::Waiting(_) | WaitOutcome::UnknownOutcome) => {
                 popped.is_stored_in_group = true;
             }
             (PopInFlight, WaitOutcome::Rejected(_)) => {}
@@ -109,7 +109,7 @@ impl PopPushBack {
             }
             // The group's stored copy of the pop's reply has expired, so only the gateway still has the popped elements.
             (_, WaitOutcome::WaiterUnknownToGroup) => popped.is_stored_in_group = false,
-            (_, WaitOutcome::Cancelled | WaitOutcome::Waiting) => return Done,
+            (_, WaitOutcome::Cancelled | WaitOutcome::Waiting(_)) => return Done,
         }
         if self.choose_first_request() { SendNextRequest } else { Done }
     }

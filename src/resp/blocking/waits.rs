@@ -140,6 +140,9 @@ impl PoppedElementDelivery {
         if blocked.record_outcome(&progress) && !(state.input.has_ended && blocked.has_blocked) {
             submit_blocking_request(cx, &mut blocked, state.input.has_ended)
                 .expect("a call of this size was accepted before");
+            if let WaitOutcome::Waiting(Some(notice)) = progress {
+                cx.calls.client.mark_renewal(blocked.request_ticket as u64, notice.token);
+            }
             cx.put_in_flight(blocked.request_ticket, pending);
             state.blocking.single_group = Some(blocked);
             // The end of the client's input is noticed only if its socket is read.
@@ -217,7 +220,7 @@ impl PoppedElementDelivery {
             Rejected(_) if has_blocked => {
                 return self.disconnect_blocked_client(cx, state, pending, popped);
             }
-            Waiting | UnknownOutcome | WaiterUnknownToGroup => {
+            Waiting(_) | UnknownOutcome | WaiterUnknownToGroup => {
                 return self.disconnect_blocked_client(cx, state, pending, popped);
             }
             _ if matches!(cancel_reason, Some(CancelReason::Stopping) | None) => cx

@@ -8,6 +8,7 @@ use sunstar_client::{Applied, Outcome, Rejection};
 use sunstar_commands::{Command, Id};
 use sunstar_txn::envelope::strip_at_most_once_envelope;
 use sunstar_txn::guests::JOIN_TXN_SUBCOMMAND;
+use sunstar_txn::locks::WaitNotice;
 use sunstar_wire::resp::{Protocol, Writer};
 
 use crate::protocol::{SHUTDOWN_ERROR, SharedBytes};
@@ -68,7 +69,7 @@ impl CancelReason {
 
 /// The result of one request for a blocking command that waits in a group.
 pub(crate) enum WaitOutcome {
-    Waiting,
+    Waiting(Option<WaitNotice>),
     Cancelled,
     Replied {
         reply: SharedBytes,
@@ -83,7 +84,9 @@ pub(crate) enum WaitOutcome {
 impl WaitOutcome {
     pub(crate) fn from_outcome(outcome: &Outcome<'_>) -> Self {
         match *outcome {
-            Outcome::Applied(it) if it.value.starts_with(b"+WAITING") => Self::Waiting,
+            Outcome::Applied(it) if it.value.starts_with(b"+WAITING") => {
+                Self::Waiting(WaitNotice::read(it.value))
+            }
             Outcome::Applied(it) if it.value.starts_with(b"+CANCELLED") => Self::Cancelled,
             Outcome::Applied(it) if Signal::in_reply(it.value) == Some(Signal::WaitForgotten) => {
                 Self::WaiterUnknownToGroup
@@ -169,7 +172,7 @@ impl BlockedCommand {
     /// Records the result of a blocking command's request, and returns whether to send another.
     pub(crate) const fn record_outcome(&mut self, progress: &WaitOutcome) -> bool {
         match progress {
-            WaitOutcome::Waiting => (self.has_blocked, self.oom_rejections) = (true, 0),
+            WaitOutcome::Waiting(_) => (self.has_blocked, self.oom_rejections) = (true, 0),
             WaitOutcome::Rejected(Rejection::MemoryFull) => self.oom_rejections += 1,
             WaitOutcome::Rejected(rejection) if rejection.is_outage() => {
                 return match self.cancel_reason {

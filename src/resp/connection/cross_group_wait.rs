@@ -68,6 +68,8 @@ pub(crate) struct KeyWatcher {
     pub(crate) command: Vec<u8>,
     /// The ID of the pending request to the group, which is answered when a key is ready or the wait must be renewed.
     pub(crate) request_ticket: Option<usize>,
+    /// The token by which the group wakes this watcher, if its last answer was to go on waiting.
+    pub(crate) wakeup_token: Option<u64>,
     pub(crate) outcome: Option<Result<Vec<u8>, Failure>>,
     /// Whether this call was sent after the blocking command's timeout, and so sees every earlier write.
     pub(crate) was_sent_after_timeout: bool,

@@ -405,6 +405,12 @@ impl Channel {
         self.in_flight.push_back(batch);
     }
 
+    /// Returns the callers of the commands in flight, and of the writes that wait to be sent.
+    pub(super) fn callers_mut(&mut self) -> impl Iterator<Item = &mut Caller> {
+        let staged = self.staged_writes.iter_mut().flat_map(|batch| &mut batch.callers);
+        self.in_flight.iter_mut().flat_map(|batch| &mut batch.callers).chain(staged)
+    }
+
     /// Returns the bytes of the frame with this request ID, unless it has completed.
     pub(super) fn in_flight_frame(&self, request: u64) -> Option<&[u8]> {
         let batch = self.in_flight.iter().rfind(|batch| batch.request_id == request)?;

@@ -33,7 +33,7 @@ use super::shared::{Counters, SharedState};
 use super::transfer::PiecewiseTransfers;
 use super::unrouted::{Caller, CommandRole, Parked, UnroutedCommand};
 use super::wire_fields::{Tail, WireFields, check_batch};
-use crate::api::{Command, CommandError, Completion, Credentials, Options, Rejection};
+use crate::api::{Command, CommandError, Completion, Credentials, Options, Place, Rejection};
 
 /// One client: its routing, its sessions, its outstanding commands.
 #[derive(Debug)]
@@ -210,6 +210,13 @@ impl Core {
     #[doc(hidden)]
     pub fn hurry(&mut self, ticket: u64, is_hurried: bool) {
         self.shared.blocked_calls.set_immediate(ticket, is_hurried, &mut self.shared.completions);
+    }
+
+    /// Lets the wake-up for `token` complete the renewal `ticket` while that is in flight. This lasts until `hurry` or
+    /// `withdraw` is called for the ticket, which must happen before the ticket is used again.
+    #[doc(hidden)]
+    pub fn mark_renewal(&mut self, ticket: u64, token: u64) {
+        self.shared.blocked_calls.mark_renewal((ticket, token.cast_signed()));
     }
 
     /// Drops a blocking command that is waiting on the server. Returns whether it existed; if so, it never completes.
@@ -466,6 +473,8 @@ impl Core {
     }
 
     fn flush(&mut self) {
+        let callers = self.channels.iter_mut().flat_map(Channel::callers_mut);
+        self.shared.blocked_calls.complete_renewals(callers, &mut self.shared.completions);
         self.advance_transfers();
         self.route_pending();
         self.leave_unneeded_lock_queues();
@@ -571,10 +580,16 @@ impl Core {
         if reply.head.request == 0 && reply.head.outcome != Fate::Overloaded {
             for (row, value) in reply.answers() {
                 let SharedState { blocked_calls, completions, .. } = &mut self.shared;
+                let place =
+                    Place { group: reply.head.group, index: row.index, position: row.position };
                 match self.lock_waiters.find_by_token(row.number) {
                     Some(entry_id) => self.wake_lock_waiters(entry_id),
-                    None => blocked_calls.complete_served(row.number, value, completions),
+                    None => blocked_calls.complete_served(row.number, place, value, completions),
                 }
+            }
+            // The next flush looks for renewals that these wake-ups complete.
+            if let Some(&position) = self.channel_by_group.get(&reply.head.group) {
+                self.mark_channel_dirty(position);
             }
             return Ok(());
         }

@@ -9,7 +9,7 @@ use sunstar_base::{ConnectionId, Slot, decimal};
 use sunstar_txn::guests::{
     CAN_SHARE_TXN_SUFFIX, FIRST_IN_QUEUE_REPLY_PREFIX, TXN_INVITATION_PREFIX,
 };
-use sunstar_txn::locks::{KEY_READY_REPLY_PREFIX, LockOp, WAIT_REPLY_PREFIX};
+use sunstar_txn::locks::{KEY_READY_REPLY_PREFIX, LockOp, WAIT_REPLY_PREFIX, WaitNotice};
 
 use super::command::BlockingCommand;
 use crate::connection::{CancelReason, CrossGroupWait, KeyWatcher, Pending, ReplyShape, WaitPhase};
@@ -117,6 +117,10 @@ pub(super) fn renew_watchers(
         call.extend_from_slice(&watcher.command);
         let ticket = cx.submit_short_call(slot, &call, false);
         let ticket = *watcher.request_ticket.insert(ticket.expect("only short commands wait"));
+        // The last renewal must run to its end, because it waits for pushes that are committed but still locked.
+        if let Some(token) = watcher.wakeup_token.filter(|_| !watcher.was_sent_after_timeout) {
+            cx.calls.client.mark_renewal(ticket as u64, token);
+        }
         let detached = cx.pending_without_client(AccessMode::Write.on_slot(slot));
         let reply_shape = ReplyShape::ToKeyWatcher;
         cx.put_in_flight(ticket, Pending { connection, reply_shape, ..detached });
@@ -151,6 +155,8 @@ pub(crate) fn handle_watcher_outcome(
             && cx.now < wait.deadline
             && !is_any_node_down(cx);
         (watcher.request_ticket, state.client.last_active) = (None, cx.now);
+        watcher.wakeup_token =
+            outcome.as_deref().ok().and_then(WaitNotice::read).map(|it| it.token);
         if is_idle && !state.is_next_command_postponed {
             renew_watchers(cx, connection, wait);
         } else {
@@ -223,6 +229,7 @@ fn add_watcher(
         key_positions,
         command,
         request_ticket: None,
+        wakeup_token: None,
         outcome: None,
         was_sent_after_timeout: false,
     });
