@@ -249,6 +249,11 @@ fn start_read_round(
     readers: &mut LaneReaders,
 ) {
     let replica = &mut host.replicas[base];
+    let leads = |lane| readers.get(&lane).is_some_and(|it| it.last_report.role == LaneRole::Leader);
+    if lane.map_or(replica.is_leader(), leads) && replica.maybe_skip_read_round(lane) {
+        host.merge_queues.groups_to_merge.insert(replica.group);
+        return;
+    }
     let Some((lane, reader)) = lane.and_then(|lane| Some((lane, readers.get_mut(&lane)?))) else {
         return replica.start_read_round(&mut host.core, now);
     };
@@ -316,6 +321,22 @@ impl Replica {
             || merger.was_state_replaced
             || merger.has_new_snapshot
             || self.requests.has_reads_due()
+    }
+
+    /// Confirms the waiting reads without a round trip if all may be stale. They still wait until the committed
+    /// entries of `lane`, which this node leads, are merged: a script that has read old keys must run again.
+    fn maybe_skip_read_round(&mut self, lane: Option<GroupId>) -> bool {
+        let reads = &mut self.requests.reads;
+        if let Some(context) = reads.due_round_id()
+            && reads.tolerates_stale_state()
+            && let Some(merger) = &self.lanes.merger
+            && let Some(next) = merger.merge.next_index(lane.unwrap_or(self.group))
+        {
+            reads.start_round(context, lane);
+            reads.confirm(context, next.previous());
+            return true;
+        }
+        false
     }
 
     /// Applies the next entry in the merged order of a multi-leader group's logs.

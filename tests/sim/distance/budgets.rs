@@ -90,6 +90,60 @@ fn calls_between_three_regions_take_the_times_of_the_example() {
     }
 }
 
+/// Waits are renewed once a second, so some of these pushes come just before a renewal.
+#[test]
+fn a_renewal_delays_no_blocked_client() {
+    let mut bench = distant(ClusterSpec::for_measuring(3));
+    let (leader, follower) = (NodeId(1), NodeId(3));
+    for (node, wait, budget) in
+        [(leader, "BLPOP @a 0", 1_u64), (follower, "BLPOP @a 0", 2), (follower, "BLPOP @a @b 0", 4)]
+    {
+        // The gap is shorter than a write, but too long to fill the window of frames in flight.
+        let gap = Micros(ROUND_TRIP.0 * budget.min(2) * 5 / 8);
+        let mut waiters = Vec::new();
+        for _ in 0..=1_000_000 / gap.0 {
+            let waiter = Client::new(&mut bench, node, &[1, 2]);
+            waiter.send(&mut bench, wait);
+            waiters.push(waiter);
+        }
+        bench.run_for(Micros(3 * PAUSE.0));
+        let mut pushed_at = Vec::new();
+        for waiter in &waiters {
+            let pusher = Client { connection: bench.connect(node), ..waiter.clone() };
+            pushed_at.push(bench.world.now());
+            pusher.send(&mut bench, "RPUSH @a x");
+            bench.run_for(gap);
+        }
+        let mut times = Vec::new();
+        for (waiter, pushed_at) in waiters.iter().zip(pushed_at) {
+            let (reply, at) = bench.await_reply(waiter.connection);
+            assert!(matches!(reply, Reply::Array(_)), "{wait}: {reply:?}");
+            times.push(at.since(pushed_at).0);
+        }
+        let limit = budget * ROUND_TRIP.0 + ROUND_TRIP.0 / 3;
+        assert!(times.iter().all(|&took| took < limit), "{node}, {wait}: {times:?}");
+    }
+}
+
+/// The script's first reads skip the read round. If they missed the write, it would have to run again.
+#[test]
+fn a_script_keeps_its_budget_right_after_a_write_through_another_lane() {
+    let mut bench = distant(ClusterSpec { lanes: 3, ..ClusterSpec::for_measuring(3) });
+    for (node, other) in [(1, 2), (2, 3), (3, 1)] {
+        let client = Client::new(&mut bench, NodeId(node), &[1, 3]);
+        let writer = Client { connection: bench.connect(NodeId(other)), ..client.clone() };
+        let alone = client.measure(&mut bench, "EVAL writer 2 @a @b");
+        for write in ["INCR @a", "INCR @b"] {
+            writer.time(&mut bench, write);
+            // News of the write takes half a round trip to the script's site. The disks add a little.
+            bench.run_for(Micros(ROUND_TRIP.0 / 2 + 2_000));
+            let took = client.time(&mut bench, "EVAL writer 2 @a @b");
+            assert!(took.0 < alone.0 + ROUND_TRIP.0 / 3, "n{node}, {write}: {took:?}, {alone:?}");
+            bench.run_for(PAUSE);
+        }
+    }
+}
+
 #[test]
 fn a_client_that_waits_for_a_far_node_delays_no_other_client() {
     let mut bench = three_regions();
@@ -251,13 +305,8 @@ impl Client {
     fn measure(&self, bench: &mut Testbench, call: &str) -> Micros {
         self.time(bench, call);
         bench.run_for(PAUSE);
-        let mut took = self.time(bench, call);
+        let took = self.time(bench, call);
         bench.run_for(PAUSE);
-        if call.contains(" & ") {
-            // A wait is renewed at each full second, which delays a reply just then. It cannot hit both runs.
-            took = took.min(self.time(bench, call));
-            bench.run_for(PAUSE);
-        }
         took
     }
 
