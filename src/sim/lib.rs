@@ -79,5 +79,5 @@ pub use run::{RunMonitor, RunProgressUpdate, has_cross_group_txns, has_gateways,
 pub use run_report::{CommandCounts, Failure, Report, RunOptions};
 pub use scale::{PhaseCosts, ScaleRun};
 pub use shrink::{MinimizedRun, shrink};
-pub use testbench::Testbench;
+pub use testbench::{NativeClient, Testbench};
 pub use world::{ClientEvent, World};

@@ -14,6 +14,7 @@ use sunstar_client::Reply;
 use sunstar_reactor::PlacementOperation;
 use sunstar_wire::resp::Reader;
 
+pub use self::native::NativeClient;
 use crate::cluster_spec::ClusterSpec;
 use crate::faults::Fault;
 use crate::gateway::GatewayConfig;

@@ -206,13 +206,12 @@ fn a_native_caller_waits_for_the_message_of_its_script_but_not_for_ever() {
     let key = bench.tag_in(GroupId(1));
     let call = call_of(["RUN", "", "", "", "return redis.call('publish', 'news', 1)", "1", &key]);
     let command = Command::Call { key: key.as_bytes(), call: &call, reads: false };
-    assert_eq!(bench.call_natively(command), b":0\r\n");
+    let mut client = bench.native_client();
+    assert_eq!(bench.call_natively(&mut client, command).0, b":0\r\n");
     assert!(bench.take_reply(listener).is_some());
 
     bench.set_round_trip(NodeId(1), NodeId(3), Micros::from_secs(30));
-    let began = bench.world.now();
-    bench.call_natively(command);
-    let took = bench.world.now().since(began);
+    let (_, took) = bench.call_natively(&mut client, command);
     assert!((500..700).contains(&(took.0 / 1_000)), "{took:?}");
 }
 

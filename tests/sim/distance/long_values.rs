@@ -1,9 +1,8 @@
 //! Long values and long pipelines of reads take few round trips.
 
 use sunstar::base::{ConnectionId, GroupId, Micros, NodeId};
-use sunstar::client::core::{Action, Core};
-use sunstar::client::{Command, Options, Outcome, Reply};
-use sunstar::sim::{ClientEvent, ClusterSpec, Testbench};
+use sunstar::client::{Command, Reply};
+use sunstar::sim::{ClusterSpec, Testbench};
 use sunstar::wire::retries::{Repeat, RetryCounts};
 
 use super::{ROUND_TRIP, distant};
@@ -68,55 +67,19 @@ fn the_long_reply_of_a_collection_takes_one_round_trip_at_the_leader() {
     assert_round_trips("LRANGE", took, 1);
 }
 
-/// Runs a command of the Rust client, and returns its value and the time that it took.
-fn call_native(
-    bench: &mut Testbench,
-    client: &mut Core,
-    command: Command<'_>,
-) -> (Vec<u8>, Micros) {
-    let began = bench.world.now();
-    client.submit(began, 0, command).expect("a valid command");
-    loop {
-        while let Some(action) = client.poll_action() {
-            match action {
-                Action::Connect { connection, address } => {
-                    bench.world.connect(connection, &address);
-                }
-                Action::Send { connection } => {
-                    bench.world.send(connection, &client.take_unsent(connection));
-                }
-                Action::Close { connection } => bench.world.close(connection),
-            }
-        }
-        if let Some(completion) = client.poll_completion() {
-            let Outcome::Applied(applied) = completion.outcome else { panic!("{completion:?}") };
-            return (applied.value.to_vec(), bench.world.now().since(began));
-        }
-        let (event, now) = (bench.world.step(), bench.world.now());
-        match event {
-            Some(ClientEvent::Connected { connection }) => client.handle_connected(connection, now),
-            Some(ClientEvent::Received { connection, bytes }) => {
-                client.handle_bytes(connection, &bytes, now);
-            }
-            Some(ClientEvent::Closed { connection }) => client.handle_closed(connection, now),
-            Some(ClientEvent::Timer { .. }) | None => client.handle_timeout(now),
-        }
-    }
-}
-
 #[test]
 fn a_distant_rust_client_sends_and_fetches_many_pieces_at_once() {
     let mut bench = Testbench::new(1, ClusterSpec::for_measuring(1));
     bench.set_round_trip(CLIENT_HOST, LEADER, ROUND_TRIP);
-    let (mut client, key) = (Core::new(&["n1:7000".to_owned()], Options::default()), b"long");
+    let (mut client, key) = (bench.native_client(), b"long");
     let value = value_of(16 * MIB).into_bytes();
-    call_native(&mut bench, &mut client, Command::Delete { key });
+    bench.call_natively(&mut client, Command::Delete { key });
     assert_round_trips(
         "put",
-        call_native(&mut bench, &mut client, Command::Put { key, value: &value }).1,
+        bench.call_natively(&mut client, Command::Put { key, value: &value }).1,
         8,
     );
-    let (read, took) = call_native(&mut bench, &mut client, Command::Get { key });
+    let (read, took) = bench.call_natively(&mut client, Command::Get { key });
     assert!(read == value);
     assert_round_trips("get", took, 7);
 }
