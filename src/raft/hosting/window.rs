@@ -19,6 +19,12 @@ const GROWTH_FACTOR_MAX: u64 = 3;
 /// A yielding window may add this much to a round trip, besides a quarter of it.
 const YIELDING_DELAY: Micros = Micros::from_millis(2);
 
+/// A yielding window grows by this factor in a round trip, instead of doubling, until it first meets a queue.
+const OPENING_FACTOR: u64 = 8;
+
+/// Delays that differ by less than this say nothing about a link's rate.
+const JITTER: Micros = Micros::from_millis(1);
+
 /// After yielding all that it can for this many election timeouts, a window measures its round trip anew.
 const TIMEOUTS_BEFORE_RESTART: u64 = 5;
 
@@ -39,6 +45,9 @@ pub struct Window {
     narrow_since: Option<Time>,
     /// Messages that were sent before this time say nothing about the link.
     restarted_at: Time,
+    /// Whether the peer is distant, and no message has met a queue or been lost yet.
+    is_opening: bool,
+    acknowledged_at: Time,
 }
 
 impl Window {
@@ -54,6 +63,8 @@ impl Window {
             yields_above: None,
             narrow_since: None,
             restarted_at: Time(0),
+            is_opening: true,
+            acknowledged_at: Time(0),
         }
     }
 
@@ -78,7 +89,7 @@ impl Window {
     /// Forgets what was measured and returns to the minimum, as after a loss.
     pub fn restart(&mut self, now: Time) {
         (self.limit_bytes, self.round_trip) = (*self.limit_bounds.start(), self.election_timeout);
-        (self.narrow_since, self.restarted_at) = (None, now);
+        (self.narrow_since, self.restarted_at, self.is_opening) = (None, now, false);
     }
 
     /// Adjusts the window when a message is acknowledged. It was sent at `sent_at`, as the last of `in_flight` bytes.
@@ -87,6 +98,7 @@ impl Window {
             return;
         }
         let (delay, timeout) = (now.since(sent_at), self.election_timeout.0);
+        let growth_factor = self.yielding_growth_factor(now, delay);
         // Keep the lowest delay as the round-trip time, but accept a higher one if little was in flight: then the cause
         // is a slower network, not queueing.
         if in_flight <= *self.limit_bounds.start() || delay < self.round_trip {
@@ -105,7 +117,7 @@ impl Window {
                 return self.restart(now);
             }
             let (yielding_bytes, yielding_delay) = self.yielding_limits(delay, in_flight);
-            bytes = bytes.min(threshold).max(yielding_bytes);
+            bytes = bytes.min(threshold).max(yielding_bytes.min(growth_factor * in_flight));
             if self.limit_bytes > threshold {
                 allowed = yielding_delay;
             }
@@ -121,6 +133,19 @@ impl Window {
             (bytes.clamp(*self.limit_bounds.start(), *self.limit_bounds.end()), now);
     }
 
+    /// Returns how many times the bytes in flight a yielding window may become, given that the last of them took `delay`.
+    ///
+    /// An opening window sends in bursts. If the end of a burst is hardly later than its start, one of `OPENING_FACTOR`
+    /// times the size adds at most a quarter to the round trip. Nearby, such differences are noise, and doubling is quick.
+    fn yielding_growth_factor(&mut self, now: Time, delay: Micros) -> u64 {
+        let tolerance = self.round_trip.0 / 4 / OPENING_FACTOR;
+        self.is_opening &= tolerance >= JITTER.0 && delay.0 <= self.round_trip.0 + tolerance;
+        // A lone message meets no queue even on a slow link.
+        let is_in_burst =
+            now.since(std::mem::replace(&mut self.acknowledged_at, now)).0 <= tolerance;
+        if self.is_opening && is_in_burst { OPENING_FACTOR } else { 2 }
+    }
+
     /// Returns the bytes in flight and the delay that a yielding window aims at, given that `in_flight` took `delay`.
     fn yielding_limits(&self, delay: Micros, in_flight: u64) -> (u64, u64) {
         let queue = self.round_trip.0 / 4 + YIELDING_DELAY.0;
@@ -128,7 +153,7 @@ impl Window {
         let allowed = (self.round_trip.0 + queue).min(longest);
         // Without a queue the link's rate is still unknown. Steps of a quarter would take dozens of round trips to find it.
         let aim = if delay.0 <= self.round_trip.0 + queue / 2 { longest } else { allowed };
-        ((in_flight.saturating_mul(aim) / delay.0.max(1)).min(2 * in_flight), allowed)
+        (in_flight.saturating_mul(aim) / delay.0.max(1), allowed)
     }
 }
 
@@ -154,6 +179,21 @@ mod tests {
         assert!((90_000..=110_000).contains(&settle(1_000, 1, u64::MAX)), "a tenth of a second");
         assert_eq!(settle(1_000_000, 200, u64::MAX), *WINDOW_BYTES_RANGE.end(), "a longer route");
         assert_eq!(settle(1_000_000, 200, 100), *WINDOW_BYTES_RANGE.start());
+    }
+
+    #[test]
+    fn a_yielding_window_opens_quickly_only_on_a_long_and_fast_link() {
+        let after_burst = |round_trip_ms: u64, gap: Micros| {
+            let window = Window::new(WINDOW_BYTES_RANGE, Micros::from_secs(1));
+            let mut window = window.yielding_above(10_000);
+            let first_at = Time(0) + Micros::from_millis(round_trip_ms);
+            window.acknowledged(first_at, Time(0), 10_000);
+            window.acknowledged(first_at + gap, Time(0), 20_000);
+            window.bytes()
+        };
+        assert_eq!(after_burst(80, Micros(100)), 160_000);
+        assert_eq!(after_burst(80, Micros(5_000)), 40_000);
+        assert_eq!(after_burst(8, Micros(100)), 40_000);
     }
 
     #[test]

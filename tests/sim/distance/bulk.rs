@@ -46,9 +46,9 @@ fn write_without_receiver(bench: &mut Testbench, bytes: u64) {
     }
 }
 
-/// Runs until `RECEIVER` has `bytes` and all has settled. Returns the percentage of a gigabit link that the second half
-/// of the bytes got: the window opens during the first.
-fn link_percent(bench: &mut Testbench, bytes: u64) -> u64 {
+/// Runs until `RECEIVER` has `bytes` and all has settled. Asserts that they got over half of a gigabit link, and their
+/// second half nearly all of it: the window opens during the first.
+fn assert_link_is_filled(bench: &mut Testbench, bytes: u64) {
     bench.set_all_round_trips(ROUND_TRIP);
     bench.limit_link(SENDER, GIGABIT);
     bench.take_received_bytes(RECEIVER);
@@ -64,9 +64,10 @@ fn link_percent(bench: &mut Testbench, bytes: u64) -> u64 {
     bench.run_until("the transfer", Testbench::has_settled);
     received += bench.take_received_bytes(RECEIVER);
     assert!(received < bytes + bytes / 100, "{received} bytes were sent for {bytes}");
-    let percent = 100 * bytes / 2 / (GIGABIT * all.since(half).0);
-    println!("{bytes} bytes in {:?}, the second half at {percent} %", all.since(first));
-    percent
+    let percent = |bytes: u64, since| 100 * bytes / (GIGABIT * all.since(since).0);
+    let (whole, second_half) = (percent(bytes, first), percent(bytes / 2, half));
+    println!("{bytes} bytes at {whole} %, the second half at {second_half} %");
+    assert!(whole > 50 && second_half >= 85);
 }
 
 fn has_moved(bench: &Testbench, tag: &str) -> bool {
@@ -94,7 +95,7 @@ fn a_snapshot_fills_a_long_link() {
     write_without_receiver(&mut bench, 24 * MB);
     fill(&mut bench, SOURCE, 80 * MB);
     bench.world.restart_in(Micros(1), RECEIVER);
-    assert!(link_percent(&mut bench, 80 * MB) >= 85);
+    assert_link_is_filled(&mut bench, 80 * MB);
 }
 
 #[test]
@@ -104,7 +105,7 @@ fn entries_from_the_disk_fill_a_long_link() {
     fill(&mut bench, SOURCE, 45 * MB);
     write_without_receiver(&mut bench, 80 * MB);
     bench.world.restart_in(Micros(1), RECEIVER);
-    assert!(link_percent(&mut bench, 80 * MB) >= 85);
+    assert_link_is_filled(&mut bench, 80 * MB);
 }
 
 #[test]
@@ -112,7 +113,7 @@ fn a_large_slot_fills_a_long_link() {
     let mut bench = Testbench::new(1, ClusterSpec { live_segments_max: 64, ..spec(3) });
     let tag = fill(&mut bench, SOURCE, 120 * MB);
     bench.begin_move(&tag, DESTINATION);
-    assert!(link_percent(&mut bench, 120 * MB) >= 85);
+    assert_link_is_filled(&mut bench, 120 * MB);
 }
 
 #[test]
