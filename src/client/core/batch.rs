@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use sunstar_base::{ConnectionId, Sequence, SessionId, Time};
+use sunstar_base::{ConnectionId, Index, Sequence, SessionId, Time};
 use sunstar_wire::client::{
     FLAG_MAY_PASS_LOCK_WAITERS, FLAG_ORDERED, Operation, Request, RequestBuilder, SealedRequest,
     parse_request,
@@ -29,6 +29,14 @@ pub(super) struct StagedBatch {
     pub(super) awaits_earlier_writes: bool,
     /// Whether a voucher was requested for these reads. No read may be added, because the voucher would not cover it.
     pub(super) precedes_voucher: bool,
+    pub(super) continuation: Option<Continuation>,
+}
+
+/// Marks a frame of speculative reads that continues the frame before it (`channel/continuations.rs`).
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Continuation {
+    /// The applied index at which that frame was answered in full. `None` until then.
+    pub(super) predecessor_index: Option<Index>,
 }
 
 impl StagedBatch {
@@ -37,12 +45,18 @@ impl StagedBatch {
     }
 
     pub(super) fn lacks_space_for(&self, size: usize, options: &Options) -> bool {
-        self.atomic
-            || self.precedes_voucher
-            || self.is_piece()
-            || !self.callers.is_empty()
-                && (self.callers.len() >= options.frame_commands_max
-                    || self.builder.data_len() + size > options.frame_bytes_max)
+        self.is_closed() || self.continuation.is_some() || self.is_full(size, options)
+    }
+
+    /// Whether no command may be added, however small.
+    pub(super) fn is_closed(&self) -> bool {
+        self.atomic || self.precedes_voucher || self.is_piece()
+    }
+
+    pub(super) fn is_full(&self, size: usize, options: &Options) -> bool {
+        !self.callers.is_empty()
+            && (self.callers.len() >= options.frame_commands_max
+                || self.builder.data_len() + size > options.frame_bytes_max)
     }
 
     pub(super) fn push(&mut self, sequence: Sequence, fields: &WireFields<'_>, caller: Caller) {
@@ -62,6 +76,7 @@ impl StagedBatch {
     pub(super) fn clear(&mut self) {
         self.builder.clear();
         self.callers.clear();
+        self.continuation = None;
         (self.atomic, self.awaits_earlier_writes, self.precedes_voucher) = (false, false, false);
     }
 }
@@ -92,6 +107,7 @@ pub(super) struct Batch {
     pub(super) may_have_executed: bool,
     /// Whether unsent writes must wait for this frame, and be rerouted as well if any command in it is rerouted.
     pub(super) blocks_staged_writes: bool,
+    pub(super) continuation: Option<Continuation>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

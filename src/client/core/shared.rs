@@ -29,6 +29,8 @@ pub(super) struct SharedState {
     pub(super) waits_while_busy: bool,
     /// Whether to flag the writes in a frame that depend on the write before them, so that the group keeps their order.
     pub(super) flags_chained_writes: bool,
+    /// The number of reads in a frame from which on a speculative one begins another frame.
+    pub(super) speculative_frame_reads_max: usize,
     /// The gateway that this client belongs to, if any.
     pub(super) session_owner: Option<SessionOwner>,
     /// The unsent frames that ask the gateway's own node for vouchers; `None` if the driver does not pass them on.
@@ -117,6 +119,7 @@ impl SharedState {
             options,
             waits_while_busy: false,
             flags_chained_writes: true,
+            speculative_frame_reads_max: usize::MAX,
             session_owner: None,
             voucher_requests: None,
             relay_route: None,

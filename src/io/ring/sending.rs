@@ -14,6 +14,10 @@ use super::sockets::Token;
 /// The most bytes of unread replies before a native client is closed.
 const UNSENT_BYTES_MAX: usize = 16 << 20;
 
+/// A gateway's connection may buffer as much as for this many cores, even on a smaller node. Its ordinary frames of reads
+/// and those of a long pipeline may all turn out full.
+const GATEWAY_CORES_MIN: usize = 4;
+
 impl Core {
     pub(super) fn send(&mut self, token: Token, bytes: Vec<u8>) {
         self.update_socket_output(token, |socket| socket.send(bytes));
@@ -87,8 +91,11 @@ impl Core {
             (Role::Client, _) if backlog > UNSENT_BYTES_MAX => {
                 // A connection from another node's gateway may buffer more unsent bytes, since it carries all cores'
                 // replies.
-                let cores =
-                    if socket.fd_reservation.is_none() { self.mesh.core_count() } else { 1 };
+                let cores = if socket.fd_reservation.is_none() {
+                    self.mesh.core_count().max(GATEWAY_CORES_MIN)
+                } else {
+                    1
+                };
                 if backlog > UNSENT_BYTES_MAX * cores {
                     return self.close(token, &CloseReason::TooSlow(backlog));
                 }

@@ -33,7 +33,7 @@ pub(super) struct AnswerClassifier<'a> {
     batch: &'a Batch,
     /// Whether the batch's previous read has no result yet. Reads that must follow it are then resent too, because
     /// their results could otherwise be older than the one it finally gets.
-    previous_read_pending: bool,
+    pub(super) previous_read_pending: bool,
     /// If a read found its key locked: the ID of the sequence of commands that it must stay in order with. The later
     /// reads of that sequence are resent, so that they do not overtake it.
     locked_order_stream: Option<u64>,

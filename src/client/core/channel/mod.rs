@@ -12,6 +12,7 @@
 
 mod blocking_retry;
 mod classifier;
+mod continuations;
 mod lanes;
 mod leader_probe;
 mod leader_switch;
@@ -168,8 +169,14 @@ impl Channel {
         caller: Caller,
         shared: &mut SharedState,
     ) {
-        if caller.role == CommandRole::Piece {
-            return self.stage_piece(&commands[0], caller, shared);
+        match caller.role {
+            CommandRole::Piece => return self.stage_piece(&commands[0], caller, shared),
+            CommandRole::Speculative
+                if self.try_stage_speculative(&commands[0], caller, shared) =>
+            {
+                return;
+            }
+            _ => {}
         }
         let read = commands[0].is_read();
         let atomic = commands.len() > 1;
@@ -210,14 +217,18 @@ impl Channel {
         &mut self,
         command: &WireFields<'_>,
         caller: Caller,
-        shared: &SharedState,
+        shared: &mut SharedState,
     ) -> bool {
         let queue =
             if command.is_read() { &mut self.staged_reads } else { &mut self.staged_writes };
         let Some(staged) = queue.back_mut() else { return false };
-        if staged.callers.last().is_none_or(|last| last.submit_order + 1 != caller.submit_order)
-            || staged.lacks_space_for(command.size(), &shared.options)
-        {
+        if staged.callers.last().is_none_or(|last| last.submit_order + 1 != caller.submit_order) {
+            return false;
+        }
+        if caller.role == CommandRole::Speculative {
+            return self.try_stage_speculative(command, caller, shared);
+        }
+        if staged.lacks_space_for(command.size(), &shared.options) {
             return false;
         }
         if command.is_read() {
@@ -386,7 +397,7 @@ impl Channel {
         let session_sequence = session.map(|(session, _)| (session, staged.first_sequence));
         let spare = shared.spare_callers.pop().unwrap_or_default();
         let callers = std::mem::replace(&mut staged.callers, spare);
-        let StagedBatch { deadline, atomic, .. } = staged;
+        let StagedBatch { deadline, atomic, continuation, .. } = staged;
         shared.recycle_staged_batch(staged);
         let blocks_staged_writes = session_sequence.is_some()
             && self.staged_writes.front().is_some_and(|next| next.awaits_earlier_writes);
@@ -400,6 +411,7 @@ impl Channel {
             atomic,
             may_have_executed: false,
             blocks_staged_writes,
+            continuation,
         };
         send_batch(&mut batch, self.index_in_channels, link, shared);
         self.in_flight.push_back(batch);
@@ -424,9 +436,10 @@ impl Channel {
         sealed.chain(staged).flatten().any(|it| it.ticket == ticket)
     }
 
-    /// Counts the unanswered frames of writes, or of reads, other than pieces.
+    /// Counts the unanswered frames of writes, or of reads, other than pieces and continuations.
     fn count_in_flight(&self, writes: bool) -> usize {
-        let frames = self.in_flight.iter().filter(|batch| !is_piece(&batch.callers));
+        let frames =
+            self.in_flight.iter().filter(|it| !is_piece(&it.callers) && it.continuation.is_none());
         frames.filter(|batch| batch.session_sequence.is_some() == writes).count()
     }
 

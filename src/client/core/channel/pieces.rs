@@ -50,7 +50,9 @@ impl Channel {
     pub(super) fn may_send_staged(&self, writes: bool, shared: &SharedState) -> bool {
         let queue = if writes { &self.staged_writes } else { &self.staged_reads };
         queue.front().is_some_and(|first| {
-            first.is_piece() || self.count_in_flight(writes) < shared.options.frames_in_flight_max
+            first.is_piece()
+                || first.continuation.is_some()
+                || self.count_in_flight(writes) < shared.options.frames_in_flight_max
         })
     }
 }

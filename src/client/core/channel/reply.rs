@@ -200,7 +200,11 @@ impl Channel {
         }
         let batch = self.in_flight.remove(at).expect("found by the caller");
         self.failure_count = 0;
-        let (mut has_retries, mut offset) = (false, 0);
+        if batch.continuation.is_some_and(|it| !it.is_in_order(reply)) {
+            fail_batch(batch, Outcome::Rejected(Rejection::Aborted), shared);
+            return Ok(());
+        }
+        let (mut has_retries, mut has_transfers, mut offset) = (false, false, 0);
         let evidence = batch.command_identities();
         let (mut commands, mut classifier) = (Vec::new(), AnswerClassifier::new(&batch));
         let answers = batch.callers.iter().zip(evidence).zip(reply.answers());
@@ -216,6 +220,7 @@ impl Channel {
                     transfer_step_outcome(&batch, &mut commands, at, &verdict, row, value, evidence)
             {
                 shared.completions.internal_outcomes.push(step);
+                has_transfers = true;
                 continue;
             }
             complete_command(caller.ticket, evidence, &verdict, row.number, value, range, shared);
@@ -226,6 +231,8 @@ impl Channel {
                 // Reroute the staged writes too, so that they still execute after the resubmitted commands.
                 self.reroute_staged_writes(shared);
             }
+        } else if !has_transfers && !classifier.previous_read_pending {
+            self.admit_continuation(at, reply);
         }
         shared.recycle_batch(batch.frame, batch.callers);
         Ok(())
@@ -343,6 +350,7 @@ impl Channel {
             return was_called;
         }
         self.abandon_requests(link);
+        self.abort_lost_continuations(shared);
         if self.link == Some(link) {
             self.fail_over(shared);
         }

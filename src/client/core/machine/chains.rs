@@ -3,8 +3,9 @@
 //! A command may *follow* the one that was submitted before it. A group stops such a chain at the first command that it
 //! cannot run now (`schema/across.md`); for reads, the client stops the chain itself.
 //!
-//! **Invariant:** a follower is sent only right behind its predecessor, in the same frame. Otherwise it is *parked*,
-//! with the rest of its chain. Only the caller knows when the predecessor has ended, so the caller resumes them.
+//! **Invariant:** a follower is sent only right behind its predecessor, in the same frame or its continuation.
+//! Otherwise it is *parked*, with the rest of its chain. Only the caller knows when the predecessor has ended, so the
+//! caller resumes them.
 
 use sunstar_base::{Slot, Time};
 use sunstar_wire::client::OperationKind;
@@ -29,6 +30,11 @@ impl Core {
     pub const fn speculate(&mut self, speculates: bool) {
         self.submitted_role =
             if speculates { CommandRole::Speculative } else { CommandRole::Ordinary };
+    }
+
+    /// Makes a speculative read begin another frame once the last has `reads_max` reads. The reads keep their order.
+    pub fn split_speculative_frames(&mut self, reads_max: Option<usize>) {
+        self.shared.speculative_frame_reads_max = reads_max.unwrap_or(usize::MAX);
     }
 
     /// Ends the current sequence of commands that keep their order by sharing a frame. A command that tries to continue
@@ -71,7 +77,7 @@ impl Core {
     #[inline]
     pub(super) fn chain_or_park(&mut self, slot: Slot, command: &WireFields<'_>, caller: Caller) {
         let channel = self.channel_for_slot(slot).map(|position| &mut self.channels[position]);
-        if channel.is_some_and(|it| it.try_stage_chained(command, caller, &self.shared)) {
+        if channel.is_some_and(|it| it.try_stage_chained(command, caller, &mut self.shared)) {
             return;
         }
         if caller.role == CommandRole::Speculative {

@@ -63,3 +63,22 @@ fn a_write_whose_reply_is_left_out_is_not_sent_again() {
         assert_eq!(number.cast_unsigned(), ticket + 1);
     }
 }
+
+#[test]
+fn a_continuation_is_aborted_unless_its_predecessor_was_answered_first() {
+    for is_refused in [false, true] {
+        let mut world = World::with_gateway(1, 0, Options::default());
+        world.execute(0, APPEND);
+        world.cluster.faults.refused = if is_refused { 50 } else { 0 };
+        world.core.split_speculative_frames(Some(1));
+        world.core.speculate(true);
+        for ticket in 1..=20 {
+            let read = (Command::Get { key: b"k" }, None);
+            world.core.submit_with_tail(world.now, ticket, read, None).expect("a valid command");
+        }
+        world.await_outcomes(21);
+        let aborted: Vec<_> =
+            world.outcomes.values().map(|it| *it == Rejected(Rejection::Aborted)).collect();
+        assert!(aborted.is_sorted() && aborted[20] == is_refused, "{aborted:?}");
+    }
+}
