@@ -3,6 +3,7 @@
 mod budgets;
 mod bulk;
 mod long_values;
+mod pipelines;
 mod reads;
 
 use sunstar::base::{GroupId, Micros, NodeId};

@@ -22,6 +22,7 @@ mod pop_reply;
 mod prefetch;
 mod pushes;
 mod queue;
+mod read_window;
 mod registry;
 mod replies;
 mod speculation;
@@ -52,7 +53,7 @@ pub(crate) use queue::{
 pub(crate) use registry::Connections;
 pub(crate) use replies::ReplyMode;
 pub use replies::UNREAD_MAX;
-pub(crate) use speculation::Speculation;
+pub(crate) use speculation::SpeculationLoad;
 pub(crate) use state::Connection;
 pub(crate) use subscriber::Subscriber;
 pub(crate) use tracking::{

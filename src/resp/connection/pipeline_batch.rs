@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use sunstar_base::Slot;
+use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::Completion;
 use sunstar_placement::ShardMap;
 
@@ -11,8 +11,9 @@ use super::logged_reads::ReadsViaLogPolicy;
 use super::pacing::ClosedLoopDetector;
 use super::pending::{DeferredPublish, Pending};
 use super::queue::{CommandQueue, IN_FLIGHT_COMMANDS_MAX, QueueReason};
+use super::read_window::{REPLY_BYTES_TARGET, ReadWindow};
 use super::replies::Replies;
-use super::speculation::{SPECULATIVE_READS_MAX, Speculation};
+use super::speculation::{SPECULATIVE_READS_MAX, Speculation, SpeculationLoad, WIDE_READS_MAX};
 use crate::plan::{
     AccessMode, AccessSet, BatchRouting, CommitSharing, OneGroupCallKind, PipelineOrderScope, Plan,
     Route, SlotAccess, Traits,
@@ -27,9 +28,6 @@ const FIRST_BATCH_READS_MAX: usize = 16;
 /// The maximum reads in any pipelined batch, without speculative ones. Large values may follow small ones, and all replies
 /// are in memory at once.
 const BATCH_READS_MAX: usize = 128;
-
-/// The target size in bytes of a pipelined batch's replies, as estimated from the previous batch.
-const REPLY_BYTES_TARGET: usize = 1 << 20;
 
 /// The most groups that a batch with speculative reads may use. Each may answer with a full frame, and together they must
 /// not exceed what `BATCH_READS_MAX` large values take.
@@ -69,8 +67,10 @@ pub(crate) struct PipelineBatch {
     writes_max: usize,
     /// The batch's speculative reads. Once this is set, no other command is added.
     pub(crate) speculation: Option<Box<Speculation>>,
-    /// How many replies of the last reads' mean size make up `REPLY_BYTES_TARGET`. Zero before the first read.
-    fitting_read_count: usize,
+    /// The mean size of the last reads' replies. Its first value leaves no room for speculative reads.
+    mean_reply_bytes: usize,
+    /// `None` until a batch is full of reads, and again after some were abandoned.
+    read_window: Option<Box<ReadWindow>>,
     /// The current limit on speculative reads. It falls when some are abandoned, so that little work is wasted.
     speculative_reads_max: usize,
 }
@@ -96,7 +96,8 @@ impl Default for PipelineBatch {
             reads_max: FIRST_BATCH_READS_MAX,
             writes_max: FIRST_BATCH_WRITES_MAX,
             speculation: None,
-            fitting_read_count: 0,
+            mean_reply_bytes: REPLY_BYTES_TARGET / FIRST_BATCH_READS_MAX,
+            read_window: None,
             speculative_reads_max: SPECULATIVE_READS_MAX,
         }
     }
@@ -181,21 +182,43 @@ impl PipelineBatch {
         joins.then_some(plan)
     }
 
-    /// Returns how many speculative reads may follow: none unless the batch is full, and has only reads.
-    pub(crate) fn speculation_room(&self, cluster_group_count: usize) -> usize {
+    /// Whether speculative reads may follow: the batch is full, and has only reads.
+    pub(crate) fn may_speculate(&self, cluster_group_count: usize) -> bool {
         let reads = self.used_slots.command_count(AccessMode::Read);
         let has_one_group = self.routing == BatchRouting::SendImmediately
             && self.order_scope != PipelineOrderScope::None;
         let has_few_groups = has_one_group || cluster_group_count <= SPECULATION_GROUPS_MAX;
-        if reads != self.in_flight || reads < self.reads_max || !has_few_groups {
-            return 0;
+        reads == self.in_flight && reads >= self.reads_max && has_few_groups
+    }
+
+    /// Makes further reads speculative, and returns how many may follow. `bytes_max` limits the window.
+    pub(crate) fn begin_speculation(
+        &mut self,
+        now: Time,
+        core_load: Rc<SpeculationLoad>,
+        bytes_max: usize,
+    ) -> (usize, &Speculation) {
+        let bytes = self.read_window.get_or_insert_default().begin_batch(now).min(bytes_max);
+        let speculation = Speculation::new(core_load, bytes, self.mean_reply_bytes);
+        if let Some(queue) = &mut self.queue {
+            queue.wide_frame_reads_max = speculation.frame_reads_max();
         }
-        self.fitting_read_count.saturating_sub(reads).min(self.speculative_reads_max)
+        let room = speculation.room(self.in_flight).min(self.speculative_reads_max);
+        (room, self.speculation.insert(Box::new(speculation)))
+    }
+
+    /// Adapts the window of reads to the batch that has just ended.
+    #[inline]
+    pub(crate) fn adapt_read_window(&mut self, now: Time, command_timeout: Micros) {
+        if let Some(window) = &mut self.read_window {
+            window.end_batch(now, self.reply_bytes, command_timeout);
+        }
     }
 
     /// Whether the batch's replies are still near their target size. The margin spares reads whose sizes merely vary.
-    pub(super) const fn has_room_for_speculative_reply(&self, replies: &Replies) -> bool {
-        self.reply_bytes + replies.queued_bytes < 2 * REPLY_BYTES_TARGET
+    pub(super) fn has_room_for_speculative_reply(&self, replies: &Replies) -> bool {
+        let bytes = self.reply_bytes + replies.queued_bytes;
+        self.speculation.as_ref().is_some_and(|it| bytes < 2 * it.target_bytes)
     }
 
     /// If a command must wait because those in flight went to another group, assumes that the connection's next batch
@@ -370,10 +393,10 @@ impl PipelineBatch {
             let passed = if abandoned_count == 0 {
                 self.speculative_reads_max
             } else {
+                self.read_window = None;
                 count.saturating_sub(abandoned_count)
             };
-            self.speculative_reads_max =
-                (2 * passed).clamp(FIRST_BATCH_READS_MAX, SPECULATIVE_READS_MAX);
+            self.speculative_reads_max = (2 * passed).clamp(FIRST_BATCH_READS_MAX, WIDE_READS_MAX);
         }
         let count =
             if reads == 0 { self.used_slots.command_count(AccessMode::Write) } else { reads };
@@ -381,7 +404,7 @@ impl PipelineBatch {
         let fits = REPLY_BYTES_TARGET / mean.max(1);
         if reads > 0 {
             self.reads_max = (self.reads_max * 2).min(fits).clamp(1, BATCH_READS_MAX);
-            self.fitting_read_count = fits;
+            self.mean_reply_bytes = mean.max(1);
         }
         if reads == 0 || self.used_slots.command_count(AccessMode::ReadViaLog) > 0 {
             self.writes_max = (self.writes_max * 2).min(fits).clamp(1, IN_FLIGHT_COMMANDS_MAX);

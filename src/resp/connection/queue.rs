@@ -51,6 +51,8 @@ pub(crate) struct CommandQueue {
     needed_key_locks: Vec<KeyLock>,
     /// The maximum number of commands to send in the next round.
     send_window: usize,
+    /// How many reads share a frame, until the first round of a wide batch (`speculation.rs`). That round sends them all.
+    pub(crate) wide_frame_reads_max: Option<usize>,
     /// When commands were last sent from this queue.
     last_sent_at: Time,
     /// The number of commands attempted in the last send round; `unexecuted_count` counts those that did not run.
@@ -89,6 +91,7 @@ impl Default for CommandQueue {
             calls: Vec::new(),
             needed_key_locks: Vec::new(),
             send_window: IN_FLIGHT_COMMANDS_MAX,
+            wide_frame_reads_max: None,
             last_sent_at: Time(0),
             last_round_attempt_count: 0,
             unexecuted_count: 0,
@@ -174,7 +177,9 @@ impl CommandQueue {
     pub(crate) fn sendable_commands(&mut self) -> &[QueuedCommand] {
         let commands = self.commands.make_contiguous();
         let end = commands.first().map_or(0, |first| first.call_range.start) + SEND_WINDOW_BYTES;
-        &commands[..commands.partition_point(|it| it.call_range.start < end).min(self.send_window)]
+        let count_max =
+            if self.wide_frame_reads_max.is_some() { usize::MAX } else { self.send_window };
+        &commands[..commands.partition_point(|it| it.call_range.start < end).min(count_max)]
     }
 
     pub(crate) const fn begin_send_round(&mut self, now: Time) {

@@ -126,6 +126,9 @@ impl Context {
             // Otherwise the gateway would learn only after a second that the command has blocked.
             self.calls.client.hurry(blocking.request_ticket as u64, true);
         }
+        if state.batch.speculation.as_ref().is_some_and(|it| ahead < it.read_ahead_bytes()) {
+            return false;
+        }
         if !state.replies.is_full || state.auth.login.is_none() {
             return state.is_waiting() || !state.input.backlog.is_empty();
         }

@@ -24,6 +24,9 @@ const UNAUTHENTICATED_OUTPUT_MAX: usize = 16 << 10;
 const LOGIN_TIMED_OUT: DropReason = DropReason::Other("it did not authenticate in time");
 const IDLE_TIMED_OUT: DropReason = DropReason::Other("it said nothing for too long (timeout)");
 
+/// Windows of reads narrow as a core's use of the memory budget nears this, as when clients leave their replies unread.
+const READ_WINDOW_MEMORY_MAX: usize = 96 << 20;
+
 impl Context {
     /// Whether `maxclients` allows another client, given the number of clients `elsewhere`, on the node's other cores.
     pub(crate) fn can_accept_client(&self, elsewhere: usize) -> bool {
@@ -47,6 +50,19 @@ impl Context {
             output_limit_parameters(state).map(|it| self.stats.node_parameters.get_u64(it));
         let limit = usize::try_from(hard.max(soft)).unwrap_or(usize::MAX);
         if limit == 0 { UNREAD_MAX } else { UNREAD_MAX.max(limit.saturating_add(1)) }
+    }
+
+    /// Returns the widest window of reads that memory allows a client, whose replies may all stay unread.
+    pub(crate) fn read_window_bytes_max(&self, state: &Connection) -> usize {
+        let [hard, ..] = output_limit_parameters(state);
+        let share = self.budget.available_bytes() / usize::from(self.settings.core_count);
+        let free = share.min(READ_WINDOW_MEMORY_MAX.saturating_sub(self.budget.used()));
+        let limit = match self.stats.node_parameters.get_usize(hard) {
+            0 => free,
+            hard => free.min(hard),
+        };
+        // A batch may take twice its target, and begins before the client has read all of the last one.
+        limit / 3
     }
 
     /// Records how many bytes of a client's output the socket has not accepted yet.

@@ -69,6 +69,7 @@ impl Context {
             return self.outbox.awaiting_invalidations.push(connection);
         }
         if is_idle {
+            state.batch.adapt_read_window(self.now, self.settings.command_timeout);
             state.maybe_release_pushes();
             state.invalidate_stale_keys();
         }

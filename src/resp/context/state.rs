@@ -1,6 +1,5 @@
 //! The gateway's shared state, and helpers that reject commands.
 
-use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -13,7 +12,7 @@ use super::availability::NodeAvailability;
 use super::calls::EmbeddedClient;
 use super::messages::{Message, MessageBody, Pause};
 use super::output::{Outbox, Output};
-use crate::connection::{CHUNK_BYTES, Connection, Connections};
+use crate::connection::{CHUNK_BYTES, Connection, Connections, SpeculationLoad};
 use crate::node::{Listeners, Outages, Parameter, RedisMode, Settings, TopologyView};
 use crate::plan::Steps;
 use crate::protocol::{MemoryBudget, Verdict};
@@ -73,8 +72,7 @@ pub(crate) struct FlowControl {
     pub(crate) memory_short_until: Time,
     /// Whether another core reports a shortage of the memory budget.
     pub(crate) other_core_lacks_memory: bool,
-    /// The speculative reads of all connections. Each `Speculation` adds its own until it is dropped.
-    pub(crate) speculative_read_count: Rc<Cell<usize>>,
+    pub(crate) speculation_load: Rc<SpeculationLoad>,
 }
 
 impl FlowControl {

@@ -275,7 +275,8 @@ impl Gateway {
     fn needs_chunking(&self, connection: ConnectionId) -> bool {
         let state = self.cx.connections.get(connection).expect("the caller found it");
         let bytes = state.replies.out.len();
-        let is_ahead = self.cx.is_client_stuck(state) && !state.receives_pushes();
+        let is_wide = state.batch.speculation.as_ref().is_some_and(|it| it.is_wide());
+        let is_ahead = (is_wide || self.cx.is_client_stuck(state)) && !state.receives_pushes();
         !state.replies.chunked_output.is_empty()
             || (bytes > SEND_BYTES_MAX || is_ahead && bytes > 0)
                 && bytes <= self.cx.budget.available_bytes()

@@ -4,11 +4,11 @@ use sunstar_commands::Command;
 use sunstar_wire::resp::{ParseStep, RequestParser};
 
 use crate::commands::{ExecutionMode, execution_mode};
-use crate::connection::{Connection, READ_AHEAD_MAX, ReplyMode, Speculation};
+use crate::connection::{Connection, READ_AHEAD_MAX, ReplyMode};
 use crate::gateway::Gateway;
 use crate::protocol::{Args, IN_PLACE_PARSER_LIMITS, Verdict};
 
-/// The most bytes of a batch's speculative reads. They fit one frame, and a copy of them is kept.
+/// The most bytes of a batch's speculative reads, unless it reads further ahead. A copy of them is kept.
 const COMMAND_BYTES_MAX: usize = 4 * READ_AHEAD_MAX;
 
 impl Gateway {
@@ -21,20 +21,21 @@ impl Gateway {
     ) -> usize {
         let group_count =
             if self.cx.is_single_group { 1 } else { self.cx.topology.map.groups.len() };
-        let room = state.batch.speculation_room(group_count);
         // An abandoned read is executed again, so executing it must change nothing, and no monitor may show it.
         let is_repeatable = state.tracking.is_none()
             && state.multi.queued.is_none()
             && state.replies.client_reply_mode == ReplyMode::On
             && !self.monitors.is_active();
-        if room == 0 || !is_repeatable {
+        if !state.batch.may_speculate(group_count) || !is_repeatable {
             return 0;
         }
-        let speculation = Speculation::new(self.cx.flow_control.speculative_read_count.clone());
-        let room = room.min(speculation.room());
-        state.batch.speculation = Some(Box::new(speculation));
+        let core_load = self.cx.flow_control.speculation_load.clone();
+        let bytes_max = self.cx.read_window_bytes_max(state);
+        let (room, speculation) = state.batch.begin_speculation(self.cx.now, core_load, bytes_max);
+        self.cx.calls.client.split_speculative_frames(speculation.frame_reads_max());
         self.cx.calls.client.speculate(true);
-        let bytes = &bytes[..bytes.len().min(COMMAND_BYTES_MAX)];
+        let bytes =
+            &bytes[..bytes.len().min(COMMAND_BYTES_MAX.max(speculation.read_ahead_bytes()))];
         let (mut parser, mut taken, mut count) = (RequestParser::default(), 0, 0);
         while count < room
             && let Ok(ParseStep::Command(length)) =
@@ -52,7 +53,7 @@ impl Gateway {
         }
         self.cx.calls.client.speculate(false);
         let speculation = state.batch.speculation.as_mut().expect("the batch is in flight");
-        speculation.record_reads(count, &bytes[..taken]);
+        speculation.record_reads(count, &bytes[..taken], state.batch.in_flight);
         taken
     }
 }

@@ -125,9 +125,54 @@ fn connections_share_a_limit_on_speculative_reads() {
     for client in clients {
         env.gateway.on_input(client, "GET k\r\n".repeat(5_000).as_bytes(), env.now);
     }
-    assert_eq!(env.gateway.cx.flow_control.speculative_read_count.get(), 8_192);
+    assert_eq!(env.gateway.cx.flow_control.speculation_load.count.get(), 8_192);
     env.gateway.on_close(clients[0]);
     env.run_until_idle();
-    assert_eq!(env.gateway.cx.flow_control.speculative_read_count.get(), 0);
+    assert_eq!(env.gateway.cx.flow_control.speculation_load.count.get(), 0);
     assert!(env.take_replies(clients[3]) == "$-1\r\n".repeat(5_000));
+}
+
+/// Sends a pipeline whose first batch takes 80 ms. Returns the size of that batch, and whether the socket is read meanwhile.
+fn send_slowly(env: &mut Harness, client: ConnectionId, pipeline: &str) -> (usize, bool) {
+    env.gateway.on_input(client, pipeline.as_bytes(), env.now);
+    let state = env.gateway.cx.connections.get(client).expect("it is open");
+    let result = (state.batch.in_flight, !state.input.is_paused);
+    env.advance_millis(80);
+    result
+}
+
+/// Connects a client, and opens its window of reads as far as it goes. `GET k` then returns half a MiB.
+fn distant_reader(env: &mut Harness, id: u64) -> ConnectionId {
+    let client = env.connect(id);
+    env.send(client, &encode(&["SET", "k", &"v".repeat(MIB / 2 - 16)]));
+    // No second batch may be full: it would take no time, and close the window.
+    for count in [1, 3, 5, 14] {
+        send_slowly(env, client, &"GET k\r\n".repeat(count));
+        env.take_replies(client);
+    }
+    client
+}
+
+#[test]
+fn connections_share_the_widest_window_of_reads() {
+    let (mut env, _) = Harness::with_client();
+    let [first, second] = [2, 3].map(|id| distant_reader(&mut env, id));
+    let pipeline = "GET k\r\n".repeat(31) + &"PING\r\n".repeat(20_000);
+    assert_eq!(send_slowly(&mut env, first, &pipeline), (30, true));
+    env.gateway.on_input(first, pipeline.as_bytes(), env.now);
+    assert_eq!(send_slowly(&mut env, second, &pipeline), (2, false));
+}
+
+#[test]
+fn unread_replies_narrow_the_windows_of_reads() {
+    let (mut env, _) = Harness::with_client();
+    let mut counts = Vec::new();
+    for id in 2..16 {
+        let client = distant_reader(&mut env, id);
+        env.unread_bytes.insert(client, 0);
+        counts.push(send_slowly(&mut env, client, &"GET k\r\n".repeat(100)).0);
+        assert!(env.unread_bytes[&client] < 3 * MIB);
+    }
+    assert!(counts[0] == 30 && counts[13] <= 4, "{counts:?}");
+    assert!(env.closed.is_empty() && env.gateway.cx.budget.used() < 96 * MIB);
 }

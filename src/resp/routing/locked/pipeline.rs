@@ -129,6 +129,7 @@ impl Pipeline {
     ) {
         let head = Kind::Age.head();
         queue.begin_send_round(cx.now);
+        cx.calls.client.split_speculative_frames(queue.wide_frame_reads_max.take());
         (self.sent_read_count, self.in_flight) = (count, count);
         for (at, command) in queue.iter().take(count).enumerate() {
             let group = cx.topology.group_of(command.slot);
@@ -171,6 +172,7 @@ impl Pipeline {
         skips_log: impl Fn(&QueuedCommand) -> bool,
     ) {
         queue.begin_send_round(cx.now);
+        cx.calls.client.split_speculative_frames(queue.wide_frame_reads_max.take());
         self.in_flight = count;
         self.sent_commands.reserve(count);
         for at in 0..count {
