@@ -320,6 +320,8 @@ rules! {
             previews_changes,
             /// Whether every gateway holds back a publisher's reply by the delivery notes that come with it.
             reads_delivery_notes,
+            /// Whether a transaction that locks slot ranges can give way to all blocked clients that have a key reserved.
+            yields_ranges_to_waiters,
         }
     }
 }

@@ -49,8 +49,8 @@ impl TxnStep {
     }
 
     pub(crate) fn yields_to_waiters(&self, rules: Rules) -> bool {
-        // Like any rule of cluster version 8, this one implies that all replicas know the flag.
-        rules.reads_delivery_notes() && self.params.is_some_and(|params| params.yields_to_waiters)
+        rules.yields_ranges_to_waiters()
+            && self.params.is_some_and(|params| params.yields_to_waiters)
     }
 
     pub(crate) fn queue_position(&self, space: &Keyspace<'_>) -> QueuePosition {
