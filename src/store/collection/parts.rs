@@ -100,7 +100,10 @@ impl ValueFormat {
 
     /// Returns whether this part of a full copy builds on all earlier parts of its value, and not only on the first.
     pub(crate) fn builds_on_earlier_parts(self, value: &[u8]) -> bool {
-        self == Self::NextPart(Kind::Stream) || self.needs_cluster_version_4(value)
+        self == Self::NextPart(Kind::Stream)
+            || self.needs_cluster_version_4(value)
+            // A hash with only expired fields is removed, even if another field is half loaded.
+            || self == Self::NextPart(Kind::Hash) && has_deadlines(value)
     }
 
     /// Returns whether the value has a long string or chunked items, which need cluster version 4.

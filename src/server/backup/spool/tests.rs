@@ -200,6 +200,21 @@ fn the_parts_of_a_collection_await_only_its_first() {
 }
 
 #[test]
+fn fields_that_may_have_expired_overtake_no_long_field() {
+    let mut machine = Machine::with_version(ClusterVersion::NEWEST, GroupId(1), &SlotSet::full());
+    run_command(&mut machine, "HSET a long *1100000");
+    for field in 0..500 {
+        run_command(&mut machine, &format!("HSET a {field} *20"));
+        run_command(&mut machine, &format!("HPEXPIRE a 5 FIELDS 1 {field}"));
+    }
+    let source = machine.slot_content(slot()).piece_source(300);
+    let streamed = StreamingSlotExport::from_pieces(slot(), &source).unwrap();
+    for piece in streamed.restore_pieces(7, None, 300).map(Result::unwrap) {
+        assert_eq!(piece.awaited, 0..piece.sequence);
+    }
+}
+
+#[test]
 fn the_hash_of_a_restored_slot_counts_a_marker_and_not_the_key_that_it_replaces() {
     let mut machine = populated_machine();
     let source = machine.slot_content(slot()).piece_source(3_000);
