@@ -130,3 +130,19 @@ fn a_wide_batch_survives_the_crash_of_its_leader() {
         assert_eq!(await_value(&mut bench, client).len(), bytes);
     }
 }
+
+#[test]
+fn the_long_replies_of_abandoned_reads_are_freed() {
+    let mut bench = distant(ClusterSpec::for_measuring(1));
+    let client = bench.connect(FOLLOWER);
+    store(&mut bench, client, "large", MIB / 2);
+    store(&mut bench, client, "long", 4 * MIB);
+    let reads = [vec!["large"; 30], vec!["long"; 10]].concat();
+    let reads: Vec<_> = reads.into_iter().map(|key| ["GETRANGE", key, "0", "-1"]).collect();
+    bench.send(client, &reads.iter().map(|read| &read[..]).collect::<Vec<_>>());
+    for _ in &reads {
+        await_value(&mut bench, client);
+    }
+    bench.run_for(Micros::from_secs(1));
+    assert!(bench.reactors_of(LEADER).all(|it| it.count_read_buffer_replicas() == 0));
+}

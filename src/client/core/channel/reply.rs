@@ -8,7 +8,7 @@ use sunstar_wire::client::{Answer, Outcome as Fate, ReplyView, Status};
 use sunstar_wire::retries::Repeat;
 
 use super::classifier::{AnswerClassifier, AnswerVerdict};
-use super::transfer_replies::{may_need_download, transfer_step_outcome};
+use super::transfer_replies::{drop_long_reply, may_need_download, transfer_step_outcome};
 use super::{Channel, SessionState, TRIES_PER_MEMBER};
 use crate::api::{Doubt, Evidence, Outcome, Place, Rejection};
 use crate::core::batch::{Batch, BatchState, decode_commands};
@@ -201,6 +201,11 @@ impl Channel {
         let batch = self.in_flight.remove(at).expect("found by the caller");
         self.failure_count = 0;
         if batch.continuation.is_some_and(|it| !it.is_in_order(reply)) {
+            let mut commands = Vec::new();
+            decode_commands(&batch.frame, &batch.callers, &mut commands);
+            for (command, (_, value)) in commands.iter().zip(reply.answers()) {
+                drop_long_reply(command, value, &mut shared.completions);
+            }
             fail_batch(batch, Outcome::Rejected(Rejection::Aborted), shared);
             return Ok(());
         }
@@ -250,6 +255,9 @@ impl Channel {
             let (row, value) = rows.nth(command.len() - 1).expect("one for each command");
             let verdict = classifier.classify(row, value, &command.caller);
             let AnswerVerdict::Resubmit(no_effect) = verdict else { continue };
+            if row.status == Status::Ok {
+                drop_long_reply(&command, value, &mut shared.completions);
+            }
             if command.caller.role == CommandRole::Speculative {
                 shared.completions.reject(command.caller.ticket, Rejection::Aborted);
                 continue;

@@ -5,9 +5,9 @@ use sunstar_base::stage::{CROWDED, Handle};
 use sunstar_wire::client::{Answer, OperationKind, Status};
 
 use super::classifier::AnswerVerdict;
-use crate::api::{Applied, Effect, Evidence, Outcome};
+use crate::api::{Applied, Effect, Evidence, Outcome, Rejection};
 use crate::core::batch::{Batch, decode_commands};
-use crate::core::completions::{InternalOutcome, is_internal_ticket};
+use crate::core::completions::{Completions, IGNORED_TICKET, InternalOutcome, is_internal_ticket};
 use crate::core::unrouted::UnroutedCommand;
 
 /// Returns whether an answer may mean that the reply is too large for a frame. Callers also check the command kind.
@@ -53,4 +53,16 @@ pub(super) fn transfer_step_outcome(
         _ => false,
     };
     is_long.then(|| InternalOutcome { long_reply_command: Some(command.clone()), ..step })
+}
+
+/// Has the group free the long reply, if any, of a read whose answer is dropped. It would crowd out others until it expires.
+pub(super) fn drop_long_reply(command: &UnroutedCommand, value: &[u8], out: &mut Completions) {
+    if command.kind() == OperationKind::Call && Handle::read(value).is_some() {
+        let aborted = Outcome::Rejected(Rejection::Aborted);
+        out.internal_outcomes.push(InternalOutcome {
+            value: value.to_vec(),
+            long_reply_command: Some(command.clone()),
+            ..InternalOutcome::new(IGNORED_TICKET, aborted, Evidence::default())
+        });
+    }
 }

@@ -274,6 +274,11 @@ impl Core {
             let (call, kind) = LongCall::new(&command.fields(), self.transfers.piece_threshold);
             let caller = Caller { ticket: step.ticket, ..command.caller };
             let (id, transfer) = self.new_transfer(caller, call, kind);
+            if step.ticket == IGNORED_TICKET
+                && let Some(handle) = Handle::read(&step.value)
+            {
+                return self.free_reply_on_server(&transfer, handle);
+            }
             if transfer.kind == CommandKind::Get {
                 return self.send_first_step(id, transfer);
             }
