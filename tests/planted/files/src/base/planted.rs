@@ -174,7 +174,7 @@ planted_bugs! {
     FullMemoryRefusesFrames,
     /// A multi-leader group's Raft log discards entries once they are applied, before a snapshot includes them.
     LaneForgetsTooSoon,
-    /// A script's read waits until a group's first lane is as long as all lanes together, or until it is sent again.
+    /// A script's read waits until a group's lane is as long as all lanes together, or until it is sent again.
     ReadAwaitsMergedIndex,
     /// A replica applies entries without commands at its own wall clock, not at the leader's
     /// timestamp.
@@ -340,6 +340,8 @@ planted_bugs! {
     AbandonedReadCounts,
     /// A gateway sends a read with a voucher that it requested before that read arrived.
     VoucherCoversLaterReads,
+    /// A pipeline uses the results of a further frame of reads, although the frame before it has none yet.
+    ContinuationOvertakes,
     /// Reads skip their read-index round if their frame begins with a request for a piece of a long reply.
     ReadPassesAsPiece,
     /// A replica reports a long reply as gone without a read-index round, although it may only lag.

@@ -255,6 +255,7 @@ fn elsewhere(name: &str) -> Option<&'static str> {
         "AbandonedReadCounts" => {
             "takes a pipeline of reads that fills several frames: the client's own tests"
         }
+        "ContinuationOvertakes" => "takes a pipeline of many megabytes: the client's own tests",
         "VoucherCoversLaterReads" => {
             "takes an election while a voucher passes between cores: the client's own tests"
         }
