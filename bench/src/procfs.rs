@@ -1,12 +1,54 @@
 //! What `/proc` says of a process.
 
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::thread;
+use std::time::Duration;
+
 use crate::error::BenchError;
+
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Lowers the peak of a process to its present memory.
 pub(crate) fn reset_peak(pid: u32) -> Result<(), BenchError> {
     // Source: proc_pid_clear_refs(5).
     let path = format!("/proc/{pid}/clear_refs");
     std::fs::write(&path, "5").map_err(BenchError::io(&path))
+}
+
+/// Runs `work`, and returns the most KiB that a process and its children held meanwhile. Shared pages count once.
+pub(crate) fn peak_with_children<T>(
+    pid: u32,
+    work: impl FnOnce() -> Result<T, BenchError>,
+) -> Result<(T, u64), BenchError> {
+    reset_peak(pid)?;
+    thread::scope(|scope| {
+        let (running, ended) = channel::<()>();
+        let sampler = scope.spawn(move || {
+            let mut peak = resident_with_children(pid);
+            while ended.recv_timeout(SAMPLE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                peak = peak.max(resident_with_children(pid));
+            }
+            peak
+        });
+        let result = work()?;
+        drop(running);
+        let sampled = sampler.join().expect("sampling does not panic");
+        Ok((result, sampled.max(counter(pid, "status", "VmHWM")?)))
+    })
+}
+
+/// A process that has just ended counts as nothing.
+fn resident_with_children(pid: u32) -> u64 {
+    counter(pid, "status", "VmRSS").unwrap_or(0) + private_to_children(pid)
+}
+
+fn private_to_children(pid: u32) -> u64 {
+    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries
+        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+        .filter(|&other| counter(other, "status", "PPid").is_ok_and(|it| it == u64::from(pid)))
+        .filter_map(|child| counter(child, "smaps_rollup", "Private_Dirty").ok())
+        .sum()
 }
 
 /// The number after `name` in a file of `/proc/PID`.
@@ -34,5 +76,11 @@ mod tests {
         assert!(counter(pid, "status", "VmHWM").unwrap() > 0);
         assert_eq!(counter(pid, "status", "Tgid").unwrap(), u64::from(pid));
         assert!(counter(pid, "status", "Nothing").is_err());
+    }
+
+    #[test]
+    fn the_pages_of_a_child_count_for_its_parent() {
+        assert!(private_to_children(std::os::unix::process::parent_id()) > 0);
+        assert_eq!(private_to_children(u32::MAX), 0);
     }
 }

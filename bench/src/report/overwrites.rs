@@ -13,7 +13,7 @@ use crate::error::BenchError;
 use crate::figures::{Spread, to_f64};
 use crate::markdown::{figure, range, table};
 use crate::nodes::Shape;
-use crate::procfs::{counter, reset_peak};
+use crate::procfs::{counter, peak_with_children};
 use crate::redis::server::key_count;
 use crate::rig::Rig;
 
@@ -25,7 +25,7 @@ const NAMES: [&str; 6] = [
     "p99, ms",
     "p99.9, ms",
     "Bytes that the leader writes for a client's byte",
-    "Peak memory of the leader without child processes, MiB",
+    "Peak memory of the leader with its child processes, MiB",
     "Restart of all three, s",
 ];
 
@@ -76,16 +76,16 @@ fn overwrite(
     contestant.await_snapshots(rig)?;
 
     let leader = contestant.pids()[contestant.leader()?];
-    // While it is filled, a primary buffers much for its replicas.
-    reset_peak(leader)?;
     let written_before = counter(leader, "io", "write_bytes")?;
-    let Printed { ops, p50_us, p99_us, p999_us, .. } =
-        bench(&format!("--workload=put --rate={RATE} --duration={seconds}s"))?;
-    contestant.check_replicas()?;
-    // A process is charged with its child's writes only when the child has ended.
-    contestant.await_snapshots(rig)?;
+    // The peak leaves out the filling, during which a primary buffers much for its replicas.
+    let (Printed { ops, p50_us, p99_us, p999_us, .. }, peak_kib) =
+        peak_with_children(leader, || {
+            let printed = bench(&format!("--workload=put --rate={RATE} --duration={seconds}s"))?;
+            contestant.check_replicas()?;
+            // A process is charged with its child's writes only when the child has ended.
+            contestant.await_snapshots(rig).map(|()| printed)
+        })?;
     let written = counter(leader, "io", "write_bytes")? - written_before;
-    let peak_kib = counter(leader, "status", "VmHWM")?;
 
     contestant.kill();
     let began = Instant::now();

@@ -16,7 +16,7 @@ from typing import Any
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
-from lab import Client, is_running
+from lab import Client, check, is_running
 from testbed import Cluster, Node
 
 # By name: how many keys one script makes, and how it makes the key `k` from the letter `c`.
@@ -38,13 +38,18 @@ def limited(mebibytes: int) -> Iterator[Path]:
     """A cgroup below this process's, of version 1 or 2."""
     own = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
     root, limit = ("memory", "memory.limit_in_bytes") if "memory" in own else ("", "memory.max")
-    cgroup = Path("/sys/fs/cgroup", root, own[root].lstrip("/"), f"sunstar-{os.getpid()}")
+    cgroup = Path("/sys/fs/cgroup", root, own[root].lstrip("/"), f"sunstar-{os.urandom(4).hex()}")
     cgroup.mkdir()
     try:
         (cgroup / limit).write_text(str(mebibytes << 20))
         yield cgroup
     finally:
         cgroup.rmdir()
+
+
+def entering(cgroup: Path) -> list[str]:
+    """The words before a program that run it in a cgroup."""
+    return ["sh", "-c", 'echo $$ >"$0" && exec "$@"', str(cgroup / "cgroup.procs")]
 
 
 def write(client: Client, shape: str, batch: int, letter: str) -> bool:
@@ -66,7 +71,9 @@ def core(node: Node) -> Any:
 
 def mebibytes(node: Node, field: str) -> int:
     """`VmRSS` or `VmHWM`."""
-    return int(Path(f"/proc/{node.pid}/status").read_text().split(f"{field}:")[1].split()[0]) >> 10
+    status = Path(f"/proc/{node.pid}/status").read_text()
+    check(field in status, f"{node.name} has ended")
+    return int(status.split(f"{field}:")[1].split()[0]) >> 10
 
 
 def measure(cluster: Cluster, shape: str) -> str:
@@ -109,7 +116,7 @@ def main() -> None:
             limited(arguments.limit) as cgroup,
             Cluster(arguments.sunstar, 1, groups=2, resp_forward=True, memory=None, log_segment_bytes=None) as cluster,
         ):
-            cluster[1].wrapper = ["sh", "-c", 'echo $$ >"$0" && exec "$@"', str(cgroup / "cgroup.procs")]
+            cluster[1].wrapper = entering(cgroup)
             print(measure(cluster.serve(), shape), flush=True)
 
 

@@ -59,7 +59,7 @@ pub(crate) const STEPS: &[Step] = &[
 pub(crate) const LONG: &[Step] = &[
     Step::new("troubles", "Each trouble is caused, and must be reported; needs root", troubles),
     Step::new("soak", "An hour of load raises no alert", soak),
-    Step::new("memory", "Every type fills the memory of a cgroup; needs root", memory),
+    Step::new("memory", "Full nodes keep within the RAM of a cgroup; needs root", memory),
     Step::new("coverage", "Coverage-guided fuzzing, a minute for each target", |context| {
         Ok(cmd!(context.shell, "bash tools/fuzz/run").run()?)
     }),
@@ -306,7 +306,8 @@ fn packages(context: &Context) -> Result<()> {
 fn memory(context: &Context) -> Result<()> {
     programs::need_root("a cgroup")?;
     let server = server_for_scripts(context)?;
-    Ok(cmd!(context.shell, "python3 tests/system/limits/memory.py {server}").run()?)
+    cmd!(context.shell, "python3 tests/system/limits/memory.py {server}").run()?;
+    Ok(cmd!(context.shell, "python3 tests/system/limits/ram.py {server}").run()?)
 }
 
 /// The script names the programs that it lacks.
