@@ -13,6 +13,7 @@ use crate::machine::Machine;
 /// A copy-on-write view of all slots of a group. Pass it to [`GarbageQueue`] when it is no longer needed.
 pub struct BackupView {
     applied_index: Index,
+    state_bytes: u64,
     slot_pages: Pages,
     overwritten_sizes: SnapshotRetainedMemory,
 }
@@ -27,7 +28,7 @@ impl Machine {
     pub fn backup_view(&self) -> BackupView {
         let (applied_index, slot_pages) = (self.applied().0, self.tables().snapshot_pages());
         let overwritten_sizes = SnapshotRetainedMemory::default();
-        BackupView { applied_index, slot_pages, overwritten_sizes }
+        BackupView { applied_index, state_bytes: self.bytes(), slot_pages, overwritten_sizes }
     }
 
     /// Moves all keys to the garbage queue before this state is replaced. The machine must not be used afterwards.
@@ -53,6 +54,11 @@ impl BackupView {
     /// Returns the index of the last log entry that the view includes.
     pub const fn applied_index(&self) -> Index {
         self.applied_index
+    }
+
+    /// Returns the size of the state when the view was taken.
+    pub const fn state_bytes(&self) -> u64 {
+        self.state_bytes
     }
 
     /// Slots are grouped into pages for copy-on-write. Returns the index of the page that contains `slot`, which is
@@ -84,6 +90,18 @@ impl BackupView {
             }
         }
         freed
+    }
+
+    /// Drops all slots below `slot`. The backup then sees them as empty.
+    pub fn release_before(&mut self, slot: Slot, garbage: &mut GarbageQueue) {
+        let number = Self::page_index_of_slot(slot);
+        garbage
+            .reclaimer
+            .add_pages(self.slot_pages[..number].iter_mut().map(Option::take).collect());
+        (0..number).for_each(|page| self.overwritten_sizes.set(page, 0));
+        if let Some(page) = &mut self.slot_pages[number] {
+            garbage.reclaimer.add_first_tables(page, slot.position() % PAGE_SLOTS);
+        }
     }
 
     /// Returns the content hash of a slot; 0 if it is empty.
@@ -171,6 +189,75 @@ mod tests {
         assert_eq!(values(&writer), 1);
         writer.call(&[b"DEL", &key(20)]);
         assert!((2..=3).contains(&values(&writer)));
+    }
+
+    #[test]
+    fn image_does_not_retain_the_values_beside_an_overwritten_one() {
+        for size in [200, 240, 500, 1_000, 1_008, 20_464] {
+            let mut writer = TestWriter::new();
+            let write = |it: &mut TestWriter, n: u32| {
+                it.call(&[b"SET", format!("{{one}}{n:11}").as_bytes(), &vec![7; size]]);
+            };
+            (0..90).for_each(|n| write(&mut writer, n));
+            let mut view = writer.0.backup_view();
+            (0..90).step_by(9).for_each(|n| write(&mut writer, n));
+            view.measure_overwritten_bytes(&writer.0, 0..SNAPSHOT_PAGE_COUNT);
+            let values = (view.overwritten_bytes() - 90 * 60) / size as u64;
+            assert!((10..13).contains(&values), "{values} values of {size} bytes");
+        }
+    }
+
+    #[test]
+    fn snapshot_retains_only_what_it_has_yet_to_write() {
+        type Write = fn(&mut TestWriter, u32, u8);
+        let shapes: [Write; 5] = [
+            |it, n, v| it.call(&[b"SET", format!("k{n}").as_bytes(), &[v; 200]]),
+            |it, n, v| it.call(&[b"SET", format!("{{one}}{n}").as_bytes(), &[v; 200]]),
+            |it, n, v| it.call(&[b"HSET", b"hash", &n.to_le_bytes(), &[v; 200]]),
+            |it, n, v| it.call(&[b"ZADD", b"ranks", &[v], format!("{n:200}").as_bytes()]),
+            |it, n, v| it.call(&[b"SETRANGE", b"text", (n * 2_000).to_string().as_bytes(), &[v]]),
+        ];
+        for (shape, write) in shapes.into_iter().enumerate() {
+            let mut writer = TestWriter::new();
+            (0..6_000).for_each(|n| write(&mut writer, n, b'1'));
+            let whole = writer.0.snapshot().next_chunk(16 << 20).expect("there is a state");
+            let (mut snapshot, mut written) = (writer.0.snapshot(), Vec::new());
+            (0..6_000).for_each(|n| write(&mut writer, n, b'2'));
+            while let Some(chunk) = snapshot.next_chunk(whole.len() / 9) {
+                written.extend(chunk);
+                snapshot.measure_overwritten_bytes(&writer.0, 0..SNAPSHOT_PAGE_COUNT);
+                let kept = snapshot.overwritten_bytes() * 100 / writer.0.bytes();
+                let left = (100 - written.len() * 100 / whole.len()) as u64;
+                assert!(kept.abs_diff(left) <= 20, "shape {shape}: {kept} % for {left} %");
+            }
+            assert!(written == whole, "shape {shape}");
+        }
+    }
+
+    #[test]
+    fn a_view_releases_exactly_the_slots_below_a_given_one() {
+        let (mut writer, mut garbage) = (TestWriter::new(), GarbageQueue::default());
+        (0..5_000_u32).for_each(|n| writer.call(&[b"SET", &n.to_le_bytes(), b"v"]));
+        let (whole, mut view) = (writer.0.backup_view(), writer.0.backup_view());
+        let first = Slot::of_key(&77_u32.to_le_bytes());
+        view.release_before(first, &mut garbage);
+        for slot in Slot::all() {
+            let hash = if slot < first { 0 } else { whole.content_hash(slot) };
+            assert_eq!(view.content_hash(slot), hash, "{slot}");
+        }
+    }
+
+    #[test]
+    fn a_dropped_export_of_a_large_slot_is_freed_in_steps() {
+        let (mut writer, key) = (TestWriter::new(), |n: u32| format!("{{one}}{n}").into_bytes());
+        // The collection joins the queue while that frees the table.
+        (0..300).for_each(|n| writer.call(&[b"HSET", &key(0), &key(n), &[7; 100]]));
+        (1..7_000).for_each(|n| writer.call(&[b"SET", &key(n), b"old"]));
+        let export = writer.0.export_slot(Slot::of_key(b"one")).expect("served");
+        (0..7_000).for_each(|n| writer.call(&[b"SET", &key(n), b"new"]));
+        drop(export);
+        let steps = (0..100).take_while(|_| writer.0.free_dropped_keys(1_000)).count();
+        assert_eq!((steps, writer.0.unfreed_key_count()), (6, 0));
     }
 
     #[test]

@@ -58,7 +58,7 @@ pub(crate) mod flag {
     pub(crate) const HAS_EXPIRY: u8 = 2;
 }
 
-/// A copy-on-write snapshot at one log entry. Each shared page is released once written, or when this is dropped.
+/// A copy-on-write snapshot at one log entry. It keeps only what it has yet to write.
 pub struct Snapshot {
     group: GroupId,
     last_applied: AppliedEntry,
@@ -69,7 +69,7 @@ pub struct Snapshot {
     slot_ownership: Ownership,
     /// For each slot that migrated here, how far the clock by which its keys expire differs from this group's log time.
     slot_clock_offsets: SlotClockOffsets,
-    /// The slots' key tables, in copy-on-write pages. Each page is released once it is written to the snapshot.
+    /// The slots' key tables, in copy-on-write pages. What precedes `next_record` is released after each chunk.
     pub(super) table_pages: Pages,
     overwritten_sizes: SnapshotRetainedMemory,
     /// The sessions, released together once written.
@@ -140,7 +140,19 @@ impl Snapshot {
         {
             self.next_record = self.write_next(&mut chunk);
         }
+        self.release_written_keys();
         (!chunk.is_empty()).then_some(chunk)
+    }
+
+    /// Lets go of the written part of the current page, which may hold the whole state. So each chunk frees about as
+    /// much as it has written, and later writes to those keys copy nothing.
+    fn release_written_keys(&mut self) {
+        if let NextRecord::Slot(slot, position) = self.next_record
+            && let Some(Some(page)) = self.table_pages.get_mut(slot / PAGE_SLOTS)
+        {
+            let within = &mut self.large_value_cursor;
+            Rc::make_mut(page).release_before(slot % PAGE_SLOTS, position, within);
+        }
     }
 
     /// Writes at most one record, and returns the next position.

@@ -119,6 +119,15 @@ impl LargeCollection {
         self.totals.expiring_fields
     }
 
+    /// Drops the first `count` items, but not all, and the index. Afterwards the collection serves only to encode its
+    /// remaining items, and to estimate their memory.
+    pub(super) fn release_first_items(&mut self, count: usize) {
+        self.totals.name_and_value_bytes -=
+            self.items.items(0..count).map(|it| it.size()).sum::<usize>();
+        self.items.remove_range(0..count);
+        self.lazy_free_handle.discard(&mut self.secondary_index);
+    }
+
     /// The sum of the elements' hashes.
     #[inline]
     pub(crate) fn hash(&self) -> u64 {

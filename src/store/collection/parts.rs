@@ -77,6 +77,22 @@ enum ItemChange<'a> {
     LongItemChunk(Chunk<'a>),
 }
 
+impl ValueDiffCursor {
+    /// Drops the items that a full copy of `collection` has encoded, and keeps pointing at the same item.
+    pub(crate) fn release_encoded_items(&mut self, collection: &mut LargeCollection) {
+        // The last one stays, because it may have further chunks, and because rank 0 would begin a new value.
+        if self.rank_in_new > 1 {
+            collection.release_first_items(self.rank_in_new - 1);
+            self.rank_in_new = 1;
+        }
+    }
+
+    /// Drops the blocks that a full copy of `string` has encoded.
+    pub(crate) fn release_encoded_blocks(self, string: &mut LongString) {
+        string.release_blocks_before(self.rank_in_new);
+    }
+}
+
 impl ValueFormat {
     /// The mask of the flag bits that identify the value format in a snapshot or transfer record.
     pub(crate) const FLAGS_MASK: u8 = 0b111_1100;

@@ -563,6 +563,7 @@ impl KeyCursor<'_> {
         if let Some(tracker) = &mut self.tables.usage_tracker {
             tracker.get_mut().insert(self.slot, position, self.tables.log_context.now_ms);
         }
+        self.tables.record_table_growth(self.slot, position + 1);
         self.notify_change(true);
         self.tables.entry_count += 1;
         self.tables.internal_count += u64::from(records);

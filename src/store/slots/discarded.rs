@@ -4,8 +4,8 @@
 //! values lie on the heap, that is 50 ms for a million of them, during which the core would do nothing
 //! else. So a large table is taken out of the state at once, and freed by a bounded number of keys a call.
 //!
-//! A table that a snapshot or an export still holds is kept until they let go of it: if they were the
-//! last, they would free it in one go.
+//! A table that a snapshot or an export still holds is kept until they let go of it, so that its keys
+//! count as not freed yet.
 //!
 //! The event loop frees nothing while a call runs, and one log entry may hold many calls. So commands also free in
 //! proportion to their work: otherwise a loop that replaces one large value would pile up all its versions.

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use sunstar_base::SLOT_COUNT;
 
+use crate::collection::ValueDiffCursor;
 use crate::table::{Entry, Table};
 
 /// The number of slots per page.
@@ -37,6 +38,15 @@ impl SlotPage {
     #[inline]
     pub const fn table(&self, index: usize) -> Option<&Table> {
         self.tables[index].as_ref()
+    }
+
+    /// Drops what a snapshot has written of its page: all before the entry at `position` of the `index`th slot, and that
+    /// entry's value up to `within`. The rest can only be read by position.
+    pub fn release_before(&mut self, index: usize, position: usize, within: &mut ValueDiffCursor) {
+        self.tables[..index].fill(None);
+        if let Some(table) = &mut self.tables[index] {
+            table.release_before(position, within);
+        }
     }
 
     pub(crate) fn into_tables(self) -> impl Iterator<Item = Table> {

@@ -27,6 +27,13 @@ impl TableFreeQueue {
         self.pages_to_free.extend(pages.into_iter().flatten());
     }
 
+    /// Takes the tables of the first `count` slots out of `page`, and queues them to be freed incrementally.
+    pub fn add_first_tables(&mut self, page: &mut Rc<SlotPage>, count: usize) {
+        let mut taken = SlotPage::EMPTY;
+        taken.tables[..count].swap_with_slice(&mut Rc::make_mut(page).tables[..count]);
+        self.pages_to_free.push_back(Rc::new(taken));
+    }
+
     /// Frees about `keys_max` keys, or all there are. Returns whether more can be freed now.
     pub fn free_some(&mut self, keys_max: usize) -> bool {
         let mut left = keys_max;

@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use super::page::{PAGE_COUNT, PAGE_SLOTS, Pages, SlotPage};
 use super::tables::SlotTables;
-use crate::table::{Entry, REF_COUNTED_BYTES_MIN, Table};
+use crate::table::{Entry, Table};
 
 /// The number of parts in which a snapshot is measured and released.
 pub const SNAPSHOT_PAGE_COUNT: usize = PAGE_COUNT;
@@ -18,11 +18,13 @@ pub const SNAPSHOT_PAGE_COUNT: usize = PAGE_COUNT;
 /// per 256 KiB if that is more.
 const BLOCK_SAMPLE_SIZE_BOUNDS: (usize, usize) = (4, 2_048);
 
-/// A table whose entries average fewer bytes is not measured entry by entry: such small entries are never shared.
-const SMALL_ENTRY_BYTES: u64 = ENTRY_OVERHEAD + REF_COUNTED_BYTES_MIN as u64;
+/// If a table's entries average at most this many bytes, they are compared in only so many of the sampled blocks. Such a
+/// table has many blocks for its size, and each costs several cache misses.
+const SMALL_ENTRY_BYTES: u64 = 320;
+const SMALL_ENTRY_BLOCKS_MAX: usize = 16;
 
 /// The approximate memory overhead of an entry, excluding its key and value.
-const ENTRY_OVERHEAD: u64 = 64;
+const ENTRY_OVERHEAD: u64 = 60;
 
 /// The memory that only a snapshot keeps alive, for each page of 64 slots measured so far.
 #[derive(Debug, Default)]
@@ -70,10 +72,9 @@ fn page_retained_bytes(old: &SlotPage, new: Option<&SlotPage>) -> u64 {
 
 /// Returns the memory of table `old` that is not shared with table `new`, in bytes.
 pub(crate) fn unshared_bytes(old: &Table, new: Option<&Table>) -> u64 {
-    let Some(new) = new else { return old.totals().memory_bytes.bytes };
     let is_same = match (old, new) {
-        (Table::Small(old), Table::Small(new)) => Rc::ptr_eq(old, new),
-        (Table::Indexed(old), Table::Indexed(new)) => Rc::ptr_eq(old, new),
+        (Table::Small(old), Some(Table::Small(new))) => Rc::ptr_eq(old, new),
+        (Table::Indexed(old), Some(Table::Indexed(new))) => Rc::ptr_eq(old, new),
         _ => false,
     };
     if is_same || old.len() == 0 {
@@ -84,13 +85,19 @@ pub(crate) fn unshared_bytes(old: &Table, new: Option<&Table>) -> u64 {
     let (samples_min, samples_max) = BLOCK_SAMPLE_SIZE_BOUNDS;
     let samples = by_size.max(blocks / 16).clamp(samples_min, samples_max).min(blocks);
     let chosen = (0..samples).map(|sample| (2 * sample + 1) * blocks / (2 * samples));
-    let copied = chosen.filter(|&block| !old.shares_block_with(new, block));
-    if bytes / old.len() as u64 <= SMALL_ENTRY_BYTES {
-        return bytes / samples as u64 * copied.count() as u64;
+    // A snapshot has released the blocks that it has written.
+    let held = chosen.filter(|&block| !old.entries_in_block(block).is_empty());
+    let Some(new) = new else { return bytes * held.count() as u64 / samples as u64 };
+    let copied = held.filter(|&block| !old.shares_block_with(new, block));
+    let count = copied.clone().count();
+    if count == 0 {
+        return 0;
     }
-    let cost: u64 =
-        copied.map(|block| block_retained_bytes(old.entries_in_block(block), new, block)).sum();
-    (cost / samples as u64 * blocks as u64).min(bytes)
+    let is_small = bytes / old.len() as u64 <= SMALL_ENTRY_BYTES;
+    let stride = if is_small { count.div_ceil(SMALL_ENTRY_BLOCKS_MAX) } else { 1 };
+    let cost = |block| block_retained_bytes(old.entries_in_block(block), new, block);
+    let average = copied.step_by(stride).map(cost).sum::<u64>() / count.div_ceil(stride) as u64;
+    (average * count as u64 / samples as u64 * blocks as u64).min(bytes)
 }
 
 /// Returns the bytes that only a snapshot's `old` entries keep alive, compared with block `number` of the live `table`.
@@ -100,9 +107,9 @@ pub(crate) fn unshared_bytes(old: &Table, new: Option<&Table>) -> u64 {
 fn block_retained_bytes(old: &[Entry], table: &Table, number: usize) -> u64 {
     let copies = table.entries_in_block(number);
     let cost = |(position, old): (usize, &Entry)| {
-        let is_shared = copies.get(position).is_some_and(|copy| copy.shares_storage(old));
         ENTRY_OVERHEAD
-            + if is_shared { 0 } else { old.len() as u64 + big_value_retained_bytes(old, table) }
+            + old.unshared_bytes(copies.get(position))
+            + big_value_retained_bytes(old, table)
     };
     old.iter().enumerate().map(cost).sum()
 }

@@ -23,7 +23,9 @@ use crate::effects::{EventRecorder, KeyChangeLog};
 use crate::indexes::{
     DatabaseStats, ExpiryIndex, LockIndex, PreparedTxnIndex, SlotClockOffsets, SlotLockIndex,
 };
-use crate::table::{Deadlines, Entry, Location, Name, Table, TableTotals, scan_order_position};
+use crate::table::{
+    Deadlines, Entry, Location, Name, SECTION_LEN, Table, TableTotals, scan_order_position,
+};
 
 /// The maximum number of slots, and of keys per slot, sampled for the average TTL.
 const TTL_SAMPLES_MAX: usize = 16;
@@ -531,6 +533,15 @@ impl SlotTables {
     pub(super) fn discard_cleared_slot(&mut self, ClearedSlot { table, .. }: ClearedSlot) {
         meter::tick(10 * table.len().min(EAGER_FREE_KEYS_MAX) as u64);
         self.discarded_tables.push(table);
+    }
+
+    /// Has the table of `slot` freed in steps, if it has just become large by growing to `len` entries.
+    #[inline]
+    pub(super) fn record_table_growth(&mut self, slot: Slot, len: usize) {
+        if len == SECTION_LEN {
+            let lazy_free = self.discarded_tables.lazy_free_handle();
+            self.table_mut(slot).set_lazy_free(lazy_free);
+        }
     }
 
     /// Frees about `keys_max` keys of dropped slots. Returns whether more can be freed now.

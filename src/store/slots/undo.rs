@@ -140,6 +140,7 @@ impl SlotTables {
                 self.memory_breakdown.update_slot(slot, BytesByCategory::default(), breakdown);
                 self.reindex(slot, entry.name(), [None, Some(deadlines)]);
                 self.table_mut(slot).undo_remove(position, entry);
+                self.record_table_growth(slot, self.slot_totals(slot).1);
                 self.index_ttl(slot, is_record, [Deadlines::default(), deadlines]);
             }
             operation => {

@@ -139,6 +139,11 @@ impl LongString {
         self.len = len;
     }
 
+    /// Drops the whole pages below block `number`. Afterwards the string serves only to encode its remaining blocks.
+    pub(crate) fn release_blocks_before(&mut self, number: usize) {
+        Rc::make_mut(&mut self.pages)[..number / PAGE_BLOCKS].fill(None);
+    }
+
     /// Sets the queue that frees the string's pages after its last clone is dropped.
     pub(crate) fn set_free_queue(&mut self, lazy_free: LazyFreeHandle) {
         self.lazy_free_handle = lazy_free;
@@ -206,9 +211,10 @@ impl Drop for LongString {
             return;
         };
         for page in pages.drain(..).flatten().filter(|page| Rc::strong_count(page) == 1) {
-            let unshared =
-                page.iter().flatten().filter(|block| Rc::strong_count(block) == 1).count();
-            self.lazy_free_handle.discard_allocation(page, unshared.max(1));
+            let step = std::iter::once_with(move || {
+                page.iter().flatten().filter(|block| Rc::strong_count(block) == 1).count()
+            });
+            self.lazy_free_handle.discard_in_steps(Box::new(step));
         }
     }
 }

@@ -4,11 +4,21 @@
 //! overhead; otherwise it costs one of each. The expiry is always inline, so that a search for expired keys follows no
 //! pointer.
 //!
-//! A write during a snapshot clones all entries of its block. So clones share long byte strings, and only the one that
-//! is written gets new storage.
+//! A write during a snapshot clones all entries of its block. So clones share their storage, and only the entry that is
+//! written gets a new one. The reference count must not push the storage into the allocator's next size class, which
+//! is up to a quarter larger, because the estimate used for the memory limit does not count it:
+//!
+//! | Form | For | Reference count |
+//! |---|---|---|
+//! | `Shared` | Storage whose size class has 8 bytes to spare | In those bytes |
+//! | `SharedBox` | Other storage, and all above 16 KiB | In an allocation of its own, of 32 bytes |
+//! | `Heap` | Other storage that is too short to be worth those | None: a clone copies it |
 
+use std::mem;
 use std::rc::Rc;
-use std::{iter, mem};
+
+// Chosen for its short header. No entry leaves its thread.
+use triomphe::Arc;
 
 use crate::allocation::allocated_size;
 use crate::collection::{Kind, LargeCollection};
@@ -22,10 +32,14 @@ pub(crate) const EXPIRY_BYTES: usize = size_of::<u64>();
 /// The allocator's granularity, to which heap sizes are rounded up.
 const ALLOC_GRANULARITY: usize = 16;
 
-/// The minimum size for reference-counted storage. Copying less costs about as much as counting references.
-pub(crate) const REF_COUNTED_BYTES_MIN: usize = 256;
+/// The minimum size of storage whose reference count gets an allocation of its own: a tenth of the entry's memory.
+const SHARED_BOX_BYTES_MIN: usize = 256;
 
-const RC_HEADER_BYTES: usize = 2 * size_of::<usize>();
+const COUNT_BYTES: usize = size_of::<usize>();
+
+/// The first content of `Shared` storage, which cannot be filled piece by piece. For longer storage, writing it twice
+/// would cost more than a `SharedBox` does.
+static ZEROS: [u8; 16 << 10] = [0; _];
 
 const _: () = assert!(size_of::<CompactEntry>() == 40, "tag, lengths and bytes share five words");
 
@@ -34,10 +48,44 @@ const _: () = assert!(size_of::<CompactEntry>() == 40, "tag, lengths and bytes s
 /// No flag here says whether there is an expiry, for lack of space. So each change is passed the expiry (0: none).
 #[derive(Clone)]
 pub(crate) enum CompactEntry {
-    Inline { kind: Option<Kind>, database: u8, key: u8, end: u8, bytes: [u8; INLINE_MAX] },
-    Heap { kind: Option<Kind>, database: u8, key: u32, end: u32, expiry: u64, storage: Box<[u8]> },
-    Shared { kind: Option<Kind>, database: u8, key: u32, end: u32, expiry: u64, storage: Rc<[u8]> },
-    BigValue { kind: Option<Kind>, database: u8, expiry: u64, key: Box<[u8]>, value: Box<BigValue> },
+    Inline {
+        kind: Option<Kind>,
+        database: u8,
+        key: u8,
+        end: u8,
+        bytes: [u8; INLINE_MAX],
+    },
+    Heap {
+        kind: Option<Kind>,
+        database: u8,
+        key: u32,
+        end: u32,
+        expiry: u64,
+        storage: Box<[u8]>,
+    },
+    Shared {
+        kind: Option<Kind>,
+        database: u8,
+        key: u32,
+        end: u32,
+        expiry: u64,
+        storage: Arc<[u8]>,
+    },
+    SharedBox {
+        kind: Option<Kind>,
+        database: u8,
+        key: u32,
+        end: u32,
+        expiry: u64,
+        storage: Rc<Box<[u8]>>,
+    },
+    BigValue {
+        kind: Option<Kind>,
+        database: u8,
+        expiry: u64,
+        key: Box<[u8]>,
+        value: Box<BigValue>,
+    },
 }
 
 /// A large value that is stored apart from its key and shared between clones. The entry's content is then empty.
@@ -69,6 +117,7 @@ impl CompactEntry {
         let (Self::Inline { kind, .. }
         | Self::Heap { kind, .. }
         | Self::Shared { kind, .. }
+        | Self::SharedBox { kind, .. }
         | Self::BigValue { kind, .. }) = self;
         *kind
     }
@@ -78,6 +127,7 @@ impl CompactEntry {
         let (Self::Inline { database, .. }
         | Self::Heap { database, .. }
         | Self::Shared { database, .. }
+        | Self::SharedBox { database, .. }
         | Self::BigValue { database, .. }) = self;
         *database
     }
@@ -87,6 +137,7 @@ impl CompactEntry {
         let (Self::Inline { database, .. }
         | Self::Heap { database, .. }
         | Self::Shared { database, .. }
+        | Self::SharedBox { database, .. }
         | Self::BigValue { database, .. }) = &mut self;
         *database = number;
         self
@@ -106,6 +157,7 @@ impl CompactEntry {
             }
             Self::Heap { expiry, .. }
             | Self::Shared { expiry, .. }
+            | Self::SharedBox { expiry, .. }
             | Self::BigValue { expiry, .. } => *expiry,
         }
     }
@@ -116,6 +168,7 @@ impl CompactEntry {
             Self::Inline { key, bytes, .. } => &bytes[..usize::from(*key)],
             Self::Heap { key, storage, .. } => &storage[..*key as usize],
             Self::Shared { key, storage, .. } => &storage[..*key as usize],
+            Self::SharedBox { key, storage, .. } => &storage[..*key as usize],
             Self::BigValue { key, .. } => key,
         }
     }
@@ -126,21 +179,22 @@ impl CompactEntry {
             Self::Inline { key, end, bytes, .. } => &bytes[usize::from(*key)..usize::from(*end)],
             Self::Heap { key, end, storage, .. } => &storage[*key as usize..*end as usize],
             Self::Shared { key, end, storage, .. } => &storage[*key as usize..*end as usize],
+            Self::SharedBox { key, end, storage, .. } => &storage[*key as usize..*end as usize],
             Self::BigValue { .. } => &[],
         }
     }
 
+    /// Returns the content for writing. First copies storage that a clone shares.
     #[inline]
     pub(crate) fn content_mut(&mut self) -> &mut [u8] {
+        let content = self.key().len()..self.len();
+        if self.is_storage_shared() {
+            self.reallocate();
+        }
         match self {
-            Self::Inline { key, end, bytes, .. } => {
-                &mut bytes[usize::from(*key)..usize::from(*end)]
-            }
-            Self::Heap { key, end, storage, .. } => &mut storage[*key as usize..*end as usize],
-            Self::Shared { key, end, storage, .. } => {
-                &mut Rc::make_mut(storage)[*key as usize..*end as usize]
-            }
+            Self::Inline { bytes, .. } => &mut bytes[content],
             Self::BigValue { .. } => &mut [],
+            _ => &mut self.storage_mut().expect("no clone shares it")[content],
         }
     }
 
@@ -151,6 +205,7 @@ impl CompactEntry {
             Self::Inline { end, bytes, .. } => &bytes[..usize::from(*end)],
             Self::Heap { end, storage, .. } => &storage[..*end as usize],
             Self::Shared { end, storage, .. } => &storage[..*end as usize],
+            Self::SharedBox { end, storage, .. } => &storage[..*end as usize],
             Self::BigValue { key, .. } => key,
         }
     }
@@ -160,7 +215,9 @@ impl CompactEntry {
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::Inline { end, .. } => usize::from(*end),
-            Self::Heap { end, .. } | Self::Shared { end, .. } => *end as usize,
+            Self::Heap { end, .. } | Self::Shared { end, .. } | Self::SharedBox { end, .. } => {
+                *end as usize
+            }
             Self::BigValue { key, .. } => key.len(),
         }
     }
@@ -195,29 +252,21 @@ impl CompactEntry {
     /// Sets type, value and expiry. Reuses the allocation only if it fits closely, as spare capacity is not counted.
     #[inline]
     pub(crate) fn set(&mut self, new_kind: Option<Kind>, content: &[u8], new_expiry: u64) {
-        let new = self.key().len() + content.len();
-        let is_inline = fits_inline(new, new_expiry);
-        match self {
-            Self::Inline { kind, end, bytes, .. } if is_inline => {
+        let key = self.key().len();
+        let new = key + content.len();
+        if fits_inline(new, new_expiry) {
+            if let Self::Inline { kind, end, bytes, .. } = self {
                 (*kind, *end) = (new_kind, to_u8(new));
                 write_expiry(bytes, new_expiry);
+                return bytes[key..new].copy_from_slice(content);
             }
-            Self::Heap { kind, end, expiry, storage, .. }
-                if !is_inline && (new..=max_capacity(new)).contains(&storage.len()) =>
-            {
-                (*kind, *end, *expiry) = (new_kind, len_to_u32(new), new_expiry);
-            }
-            Self::Shared { kind, end, expiry, storage, .. }
-                if is_sole_owner(storage) && (new..=max_capacity(new)).contains(&storage.len()) =>
-            {
-                (*kind, *end, *expiry) = (new_kind, len_to_u32(new), new_expiry);
-            }
-            _ => {
-                let new = Self::new(new_kind, self.key(), content, new_expiry);
-                return *self = new.with_database(self.database());
-            }
+        } else if let Some(storage) = self.storage_mut()
+            && (new..=max_capacity(new)).contains(&storage.len())
+        {
+            storage[key..new].copy_from_slice(content);
+            return self.describe_storage(new_kind, new, new_expiry);
         }
-        self.content_mut().copy_from_slice(content);
+        *self = Self::new(new_kind, self.key(), content, new_expiry).with_database(self.database());
     }
 
     /// Replaces the entry's expiry, leaving its value unchanged.
@@ -225,7 +274,13 @@ impl CompactEntry {
         let is_inline = fits_inline(self.len(), new);
         match self {
             Self::Inline { bytes, .. } if is_inline => write_expiry(bytes, new),
-            Self::Heap { expiry, .. } | Self::Shared { expiry, .. } if !is_inline => *expiry = new,
+            Self::Heap { expiry, .. }
+            | Self::Shared { expiry, .. }
+            | Self::SharedBox { expiry, .. }
+                if !is_inline =>
+            {
+                *expiry = new;
+            }
             Self::BigValue { expiry, .. } => *expiry = new,
             _ => self.rebuild(self.content().len(), new),
         }
@@ -235,43 +290,28 @@ impl CompactEntry {
     pub(crate) fn append(&mut self, tail: &[u8], expiry: u64) {
         let old = self.len();
         let new = old + tail.len();
-        match self {
-            Self::Inline { end, bytes, .. } if fits_inline(new, expiry) => {
-                bytes[old..new].copy_from_slice(tail);
-                *end = to_u8(new);
-            }
-            Self::Heap { end, storage, .. } => {
-                if new > storage.len() {
-                    grow_storage(storage, max_capacity(new));
-                }
-                storage[old..new].copy_from_slice(tail);
-                *end = len_to_u32(new);
-            }
-            Self::Shared { end, storage, .. } if new <= storage.len() => {
-                Rc::make_mut(storage)[old..new].copy_from_slice(tail);
-                *end = len_to_u32(new);
-            }
-            _ => {
-                let parts = [self.key(), self.content(), tail];
-                *self = Self::on_heap(self.kind(), parts, expiry, max_capacity(new))
-                    .with_database(self.database());
-            }
+        if let Self::Inline { end, bytes, .. } = self
+            && fits_inline(new, expiry)
+        {
+            bytes[old..new].copy_from_slice(tail);
+            *end = to_u8(new);
+        } else if let Some(spare) = self.storage_mut().and_then(|it| it.get_mut(old..new)) {
+            spare.copy_from_slice(tail);
+            self.describe_storage(self.kind(), new, expiry);
+        } else {
+            let parts = [self.key(), self.content(), tail];
+            *self = Self::on_heap(self.kind(), parts, expiry, max_capacity(new))
+                .with_database(self.database());
         }
     }
 
     /// Keeps the first `length` bytes of the content.
     pub(crate) fn truncate(&mut self, length: usize, expiry: u64) {
         let new = self.key().len() + length;
-        match self {
-            Self::Heap { end, storage, .. } if storage.len() <= max_capacity(max_capacity(new)) => {
-                *end = len_to_u32(new);
-            }
-            Self::Shared { end, storage, .. }
-                if storage.len() <= max_capacity(max_capacity(new)) =>
-            {
-                *end = len_to_u32(new);
-            }
-            _ => self.rebuild(length, expiry),
+        if (1..=max_capacity(max_capacity(new))).contains(&self.storage().len()) {
+            self.describe_storage(self.kind(), new, expiry);
+        } else {
+            self.rebuild(length, expiry);
         }
     }
 
@@ -283,44 +323,101 @@ impl CompactEntry {
 
     /// Concatenates `parts`, starting with the key, into heap storage of at least `capacity` bytes.
     fn on_heap(kind: Option<Kind>, parts: [&[u8]; 3], expiry: u64, capacity: usize) -> Self {
-        let capacity = capacity.next_multiple_of(ALLOC_GRANULARITY);
         let (key, end) =
             (len_to_u32(parts[0].len()), len_to_u32(parts.iter().map(|it| it.len()).sum()));
-        if is_ref_counted(capacity) {
-            let mut storage: Rc<[u8]> = iter::repeat_n(0, capacity).collect();
-            parts.into_iter().fold(Rc::make_mut(&mut storage), |free, part| {
+        let counted = (capacity + COUNT_BYTES).next_multiple_of(ALLOC_GRANULARITY);
+        if counted as u64 <= allocated_size(capacity as u64)
+            && let Some(zeros) = ZEROS.get(COUNT_BYTES..counted)
+        {
+            let mut storage = Arc::<[u8]>::from(zeros);
+            parts.into_iter().fold(Arc::get_mut(&mut storage).expect("it is new"), |free, part| {
                 let (filled, rest) = free.split_at_mut(part.len());
                 filled.copy_from_slice(part);
                 rest
             });
             return Self::Shared { kind, database: 0, key, end, expiry, storage };
         }
+        let capacity = capacity.next_multiple_of(ALLOC_GRANULARITY);
         let mut storage = Vec::with_capacity(capacity);
         for part in parts {
             storage.extend_from_slice(part);
         }
         storage.resize(capacity, 0);
-        Self::Heap { kind, database: 0, key, end, expiry, storage: storage.into_boxed_slice() }
-    }
-
-    pub(crate) fn shares_storage(&self, other: &Self) -> bool {
-        matches!(
-            (self, other),
-            (Self::Shared { storage: own, .. }, Self::Shared { storage, .. }) if Rc::ptr_eq(own, storage)
-        )
+        let storage = storage.into_boxed_slice();
+        if capacity < SHARED_BOX_BYTES_MIN {
+            Self::Heap { kind, database: 0, key, end, expiry, storage }
+        } else {
+            Self::SharedBox { kind, database: 0, key, end, expiry, storage: Rc::new(storage) }
+        }
     }
 }
 
-/// Whether a buffer of this size is stored in an `Rc`. The `Rc` header must fit in the bytes by which the allocator
-/// rounds up anyway, because the estimate used for the memory limit does not count it.
-fn is_ref_counted(capacity: usize) -> bool {
-    capacity >= REF_COUNTED_BYTES_MIN
-        && (capacity + RC_HEADER_BYTES) as u64 <= allocated_size(capacity as u64)
-}
+/// The storage on the heap, in any of its forms.
+impl CompactEntry {
+    /// Returns the bytes of storage that the clone `other` does not share. Follows no pointer.
+    pub(crate) fn unshared_bytes(&self, other: Option<&Self>) -> u64 {
+        let is_shared = match (self, other) {
+            (Self::Shared { storage: own, .. }, Some(Self::Shared { storage, .. })) => {
+                Arc::ptr_eq(own, storage)
+            }
+            (Self::SharedBox { storage: own, .. }, Some(Self::SharedBox { storage, .. })) => {
+                Rc::ptr_eq(own, storage)
+            }
+            _ => false,
+        };
+        if is_shared || self.is_inline() {
+            return 0;
+        }
+        allocated_size(self.len().max(ALLOC_GRANULARITY) as u64)
+    }
 
-#[inline]
-fn is_sole_owner(storage: &Rc<[u8]>) -> bool {
-    Rc::strong_count(storage) == 1
+    /// Returns the storage with its spare capacity; nothing for an inline entry or a large value.
+    fn storage(&self) -> &[u8] {
+        match self {
+            Self::Heap { storage, .. } => storage,
+            Self::Shared { storage, .. } => storage,
+            Self::SharedBox { storage, .. } => storage,
+            Self::Inline { .. } | Self::BigValue { .. } => &[],
+        }
+    }
+
+    /// Returns the storage for writing, unless there is none or a clone shares it.
+    #[inline]
+    fn storage_mut(&mut self) -> Option<&mut [u8]> {
+        match self {
+            Self::Heap { storage, .. } => Some(storage),
+            Self::Shared { storage, .. } => Arc::get_mut(storage),
+            Self::SharedBox { storage, .. } => Some(Rc::get_mut(storage)?),
+            Self::Inline { .. } | Self::BigValue { .. } => None,
+        }
+    }
+
+    #[inline]
+    fn is_storage_shared(&self) -> bool {
+        match self {
+            Self::Shared { storage, .. } => !storage.is_unique(),
+            Self::SharedBox { storage, .. } => Rc::strong_count(storage) > 1,
+            _ => false,
+        }
+    }
+
+    /// Copies the storage, which the entry must have, to a new allocation of the same capacity.
+    fn reallocate(&mut self) {
+        let parts = [self.key(), self.content(), &[]];
+        *self = Self::on_heap(self.kind(), parts, self.expiry(), self.storage().len())
+            .with_database(self.database());
+    }
+
+    /// Records what the storage holds after a change in place.
+    #[inline]
+    fn describe_storage(&mut self, new_kind: Option<Kind>, length: usize, new_expiry: u64) {
+        if let Self::Heap { kind, end, expiry, .. }
+        | Self::Shared { kind, end, expiry, .. }
+        | Self::SharedBox { kind, end, expiry, .. } = self
+        {
+            (*kind, *end, *expiry) = (new_kind, len_to_u32(length), new_expiry);
+        }
+    }
 }
 
 const EXPIRY_FITS_INLINE_PANIC_MSG: &str = "an expiry is shorter than what is held in place";
@@ -344,14 +441,6 @@ const fn max_capacity(bytes: usize) -> usize {
     bytes + bytes / 8 + ALLOC_GRANULARITY
 }
 
-fn grow_storage(storage: &mut Box<[u8]>, capacity: usize) {
-    let capacity = capacity.next_multiple_of(ALLOC_GRANULARITY);
-    let mut bytes = mem::take(storage).into_vec();
-    bytes.reserve_exact(capacity - bytes.len());
-    bytes.resize(capacity, 0);
-    *storage = bytes.into_boxed_slice();
-}
-
 #[inline]
 fn to_u8(length: usize) -> u8 {
     u8::try_from(length).expect("at most INLINE_MAX")
@@ -372,7 +461,7 @@ mod tests {
         let (mut compact, mut model) = (CompactEntry::new(None, b"key", b"", 0), Vec::new());
         let (mut expiry, mut kept) = (0, (compact.clone(), Vec::new()));
         for step in 0..20_000 {
-            let length_max = if step / 100 % 2 == 0 { 50 } else { 3 * REF_COUNTED_BYTES_MIN };
+            let length_max = if step / 100 % 2 == 0 { 50 } else { 3 * SHARED_BOX_BYTES_MIN };
             let content: Vec<u8> = (0..rng.usize(..length_max)).map(|_| rng.u8(..)).collect();
             let other = if rng.bool() { 0 } else { rng.u64(1..) };
             match rng.u8(..9) {
@@ -408,28 +497,28 @@ mod tests {
     }
 
     #[test]
-    fn clones_share_a_long_value_unless_the_refcount_enlarges_its_allocation() {
-        let is_shared = |length| {
-            let compact = CompactEntry::new(None, &[1; 16], &vec![2; length], 0);
-            compact.clone().shares_storage(&compact)
-        };
-        assert_eq!([128, 992, 993, 1_024].map(is_shared), [false, true, false, true]);
+    fn clones_share_storage_that_stays_in_its_size_class() {
+        for length in (INLINE_MAX + 1..2_100).chain(ZEROS.len() - 20..ZEROS.len() + 20) {
+            let compact = CompactEntry::new(None, b"", &vec![2; length], 0);
+            let class = allocated_size(length as u64);
+            let is_shared = compact.unshared_bytes(Some(&compact.clone())) == 0;
+            assert_eq!(is_shared, class >= 256 || class - length as u64 >= 8, "{length}");
+            let has_count = matches!(compact, CompactEntry::Shared { .. });
+            let allocated = compact.storage().len() + usize::from(has_count) * COUNT_BYTES;
+            assert!(allocated as u64 <= class, "{length}");
+        }
     }
 
     #[test]
     fn storage_is_reused_while_it_fits_and_given_back_when_much_is_unused() {
-        let capacity = |compact: &CompactEntry| match compact {
-            CompactEntry::Heap { storage, .. } => storage.len(),
-            CompactEntry::Shared { storage, .. } => storage.len(),
-            _ => 0,
-        };
+        let capacity = |compact: &CompactEntry| compact.storage().len();
         let mut compact = CompactEntry::new(None, b"key", &[1; 1000], 0);
         let before = compact.content().as_ptr();
         compact.set(None, &[2; 900], 0);
         compact.set_expiry(5);
         assert_eq!(compact.content().as_ptr(), before, "reused");
         compact.set(None, &[3; 100], 0);
-        assert_eq!(capacity(&compact), 112);
+        assert_eq!(capacity(&compact), 104);
         compact.set(None, &[4; 29], 5);
         assert_eq!(capacity(&compact), 32, "an expiry takes none");
         compact.set_expiry(0);

@@ -193,9 +193,9 @@ impl Entry {
         self.bytes.big_value().is_some()
     }
 
-    /// Returns whether this entry and its clone `other` still share their key and value storage.
-    pub(crate) fn shares_storage(&self, other: &Self) -> bool {
-        self.bytes.shares_storage(&other.bytes)
+    /// Returns the bytes of key and value on the heap that the clone `other` does not share, without a large value.
+    pub(crate) fn unshared_bytes(&self, other: Option<&Self>) -> u64 {
+        self.bytes.unshared_bytes(other.map(|it| &it.bytes))
     }
 
     /// Returns the key followed by the value.
@@ -394,6 +394,15 @@ impl Entry {
             }
         };
         (format, part.into(), next)
+    }
+
+    /// Drops the part of a large value that a full copy has encoded before `at`.
+    pub(super) fn release_encoded_parts(&mut self, at: &mut ValueDiffCursor) {
+        match self.bytes.big_value_mut() {
+            Some(BigValue::Collection(large)) => at.release_encoded_items(large),
+            Some(BigValue::String(string)) => at.release_encoded_blocks(string),
+            None => {}
+        }
     }
 
     /// Returns the format of the value's bytes: a plain string, or a small collection packed into one buffer.

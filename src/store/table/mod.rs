@@ -9,7 +9,7 @@
 //! From the ninth key on a vector and a hash index take over.
 //!
 //! Tables are reference-counted: a clone shares its content, and the first write to either copies what it touches: a
-//! block of a few keys with their short values, and the index if keys are added or removed.
+//! block of a few keys, which goes on sharing their storage, and the index if keys are added or removed.
 
 mod chunks;
 mod compact;
@@ -27,9 +27,11 @@ use self::chunks::ChunkedVec;
 use self::deadlines::ExpiryTree;
 use self::hash_index::HashIndex;
 use crate::allocation::MemoryCost;
+use crate::collection::ValueDiffCursor;
+use crate::tree::LazyFreeHandle;
 
 pub use self::chunks::CHUNK_LEN;
-pub(crate) use self::compact::REF_COUNTED_BYTES_MIN;
+pub(crate) use self::chunks::SECTION_LEN;
 pub(crate) use self::deadlines::ExpirySortKey;
 pub(crate) use self::entry::Deadlines;
 pub use self::entry::{Entry, KEY_VERSION_END, KeyMeta, Name};
@@ -163,13 +165,38 @@ impl Table {
     /// A small table is unchanged unless `len` is 0.
     pub(crate) fn free_tail_blocks(&mut self, len: usize) {
         match self {
-            _ if len == 0 => *self = Self::new(),
+            Self::Small(_) if len == 0 => *self = Self::new(),
             Self::Small(_) => {}
             Self::Indexed(indexed) => {
                 let indexed = Rc::make_mut(indexed);
                 (indexed.index, indexed.deadlines) = Default::default();
                 indexed.entries.truncate_chunks(len);
             }
+        }
+    }
+
+    /// Drops what a snapshot has written of its table: the blocks before `position`, and that entry's value up to
+    /// `within`. Later entries keep their positions, but lookups no longer work.
+    pub(crate) fn release_before(&mut self, position: usize, within: &mut ValueDiffCursor) {
+        if let Self::Indexed(indexed) = self {
+            // Without the index, a live table that shares it need not copy it.
+            if indexed.index.bucket_count() > 0 {
+                let (entries, totals) = (indexed.entries.clone(), indexed.totals);
+                *indexed = Rc::new(HashIndexedTable { entries, totals, ..Default::default() });
+            }
+            let entries = &mut Rc::make_mut(indexed).entries;
+            entries.release_chunks_before(position.min(entries.len() - 1) / CHUNK_LEN);
+        }
+        if *within != ValueDiffCursor::default() {
+            self.entry_mut(position).0.release_encoded_parts(within);
+        }
+    }
+
+    /// Sets the queue that frees a table of more than [`SECTION_LEN`] entries, and its clones.
+    #[cold]
+    pub(crate) fn set_lazy_free(&mut self, lazy_free: LazyFreeHandle) {
+        if let Self::Indexed(indexed) = self {
+            Rc::make_mut(indexed).entries.lazy_free = lazy_free;
         }
     }
 

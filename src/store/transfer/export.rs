@@ -17,7 +17,7 @@
 //! is looked at and not sent.
 //!
 //! While an export is held, concurrent writes copy what they touch. When it is dropped, the memory that it alone still
-//! held is freed at once.
+//! held is freed, in steps if the slot is large. What it has sent stays until then, as the base of the next round.
 
 use sunstar_base::{Index, Rules, Slot, WallTime};
 

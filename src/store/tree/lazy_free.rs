@@ -1,9 +1,8 @@
-//! Frees unreferenced trees and long strings incrementally, a few nodes at a time.
+//! Frees unreferenced trees, long strings and large tables incrementally, a few nodes at a time.
 //!
 //! The last holder of a large collection may be a key, a snapshot, an export or a dropped slot. So the collection
 //! itself holds a handle to the free queue. This is not part of the replicated state.
 
-use std::any::Any;
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 
@@ -14,13 +13,12 @@ const EAGER_FREE_ITEMS_MAX: usize = 128;
 
 type GarbageList = RefCell<Vec<Garbage>>;
 
+/// Frees a part of something with each item, and yields how many tree nodes take as long to free.
+type FreeingSteps = Box<dyn Iterator<Item = usize>>;
+
 enum Garbage {
     Node(Node),
-    /// An allocation that is freed all at once, which takes as long as freeing `free_cost_in_tree_nodes` tree nodes.
-    IndivisibleAllocation {
-        _allocation: Rc<dyn Any>,
-        free_cost_in_tree_nodes: usize,
-    },
+    Steps(FreeingSteps),
 }
 
 #[derive(Default)]
@@ -47,14 +45,17 @@ impl LazyFreeQueue {
 
     /// Frees up to `nodes_max` nodes; returns whether there are more.
     pub(crate) fn free_some(&self, nodes_max: usize) -> bool {
-        let mut nodes = self.0.borrow_mut();
         let mut left = nodes_max;
-        while left > 0
-            && let Some(waste) = nodes.pop()
-        {
+        while left > 0 {
+            // The list is not borrowed while garbage is dropped, because a table's keys may queue their values.
+            let Some(waste) = self.0.borrow_mut().pop() else { break };
             match waste {
-                Garbage::IndivisibleAllocation { free_cost_in_tree_nodes, .. } => {
-                    left = left.saturating_sub(free_cost_in_tree_nodes);
+                Garbage::Steps(mut steps) => {
+                    let Some(cost) = steps.next() else { continue };
+                    left = left.saturating_sub(cost.max(1));
+                    if steps.size_hint().1 != Some(0) {
+                        self.0.borrow_mut().push(Garbage::Steps(steps));
+                    }
                 }
                 Garbage::Node(node) => {
                     left -= 1;
@@ -62,12 +63,12 @@ impl LazyFreeQueue {
                         && let Some(branch) = Rc::into_inner(branch)
                     {
                         let unshared = branch.into_nodes().filter(|child| !child.is_shared());
-                        nodes.extend(unshared.map(Garbage::Node));
+                        self.0.borrow_mut().extend(unshared.map(Garbage::Node));
                     }
                 }
             }
         }
-        !nodes.is_empty()
+        self.len() > 0
     }
 }
 
@@ -81,13 +82,9 @@ impl LazyFreeHandle {
         }
     }
 
-    /// Queues an allocation that takes as long to free as `cost_in_nodes` tree nodes.
-    pub(crate) fn discard_allocation(&self, allocation: Rc<dyn Any>, cost_in_nodes: usize) {
+    pub(crate) fn discard_in_steps(&self, steps: FreeingSteps) {
         if let Some(nodes) = self.0.upgrade() {
-            nodes.borrow_mut().push(Garbage::IndivisibleAllocation {
-                _allocation: allocation,
-                free_cost_in_tree_nodes: cost_in_nodes,
-            });
+            nodes.borrow_mut().push(Garbage::Steps(steps));
         }
     }
 }
