@@ -166,7 +166,7 @@ const MEMORY_OVERCOMMIT_BYTES: u64 = 8 << 20;
 
 /// The lower and upper bound on a core's limit of bytes in flight. The lower one fits a few of the
 /// largest frames.
-const IN_FLIGHT_BYTES_RANGE: (u64, u64) = (16 << 20, 128 << 20);
+pub(crate) const IN_FLIGHT_BYTES_RANGE: (u64, u64) = (16 << 20, 128 << 20);
 
 /// The widest window of a bulk transfer: a quarter of a second at 1 Gbit/s, and half of what `io` queues for one link.
 pub(crate) const WINDOW_BYTES_MAX: u64 = 32 << 20;

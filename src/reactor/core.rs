@@ -8,7 +8,7 @@ use sunstar_placement::{META, ShardMap};
 use sunstar_raft::hosting::DiskStall;
 use sunstar_wire::peer::PeerBody;
 
-use crate::config::ReactorConfig;
+use crate::config::{IN_FLIGHT_BYTES_RANGE, ReactorConfig};
 use crate::effects::{CoreMessage, CoreSend};
 use crate::messages::location::GroupLocation;
 use crate::peers::Peers;
@@ -215,11 +215,22 @@ impl Core {
 
     /// Returns the limit on the combined memory of the node's state machines, received snapshots and copy-on-write
     /// snapshots. The last kind always gets a minimum budget, even if that exceeds the limit.
-    pub(crate) const fn memory_footprint_max(&self) -> u64 {
-        self.config.memory_max.saturating_add(self.config.memory_max / 5 * MEMORY_OVERSHOOT_FIFTHS)
+    pub(crate) fn memory_footprint_max(&self) -> u64 {
+        let memory = self.config.memory_max;
+        let ram = self.memory.ram.reading.map_or(u64::MAX, |it| it.footprint_max);
+        memory.saturating_add(memory / MEMORY_OVERSHOOT_DIVISOR).min(ram)
+    }
+
+    /// The most bytes of commands, reads and unapplied entries that may be in flight on the core at present.
+    pub(crate) fn in_flight_bytes_max(&self) -> u64 {
+        if self.memory.ram.is_short() {
+            IN_FLIGHT_BYTES_RANGE.0
+        } else {
+            self.config.in_flight_bytes_max()
+        }
     }
 }
 
-/// How far the replicas' data, received snapshots and copy-on-write copies may exceed the node's memory limit, in
-/// fifths of it. The rest, up to twice the limit, is for log entries, buffers, undo journals and the allocator.
-const MEMORY_OVERSHOOT_FIFTHS: u64 = 2;
+/// The replicas' data, received snapshots and copy-on-write copies may exceed `--memory` by 1/N. The rest of the RAM
+/// that the manual asks for is for log entries, buffers, undo journals, the allocator and the margin of free RAM.
+const MEMORY_OVERSHOOT_DIVISOR: u64 = 5;

@@ -2,7 +2,7 @@
 //!
 //! An image costs the bytes that were overwritten since it was taken. That is measured a few pages
 //! at a time, while there are images and writes. With states and received snapshots, images may
-//! take 1.4 times `--memory`. Beyond that, these steps are taken until they fit:
+//! take 1.2 times `--memory`, or less if RAM is short. Beyond that, these steps are taken until they fit:
 //!
 //! 1. Backups free the pages kept only for incremental diffs: they then copy those slots whole.
 //! 2. The costliest image is dropped, to be taken again. The write load has usually fallen by then.

@@ -98,6 +98,7 @@ pub use recovery::summaries::payload_memory_budget;
 pub use state::catching_up::ReplayProgress;
 pub use state::clients::locality::SlotLocalityStats;
 pub use state::current_entry::EntryBeingApplied;
+pub use state::memory::ram::{RamLevel, RamUsage};
 pub use state::skipping::{LoggedCommandId, ParseCommandIdError};
 pub use state::snapshots::stream::{LoadedSnapshot, SnapshotLoader};
 pub use status::readiness::readiness_replicas;

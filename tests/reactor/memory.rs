@@ -1,6 +1,7 @@
 //! Tests that no entry exceeds a node's memory limit under any leader, and that groups share freed memory.
 
 mod images;
+mod ram;
 mod relief;
 
 use sunstar::base::call::call_of;

@@ -11,11 +11,13 @@
 //! | entries read back | 4 reads of 1 MiB or of one batch | they wait |
 //! | state that snapshots freeze, as far as it was written over since | the largest group's for the one being written; those being sent: `memory_max`, or one | followers ask again |
 //! | images for backups, as far as they were written over since | of a group: 3 cuts and an attempt for each of 4 backups, for 2 minutes after the last request | another backup is refused |
-//! | what those three kinds of images hold of overwritten data | 1.4 times `--memory`, with states and states being received | dropped, or writes wait (`images`) |
+//! | what those three kinds of images hold of overwritten data | 1.2 times `--memory`, with states and states being received | dropped, or writes wait (`images`) |
 //! | windows: snapshots sent, entries read back, slots sent, slots received | each a quarter of the limit on bytes in flight, and a message of each transfer | they wait |
 //! | states being received | `--memory` and 64 MiB, with the other cores | refused, and sent again later |
 //! | Pub/Sub messages that are not acknowledged | 32 MiB, shared by their destinations | the oldest are dropped, and subscribers there disconnected |
 //! | values read, in one turn | 16 MiB and one reply | answered in the next turn |
+//!
+//! Several of these limits shrink while the node is short of RAM (`memory::ram`).
 //!
 //! Connection buffers are bounded outside the reactor: `io/ring/buffers.rs`. The status of a core reports everything
 //! that grows with load.
@@ -40,7 +42,7 @@ impl Host {
 
     /// Whether a frame of `length` bytes would exceed the core's limit of bytes in flight.
     pub(crate) fn exceeds_in_flight_limit(&self, length: usize) -> bool {
-        self.in_flight_bytes() + length as u64 > self.core.config.in_flight_bytes_max()
+        self.in_flight_bytes() + length as u64 > self.core.in_flight_bytes_max()
     }
 
     /// Returns the bytes of queued commands, reads and slot migration messages, plus those of unapplied entries.

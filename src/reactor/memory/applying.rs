@@ -115,7 +115,7 @@ impl Replica {
                 entry_may_take_bytes = bytes_max,
                 memory,
                 "this node has no memory for the next entry of the group: its replica applies and serves \
-                 nothing until there is room. Raise --memory, delete keys, or move groups to other nodes"
+                 nothing until there is room. Raise --memory or its RAM, delete keys, or move groups to other nodes"
             );
         }
         if !has_timed_out {
@@ -129,7 +129,7 @@ impl Replica {
             && let Some(leader) = self.raft.leader()
         {
             let others = core.node_bytes() - self.last_usage.state_bytes;
-            let bytes = core.config.overcommitted_memory_max().saturating_sub(others);
+            let bytes = core.unreserved_state_bytes_max().saturating_sub(others);
             self.send_memory_message(core, now, leader, MemoryMessage::Stalled { bytes });
         }
     }
@@ -177,7 +177,7 @@ fn is_backlogged(host: &Host, replica: &Replica) -> bool {
     replica.has_more_to_apply()
         && host.exceeds_in_flight_limit(0)
         && replica.unapplied_entry_bytes()
-            > host.core.config.in_flight_bytes_max() / APPLY_BACKLOG_SHARE_DIVISOR
+            > host.core.in_flight_bytes_max() / APPLY_BACKLOG_SHARE_DIVISOR
 }
 
 /// Returns the size to which a log entry may grow its group's state, or 0 if this node has reserved that memory.

@@ -180,7 +180,9 @@ impl Core {
             self.node_evictable_bytes().saturating_sub(if now < until { in_use } else { 0 });
         let freeable =
             freeable.min(self.node_data_bytes().saturating_sub(self.eviction_threshold_bytes()));
-        freeable > 0 && shortfall <= freeable && needs <= self.data_limit()
+        // No key is evicted for lack of RAM, which another process may have taken for a moment.
+        let has_ram = self.withheld_bytes() == 0;
+        has_ram && freeable > 0 && shortfall <= freeable && needs <= self.data_limit()
     }
 
     /// Returns the data size below which no command triggers eviction. That is `maxmemory` if the node's memory limit

@@ -132,7 +132,8 @@ impl Replica {
         self.update_memory_usage(core);
         let (ask, state) = (self.memory.reservations.by_node[at].request, self.machine.bytes());
         // The size that this group's state could reach if no other group had reserved any of the node's memory.
-        let limit = core.config.memory_max.saturating_sub(core.node_bytes() - state);
+        let by_setting = core.config.memory_max.saturating_sub(core.node_bytes() - state);
+        let limit = by_setting.saturating_sub(core.withheld_bytes());
         let ReservationTarget { required_bytes: required, desired_bytes } =
             reservation_target_sizes(&ask, limit, core);
         // While other groups wait for memory, do not take back the memory that was released for them.
@@ -170,7 +171,9 @@ impl Replica {
         } else if bytes < required && now < until {
             Some(ReservationStatus::Pending)
         } else if bytes < ask.needed {
-            Some(evict_or_refuse(core, now, &ask, if ask.least > limit { limit } else { bytes }))
+            let can_have = if ask.least > limit { limit } else { bytes };
+            core.answer_if_ram_lacks(now, &ask, bytes, by_setting)
+                .or_else(|| Some(evict_or_refuse(core, now, &ask, can_have)))
         } else {
             Some(ReservationStatus::Enough)
         };

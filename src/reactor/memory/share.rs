@@ -6,7 +6,7 @@ use crate::core::Core;
 use crate::messages::memory::{
     CoreMemoryReport, CoreMemoryShare, MemoryMessageBody as Body, UsageBytes,
 };
-use crate::state::memory::balancer::divide_memory;
+use crate::state::memory::balancer::{NodeLimits, divide_memory};
 use crate::state::memory::share::BALANCER_CORE;
 
 /// Cores do not report small changes in their memory use. Together, these stay below about 1/N of the node's memory.
@@ -44,16 +44,21 @@ impl Core {
         })
     }
 
+    /// The bytes that the node's states may hold or reserve: `--memory`, as far as RAM backs it.
+    const fn usable_memory(&self) -> u64 {
+        self.config.memory_max - self.withheld_bytes()
+    }
+
     /// The bytes that the core may reserve beyond what it holds.
     pub(super) fn reservable_bytes(&self) -> u64 {
         let bytes =
-            if self.is_only_core() { self.config.memory_max } else { self.assigned_share().bytes };
+            if self.is_only_core() { self.usable_memory() } else { self.assigned_share().bytes };
         bytes.saturating_sub(self.memory_usage().claimed)
     }
 
     /// Returns how many more bytes the core's data may grow by applying entries for which no memory was reserved.
     pub(super) fn overcommit_headroom(&self) -> u64 {
-        let alone = self.is_only_core().then(|| self.config.overcommitted_memory_max());
+        let alone = self.is_only_core().then(|| self.unreserved_state_bytes_max());
         alone
             .unwrap_or(self.assigned_share().state_bytes_max)
             .saturating_sub(self.usage.state_bytes)
@@ -64,10 +69,12 @@ impl Core {
         self.is_only_core() || self.memory.share.has_completed_rebalance(1)
     }
 
-    /// Whether some request on the node waits for more memory than is free.
+    /// Whether some request on the node waits for more memory than is free, or more is reserved than RAM backs.
     pub(super) fn is_memory_contended(&self) -> bool {
         if self.is_only_core() {
+            let backed = self.usable_memory().saturating_sub(self.usage.state_bytes);
             self.memory.share.missing_memory.needed_bytes > 0
+                || self.withheld_bytes() > 0 && self.usage.reserved_bytes > backed
         } else {
             self.assigned_share().must_release_unused_memory
         }
@@ -89,7 +96,7 @@ impl Core {
             Some(bytes.min(self.config.memory_max / NOT_FULL_IF_FREE_DIVISOR));
     }
 
-    const fn is_only_core(&self) -> bool {
+    pub(super) const fn is_only_core(&self) -> bool {
         self.config.core_count == 1
     }
 
@@ -160,7 +167,8 @@ impl Core {
         let (memory, limit) = (self.config.memory_max, self.data_limit());
         let threshold = threshold_for(memory);
         let kept = |it: UsageBytes| it.data_bytes - it.evictable_bytes - it.pending_removal_bytes;
-        usage.state_bytes.abs_diff(reported.state_bytes) >= near(memory, self.node_bytes())
+        usage.state_bytes.abs_diff(reported.state_bytes)
+            >= near(self.usable_memory(), self.node_bytes())
             || usage.data_bytes.abs_diff(reported.data_bytes) >= near(limit, self.node_data_bytes())
             || kept(usage).abs_diff(kept(reported)) >= near(limit, self.unevictable_bytes())
             || (usage.evictable_bytes == 0) != (reported.evictable_bytes == 0)
@@ -211,8 +219,12 @@ impl Core {
     fn handle_usage_report(&mut self, now: Time, from: CoreId, stats: CoreMemoryReport) {
         let balancer = &mut self.memory.share.balancer;
         let Some(reports) = balancer.record_report(now, from, stats) else { return };
-        let shares =
-            divide_memory(&reports, self.config.memory_max, self.config.overcommitted_memory_max());
+        let limits = NodeLimits {
+            memory: self.config.memory_max,
+            withheld: self.unbacked_bytes(),
+            overdrawn: self.unreserved_state_bytes_max(),
+        };
+        let shares = divide_memory(&reports, limits);
         for (share, core) in shares.into_iter().zip((0..).map(CoreId)) {
             self.send_memory_message(now, core, Body::AssignedShare(share));
         }
@@ -235,8 +247,12 @@ impl Core {
         let (others, own) = (self.memory.share.other_cores_usage(), self.memory.cow_image_bytes);
         let taken =
             self.node_bytes() + self.usage.incoming_snapshot_bytes + others.incoming_snapshot_bytes;
-        let available = self.memory_footprint_max().saturating_sub(taken);
-        let available = available.max(self.config.memory_max / COW_MEMORY_BUDGET_DIVISOR);
+        let mut guaranteed = self.config.memory_max / COW_MEMORY_BUDGET_DIVISOR;
+        if let Some(ram) = &self.memory.ram.reading {
+            let backed = ram.footprint_max.saturating_sub(taken);
+            guaranteed = guaranteed.min(backed.max(ram.margin_bytes / COW_RAM_MARGIN_DIVISOR));
+        }
+        let available = self.memory_footprint_max().saturating_sub(taken).max(guaranteed);
         let part = u128::from(available) * u128::from(own)
             / u128::from((own + others.cow_image_bytes).max(1));
         let part = u64::try_from(part).expect("a part of `available`");
@@ -244,5 +260,8 @@ impl Core {
     }
 }
 
-/// Copy-on-write views for snapshots, slot moves and backups may always use 1/N of the node's memory; this is N.
+/// Copy-on-write views for snapshots, slot moves and backups may use 1/N of `--memory` however full the node is.
 const COW_MEMORY_BUDGET_DIVISOR: u64 = 8;
+
+/// Without RAM for that, copy-on-write views may still use 1/N of the margin of free RAM, so that writes go on.
+const COW_RAM_MARGIN_DIVISOR: u64 = 4;

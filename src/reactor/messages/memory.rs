@@ -125,9 +125,11 @@ pub(crate) struct CoreMemoryShare {
     pub bytes_for_status: u64,
     /// How large the core's state machines may grow in total, when applying entries for which it reserved no memory.
     pub state_bytes_max: u64,
+    /// The part of the node's `--memory` that no core has got, for lack of RAM (`memory::ram`).
+    pub withheld_bytes: u64,
     /// The memory that the other cores hold.
     pub other_cores_usage: UsageBytes,
-    /// Whether some core needs more memory than is free, so that unused reservations must be released.
+    /// Whether unused reservations must be released: some core needs more than is free, or RAM does not back them.
     pub must_release_unused_memory: bool,
     /// Whether a core with higher priority than this one needs memory.
     pub must_yield_to_other_core: bool,

@@ -7,6 +7,9 @@ use crate::host::Host;
 use crate::replica::Replica;
 use crate::state::storage::persistence::DeferredAction;
 
+/// While RAM is short, 1/N of the cache of entries stays, so that followers which keep up cause no reads of the disk.
+const SHORT_RAM_CACHE_DIVISOR: u64 = 8;
+
 /// Performs the actions that waited for batches which are now durable.
 pub(crate) fn run_actions_after_log_write(host: &mut Host, now: Time, ready: Vec<DeferredAction>) {
     for release in ready {
@@ -34,13 +37,17 @@ pub(crate) fn run_actions_after_log_write(host: &mut Host, now: Time, ready: Vec
 
 /// Drops the oldest applied entries from memory while they exceed the core's limit.
 pub(crate) fn evict_old_entries(host: &mut Host, now: Time) {
-    let bytes_max = host.core.config.entry_cache_bytes_max;
+    let usual = host.core.config.entry_cache_bytes_max;
+    let bytes_max =
+        if host.core.memory.ram.is_short() { usual / SHORT_RAM_CACHE_DIVISOR } else { usual };
     while let Some(oldest) = host.core.log_retention.cached_entries.range_to_evict(bytes_max) {
         if let Some(i) = host.index_of(oldest.group) {
             let stored_from = host.core.persistence.log().first_stored_index(oldest.group);
             if !host.replicas[i].evict_entries(now, oldest.last_index, stored_from) {
                 return;
             }
+            // Otherwise the evicted entries of an idle group would count as in flight.
+            host.update_memory_usage(i);
         }
         host.core.log_retention.cached_entries.pop_oldest();
     }

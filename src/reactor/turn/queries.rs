@@ -18,6 +18,7 @@ use crate::messages::admin::GroupMembers;
 use crate::replica::Replica;
 use crate::state::catching_up::ReplayProgress;
 use crate::state::clients::locality::SlotLocalityStats;
+use crate::state::memory::ram::{RamLevel, RamUsage};
 use crate::state::movement::state::to_slot_ranges;
 use crate::state::skipping::{CommandSkipList, LoggedCommandId};
 use crate::status::readiness::{groups_lacking_vote, readiness_replicas};
@@ -45,6 +46,17 @@ impl Reactor {
     /// state before snapshots cut it. To be called about once a second, or never.
     pub fn record_free_space(&mut self, free_bytes: u64) {
         size_limit::record_free_space(&mut self.host, free_bytes);
+    }
+
+    /// Tells the reactor how much RAM its node has left, or that this is unknown. To be called on every core, once for
+    /// each new reading, or never. It may bring [`Self::deadline`] forward.
+    pub fn record_ram_usage(&mut self, now: Time, usage: Option<RamUsage>) {
+        self.host.core.record_ram_usage(now, usage);
+    }
+
+    /// Returns how close the node is to the limit of its RAM.
+    pub const fn ram_level(&self) -> RamLevel {
+        self.host.core.memory.ram.level()
     }
 
     /// Tells the reactor how long its thread waits for a CPU per event-loop turn. If CPUs are contended, it may delay
@@ -118,7 +130,7 @@ impl Reactor {
             log_size_bytes: self.host.core.persistence.log().live_bytes(),
             entries_in_memory_bytes: self.host.core.usage.log_entry_bytes,
             under_way_bytes: self.host.in_flight_bytes(),
-            under_way_max: self.host.core.config.in_flight_bytes_max(),
+            under_way_max: self.host.core.in_flight_bytes_max(),
             snapshots_frozen_bytes: self.host.core.snapshots.retained_bytes_max(),
             images_bytes: self.host.core.memory.cow_image_bytes,
             snapshots_received_bytes: self.host.core.usage.incoming_snapshot_bytes,

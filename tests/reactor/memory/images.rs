@@ -1,6 +1,7 @@
 //! Tests that backups, slot moves and snapshots finish within the memory limit while the whole state is overwritten.
 
 use sunstar::base::{AlignedBuf, ConnectionId, GroupId, NodeId, Slot, WallTime};
+use sunstar::reactor::RamUsage;
 use sunstar::wire::client::{encode_map_request, parse_reply};
 use sunstar::wire::frame::scan_trusted;
 use sunstar::wire::map::{ClusterView, parse_map_reply};
@@ -61,7 +62,7 @@ impl Scene {
             let Some(node) = self.cluster.nodes.get(&node) else { continue };
             let view = node.reactor.memory_usage();
             let held = view.state_bytes + view.cow_image_bytes + view.incoming_snapshot_bytes;
-            assert!(held <= self.memory * 7 / 5 + LAG, "{view:?}");
+            assert!(held <= self.memory * 6 / 5 + LAG, "{view:?}");
             self.peak = self.peak.max(view.cow_image_bytes);
         }
     }
@@ -131,6 +132,16 @@ fn a_backup_follows_a_full_node_that_is_written_over() {
     let failures: Vec<_> = (0..3).map(|_| backup.add_restore_point(&mut scene).is_err()).collect();
     assert_eq!(failures, [true, false, false], "the first cut is dropped, and no other");
     assert!(scene.written > scene.keys.len() && scene.peak > 2 * MIB, "it was tried");
+}
+
+#[test]
+fn a_backup_keeps_no_more_than_the_free_ram_allows() {
+    let mut scene = Scene::new(started(1, 1, 16 * MIB), 8 * MIB, "key", 7 * MIB);
+    let (now, usage) = (scene.cluster.now, RamUsage { free_bytes: 5 * MIB, limit_bytes: 12 * MIB });
+    scene.cluster.reactor_mut(N1).record_ram_usage(now, Some(usage));
+    let mut backup = Backup::create(&mut scene, BackupIds::default()).expect("storing cannot fail");
+    let failures = [(); 2].map(|()| backup.add_restore_point(&mut scene).is_err());
+    assert_eq!(failures, [true, false], "the first cut is dropped, and no other");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
+use sunstar::reactor::RamUsage;
 
 use super::rivals::{
     cluster, gateway_setups, gateway_setups_with_clients, owner, warm_gateways, warmed,
@@ -296,4 +297,20 @@ fn object_tells_of_the_use_that_the_policy_goes_by() {
     // Access statistics differ between replicas, so they must not affect the replicated state.
     gateways.call(client, "EVAL return(redis.call('SET','b',redis.call('OBJECT','FREQ','a'))) 0");
     gateways.cluster.assert_converges(1_000);
+}
+
+#[test]
+fn no_key_is_evicted_for_ram_that_another_process_has_taken() {
+    let mut gateways = warm_gateways(3, 1);
+    let client = configure(&mut gateways, 0, "allkeys-lru");
+    fill(&mut gateways, client, "key", 0..100, "");
+    let limit_bytes = 8 << 20;
+    for (free_bytes, expected) in [(limit_bytes / 8, "-OOM"), (limit_bytes / 2, ":20001")] {
+        let (now, usage) = (gateways.cluster.now, RamUsage { free_bytes, limit_bytes });
+        gateways.cluster.reactor_mut(NodeId(3)).record_ram_usage(now, Some(usage));
+        gateways.cluster.run_rounds(100);
+        let reply = gateways.call(client, "SETRANGE large 20000 x");
+        assert!(reply.starts_with(expected), "{reply}");
+        assert_eq!(left(&mut gateways, client, "key", 0..100), 100);
+    }
 }

@@ -60,26 +60,38 @@ impl MemoryBalancer {
     }
 }
 
-/// Divides two node-wide limits among the cores: the normal `memory`, and the higher `overdrawn`, which is used when
-/// applying log entries for which no memory was reserved.
+/// The limits on the states of a whole node, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NodeLimits {
+    /// The node's `--memory`.
+    pub memory: u64,
+    /// The part of `memory` that must not be reserved, for lack of RAM.
+    pub withheld: u64,
+    /// The limit for applying log entries for which no memory was reserved.
+    pub overdrawn: u64,
+}
+
+/// Divides a node's limits among its cores.
 pub(crate) fn divide_memory(
     reports: &[CoreMemoryReport],
-    memory: u64,
-    overdrawn: u64,
+    limits: NodeLimits,
 ) -> Vec<CoreMemoryShare> {
+    let (memory, overdrawn) = (limits.memory - limits.withheld, limits.overdrawn);
     let add =
         |sum: UsageBytes, stats: &CoreMemoryReport| sum.combine(stats.usage, u64::saturating_add);
     let total = reports.iter().fold(UsageBytes::default(), add);
     let in_use = |CoreMemoryReport { usage, .. }: &CoreMemoryReport| CoreMemoryShare {
         bytes: usage.claimed,
         state_bytes_max: usage.state_bytes,
+        withheld_bytes: limits.withheld,
         other_cores_usage: total.combine(*usage, u64::saturating_sub),
         ..CoreMemoryShare::default()
     };
     let mut shares: Vec<_> = reports.iter().map(in_use).collect();
     let (mut free, mut spare) =
         (memory.saturating_sub(total.claimed), overdrawn.saturating_sub(total.state_bytes));
-    let (mut is_contended, mut is_outranked) = (false, false);
+    let mut is_contended = limits.withheld > 0 && total.claimed > memory.max(total.state_bytes);
+    let mut is_outranked = false;
     for (share, CoreMemoryReport { missing_memory: demand, .. }) in shares.iter_mut().zip(reports) {
         share.must_yield_to_other_core = is_outranked;
         is_outranked |= demand.needed_bytes > 0;
@@ -102,7 +114,7 @@ pub(crate) fn divide_memory(
             share.bytes = 0;
         }
     }
-    set_memory_shares_for_status(&mut shares, reports, memory);
+    set_memory_shares_for_status(&mut shares, reports, limits.memory);
     shares
 }
 
@@ -140,6 +152,8 @@ mod tests {
     use super::*;
     use crate::messages::memory::MissingMemory;
 
+    const LIMITS: NodeLimits = NodeLimits { memory: 1_000, withheld: 0, overdrawn: 1_250 };
+
     fn report(claimed: u64, needed_bytes: u64, wanted_bytes: u64) -> CoreMemoryReport {
         let usage = UsageBytes { state_bytes: claimed, claimed, ..UsageBytes::default() };
         let missing_memory = MissingMemory { needed_bytes, wanted_bytes, ..Default::default() };
@@ -147,7 +161,7 @@ mod tests {
     }
 
     fn core_shares(reports: &[CoreMemoryReport]) -> (Vec<u64>, bool) {
-        let shares = divide_memory(reports, 1_000, 1_250);
+        let shares = divide_memory(reports, LIMITS);
         (shares.iter().map(|it| it.bytes).collect(), shares[0].must_release_unused_memory)
     }
 
@@ -160,9 +174,20 @@ mod tests {
 
     #[test]
     fn a_node_over_its_memory_limit_lets_no_core_reserve_more() {
-        let shares = divide_memory(&[report(1_500, 0, 0), report(500, 0, 10)], 1_000, 1_250);
+        let shares = divide_memory(&[report(1_500, 0, 0), report(500, 0, 10)], LIMITS);
         let given = shares.iter().map(|it| (it.bytes, it.bytes_for_status, it.state_bytes_max));
         assert_eq!(given.collect::<Vec<_>>(), [(0, 750, 1_500), (0, 250, 500)]);
+    }
+
+    #[test]
+    fn memory_without_ram_is_taken_back_but_stays_in_the_status() {
+        let mut reports = [report(100, 0, 0); 2];
+        reports[0].usage.claimed = 300;
+        let first_share = |withheld| {
+            let share = divide_memory(&reports, NodeLimits { withheld, ..LIMITS })[0];
+            (share.bytes, share.must_release_unused_memory, share.bytes_for_status)
+        };
+        assert_eq!([500, 700].map(first_share), [(350, false, 500), (0, true, 500)]);
     }
 
     #[test]
@@ -172,7 +197,7 @@ mod tests {
             let cores = random.usize(1..10);
             let mut any = || report(random.u64(..100), random.u64(..300), random.u64(..300));
             let reports: Vec<CoreMemoryReport> = (0..cores).map(|_| any()).collect();
-            let shares = divide_memory(&reports, 1_000, 1_250);
+            let shares = divide_memory(&reports, LIMITS);
             assert_eq!(shares.iter().map(|it| it.bytes).sum::<u64>(), 1_000);
             assert_eq!(shares.iter().map(|it| it.bytes_for_status).sum::<u64>(), 1_000);
             assert_eq!(shares.iter().map(|it| it.state_bytes_max).sum::<u64>(), 1_250);

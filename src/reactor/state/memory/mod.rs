@@ -6,6 +6,7 @@ pub(crate) mod image_cost;
 mod offers;
 pub(crate) mod pressure;
 pub(crate) mod quotas;
+pub(crate) mod ram;
 pub(crate) mod reservations;
 pub(crate) mod reserver;
 pub(crate) mod share;
@@ -17,6 +18,7 @@ use sunstar_base::{GroupId, Time};
 
 use self::apply_gate::ApplyBackpressure;
 use self::pressure::{GroupEvictionState, MemoryPressure};
+use self::ram::RamGuard;
 use self::reservations::Reservations;
 use self::reserver::MemoryReserver;
 use self::share::MemoryShare;
@@ -27,6 +29,7 @@ use crate::config::ReactorConfig;
 pub(crate) struct CoreMemory {
     pub share: MemoryShare,
     pub pressure: MemoryPressure,
+    pub ram: RamGuard,
     /// Groups with a request for memory that has no final answer yet, in the order in which they
     /// came.
     pub waiting_groups: Vec<GroupId>,

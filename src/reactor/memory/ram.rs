@@ -1,0 +1,100 @@
+//! Keeps a node within the RAM that it really has, so that the kernel does not kill it.
+//!
+//! `--memory` bounds estimates, which know nothing of the allocator or of other processes. So the driver reports what
+//! is free in the node's cgroups and on its machine, and the node keeps a *margin* of that free:
+//!
+//! | free RAM | what the node does |
+//! |---|---|
+//! | under two margins | shrinks its cache of entries and its bytes in flight; the driver frees the allocator's memory |
+//! | under one and a half | drops or slows images (`images`) |
+//! | under one | reserves nothing for growth, so that its groups refuse writes that need memory |
+//!
+//! The last step *withholds* the part of `--memory` that RAM does not back, before any is reserved. Writers cannot
+//! outrun that, however old a reading is, and other members see only a smaller offer.
+//!
+//! Another process may take RAM for a moment, so free RAM decides nothing that lasts. Eviction, placement and the
+//! limits named in entries go by `--memory`, and what was reserved is always applied.
+
+use sunstar_base::Time;
+use sunstar_wire::peer::{ReservationStatus, ReserveRequest};
+
+use crate::core::Core;
+use crate::state::memory::ram::{NOISE_DIVISOR, NodeHoldings, RamGuard, RamUsage};
+use crate::state::memory::share::BALANCER_CORE;
+
+impl Core {
+    /// Takes a reading of the node's RAM. It causes a turn only if there is something to do.
+    pub(crate) fn record_ram_usage(&mut self, now: Time, usage: Option<RamUsage>) {
+        let was_short = self.memory.ram.is_short();
+        let held = self.node_holdings();
+        match usage {
+            Some(usage) => self.memory.ram.record(now, usage, held),
+            None => self.memory.ram = RamGuard::default(),
+        }
+        let mut needs_turn = self.memory.ram.is_short() && !was_short;
+        if self.is_only_core() {
+            self.memory.share.assigned.withheld_bytes = self.unbacked_bytes();
+            needs_turn |= self.is_memory_contended() || !self.memory.waiting_groups.is_empty();
+        } else if self.config.core == BALANCER_CORE && self.are_shares_outdated() {
+            self.request_rebalance();
+        }
+        self.memory.share.has_newly_available_memory |= needs_turn;
+    }
+
+    fn node_holdings(&self) -> NodeHoldings {
+        let others = self.memory.share.other_cores_usage();
+        let images = self.memory.cow_image_bytes + others.cow_image_bytes;
+        let received = self.usage.incoming_snapshot_bytes + others.incoming_snapshot_bytes;
+        let core_count = self.config.core_count;
+        NodeHoldings { state_bytes: self.node_bytes(), copy_bytes: images + received, core_count }
+    }
+
+    /// Returns the part of `--memory` for which there is no RAM, by the last reading.
+    pub(super) fn unbacked_bytes(&self) -> u64 {
+        let reading = self.memory.ram.reading;
+        reading.map_or(0, |it| self.config.memory_max.saturating_sub(it.state_bytes_max))
+    }
+
+    /// Returns [`Self::unbacked_bytes`] as of the last division of memory, so that all cores use the same number.
+    pub(super) const fn withheld_bytes(&self) -> u64 {
+        self.memory.share.assigned.withheld_bytes
+    }
+
+    /// Whether the free RAM has changed enough to wake all cores for a new division of memory.
+    fn are_shares_outdated(&self) -> bool {
+        let scale = self.memory.ram.reading.map_or(0, |it| {
+            it.margin_bytes.max(it.state_bytes_max.saturating_sub(self.node_bytes()))
+        });
+        self.unbacked_bytes().abs_diff(self.withheld_bytes()) > scale / NOISE_DIVISOR
+    }
+
+    /// Returns how large the node's states may grow by entries for which no memory was reserved. Only the limit of
+    /// the RAM counts here, so that other processes stall no replica.
+    pub(super) fn unreserved_state_bytes_max(&self) -> u64 {
+        let reading = self.memory.ram.reading;
+        let ram =
+            reading.map_or(u64::MAX, |it| it.usage.limit_bytes.saturating_sub(it.margin_bytes));
+        self.config.overcommitted_memory_max().min(ram)
+    }
+
+    /// Answers a request that got only `offered` bytes, if RAM is the cause. `by_setting` is the size that `--memory`
+    /// would allow the group's state.
+    pub(super) fn answer_if_ram_lacks(
+        &mut self,
+        now: Time,
+        ask: &ReserveRequest,
+        offered: u64,
+        by_setting: u64,
+    ) -> Option<ReservationStatus> {
+        let could_fit = ask.least <= by_setting.saturating_add(self.node_evictable_bytes());
+        (self.withheld_bytes() > 0 && could_fit).then(|| {
+            if offered >= ask.least {
+                ReservationStatus::Enough
+            } else if self.memory.ram.record_shortage(now) {
+                ReservationStatus::Pending
+            } else {
+                ReservationStatus::Exhausted
+            }
+        })
+    }
+}
