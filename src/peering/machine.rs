@@ -88,6 +88,8 @@ pub struct PeerNodeStatus {
     pub round_trip: Option<Micros>,
     /// The number of times that the node went down.
     pub down_count: u64,
+    /// On core 0: whether the node refused writes for lack of RAM when it last answered a ping.
+    pub lacks_ram: bool,
 }
 
 /// One core's connections with other nodes. `S` names a socket.
@@ -114,6 +116,8 @@ pub struct Peering<S> {
     close_idle_links_at: Time,
     /// On core 0: the status summaries exchanged with other nodes.
     digests: StatusDigests,
+    /// On core 0: whether this node refuses writes for lack of RAM.
+    lacks_ram: bool,
     /// On core 0: the accepted incarnation of each node.
     incarnation_store: IncarnationStore,
     /// Whether core 0 has found a second cluster created from the same initial settings. It then admits no node.
@@ -178,6 +182,7 @@ impl<S: Copy + Ord> Peering<S> {
             on_demand_monitoring: OnDemandMonitoring::default(),
             close_idle_links_at: now,
             digests: StatusDigests::default(),
+            lacks_ram: false,
             incarnation_store: IncarnationStore::new(incarnations),
             has_rival_cluster: false,
             foreign_nodes: Vec::new(),

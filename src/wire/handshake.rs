@@ -120,6 +120,8 @@ pub struct Ping {
     pub wants_digest: bool,
     /// In a pong: the sender's part of the status page, if the ping requested it.
     pub digest: Vec<u8>,
+    /// In a pong: whether the sender refuses writes for lack of RAM.
+    pub lacks_ram: bool,
 }
 
 /// The record that a node's original incarnation was replaced by another.
@@ -331,8 +333,8 @@ impl Ping {
         let replaced = self.replaced.iter().map(written).collect::<Vec<_>>();
         let replaced = (!replaced.is_empty()).then(|| body.create_vector(&replaced));
         let digest = (!self.digest.is_empty()).then(|| body.create_vector(&self.digest));
-        let Self { number, clock: WallTime(clock), wants_digest, .. } = *self;
-        let args = schema::PingArgs { number, replaced, clock, wants_digest, digest };
+        let Self { number, clock: WallTime(clock), wants_digest, lacks_ram, .. } = *self;
+        let args = schema::PingArgs { number, replaced, clock, wants_digest, digest, lacks_ram };
         let root = schema::Ping::create(body, &args);
         encoder.finish(kind, root, out);
     }
@@ -354,6 +356,7 @@ impl Ping {
             replaced: ping.replaced().into_iter().flatten().map(read).collect(),
             clock: WallTime(ping.clock()),
             wants_digest: ping.wants_digest(),
+            lacks_ram: ping.lacks_ram(),
             digest: ping.digest().map_or_else(Vec::new, |it| it.bytes().to_vec()),
         })
     }

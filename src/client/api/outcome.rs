@@ -109,10 +109,10 @@ pub enum Rejection {
     /// The group has reached its session limit.
     #[error("the group holds as many client sessions as it may: close unused clients")]
     SessionsFull,
-    /// The group's leader has reached its memory limit.
+    /// A member of the group has reached its memory limit, or that of its cgroup or machine.
     #[error(
-        "the group's leader holds as much as its --memory allows: delete keys, or give the nodes \
-         more; reads and deletes still work"
+        "a node of the group holds as much as its --memory or its RAM allows: delete keys, or give the \
+         nodes more; reads and deletes still work"
     )]
     MemoryFull,
     /// The disks of the group's leader and of all its possible successors are full.

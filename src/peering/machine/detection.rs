@@ -87,6 +87,20 @@ impl<S: Copy + Ord> Peering<S> {
         Ok(())
     }
 
+    /// On core 0: sets whether this node's answers to pings say that it refuses writes for lack of RAM.
+    pub const fn set_lacks_ram(&mut self, lacks_ram: bool) {
+        self.lacks_ram = lacks_ram;
+    }
+
+    /// On core 0: returns this node or a monitored one, if it refuses writes for lack of RAM.
+    pub fn node_lacking_ram(&self) -> Option<NodeId> {
+        if self.lacks_ram {
+            return Some(self.settings.node);
+        }
+        let peer = self.nodes.iter().find(|(_, it)| it.lacks_ram && it.up && !it.is_unmonitored);
+        peer.map(|(&node, _)| node)
+    }
+
     pub(super) fn poll_detectors(&mut self, now: Time) {
         let silence_max = silence_max(self.settings.election_timeout);
         let actions =
@@ -159,7 +173,7 @@ impl<S: Copy + Ord> Peering<S> {
             );
         }
         let digest = if wants_digest { self.digests.own_digest.clone() } else { Vec::new() };
-        let pong = Ping { number, clock, digest, ..Ping::default() };
+        let pong = Ping { number, clock, digest, lacks_ram: self.lacks_ram, ..Ping::default() };
         self.send(socket, |bytes| pong.encode_pong(bytes));
         for replacement in replaced {
             if replacement.node == self.settings.node {
@@ -187,6 +201,7 @@ impl<S: Copy + Ord> Peering<S> {
         detector.record_pong(now);
         self.digests.record_reply(now, node, pong.number, pong.digest);
         let Some(peer) = self.nodes.get_mut(&node) else { return Ok(()) };
+        peer.lacks_ram = pong.lacks_ram;
         peer.round_trip = Some(detector.round_trip_lower_bound(now, pong.number));
         if let Some(round_trip) = detector.round_trip(now, pong.number) {
             let newer = ClockOffset::from_round_trip(pong.clock, wall, round_trip);

@@ -320,6 +320,16 @@ fn fetch_digest(pair: &mut NodePair) -> Vec<u8> {
 }
 
 #[test]
+fn pings_tell_which_node_lacks_ram() {
+    let mut pair = NodePair::connected();
+    for lacks_ram in [true, false] {
+        pair.nodes[1].set_lacks_ram(lacks_ram);
+        pair.run(500);
+        assert_eq!(pair.nodes[0].node_lacking_ram(), lacks_ram.then_some(N2.node));
+    }
+}
+
+#[test]
 fn digests_travel_only_on_request_and_at_a_bounded_rate() {
     let mut pair = NodePair::connected();
     pair.nodes[1].publish_digest(vec![1]);

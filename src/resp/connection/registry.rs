@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use sunstar_base::collections::Map;
-use sunstar_base::{ConnectionId, Time};
+use sunstar_base::{ConnectionId, NodeId, Time};
 use sunstar_client::Outcome;
 
 use super::pending::Pending;
@@ -21,12 +21,26 @@ pub(crate) struct Connections {
     pub(crate) total_accepted: u64,
     /// How many connections have lost their client, and are kept until their commands in flight end.
     pub(crate) clientless_count: usize,
+    /// A node that refuses writes for lack of RAM. The replies of each connection have a copy.
+    node_lacking_ram: Option<NodeId>,
 }
 
 impl Connections {
-    pub(crate) fn insert(&mut self, state: Connection) {
+    pub(crate) fn insert(&mut self, mut state: Connection) {
+        state.replies.node_lacking_ram = self.node_lacking_ram;
         self.ids.insert(state.id);
         self.by_id.insert(state.id, Some(Box::new(state)));
+    }
+
+    pub(crate) fn set_node_lacking_ram(&mut self, node: Option<NodeId>) {
+        if std::mem::replace(&mut self.node_lacking_ram, node) == node {
+            return;
+        }
+        for id in &self.ids {
+            if let Some(Some(state)) = self.by_id.get_mut(id) {
+                state.replies.node_lacking_ram = node;
+            }
+        }
     }
 
     pub(crate) fn remove(&mut self, id: ConnectionId) -> Option<Box<Connection>> {

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use sunstar_base::Time;
+use sunstar_base::{NodeId, Time};
 use sunstar_wire::resp::{Protocol, Writer};
 
 use super::chunked_output::ChunkedOutput;
 use super::long_reply::LongReply;
+use crate::protocol::MEMORY_FULL;
 
 /// The most bytes of replies that a client may leave unread before its commands wait, unless a higher limit is set.
 pub const UNREAD_MAX: usize = 1 << 20;
@@ -51,6 +52,8 @@ pub(crate) struct Replies {
     pub(crate) is_full: bool,
     /// The error code of the reply that was just written, if it was an error.
     pub(crate) last_error_code: Option<String>,
+    /// The node that `OOM` errors name, while one refuses writes for lack of RAM.
+    pub(super) node_lacking_ram: Option<NodeId>,
 }
 
 impl Replies {
@@ -124,6 +127,9 @@ impl Replies {
             let (out, start) = if at == 0 { (&mut self.out, before) } else { (&mut bytes, 0) };
             write(&mut Writer::new(out, self.protocol));
             self.last_error_code = out[start..].strip_prefix(b"-").map(error_code_of);
+            if let Some(node) = self.node_lacking_ram {
+                explain_memory_error(out, start, node);
+            }
         }
         if at > 0 {
             self.queued_bytes += bytes.len();
@@ -182,6 +188,19 @@ impl Replies {
             self.queue = VecDeque::new();
         }
         is_large
+    }
+}
+
+/// Adds the cause and the remedy to the last reply, which begins at `start`, if it is a group's `OOM`.
+#[cold]
+fn explain_memory_error(out: &mut Vec<u8>, start: usize, node: NodeId) {
+    if matches!(&out[start..], [b'-', text @ .., b'\r', b'\n'] if text == MEMORY_FULL.as_bytes()) {
+        out.truncate(start);
+        let error = format!(
+            "-{MEMORY_FULL} Node {node} is near the memory limit of its cgroup or machine: give it more RAM, or \
+             delete keys.\r\n"
+        );
+        out.extend_from_slice(error.as_bytes());
     }
 }
 

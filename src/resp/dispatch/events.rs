@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use sunstar_acl::LoginError;
 use sunstar_base::{
-    AlignedBuf, Change, ClusterVersion, ConnectionId, CoreId, Micros, PeerCore, Time,
+    AlignedBuf, Change, ClusterVersion, ConnectionId, CoreId, Micros, NodeId, PeerCore, Time,
 };
 use sunstar_txn::Unfinished;
 use sunstar_wire::client::ReplyHead;
@@ -417,6 +417,11 @@ impl Gateway {
     /// Reports that the wall clock was set. `offset`: the microseconds since 1970 at the node's time zero.
     pub const fn set_wall_clock_offset(&mut self, offset: u64) {
         self.cx.settings.wall_clock_offset_us = offset;
+    }
+
+    /// Names a node that refuses writes for lack of RAM, so that `OOM` errors can give the cause.
+    pub fn set_node_lacking_ram(&mut self, node: Option<NodeId>) {
+        self.cx.connections.set_node_lacking_ram(node);
     }
 
     /// This core's counters.

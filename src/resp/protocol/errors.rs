@@ -25,6 +25,9 @@ pub(crate) const VALUE_TOO_LARGE: &str =
 pub(crate) const OOM_ERROR: &str =
     "OOM long commands and replies may take half of --memory together: try again, or raise it";
 
+/// The error when a group has no memory for a command, in the words of Redis.
+pub(crate) const MEMORY_FULL: &str = "OOM command not allowed when used memory > 'maxmemory'.";
+
 pub(crate) const CLUSTER_DISABLED: &str = "ERR This instance has cluster support disabled";
 
 impl Args<'_> {

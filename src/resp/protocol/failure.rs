@@ -14,7 +14,7 @@ use sunstar_base::scope::SLOT_ELSEWHERE;
 use sunstar_base::signal::{Signal, WRONG_TYPE};
 use sunstar_client::{CommandError, Outcome, Rejection};
 
-use super::errors::{NOT_AN_INTEGER, OOM_ERROR, VALUE_TOO_LARGE};
+use super::errors::{MEMORY_FULL, NOT_AN_INTEGER, OOM_ERROR, VALUE_TOO_LARGE};
 
 /// The failure of a command that was executed, but whose reply cannot be parsed.
 pub(crate) const BAD_REPLY: Failure = Failure::Unknown(UnknownOutcome::UnreadableReply);
@@ -208,7 +208,7 @@ fn write_rejection(rejection: Rejection, f: &mut fmt::Formatter<'_>) -> fmt::Res
         Rejection::NotANumber => NOT_AN_INTEGER,
         Rejection::Overflow => "ERR increment or decrement would overflow",
         Rejection::ValueTooLarge => VALUE_TOO_LARGE,
-        Rejection::MemoryFull => "OOM command not allowed when used memory > 'maxmemory'.",
+        Rejection::MemoryFull => MEMORY_FULL,
         Rejection::DiskFull => "MISCONF Errors writing to the AOF file: No space left on device",
         Rejection::Overloaded => return write!(f, "TRYAGAIN {rejection}"),
         _ if Failure::Rejected(rejection).is_outage() => {

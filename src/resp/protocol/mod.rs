@@ -16,8 +16,9 @@ pub(crate) use args::{
 };
 pub(crate) use budget::{MemoryBudget, MemoryCharge};
 pub(crate) use errors::{
-    CLUSTER_DISABLED, ECHOED_BYTES_MAX, NO_MAJORITY, NOT_AN_INTEGER, OOM_ERROR, SHUTDOWN_ERROR,
-    SYNTAX_ERROR, VALUE_TOO_LARGE, arity_text, printable_prefix, unknown_command, wrong_arity,
+    CLUSTER_DISABLED, ECHOED_BYTES_MAX, MEMORY_FULL, NO_MAJORITY, NOT_AN_INTEGER, OOM_ERROR,
+    SHUTDOWN_ERROR, SYNTAX_ERROR, VALUE_TOO_LARGE, arity_text, printable_prefix, unknown_command,
+    wrong_arity,
 };
 pub(crate) use failure::{
     BAD_REPLY, CallResult, ErrorClass, Failure, PartialExecution, Refusal, StepResult,

@@ -115,6 +115,18 @@ fn reads_and_deletes_work_in_order_when_memory_is_full() {
 }
 
 #[test]
+fn a_refusal_names_a_node_while_it_lacks_ram() {
+    let (mut env, client) = harness_with_key();
+    env.cluster.memory_full = true;
+    env.gateway.set_node_lacking_ram(Some(sunstar_base::NodeId(2)));
+    let replies = env.send(client, "INCR k\r\nGET k\r\n");
+    assert!(replies.starts_with(&format!("{} Node n2 is near", OOM.trim_end())), "{replies}");
+    assert!(replies.ends_with("delete keys.\r\n$1\r\n0\r\n"), "{replies}");
+    env.gateway.set_node_lacking_ram(None);
+    assert_eq!(env.send(client, "INCR k\r\n"), OOM);
+}
+
+#[test]
 fn a_refused_read_is_not_repeated_behind_a_later_write() {
     let (mut env, client) = harness_with_key();
     env.cluster.memory_full = true;

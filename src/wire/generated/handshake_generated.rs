@@ -1084,6 +1084,7 @@ impl<'a> Ping<'a> {
   pub const VT_CLOCK: ::flatbuffers::VOffsetT = 8;
   pub const VT_WANTS_DIGEST: ::flatbuffers::VOffsetT = 10;
   pub const VT_DIGEST: ::flatbuffers::VOffsetT = 12;
+  pub const VT_LACKS_RAM: ::flatbuffers::VOffsetT = 14;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -1099,6 +1100,7 @@ impl<'a> Ping<'a> {
     builder.add_number(args.number);
     if let Some(x) = args.digest { builder.add_digest(x); }
     if let Some(x) = args.replaced { builder.add_replaced(x); }
+    builder.add_lacks_ram(args.lacks_ram);
     builder.add_wants_digest(args.wants_digest);
     builder.finish()
   }
@@ -1139,6 +1141,13 @@ impl<'a> Ping<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(Ping::VT_DIGEST, None)}
   }
+  #[inline]
+  pub fn lacks_ram(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(Ping::VT_LACKS_RAM, Some(false)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Ping<'_> {
@@ -1152,6 +1161,7 @@ impl ::flatbuffers::Verifiable for Ping<'_> {
      .visit_field::<u64>("clock", Self::VT_CLOCK, false)?
      .visit_field::<bool>("wants_digest", Self::VT_WANTS_DIGEST, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("digest", Self::VT_DIGEST, false)?
+     .visit_field::<bool>("lacks_ram", Self::VT_LACKS_RAM, false)?
      .finish();
     Ok(())
   }
@@ -1162,6 +1172,7 @@ pub struct PingArgs<'a> {
     pub clock: u64,
     pub wants_digest: bool,
     pub digest: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub lacks_ram: bool,
 }
 impl<'a> Default for PingArgs<'a> {
   #[inline]
@@ -1172,6 +1183,7 @@ impl<'a> Default for PingArgs<'a> {
       clock: 0,
       wants_digest: false,
       digest: None,
+      lacks_ram: false,
     }
   }
 }
@@ -1202,6 +1214,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> PingBuilder<'a, 'b, A> {
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Ping::VT_DIGEST, digest);
   }
   #[inline]
+  pub fn add_lacks_ram(&mut self, lacks_ram: bool) {
+    self.fbb_.push_slot::<bool>(Ping::VT_LACKS_RAM, lacks_ram, false);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> PingBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     PingBuilder {
@@ -1224,6 +1240,7 @@ impl ::core::fmt::Debug for Ping<'_> {
       ds.field("clock", &self.clock());
       ds.field("wants_digest", &self.wants_digest());
       ds.field("digest", &self.digest());
+      ds.field("lacks_ram", &self.lacks_ram());
       ds.finish()
   }
 }

@@ -61,7 +61,8 @@ fn a_ping_and_its_pong_differ_in_kind_alone() {
     let (node, incarnation) = (NodeId(2), Incarnation(u64::MAX));
     let replaced = vec![Replaced { node, incarnation, generation: 1 }; NODES_MAX];
     let (number, clock) = (u64::MAX, WallTime(5));
-    let ping = Ping { number, replaced, clock, wants_digest: true, digest: vec![7] };
+    let ping =
+        Ping { number, replaced, clock, wants_digest: true, digest: vec![7], lacks_ram: true };
     let ping_frame = encode_aligned(|out| ping.encode(out));
     let answer = encode_aligned(|out| ping.encode_pong(out));
     assert_eq!(sole_frame(&ping_frame).kind, FrameKind::Ping);
