@@ -21,6 +21,7 @@ mod config;
 mod data_dir;
 mod disk;
 mod node;
+mod ram_watcher;
 mod rdb_export;
 mod reloader;
 mod ring;
@@ -52,6 +53,7 @@ pub use sunstar_reactor::{LoggedCommandId, ParseCommandIdError};
 pub use sunstar_resp::validate_setting;
 pub use system::MessageLog;
 pub use system::allocator::Allocator;
+pub use system::cgroup::CgroupLimits;
 
 // The request and response types of the administration port.
 pub use sunstar_reactor::{

@@ -4,7 +4,7 @@ use prometheus_client::metrics::MetricType;
 use sunstar_base::Micros;
 use sunstar_base::histogram::Histogram;
 use sunstar_peering::ClockOffset;
-use sunstar_reactor::{GroupStatus, MemberProgress};
+use sunstar_reactor::{GroupStatus, MemberProgress, RamUsage};
 use sunstar_wire::retries::{Repeat, RetryCounts, Timeout};
 
 use self::MetricSource::{
@@ -76,6 +76,16 @@ const NODE_METRICS: &[MetricFamily] = &[
         Node(|it| it.host.disk_space.map(|disk| disk.available).into()),
     )
     .help("Free space on the data directory's file system"),
+    gauge(
+        "sunstar_ram_limit_bytes",
+        Node(|it| it.report.ram_usage().map(|ram| ram.limit_bytes).into()),
+    )
+    .help("Memory of the node's cgroup or machine, whichever has the least free"),
+    gauge(
+        "sunstar_ram_charged_bytes",
+        Node(|it| it.report.ram_usage().map(RamUsage::charged_bytes).into()),
+    )
+    .help("What all processes use of that memory, without reclaimable caches"),
     gauge("sunstar_backup_age_seconds", Node(backup_age))
         .help("Age of the newest cut of any backup that the cluster knows of"),
     counter("sunstar_log_lines_dropped", Node(|it| it.host.dropped_log_lines.into()))

@@ -8,7 +8,8 @@ use sunstar_base::{ClusterVersion, GroupId, Incarnation, Micros, NodeId};
 use sunstar_peering::ClockOffset;
 use sunstar_placement::{LoadForecast, PlanStatus, ShardMap};
 use sunstar_reactor::{
-    CoreStatus, CoreUsage, GroupMembers, GroupStatus, SlotLocalityStats, readiness_replicas,
+    CoreStatus, CoreUsage, GroupMembers, GroupStatus, RamLevel, RamUsage, SlotLocalityStats,
+    readiness_replicas,
 };
 use sunstar_wire::map::SlotRun;
 use sunstar_wire::retries::RetryCounts;
@@ -108,6 +109,10 @@ pub struct CoreMetrics {
     pub run_queue_time: Micros,
     /// How the core's commands are distributed over slots.
     pub slot_locality: SlotLocalityStats,
+    /// The last reading of the node's RAM, if it could be read.
+    pub ram_usage: Option<RamUsage>,
+    /// How close the core finds the node to the limit of its RAM.
+    pub ram_level: RamLevel,
     /// Messages sent to other cores.
     pub cross_core_messages: u64,
     /// How long log writes took.
@@ -277,6 +282,10 @@ impl NodeReport {
 
     pub(crate) fn peer(&self, node: NodeId) -> Option<&PeerReport> {
         self.peers.binary_search_by_key(&node, |it| it.node).ok().map(|at| &self.peers[at])
+    }
+
+    pub(crate) fn ram_usage(&self) -> Option<RamUsage> {
+        self.cores.first()?.meters.ram_usage
     }
 
     pub(crate) fn sum(&self, metric: impl Fn(&CoreReport) -> u64) -> u64 {

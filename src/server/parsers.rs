@@ -11,10 +11,10 @@ pub use sunstar_migration::{
 };
 pub use sunstar_remote::http::parse_response as http_response;
 
-use super::config::cgroup::CgroupLimits;
 use super::config::layers::Layers;
 use super::config::machine::MachineResources;
 use super::config::{Config, cluster, cpu_list};
+use crate::io::CgroupLimits;
 
 /// Parses and reprints a configuration file, assuming a machine with four CPUs and 8 GiB.
 pub fn reprint_config(text: &str) -> Option<String> {

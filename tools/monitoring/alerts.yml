@@ -172,6 +172,22 @@ groups:
         annotations:
           summary: "A node has used 90% of its `--memory`"
           description: "Delete keys, raise `--memory` or add nodes. The status page of {{ $labels.instance }} has the details."
+      - alert: SunstarRamFull
+        expr: sunstar_health_problems{rule="ram_full"} > 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "A node refuses writes, because its cgroup or machine is out of memory"
+          description: "Give the node more RAM, stop other processes there or delete keys. The status page of {{ $labels.instance }} has the details."
+      - alert: SunstarRamLow
+        expr: sunstar_health_problems{rule="ram_low"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node's cgroup or machine has less than twice the node's margin of memory free"
+          description: "Give the node more RAM, stop other processes there or delete keys. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarReplicaStalled
         expr: sunstar_health_problems{rule="replica_stalled"} > 0
         for: 30s
@@ -179,7 +195,7 @@ groups:
           severity: critical
         annotations:
           summary: "A replica applies nothing, because its node has no memory for the next entry"
-          description: "Raise `--memory`, delete keys or move groups to other nodes. The status page of {{ $labels.instance }} has the details."
+          description: "Raise `--memory` or the RAM, delete keys or move groups to other nodes. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarCoreStalling
         expr: sunstar_health_problems{rule="core_stalling"} > 0
         for: 5m

@@ -38,6 +38,7 @@ use super::data_dir::{
     DataDir, DataDirError, LockedDir, PeersFile, StoredMap, check_no_rival_cluster,
     create_directory, load_map, migrate_layout, newer_map, persist_skipped_commands, read_users,
 };
+use super::ram_watcher::RamWatcher;
 use super::ring::{CoreWaker, Listeners, StateSharedByCores, connect_cores};
 use super::starting::{Ports, StartupReporter};
 use super::system::Clock;
@@ -131,7 +132,8 @@ fn serve<F: FnOnce()>(
     let wakers =
         (0..config.smp).map(|_| CoreWaker::new()).collect::<io::Result<Arc<[CoreWaker]>>>()?;
     let meshes = connect_cores(&wakers);
-    let node = Arc::new(StateSharedByCores::new(config, &data_dir, clock, reporter, wakers));
+    let ram = RamWatcher::start()?;
+    let node = Arc::new(StateSharedByCores::new(config, &data_dir, clock, reporter, wakers, ram));
     log_startup(&node, &listeners);
     let finished = started(node.clone())?;
     let write_queue_depth =

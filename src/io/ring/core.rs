@@ -24,6 +24,7 @@ use super::listeners::{Acceptor, Listeners};
 use super::mesh::CoreMesh;
 use super::metric_counters::MetricCounters;
 use super::purge_policy::MemoryPurgePolicy;
+use super::ram::RamState;
 use super::rdb_downloads::RdbDownload;
 use super::replaying::ReplayState;
 use super::resp_listener::RespListener;
@@ -49,6 +50,7 @@ pub(crate) struct Core {
     pub(super) wall_clock_offset: u64,
     pub(super) tick_timer: TickTimer,
     pub(super) metrics: MetricCounters,
+    pub(super) ram: RamState,
     /// Measures waiting for a CPU. `None` if the core has a dedicated CPU or is the only core.
     pub(super) cpu_contention: Option<CpuContention>,
 
@@ -145,6 +147,7 @@ impl Core {
             wall_clock_offset: node.clock.wall_offset_at_start(),
             tick_timer: TickTimer::default(),
             metrics: MetricCounters::default(),
+            ram: RamState::default(),
             cpu_contention: (config.overprovisioned && config.core_count() > 1)
                 .then(CpuContention::default),
             replay_state: Some(ReplayState::new(node.clock.now(), is_recovered)),
@@ -185,6 +188,8 @@ impl Core {
     }
 
     pub(crate) fn run(mut self) {
+        // A node that is short of RAM must know it before it reserves any.
+        self.watch_ram();
         // Clients may already be waiting, and none can log in until the reactor has published the user table.
         self.finish_turn();
         self.ring.runtime().block_on(async {

@@ -78,6 +78,8 @@ impl Core {
             busy_poll_time: self.metrics.busy_poll_time,
             run_queue_time: self.metrics.run_queue_time(),
             slot_locality: self.reactor.slot_locality(),
+            ram_usage: self.node.ram_watcher.usage(),
+            ram_level: self.reactor.ram_level(),
             cross_core_messages: self.mesh.messages_sent,
             log_write_times: self.disk.write_timer.durations,
             oldest_write_age: self.disk.write_timer.oldest_write_age(),

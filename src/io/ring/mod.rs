@@ -33,6 +33,7 @@ mod mesh_message;
 mod metric_counters;
 mod peers;
 mod purge_policy;
+mod ram;
 mod rdb_downloads;
 mod receiving;
 mod replaying;

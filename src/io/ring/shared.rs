@@ -1,4 +1,4 @@
-//! State shared by all cores of a node. Only the shutdown flags, the client count and the `INFO` statistics are
+//! State shared by all cores of a node. Only the shutdown flags, the client count and the statistics are
 //! mutable: a signal handler cannot send cross-core messages, and statistics do not justify waking a core.
 
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use super::descriptors::FdReservations;
 use super::mesh::CoreWaker;
 use crate::config::NodeConfig;
 use crate::data_dir::DataDir;
+use crate::ram_watcher::RamWatcher;
 use crate::starting::StartupReporter;
 use crate::system::{Clock, EventFdNotifier};
 
@@ -29,6 +30,11 @@ pub(crate) struct StateSharedByCores {
     pub(super) drained_core_count: AtomicUsize,
     pub(super) stats: Vec<SharedStats>,
     pub(super) fd_reservations: FdReservations,
+    pub(super) ram_watcher: RamWatcher,
+    /// The number of cores that refuse writes for lack of RAM.
+    pub(super) cores_lacking_ram: AtomicUsize,
+    /// The ID of a node that refuses writes for lack of RAM, or 0. Core 0 writes it.
+    pub(super) node_lacking_ram: AtomicU64,
 }
 
 /// One core's statistics, published for the other cores to aggregate.
@@ -58,6 +64,7 @@ impl StateSharedByCores {
         clock: Clock,
         startup_reporter: StartupReporter,
         wakers: Arc<[CoreWaker]>,
+        ram_watcher: RamWatcher,
     ) -> Self {
         let stats = wakers.iter().map(|_| SharedStats::default()).collect();
         Self {
@@ -72,6 +79,9 @@ impl StateSharedByCores {
             drained_core_count: AtomicUsize::new(0),
             stats,
             fd_reservations: FdReservations::default(),
+            ram_watcher,
+            cores_lacking_ram: AtomicUsize::new(0),
+            node_lacking_ram: AtomicU64::new(0),
         }
     }
 

@@ -244,6 +244,7 @@ impl Core {
             tracing::warn!(core = %self.id, gap_ms = gap.0 / 1_000, "the core stalled");
         }
         self.check_wall_clock();
+        self.watch_ram();
         self.close_expired_clients();
         if self.id == CoreId(0) {
             self.poll_reload();

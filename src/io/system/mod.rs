@@ -2,6 +2,7 @@
 
 pub(super) mod allocator;
 mod block_memory;
+pub(super) mod cgroup;
 mod clock;
 pub(super) mod cpus;
 pub(super) mod direct_io;

@@ -1,11 +1,15 @@
 //! Rules about a node's disk, memory, CPUs and file descriptors.
 
+use sunstar_reactor::RamLevel;
+
 use super::rule::{Check, Rule, RuleInput, per_core, violation_for};
 use crate::problem::Severity::{Critical, Warning};
 use crate::sample::DiskSpace;
 
 const DISK_FULL_MESSAGE: &str =
     "the disk is full: writes are refused until there is room, which is noticed within a second";
+
+const RAM_REMEDY: &str = "Give the node more RAM, stop other processes there or delete keys.";
 
 /// The approximate number of descriptors that a core needs besides its connections.
 const FILES_PER_CORE: u64 = 32;
@@ -90,12 +94,32 @@ pub(super) const RULES: &[Rule] = &[
         }),
     },
     Rule {
+        name: "ram_full",
+        severity: Critical,
+        grace_s: 0,
+        alert_after: Some("30s"),
+        description: "A node refuses writes, because its cgroup or machine is out of memory",
+        remedy: RAM_REMEDY,
+        check: Check::Node(|facts| {
+            Some(check_ram(facts, RamLevel::Full)? + ": its groups refuse writes that need more")
+        }),
+    },
+    Rule {
+        name: "ram_low",
+        severity: Warning,
+        grace_s: 4,
+        alert_after: Some("5m"),
+        description: "A node's cgroup or machine has less than twice the node's margin of memory free",
+        remedy: RAM_REMEDY,
+        check: Check::Node(|facts| check_ram(facts, RamLevel::Low)),
+    },
+    Rule {
         name: "replica_stalled",
         severity: Critical,
         grace_s: 0,
         alert_after: Some("30s"),
         description: "A replica applies nothing, because its node has no memory for the next entry",
-        remedy: "Raise `--memory`, delete keys or move groups to other nodes.",
+        remedy: "Raise `--memory` or the RAM, delete keys or move groups to other nodes.",
         check: Check::PerReplica(|it| {
             it.stalled.then(|| format!("its replica of {} waits for memory", it.group))
         }),
@@ -144,6 +168,17 @@ fn check_disk_space(input: &RuleInput<'_>) -> Option<String> {
     (available < needed.max(size / 20)).then(|| {
         format!("the disk of {} has {} of {} MiB free", input.node, available >> 20, size >> 20)
     })
+}
+
+/// Describes the node's RAM, if `level` is the worst that any core reports.
+fn check_ram(input: &RuleInput<'_>, level: RamLevel) -> Option<String> {
+    let worst = input.report.cores.iter().map(|core| core.meters.ram_level).max()?;
+    let usage = input.report.ram_usage().filter(|_| worst == level)?;
+    let (charged, limit) = (usage.charged_bytes() >> 20, usage.limit_bytes >> 20);
+    Some(format!(
+        "the cgroup or machine of {} has used {charged} of {limit} MiB of memory",
+        input.node
+    ))
 }
 
 fn check_descriptors(input: &RuleInput<'_>) -> Option<String> {

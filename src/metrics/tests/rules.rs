@@ -2,7 +2,7 @@
 
 use sunstar_base::{GroupId, Index, Micros, NodeId, Time, WallTime};
 use sunstar_placement::{GroupInfo, ShardMap};
-use sunstar_reactor::{GroupStatus, LaneStatus};
+use sunstar_reactor::{GroupStatus, LaneStatus, RamLevel, RamUsage};
 
 use super::{START_UNIX_SECS, healthy_report, peer, run_monitor, test_map};
 use crate::{HealthDigest, HealthMonitor, HostStats, PeerReport, Sample};
@@ -72,6 +72,20 @@ fn rules_trigger_at_their_thresholds() {
         };
         assert_eq!((applies(good), applies(bad)), (false, true), "{rule}");
     }
+}
+
+#[test]
+fn each_level_of_ram_has_one_rule() {
+    let problems = |level| {
+        let digests = run_monitor(5, |it, _| {
+            let meters = &mut it.report.cores[0].meters;
+            meters.ram_usage = Some(RamUsage { free_bytes: 1, limit_bytes: 100 });
+            meters.ram_level = level;
+        });
+        violated_rules(&digests[4]).concat()
+    };
+    let levels = [RamLevel::Ample, RamLevel::Low, RamLevel::Full];
+    assert_eq!(levels.map(problems), ["", "ram_low", "ram_full"]);
 }
 
 #[test]

@@ -4,8 +4,8 @@ use std::fs;
 
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
-use super::cgroup::CgroupLimits;
 use super::cpu_list;
+use crate::io::CgroupLimits;
 
 /// The CPUs and memory available to this process.
 #[derive(Clone, Debug)]

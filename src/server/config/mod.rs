@@ -8,7 +8,6 @@
 //!               Config                         resources, membership, ports, security: checked together
 //! ```
 
-pub(crate) mod cgroup;
 pub(crate) mod cluster;
 pub(crate) mod commands;
 pub(crate) mod cpu_list;
@@ -17,7 +16,7 @@ pub(crate) mod log_filter;
 pub(crate) mod machine;
 pub(crate) mod membership;
 pub(crate) mod ports;
-mod resources;
+pub(crate) mod resources;
 mod security;
 pub(crate) mod settings;
 pub(crate) mod sources;

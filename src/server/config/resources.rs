@@ -7,6 +7,10 @@ use super::machine::MachineResources;
 use crate::base::limits::CORES_MAX;
 use crate::io::NodeConfig;
 
+/// The manual's rule for RAM: so many tenths of `--memory`, and a fixed part for each core.
+const RAM_TENTHS_OF_MEMORY: u64 = 14;
+const RAM_BYTES_PER_CORE: u64 = 128 << 20;
+
 pub(super) fn fit_config_to_machine(
     node: &mut NodeConfig,
     layers: &Layers,
@@ -30,17 +34,43 @@ pub(super) fn fit_config_to_machine(
         return Err(layers.value_error("reactor.smp", &cause));
     }
     if node.memory_bytes == 0 {
-        node.memory_bytes = machine.memory_bytes / 2;
+        node.memory_bytes = default_memory(machine);
     } else if node.memory_bytes > machine.memory_bytes {
         // Round down to whole MiB, so that the size shown in the error is itself a valid `--memory` value.
         let available = byte_size::format(machine.memory_bytes >> 20 << 20);
+        let advised = advised_memory_max(node, machine) >> 20;
         let cause = format!(
-            "this process may have {available} in all: give less, best half of it, since state is not \
+            "this process may have {available} in all: give {advised}MiB or less, since state is not \
              all that takes memory"
         );
         return Err(layers.value_error("reactor.memory", &cause));
     }
     Ok(())
+}
+
+/// Returns a warning if `--memory` leaves too little of the RAM for everything else.
+pub(crate) fn ram_warning(node: &NodeConfig, machine: &MachineResources) -> Option<String> {
+    let advised = advised_memory_max(node, machine) >> 20;
+    (node.memory_bytes >> 20 > advised).then(|| {
+        format!(
+            "Writes may be refused before --memory is used: allow {} MiB of RAM, or set --memory {advised}MiB or less",
+            planned_ram_bytes(node).div_ceil(1 << 20)
+        )
+    })
+}
+
+const fn planned_ram_bytes(node: &NodeConfig) -> u64 {
+    (node.memory_bytes * RAM_TENTHS_OF_MEMORY).div_ceil(10) + node.smp as u64 * RAM_BYTES_PER_CORE
+}
+
+/// Returns the largest `--memory` that the rule for RAM allows, or the default if that is more.
+fn advised_memory_max(node: &NodeConfig, machine: &MachineResources) -> u64 {
+    let shared = machine.memory_bytes.saturating_sub(node.smp as u64 * RAM_BYTES_PER_CORE);
+    (shared * 10 / RAM_TENTHS_OF_MEMORY).max(default_memory(machine))
+}
+
+const fn default_memory(machine: &MachineResources) -> u64 {
+    machine.memory_bytes / 2
 }
 
 /// Enables `overprovisioned` if only a CPU quota limits the process. Its CPUs are then shared: pinning would crowd all

@@ -13,6 +13,7 @@ use crate::base::Micros;
 use crate::io::{CheckStatus, Finding, NodeConfig, check_machine};
 use crate::server::config::machine::MachineResources;
 use crate::server::config::membership::Membership;
+use crate::server::config::resources::ram_warning;
 use crate::server::config::{Config, cpu_list, sources};
 
 const HELP: &str = "\
@@ -84,11 +85,9 @@ fn check_cpus(config: &NodeConfig, machine: &MachineResources) -> Finding {
 
 fn check_memory(config: &NodeConfig, machine: &MachineResources) -> Finding {
     let (data, all) = (config.memory_bytes >> 20, machine.memory_bytes >> 20);
-    let half = all / 2;
-    Finding::ok("memory", format!("{data} MiB for data, of {all} MiB allowed")).warn_if(
-        data > half,
-        &format!("Data can exist twice during a snapshot: set --memory {half}MiB or less"),
-    )
+    let warning = ram_warning(config, machine);
+    Finding::ok("memory", format!("{data} MiB for data, of {all} MiB allowed"))
+        .warn_if(warning.is_some(), &warning.unwrap_or_default())
 }
 
 fn finding_row(finding: &Finding) -> [String; 3] {
@@ -112,6 +111,7 @@ mod tests {
         };
         assert_eq!(grades(""), [CheckStatus::Ok, CheckStatus::Ok]);
         assert_eq!(grades("reactor.smp = 3"), [CheckStatus::Warn, CheckStatus::Ok]);
-        assert_eq!(grades("reactor.memory = '3GiB'"), [CheckStatus::Ok, CheckStatus::Warn]);
+        assert_eq!(grades("reactor.memory = '2742MiB'"), [CheckStatus::Ok, CheckStatus::Ok]);
+        assert_eq!(grades("reactor.memory = '2743MiB'"), [CheckStatus::Ok, CheckStatus::Warn]);
     }
 }

@@ -15,6 +15,7 @@ use super::{joining, logging};
 use crate::io::{self, Exporter, MessageLog, NodeConfig, OpenStoresFn, Reloader, RunError};
 use crate::server::config::machine::MachineResources;
 use crate::server::config::membership::Membership;
+use crate::server::config::resources::ram_warning;
 use crate::server::config::{Config, ports, sources};
 
 pub(crate) fn command() -> Command {
@@ -69,6 +70,9 @@ fn serve(
         exit_with_parent(parent).map_err(Failure::general)?;
     }
     let refilter = logging::init(&config.settings, MessageLog::default);
+    if let Some(warning) = ram_warning(&config.settings.node, &machine_resources) {
+        tracing::warn!(ram_mib = machine_resources.memory_bytes >> 20, "{warning}");
+    }
     let sources = ConfigSources { file, flags: matches.clone(), machine_resources };
     let (running, security, access) =
         SettingsReloader::start(sources, layers, config.clone(), refilter)

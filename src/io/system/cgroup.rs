@@ -1,4 +1,4 @@
-//! Reads the memory and CPU limits of cgroups v1 and v2, including those of ancestor cgroups.
+//! Reads the memory use and the limits of cgroups v1 and v2, including those of ancestor cgroups.
 //!
 //! ```text
 //!  /proc/self/cgroup      in which group the process is, for each hierarchy
@@ -8,11 +8,26 @@
 //!
 //! Source: cgroups(7), the kernel's `admin-guide/cgroup-v2` and `cgroup-v1`.
 
+/// The tightest limits of a process's cgroups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct CgroupLimits {
-    pub(crate) memory_bytes: Option<u64>,
+pub struct CgroupLimits {
+    /// The limit on memory, if there is one.
+    pub memory_bytes: Option<u64>,
     /// The CPU quota in thousandths of a CPU, if there is one.
-    pub(crate) millicpus: Option<u64>,
+    pub millicpus: Option<u64>,
+}
+
+/// Returns the text of the file at a path, if it exists.
+pub(crate) type ReadFile<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+/// The lines of `/proc/self/mountinfo` that describe cgroups. The whole file can be too long to read often.
+pub(crate) struct CgroupMounts(Vec<String>);
+
+/// The process's cgroup in one hierarchy, or an ancestor of it.
+pub(crate) struct Cgroup<'a> {
+    directory: String,
+    is_v2: bool,
+    read: ReadFile<'a>,
 }
 
 struct CgroupMount<'a> {
@@ -25,29 +40,37 @@ struct CgroupMount<'a> {
 
 impl CgroupLimits {
     /// Detects this process's limits. `read` returns the text of the file at a path, if it exists.
-    pub(crate) fn detect(read: impl Fn(&str) -> Option<String>) -> Self {
-        let membership = read("/proc/self/cgroup").unwrap_or_default();
-        let mounts = read("/proc/self/mountinfo").unwrap_or_default();
-        let mut limits = Self::default();
-        for hierarchy in mounts.lines().filter_map(CgroupMount::parse) {
-            let Some(group) = hierarchy.cgroup_path(&membership) else { continue };
-            for directory in hierarchy.directories(group) {
-                let text = |file: &str| read(&format!("{directory}/{file}"));
-                let level = if hierarchy.controllers.is_empty() {
-                    Self { memory_bytes: memory_limit_v2(&text), millicpus: cpu_quota_v2(&text) }
-                } else {
-                    Self { memory_bytes: memory_limit_v1(&text), millicpus: cpu_quota_v1(&text) }
-                };
-                limits.keep_lower_limits(level);
-            }
+    pub fn detect(read: impl Fn(&str) -> Option<String>) -> Self {
+        let mounts = CgroupMounts::detect(&read);
+        let [memory, cpu] = ["memory", "cpu"].map(|controller| mounts.cgroups(controller, &read));
+        Self {
+            memory_bytes: memory.iter().filter_map(Cgroup::memory_limit).min(),
+            millicpus: cpu.iter().filter_map(Cgroup::millicpus).min(),
         }
-        limits
+    }
+}
+
+impl CgroupMounts {
+    pub(crate) fn detect(read: ReadFile<'_>) -> Self {
+        let mounts = read("/proc/self/mountinfo").unwrap_or_default();
+        let lines = mounts.lines().filter(|line| CgroupMount::parse(line).is_some());
+        Self(lines.map(str::to_owned).collect())
     }
 
-    fn keep_lower_limits(&mut self, other: Self) {
-        let least = |one: Option<u64>, other: Option<u64>| one.into_iter().chain(other).min();
-        self.memory_bytes = least(self.memory_bytes, other.memory_bytes);
-        self.millicpus = least(self.millicpus, other.millicpus);
+    /// Returns the cgroups in which `controller` may limit the process now. A running process can be moved.
+    pub(crate) fn cgroups<'a>(&self, controller: &str, read: ReadFile<'a>) -> Vec<Cgroup<'a>> {
+        let membership = read("/proc/self/cgroup").unwrap_or_default();
+        let mut cgroups = Vec::new();
+        for hierarchy in self.0.iter().filter_map(|line| CgroupMount::parse(line)) {
+            let is_v2 = hierarchy.controllers.is_empty();
+            if (is_v2 || hierarchy.controllers.contains(&controller))
+                && let Some(group) = hierarchy.cgroup_path(&membership)
+            {
+                let directories = hierarchy.directories(group).into_iter();
+                cgroups.extend(directories.map(|directory| Cgroup { directory, is_v2, read }));
+            }
+        }
+        cgroups
     }
 }
 
@@ -94,37 +117,57 @@ impl<'a> CgroupMount<'a> {
     }
 }
 
-type ReadFile<'a> = &'a dyn Fn(&str) -> Option<String>;
+impl Cgroup<'_> {
+    pub(crate) fn memory_limit(&self) -> Option<u64> {
+        if self.is_v2 {
+            // Above `memory.high` the process is throttled, and it cannot free memory.
+            ["memory.max", "memory.high"].into_iter().filter_map(|file| self.number(file)).min()
+        } else {
+            // A huge value means unlimited.
+            self.number("memory.limit_in_bytes").filter(|&bytes| bytes < 1 << 62)
+        }
+    }
 
-fn parse_number(text: &str) -> Option<u64> {
-    text.trim().parse().ok()
+    /// Returns the memory of the cgroup and its descendants that the kernel cannot reclaim without swapping.
+    ///
+    /// The total usage would include caches, and the freed parts of huge pages that are not split yet. Version 1 does
+    /// not tell the kernel's caches from its other memory, so both are left out there.
+    pub(crate) fn unreclaimable_bytes(&self) -> Option<u64> {
+        let (anonymous, others): (_, &[_]) = if self.is_v2 {
+            ("anon", &["shmem", "sock", "kernel_stack", "pagetables", "slab_unreclaimable"])
+        } else {
+            ("total_rss", &["total_shmem"])
+        };
+        let stat = self.text("memory.stat")?;
+        let others = others.iter().filter_map(|name| stat_field(&stat, name));
+        Some(others.fold(stat_field(&stat, anonymous)?, u64::saturating_add))
+    }
+
+    /// Reads the CPU quota and its period, both in µs. A quota of `max` or -1 means unlimited.
+    fn millicpus(&self) -> Option<u64> {
+        let (quota, period): (u64, u64) = if self.is_v2 {
+            let text = self.text("cpu.max")?;
+            let (quota, period) = text.trim().split_once(' ')?;
+            (quota.parse().ok()?, period.parse().ok()?)
+        } else {
+            (self.number("cpu.cfs_quota_us")?, self.number("cpu.cfs_period_us")?)
+        };
+        quota.saturating_mul(1_000).checked_div(period)
+    }
+
+    fn number(&self, file: &str) -> Option<u64> {
+        self.text(file)?.trim().parse().ok()
+    }
+
+    fn text(&self, file: &str) -> Option<String> {
+        (self.read)(&format!("{}/{file}", self.directory))
+    }
 }
 
-/// Reads the v2 memory limit. `memory.high` counts too: above it the process is throttled, and it cannot free memory.
-fn memory_limit_v2(text: ReadFile<'_>) -> Option<u64> {
-    let limits = ["memory.max", "memory.high"].map(|file| parse_number(&text(file)?));
-    limits.into_iter().flatten().min()
-}
-
-/// Reads the v2 CPU quota from `cpu.max`: quota and period in µs, as in `max 100000` or `150000 100000`.
-fn cpu_quota_v2(text: ReadFile<'_>) -> Option<u64> {
-    let text = text("cpu.max")?;
-    let (quota, period) = text.trim().split_once(' ')?;
-    millicpus(parse_number(quota)?, parse_number(period)?)
-}
-
-/// Reads the v1 memory limit. A huge value means unlimited.
-fn memory_limit_v1(text: ReadFile<'_>) -> Option<u64> {
-    parse_number(&text("memory.limit_in_bytes")?).filter(|&bytes| bytes < 1 << 62)
-}
-
-/// Reads the v1 CPU quota. The value -1 means unlimited.
-fn cpu_quota_v1(text: ReadFile<'_>) -> Option<u64> {
-    millicpus(parse_number(&text("cpu.cfs_quota_us")?)?, parse_number(&text("cpu.cfs_period_us")?)?)
-}
-
-fn millicpus(quota: u64, period: u64) -> Option<u64> {
-    quota.saturating_mul(1_000).checked_div(period)
+/// Returns the last number on the line whose first word is `name`, in one of the kernel's tables of statistics.
+pub(crate) fn stat_field(table: &str, name: &str) -> Option<u64> {
+    let values = table.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
+    values.rsplit(' ').find_map(|word| word.parse().ok())
 }
 
 #[cfg(test)]

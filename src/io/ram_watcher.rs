@@ -1,0 +1,167 @@
+//! The thread that reads how much RAM the node has left, for the cores to pick up at their ticks.
+//!
+//! A cgroup's files can block on the kernel's locks, so no core reads them. No core is woken for a reading either.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::time::Duration;
+use std::{fs, io};
+
+use sunstar_reactor::RamUsage;
+
+use crate::system::cgroup::{CgroupMounts, ReadFile, stat_field};
+use crate::system::threads;
+
+/// The next reading is due when the free RAM could be gone at this rate, within the bounds below.
+const ALLOCATED_BYTES_PER_MS: u64 = 4 << 20;
+const INTERVAL_MS_RANGE: (u64, u64) = (10, 250);
+
+/// The handle of the thread, which runs until this is dropped.
+pub(crate) struct RamWatcher {
+    latest: Arc<LatestReading>,
+    _stop_on_drop: Sender<()>,
+}
+
+/// A reader may combine the fields of two consecutive readings, which is harmless.
+#[derive(Default)]
+struct LatestReading {
+    number: AtomicU64,
+    free_bytes: AtomicU64,
+    /// 0 if nothing could be read.
+    limit_bytes: AtomicU64,
+}
+
+impl RamWatcher {
+    pub(crate) fn start() -> io::Result<Self> {
+        let latest = Arc::new(LatestReading::default());
+        let (published, (running, stopped)) = (latest.clone(), channel());
+        threads::spawn("ram", move || {
+            let read = |path: &str| fs::read_to_string(path).ok();
+            let mounts = CgroupMounts::detect(&read);
+            loop {
+                let usage = measure(&mounts, &read);
+                published.store(usage);
+                if stopped.recv_timeout(interval_after(usage)) != Err(RecvTimeoutError::Timeout) {
+                    return;
+                }
+            }
+        })?;
+        Ok(Self { latest, _stop_on_drop: running })
+    }
+
+    /// Returns how many readings were taken.
+    pub(crate) fn reading_count(&self) -> u64 {
+        self.latest.number.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn usage(&self) -> Option<RamUsage> {
+        let limit_bytes = self.latest.limit_bytes.load(Ordering::Acquire);
+        let free_bytes = self.latest.free_bytes.load(Ordering::Relaxed);
+        (limit_bytes > 0).then_some(RamUsage { free_bytes, limit_bytes })
+    }
+}
+
+impl LatestReading {
+    fn store(&self, usage: Option<RamUsage>) {
+        if let Some(usage) = usage {
+            self.free_bytes.store(usage.free_bytes, Ordering::Relaxed);
+        }
+        self.limit_bytes.store(usage.map_or(0, |it| it.limit_bytes), Ordering::Release);
+        self.number.fetch_add(1, Ordering::Release);
+    }
+}
+
+fn interval_after(usage: Option<RamUsage>) -> Duration {
+    let millis = usage.map_or(u64::MAX, |it| it.free_bytes / ALLOCATED_BYTES_PER_MS);
+    Duration::from_millis(millis.clamp(INTERVAL_MS_RANGE.0, INTERVAL_MS_RANGE.1))
+}
+
+/// Returns the usage of the machine or of one of the process's cgroups, whichever has the least free.
+fn measure(mounts: &CgroupMounts, read: ReadFile<'_>) -> Option<RamUsage> {
+    let cgroups = mounts.cgroups("memory", read).into_iter().filter_map(|cgroup| {
+        let limit_bytes = cgroup.memory_limit()?;
+        let free_bytes = limit_bytes.saturating_sub(cgroup.unreclaimable_bytes()?);
+        Some(RamUsage { free_bytes, limit_bytes })
+    });
+    cgroups.chain(machine_usage(read)).min_by_key(|it| it.free_bytes)
+}
+
+/// Source: `proc_meminfo(5)`.
+fn machine_usage(read: ReadFile<'_>) -> Option<RamUsage> {
+    let meminfo = read("/proc/meminfo")?;
+    let bytes = |name| stat_field(&meminfo, name)?.checked_mul(1 << 10);
+    let limit_bytes = bytes("MemTotal:").filter(|&total| total > 0)?;
+    let available = bytes("MemAvailable:")?.saturating_add(zfs_cache_bytes(read).unwrap_or(0));
+    Some(RamUsage { free_bytes: available.min(limit_bytes), limit_bytes })
+}
+
+/// Returns what ZFS would give back of its cache. That may be most of the RAM, and `MemAvailable` leaves it out.
+fn zfs_cache_bytes(read: ReadFile<'_>) -> Option<u64> {
+    let stats = read("/proc/spl/kstat/zfs/arcstats")?;
+    stat_field(&stats, "size")?.checked_sub(stat_field(&stats, "c_min")?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MACHINE: (&str, &str) =
+        ("/proc/meminfo", "MemTotal:  64 kB\nMemFree:  1 kB\nMemAvailable:  32 kB\n");
+
+    const POD: [(&str, &str); 7] = [
+        MACHINE,
+        ("/proc/self/cgroup", "0::/pod/node\n"),
+        ("/proc/self/mountinfo", "30 23 0:26 / /c rw - cgroup2 cgroup2 rw\n"),
+        ("/c/pod/node/memory.max", "1000\n"),
+        (
+            "/c/pod/node/memory.stat",
+            "anon_thp 200\nanon 300\nfile 600\nshmem 20\nsock 4\nslab_reclaimable 70\nslab_unreclaimable 1\n",
+        ),
+        ("/c/pod/memory.max", "max\n"),
+        ("/c/pod/memory.stat", "anon 4900\n"),
+    ];
+
+    /// Returns the charged bytes and the limit. `changes` replace the files of the same name.
+    fn charge(files: &[(&str, &str)], changes: &[(&str, &str)]) -> Option<(u64, u64)> {
+        let read = |path: &str| {
+            changes.iter().chain(files).find(|it| it.0 == path).map(|it| it.1.to_owned())
+        };
+        measure(&CgroupMounts::detect(&read), &read).map(|it| (it.charged_bytes(), it.limit_bytes))
+    }
+
+    #[test]
+    fn caches_that_the_kernel_can_reclaim_are_not_charged() {
+        assert_eq!(charge(&POD, &[]), Some((325, 1_000)));
+        let zfs = ("/proc/spl/kstat/zfs/arcstats", "c_min  4  1024\nsize  4  3072\n");
+        assert_eq!(charge(&[MACHINE, zfs], &[]), Some((30 << 10, 64 << 10)));
+    }
+
+    #[test]
+    fn the_level_with_the_least_free_counts_whatever_its_limit() {
+        assert_eq!(charge(&POD, &[("/c/pod/memory.max", "5000\n")]), Some((4_900, 5_000)));
+        assert_eq!(charge(&POD, &[("/c/pod/node/memory.high", "100\n")]), Some((100, 100)));
+        let full = ("/proc/meminfo", "MemTotal: 64 kB\nMemAvailable: 0 kB\n");
+        assert_eq!(charge(&POD, &[full]), Some((64 << 10, 64 << 10)));
+    }
+
+    #[test]
+    fn version_1_counts_the_descendants_of_a_limited_ancestor() {
+        let files = [
+            MACHINE,
+            ("/proc/self/cgroup", "4:memory:/a/b\n0::/\n"),
+            ("/proc/self/mountinfo", "40 30 0:34 / /m rw - cgroup cgroup rw,memory\n"),
+            ("/m/a/b/memory.limit_in_bytes", "9223372036854771712\n"),
+            ("/m/a/memory.limit_in_bytes", "1000\n"),
+            ("/m/a/memory.stat", "rss 0\ntotal_cache 500\ntotal_rss 400\ntotal_shmem 50\n"),
+        ];
+        assert_eq!(charge(&files, &[]), Some((450, 1_000)));
+    }
+
+    #[test]
+    fn files_that_cannot_be_understood_limit_nothing() {
+        let garbled = ("/c/pod/node/memory.stat", "anon many\n");
+        assert_eq!(charge(&POD, &[garbled]), Some((32 << 10, 64 << 10)));
+        assert_eq!(charge(&POD, &[garbled, ("/proc/meminfo", "MemTotal: 64 kB\n")]), None);
+    }
+}
