@@ -63,6 +63,7 @@ pub use sunstar_meter::TimeSliceResult;
 pub use sunstar_store::effects::PubSubEvent;
 #[doc(hidden)]
 pub use sunstar_store::indexes::{KeyLock, LockMode};
+pub use sunstar_store::relocation::{BlockSelector, HeapBlock, Relocation, RelocationCursor};
 pub use sunstar_store::slots::{
     EVICTION_RANK_MIN, Evictable, EvictionGoal, ImportProgress, SNAPSHOT_PAGE_COUNT,
     SlotCountsByState, SlotState, UserDataSize,

@@ -104,4 +104,6 @@ pub use state::snapshots::stream::{LoadedSnapshot, SnapshotLoader};
 pub use status::readiness::readiness_replicas;
 pub use status::usage::{CoreUsage, KeyUsage, SlotUsage};
 pub use status::{CoreMemoryStats, CoreStatus, GroupStatus, HashMismatchStatus, ReplicaView};
+pub use sunstar_kv::{BlockSelector, HeapBlock, Relocation};
 pub use turn::Reactor;
+pub use turn::relocating::DefragCursor;

@@ -16,6 +16,7 @@
 //! | Learn what has changed | [`effects`] |
 //! | Take a snapshot | [`SlotTables::snapshot_pages`](slots::SlotTables::snapshot_pages) |
 //! | Move or back up a slot | [`transfer`] |
+//! | Defragment memory | [`relocation`] |
 //!
 //! **Invariant:** other crates can read tables and entries, but change a key only through a cursor. So hashes, counts,
 //! indexes and the journal cannot miss a change.
@@ -34,6 +35,7 @@ pub mod collection;
 pub mod effects;
 pub mod encoding;
 pub mod indexes;
+pub mod relocation;
 pub mod slots;
 pub mod string;
 pub mod table;

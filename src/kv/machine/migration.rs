@@ -6,6 +6,7 @@
 
 use sunstar_base::{Index, Slot, SlotSet, WallTime};
 use sunstar_store::indexes::{Lock, SlotClockOffsets};
+use sunstar_store::relocation::{Relocation, RelocationCursor};
 use sunstar_store::slots::{ImportProgress, SlotCountsByState, SlotState, SlotTables};
 use sunstar_store::transfer::{
     EntryChange, SlotError, SlotExport, SlotPiece, SlotPieceHeader, set_piece_slot_time,
@@ -276,6 +277,13 @@ impl Machine {
     /// Returns how many keys of dropped slots are still in memory, including those that a snapshot or an export refers to.
     pub fn unfreed_key_count(&self) -> usize {
         self.tables_unless_suspended().map_or(0, SlotTables::unfreed_key_count)
+    }
+
+    /// Moves keys and values to new addresses, from `cursor` on, until `step` is spent. Returns whether the walk has
+    /// reached its end. It ends early while a suspended command holds the keys.
+    pub fn relocate(&mut self, cursor: &mut RelocationCursor, step: &mut Relocation<'_>) -> bool {
+        step.has_skipped |= self.is_suspended();
+        self.is_suspended() || self.tables_mut().relocate(cursor, step)
     }
 
     /// Converts the group's log time to the clock by which the slot's keys expire, which a migration may have offset.

@@ -7,6 +7,7 @@ mod cluster;
 mod incoming;
 mod queries;
 mod raft_output;
+pub(crate) mod relocating;
 
 use sunstar_base::{ClusterVersion, Time};
 use sunstar_raft as raft;

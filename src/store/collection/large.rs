@@ -23,6 +23,7 @@ use super::element::{Element, Kind};
 use super::undo_log::UndoStep;
 use super::{deadlines, score, undo_log};
 use crate::encoding::content_hash;
+use crate::relocation::Relocation;
 use crate::tree::{
     Item, Key, LazyFreeHandle, Leaf, NewItem, PartialItem, Tree, TreeSearch, hash_long_name,
 };
@@ -413,6 +414,14 @@ impl LargeCollection {
             }
         };
         Some((first, LIST_SORT_KEY_GAP))
+    }
+
+    /// Relocates the items, and then the index, whose positions follow theirs. Returns the position to go on at.
+    pub(crate) fn relocate(&mut self, from: usize, step: &mut Relocation<'_>) -> Option<usize> {
+        let len = self.items.len();
+        let within_items = self.items.relocate(from, step);
+        within_items
+            .or_else(|| Some(len + self.secondary_index.relocate(from.saturating_sub(len), step)?))
     }
 }
 

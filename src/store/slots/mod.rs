@@ -18,6 +18,7 @@ mod prefetch;
 mod prepared;
 mod protected_keys;
 mod reclaimer;
+mod relocating;
 mod retained_memory;
 mod slot_locks;
 mod tables;

@@ -13,6 +13,7 @@ use self::KeyAccessStat::{Frequency, Idle};
 use super::page::{PAGE_COUNT, PAGE_SLOTS};
 use super::protected_keys::EvictionProtectedKeys;
 use crate::encoding::content_hash;
+use crate::relocation::Relocation;
 
 /// The resolution of the LRU clock. Half of its 32-bit range is over a year.
 const LRU_TICK_MS: u64 = 16;
@@ -209,6 +210,13 @@ impl UsageTracker {
         let page = &mut self.access_records[slot.position() / PAGE_SLOTS];
         &mut page.get_or_insert_with(|| Box::new([const { Vec::new() }; PAGE_SLOTS]))
             [slot.position() % PAGE_SLOTS]
+    }
+
+    pub(super) fn relocate(&mut self, slot_position: usize, step: &mut Relocation<'_>) {
+        if let Some(page) = &mut self.access_records[slot_position / PAGE_SLOTS] {
+            step.visit_box(page, || [const { Vec::new() }; _]);
+            step.visit_vec(&mut page[slot_position % PAGE_SLOTS]);
+        }
     }
 }
 

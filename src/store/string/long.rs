@@ -18,6 +18,7 @@ use std::rc::Rc;
 use sunstar_meter as meter;
 
 use crate::encoding::content_hash::{of_sparse_bytes, of_string_length};
+use crate::relocation::Relocation;
 use crate::tree::LazyFreeHandle;
 
 /// The block size. It is part of the snapshot and transfer format.
@@ -201,6 +202,27 @@ impl LongString {
 
     pub(super) fn block(&self, number: usize) -> Option<&Rc<Block>> {
         self.page(number / PAGE_BLOCKS)?[number % PAGE_BLOCKS].as_ref()
+    }
+
+    /// Relocates block number `from`, and further ones until `step` is spent. Returns the number to go on at.
+    pub(crate) fn relocate(&mut self, from: usize, step: &mut Relocation<'_>) -> Option<usize> {
+        let pages = step.visit_rc(&mut self.pages, Vec::new)?;
+        step.visit_vec(pages);
+        for (first, page) in (0..).step_by(PAGE_BLOCKS).zip(pages).skip(from / PAGE_BLOCKS) {
+            let page = page.as_mut().and_then(|it| step.visit_rc(it, || [const { None }; _]));
+            let Some(page) = page else { continue };
+            for (number, block) in (first..).zip(page).skip(from.saturating_sub(first)) {
+                if number > from && step.is_spent() {
+                    return Some(number);
+                }
+                if let Some(block) = block
+                    && let Some(Block(bytes)) = step.visit_rc(block, || Block(Box::default()))
+                {
+                    step.visit_slice(bytes);
+                }
+            }
+        }
+        None
     }
 }
 

@@ -13,6 +13,7 @@
 use std::rc::Rc;
 use std::{array, mem};
 
+use crate::relocation::Relocation;
 use crate::tree::LazyFreeHandle;
 
 /// The number of items per chunk. Nine entries and the reference counts exactly fill an allocator size class.
@@ -180,6 +181,26 @@ impl<T: Clone + Default> ChunkedVec<T> {
         let mut sections = mem::take(&mut self.sections).into_vec();
         let last = sections.pop().flatten().map_or([const { None }; _], Rc::unwrap_or_clone);
         (self.sections, self.tail) = (sections.into(), last.into());
+    }
+
+    /// Relocates chunk `number`, which must exist, and what leads to it. Returns its items unless a clone shares them.
+    pub(super) fn relocate_chunk(
+        &mut self,
+        number: usize,
+        step: &mut Relocation<'_>,
+    ) -> Option<&mut [T]> {
+        if number == 0 {
+            step.visit_slice(&mut self.sections);
+            step.visit_vec(&mut self.tail);
+        }
+        let chunk = if let Some(in_tail) = number.checked_sub(self.tail_start()) {
+            &mut self.tail[in_tail]
+        } else {
+            let section = self.sections[number / SECTION_CHUNKS].as_mut()?;
+            &mut step.visit_rc(section, || [const { None }; _])?[number % SECTION_CHUNKS]
+        };
+        let items = step.visit_rc(chunk.as_mut()?, Default::default)?;
+        Some(&mut items[..(self.len - number * CHUNK_LEN).min(CHUNK_LEN)])
     }
 }
 

@@ -22,6 +22,7 @@ use triomphe::Arc;
 
 use crate::allocation::allocated_size;
 use crate::collection::{Kind, LargeCollection};
+use crate::relocation::Relocation;
 use crate::string::LongString;
 
 /// The inline capacity in bytes. An expiry uses the last [`EXPIRY_BYTES`] of it.
@@ -417,6 +418,30 @@ impl CompactEntry {
         {
             (*kind, *end, *expiry) = (new_kind, len_to_u32(length), new_expiry);
         }
+    }
+
+    /// Relocates the storage. Returns where to go on within a large value, if `step` is spent first.
+    pub(super) fn relocate(&mut self, from: usize, step: &mut Relocation<'_>) -> Option<usize> {
+        match self {
+            Self::Inline { .. } => {}
+            Self::Heap { storage, .. } => step.visit_slice(storage),
+            Self::Shared { storage, .. } => step.visit_counted_bytes(storage, Arc::strong_count),
+            Self::SharedBox { storage, .. } => {
+                let bytes = step.visit_rc(storage, Box::default)?;
+                step.visit_slice(bytes);
+            }
+            Self::BigValue { key, value, .. } => {
+                if from == 0 {
+                    step.visit_slice(key);
+                    step.visit_box(value, || BigValue::String(LongString::new()));
+                }
+                return match &mut **value {
+                    BigValue::Collection(large) => large.relocate(from, step),
+                    BigValue::String(string) => string.relocate(from, step),
+                };
+            }
+        }
+        None
     }
 }
 

@@ -12,6 +12,7 @@
 //! the content alone, and nothing piles up that a later entry of the log would have to sort out.
 
 use super::entry::Entry;
+use crate::relocation::Relocation;
 
 /// The sort key that orders an entry's expiry within its slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -170,6 +171,10 @@ impl ExpiryTree {
             nodes[node] = nodes[2 * node].min(nodes[2 * node + 1]);
         }
         self.nodes = nodes.into();
+    }
+
+    pub(super) fn relocate(&mut self, step: &mut Relocation<'_>) {
+        step.visit_slice(&mut self.nodes);
     }
 }
 

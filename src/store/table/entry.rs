@@ -13,6 +13,7 @@ use crate::collection::{
     encode_string_part, keyed_collection_hash, keyed_string_hash,
 };
 use crate::encoding::content_hash;
+use crate::relocation::Relocation;
 use crate::string::{LongString, StrRef, StringPart};
 use crate::tree::LazyFreeHandle;
 
@@ -507,6 +508,19 @@ impl Entry {
             (it.version_and_flags, it.expiry(), it.kind(), collection_hash, string_hash)
         };
         summary(self) == summary(other) && self.bytes.content() == other.bytes.content()
+    }
+
+    /// Relocates the key and the value. Returns where to go on within a large value, if `step` is spent first.
+    pub(super) fn relocate(&mut self, from: usize, step: &mut Relocation<'_>) -> Option<usize> {
+        step.spend(1);
+        let moved_before = step.moved_blocks;
+        let rest = self.bytes.relocate(from, step);
+        if step.moved_blocks > moved_before {
+            step.moved_keys += 1;
+        } else {
+            step.kept_keys += 1;
+        }
+        rest
     }
 }
 

@@ -13,6 +13,8 @@
 use std::convert::identity;
 use std::mem;
 
+use crate::relocation::Relocation;
+
 /// The bucket limit when hashes have 16 bits: 13 bits select the bucket, which leaves 3 to tell keys apart.
 const HASH16_BUCKETS_MAX: usize = 1 << 13;
 
@@ -184,6 +186,10 @@ impl HashIndex {
         } else {
             (self.bucket_words[2 * at], self.bucket_words[2 * at + 1]) = (hash, entry);
         }
+    }
+
+    pub(super) fn relocate_buckets(&mut self, step: &mut Relocation<'_>) {
+        step.visit_vec(&mut self.bucket_words);
     }
 }
 

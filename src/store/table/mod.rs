@@ -28,6 +28,7 @@ use self::deadlines::ExpiryTree;
 use self::hash_index::HashIndex;
 use crate::allocation::MemoryCost;
 use crate::collection::ValueDiffCursor;
+use crate::relocation::{Relocation, RelocationCursor};
 use crate::tree::LazyFreeHandle;
 
 pub use self::chunks::CHUNK_LEN;
@@ -87,10 +88,7 @@ pub struct HashIndexedTable {
 
 impl Table {
     pub(crate) fn new() -> Self {
-        let (key_hash_fingerprints, entries) = ([0; _], [const { Entry::EMPTY }; _]);
-        let table =
-            SmallTable { key_hash_fingerprints, count: 0, totals: TableTotals::default(), entries };
-        Self::Small(Rc::new(table))
+        Self::Small(Rc::new(SmallTable::new()))
     }
 
     #[inline]
@@ -427,6 +425,28 @@ impl Table {
     }
 }
 
+/// Defragmentation.
+impl Table {
+    /// Relocates the entry at `cursor`, and further ones until `step` is spent. Returns whether none is left.
+    pub(crate) fn relocate(
+        &mut self,
+        cursor: &mut RelocationCursor,
+        step: &mut Relocation<'_>,
+    ) -> bool {
+        let len = self.len();
+        match self {
+            Self::Small(small) => step.visit_rc(small, SmallTable::new).is_none_or(|small| {
+                let entries = small.entries.get_mut(cursor.entry..len).unwrap_or_default();
+                relocate_entries(entries, cursor, step)
+            }),
+            Self::Indexed(indexed) => {
+                let indexed = step.visit_rc(indexed, HashIndexedTable::default);
+                indexed.is_none_or(|it| it.relocate(cursor, step))
+            }
+        }
+    }
+}
+
 impl TableTotals {
     #[inline]
     pub(crate) const fn replace_hash(&mut self, old: u64, new: u64) {
@@ -435,6 +455,11 @@ impl TableTotals {
 }
 
 impl SmallTable {
+    fn new() -> Self {
+        let (key_hash_fingerprints, entries) = ([0; _], [const { Entry::EMPTY }; _]);
+        Self { key_hash_fingerprints, count: 0, totals: TableTotals::default(), entries }
+    }
+
     #[inline]
     fn find(&self, hash: u32, name: Name<'_>) -> Option<usize> {
         let tag = hash_fingerprint(hash);
@@ -515,6 +540,40 @@ impl HashIndexedTable {
         let entry = self.remove(position);
         self.push(entry);
     }
+
+    fn relocate(&mut self, cursor: &mut RelocationCursor, step: &mut Relocation<'_>) -> bool {
+        if let Some(index) = step.visit_rc(&mut self.index, HashIndex::default) {
+            index.relocate_buckets(step);
+        }
+        self.deadlines.relocate(step);
+        while cursor.entry < self.entries.len() {
+            let (number, within) = (cursor.entry / CHUNK_LEN, cursor.entry % CHUNK_LEN);
+            if let Some(entries) = self.entries.relocate_chunk(number, step)
+                && !relocate_entries(&mut entries[within..], cursor, step)
+            {
+                return false;
+            }
+            (cursor.entry, cursor.part) = ((number + 1) * CHUNK_LEN, 0);
+            if step.is_spent() {
+                return false;
+            }
+        }
+        true
+    }
+}
+
+/// Relocates `entries`, which begin at `cursor`. Returns false if `step` is spent first.
+fn relocate_entries(
+    entries: &mut [Entry],
+    cursor: &mut RelocationCursor,
+    step: &mut Relocation<'_>,
+) -> bool {
+    entries.iter_mut().all(|entry| {
+        let rest = entry.relocate(cursor.part, step);
+        cursor.part = rest.unwrap_or(0);
+        cursor.entry += usize::from(rest.is_none());
+        rest.is_none() && !step.is_spent()
+    })
 }
 
 fn entry_hash_at(entries: &ChunkedVec<Entry>, position: usize) -> u64 {

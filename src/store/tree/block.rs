@@ -18,6 +18,7 @@ use std::rc::Rc;
 
 use super::item::{Item, Key, compare_names};
 use crate::allocation::allocated_size;
+use crate::relocation::Relocation;
 
 /// The allocation overhead of a block: the two [`Rc`] counts and a possible alignment word. Ignoring that word would
 /// push the block into the next size class.
@@ -360,6 +361,10 @@ impl SortedItemBlock {
     fn zeroed(size: usize) -> Self {
         let allocated = usize::try_from(allocated_size((ALLOCATION_OVERHEAD + size) as u64));
         Self(ZEROS[..allocated.expect("blocks are small") - ALLOCATION_OVERHEAD].into())
+    }
+
+    pub(super) fn relocate(&mut self, step: &mut Relocation<'_>) {
+        step.visit_counted_bytes(&mut self.0, Rc::strong_count);
     }
 }
 

@@ -11,6 +11,7 @@ use super::block::SortedItemBlock;
 use super::item::{Item, Key, compare_names};
 use super::leaf::Leaf;
 use super::short_bytes::ShortBytes;
+use crate::relocation::Relocation;
 
 /// The number of children at which a branch node is split.
 const FANOUT: usize = 32;
@@ -79,6 +80,34 @@ impl Node {
             Self::Leaf(Leaf::Oversized(_)) => false,
             Self::Branch(branch) => branch.len() < FANOUT / 2,
         }
+    }
+
+    /// Relocates the leaf with the rank `from`, and further ones until `step` is spent. Returns the rank to go on at.
+    pub(super) fn relocate(&mut self, from: usize, step: &mut Relocation<'_>) -> Option<usize> {
+        let branch = match self {
+            Self::Leaf(leaf) => {
+                leaf.relocate(step);
+                return None;
+            }
+            Self::Branch(it) => step.visit_rc(it, || Branch::from_children(std::iter::empty()))?,
+        };
+        step.visit_vec(&mut branch.children);
+        let mut start = 0;
+        for ((name, child), count) in branch.children.iter_mut().zip(branch.item_counts) {
+            if start > from && step.is_spent() {
+                return Some(start);
+            }
+            if start + count > from {
+                if let ShortBytes::Allocated(name) = name {
+                    step.visit_counted_bytes(name, Rc::strong_count);
+                }
+                if let Some(rank) = child.relocate(from.saturating_sub(start), step) {
+                    return Some(start + rank);
+                }
+            }
+            start += count;
+        }
+        None
     }
 }
 

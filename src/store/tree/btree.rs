@@ -11,6 +11,7 @@ use super::block::SortedItemBlock;
 use super::branch::{Branch, DetachedChild, Node, Separator};
 use super::item::{Item, Key};
 use super::leaf::Leaf;
+use crate::relocation::Relocation;
 
 #[derive(Clone, Default)]
 pub(crate) struct Tree {
@@ -242,6 +243,11 @@ impl Tree {
             let (at, rank) = branch.child_at_rank(rank, count);
             Some((branch.node(at), rank, branch.child_item_count(at)))
         })
+    }
+
+    /// Relocates the items from the rank `from` on until `step` is spent. Returns the rank to go on at.
+    pub(crate) fn relocate(&mut self, from: usize, step: &mut Relocation<'_>) -> Option<usize> {
+        self.root.as_mut().filter(|_| from < self.len)?.relocate(from, step)
     }
 }
 

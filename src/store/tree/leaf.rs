@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use super::block::{ITEM_BYTES_MAX, SortedItemBlock};
 use super::item::{Item, Key};
+use crate::relocation::Relocation;
 
 /// A reference-counted leaf node, which is cheap to clone.
 #[derive(Clone)]
@@ -15,6 +16,7 @@ pub(crate) enum Leaf {
     Oversized(Rc<OversizedItem>),
 }
 
+#[derive(Default)]
 pub(crate) struct OversizedItem {
     sort_key: u64,
     name_size: usize,
@@ -72,6 +74,17 @@ impl Leaf {
                 Ordering::Equal => Ok(0),
                 Ordering::Greater => Err(1),
             },
+        }
+    }
+
+    pub(super) fn relocate(&mut self, step: &mut Relocation<'_>) {
+        match self {
+            Self::Block(block) => block.relocate(step),
+            Self::Oversized(oversized) => {
+                if let Some(oversized) = step.visit_rc(oversized, OversizedItem::default) {
+                    step.visit_vec(&mut oversized.bytes);
+                }
+            }
         }
     }
 }
