@@ -25,6 +25,7 @@ mod cluster_spec;
 mod commit_delays;
 mod convergence;
 mod costs;
+mod defragmenter;
 pub mod disk;
 mod disk_damage;
 mod emergency;

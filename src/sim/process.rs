@@ -9,6 +9,7 @@ use sunstar_reactor::{Input, Reactor};
 use sunstar_resp::Transport;
 
 use super::costs::SentTraffic;
+use super::defragmenter::Defragmenter;
 use super::environment::Environment;
 use super::event::{CoreAddress, Event, Pid};
 use super::event_loop::IoContext;
@@ -68,6 +69,7 @@ pub(super) struct Core {
     /// The number of event-loop turns so far. The next field is the turn of the last check of the gateway's routing.
     pub(super) turn_count: u64,
     pub(super) last_routing_check_turn: Option<u64>,
+    pub(super) defragmenter: Defragmenter,
 }
 
 impl SimulatedProcess {
@@ -137,6 +139,7 @@ impl SimulatedProcess {
             }
             let own = self.core(core);
             own.tick_is_due = is_busy;
+            own.defragmenter.step_if_due(&mut own.reactor, own.turn_count);
             if is_busy || own.has_input || own.reactor.deadline() <= now {
                 self.wake(io.env, core);
             }
@@ -194,6 +197,7 @@ impl Core {
             handshake_deadlines: HandshakeDeadlines::default(),
             traffic_meter: None,
             turn_count: 0,
+            defragmenter: Defragmenter::default(),
             last_routing_check_turn: None,
         }
     }
