@@ -67,10 +67,10 @@ mod tracking;
 mod transport;
 
 pub use access::{FrameDecision, NativeClient, has_subcommands};
-pub use commands::{invalid_settings, validate_setting};
+pub use commands::{DefragSettings, invalid_settings, validate_setting};
 pub use connection::{READ_AHEAD_MAX, UNREAD_MAX};
 pub use context::{DropReason, LoadingProgress, Message, Output};
 pub use gateway::Gateway;
 pub use node::{NodeStats, NodeView, Settings, TopologyView};
-pub use stats::{CommandTotals, CrossGroupTotals, GatewayTotals};
+pub use stats::{CommandTotals, CrossGroupTotals, DefragStats, GatewayTotals};
 pub use transport::{Transport, TransportOutput};

@@ -1,10 +1,10 @@
-//! Tests eviction, and discovery through Sentinel.
+//! Tests eviction, defragmentation, and discovery through Sentinel.
 
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::wait_until;
 
-use crate::support::THREE_SMP2;
 use crate::support::resp::{info_field, start};
+use crate::support::{ONE, THREE_SMP2};
 
 #[test]
 fn a_cache_stays_within_its_limit_on_all_cores_and_after_all_nodes_were_down() {
@@ -30,6 +30,27 @@ fn a_cache_stays_within_its_limit_on_all_cores_and_after_all_nodes_were_down() {
         cluster.kill_all();
         cluster.start_all();
     }
+}
+
+#[test]
+fn sparse_pages_are_emptied_unless_that_is_switched_off() {
+    let (_cluster, gateways) = start(ONE, true);
+    let mut redis = Connection::connect(gateways[0]);
+    assert_eq!(redis.ask("CONFIG SET activedefrag no active-defrag-ignore-bytes 1mb"), "+OK");
+    let sets = (0..5_000).map(|number| format!("SETRANGE {{k}}{number} 3999 x"));
+    let deletes = (0..5_000).filter(|it| it % 5 != 0).map(|number| format!("DEL {{k}}{number}"));
+    for batch in sets.chain(deletes).collect::<Vec<_>>().chunks(500) {
+        redis.ask_all(batch).unwrap();
+    }
+    let waste_mib = |redis: &mut Connection| info_field(redis, "allocator_frag_bytes") >> 20;
+    wait_until("the waste is measured", || waste_mib(&mut redis) >= 15);
+    assert_eq!(info_field(&mut redis, "active_defrag_hits"), 0);
+
+    let before = waste_mib(&mut redis);
+    assert_eq!(redis.ask("CONFIG SET activedefrag yes"), "+OK");
+    wait_until("most of the waste is gone", || waste_mib(&mut redis) + 10 <= before);
+    wait_until("the passes end", || info_field(&mut redis, "active_defrag_running") == 0);
+    assert!(info_field(&mut redis, "active_defrag_key_hits") > 100);
 }
 
 #[test]

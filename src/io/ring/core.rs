@@ -17,6 +17,7 @@ use super::balancer::ConnectionBalancer;
 use super::batcher::RequestBatcher;
 use super::buffers::client_bytes_max;
 use super::contention::CpuContention;
+use super::defrag_state::DefragState;
 use super::descriptors::{ClusterSize, FdBudget, UnidentifiedSockets};
 use super::dialling::Dialler;
 use super::keeper::BackgroundWriter;
@@ -70,6 +71,7 @@ pub(crate) struct Core {
     pub(super) batcher: RequestBatcher<(Token, Role)>,
     /// The log replay state; `None` once all cores have applied their logs.
     pub(super) replay_state: Option<ReplayState>,
+    pub(super) defrag: DefragState,
     pub(super) stop_progress: StopProgress,
     pub(super) auth: AuthState,
 
@@ -160,6 +162,7 @@ impl Core {
             memory_purge_policy: MemoryPurgePolicy::default(),
             peering,
             batcher: RequestBatcher::new(),
+            defrag: DefragState::new(),
             stop_progress: StopProgress::default(),
             map_writer: (id == CoreId(0))
                 .then(|| BackgroundWriter::start("shard map", write_map, config, notifier))

@@ -1,4 +1,5 @@
-//! Returns freed memory to the OS when a core is idle. The allocator does that on its own only during allocator calls.
+//! Decides when freed memory returns to the OS. The allocator does that on its own only during allocator calls, which an
+//! idle core does not make, and only after a second, which is too late for a full node whose writers need other sizes.
 
 use sunstar_base::{Micros, Time};
 
@@ -13,6 +14,11 @@ const IDLE_THRESHOLD_DIVISOR: u64 = 20;
 const FREED_BYTES_MIN: u64 = 4 << 20;
 const PURGE_AFTER_BUSY_TIME: Micros = Micros::from_millis(100);
 
+/// Beyond `--memory`, the process may grow by this fraction of it, or by these bytes, before a busy core purges. Purging
+/// sooner would take pages away that buffers are about to reuse.
+const GROWTH_DIVISOR: u64 = 32;
+const GROWTH_BYTES_MIN: u64 = 16 << 20;
+
 #[derive(Debug, Default)]
 pub(super) struct MemoryPurgePolicy {
     /// The start time of the current measurement period, and the core's total busy time at that start.
@@ -20,6 +26,8 @@ pub(super) struct MemoryPurgePolicy {
     /// Since memory was last returned to the OS: the core's peak memory use, and its busy time outside idle periods.
     peak_bytes: u64,
     busy_micros: u64,
+    /// The least resident memory since `has_grown` last returned true.
+    least_resident_bytes: u64,
 }
 
 impl MemoryPurgePolicy {
@@ -43,6 +51,21 @@ impl MemoryPurgePolicy {
         }
         is_due
     }
+
+    /// Makes the next idle period purge, because pages were freed although the core holds as much as before.
+    pub(super) const fn request_when_idle(&mut self) {
+        self.busy_micros = PURGE_AFTER_BUSY_TIME.0;
+    }
+
+    /// Returns whether the process has grown so much that even a busy core should purge.
+    pub(super) fn has_grown(&mut self, resident_bytes: u64, memory_max: u64) -> bool {
+        let growth = resident_bytes.saturating_sub(self.least_resident_bytes.max(memory_max));
+        let has_grown = growth >= (memory_max / GROWTH_DIVISOR).max(GROWTH_BYTES_MIN);
+        if has_grown || resident_bytes < self.least_resident_bytes {
+            self.least_resident_bytes = resident_bytes;
+        }
+        has_grown
+    }
 }
 
 #[cfg(test)]
@@ -59,5 +82,13 @@ mod tests {
         let periods = [(5, 1), (900, 300), (900, 10), (5, 10), (5, 10), (5, 30), (5, 20), (5, 20)];
         let due = periods.map(|(work_ms, held_mib)| period(work_ms, held_mib));
         assert_eq!(due, [false, false, false, true, false, false, true, false]);
+    }
+
+    #[test]
+    fn a_busy_core_purges_whenever_the_process_grows_beyond_its_memory() {
+        let mut purging = MemoryPurgePolicy::default();
+        let due = [900, 1_050, 1_100, 1_110, 1_060, 1_100]
+            .map(|mib| purging.has_grown(mib << 20, 1 << 30));
+        assert_eq!(due, [false, false, true, false, false, true]);
     }
 }

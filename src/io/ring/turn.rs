@@ -1,9 +1,11 @@
 //! One event-loop turn: processes pending input, runs the reactor, and queues the I/O that it requests.
 
+use sunstar_base::settings::ClusterSettings;
 use sunstar_base::{CoreId, Time};
 use sunstar_reactor::{
     CloseConnection, CoreMessage, CoreSend, Effects, Input, RepliesForGateway, Reply,
 };
+use sunstar_resp::DefragSettings;
 use sunstar_wire::client::is_local_connection;
 
 use super::admin_state::AdminState;
@@ -15,7 +17,7 @@ use super::resp_listener::RespListener;
 use super::socket::Socket;
 use super::sockets::Token;
 use crate::security::PortKind;
-use crate::system::{Completion, allocator, cpus, die};
+use crate::system::{Completion, cpus, die};
 
 /// The maximum number of messages received from each other core per event-loop turn.
 const MESSAGES_PER_TURN: usize = 1_024;
@@ -31,6 +33,9 @@ impl Core {
         self.report_replay_progress(is_tick);
         if is_tick {
             self.on_tick();
+        }
+        if self.defrag.next_step_at.is_some_and(|at| at <= started_at) {
+            self.run_defrag_step();
         }
         if let Some(contention) = &mut self.cpu_contention {
             contention.loop_turns += 1;
@@ -156,6 +161,8 @@ impl Core {
         if let Some((table, freshness)) = effects.user_table.take() {
             self.auth.acl.borrow_mut().update_users(&table, freshness);
             self.refresh_permissions();
+            self.defrag.policy.settings =
+                DefragSettings::of(&ClusterSettings::in_table(&table.bytes));
         }
         if let Some(unwatched) = effects.unmonitored_nodes.take() {
             self.peering.set_on_demand_nodes(self.now, &unwatched);
@@ -266,16 +273,7 @@ impl Core {
         {
             self.reactor.record_cpu_wait(wait);
         }
-        let policy = &mut self.memory_purge_policy;
-        if policy.is_period_over(self.now)
-            && policy.should_purge(
-                self.now,
-                self.metrics.busy_time(),
-                self.reactor.memory_held_bytes(),
-            )
-        {
-            allocator::release_free_pages();
-        }
+        self.check_memory_waste();
         if let Some(listener) = &mut self.gateway {
             listener.tick(self.now, &self.node, &self.reactor, &self.peering);
             if listener.transport.gateway.is_busy() {

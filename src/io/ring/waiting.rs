@@ -15,8 +15,9 @@ impl Core {
         self.mesh.flush(&mut self.ring);
         self.sockets.submit_client_io(&mut self.ring);
 
-        let until_tick =
-            WaitParams { min_events: 1, timeout: self.tick_timer.next_tick_at().since(self.now) };
+        let tick_at = self.tick_timer.next_tick_at();
+        let wake_at = self.defrag.next_step_at.map_or(tick_at, |step_at| step_at.min(tick_at));
+        let until_tick = WaitParams { min_events: 1, timeout: wake_at.since(self.now) };
         let mut wait = self.batcher.wait_params(self.now).unwrap_or(until_tick);
         let pipelines_due =
             self.gateway.as_ref().and_then(|it| it.transport.gateway.batching_deadline());

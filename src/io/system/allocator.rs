@@ -3,7 +3,7 @@
 
 use std::alloc::{GlobalAlloc, Layout, System};
 
-use libmimalloc_sys::{mi_malloc, mi_zalloc};
+use libmimalloc_sys::{mi_heap_collect, mi_heap_new, mi_heap_t, mi_malloc, mi_zalloc};
 use mimalloc::MiMalloc;
 
 /// The alignment of every mimalloc block. Requesting it explicitly would use a slower path that pads the block.
@@ -59,6 +59,29 @@ unsafe impl GlobalAlloc for Allocator {
 pub(crate) fn release_free_pages() {
     // SAFETY: `mi_collect` takes no pointer, and any thread may call it from outside the allocator.
     unsafe { libmimalloc_sys::mi_collect(true) };
+}
+
+/// Returns to the OS the pages that all threads have already given up, which mimalloc would keep for a second.
+pub(crate) fn skip_purge_delay() {
+    thread_local! {
+        // SAFETY: the function takes no argument.
+        static EMPTY_HEAP: *mut mi_heap_t = unsafe { mi_heap_new() };
+    }
+    // Collecting any heap does that. Collecting the thread's own would also walk its lists of free blocks.
+    let heap = EMPTY_HEAP.with(|it| *it);
+    if !heap.is_null() {
+        // SAFETY: the heap is never deleted.
+        unsafe { mi_heap_collect(heap, true) };
+    }
+}
+
+/// Keeps the kernel from making further transparent huge pages for the process. Those that exist stay.
+///
+/// They make lookups faster. But once free pages lie between used ones, `khugepaged` would make all of them resident again.
+pub(crate) fn stop_using_huge_pages() {
+    if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
+        tracing::debug!(%error, "transparent huge pages stay in use");
+    }
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ mod executor;
 mod failure;
 pub(super) mod fatal_signals;
 mod file_io_threads;
+pub(super) mod heap_pages;
 mod message_log;
 mod notifier;
 mod operations;

@@ -19,6 +19,13 @@ pub(crate) fn resource_usage() -> ProcessUsage {
     parse_usage(&text).unwrap_or_default()
 }
 
+/// Returns the resident memory, or 0. Unlike [`resource_usage`], this does not make the kernel visit every thread.
+pub(crate) fn resident_bytes() -> u64 {
+    let text = read_to_string("/proc/self/statm").unwrap_or_default();
+    let pages = text.split(' ').nth(1).and_then(|it| it.parse::<u64>().ok());
+    pages.unwrap_or(0) * rustix::param::page_size() as u64
+}
+
 /// Parses the text of `/proc/self/stat`. Source: `proc_pid_stat(5)`.
 fn parse_usage(text: &str) -> Option<ProcessUsage> {
     // Skip the parenthesized process name, which may contain any character.

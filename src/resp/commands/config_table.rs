@@ -74,6 +74,12 @@ const SUPPORTED_SETTINGS: &[(&str, SettingKind)] = &[
         ClusterWide(Choice(&["allchannels", "resetchannels"]), "resetchannels"),
     ),
     ("acllog-max-len", Node(Parameter::AclLogMax, NON_NEGATIVE_NUMBER)),
+    ("active-defrag-cycle-max", ClusterWide(Number(1, 99), "50")),
+    ("active-defrag-cycle-min", ClusterWide(Number(1, 99), "1")),
+    ("active-defrag-ignore-bytes", ClusterWide(Bytes(1, i64::MAX), "8388608")),
+    ("active-defrag-threshold-lower", ClusterWide(Number(0, 1_000), "10")),
+    ("active-defrag-threshold-upper", ClusterWide(Number(0, 1_000), "20")),
+    ("activedefrag", ClusterWide(YesNo, "yes")),
     // Every write is in the log of most replicas, durably, before it is answered.
     ("appendfsync", ReadOnly(|_, _| "always".to_owned())),
     ("appendonly", ReadOnly(|_, _| "yes".to_owned())),
@@ -124,7 +130,7 @@ const _: () =
 
 /// The settings for parts of Redis that have no counterpart here. Tools read and set them, so they are stored.
 const IGNORED_SETTINGS: &[(&str, SettingKind)] = &[
-    ("activedefrag", ClusterWide(YesNo, "no")),
+    ("active-defrag-max-scan-fields", ClusterWide(Number(1, i64::MAX), "1000")),
     ("activerehashing", ClusterWide(YesNo, "yes")),
     ("auto-aof-rewrite-min-size", ClusterWide(Bytes(0, i64::MAX), "67108864")),
     ("auto-aof-rewrite-percentage", ClusterWide(Number(0, INT_MAX), "100")),
@@ -207,6 +213,15 @@ pub fn invalid_settings(stored: &ClusterSettings) -> impl Iterator<Item = (&'sta
             Err(reason) => Some((*name, reason)),
         }
     })
+}
+
+/// Returns the stored value of the cluster-wide setting `name` if it is valid, and otherwise its default.
+pub(super) fn effective_value<'a>(stored: &'a ClusterSettings, name: &str) -> &'a str {
+    let Some((_, ClusterWide(form, default))) = all_settings().find(|it| it.0 == name) else {
+        unreachable!("{name} is a setting of the cluster");
+    };
+    let is_valid = |text: &&str| form.normalize(text).is_ok_and(|value| value == *text);
+    stored.get(name).filter(is_valid).unwrap_or(default)
 }
 
 fn yes_no(value: bool) -> String {

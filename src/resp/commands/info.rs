@@ -156,22 +156,33 @@ fn memory_section(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut Info
     text.put("mem_not_counted_for_evict", used - data);
     let policy = cx.cluster_settings.get("maxmemory-policy").unwrap_or("noeviction");
     text.put("maxmemory_policy", policy);
-    text.put("mem_fragmentation_ratio", format_ratio(resident, used));
-    let overhead = i128::from(resident) - i128::from(used);
-    text.put("mem_fragmentation_bytes", overhead);
+    let active = used + report.statistics.defrag.free_block_bytes;
+    text.put("allocator_allocated", used);
+    text.put("allocator_active", active);
+    text.put("allocator_resident", resident);
+    for (name, bytes, base) in [
+        ("allocator_frag", active, used),
+        ("allocator_rss", resident, active),
+        ("rss_overhead", resident, resident),
+        ("mem_fragmentation", resident, used),
+    ] {
+        text.put(format!("{name}_ratio"), format_ratio(bytes, base));
+        text.put(format!("{name}_bytes"), i128::from(bytes) - i128::from(base));
+    }
     text.put("mem_clients_normal", report.client_bytes);
     let [scripts, libraries, functions] = report.script_and_function_counts;
     text.put("number_of_cached_scripts", scripts);
     text.put("number_of_functions", functions);
     text.put("number_of_libraries", libraries);
     text.put("mem_allocator", "mimalloc");
+    text.put("active_defrag_running", report.statistics.defrag.effort_percent);
     text.put("lazyfree_pending_objects", report.node_stats.unfreed_key_count);
     text.put_zero_fields(
         "used_memory_startup used_memory_lua used_memory_vm_eval \
          used_memory_scripts_eval \
          used_memory_vm_functions used_memory_vm_total used_memory_functions used_memory_scripts \
          mem_replication_backlog mem_total_replication_buffers \
-         mem_clients_slaves mem_cluster_links mem_aof_buffer active_defrag_running",
+         mem_clients_slaves mem_cluster_links mem_aof_buffer",
     );
 }
 
@@ -243,6 +254,12 @@ fn stats_section(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut InfoSecti
     text.put("pubsub_channels", channels);
     text.put("pubsub_patterns", patterns);
     text.put("pubsubshard_channels", shard_channels);
+    text.put("active_defrag_hits", statistics.defrag.hits);
+    text.put("active_defrag_misses", statistics.defrag.misses);
+    text.put("active_defrag_key_hits", statistics.defrag.key_hits);
+    text.put("active_defrag_key_misses", statistics.defrag.key_misses);
+    text.put("total_active_defrag_time", statistics.defrag.total_time.0 / 1_000);
+    text.put("current_active_defrag_time", statistics.defrag.current_time.0 / 1_000);
     text.put("tracking_total_keys", copies.keys);
     text.put("tracking_total_items", copies.key_reader_pairs);
     text.put("tracking_total_prefixes", copies.prefixes);
@@ -261,8 +278,7 @@ fn stats_section(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut InfoSecti
          sync_partial_err expired_stale_perc expired_time_cap_reached_count evicted_scripts \
          total_eviction_exceeded_time current_eviction_exceeded_time \
          latest_fork_usec total_forks migrate_cached_sockets slave_expires_tracked_keys \
-         active_defrag_hits active_defrag_misses active_defrag_key_hits active_defrag_key_misses \
-         total_active_defrag_time current_active_defrag_time unexpected_error_replies \
+         unexpected_error_replies \
          dump_payload_sanitizations io_threaded_reads_processed io_threaded_writes_processed",
     );
 }

@@ -1,4 +1,4 @@
-//! `MEMORY`: the memory that the node's state takes. The allocator reports no figures of its own.
+//! `MEMORY`: the memory that the node's state takes, and what the allocator wastes beside it.
 
 use sunstar_base::eviction::Eviction;
 
@@ -7,9 +7,17 @@ use crate::connection::Connection;
 use crate::context::{CoreQuery, sum_reports};
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Verdict, WriteFields};
+use crate::stats::DefragStats;
 
 /// The percentage of the memory limit at which `MEMORY DOCTOR` starts to warn.
 const WARNING_PERCENT: u64 = 90;
+
+impl Gateway {
+    /// Returns the core's statistics of fragmentation, for its driver to update.
+    pub fn defrag_stats_mut(&mut self) -> &mut DefragStats {
+        &mut self.cx.stats.statistics.defrag
+    }
+}
 
 pub(super) fn doctor(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let (used, max) = (gateway.cx.topology.stats.state_machine_bytes, gateway.cx.memory_max());
@@ -41,6 +49,7 @@ pub(super) fn statistics(gateway: &mut Gateway, state: &mut Connection, _: Args<
         let (used, peak) =
             (node.state_machine_bytes, report.peak_state_bytes.max(node.state_machine_bytes));
         let data = used.saturating_sub(node.working_memory_bytes);
+        let active = used + report.statistics.defrag.free_block_bytes;
         let amounts = [
             ("peak.allocated", peak),
             ("total.allocated", used),
@@ -57,15 +66,15 @@ pub(super) fn statistics(gateway: &mut Gateway, state: &mut Connection, _: Args<
             ("keys.bytes-per-key", used / node.locally_stored_key_count.max(1)),
             ("dataset.bytes", data),
             ("allocator.allocated", used),
-            ("allocator.active", resident),
+            ("allocator.active", active),
             ("allocator.resident", resident),
         ];
         let percentages = [("dataset", data, used), ("peak", used, peak)];
         let ratios = [
-            ("allocator-fragmentation.ratio", "allocator-fragmentation.bytes", used),
-            ("allocator-rss.ratio", "allocator-rss.bytes", resident),
-            ("rss-overhead.ratio", "rss-overhead.bytes", resident),
-            ("fragmentation", "fragmentation.bytes", used),
+            ("allocator-fragmentation.ratio", "allocator-fragmentation.bytes", active, used),
+            ("allocator-rss.ratio", "allocator-rss.bytes", resident, active),
+            ("rss-overhead.ratio", "rss-overhead.bytes", resident, resident),
+            ("fragmentation", "fragmentation.bytes", resident, used),
         ];
         writer.map(amounts.len() + percentages.len() + 2 * ratios.len());
         for (name, value) in amounts {
@@ -74,9 +83,9 @@ pub(super) fn statistics(gateway: &mut Gateway, state: &mut Connection, _: Args<
         for (name, part, whole) in percentages {
             writer.field(&format!("{name}.percentage")).double(&format_ratio(part * 100, whole));
         }
-        for (ratio, difference, base) in ratios {
-            writer.field(ratio).double(&format_ratio(resident, base));
-            writer.field(difference).integer(resident.cast_signed() - base.cast_signed());
+        for (ratio, difference, bytes, base) in ratios {
+            writer.field(ratio).double(&format_ratio(bytes, base));
+            writer.field(difference).integer(bytes.cast_signed() - base.cast_signed());
         }
     })
 }

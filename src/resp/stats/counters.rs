@@ -9,6 +9,7 @@ use sunstar_base::{Micros, Time};
 use sunstar_client::{Applied, Effect};
 use sunstar_commands::{Command, Id};
 
+use super::defrag::DefragStats;
 use crate::connection::ReplyShape;
 use crate::node::NodeStats;
 
@@ -57,6 +58,7 @@ pub(crate) struct Statistics {
     pub(crate) evicted_keys: u64,
     pub(crate) socket_reads: u64,
     pub(crate) socket_writes: u64,
+    pub(crate) defrag: DefragStats,
 }
 
 /// The counters of which `INFO` also shows a rate per second: commands, bytes in, and bytes out.
@@ -179,7 +181,9 @@ impl Statistics {
     pub(crate) fn reset(&mut self, stats: &NodeStats) {
         let (expired_keys, evicted_keys) = (stats.expired_keys, stats.evicted_keys);
         let totals_at_start_of_second = (RateCounters::default(), self.totals_at_start_of_second.1);
-        *self = Self { totals_at_start_of_second, expired_keys, evicted_keys, ..Self::new() };
+        let defrag = self.defrag.without_counters();
+        *self =
+            Self { totals_at_start_of_second, expired_keys, evicted_keys, defrag, ..Self::new() };
     }
 
     #[inline]
@@ -243,6 +247,7 @@ impl Statistics {
         self.socket_writes += other.socket_writes;
         self.accepted_connections += other.accepted_connections;
         self.refused_connections += other.refused_connections;
+        self.defrag.add(&other.defrag);
     }
 
     /// Returns the name and counters of each command that was used. Subcommands come last.

@@ -1,0 +1,67 @@
+//! A core's progress in defragmenting its memory, and the times of its next step and measurement.
+
+use sunstar_base::settings::ClusterSettings;
+use sunstar_base::{Micros, Time};
+use sunstar_reactor::DefragCursor;
+use sunstar_resp::DefragSettings;
+
+use super::defrag_policy::DefragPolicy;
+
+/// The duration of a step. After a long turn it is longer, or a busy core could not keep up with its writers.
+const STEP_TIME_MIN: Micros = Micros(250);
+const STEP_TIME_MAX: Micros = Micros::from_millis(5);
+
+/// The interval between measurements. It grows with the heap, as do their cost and the time to waste a share of it.
+const MEASURE_INTERVAL_MIN: Micros = Micros::from_millis(20);
+const HEAP_BYTES_PER_INTERVAL_MICRO: u64 = 8 << 10;
+
+/// The factor of that interval while nothing is written. Deleted values and snapshots may still be freed then.
+const IDLE_INTERVAL_FACTOR: u64 = 50;
+
+pub(super) struct DefragState {
+    pub(super) policy: DefragPolicy,
+    pub(super) cursor: DefragCursor,
+    /// Set exactly while a pass is running.
+    pub(super) next_step_at: Option<Time>,
+    /// When the last step ended, or else when the pass began.
+    pub(super) stepped_at: Time,
+    /// The last measurement: its time, the bytes that the reactor held, and those of the free blocks between them.
+    pub(super) measured_at: Time,
+    pub(super) held_bytes: u64,
+    pub(super) free_bytes: u64,
+}
+
+impl DefragState {
+    pub(super) fn new() -> Self {
+        Self {
+            policy: DefragPolicy::new(DefragSettings::of(&ClusterSettings::default())),
+            cursor: DefragCursor::default(),
+            next_step_at: None,
+            stepped_at: Time(0),
+            measured_at: Time(0),
+            held_bytes: 0,
+            free_bytes: 0,
+        }
+    }
+
+    pub(super) fn is_measurement_due(&self, now: Time, held_bytes: u64) -> bool {
+        let interval = (held_bytes + self.free_bytes) / HEAP_BYTES_PER_INTERVAL_MICRO;
+        let factor = if held_bytes == self.held_bytes { IDLE_INTERVAL_FACTOR } else { 1 };
+        now.since(self.measured_at).0 >= factor * interval.max(MEASURE_INTERVAL_MIN.0)
+    }
+
+    /// Begins a pass if one is due, and sets the time of the next step.
+    pub(super) fn schedule(&mut self, now: Time) {
+        if self.policy.maybe_begin_pass(now) {
+            (self.cursor, self.stepped_at) = (DefragCursor::default(), now);
+        }
+        let pause = |effort| Micros(STEP_TIME_MIN.0 * (100 - effort) / effort);
+        self.next_step_at = self.policy.effort_percent(now).map(|it| self.stepped_at + pause(it));
+    }
+
+    /// Returns the duration of a step that begins now: the pass's share of the time since the last one.
+    pub(super) fn step_time(&self, now: Time) -> Micros {
+        let effort = self.policy.effort_percent(now).unwrap_or(0);
+        Micros(now.since(self.stepped_at).0 * effort / (100 - effort)).min(STEP_TIME_MAX)
+    }
+}
