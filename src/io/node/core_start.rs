@@ -22,7 +22,7 @@ use crate::disk::{Disk, create_first_segment};
 use crate::ring::{Core, CoreMesh, CoreParts, Listeners, StateSharedByCores};
 use crate::system::fatal_signals::reserve_signal_stack;
 use crate::system::scheduling::use_batch_scheduling;
-use crate::system::{Clock, Features, Ring, is_disk_full, threads};
+use crate::system::{Clock, Features, Ring, allocator, is_disk_full, threads};
 
 /// The number of live log segments above which a core forces its groups to take snapshots.
 pub(super) const LIVE_SEGMENTS_MAX: usize = 4;
@@ -31,6 +31,9 @@ const ENTRY_CACHE_BYTES: u64 = 32 << 20;
 /// The piece size for slot migration. Each piece delays other work on three cores and their disks; in measurements, 256
 /// KiB pieces raised the latency of other slots by up to 2x.
 const MIGRATION_PIECE_BYTES: usize = 64 << 10;
+/// The least `--memory` for each core at which huge pages are used. They make the untouched parts of the allocator's
+/// pages resident, about 40 MiB for a core.
+const HUGE_PAGES_MEMORY_MIN: u64 = 512 << 20;
 
 pub(super) struct CoreStartup {
     pub(super) id: CoreId,
@@ -60,6 +63,9 @@ impl CoreStartup {
             threads::pin_core(core.0.into(), config.smp, &config.cpuset).map_err(system)?;
         } else if let Err(error) = use_batch_scheduling() {
             tracing::debug!(%core, %error, "no batch scheduling");
+        }
+        if config.core_memory() < HUGE_PAGES_MEMORY_MIN {
+            allocator::stop_using_huge_pages();
         }
         reserve_signal_stack().map_err(system)?;
         let ring = self.open_ring()?;
