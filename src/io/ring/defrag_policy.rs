@@ -19,7 +19,8 @@ const WASTE_PER_MOVED_BYTE_MAX: u64 = 16;
 /// A pass without progress is followed by a pause of so many times its work, in case the waste merely fluctuates.
 const PAUSE_PER_WORK: u64 = 8;
 
-/// The first delay until a pass is repeated for blocks that were shared. It doubles, since they may stay so for ever.
+/// The first delay until a pass is repeated for blocks that were shared. It grows, since they may stay so for ever,
+/// but only by a quarter, so that a pass soon follows the end of a long snapshot.
 const RETRY_DELAY_MIN: Micros = Micros::from_millis(10);
 
 /// A page with less waste is never emptied. This is also the threshold for a pass while RAM is short.
@@ -195,7 +196,7 @@ impl WasteGauge {
         self.retry_delay = if has_progressed || was_early || !has_skipped {
             RETRY_DELAY_MIN
         } else {
-            Micros(2 * self.retry_delay.0).max(RETRY_DELAY_MIN)
+            Micros(self.retry_delay.0 * 5 / 4).max(RETRY_DELAY_MIN)
         };
         self.retry_at = has_skipped.then(|| now + self.retry_delay);
         if !has_progressed {
@@ -257,7 +258,7 @@ mod tests {
     #[test]
     fn shared_blocks_are_tried_again_ever_more_rarely() {
         let (mut policy, mut passes_ms) = (default_policy(), Vec::new());
-        for ms in 0..1_000 {
+        for ms in 0..100 {
             let now = Time(1_000 * ms);
             if effort(&mut policy, now, [40, 0]).is_some() {
                 policy.record_step(StepOutcome { has_skipped: true, ..StepOutcome::default() });
@@ -265,7 +266,7 @@ mod tests {
                 passes_ms.push(ms);
             }
         }
-        assert_eq!(passes_ms, [0, 10, 30, 70, 150, 310, 630]);
+        assert_eq!(passes_ms, [0, 10, 23, 39, 59, 84]);
     }
 
     #[test]

@@ -7,7 +7,6 @@ use sunstar_base::{CoreId, Micros, NodeId, Time};
 use sunstar_reactor::RamLevel;
 
 use super::core::Core;
-use crate::system::allocator;
 
 /// Freeing scans all of the allocator's pages. The pause after it is this many times as long, within the bounds below.
 const FREEING_PAUSE_FACTOR: u64 = 20;
@@ -33,7 +32,7 @@ impl Core {
         }
         let level = self.reactor.ram_level();
         if level > RamLevel::Ample && self.now >= self.ram.free_memory_at {
-            allocator::release_free_pages();
+            self.free_memory_now();
             let end = self.node.clock.now();
             let pause = Micros(end.since(self.now).0 * FREEING_PAUSE_FACTOR);
             self.ram.free_memory_at =
