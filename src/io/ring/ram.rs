@@ -8,7 +8,7 @@ use sunstar_reactor::RamLevel;
 
 use super::core::Core;
 
-/// Freeing scans all of the allocator's pages. The pause after it is this many times as long, within the bounds below.
+/// Returning many pages takes the kernel a while. The pause after it is this many times as long, within the bounds below.
 const FREEING_PAUSE_FACTOR: u64 = 20;
 const FREEING_PAUSE_RANGE: (Micros, Micros) = (Micros::from_millis(100), Micros::from_secs(1));
 
