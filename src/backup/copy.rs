@@ -20,6 +20,9 @@ pub struct Backup {
     cut_finder: ConsistentCutFinder,
     /// Each group's log index in the latest cluster-wide consistent snapshot that this backup process took.
     log_indexes: VecMap<GroupId, Index>,
+    /// Whether the next copy is expected to be the only one. False once one has begun: a backup that fails repeatedly
+    /// needs the replicas to keep what they have sent, or each attempt would copy everything again.
+    expects_single_copy: bool,
 }
 
 /// The slots that remain to be copied from one replica.
@@ -37,6 +40,7 @@ impl Backup {
     /// If the file cannot be stored.
     pub fn create(host: &mut dyn BackupIo, identity: BackupIds) -> Result<Self, BackupError> {
         let mut backup = Self::resume(Verifier::from_backup_ids(identity));
+        backup.expects_single_copy = host.wants_single_cut();
         backup.store_file(host)?;
         host.sync()?;
         Ok(backup)
@@ -47,7 +51,7 @@ impl Backup {
         let id = chain.backup_ids().backup_id;
         let writer = BackupWriter::new(chain);
         let cut_finder = ConsistentCutFinder::new(id);
-        Self { id, writer, cut_finder, log_indexes: VecMap::new() }
+        Self { id, writer, cut_finder, log_indexes: VecMap::new(), expects_single_copy: false }
     }
 
     /// Adds a restore point: finds a consistent state of the cluster, and stores the changes up to it.
@@ -114,6 +118,7 @@ impl Backup {
         host: &mut dyn BackupIo,
         cut: &ConsistentCut,
     ) -> Result<(), BackupError> {
+        let is_last_cut = std::mem::take(&mut self.expects_single_copy);
         let mut tasks = self.plan_copy_tasks(cut);
         let mut slots_left: usize = tasks.values().map(|task| task.remaining_slots.len()).sum();
         let (mut rotation, mut renewed) = (SourceQueue::default(), cut.time);
@@ -130,6 +135,7 @@ impl Backup {
                     bytes: shares[&source],
                     next_piece: *next_piece_number,
                     slots,
+                    is_last_cut,
                 };
                 Request::Backup(self.id, BackupStep::Fetch(fetch))
             });

@@ -38,6 +38,11 @@ pub trait BackupIo {
         let _ = (requests, limit);
     }
 
+    /// Returns whether the first restore point is to be the only one, so that replicas can free what they have sent.
+    fn wants_single_cut(&self) -> bool {
+        false
+    }
+
     /// Returns the error to report if the cluster has an unfinished restore, or `None` to back it up anyway.
     fn refusal_amid_restore(&self) -> Option<BackupError> {
         None

@@ -64,6 +64,8 @@ pub struct FetchRequest {
     pub next_piece: u64,
     /// The requested slots, each with the hash of the content that the backup already has.
     pub slots: Vec<(Slot, u64)>,
+    /// Whether the backup plans no further cut, so that the replica need not keep sent slots as the base of a diff.
+    pub is_last_cut: bool,
 }
 
 impl BackupRequest {
@@ -100,7 +102,7 @@ impl BackupStep {
         };
         out.push(kind);
         out.extend(argument.to_le_bytes());
-        if let Self::Fetch(FetchRequest { bytes, next_piece, slots, .. }) = self {
+        if let Self::Fetch(FetchRequest { bytes, next_piece, slots, is_last_cut, .. }) = self {
             out.extend(bytes.to_le_bytes());
             out.extend(next_piece.to_le_bytes());
             let mut pairs = Vec::new();
@@ -109,6 +111,7 @@ impl BackupStep {
                 pairs.extend(hash.to_le_bytes());
             }
             push_blob(out, &pairs);
+            out.extend(is_last_cut.then_some(1));
         }
     }
 
@@ -122,7 +125,14 @@ impl BackupStep {
                 check_count("slots", pairs.len() / 10, FETCH_SLOTS_MAX)?;
                 let slots = FieldReader(pairs)
                     .read_remaining_items(|pair| Ok((pair.slot()?, pair.u64()?)))?;
-                Self::Fetch(FetchRequest { index: Index(index), bytes, next_piece, slots })
+                let is_last_cut = fields.0.first() == Some(&1);
+                Self::Fetch(FetchRequest {
+                    index: Index(index),
+                    bytes,
+                    next_piece,
+                    slots,
+                    is_last_cut,
+                })
             }
             (4, images) => Self::KeepSnapshots { count: u8::try_from(images).unwrap_or(u8::MAX) },
             _ => return Err(WireError::Malformed("an unknown step of a backup".into())),
@@ -333,12 +343,19 @@ mod tests {
     fn requests_round_trip_unless_truncated_or_too_long() {
         let fetch = |count| {
             let slots = Slot::all().zip(7..).take(count).collect();
-            BackupStep::Fetch(FetchRequest { index: Index(4), bytes: 5, next_piece: 6, slots })
+            BackupStep::Fetch(FetchRequest {
+                index: Index(4),
+                bytes: 5,
+                next_piece: 6,
+                slots,
+                is_last_cut: count > 1,
+            })
         };
         for step in [
             BackupStep::PinSnapshot { proposal_pause: Micros(4) },
             BackupStep::ResumeProposals { snapshot_index_to_keep: Some(Index(4)) },
             BackupStep::KeepSnapshots { count: 4 },
+            fetch(1),
             fetch(FETCH_SLOTS_MAX),
         ] {
             assert_eq!(round_trip(step, usize::MAX), Ok(()));

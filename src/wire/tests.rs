@@ -288,7 +288,13 @@ fn sample_frames() -> Vec<AlignedBuf> {
     let (slot, transfer) = (Slot::default(), Index(8));
     let message = movement::Message::PieceSent { epoch: 3, slot, transfer, bytes: b"piece" };
     frames.push(encode_aligned(|out| message.encode(out)));
-    let fetch = FetchRequest { index: Index(8), bytes: 9, next_piece: 1, slots: vec![(slot, 7)] };
+    let fetch = FetchRequest {
+        index: Index(8),
+        bytes: 9,
+        next_piece: 1,
+        slots: vec![(slot, 7)],
+        is_last_cut: false,
+    };
     let (group, step) = (run.group, BackupStep::Fetch(fetch));
     let backup = BackupRequest { request_id: 1, group, backup_id: 2, step };
     frames.push(encode_aligned(|out| backup.encode(out)));

@@ -7,7 +7,8 @@ use sunstar::base::{Index, Micros};
 use sunstar::wire::backup::{BackupStep, SNAPSHOT_IDLE_TIMEOUT};
 use sunstar_backup::{BackupError, BackupIo, ReplicaId, Request};
 
-use self::world::World;
+use self::world::{Plan, World};
+use super::client::key_of;
 use super::cluster::{G1, seeds};
 
 fn first_leader(world: &World) -> ReplicaId {
@@ -69,6 +70,22 @@ fn a_restarted_backup_copies_only_the_keys_that_changed() {
         assert!((least..most).contains(&copied), "{copied} bytes");
     }
     assert_eq!(world.check_cuts(), Ok(()));
+}
+
+#[test]
+fn a_backup_frees_what_it_has_sent_unless_further_cuts_follow() {
+    for plan in [Plan::SingleCut, Plan::Follow] {
+        let mut world = World::new(2);
+        let keys: Vec<_> =
+            (0..150).map(|at| key_of(&world.cluster, G1, &format!("k{at}-"))).collect();
+        world.write(&keys, 7);
+        (world.plan, world.keys_to_overwrite) = (plan, keys);
+        world.open_backup().add_restore_point(&mut world).expect("there are no faults");
+        let [first, .., last] = world.image_bytes[..] else { panic!("it takes several fetches") };
+        assert!(first > 4_000_000, "{first}");
+        assert_eq!(last < first / 3, plan == Plan::SingleCut, "{:?}", world.image_bytes);
+        assert_eq!(world.check_cuts(), Ok(()));
+    }
 }
 
 #[test]

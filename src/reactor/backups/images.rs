@@ -6,6 +6,8 @@ use sunstar_base::{Index, Slot};
 use sunstar_kv::{BackupView, GarbageQueue, Machine, SNAPSHOT_PAGE_COUNT, SlotPieceProducer};
 use sunstar_wire::backup::{FetchReply, FetchRequest};
 
+use crate::state::memory::image_cost::retains_much;
+
 /// The most in-memory snapshots (images) that a group keeps for one backup once it has confirmed them: the one being
 /// copied, the last one stored, and one in between whose copy was interrupted.
 const IMAGES_MAX: usize = 3;
@@ -25,6 +27,8 @@ pub(super) struct BackupImages {
     sent_page_count: usize,
     /// In the backup's newest confirmed snapshot, the slot pages `0..freed_below_page` may be freed to save memory.
     freed_below_page: usize,
+    /// In that snapshot, the slots below this one are freed because no further cut is planned.
+    freed_below_slot: Slot,
 }
 
 impl BackupImages {
@@ -48,6 +52,7 @@ impl BackupImages {
             return garbage.add_backup_view(image);
         }
         (self.partial_slot, self.sent_page_count, self.freed_below_page) = (None, 0, 0);
+        self.freed_below_slot = Slot::default();
         self.confirmed_images.push(image);
         if self.confirmed_images.len() > IMAGES_MAX {
             // Drop the second-oldest snapshot. The oldest is still the diff base for slots that were not copied since.
@@ -108,6 +113,21 @@ impl BackupImages {
         self.free_pages_kept_for_diffs(u64::MAX, garbage);
     }
 
+    /// Frees the slots that were sent before `fetch`, if no further cut is planned. While they cost little they stay, so
+    /// that a backup which is interrupted need not copy them again.
+    pub(super) fn free_sent_slots(&mut self, fetch: &FetchRequest, garbage: &mut GarbageQueue) {
+        if fetch.is_last_cut
+            && let Some(image) = self.confirmed_images.last_mut()
+            && image.applied_index() == fetch.index
+            && retains_much(image.overwritten_bytes(), image.state_bytes())
+            && let Some(&(first, _)) = fetch.slots.first()
+            && first > self.freed_below_slot
+        {
+            image.release_before(first, garbage);
+            self.freed_below_slot = first;
+        }
+    }
+
     /// Returns the next pieces; `None` if the requested image or partly sent slot is no longer available.
     pub(super) fn fetch_pieces(&mut self, fetch: &FetchRequest) -> Option<FetchReply<Vec<u8>>> {
         let snapshots = self.confirmed_images.split_last();
@@ -115,8 +135,11 @@ impl BackupImages {
         let mut bytes_left = (fetch.bytes as usize).clamp(1, FETCH_BYTES_MAX);
         let mut fetched = FetchReply { slots_done: 0, pieces: Vec::new() };
         // Refuse to read a part of the backup image that was freed to save memory, as its slots would appear empty.
-        let mut pages = fetch.slots.iter().map(|&(slot, _)| BackupView::page_index_of_slot(slot));
-        if pages.any(|page| page < self.freed_below_page) {
+        let is_freed = |slot| {
+            slot < self.freed_below_slot
+                || BackupView::page_index_of_slot(slot) < self.freed_below_page
+        };
+        if fetch.slots.iter().any(|&(slot, _)| is_freed(slot)) {
             return None;
         }
         for &(slot, stored) in &fetch.slots {

@@ -134,11 +134,11 @@ impl Backups {
             (BackupStep::Fetch(_), _) if host.core.outbox.replies.is_read_budget_spent() => {
                 Err(OVERLOADED_REFUSAL)
             }
-            (BackupStep::Fetch(fetch), Some(session)) => session
-                .images
-                .fetch_pieces(&fetch)
-                .map(|fetched| fetched.encode())
-                .ok_or(NO_IMAGE_REFUSAL),
+            (BackupStep::Fetch(fetch), Some(session)) => {
+                session.images.free_sent_slots(&fetch, &mut host.core.states_to_free);
+                let fetched = session.images.fetch_pieces(&fetch);
+                fetched.map(|fetched| fetched.encode()).ok_or(NO_IMAGE_REFUSAL)
+            }
             (BackupStep::KeepSnapshots { count }, Some(session)) => {
                 session.images.keep_newest(count.into(), &mut host.core.states_to_free);
                 Ok(Vec::new())

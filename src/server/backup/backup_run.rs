@@ -259,6 +259,10 @@ impl<S: BackupFileSink> BackupIo for BackupRun<S> {
         self.link_pool.resend_in_background(requests, limit);
     }
 
+    fn wants_single_cut(&self) -> bool {
+        !self.is_continuous
+    }
+
     fn refusal_amid_restore(&self) -> Option<BackupError> {
         let kind = if self.is_continuous { BackupError::Transient } else { BackupError::Fatal };
         Some(kind(RESTORING_ERROR.to_owned()))

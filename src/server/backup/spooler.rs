@@ -72,6 +72,10 @@ impl BackupIo for SnapshotSpooler {
         self.link_pool.fetch_map().map_err(BackupError::Transient)
     }
 
+    fn wants_single_cut(&self) -> bool {
+        true
+    }
+
     fn exchange(&mut self, requests: &[(ReplicaId, Request)]) -> Vec<Result<Response, String>> {
         self.link_pool.request_all(requests)
     }

@@ -18,24 +18,35 @@ use sunstar_backup::{
 
 use super::clients::{Counter, number};
 use crate::client::Client;
-use crate::cluster::{Cluster, Faults};
+use crate::cluster::{Cluster, Faults, G1};
 
 const NODES: u64 = 4;
 
 /// Rounds that the backup waits for replies.
 const PATIENCE: u64 = 250;
 
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Plan {
+    #[default]
+    Follow,
+    SingleCut,
+}
+
 #[derive(Default)]
 pub(super) struct World {
     pub(super) cluster: Cluster,
     pub(super) random: fastrand::Rng,
     pub(super) is_stormy: bool,
+    pub(super) plan: Plan,
     /// Whether a bug is planted that makes every read appear to confirm the pinned snapshot.
     pub(super) forges_reads: bool,
     /// Fetched values have a flipped bit, as if from a node's faulty memory.
     pub(super) corrupts_values: bool,
     /// Rounds for which the answers to pins are late, as if one of them waited behind a script.
     pub(super) pin_rounds: usize,
+    /// The keys that are overwritten after the next fetch, and the memory of all nodes' images after each since.
+    pub(super) keys_to_overwrite: Vec<String>,
+    pub(super) image_bytes: Vec<u64>,
     /// The requests that are resent periodically, and the time at which resending stops.
     repeated: (Vec<(ReplicaId, Request)>, Time),
     pinned: BTreeMap<ReplicaId, Index>,
@@ -81,6 +92,14 @@ impl World {
         let keys: Vec<_> = (0..100).map(|number| format!("{{{tag}}}{number}")).collect();
         let mut client = Client::open(&mut self.cluster, 1, group);
         client.write_all(&mut self.cluster, &keys, &vec![7; bytes / keys.len()]);
+    }
+
+    /// Sets each of the first group's `keys` to 32 kB of `byte`.
+    pub(super) fn write(&mut self, keys: &[String], byte: u8) {
+        let mut client = Client::open(&mut self.cluster, 1, G1);
+        for some in keys.chunks(20) {
+            client.write_all(&mut self.cluster, some, &vec![byte; 32_000]);
+        }
     }
 
     pub(super) fn stored_bytes(&self) -> usize {
@@ -273,6 +292,10 @@ impl BackupIo for World {
         replies.into_iter().zip(questions).map(decode).collect()
     }
 
+    fn wants_single_cut(&self) -> bool {
+        self.plan == Plan::SingleCut
+    }
+
     fn repeat(&mut self, questions: &[(ReplicaId, Request)], limit: Micros) {
         self.repeated = (questions.to_vec(), self.cluster.now + limit);
     }
@@ -284,6 +307,16 @@ impl BackupIo for World {
     }
 
     fn progress(&mut self, _: Progress) -> Result<(), BackupError> {
+        let keys = std::mem::take(&mut self.keys_to_overwrite);
+        if !keys.is_empty() {
+            self.write(&keys, 8);
+            self.run(1_000);
+        } else if self.image_bytes.is_empty() {
+            return Ok(());
+        }
+        self.run(40);
+        let usages = self.cluster.nodes.values().map(|node| node.reactor.memory_usage());
+        self.image_bytes.push(usages.map(|it| it.cow_image_bytes).sum());
         Ok(())
     }
 }

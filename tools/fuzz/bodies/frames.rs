@@ -205,7 +205,13 @@ pub(super) fn control_seeds() -> Vec<Vec<u8>> {
     add(&|out| Message::PieceSent { epoch, slot, transfer, bytes: b"piece" }.encode(out));
     let memory = [(NodeId(1), 1 << 30)];
     add(&|out| encode_allowance(1 << 20, OnMemoryFull::Reject, None, memory.into_iter(), out));
-    let fetch = FetchRequest { index: transfer, bytes: 99, next_piece: 0, slots: vec![(slot, 7)] };
+    let fetch = FetchRequest {
+        index: transfer,
+        bytes: 99,
+        next_piece: 0,
+        slots: vec![(slot, 7)],
+        is_last_cut: false,
+    };
     let step = BackupStep::Fetch(fetch);
     add(&|out| {
         BackupRequest { request_id: 1, group, backup_id: 2, step: step.clone() }.encode(out);

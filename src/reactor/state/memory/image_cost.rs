@@ -6,6 +6,13 @@ use sunstar_base::{GroupId, Micros, NodeId, Slot};
 /// the memory of an idle one.
 pub(crate) const IDLE_TIMEOUT: Micros = Micros::from_secs(2);
 
+/// Returns whether an image retains enough to be worth more I/O: 5 % of its state, and at least 1 MiB.
+///
+/// The share is of the image's own state, so it bounds the sum for a node however many cores have an image at once.
+pub(crate) fn retains_much(retained_bytes: u64, state_bytes: u64) -> bool {
+    retained_bytes > (state_bytes / 20).max(1 << 20)
+}
+
 /// The purpose for which a copy-on-write image of a group is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CowImagePurpose {
