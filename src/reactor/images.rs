@@ -87,7 +87,9 @@ impl CowImageLimiter {
         let has_call_ended = self.unmeasured_groups.len() < skipped;
         let seen = (core.persistence.write_stats().1, core.outbox.executor.counters.commands);
         let budget = core.cow_memory_budget();
-        if seen != self.last_byte_and_command_totals || has_call_ended {
+        // A paused group writes nothing, but its image shrinks as it is read.
+        let is_paused = !self.apply_paused_groups.is_empty();
+        if seen != self.last_byte_and_command_totals || has_call_ended || is_paused {
             self.pages_left_to_measure = SNAPSHOT_PAGE_COUNT;
         }
         let remeasure_bytes = core.config.memory_max / COW_REMEASURE_MEMORY_DIVISOR;
