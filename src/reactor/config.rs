@@ -107,6 +107,11 @@ impl ReactorConfig {
     pub(crate) fn window_bytes_max(&self) -> u64 {
         (self.in_flight_bytes_max() / 4).min(WINDOW_BYTES_MAX)
     }
+
+    /// The bytes of state that the node holds twice for snapshots in transit, before it spools them to its disk.
+    pub(crate) const fn transfer_copy_bytes_max(&self) -> u64 {
+        self.memory_max / 32
+    }
 }
 
 /// Why a reactor cannot start from what is on its disk.

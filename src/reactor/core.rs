@@ -25,7 +25,7 @@ use crate::state::storage::LogRetention;
 use crate::state::storage::persistence::Persistence;
 
 /// Roughly how many keys of discarded states one event-loop turn frees: a few tenths of a millisecond of work.
-const KEYS_FREED_PER_TURN: usize = 4_096;
+pub(crate) const KEYS_FREED_PER_TURN: usize = 4_096;
 
 /// The delay before retrying to free discarded state machines that a snapshot still references.
 const RECLAIM_RETRY_DELAY: Micros = Micros::from_secs(1);
@@ -150,6 +150,13 @@ impl Core {
             self.free_states_at =
                 held.then_some(if more { Time(0) } else { now + RECLAIM_RETRY_DELAY });
         }
+    }
+
+    /// Frees a further share of the discarded states, for work that waits for their memory. Returns whether more remain.
+    pub(crate) fn free_discarded_states(&mut self) -> bool {
+        // `reclaim_memory` sets the timer again later in this turn.
+        self.free_states_at = None;
+        self.states_to_free.free_some_keys(KEYS_FREED_PER_TURN)
     }
 
     /// Returns the shard map that drives slot migration.

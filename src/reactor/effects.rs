@@ -50,6 +50,8 @@ pub struct Effects {
     pub connections_to_close: Vec<CloseConnection>,
     /// Chunks of snapshots to write.
     pub snapshot_writes: Vec<SnapshotWrite>,
+    /// Operations on spools, to be performed in order.
+    pub spool_tasks: Vec<SpoolTask>,
     /// Answers to administrators.
     pub admin_answers: Vec<AdminAnswer>,
     /// The tickets of admin changes that get no answer because the leader was lost. The changes may have begun.
@@ -89,6 +91,7 @@ impl Effects {
             && self.gateway_replies.is_empty()
             && self.connections_to_close.is_empty()
             && self.snapshot_writes.is_empty()
+            && self.spool_tasks.is_empty()
             && self.admin_answers.is_empty()
             && self.unanswered_admin_tickets.is_empty()
             && self.shard_map_write.is_none()
@@ -281,6 +284,26 @@ pub struct SnapshotWrite {
     /// the group's other snapshots. A newer one can only be a damaged one, which the next start would try to load
     /// instead.
     pub last: bool,
+}
+
+/// Identifies a spool: a temporary file that queues the chunks of a snapshot in transit. It need not survive the process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SpoolId {
+    /// The group that the snapshot belongs to.
+    pub group: GroupId,
+    /// A number that no other spool of this core has.
+    pub number: u64,
+}
+
+/// An operation on a spool. `Input::SpoolDone` answers each `Push` and each `Pop`, in order.
+#[derive(Debug)]
+pub enum SpoolTask {
+    /// Append a chunk. The first one creates the spool.
+    Push(SpoolId, Vec<u8>),
+    /// Take out the oldest chunk.
+    Pop(SpoolId),
+    /// Delete the spool, if it exists.
+    Remove(SpoolId),
 }
 
 /// The answer to `Input::AdminGroup` or `Input::Placement`.

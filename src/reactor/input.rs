@@ -7,7 +7,7 @@ use sunstar_placement::NodeInfo;
 use sunstar_wal::{SegmentId, WriteId};
 use sunstar_wire::pubsub::ToBroker;
 
-use crate::effects::CoreMessage;
+use crate::effects::{CoreMessage, SpoolId};
 use crate::messages::admin::GroupOperation;
 use crate::messages::master::{MasterRequest, PlacementOperation};
 
@@ -87,6 +87,13 @@ pub enum Input<'a> {
     SnapshotsRemoved {
         /// The group whose files were removed.
         group: GroupId,
+    },
+    /// An operation on a spool has ended (`Effects::spool_tasks`).
+    SpoolDone {
+        /// The spool, as given in the task.
+        spool: SpoolId,
+        /// How the operation ended.
+        result: SpoolResult,
     },
     /// An admin request for a group that is assigned to this core.
     AdminGroup {
@@ -206,4 +213,15 @@ pub enum Input<'a> {
     },
     /// The time that `Reactor::deadline` returned was reached.
     Tick,
+}
+
+/// The result of an operation on a spool.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SpoolResult {
+    /// The chunk is stored.
+    Pushed,
+    /// The oldest chunk. The snapshot's own checksums show whether the disk has damaged it.
+    Popped(Vec<u8>),
+    /// The disk is full or has failed. The reactor removes the spool, and ignores its further results.
+    Failed,
 }

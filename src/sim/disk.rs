@@ -15,7 +15,8 @@
 //! takes.
 //!
 //! *In*: `write`, `read`, `advance_end_mark`, `create_segment`, `expedite_segment`, `write_snapshot`,
-//! `remove_snapshots`, `write_map`, as `io::disk` takes them; `crash_process`, `lose_power`, `wipe` and the faults.
+//! `remove_snapshots`, `submit_spool_task`, `write_map`, as `io::disk` takes them;
+//! `crash_process`, `lose_power`, `wipe` and the faults.
 //! *Out*: `poll`, when `deadline` says so; `start`.
 
 mod contents;
@@ -27,6 +28,7 @@ mod reshard;
 mod segments;
 mod snapshots;
 mod speed;
+mod spools;
 mod startup;
 mod tail;
 mod volume;
@@ -42,10 +44,13 @@ use map::MapWriter;
 use segments::SegmentFiles;
 use snapshots::{SnapshotQueue, SnapshotStep, SnapshotTask};
 pub use speed::DiskSpeed;
+use spools::Spools;
 pub use startup::{OpenError, OpenSettings, RecoveredDisk};
 use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, GroupId, Time};
-use sunstar_reactor::{Input, LogRead, LogWrite, ShardMapWrite, SnapshotWrite};
+use sunstar_reactor::{
+    Input, LogRead, LogWrite, ShardMapWrite, SnapshotWrite, SpoolId, SpoolResult,
+};
 use sunstar_wal::{BLOCK, EndMark, EndMarkWrite, SegmentId, WriteId};
 
 use crate::hardware::BandwidthLimit;
@@ -91,6 +96,7 @@ struct CoreFiles {
     volume: Volume,
     segments: SegmentFiles,
     snapshots: SnapshotQueue,
+    spools: Spools,
     /// The marker file that records the log's durable end; open while a process runs.
     end_mark: Option<EndMark>,
     /// The faults to inject into the next log writes, in order.
@@ -117,6 +123,7 @@ enum Operation {
     SyncSegmentRename(SegmentId),
     NoSpace(SegmentId),
     Snapshot(SnapshotStep),
+    Spool(SpoolId, SpoolResult),
     WriteMap(ShardMapWrite),
 }
 
@@ -142,6 +149,8 @@ pub enum DiskCompletion {
     SnapshotFailed(u64),
     /// A group's snapshot files were deleted; see `Input::SnapshotsRemoved`.
     SnapshotsRemoved(GroupId),
+    /// An operation on a spool has ended; see `Input::SpoolDone`.
+    SpoolDone(SpoolId, SpoolResult),
     /// The shard map of this epoch is durable; see `Input::ShardMapWritten`.
     MapWritten(u64),
     /// A log write failed, so the process must exit at once, as it does in `io`.
@@ -162,6 +171,9 @@ impl DiskCompletion {
             }
             Self::SnapshotFailed(snapshot) => Input::SnapshotFailed { snapshot_id: *snapshot },
             Self::SnapshotsRemoved(group) => Input::SnapshotsRemoved { group: *group },
+            Self::SpoolDone(spool, result) => {
+                Input::SpoolDone { spool: *spool, result: result.clone() }
+            }
             Self::MapWritten(epoch) => Input::ShardMapWritten { epoch: *epoch },
         })
     }
@@ -318,6 +330,7 @@ impl Disk {
             }
             Operation::NoSpace(segment) => Some(DiskCompletion::SegmentFailed(segment)),
             Operation::Snapshot(step) => self.complete_snapshot_step(now, core, step),
+            Operation::Spool(spool, result) => Some(DiskCompletion::SpoolDone(spool, result)),
             Operation::WriteMap(write) => self.complete_map_write(now, write),
         }
     }
@@ -461,7 +474,7 @@ impl Disk {
     fn close_files(&mut self) {
         self.map_writer = MapWriter::default();
         for core in self.all_core_files_mut() {
-            (core.segments, core.snapshots, core.end_mark) = Default::default();
+            (core.segments, core.snapshots, core.spools, core.end_mark) = Default::default();
             core.write_faults.clear();
             core.restore_missing_writes();
         }

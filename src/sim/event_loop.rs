@@ -3,7 +3,7 @@
 use sunstar_base::{Change, CoreId, GroupId, Micros, Time, WallTime};
 use sunstar_reactor::{
     AdminAnswer, CloseConnection, CoreMessage, CoreSend, Effects, Input, LogRead, LogWrite,
-    PeerSend, RepliesForGateway, Reply, ShardMapWrite, SnapshotWrite,
+    PeerSend, RepliesForGateway, Reply, ShardMapWrite, SnapshotWrite, SpoolTask,
 };
 use sunstar_resp::{Gateway, Transport};
 use sunstar_wal::SegmentId;
@@ -39,6 +39,7 @@ enum Effect {
     RemoveSegment(SegmentId),
     WriteSnapshot(SnapshotWrite),
     RemoveSnapshots(GroupId),
+    Spool(SpoolTask),
     AdminResponse(AdminAnswer),
     WriteMap(ShardMapWrite),
 }
@@ -242,6 +243,7 @@ impl SimulatedProcess {
                 io.env.trace.hash_bytes(&write.bytes);
                 io.disk.write_snapshot(true_now, core, write);
             }
+            Effect::Spool(task) => io.disk.submit_spool_task(true_now, core, task),
             Effect::RemoveSnapshots(group) => io.disk.remove_snapshots(true_now, core, group),
         }
     }
@@ -262,6 +264,7 @@ fn effects_in_order(effects: Effects, random: &mut fastrand::Rng) -> Vec<Effect>
     let changes = changes.into_iter().chain(effects.pubsub.into_iter().map(Effect::PubSub));
     let closes = effects.connections_to_close.into_iter().map(Effect::Close);
     let new_segments = effects.segments_to_create.into_iter().map(|it| it.segment);
+    let spool_tasks = effects.spool_tasks.into_iter().map(Effect::Spool);
     let mut kinds: [Vec<Effect>; 12] = [
         effects.peer_sends.into_iter().map(Effect::SendToPeer).collect(),
         effects.log_writes.into_iter().map(Effect::WriteLog).collect(),
@@ -271,7 +274,7 @@ fn effects_in_order(effects: Effects, random: &mut fastrand::Rng) -> Vec<Effect>
         new_segments.map(Effect::CreateSegment).collect(),
         effects.segment_awaited_by_log.into_iter().map(Effect::ExpediteSegment).collect(),
         effects.segment_removals.into_iter().map(Effect::RemoveSegment).collect(),
-        effects.snapshot_writes.into_iter().map(Effect::WriteSnapshot).collect(),
+        effects.snapshot_writes.into_iter().map(Effect::WriteSnapshot).chain(spool_tasks).collect(),
         effects.snapshot_removals.into_iter().map(Effect::RemoveSnapshots).collect(),
         effects.admin_answers.into_iter().map(Effect::AdminResponse).collect(),
         effects.shard_map_write.into_iter().map(Effect::WriteMap).collect(),

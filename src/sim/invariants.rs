@@ -84,7 +84,7 @@ impl Invariants {
         self.migrations.values().flatten().copied().collect::<VecSet<_>>().into_iter().collect()
     }
 
-    /// Checks one replica, and returns whether its progress has changed.
+    /// Checks one replica, and returns whether it has a state and its progress has changed.
     fn observe_replica(
         &mut self,
         env: &mut Environment,
@@ -115,6 +115,9 @@ impl Invariants {
             let behind = commit_index < before.commit_index && commit_index > Index(0);
             let falls = term < before.term || behind;
             assert!(!falls, "{id}, {group}: {seen:?} after {before:?}");
+        }
+        if replica.has_dropped_keys {
+            return false;
         }
         self.check_state_hash(id, replica);
         true

@@ -1,10 +1,11 @@
 //! A node's simulated disk: its contents, its pending completions, and recovery from it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use sunstar::base::{GroupId, Index, UserTable};
 use sunstar::reactor::{
-    Input, LoadedSnapshot, LogRead, LogWrite, RecoverError, Recovered, payload_memory_budget,
+    Input, LoadedSnapshot, LogRead, LogWrite, RecoverError, Recovered, SpoolId, SpoolResult,
+    SpoolTask, payload_memory_budget,
 };
 use sunstar::wal::{
     LogConfig, LogError, LogView, Recovery, SegmentId, SegmentView, SegmentWrite, testing,
@@ -17,6 +18,7 @@ pub(crate) struct Disk {
     pub(crate) snapshots: BTreeMap<GroupId, (u64, Vec<u8>)>,
     /// Snapshots not renamed into place yet.
     pub(super) unfinished: BTreeMap<u64, Vec<u8>>,
+    pub(crate) spools: BTreeMap<SpoolId, VecDeque<Vec<u8>>>,
     /// The encoded shard map, if the node has stored one.
     pub(super) map: Option<Vec<u8>>,
     pub(crate) users: UserTable,
@@ -32,6 +34,7 @@ pub(super) enum Completion {
     NoSegment(SegmentId),
     Snapshot(u64),
     NoSnapshot(u64),
+    Spool(SpoolId, SpoolResult),
     /// The snapshots of a group are removed.
     Removal(GroupId),
     /// The shard map of an epoch is kept.
@@ -55,6 +58,29 @@ impl Disk {
         let LogWrite { write_id: id, segment, offset, ref bytes } = *write;
         self.log
             .write_sectors(&SegmentWrite { id, segment, offset, bytes: bytes.clone() }, survives);
+    }
+
+    pub(super) fn run_spool_task(&mut self, task: SpoolTask, is_full: bool) -> Option<Completion> {
+        match task {
+            SpoolTask::Push(spool, _) if is_full => {
+                Some(Completion::Spool(spool, SpoolResult::Failed))
+            }
+            SpoolTask::Push(spool, chunk) => {
+                self.spools.entry(spool).or_default().push_back(chunk);
+                Some(Completion::Spool(spool, SpoolResult::Pushed))
+            }
+            SpoolTask::Pop(spool) => {
+                let chunk = self.spools.get_mut(&spool).and_then(VecDeque::pop_front);
+                Some(Completion::Spool(
+                    spool,
+                    chunk.map_or(SpoolResult::Failed, SpoolResult::Popped),
+                ))
+            }
+            SpoolTask::Remove(spool) => {
+                self.spools.remove(&spool);
+                None
+            }
+        }
     }
 
     pub(crate) fn segment_mut(&mut self, segment: SegmentId) -> &mut [u8] {
@@ -84,6 +110,7 @@ impl Completion {
             Self::NoSegment(segment) => Input::SegmentCreationFailed { segment },
             Self::Snapshot(snapshot_id) => Input::SnapshotChunkWritten { snapshot_id },
             Self::NoSnapshot(snapshot_id) => Input::SnapshotFailed { snapshot_id },
+            Self::Spool(spool, result) => Input::SpoolDone { spool, result },
             Self::Removal(group) => Input::SnapshotsRemoved { group },
             Self::Map(epoch) => Input::ShardMapWritten { epoch },
             Self::Users(version) => Input::UsersWritten { version },

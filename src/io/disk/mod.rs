@@ -1,5 +1,5 @@
-//! A running core's files. Log writes and reads go through the core's ring. Segments are created and removed, and
-//! snapshots written, by three threads that mostly sleep, so that none of these waits for another.
+//! A running core's files. Log writes and reads go through the core's ring. Segments are created and removed,
+//! snapshots written and spools served by four threads that mostly sleep, so that none of these waits for another.
 //!
 //! After a failed write or flush nothing about the file is known, and the next flush may report
 //! success: the process dies at once and recovers from what is on disk.
@@ -10,6 +10,7 @@ mod files;
 mod removal;
 mod segments;
 mod snapshots;
+mod spools;
 #[cfg(test)]
 pub(crate) mod tests;
 mod write_timer;
@@ -26,12 +27,13 @@ pub use self::end_mark::read_end_mark;
 pub use self::files::{parse_segment_name, parse_snapshot_name};
 pub(super) use self::files::{segment_name, snapshot_name};
 use sunstar_base::{GroupId, Micros, Time};
-use sunstar_reactor::{Input, LogRead, LogWrite, SnapshotWrite};
+use sunstar_reactor::{Input, LogRead, LogWrite, SnapshotWrite, SpoolTask};
 use sunstar_wal::{BLOCK, BatchNumber, LogConfig, SegmentId, WriteId};
 
 use self::removal::remove_gradually;
 use self::segments::OpenSegments;
 use self::snapshots::{SnapshotFiles, SnapshotTask};
+use self::spools::SpoolFiles;
 use self::write_timer::WriteTimer;
 use super::system::{AlignedBuffer, EventFdNotifier, FileIo, Ring, WakingSender, Worker, die};
 
@@ -57,6 +59,8 @@ pub(super) struct Disk {
     segment_creator: SegmentCreator,
     segment_remover: Worker<SegmentId>,
     snapshot_worker: Worker<SnapshotTask>,
+    spool_worker: Worker<SpoolTask>,
+    /// The results of `snapshot_worker` and `spool_worker`.
     snapshot_results: Receiver<Input<'static>>,
     next_space_check: Time,
     pub(super) write_timer: WriteTimer,
@@ -76,6 +80,7 @@ impl Disk {
         segments.iter().try_for_each(|&segment| files.get(segment).map(drop))?;
         let (done, snapshot_results) = WakingSender::new(notifier);
         let mut snapshots = SnapshotFiles::new(directory);
+        let (mut spools, spool_done) = (SpoolFiles::new(directory), done.clone());
         let dir_path = directory.to_owned();
         Ok(Self {
             segment_bytes,
@@ -93,6 +98,11 @@ impl Disk {
             })?,
             snapshot_worker: Worker::start("snapshots", move |task, stop| {
                 done.post(snapshots.run_task(task, stop));
+            })?,
+            spool_worker: Worker::start("spools", move |task, stop| {
+                if let Some(input) = spools.run_task(task, stop) {
+                    spool_done.post(input);
+                }
             })?,
             snapshot_results,
             next_space_check: Time(0),
@@ -230,6 +240,10 @@ impl Disk {
     /// Begins to remove a group's snapshots.
     pub(super) fn remove_snapshots(&self, group: GroupId) {
         self.snapshot_worker.submit(SnapshotTask::Remove(group));
+    }
+
+    pub(super) fn submit_spool_task(&self, task: SpoolTask) {
+        self.spool_worker.submit(task);
     }
 
     /// Builds a read of the given segment range. The caller must attach a buffer.

@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::thread;
 
 use sunstar_base::{CoreId, Index, Micros};
+use sunstar_reactor::{SpoolId, SpoolResult};
 use sunstar_wal::{LogConfig, LogOwner};
 
 use super::creation::ZERO_CHUNK_BYTES;
@@ -257,5 +258,31 @@ fn segment_with_skipped_zeroing_is_full_length_and_blank() {
         disk.queue_write(LogWrite { write_id: WriteId(2), segment, offset, bytes: vec![7; BLOCK] });
         assert_eq!(complete_writes(&mut disk), [2]);
         assert!(fs::read(&file).expect("there").ends_with(&[7; BLOCK]));
+    });
+}
+
+#[test]
+fn a_spool_returns_its_chunks_in_order_and_reports_a_lost_file() {
+    with_disk(|path, mut disk| {
+        let run = |disk: &mut Disk, task| {
+            disk.submit_spool_task(task);
+            match await_disk_result(disk) {
+                Input::SpoolDone { result, .. } => result,
+                other => panic!("{other:?}"),
+            }
+        };
+        let [first, second] = [1, 2].map(|number| SpoolId { group: GroupId(4), number });
+        let chunks = [vec![1; 5], vec![2; BLOCK], Vec::new(), vec![3; 3 * BLOCK + 1]];
+        for chunk in chunks.clone() {
+            assert_eq!(run(&mut disk, SpoolTask::Push(first, chunk)), SpoolResult::Pushed);
+        }
+        for chunk in chunks {
+            assert_eq!(run(&mut disk, SpoolTask::Pop(first)), SpoolResult::Popped(chunk));
+        }
+        disk.submit_spool_task(SpoolTask::Remove(first));
+        run(&mut disk, SpoolTask::Push(second, vec![4]));
+        assert_eq!(file_names(path), ["4-2.spool.tmp"]);
+        fs::remove_file(path.join("4-2.spool.tmp")).expect("it is there");
+        assert_eq!(run(&mut disk, SpoolTask::Pop(second)), SpoolResult::Failed);
     });
 }

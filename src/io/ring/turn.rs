@@ -219,6 +219,9 @@ impl Core {
         for write in effects.snapshot_writes.drain(..) {
             self.disk.write_snapshot(write);
         }
+        for task in effects.spool_tasks.drain(..) {
+            self.disk.submit_spool_task(task);
+        }
         for group in effects.snapshot_removals.drain(..) {
             self.disk.remove_snapshots(group);
         }

@@ -248,8 +248,11 @@ impl Replica {
     }
 
     fn quarantine_diverged_state(&mut self, core: &mut Core, now: Time) {
-        self.divergence.quarantine =
-            Some(Box::new(QuarantineState { repair_snapshot: None, leader_seen_at: now }));
+        self.divergence.quarantine = Some(Box::new(QuarantineState {
+            repair_snapshot: None,
+            leader_seen_at: now,
+            has_dropped_keys: false,
+        }));
         self.divergence.repair_backoff.record_quarantine(now, core.config.election_timeout);
         self.raft.bar(true);
         self.refuse_all_requests(core);

@@ -161,6 +161,7 @@ impl Replica {
 pub(crate) fn memory_health(host: &Host, i: usize) -> Fitness {
     let replica = &host.replicas[i];
     if replica.is_memory_stalled()
+        || replica.awaits_spooled_snapshot()
         || replica.memory.apply_backpressure.is_paused && host.exceeds_in_flight_limit(0)
     {
         Fitness::Exhausted

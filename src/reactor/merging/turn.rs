@@ -346,7 +346,9 @@ impl Replica {
         let Merged { index, entry: Entry { term, timestamp, content, .. }, .. } = merged;
         // Each of a group's logs has its own terms. Take the maximum, as the state machine needs non-decreasing terms.
         let term = term.max(self.machine.applied().1);
-        if let Content::Commands(payload) = content {
+        if let Content::Commands(payload) = content
+            && !self.has_dropped_keys()
+        {
             let entry = raft::Entry { term, index, timestamp, kind: EntryKind::Command, payload };
             if !self.apply_commands(core, &entry, waiting) {
                 return;

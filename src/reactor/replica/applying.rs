@@ -45,12 +45,12 @@ impl Replica {
         let waiting = self.take_entry_waiters(core, entry.term, entry.index);
         self.event_publisher.set_event_recording(&mut self.machine, &core.broker, Some(entry.term));
         match entry.kind {
-            EntryKind::Command => {
+            EntryKind::Command if !self.has_dropped_keys() => {
                 if !self.apply_commands(core, entry, waiting) {
                     return false;
                 }
             }
-            EntryKind::Noop | EntryKind::Configuration => {
+            EntryKind::Command | EntryKind::Noop | EntryKind::Configuration => {
                 apply_empty_entry(&mut self.machine, entry.index, entry.term, entry.timestamp);
             }
         }

@@ -30,6 +30,18 @@ impl Replica {
         self.divergence.quarantine.is_some()
     }
 
+    pub(crate) fn has_dropped_keys(&self) -> bool {
+        self.divergence.quarantine.as_ref().is_some_and(|it| it.has_dropped_keys)
+    }
+
+    /// Whether the replica takes no entries, because a snapshot from its spool is about to replace its log. If a new
+    /// leader's entries overtook that snapshot, they might have left memory before it could be caught up with them.
+    pub(crate) fn awaits_spooled_snapshot(&self) -> bool {
+        let receiver = self.incoming_snapshot.receiver.as_ref();
+        receiver
+            .is_some_and(|it| it.is_replacing_state && self.raft.wants_snapshot(it.last_entry.0))
+    }
+
     /// Whether the replica leads and is not quarantined, so that decisions may be based on its state.
     pub(crate) fn is_trusted_leader(&self) -> bool {
         self.is_leader() && !self.is_quarantined()

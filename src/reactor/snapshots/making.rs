@@ -28,6 +28,7 @@ pub(crate) fn snapshot_chunk_written(host: &mut Host, now: Time, number: u64) {
 pub(crate) fn snapshot_failed(host: &mut Host, now: Time, number: u64) {
     let Some(job) = host.core.snapshots.chunk_failed(now, number) else { return };
     host.core.persistence.free_disk_for_snapshot(job.snapshot_stream.retained_bytes_max());
+    host.core.states_to_free.add_snapshot(job.snapshot_stream.into_contents());
     if let Some(i) = host.index_of(job.group) {
         host.schedule_replica(i);
         // A snapshot that came from a leader also fails its transfer.

@@ -8,9 +8,10 @@
 //!
 //! A state of millions of keys takes long to restore. That is done chunk by chunk as they come, and
 //! other groups of the core are served in between. Nothing reads a partly restored state, and none
-//! of it is on the disk before it is whole: if the process ends halfway, the leader sends it again.
+//! of it is durable before it is whole: if the process ends halfway, the leader sends it again.
+//! Chunks that do not fit beside the old state wait on the disk first (`replacing`).
 //!
-//! A chunk is acknowledged when it is restored, so no more chunks wait here than the sender's
+//! A chunk is acknowledged when it is restored or spooled, so no more chunks wait here than the sender's
 //! window allows. A repeated chunk, or one after a gap, is answered with the bytes that have
 //! arrived, and the sender goes on from there (`outgoing`). The last chunk is acknowledged when the
 //! state is installed, so that the snapshot is not sent again meanwhile.
@@ -20,7 +21,9 @@ use sunstar_raft as raft;
 use sunstar_wire::peer::{ChunkAck, PeerBody, SnapshotChunk};
 
 use crate::core::Core;
+use crate::effects::SpoolId;
 use crate::host::Host;
+use crate::input::SpoolResult;
 use crate::replica::Replica;
 use crate::state::snapshots::PendingInstall;
 use crate::state::snapshots::outgoing::{RetainedBytesMax, TransferProgress, WindowLimits};
@@ -29,10 +32,6 @@ use crate::state::snapshots::stream::{CHUNK_BYTES, SnapshotContents, SnapshotStr
 
 /// The bytes by which incoming snapshots may exceed the node's `--memory`.
 const RECEIVE_SLACK_BYTES: u64 = 64 << 20;
-
-/// A replica may discard its state machine to make room for an incoming snapshot, but only if the node's state machines
-/// and incoming snapshots together take at least this many bytes.
-const STATE_DISCARD_BYTES_MIN: u64 = 4 << 20;
 
 /// The approximate snapshot bytes restored per event-loop turn: one or two milliseconds of work with small keys.
 const RESTORE_BYTES_PER_TURN: usize = CHUNK_BYTES;
@@ -97,9 +96,11 @@ impl Replica {
         let led_term = self.is_trusted_leader().then_some(term);
         core.snapshots.outgoing.end_stale_transfers(self.group, led_term);
         let Some(receiver) = &self.incoming_snapshot.receiver else { return };
-        // A whole snapshot ends its transfer when it is installed or discarded.
-        let is_overtaken = !receiver.has_last_chunk && !self.wants_snapshot(receiver.last_entry.0);
-        if is_overtaken || receiver.transfer_id.term != term {
+        // A snapshot that is whole in memory ends its transfer when it is installed or discarded.
+        let is_in_memory = receiver.has_last_chunk && receiver.spool.is_none();
+        let is_overtaken = !is_in_memory && !self.wants_snapshot(receiver.last_entry.0);
+        // A snapshot holds only committed entries, so one that is replacing the state is valid in any later term.
+        if is_overtaken || receiver.transfer_id.term != term && !receiver.is_replacing_state {
             self.abort_receiving(core);
         }
     }
@@ -119,7 +120,7 @@ impl Replica {
         if current && !wanted {
             self.step(now, raft::Input::SnapshotRefused { from });
         }
-        if !current || !wanted || self.is_stale_transfer(sender) {
+        if !current || !wanted || self.yields_to_current_transfer(sender) {
             return self.send_snapshot_ack(core, sender, 0, true);
         }
         let is_new_transfer =
@@ -130,7 +131,6 @@ impl Replica {
         } else if is_new_transfer {
             self.abort_receiving(core);
         }
-        self.make_room_for_received(core, now);
         let covers = (chunk.index, chunk.term);
         let new_receiver = || Box::new(SnapshotReceiver::new(sender, covers));
         let receiver = self.incoming_snapshot.receiver.get_or_insert_with(new_receiver);
@@ -138,8 +138,7 @@ impl Replica {
             + core.other_cores_snapshot_bytes();
         let bytes_max = core.config.memory_max.saturating_add(RECEIVE_SLACK_BYTES);
         match receiver.accept_chunk(chunk, bytes_max.saturating_sub(others)) {
-            ChunkResult::Queued if core.snapshots.restore_queue.contains(&self.group) => {}
-            ChunkResult::Queued => core.snapshots.restore_queue.push_back(self.group),
+            ChunkResult::Queued => core.snapshots.schedule_restore(self.group),
             ChunkResult::OutOfOrder(next_offset) => {
                 self.send_snapshot_ack(core, sender, next_offset, false);
             }
@@ -150,39 +149,44 @@ impl Replica {
         }
     }
 
-    /// Discards the present state's keys if the node cannot hold them beside the received ones. The
-    /// disk still has them, and the replica is quarantined until the new state is installed.
-    fn make_room_for_received(&mut self, core: &mut Core, now: Time) {
-        let received = core.usage.incoming_snapshot_bytes + core.other_cores_snapshot_bytes();
-        let exceeds_limit =
-            core.node_bytes() + received > core.memory_footprint_max().max(STATE_DISCARD_BYTES_MIN);
-        let may_discard = !self.is_leader() && !self.machine.is_suspended();
-        if exceeds_limit && self.machine.key_count() > 0 && may_discard {
-            if !self.is_quarantined() {
-                self.quarantine_for_log_gap(core, now);
-            }
-            self.machine.discard_all_keys(&mut core.states_to_free);
+    /// Restores the next snapshot chunk, if any. Returns its length, and whether another chunk waits.
+    fn restore_chunk(&mut self, core: &mut Core, now: Time) -> Option<(usize, bool)> {
+        self.make_room_for_received(core, now);
+        if self.free_dropped_keys(core) {
+            return Some((RESTORE_BYTES_PER_TURN, true));
         }
-    }
-
-    /// Restores the next queued snapshot chunk, if any. Returns its length, and whether another chunk is queued.
-    fn restore_chunk(&mut self, core: &mut Core) -> Option<(usize, bool)> {
         let receiver = self.incoming_snapshot.receiver.as_mut()?;
-        let bytes = receiver.restore_chunk()?;
-        let (sender, restored) = (receiver.transfer_id, receiver.restored_bytes);
-        let more = !receiver.queued_chunks.is_empty();
-        if more || !receiver.has_last_chunk {
+        let bytes = receiver.restore_chunk(&mut core.snapshots.spool_tasks)?;
+        let (sender, more) = (receiver.transfer_id, receiver.has_chunk_to_restore());
+        if let Some(restored) = receiver.bytes_to_acknowledge() {
             self.send_snapshot_ack(core, sender, restored, false);
-        } else if !self.finish_received_snapshot(core) {
+        } else if receiver.spool.is_none() && !self.finish_received_snapshot(core) {
             self.abort_receiving(core);
             self.send_snapshot_ack(core, sender, 0, true);
         }
         Some((bytes, more))
     }
 
+    /// Acknowledges a chunk that was spooled, or schedules the restoring of one that was read back.
+    fn handle_receiver_spool(&mut self, core: &mut Core, id: SpoolId, result: SpoolResult) {
+        let Some(receiver) = &mut self.incoming_snapshot.receiver else { return };
+        let Some(spool) = receiver.spool.as_mut().filter(|it| it.id == id) else { return };
+        let sender = receiver.transfer_id;
+        if !spool.complete_task(result) {
+            // The old state is the best guess at the size of the new one.
+            core.persistence.free_disk_for_snapshot(self.machine.bytes());
+            self.abort_receiving(core);
+            self.send_snapshot_ack(core, sender, 0, true);
+        } else if let Some(spooled) = receiver.bytes_to_acknowledge() {
+            self.send_snapshot_ack(core, sender, spooled, false);
+        } else {
+            core.snapshots.schedule_restore(self.group);
+        }
+    }
+
     pub(crate) fn abort_receiving(&mut self, core: &mut Core) {
         if let Some(receiver) = self.incoming_snapshot.receiver.take() {
-            receiver.discard(&mut core.states_to_free);
+            receiver.discard(&mut core.states_to_free, &mut core.snapshots.spool_tasks);
         }
     }
 
@@ -198,14 +202,16 @@ impl Replica {
         let ended = |TransferId { node, sequence_number: id, .. }| (node, id) == (from, transfer);
         if let Some(ended) = self.incoming_snapshot.receiver.take_if(|it| ended(it.transfer_id)) {
             self.send_snapshot_ack(core, ended.transfer_id, bytes, !installed);
+            ended.discard(&mut core.states_to_free, &mut core.snapshots.spool_tasks);
         }
     }
 
-    /// Whether `sender` has begun a later transfer since this one.
-    fn is_stale_transfer(&self, sender: TransferId) -> bool {
+    /// Whether `sender` has begun a later transfer since this one, or another snapshot is replacing the state.
+    fn yields_to_current_transfer(&self, sender: TransferId) -> bool {
         let Some(receiver) = &self.incoming_snapshot.receiver else { return false };
         let TransferId { node, term, sequence_number } = receiver.transfer_id;
         (node, term) == (sender.node, sender.term) && sequence_number > sender.sequence_number
+            || self.awaits_spooled_snapshot() && receiver.transfer_id != sender
     }
 
     /// Verifies a snapshot whose last chunk is restored, and queues it to be written. Returns whether it was good.
@@ -259,14 +265,21 @@ pub(crate) fn abort_snapshot_send(host: &mut Host, now: Time, group: GroupId, to
     }
 }
 
+/// Passes the result of an operation on a spool to its transfer, unless that has ended.
+pub(crate) fn spool_done(host: &mut Host, spool: SpoolId, result: SpoolResult) {
+    let Some(i) = host.index_of(spool.group) else { return };
+    host.schedule_replica(i);
+    host.replicas[i].handle_receiver_spool(&mut host.core, spool, result);
+}
+
 /// Restores received snapshot chunks round-robin across groups, up to `RESTORE_BYTES_PER_TURN`.
-pub(crate) fn restore_received(host: &mut Host) {
+pub(crate) fn restore_received(host: &mut Host, now: Time) {
     let mut left = RESTORE_BYTES_PER_TURN;
     while left > 0 {
         let Some(group) = host.core.snapshots.restore_queue.pop_front() else { break };
         let Some(i) = host.index_of(group) else { continue };
         host.schedule_replica(i);
-        let restored = host.replicas[i].restore_chunk(&mut host.core);
+        let restored = host.replicas[i].restore_chunk(&mut host.core, now);
         let (bytes, more) = restored.unwrap_or_default();
         left = left.saturating_sub(bytes);
         if more {

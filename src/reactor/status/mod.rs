@@ -188,6 +188,7 @@ pub struct CoreMemoryStats {
 
 /// One group's replica, for tests that compare replicas after every event-loop turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct ReplicaView {
     /// The ID of the replica's group.
     pub group: GroupId,
@@ -220,6 +221,8 @@ pub struct ReplicaView {
     /// The running hash of all keys, values and sessions at `applied_index`. 0 for a multi-leader group's extra Raft
     /// log, which has no state machine.
     pub state_hash: u64,
+    /// Whether the replica has freed its keys for its leader's snapshot. It then has no state, and serves nothing.
+    pub has_dropped_keys: bool,
 }
 
 impl GroupStatus {

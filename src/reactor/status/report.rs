@@ -43,7 +43,8 @@ impl Replica {
             sessions: self.machine.session_count() as u64,
             recovering: self.slots.awaits_slots_after_recovery()
                 || self.shard_master.awaits_reconciliation(),
-            quarantined: self.is_quarantined(),
+            // Loading a snapshot is part of catching up, and must raise no alarm.
+            quarantined: self.is_quarantined() && !self.awaits_spooled_snapshot(),
             stalled: self.is_memory_stalled(),
             heal_attempts: self.divergence.repair_backoff.attempts(),
             agreed_index: self.divergence.hashes.agreed_index(),
@@ -75,6 +76,7 @@ impl Replica {
             arriving_slots: self.slots.arriving_slots().len(),
             leaving_slots: self.slots.leaving_slots().len(),
             state_hash: if has_state { self.machine.state_hash() } else { 0 },
+            has_dropped_keys: self.has_dropped_keys(),
         }
     }
 }

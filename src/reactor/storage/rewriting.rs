@@ -107,6 +107,8 @@ fn free_oldest_segment(host: &mut Host, now: Time, segment: SegmentId, effects: 
     } else if holders.iter().any(|holder| must_wait_for_replay(host, holder.group)) {
         // Wait until the log is replayed. A snapshot now would free only part of the log, and would keep in memory the
         // old copy of every value that the remaining entries overwrite.
+    } else if holders.iter().any(|holder| is_replacing_state(host, holder.group)) {
+        // Wait: the snapshot that is being loaded will free the group's entries.
     } else if let Some((_, i)) = heaviest {
         // No snapshot can start in the middle of a long-running command. It starts as soon as the command ends.
         if !host.replicas[i].machine.is_suspended() {
@@ -132,6 +134,10 @@ fn must_wait_for_replay(host: &Host, group: GroupId) -> bool {
             || replica.next_entry_to_load(&host.core).is_some();
         replica.raft.unloaded().is_some() && (is_replaying || retention.has_disk_space)
     })
+}
+
+fn is_replacing_state(host: &Host, group: GroupId) -> bool {
+    host.index_of(group).is_some_and(|i| host.replicas[i].awaits_spooled_snapshot())
 }
 
 fn begin_segment_rewrite(host: &mut Host, segment: SegmentId) {

@@ -45,7 +45,7 @@ use crate::movement::SlotMover;
 use crate::recovery::first_start::AwaitedNodesLogger;
 use crate::recovery::{self, Recovered};
 use crate::snapshots::making::{snapshot_chunk_written, snapshot_failed};
-use crate::snapshots::transfer::restore_received;
+use crate::snapshots::transfer::{restore_received, spool_done};
 use crate::status::usage::KeyspaceUsageTracker;
 use crate::storage::disk_full::{segment_creation_failed, segment_ready};
 use crate::storage::durable::{evict_old_entries, run_actions_after_log_write};
@@ -104,6 +104,7 @@ impl Reactor {
             }
             Input::SnapshotFailed { snapshot_id } => snapshot_failed(host, now, snapshot_id),
             Input::SnapshotsRemoved { group } => handle_snapshots_removed(host, group),
+            Input::SpoolDone { spool, result } => spool_done(host, spool, result),
             Input::AdminGroup { ticket, group, operation } => {
                 self.run_group_operation(now, ticket, group, &operation);
             }
@@ -181,7 +182,7 @@ impl Reactor {
         self.shard_master.plan_repair_or_rebalance(&mut self.host, now);
         self.clock_timers.correct_wall_clock_offsets(&mut self.host, now);
         self.propose(now);
-        restore_received(&mut self.host);
+        restore_received(&mut self.host, now);
         self.process_replicas(now);
         if merge_lanes(&mut self.host, now) {
             self.process_replicas(now);

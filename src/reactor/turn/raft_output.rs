@@ -46,6 +46,7 @@ impl Replica {
         core.outbox.executor.slot_locality_stats.multi_slot_calls +=
             self.machine.take_multi_slot_call_count();
         self.end_obsolete_transfers(core);
+        self.replace_state_from_spool(core, now);
         core.log_retention.queue_reads_for_followers(self.group, &mut self.raft_output);
         for request in std::mem::take(&mut self.raft_output.snapshots) {
             self.send_snapshot(core, request.to, now);

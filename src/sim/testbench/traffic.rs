@@ -20,6 +20,11 @@ impl Testbench {
         process.into_iter().flat_map(SimulatedProcess::cores).map(|core| &core.reactor)
     }
 
+    /// Returns how many snapshots in transit a node keeps on its disk.
+    pub fn spool_count(&self, node: NodeId) -> usize {
+        self.world.nodes[&node].disk.spool_count()
+    }
+
     /// Returns the bytes that a node has received from other nodes since the last call. They are counted only with
     /// [`ClusterSpec::hardware`](crate::ClusterSpec::hardware).
     pub fn take_received_bytes(&mut self, node: NodeId) -> u64 {

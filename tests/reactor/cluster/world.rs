@@ -129,6 +129,9 @@ impl Cluster {
             }
             node.completions.push((now, Completion::Snapshot(write.snapshot)));
         }
+        for task in effects.spool_tasks {
+            node.completions.extend(disk.run_spool_task(task, full).map(|done| (now, done)));
+        }
         self.admin_answers.extend(effects.admin_answers);
         self.changes.entry(id).or_default().extend(effects.invalidations);
         if let Some(ShardMapWrite { epoch, bytes }) = effects.shard_map_write

@@ -2,6 +2,7 @@
 
 pub(crate) mod outgoing;
 pub(crate) mod receiving;
+pub(crate) mod spool;
 pub(crate) mod stream;
 pub(crate) mod throttle;
 
@@ -18,7 +19,7 @@ use self::receiving::SnapshotReceiver;
 use self::stream::SnapshotStream;
 use self::throttle::SnapshotThrottle;
 use super::memory::image_cost::{CowImageMemoryCost, CowImagePurpose};
-use crate::effects::{Effects, SnapshotWrite};
+use crate::effects::{Effects, SnapshotWrite, SpoolTask};
 
 /// The delay before the next snapshot after one has failed on a full disk.
 const SNAPSHOT_RETRY_AFTER: Micros = Micros::from_secs(1);
@@ -53,6 +54,8 @@ pub(crate) struct Snapshots {
     pub restore_queue: VecDeque<GroupId>,
     /// Snapshots on their way to followers.
     pub outgoing: OutgoingSnapshots,
+    /// The operations on spools that the driver gets at the end of the turn.
+    pub spool_tasks: Vec<SpoolTask>,
     /// Groups whose snapshot files are to be removed.
     pending_file_removals: Vec<GroupId>,
     /// Snapshots finished since start, for the status.
@@ -75,6 +78,13 @@ impl Snapshots {
         }
     }
 
+    /// Gives `group` a turn at restoring its received chunks.
+    pub(crate) fn schedule_restore(&mut self, group: GroupId) {
+        if !self.restore_queue.contains(&group) {
+            self.restore_queue.push_back(group);
+        }
+    }
+
     /// Queues the removal of the snapshot files of `groups`.
     pub(crate) fn remove(&mut self, groups: &[GroupId]) {
         self.pending_file_removals.extend_from_slice(groups);
@@ -82,6 +92,7 @@ impl Snapshots {
 
     pub(crate) fn drain_into_effects(&mut self, effects: &mut Effects) {
         effects.snapshot_removals.append(&mut self.pending_file_removals);
+        effects.spool_tasks.append(&mut self.spool_tasks);
     }
 
     pub(crate) fn finished_count(&self) -> u64 {

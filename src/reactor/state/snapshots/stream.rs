@@ -71,7 +71,7 @@ impl SnapshotStream {
     }
 
     /// Consumes the stream, and returns the snapshot data that it still holds, so that the caller can free it.
-    pub(super) fn into_contents(self) -> kv::Snapshot {
+    pub(crate) fn into_contents(self) -> kv::Snapshot {
         self.contents
     }
 

@@ -1,0 +1,95 @@
+//! One core's spools: temporary files that queue the chunks of snapshots in transit.
+//!
+//! A spool saves memory, so it bypasses the page cache, and each chunk begins a block. Nothing durable rests on it: it
+//! is never flushed, an error fails only its transfer, and a start removes what a crash has left. A file is open only
+//! during an operation, so that any number of spools takes one descriptor.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{FallocateFlags, fallocate};
+use sunstar_base::collections::VecMap;
+use sunstar_reactor::{Input, SpoolId, SpoolResult, SpoolTask};
+use sunstar_wal::BLOCK;
+
+use super::files::write_blocks;
+use super::removal::remove_gradually;
+use crate::system::{AlignedBuffer, CancelFlag, direct_io};
+
+/// The state of the thread that writes and reads spools.
+pub(super) struct SpoolFiles {
+    directory: PathBuf,
+    spools: VecMap<SpoolId, SpoolFile>,
+}
+
+#[derive(Default)]
+struct SpoolFile {
+    /// The offset and length of each chunk that has not been popped, oldest first.
+    chunks: VecDeque<(u64, usize)>,
+    /// The offset of the next chunk; a multiple of the block size.
+    end: u64,
+    buffer: AlignedBuffer,
+}
+
+impl SpoolFiles {
+    pub(super) fn new(directory: &Path) -> Self {
+        Self { directory: directory.to_owned(), spools: VecMap::new() }
+    }
+
+    /// Runs a task, and returns its completion event for the reactor, if it has one.
+    pub(super) fn run_task(
+        &mut self,
+        task: SpoolTask,
+        stop: &CancelFlag,
+    ) -> Option<Input<'static>> {
+        let (SpoolTask::Push(spool, _) | SpoolTask::Pop(spool) | SpoolTask::Remove(spool)) = task;
+        let name = format!("{}-{}.spool.tmp", spool.group.0, spool.number);
+        let (path, file) = (self.directory.join(&name), self.spools.entry(spool).or_default());
+        let result = match task {
+            SpoolTask::Push(_, chunk) => file.push(&path, &chunk).map(|()| SpoolResult::Pushed),
+            SpoolTask::Pop(_) => file.pop(&path).map(SpoolResult::Popped),
+            SpoolTask::Remove(_) => {
+                self.spools.remove(&spool);
+                if let Err(error) = remove_gradually(&self.directory, &name, stop) {
+                    tracing::debug!(name, %error, "a spool could not be removed");
+                }
+                return None;
+            }
+        };
+        let result = result.unwrap_or_else(|error| {
+            tracing::warn!(group = %spool.group, %error, "a snapshot in transit cannot be kept on the disk");
+            SpoolResult::Failed
+        });
+        Some(Input::SpoolDone { spool, result })
+    }
+}
+
+impl SpoolFile {
+    fn push(&mut self, path: &Path, chunk: &[u8]) -> io::Result<()> {
+        let padded = chunk.len().next_multiple_of(BLOCK);
+        self.buffer.ensure_len(padded);
+        self.buffer[..chunk.len()].copy_from_slice(chunk);
+        write_blocks(&open(path)?, &self.buffer[..padded], self.end)?;
+        self.chunks.push_back((self.end, chunk.len()));
+        self.end += padded as u64;
+        Ok(())
+    }
+
+    fn pop(&mut self, path: &Path) -> io::Result<Vec<u8>> {
+        let (offset, length) = self.chunks.pop_front().expect("only stored chunks are asked for");
+        let (file, padded) = (open(path)?, length.next_multiple_of(BLOCK));
+        self.buffer.ensure_len(padded);
+        file.read_exact_at(&mut self.buffer[..padded], offset)?;
+        // A file system without holes gets the space back when the spool is removed.
+        let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        _ = fallocate(&file, hole, offset, padded as u64);
+        Ok(self.buffer[..length].to_vec())
+    }
+}
+
+fn open(path: &Path) -> io::Result<File> {
+    direct_io::open(File::options().read(true).write(true).create(true).truncate(false), 0, path)
+}
