@@ -112,3 +112,33 @@ fn a_new_leader_sends_its_own() {
     scene.cluster.start(scene.leader);
     scene.finish();
 }
+
+#[test]
+fn a_transfer_whose_spool_fails_is_repeated() {
+    for fails_at_leader in [true, false] {
+        let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, 37);
+        cluster.memory_max = 16 << 20;
+        cluster.restart_blank();
+        let mut cluster = cluster.once_led(1);
+        let mut client = Client::open(&mut cluster, 1, G1);
+        let (leader, far) = cluster.leader_and_follower(G1);
+        let mut overwrite = |cluster: &mut Cluster, times: u64| {
+            for i in 0..KEYS * times {
+                client.put(cluster, &format!("k{}", i % KEYS), &vec![7; VALUE_BYTES]);
+            }
+        };
+        overwrite(&mut cluster, 12);
+        cluster.crash(far);
+        overwrite(&mut cluster, 4);
+        cluster.reactor_mut(leader).record_free_space(u64::MAX);
+        cluster.start(far);
+        cluster.run_until(5_000, |cluster| !cluster.disk(far).spools.is_empty());
+        cluster.held.insert(far);
+        overwrite(&mut cluster, 1);
+        cluster.lose_spool(if fails_at_leader { leader } else { far });
+        cluster.held.clear();
+        cluster.assert_all_converge(20_000);
+        assert!(!cluster.status(far).groups[0].quarantined);
+        assert!([leader, far].iter().all(|&node| cluster.disk(node).spools.is_empty()));
+    }
+}

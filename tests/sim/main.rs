@@ -1,6 +1,7 @@
 //! Tests the simulator: the production code works in it, and its faults occur and have an effect.
 
 mod calm;
+mod catching_up;
 mod distance;
 mod large;
 mod lives;

@@ -15,6 +15,7 @@
 //! | windows: snapshots sent, entries read back, slots sent, slots received | each a quarter of the limit on bytes in flight, and a message of each transfer | they wait |
 //! | states being received | `--memory` and 64 MiB, with the other cores | refused, and sent again later |
 //! | states being received beside the old ones | 1/32 of `--memory`, with the other cores | spooled to the disk (`snapshots::replacing`) |
+//! | states being sent, as far as they were written over since | 1/32 of `--memory` divided by the number of cores | spooled to the disk, if it has room |
 //! | Pub/Sub messages that are not acknowledged | 32 MiB, shared by their destinations | the oldest are dropped, and subscribers there disconnected |
 //! | values read, in one turn | 16 MiB and one reply | answered in the next turn |
 //!

@@ -168,9 +168,9 @@ impl Replica {
     }
 
     /// Acknowledges a chunk that was spooled, or schedules the restoring of one that was read back.
-    fn handle_receiver_spool(&mut self, core: &mut Core, id: SpoolId, result: SpoolResult) {
+    fn handle_receiver_spool(&mut self, core: &mut Core, result: SpoolResult) {
         let Some(receiver) = &mut self.incoming_snapshot.receiver else { return };
-        let Some(spool) = receiver.spool.as_mut().filter(|it| it.id == id) else { return };
+        let Some(spool) = &mut receiver.spool else { return };
         let sender = receiver.transfer_id;
         if !spool.complete_task(result) {
             // The old state is the best guess at the size of the new one.
@@ -266,10 +266,15 @@ pub(crate) fn abort_snapshot_send(host: &mut Host, now: Time, group: GroupId, to
 }
 
 /// Passes the result of an operation on a spool to its transfer, unless that has ended.
-pub(crate) fn spool_done(host: &mut Host, spool: SpoolId, result: SpoolResult) {
+pub(crate) fn spool_done(host: &mut Host, now: Time, spool: SpoolId, result: SpoolResult) {
     let Some(i) = host.index_of(spool.group) else { return };
     host.schedule_replica(i);
-    host.replicas[i].handle_receiver_spool(&mut host.core, spool, result);
+    let receiver = host.replicas[i].incoming_snapshot.receiver.as_ref();
+    if receiver.and_then(|it| it.spool.as_ref()).is_some_and(|it| it.id == spool) {
+        host.replicas[i].handle_receiver_spool(&mut host.core, result);
+    } else if let Some(to) = host.core.snapshots.outgoing.handle_spool_result(spool, result) {
+        host.step_raft(now, i, raft::Input::SnapshotFailed { to });
+    }
 }
 
 /// Restores received snapshot chunks round-robin across groups, up to `RESTORE_BYTES_PER_TURN`.

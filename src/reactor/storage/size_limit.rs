@@ -11,13 +11,18 @@ use crate::core::Core;
 use crate::host::Host;
 use crate::state::snapshots::throttle::SNAPSHOT_BYTES_PER_LOG_BYTE;
 
-/// Decides from the volume's `free_bytes` how long the log may grow, and removes the spare segments beyond that.
+/// Decides from the volume's `free_bytes` how long the log may grow and whether outgoing snapshots may be spooled, and
+/// removes the spare segments that the log cannot use.
 pub(crate) fn record_free_space(host: &mut Host, free_bytes: u64) {
     let core = &mut host.core;
     // Leave disk space for all cores to write a snapshot at once while their logs keep growing.
     let logs = core.config.always_allowed_log_bytes().saturating_mul(core.config.core_count.into());
     let needed = size_with_log_growth(core.node_bytes()).saturating_add(logs);
     core.log_retention.has_disk_space = free_bytes > needed;
+    // A spool must leave room for the log that its follower needs after the snapshot.
+    let may_spool = free_bytes > needed.saturating_add(core.node_bytes() / 2);
+    let copy_bytes_max = core.config.transfer_copy_bytes_max() / u64::from(core.config.core_count);
+    core.snapshots.outgoing.spool_above_bytes = may_spool.then_some(copy_bytes_max);
     update_lagging_followers(host);
     let files_max = size_with_log_growth(segments_max(&host.core));
     host.core.persistence.remove_spare_segments(files_max);

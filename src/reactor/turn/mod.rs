@@ -104,7 +104,7 @@ impl Reactor {
             }
             Input::SnapshotFailed { snapshot_id } => snapshot_failed(host, now, snapshot_id),
             Input::SnapshotsRemoved { group } => handle_snapshots_removed(host, group),
-            Input::SpoolDone { spool, result } => spool_done(host, spool, result),
+            Input::SpoolDone { spool, result } => spool_done(host, now, spool, result),
             Input::AdminGroup { ticket, group, operation } => {
                 self.run_group_operation(now, ticket, group, &operation);
             }
@@ -213,6 +213,7 @@ impl Reactor {
         let core = &mut self.host.core;
         core.broker.flush_if_due(&mut core.peers, &core.map, now, effects);
         core.snapshots.outgoing.send(now, &mut core.peers);
+        core.snapshots.outgoing.serve_spools(&mut core.snapshots.spool_tasks);
         core.peers.drain_into_effects(effects);
         for send in &effects.peer_sends {
             let bytes = send.bytes.len() as u64;

@@ -2,6 +2,7 @@
 
 pub(crate) mod outgoing;
 pub(crate) mod receiving;
+mod source;
 pub(crate) mod spool;
 pub(crate) mod stream;
 pub(crate) mod throttle;
@@ -71,10 +72,10 @@ impl Snapshots {
         self.outgoing.deadline().into_iter().chain(self.retry_at).chain(self.throttled_until).min()
     }
 
-    /// Passes the states that finished transfers held to `garbage`, to be freed.
+    /// Passes the states that finished transfers held to `garbage`, to be freed, and removes their spools.
     pub(crate) fn free_ended_transfers(&mut self, garbage: &mut GarbageQueue) {
-        for stream in self.outgoing.take_ended_streams() {
-            garbage.add_snapshot(stream.into_contents());
+        for source in self.outgoing.take_ended_sources() {
+            source.discard(garbage, &mut self.spool_tasks);
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!              acknowledged           sent       produced
-//!   gone ──────┤ kept: on their way ──┤ to go again ┤ ─ still in the stream ─▶
+//!   gone ──────┤ kept: on their way ──┤ to go again ┤ ─ still in the source ─▶
 //!              └─────────────────── window ─────────┘
 //! ```
 //!
@@ -25,7 +25,11 @@ use sunstar_raft::hosting::Window;
 use sunstar_wire::peer::{ChunkAck, PeerBody, SnapshotChunk};
 use sunstar_wire::retries::Repeat;
 
+use super::source::SnapshotSource;
+use super::spool::Spool;
 use super::stream::{CHUNK_BYTES, SnapshotStream};
+use crate::effects::{SpoolId, SpoolTask};
+use crate::input::SpoolResult;
 use crate::peers::Peers;
 use crate::state::memory::image_cost::{CowImageMemoryCost, CowImagePurpose, IDLE_TIMEOUT};
 
@@ -100,8 +104,8 @@ struct Transfer {
     id: u64,
     /// The leader's term when the transfer began.
     term: Term,
-    stream: SnapshotStream,
-    /// The bytes read from `stream` so far, which is the next chunk's offset.
+    source: SnapshotSource,
+    /// The bytes read from `source` so far, which is the next chunk's offset.
     next_chunk_offset: u64,
     is_stream_done: bool,
     /// The chunks that the follower is not known to have, in order, without gaps up to `next_chunk_offset`.
@@ -131,7 +135,7 @@ impl Transfer {
             return lost.offset - self.acked_offset() < link.window_bytes;
         }
         let may_send = link.unacked_bytes < link.window_bytes || self.unacked_chunks.is_empty();
-        !self.is_stream_done && may_send
+        !self.is_stream_done && may_send && self.source.is_ready()
     }
 
     fn next_chunk(&mut self, now: Time, link: LinkWindow) -> Option<&UnackedChunk> {
@@ -139,7 +143,7 @@ impl Transfer {
             return None;
         }
         if self.in_flight_count == self.unacked_chunks.len() {
-            let (bytes, is_last) = self.stream.next_chunk_within(link.chunk_bytes_max);
+            let (bytes, is_last) = self.source.next_chunk_within(link.chunk_bytes_max);
             let in_flight_bytes_at_send = link.unacked_bytes + bytes.len() as u64;
             let offset = self.next_chunk_offset;
             let chunk =
@@ -203,8 +207,12 @@ pub(crate) struct OutgoingSnapshots {
     last_served: Option<TransferKey>,
     /// Whether chunks remain that exceeded the limit of the last event-loop turn.
     has_unsent_chunks: bool,
-    /// The streams of ended transfers, until they are freed.
-    ended_streams: Vec<SnapshotStream>,
+    /// The sources of ended transfers, until they are freed.
+    ended_sources: Vec<SnapshotSource>,
+    /// The bytes that the images may retain together before they are spooled; `None` while the disk lacks the space.
+    pub spool_above_bytes: Option<u64>,
+    /// The transfers whose spool has failed, and that have not succeeded since. They do without one.
+    failed_spools: VecSet<TransferKey>,
     /// The transfers that were aborted for using too much memory, and have not succeeded since.
     aborted_transfers: VecSet<TransferKey>,
 }
@@ -226,11 +234,11 @@ impl OutgoingSnapshots {
 
     /// Returns an upper bound on the bytes of state that outgoing snapshots keep in memory.
     pub(super) fn retained_bytes_max(&self) -> u64 {
-        self.in_flight.values().map(|transfer| transfer.stream.retained_bytes_max()).sum()
+        self.in_flight.values().map(|it| it.source.stream.retained_bytes_max()).sum()
     }
 
     /// Appends to `costs` the extra memory that each outgoing copy-on-write snapshot keeps alive. Only the part of the
-    /// keyspace in `pages` is measured anew.
+    /// keyspace in `pages` is measured anew. Begins to spool the images that have become costly.
     pub(super) fn measure_cow_images<'a>(
         &mut self,
         now: Time,
@@ -238,11 +246,19 @@ impl OutgoingSnapshots {
         pages: &Range<usize>,
         costs: &mut Vec<CowImageMemoryCost>,
     ) {
-        for (key @ &(group, to), Transfer { stream, acked_at, .. }) in &mut self.in_flight {
-            let (bytes, worst_case_bytes) =
-                (stream.measure_retained_bytes(state(group), pages), stream.retained_bytes_max());
-            let is_undroppable =
-                self.aborted_transfers.contains(key) && now.since(*acked_at) < IDLE_TIMEOUT;
+        let share =
+            self.spool_above_bytes.and_then(|it| it.checked_div(self.in_flight.len() as u64));
+        for (key @ &(group, to), Transfer { id, source, acked_at, .. }) in &mut self.in_flight {
+            if !source.holds_image() {
+                continue;
+            }
+            let bytes = source.stream.measure_retained_bytes(state(group), pages);
+            let worst_case_bytes = source.stream.retained_bytes_max();
+            if share.is_some_and(|share| bytes > share) && !self.failed_spools.contains(key) {
+                source.spool.get_or_insert_with(|| Spool::new(SpoolId { group, number: *id }));
+            }
+            let is_undroppable = share.is_some() && source.spool.is_some()
+                || self.aborted_transfers.contains(key) && now.since(*acked_at) < IDLE_TIMEOUT;
             let purpose = CowImagePurpose::Member(to);
             let cost =
                 CowImageMemoryCost { group, purpose, bytes, worst_case_bytes, is_undroppable };
@@ -274,7 +290,7 @@ impl OutgoingSnapshots {
         let outgoing = Transfer {
             id: transfer,
             term,
-            stream,
+            source: SnapshotSource::new(stream),
             next_chunk_offset: 0,
             is_stream_done: false,
             unacked_chunks: VecDeque::new(),
@@ -301,6 +317,35 @@ impl OutgoingSnapshots {
             self.last_served = Some(key);
             left = left.saturating_sub(self.send_chunk(now, key, peers));
         }
+    }
+
+    /// Moves one chunk of an image to its spool, and reads back those that are to be sent next. Call it after `send`.
+    #[inline]
+    pub(crate) fn serve_spools(&mut self, tasks: &mut Vec<SpoolTask>) {
+        let mut may_write = self.spool_above_bytes.is_some();
+        for Transfer { source, .. } in self.in_flight.values_mut() {
+            if may_write && source.maybe_spool_chunk(tasks) {
+                (may_write, self.has_unsent_chunks) = (false, true);
+            }
+            if let Some(spool) = &mut source.spool {
+                spool.read_ahead(tasks);
+            }
+        }
+    }
+
+    /// Passes the result of an operation on a spool to its transfer. If that fails by it, returns its follower.
+    pub(crate) fn handle_spool_result(
+        &mut self,
+        id: SpoolId,
+        result: SpoolResult,
+    ) -> Option<NodeId> {
+        let (&key, transfer) = self.in_flight.iter_mut().find(|(_, it)| it.id == id.number)?;
+        if transfer.source.spool.as_mut()?.complete_task(result) {
+            return None;
+        }
+        self.end_matching(|other, _| *other == key);
+        self.failed_spools.insert(key);
+        Some(key.1)
     }
 
     /// The next transfer, round robin, that has a chunk to send.
@@ -333,7 +378,8 @@ impl OutgoingSnapshots {
         let (link, (group, to)) = (self.link_to(key.1), key);
         let Some(outgoing) = self.in_flight.get_mut(&key) else { return 0 };
         let (transfer, term) = (outgoing.id, outgoing.term);
-        let (index, covered) = (outgoing.stream.meta.index, outgoing.stream.meta.term);
+        let (index, covered) =
+            (outgoing.source.stream.meta.index, outgoing.source.stream.meta.term);
         let Some(next) = outgoing.next_chunk(now, link) else { return 0 };
         let (offset, last, data) = (next.offset, next.is_last, &next.bytes[..]);
         let chunk = PeerBody::SnapshotChunk(SnapshotChunk {
@@ -367,6 +413,7 @@ impl OutgoingSnapshots {
         };
         if progress == TransferProgress::Finished {
             self.aborted_transfers.remove(&key);
+            self.failed_spools.remove(&key);
         }
         if progress != TransferProgress::Continues {
             self.end_matching(|other, _| *other == key);
@@ -391,14 +438,14 @@ impl OutgoingSnapshots {
     /// Ends the transfers that `ends` selects, and returns their groups and followers.
     fn end_matching(&mut self, ends: impl Fn(&TransferKey, &Transfer) -> bool) -> Vec<TransferKey> {
         let ended = self.in_flight.take_if(|key, transfer| ends(key, transfer)).into_iter();
-        let (keys, streams): (_, Vec<_>) = ended.map(|(key, ended)| (key, ended.stream)).unzip();
-        self.ended_streams.extend(streams);
+        let (keys, sources): (_, Vec<_>) = ended.map(|(key, ended)| (key, ended.source)).unzip();
+        self.ended_sources.extend(sources);
         self.link_windows.retain(|node, _| self.in_flight.keys().any(|(_, to)| to == node));
         keys
     }
 
-    pub(super) fn take_ended_streams(&mut self) -> Vec<SnapshotStream> {
-        std::mem::take(&mut self.ended_streams)
+    pub(super) fn take_ended_sources(&mut self) -> Vec<SnapshotSource> {
+        std::mem::take(&mut self.ended_sources)
     }
 
     /// Resends to silent followers, and gives up on those that have been silent for long. Returns

@@ -30,8 +30,6 @@ pub(crate) struct SnapshotStream {
     /// The most memory that this snapshot can keep alive: the size of the whole state when it was taken.
     retained_bytes_max: u64,
     is_header_sent: bool,
-    /// A chunk that is being returned in parts, and the number of its bytes already returned.
-    partly_returned_chunk: Option<(Vec<u8>, usize)>,
 }
 
 impl SnapshotStream {
@@ -66,7 +64,6 @@ impl SnapshotStream {
             contents: machine.snapshot(),
             retained_bytes_max: machine.bytes(),
             is_header_sent: false,
-            partly_returned_chunk: None,
         }
     }
 
@@ -91,21 +88,6 @@ impl SnapshotStream {
     /// Returns an upper bound on the bytes of state that this snapshot keeps in memory.
     pub(crate) fn retained_bytes_max(&self) -> u64 {
         self.retained_bytes_max
-    }
-
-    /// As [`Self::next_chunk`], but splits chunks of more than `bytes_max` bytes. The last chunk is small, and stays whole.
-    pub(super) fn next_chunk_within(&mut self, bytes_max: usize) -> (Vec<u8>, bool) {
-        let (chunk, from) = match self.partly_returned_chunk.take() {
-            Some(divided) => divided,
-            None => match self.next_chunk() {
-                (chunk, false) if chunk.len() > bytes_max => (chunk, 0),
-                whole => return whole,
-            },
-        };
-        let end = chunk.len().min(bytes_max.saturating_add(from));
-        let part = chunk[from..end].to_vec();
-        self.partly_returned_chunk = (end < chunk.len()).then_some((chunk, end));
-        (part, false)
     }
 
     /// Returns the next chunk of the snapshot file, and whether it is the last.

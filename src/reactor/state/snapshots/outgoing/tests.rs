@@ -236,6 +236,6 @@ fn an_ended_transfer_returns_its_stream_for_freeing() {
     let mut outgoing = with_transfer(12);
     send_chunks(&mut outgoing);
     outgoing.end_stale_transfers(GROUP, None);
-    assert_eq!(outgoing.take_ended_streams().len(), 1);
-    assert_eq!(outgoing.take_ended_streams().len(), 0);
+    assert_eq!(outgoing.take_ended_sources().len(), 1);
+    assert_eq!(outgoing.take_ended_sources().len(), 0);
 }
