@@ -98,14 +98,16 @@ fn a_log_grows_as_large_as_its_state_while_the_volume_has_room() {
 }
 
 #[test]
-fn a_snapshot_leaves_the_disk_to_the_log_unless_room_is_scarce_or_the_keys_are_gone() {
+fn a_snapshot_leaves_the_disk_to_the_log_unless_room_is_scarce_or_it_retains_much() {
     const STATE_BYTES: u64 = 400 * 32_000;
     // Overwrites the state until a snapshot begins, and returns how many milliseconds that then takes beside a quiet log.
-    let milliseconds = |is_scarce: bool, deletes: usize| {
+    let milliseconds = |is_scarce: bool, deletes: usize, overwrites: usize| {
+        // One slot is measured at once. Measuring all would take longer than this snapshot does.
+        let tag = if overwrites > 0 { "{a}" } else { "" };
         let (mut cluster, id) = (Cluster::new(1, 1, SEGMENT_BYTES, 1), N1);
         let mut client = Client::open(&mut cluster, 1, BUSY);
         for at in 0.. {
-            let key = key_of(&cluster, BUSY, &format!("k{}-", at % 400));
+            let key = key_of(&cluster, BUSY, &format!("{tag}k{}-", at % 400));
             cluster.reactor_mut(id).record_free_space(u64::MAX);
             client.put(&mut cluster, &key, &vec![7; 32_000]);
             if at >= 400 && cluster.status(id).makes_snapshot {
@@ -118,13 +120,20 @@ fn a_snapshot_leaves_the_disk_to_the_log_unless_room_is_scarce_or_the_keys_are_g
             let key = key_of(&cluster, BUSY, &format!("k{at}-"));
             client.send_write(&mut cluster, id, OperationKind::Delete, &key, &[]);
         }
+        // Short values add too little to the log to earn the snapshot a higher rate.
+        for at in 400 - overwrites..400 {
+            let key = key_of(&cluster, BUSY, &format!("{tag}k{at}-"));
+            client.send_put(&mut cluster, id, &key, b"short");
+        }
         cluster.run_until(2_000, |cluster| cluster.status(id).snapshots > before);
         cluster.now.since(began).0 / 1_000
     };
-    let (paced, hurried) = (milliseconds(false, 0), milliseconds(true, 0));
+    let (paced, hurried) = (milliseconds(false, 0, 0), milliseconds(true, 0, 0));
     assert!(paced.abs_diff(STATE_BYTES / 32_000) < 40 && hurried < paced / 3, "{paced}, {hurried}");
-    let emptied = milliseconds(false, 300);
+    let emptied = milliseconds(false, 300, 0);
     assert!(emptied < paced / 3, "{paced}, {emptied}");
+    let [few, many] = [10, 100].map(|overwrites| milliseconds(false, 0, overwrites));
+    assert!(few.abs_diff(paced) < 40 && many < paced * 2 / 3, "{paced}, {few}, {many}");
 }
 
 /// The simulator's states fit into one snapshot chunk, so its faults never hit a rate-limited snapshot.

@@ -19,7 +19,7 @@ use self::outgoing::OutgoingSnapshots;
 use self::receiving::SnapshotReceiver;
 use self::stream::SnapshotStream;
 use self::throttle::SnapshotThrottle;
-use super::memory::image_cost::{CowImageMemoryCost, CowImagePurpose};
+use super::memory::image_cost::{CowImageMemoryCost, CowImagePurpose, retains_much};
 use crate::effects::{Effects, SnapshotWrite, SpoolTask};
 
 /// The delay before the next snapshot after one has failed on a full disk.
@@ -136,11 +136,13 @@ impl Snapshots {
         if let Some(job) = &mut self.write_job
             && matches!(job.purpose, WritePurpose::Compaction)
         {
+            let bytes = job.snapshot_stream.measure_retained_bytes(state(job.group), pages);
+            job.throttle.take_if(|_| retains_much(bytes, job.snapshot_stream.retained_bytes_max()));
             // Never abort this snapshot to save memory: log compaction needs it, and the disk write always progresses.
             costs.push(CowImageMemoryCost {
                 group: job.group,
                 purpose: CowImagePurpose::Disk,
-                bytes: job.snapshot_stream.measure_retained_bytes(state(job.group), pages),
+                bytes,
                 worst_case_bytes: job.snapshot_stream.retained_bytes_max(),
                 is_undroppable: true,
             });

@@ -2,6 +2,8 @@
 //!
 //! At full speed a snapshot would fill the disk's queue, and each write of the log would wait there. But it need only
 //! free the log faster than that grows. Scylla paces its compactions by their backlog for the same reason.
+//!
+//! A slow snapshot keeps more overwritten values in memory, so the limit ends once those are many (`retains_much`).
 
 use sunstar_base::{Micros, Time};
 
