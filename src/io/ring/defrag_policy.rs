@@ -86,7 +86,6 @@ impl DefragPolicy {
     pub(super) fn observe(&mut self, now: Time, small: Waste, unexplained: Waste) {
         self.small.observe(now, small);
         self.large.observe(now, unexplained);
-        self.pass.take_if(|_| !self.settings.is_enabled);
     }
 
     /// Lowers the threshold and raises the effort for a while, because RAM is short.
@@ -94,8 +93,9 @@ impl DefragPolicy {
         self.urgent_until = now + URGENCY_DURATION;
     }
 
-    /// Begins a pass if one is due. It replaces a search.
+    /// Begins a pass if one is due. It replaces a search. Ends the pass if `activedefrag` is off.
     pub(super) fn maybe_begin_pass(&mut self, now: Time) -> bool {
+        self.pass.take_if(|_| !self.settings.is_enabled);
         if !self.settings.is_enabled || now < self.paused_until || self.includes_small_blocks() {
             return false;
         }
@@ -233,6 +233,7 @@ mod tests {
         let efforts = [9, 10, 15, 20, 900].map(|it| effort(&mut policy, NOW, [it, 0]));
         assert_eq!(efforts, [None, Some(1), Some(25), Some(50), Some(50)]);
         policy.settings.is_enabled = false;
+        assert_eq!((policy.maybe_begin_pass(NOW), policy.effort_percent(NOW)), (false, None));
         assert_eq!(effort(&mut policy, NOW, [900, 900]), None);
     }
 

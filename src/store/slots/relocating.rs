@@ -118,6 +118,25 @@ mod tests {
     }
 
     #[test]
+    fn a_large_index_moves_once_in_a_pass() {
+        struct LargeBlocks(u32);
+        impl BlockSelector for LargeBlocks {
+            fn should_move(&mut self, block: HeapBlock<'_>) -> bool {
+                let is_large = block.bytes() > 80 << 10;
+                self.0 += u32::from(is_large);
+                is_large
+            }
+        }
+        let mut tables = SlotTables::new_scratch();
+        for key in (0..15_000).map(|number| format!("{{tag}}{number}")) {
+            tables.raw_cursor(Slot::of_key(b"tag"), Name::of_user_key(key.as_bytes())).put(b"v");
+        }
+        let (mut cursor, mut large) = (RelocationCursor::default(), LargeBlocks(0));
+        while !tables.relocate(&mut cursor, &mut Relocation::new(&mut large, 512)) {}
+        assert_eq!(large.0, 1);
+    }
+
+    #[test]
     fn nothing_that_a_snapshot_shares_is_copied() {
         let mut tables = filled_tables();
         let snapshot = tables.scratch_copy();

@@ -542,10 +542,13 @@ impl HashIndexedTable {
     }
 
     fn relocate(&mut self, cursor: &mut RelocationCursor, step: &mut Relocation<'_>) -> bool {
-        if let Some(index) = step.visit_rc(&mut self.index, HashIndex::default) {
-            index.relocate_buckets(step);
+        // Not at each resumption: a large index can use up a step, and be selected again.
+        if (cursor.entry, cursor.part) == (0, 0) {
+            if let Some(index) = step.visit_rc(&mut self.index, HashIndex::default) {
+                index.relocate_buckets(step);
+            }
+            self.deadlines.relocate(step);
         }
-        self.deadlines.relocate(step);
         while cursor.entry < self.entries.len() {
             let (number, within) = (cursor.entry / CHUNK_LEN, cursor.entry % CHUNK_LEN);
             if let Some(entries) = self.entries.relocate_chunk(number, step)
