@@ -237,8 +237,10 @@ impl Core {
     }
 
     /// Whether copy-on-write snapshots use over half of their memory budget. They are then sent unthrottled, to free it.
+    /// While RAM is short any use is high, because a few old values can pin many of the allocator's pages.
     pub(crate) fn is_cow_memory_high(&self) -> bool {
-        self.memory.cow_image_bytes > self.cow_memory_budget() / 2
+        let tolerated = if self.memory.ram.is_short() { 0 } else { self.cow_memory_budget() / 2 };
+        self.memory.cow_image_bytes > tolerated
     }
 
     /// Returns the bytes that this core's copy-on-write snapshots may hold. If the node has too little memory for all
