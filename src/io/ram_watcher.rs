@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
-use std::{fs, io};
+use std::{cmp, fs, io};
 
 use sunstar_reactor::RamUsage;
 
@@ -30,6 +30,7 @@ struct LatestReading {
     free_bytes: AtomicU64,
     /// 0 if nothing could be read.
     limit_bytes: AtomicU64,
+    smallest_limit_bytes: AtomicU64,
 }
 
 impl RamWatcher {
@@ -58,7 +59,8 @@ impl RamWatcher {
     pub(crate) fn usage(&self) -> Option<RamUsage> {
         let limit_bytes = self.latest.limit_bytes.load(Ordering::Acquire);
         let free_bytes = self.latest.free_bytes.load(Ordering::Relaxed);
-        (limit_bytes > 0).then_some(RamUsage { free_bytes, limit_bytes })
+        let smallest_limit_bytes = self.latest.smallest_limit_bytes.load(Ordering::Relaxed);
+        (limit_bytes > 0).then_some(RamUsage { free_bytes, limit_bytes, smallest_limit_bytes })
     }
 }
 
@@ -66,6 +68,7 @@ impl LatestReading {
     fn store(&self, usage: Option<RamUsage>) {
         if let Some(usage) = usage {
             self.free_bytes.store(usage.free_bytes, Ordering::Relaxed);
+            self.smallest_limit_bytes.store(usage.smallest_limit_bytes, Ordering::Relaxed);
         }
         self.limit_bytes.store(usage.map_or(0, |it| it.limit_bytes), Ordering::Release);
         self.number.fetch_add(1, Ordering::Release);
@@ -82,9 +85,12 @@ fn measure(mounts: &CgroupMounts, read: ReadFile<'_>) -> Option<RamUsage> {
     let cgroups = mounts.cgroups("memory", read).into_iter().filter_map(|cgroup| {
         let limit_bytes = cgroup.memory_limit()?;
         let free_bytes = limit_bytes.saturating_sub(cgroup.unreclaimable_bytes()?);
-        Some(RamUsage { free_bytes, limit_bytes })
+        Some(RamUsage::new(free_bytes, limit_bytes))
     });
-    cgroups.chain(machine_usage(read)).min_by_key(|it| it.free_bytes)
+    cgroups.chain(machine_usage(read)).reduce(|one, other| RamUsage {
+        smallest_limit_bytes: one.smallest_limit_bytes.min(other.smallest_limit_bytes),
+        ..cmp::min_by_key(one, other, |it| it.free_bytes)
+    })
 }
 
 /// Source: `proc_meminfo(5)`.
@@ -93,7 +99,7 @@ fn machine_usage(read: ReadFile<'_>) -> Option<RamUsage> {
     let bytes = |name| stat_field(&meminfo, name)?.checked_mul(1 << 10);
     let limit_bytes = bytes("MemTotal:").filter(|&total| total > 0)?;
     let available = bytes("MemAvailable:")?.saturating_add(zfs_cache_bytes(read).unwrap_or(0));
-    Some(RamUsage { free_bytes: available.min(limit_bytes), limit_bytes })
+    Some(RamUsage::new(available.min(limit_bytes), limit_bytes))
 }
 
 /// Returns what ZFS would give back of its cache. That may be most of the RAM, and `MemAvailable` leaves it out.

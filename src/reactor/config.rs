@@ -103,9 +103,9 @@ impl ReactorConfig {
             .clamp(IN_FLIGHT_BYTES_RANGE.0, IN_FLIGHT_BYTES_RANGE.1)
     }
 
-    /// The bytes that the windows of one kind of bulk transfer share on this core. Clients keep most of what may be in flight.
+    /// The bytes that the windows of one kind of bulk transfer share on this core.
     pub(crate) fn window_bytes_max(&self) -> u64 {
-        (self.in_flight_bytes_max() / 4).min(WINDOW_BYTES_MAX)
+        window_bytes_within(self.in_flight_bytes_max())
     }
 
     /// The bytes of state that the node holds twice for snapshots in transit, before it spools them to its disk.
@@ -175,3 +175,8 @@ pub(crate) const IN_FLIGHT_BYTES_RANGE: (u64, u64) = (16 << 20, 128 << 20);
 
 /// The widest window of a bulk transfer: a quarter of a second at 1 Gbit/s, and half of what `io` queues for one link.
 pub(crate) const WINDOW_BYTES_MAX: u64 = 32 << 20;
+
+/// Returns the part of a core's limit of bytes in flight that one kind of bulk transfer gets. Clients keep most of it.
+pub(crate) fn window_bytes_within(in_flight_bytes_max: u64) -> u64 {
+    (in_flight_bytes_max / 4).min(WINDOW_BYTES_MAX)
+}

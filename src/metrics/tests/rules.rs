@@ -79,7 +79,7 @@ fn each_level_of_ram_has_one_rule() {
     let problems = |level| {
         let digests = run_monitor(5, |it, _| {
             let meters = &mut it.report.cores[0].meters;
-            meters.ram_usage = Some(RamUsage { free_bytes: 1, limit_bytes: 100 });
+            meters.ram_usage = Some(RamUsage::new(1, 100));
             meters.ram_level = level;
         });
         violated_rules(&digests[4]).concat()

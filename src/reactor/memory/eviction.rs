@@ -180,8 +180,8 @@ impl Core {
             self.node_evictable_bytes().saturating_sub(if now < until { in_use } else { 0 });
         let freeable =
             freeable.min(self.node_data_bytes().saturating_sub(self.eviction_threshold_bytes()));
-        // No key is evicted for lack of RAM, which another process may have taken for a moment.
-        let has_ram = self.withheld_bytes() == 0;
+        // No key is evicted only for lack of RAM, which another process may have taken for a moment.
+        let has_ram = self.withheld_bytes() == 0 || shortfall > 0 && self.has_ram_for_full_cache();
         has_ram && freeable > 0 && shortfall <= freeable && needs <= self.data_limit()
     }
 

@@ -12,13 +12,14 @@
 //! The last step *withholds* the part of `--memory` that RAM does not back, before any is reserved. Writers cannot
 //! outrun that, however old a reading is, and other members see only a smaller offer.
 //!
-//! Another process may take RAM for a moment, so free RAM decides nothing that lasts. Eviction, placement and the
-//! limits named in entries go by `--memory`, and what was reserved is always applied.
+//! Another process may take RAM for a moment, so free RAM decides nothing that lasts. Eviction and placement
+//! go by `--memory`, and what was reserved is always applied.
 
 use sunstar_base::Time;
 use sunstar_wire::peer::{ReservationStatus, ReserveRequest};
 
 use crate::core::Core;
+use crate::state::memory::offers::SLOT_MOVE_HEADROOM_DIVISOR;
 use crate::state::memory::ram::{NOISE_DIVISOR, NodeHoldings, RamGuard, RamUsage};
 use crate::state::memory::share::BALANCER_CORE;
 
@@ -60,6 +61,21 @@ impl Core {
         self.memory.share.assigned.withheld_bytes
     }
 
+    /// Returns the limit that the node names in its offers: `--memory`, as far as RAM backs it.
+    ///
+    /// Leaders lend a part of it to moving slots, which comes out of the margin. So the loan shrinks by every byte
+    /// of the margin that is already taken.
+    pub(super) fn offered_memory_limit(&self) -> u64 {
+        let usable = self.usable_memory();
+        let deficit = self.node_bytes().min(self.config.memory_max).saturating_sub(usable);
+        usable.saturating_sub(deficit.saturating_mul(SLOT_MOVE_HEADROOM_DIVISOR))
+    }
+
+    /// Whether RAM backs all the data that eviction would leave anyway.
+    pub(super) const fn has_ram_for_full_cache(&self) -> bool {
+        self.withheld_bytes() < self.working_memory_bytes()
+    }
+
     /// Whether the free RAM has changed enough to wake all cores for a new division of memory.
     fn are_shares_outdated(&self) -> bool {
         let scale = self.memory.ram.reading.map_or(0, |it| {
@@ -72,8 +88,8 @@ impl Core {
     /// the RAM counts here, so that other processes stall no replica.
     pub(super) fn unreserved_state_bytes_max(&self) -> u64 {
         let reading = self.memory.ram.reading;
-        let ram =
-            reading.map_or(u64::MAX, |it| it.usage.limit_bytes.saturating_sub(it.margin_bytes));
+        let ram = reading
+            .map_or(u64::MAX, |it| it.usage.smallest_limit_bytes.saturating_sub(it.margin_bytes));
         self.config.overcommitted_memory_max().min(ram)
     }
 
@@ -87,10 +103,13 @@ impl Core {
         by_setting: u64,
     ) -> Option<ReservationStatus> {
         let could_fit = ask.least <= by_setting.saturating_add(self.node_evictable_bytes());
-        (self.withheld_bytes() > 0 && could_fit).then(|| {
+        let is_left_to_eviction = ask.least > by_setting && self.has_ram_for_full_cache();
+        let backed = by_setting.saturating_sub(self.withheld_bytes());
+        let is_oversized = self.memory.ram.is_oversized(ask.least.saturating_sub(backed));
+        (self.withheld_bytes() > 0 && could_fit && !is_left_to_eviction).then(|| {
             if offered >= ask.least {
                 ReservationStatus::Enough
-            } else if self.memory.ram.record_shortage(now) {
+            } else if !is_oversized && self.memory.ram.record_shortage(now) {
                 ReservationStatus::Pending
             } else {
                 ReservationStatus::Exhausted

@@ -133,7 +133,7 @@ impl Replica {
         let (ask, state) = (self.memory.reservations.by_node[at].request, self.machine.bytes());
         // The size that this group's state could reach if no other group had reserved any of the node's memory.
         let by_setting = core.config.memory_max.saturating_sub(core.node_bytes() - state);
-        let limit = by_setting.saturating_sub(core.withheld_bytes());
+        let limit = self.memory.reservations.limit_by_ram(state, by_setting, core.withheld_bytes());
         let ReservationTarget { required_bytes: required, desired_bytes } =
             reservation_target_sizes(&ask, limit, core);
         // While other groups wait for memory, do not take back the memory that was released for them.
@@ -192,7 +192,7 @@ impl Replica {
             let optional = desired_bytes - required.max(bytes).min(desired_bytes);
             demand.wanted_bytes = demand.wanted_bytes.saturating_add(2 * optional);
         }
-        let (node, memory_limit) = (reservation.node, core.config.memory_max);
+        let (node, memory_limit) = (reservation.node, core.offered_memory_limit());
         self.memory.reservations.update_largest();
         self.update_memory_usage(core);
         if verdict == Some(ReservationStatus::Pending) {

@@ -45,7 +45,7 @@ impl Core {
     }
 
     /// The bytes that the node's states may hold or reserve: `--memory`, as far as RAM backs it.
-    const fn usable_memory(&self) -> u64 {
+    pub(super) const fn usable_memory(&self) -> u64 {
         self.config.memory_max - self.withheld_bytes()
     }
 

@@ -6,6 +6,7 @@ use sunstar_wire::movement::Message;
 
 use super::SlotMover;
 use super::paths::{MessageOrigin, Route};
+use crate::config::window_bytes_within;
 use crate::convert::map::encode_command;
 use crate::core::Core;
 use crate::host::Host;
@@ -216,7 +217,8 @@ impl SlotMover {
             importer.reserved_bytes_per_slot().for_each(|it| import_budget.deduct_log_space(it));
             imports += importer.flowing_fetch_count();
         }
-        let window_share = |count: usize| config.window_bytes_max() / count.max(1) as u64;
+        let window_bytes = window_bytes_within(host.core.in_flight_bytes_max());
+        let window_share = |count: usize| window_bytes / count.max(1) as u64;
         MigrationResources {
             import_budget,
             disk_full,

@@ -130,6 +130,11 @@ impl Cluster {
         self.restart_all();
     }
 
+    /// Returns the batches of frames that are on their way between nodes.
+    pub(crate) fn batches_in_flight(&self) -> impl Iterator<Item = &[u8]> {
+        self.network.iter().map(|flight| &flight.bytes[..])
+    }
+
     /// Sets the newest cluster version that the running nodes may adopt.
     pub(crate) fn hold_version(&mut self, version_max: ClusterVersion) {
         for id in self.ids() {

@@ -137,7 +137,7 @@ fn a_backup_follows_a_full_node_that_is_written_over() {
 #[test]
 fn a_backup_keeps_no_more_than_the_free_ram_allows() {
     let mut scene = Scene::new(started(1, 1, 16 * MIB), 8 * MIB, "key", 7 * MIB);
-    let (now, usage) = (scene.cluster.now, RamUsage { free_bytes: 5 * MIB, limit_bytes: 12 * MIB });
+    let (now, usage) = (scene.cluster.now, RamUsage::new(5 * MIB, 12 * MIB));
     scene.cluster.reactor_mut(N1).record_ram_usage(now, Some(usage));
     let mut backup = Backup::create(&mut scene, BackupIds::default()).expect("storing cannot fail");
     let failures = [(); 2].map(|()| backup.add_restore_point(&mut scene).is_err());

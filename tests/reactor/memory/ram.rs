@@ -1,11 +1,14 @@
 //! Tests that a node stays within the RAM that it really has, whatever its `--memory`.
 
-use sunstar::base::{GroupId, NodeId};
+use sunstar::base::{AlignedBuf, GroupId, NodeId, Slot};
 use sunstar::reactor::{RamLevel, RamUsage};
 use sunstar::wire::client::Outcome;
+use sunstar::wire::frame::{FrameScan, scan_frame};
+use sunstar::wire::movement::{Message, parse_message};
 
-use super::{G1, KIB, MIB, N1, N3, ROUNDS, Writer, race, started, state, with_writer};
+use super::{G1, G2, KIB, MIB, N1, N3, ROUNDS, Writer, race, started, state, with_writer};
 use crate::cluster::Cluster;
+use crate::gateways::Gateways;
 
 /// The limit of a node's cgroup, and the margin that an empty node keeps free in it.
 const LIMIT: u64 = 8 * MIB;
@@ -14,7 +17,7 @@ const MARGIN: u64 = MIB;
 /// Reports that the node's state and `other_bytes` are charged to its cgroup.
 fn report(cluster: &mut Cluster, node: NodeId, other_bytes: u64) {
     let (now, free_bytes) = (cluster.now, LIMIT.saturating_sub(state(cluster, node) + other_bytes));
-    let usage = RamUsage { free_bytes, limit_bytes: LIMIT };
+    let usage = RamUsage::new(free_bytes, LIMIT);
     cluster.reactor_mut(node).record_ram_usage(now, Some(usage));
 }
 
@@ -104,4 +107,93 @@ fn low_ram_shrinks_the_cache_of_entries_and_further_readings_cause_no_turn() {
     let deadline = cluster.reactor(N1).deadline();
     report(&mut cluster, N1, LIMIT - 2 * MARGIN + KIB);
     assert_eq!(cluster.reactor(N1).deadline(), deadline);
+}
+
+#[test]
+fn a_neighbour_leaves_each_group_its_reserve_but_no_more() {
+    let mut gateways = Gateways::on_every_node(started(1, 3, 64 * MIB), 0);
+    let client = gateways.connect_to(1);
+    for key in ["a", "b", "c"] {
+        assert_eq!(gateways.call(client, &format!("SETRANGE {key} 500000 x")), ":500001");
+    }
+    assert_eq!(gateways.call(client, &format!("RPUSH {{a}}list{}", " x".repeat(200))), ":200");
+    report(&mut gateways.cluster, N1, LIMIT);
+    gateways.pass(100);
+    assert!(gateways.call(client, "SETRANGE {a}new 2000 x").starts_with("-OOM"));
+    let name = "n".repeat(10_000);
+    assert_eq!(gateways.call(client, "WATCH {a}absent"), "+OK");
+    let commands = (0..200).map(|number| format!("RPOPLPUSH {{a}}list {{a}}{name}{number}"));
+    let moved = commands.take_while(|it| !gateways.call(client, it).starts_with("-OOM")).count();
+    assert!((5..200).contains(&moved), "{moved}");
+}
+
+#[test]
+fn a_cache_that_lacks_a_little_ram_evicts_for_a_large_write() {
+    let mut gateways = Gateways::on_every_node(started(1, 1, 4 * MIB), 0);
+    let client = gateways.connect_to(1);
+    assert_eq!(gateways.call(client, "CONFIG SET maxmemory-policy allkeys-lru"), "+OK");
+    for key in 0..40 {
+        assert_eq!(gateways.call(client, &format!("SETRANGE {key} 100000 x")), ":100001");
+    }
+    let margin = MARGIN + state(&gateways.cluster, N1) / 16;
+    report(&mut gateways.cluster, N1, LIMIT - margin - 4 * MIB + 50 * KIB);
+    assert_eq!(gateways.call(client, "SETRANGE large 1000000 x"), ":1000001");
+}
+
+#[test]
+fn an_oversized_command_is_refused_without_a_shortage() {
+    let (mut cluster, mut writer) = with_writer(1, 1, 64 * MIB);
+    report(&mut cluster, N1, 4 * MIB);
+    assert!(!writer.make(&mut cluster, 6 * MIB));
+    assert_eq!(cluster.reactor(N1).ram_level(), RamLevel::Ample);
+    assert!(writer.make(&mut cluster, 100 * KIB));
+}
+
+#[test]
+fn a_moving_slot_borrows_only_from_a_margin_that_is_free() {
+    let (mut cluster, mut writer) = with_writer(4, 4, 64 * MIB);
+    assert_eq!(writer.fill(&mut cluster, 40), 40);
+    let [from, to] = [G1, G2].map(|group| cluster.mapped_members(N1, group));
+    let is_lender = |node: &NodeId| from.contains(node) && cluster.leader(G2) != Some(*node);
+    let lender = to.into_iter().find(is_lender).expect("two nodes hold both groups");
+    let slot = Slot::of_key(writer.keys[0].as_bytes());
+    report(&mut cluster, lender, LIMIT);
+    cluster.move_slot(slot, G2);
+    cluster.run_rounds(1_500);
+    assert!(cluster.serves(G1, slot));
+    let held = state(&cluster, lender);
+    report(&mut cluster, lender, LIMIT - held - MARGIN - held / 16);
+    cluster.run_until(ROUNDS, |cluster| cluster.replica(lender, G2).is_some_and(|it| it.keys > 0));
+}
+
+#[test]
+fn the_margin_goes_by_the_smallest_limit() {
+    let mut cluster = started(1, 1, 4 * MIB);
+    let usage = RamUsage { limit_bytes: 100 * LIMIT, ..RamUsage::new(3 * MARGIN, LIMIT) };
+    let now = cluster.now;
+    cluster.reactor_mut(N1).record_ram_usage(now, Some(usage));
+    assert_eq!(cluster.reactor(N1).ram_level(), RamLevel::Ample);
+}
+
+/// Returns the window of a request for a slot, if `batch` has one at any depth.
+fn requested_window(batch: &[u8]) -> Option<u32> {
+    (0..batch.len()).find_map(|at| {
+        let rest = AlignedBuf::copy_of(&batch[at..]);
+        let Ok(FrameScan::Frame(frame)) = scan_frame(&rest, rest.len()) else { return None };
+        let Ok(Some(Message::Pull { window, .. })) = parse_message(&frame) else { return None };
+        Some(window)
+    })
+}
+
+#[test]
+fn low_ram_narrows_the_window_of_an_arriving_slot() {
+    let (mut cluster, mut writer) = with_writer(3, 2, 256 * MIB);
+    assert!(writer.make(&mut cluster, KIB));
+    let importer = cluster.await_leader(ROUNDS, G2);
+    assert_ne!(cluster.leader(G1), Some(importer));
+    report(&mut cluster, importer, LIMIT - 2 * MARGIN);
+    cluster.move_slot(Slot::of_key(writer.keys[0].as_bytes()), G2);
+    let window = |cluster: &Cluster| cluster.batches_in_flight().find_map(requested_window);
+    cluster.run_until(ROUNDS, |cluster| window(cluster).is_some());
+    assert_eq!(window(&cluster), Some(4 << 20));
 }

@@ -306,7 +306,7 @@ fn no_key_is_evicted_for_ram_that_another_process_has_taken() {
     fill(&mut gateways, client, "key", 0..100, "");
     let limit_bytes = 8 << 20;
     for (free_bytes, expected) in [(limit_bytes / 8, "-OOM"), (limit_bytes / 2, ":20001")] {
-        let (now, usage) = (gateways.cluster.now, RamUsage { free_bytes, limit_bytes });
+        let (now, usage) = (gateways.cluster.now, RamUsage::new(free_bytes, limit_bytes));
         gateways.cluster.reactor_mut(NodeId(3)).record_ram_usage(now, Some(usage));
         gateways.cluster.run_rounds(100);
         let reply = gateways.call(client, "SETRANGE large 20000 x");

@@ -3,7 +3,7 @@
 pub(crate) mod apply_gate;
 pub(crate) mod balancer;
 pub(crate) mod image_cost;
-mod offers;
+pub(crate) mod offers;
 pub(crate) mod pressure;
 pub(crate) mod quotas;
 pub(crate) mod ram;

@@ -10,7 +10,7 @@ use sunstar_wire::retries::Timeout;
 const FIRST_REPLY_TIMEOUT_DIVISOR: u64 = 4;
 
 /// Slots that move between two groups on the same node may use extra memory: the node's limit divided by this.
-const SLOT_MOVE_HEADROOM_DIVISOR: u64 = 16;
+pub(crate) const SLOT_MOVE_HEADROOM_DIVISOR: u64 = 16;
 
 /// Each member's latest answer when the node that proposes commands asked it to reserve memory.
 #[derive(Debug, Default)]
@@ -115,7 +115,7 @@ impl MemberMemoryOffers {
         offers.min_by_key(|offer| (offer.bytes, rank(offer.status))).map(|offer| offer.status)
     }
 
-    /// Returns the members that have answered a memory request, each with its `--memory` limit.
+    /// Returns the members that have answered a memory request, each with the part of its `--memory` that RAM backs.
     pub(crate) fn memory_limits(&self) -> impl Iterator<Item = (NodeId, u64)> {
         self.0.iter().filter_map(|member| Some((member.node, member.offer?.memory_limit)))
     }

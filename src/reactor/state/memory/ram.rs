@@ -25,9 +25,16 @@ pub struct RamUsage {
     pub free_bytes: u64,
     /// The cgroup's limit, or the machine's memory.
     pub limit_bytes: u64,
+    /// The smallest limit of the machine and all these cgroups. Unlike `limit_bytes`, other processes do not change it.
+    pub smallest_limit_bytes: u64,
 }
 
 impl RamUsage {
+    /// Returns the usage under a single limit.
+    pub const fn new(free_bytes: u64, limit_bytes: u64) -> Self {
+        Self { free_bytes, limit_bytes, smallest_limit_bytes: limit_bytes }
+    }
+
     /// Returns the bytes that count against the limit, including those of other processes.
     pub const fn charged_bytes(self) -> u64 {
         self.limit_bytes.saturating_sub(self.free_bytes)
@@ -97,7 +104,8 @@ impl RamGuard {
     }
 
     pub(crate) fn record(&mut self, now: Time, usage: RamUsage, held: NodeHoldings) {
-        let (RamUsage { free_bytes, limit_bytes }, state_bytes) = (usage, held.state_bytes);
+        let RamUsage { free_bytes, smallest_limit_bytes: limit_bytes, .. } = usage;
+        let state_bytes = held.state_bytes;
         let for_cores = MARGIN_BYTES_PER_CORE * u64::from(held.core_count);
         let margin_bytes = state_bytes / MARGIN_STATE_DIVISOR
             + for_cores.min(limit_bytes / CORE_MARGINS_LIMIT_DIVISOR);
@@ -121,6 +129,13 @@ impl RamGuard {
         } else {
             RamLevel::Ample
         };
+    }
+
+    /// Whether a request that lacks `missing_bytes` is just too large: RAM is ample, and freeing some would not help.
+    pub(crate) fn is_oversized(&self, missing_bytes: u64) -> bool {
+        self.reading.is_some_and(|it| {
+            it.usage.free_bytes > 2 * it.margin_bytes && missing_bytes > it.margin_bytes
+        })
     }
 
     /// Records that a request exceeds the free RAM. Returns whether it should wait for the node to free some.

@@ -12,6 +12,8 @@ pub(crate) struct Reservations {
     pub expiring_former_sizes: Vec<ExpiringReservation>,
     /// The largest size in `by_node` and `expiring_former_sizes`.
     pub largest_bytes: u64,
+    /// While the node holds more than its RAM backs: what this replica held or had reserved when that began.
+    bytes_before_ram_deficit: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -61,6 +63,20 @@ impl Reservations {
     /// Returns the largest current reservation, excluding those in `expiring_former_sizes`.
     pub(crate) fn largest_active_bytes(&self) -> u64 {
         self.by_node.iter().map(|it| it.bytes).max().unwrap_or(0)
+    }
+
+    /// Returns the most that may be offered for a state of `state` bytes, which `--memory` limits to `by_setting`.
+    ///
+    /// The reserve for commands that add no data lies above the offer, so a group that bore the whole node's deficit
+    /// would have none. Growth into that reserve must not raise the offer, or the reserve would never end.
+    pub(crate) fn limit_by_ram(&mut self, state: u64, by_setting: u64, withheld: u64) -> u64 {
+        let (backed, kept) = (by_setting.saturating_sub(withheld), state.min(by_setting));
+        if backed >= kept {
+            self.bytes_before_ram_deficit = None;
+            return backed;
+        }
+        let held = state.max(self.largest_bytes);
+        (*self.bytes_before_ram_deficit.get_or_insert(held)).clamp(backed, kept)
     }
 
     pub(crate) fn update_largest(&mut self) {
