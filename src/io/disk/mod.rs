@@ -1,4 +1,4 @@
-//! A running core's files. Log writes and reads go through the core's ring. Segments are created and removed,
+//! A running core's files. Log writes and reads go through the core's ring. Segments are created, files removed,
 //! snapshots written and spools served by four threads that mostly sleep, so that none of these waits for another.
 //!
 //! After a failed write or flush nothing about the file is known, and the next flush may report
@@ -57,7 +57,8 @@ pub(super) struct Disk {
     queued_file_io: Vec<FileIo>,
     spare_buffers: Vec<AlignedBuffer>,
     segment_creator: SegmentCreator,
-    segment_remover: Worker<SegmentId>,
+    /// Removes segments and spools by name, which can take seconds for each.
+    remover: Arc<Worker<String>>,
     snapshot_worker: Worker<SnapshotTask>,
     spool_worker: Worker<SpoolTask>,
     /// The results of `snapshot_worker` and `spool_worker`.
@@ -80,8 +81,14 @@ impl Disk {
         segments.iter().try_for_each(|&segment| files.get(segment).map(drop))?;
         let (done, snapshot_results) = WakingSender::new(notifier);
         let mut snapshots = SnapshotFiles::new(directory);
-        let (mut spools, spool_done) = (SpoolFiles::new(directory), done.clone());
         let dir_path = directory.to_owned();
+        let remover = Arc::new(Worker::start("removal", move |name: String, stop| {
+            if let Err(error) = remove_gradually(&dir_path, &name, stop) {
+                tracing::debug!(name, %error, "an unused file could not be removed");
+            }
+        })?);
+        let (mut spools, spool_done) =
+            (SpoolFiles::new(directory, Arc::clone(&remover)), done.clone());
         Ok(Self {
             segment_bytes,
             zeroes_segments,
@@ -91,16 +98,12 @@ impl Disk {
             queued_file_io: Vec::new(),
             spare_buffers: Vec::new(),
             segment_creator: SegmentCreator::start(directory, segment_bytes, notifier)?,
-            segment_remover: Worker::start("removal", move |segment, stop| {
-                if let Err(error) = remove_gradually(&dir_path, &segment_name(segment), stop) {
-                    tracing::debug!(%segment, %error, "a spare log segment could not be removed");
-                }
-            })?,
+            remover,
             snapshot_worker: Worker::start("snapshots", move |task, stop| {
                 done.post(snapshots.run_task(task, stop));
             })?,
-            spool_worker: Worker::start("spools", move |task, stop| {
-                if let Some(input) = spools.run_task(task, stop) {
+            spool_worker: Worker::start("spools", move |task, _| {
+                if let Some(input) = spools.run_task(task) {
                     spool_done.post(input);
                 }
             })?,
@@ -230,7 +233,7 @@ impl Disk {
     /// Removes an unused segment in the background. If that fails, it is reused after the next restart.
     pub(super) fn remove_segment(&mut self, segment: SegmentId) {
         self.files.close(segment);
-        self.segment_remover.submit(segment);
+        self.remover.submit(segment_name(segment));
     }
 
     pub(super) fn write_snapshot(&self, write: SnapshotWrite) {

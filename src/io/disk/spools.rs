@@ -9,6 +9,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use rustix::fs::{FallocateFlags, fallocate};
 use sunstar_base::collections::VecMap;
@@ -16,13 +17,14 @@ use sunstar_reactor::{Input, SpoolId, SpoolResult, SpoolTask};
 use sunstar_wal::BLOCK;
 
 use super::files::write_blocks;
-use super::removal::remove_gradually;
-use crate::system::{AlignedBuffer, CancelFlag, direct_io};
+use crate::system::{AlignedBuffer, Worker, direct_io};
 
 /// The state of the thread that writes and reads spools.
 pub(super) struct SpoolFiles {
     directory: PathBuf,
     spools: VecMap<SpoolId, SpoolFile>,
+    /// Removes files on another thread, so that the other spools do not wait for that.
+    remover: Arc<Worker<String>>,
 }
 
 #[derive(Default)]
@@ -35,16 +37,12 @@ struct SpoolFile {
 }
 
 impl SpoolFiles {
-    pub(super) fn new(directory: &Path) -> Self {
-        Self { directory: directory.to_owned(), spools: VecMap::new() }
+    pub(super) fn new(directory: &Path, remover: Arc<Worker<String>>) -> Self {
+        Self { directory: directory.to_owned(), spools: VecMap::new(), remover }
     }
 
     /// Runs a task, and returns its completion event for the reactor, if it has one.
-    pub(super) fn run_task(
-        &mut self,
-        task: SpoolTask,
-        stop: &CancelFlag,
-    ) -> Option<Input<'static>> {
+    pub(super) fn run_task(&mut self, task: SpoolTask) -> Option<Input<'static>> {
         let (SpoolTask::Push(spool, _) | SpoolTask::Pop(spool) | SpoolTask::Remove(spool)) = task;
         let name = format!("{}-{}.spool.tmp", spool.group.0, spool.number);
         let (path, file) = (self.directory.join(&name), self.spools.entry(spool).or_default());
@@ -53,9 +51,7 @@ impl SpoolFiles {
             SpoolTask::Pop(_) => file.pop(&path).map(SpoolResult::Popped),
             SpoolTask::Remove(_) => {
                 self.spools.remove(&spool);
-                if let Err(error) = remove_gradually(&self.directory, &name, stop) {
-                    tracing::debug!(name, %error, "a spool could not be removed");
-                }
+                self.remover.submit(name);
                 return None;
             }
         };

@@ -12,7 +12,7 @@ use super::creation::ZERO_CHUNK_BYTES;
 use super::removal::CHUNK_BYTES;
 use super::*;
 use crate::data_dir::{RecoveryProgress, recover_core_files};
-use crate::system::{CancelFlag, Completion, Features};
+use crate::system::{CancelFlag, Clock, Completion, Features};
 
 const SEGMENT_BYTES: u64 = (ZERO_CHUNK_BYTES + 3 * BLOCK) as u64;
 
@@ -281,7 +281,12 @@ fn a_spool_returns_its_chunks_in_order_and_reports_a_lost_file() {
         }
         disk.submit_spool_task(SpoolTask::Remove(first));
         run(&mut disk, SpoolTask::Push(second, vec![4]));
-        assert_eq!(file_names(path), ["4-2.spool.tmp"]);
+        let clock = Clock::start();
+        let deadline = clock.now() + Micros::from_secs(30);
+        while file_names(path) != ["4-2.spool.tmp"] {
+            assert!(clock.now() < deadline, "the first spool is not removed");
+            CancelFlag::default().sleep(Micros::from_millis(1));
+        }
         fs::remove_file(path.join("4-2.spool.tmp")).expect("it is there");
         assert_eq!(run(&mut disk, SpoolTask::Pop(second)), SpoolResult::Failed);
     });

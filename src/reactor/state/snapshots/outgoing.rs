@@ -115,7 +115,7 @@ struct Transfer {
     /// A gap that the follower reports up to this offset was resent already. Every chunk after a lost one brings the
     /// same report, and so does every chunk that a timeout has resent without need.
     last_resent_offset: Option<u64>,
-    /// When the follower's last acknowledgement arrived, or else when the transfer began.
+    /// When the follower's last acknowledgement arrived, or else when the transfer began or last waited for its spool.
     acked_at: Time,
 }
 
@@ -453,6 +453,12 @@ impl OutgoingSnapshots {
     pub(crate) fn check_timeouts(&mut self, now: Time) -> Vec<TransferKey> {
         if self.timeout_check_at.is_none_or(|at| now < at) {
             return Vec::new();
+        }
+        for transfer in self.in_flight.values_mut() {
+            if transfer.unacked_chunks.is_empty() && !transfer.source.is_ready() {
+                // The follower has nothing to answer while this node waits for its disk.
+                transfer.acked_at = now;
+            }
         }
         let silent = |transfer: &Transfer| now.since(transfer.acked_at);
         let lost = self.end_matching(|_, transfer| silent(transfer) >= TRANSFER_TIMEOUT);

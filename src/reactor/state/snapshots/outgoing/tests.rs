@@ -239,3 +239,20 @@ fn an_ended_transfer_returns_its_stream_for_freeing() {
     assert_eq!(outgoing.take_ended_sources().len(), 1);
     assert_eq!(outgoing.take_ended_sources().len(), 0);
 }
+
+#[test]
+fn waiting_for_the_spool_does_not_count_against_the_follower() {
+    let (mut outgoing, id) = (with_transfer(2), SpoolId { group: GROUP, number: 1 });
+    let source = &mut outgoing.in_flight.get_mut(&TRANSFER_KEY).expect("under way").source;
+    source.spool = Some(Spool::new(id));
+    assert!(source.maybe_spool_chunk(&mut Vec::new()));
+    let late = Time(0) + TRANSFER_TIMEOUT;
+    assert_eq!(outgoing.check_timeouts(late), []);
+
+    outgoing.handle_spool_result(id, SpoolResult::Pushed);
+    outgoing.serve_spools(&mut Vec::new());
+    outgoing.handle_spool_result(id, SpoolResult::Popped(vec![1]));
+    send_chunks(&mut outgoing);
+    assert_eq!(outgoing.check_timeouts(late + RESEND_AFTER), []);
+    assert_eq!(outgoing.check_timeouts(late + TRANSFER_TIMEOUT), [TRANSFER_KEY]);
+}
