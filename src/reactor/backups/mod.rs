@@ -30,6 +30,8 @@ const BACKUPS_MAX: usize = 4;
 type Refusal = (Outcome, &'static str);
 
 const NO_REPLICA_REFUSAL: Refusal = (Outcome::WrongGroup, "the node has no replica of the group");
+const QUARANTINED_REFUSAL: Refusal =
+    (Outcome::Overloaded, "the replica is waiting for its leader's state");
 const NO_IMAGE_REFUSAL: Refusal = (
     Outcome::SessionExpired,
     "the node no longer has the state at the cut: it restarted, or needed the memory",
@@ -201,6 +203,11 @@ impl Backups {
             };
             let replica = &host.replicas[i];
             let session = self.sessions.get_mut(&key).expect("kept while a request waits");
+            // Its keys may be wrong or dropped, and nothing in the image would show that.
+            if replica.is_quarantined() {
+                reply_to_backup_request(host, waiting, group, Err(QUARANTINED_REFUSAL));
+                continue;
+            }
             let is_paused = session.paused_until.is_some();
             // Delay the snapshot while a transaction locks a whole slot range, because a restore could not finish it.
             let is_busy = replica.machine.is_suspended() || replica.machine.has_locked_range();

@@ -83,7 +83,7 @@ impl KeyspaceUsageTracker {
                 self.unmeasured_groups.push(replica.group);
                 before.remove(&replica.group)
             } else {
-                replica.is_leader().then(|| slot_sizes(&replica.machine))
+                replica.is_trusted_leader().then(|| slot_sizes(&replica.machine))
             };
             self.cached_slot_sizes.extend(sizes.map(|it| (replica.group, it)));
         }
@@ -103,7 +103,7 @@ impl KeyspaceUsageTracker {
         }
         let mut largest = Vec::new();
         for (&group, sizes) in &self.cached_slot_sizes {
-            if host.index_of(group).is_some_and(|i| host.replicas[i].is_leader()) {
+            if host.index_of(group).is_some_and(|i| host.replicas[i].is_trusted_leader()) {
                 largest.extend_from_slice(sizes);
                 groups.push((group, merge_usage(sizes, used.remove(&group).unwrap_or_default())));
             }
@@ -190,5 +190,5 @@ fn merge_usage(sizes: &[(Slot, u64)], used: Vec<SlotUsage>) -> Vec<SlotUsage> {
 /// Returns the state machine of the group that owns `slot`, if this core leads that group.
 fn state_machine_if_leader(host: &Host, slot: Slot) -> Option<&Machine> {
     let replica = &host.replicas[host.index_of(host.core.map.group_of(slot))?];
-    replica.is_leader().then_some(&replica.machine)
+    replica.is_trusted_leader().then_some(&replica.machine)
 }
