@@ -1,6 +1,8 @@
 //! Snapshots sent over links that fail.
 
-use sunstar::base::NodeId;
+use sunstar::base::{Micros, NodeId};
+use sunstar::wire::backup::{BackupRequest, BackupStep};
+use sunstar::wire::client::Outcome;
 
 use super::client::Client;
 use super::cluster::{Cluster, G1};
@@ -113,32 +115,92 @@ fn a_new_leader_sends_its_own() {
     scene.finish();
 }
 
+fn overwrite(cluster: &mut Cluster, client: &mut Client, times: u64) {
+    for i in 0..KEYS * times {
+        client.put(cluster, &format!("k{}", i % KEYS), &vec![7; VALUE_BYTES]);
+    }
+}
+
+/// Returns a scene whose follower restarts with an old value of every key, and with `free_bytes` on its disk.
+fn with_full_follower(memory_max: u64, free_bytes: u64) -> (Scene, Client) {
+    let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, 37);
+    cluster.memory_max = memory_max;
+    cluster.restart_blank();
+    let mut cluster = cluster.once_led(1);
+    let mut client = Client::open(&mut cluster, 1, G1);
+    let (leader, far) = cluster.leader_and_follower(G1);
+    overwrite(&mut cluster, &mut client, 12);
+    cluster.crash(far);
+    overwrite(&mut cluster, &mut client, 4);
+    cluster.reactor_mut(leader).record_free_space(u64::MAX);
+    cluster.start(far);
+    cluster.reactor_mut(far).record_free_space(free_bytes);
+    (Scene { cluster, leader, far }, client)
+}
+
+fn has_dropped_keys(cluster: &Cluster, node: NodeId) -> bool {
+    cluster.reactor(node).replicas().any(|it| it.has_dropped_keys)
+}
+
+/// Runs until `far` has caught up, which it must do without a spool. Returns whether it dropped its keys for that.
+fn catch_up_in_memory(cluster: &mut Cluster, leader: NodeId, far: NodeId) -> bool {
+    let applied = |cluster: &Cluster, node| cluster.brief(node)[0].applied_index;
+    let (wanted, mut has_dropped) = (applied(cluster, leader), false);
+    cluster.run_until(20_000, |cluster| {
+        assert!(cluster.disk(far).spools.is_empty());
+        has_dropped |= has_dropped_keys(cluster, far);
+        applied(cluster, far) >= wanted
+    });
+    has_dropped
+}
+
 #[test]
 fn a_transfer_whose_spool_fails_is_repeated() {
     for fails_at_leader in [true, false] {
-        let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, 37);
-        cluster.memory_max = 16 << 20;
-        cluster.restart_blank();
-        let mut cluster = cluster.once_led(1);
-        let mut client = Client::open(&mut cluster, 1, G1);
-        let (leader, far) = cluster.leader_and_follower(G1);
-        let mut overwrite = |cluster: &mut Cluster, times: u64| {
-            for i in 0..KEYS * times {
-                client.put(cluster, &format!("k{}", i % KEYS), &vec![7; VALUE_BYTES]);
-            }
-        };
-        overwrite(&mut cluster, 12);
-        cluster.crash(far);
-        overwrite(&mut cluster, 4);
-        cluster.reactor_mut(leader).record_free_space(u64::MAX);
-        cluster.start(far);
+        let (Scene { mut cluster, leader, far }, mut client) =
+            with_full_follower(16 << 20, u64::MAX);
         cluster.run_until(5_000, |cluster| !cluster.disk(far).spools.is_empty());
         cluster.held.insert(far);
-        overwrite(&mut cluster, 1);
+        overwrite(&mut cluster, &mut client, 1);
         cluster.lose_spool(if fails_at_leader { leader } else { far });
         cluster.held.clear();
         cluster.assert_all_converge(20_000);
         assert!(!cluster.status(far).groups[0].quarantined);
         assert!([leader, far].iter().all(|&node| cluster.disk(node).spools.is_empty()));
     }
+}
+
+#[test]
+fn a_follower_whose_spool_filled_the_disk_does_without_one() {
+    let (Scene { mut cluster, leader, far }, _) = with_full_follower(16 << 20, u64::MAX);
+    cluster.run_until(5_000, |cluster| !cluster.disk(far).spools.is_empty());
+    cluster.full.insert(far);
+    cluster.run_until(5_000, |cluster| cluster.disk(far).spools.is_empty());
+    cluster.full.clear();
+    assert!(!catch_up_in_memory(&mut cluster, leader, far));
+}
+
+#[test]
+fn a_follower_short_of_disk_space_spools_nothing_and_keeps_its_keys_if_they_fit() {
+    for (memory_max, must_drop) in [(16 << 20, false), (6 << 20, true)] {
+        let (Scene { mut cluster, leader, far }, _) = with_full_follower(memory_max, STATE_BYTES);
+        assert_eq!(catch_up_in_memory(&mut cluster, leader, far), must_drop);
+        cluster.assert_all_converge(20_000);
+    }
+}
+
+#[test]
+fn a_replica_without_its_keys_refuses_backups_and_keeps_its_memory() {
+    let (Scene { mut cluster, far, .. }, mut client) = with_full_follower(16 << 20, u64::MAX);
+    cluster.run_until(5_000, |cluster| has_dropped_keys(cluster, far));
+    let step = BackupStep::PinSnapshot { proposal_pause: Micros(0) };
+    let pin = BackupRequest { request_id: 1, group: G1, backup_id: 1, step };
+    let connection = client.send(&mut cluster, far, &|_, out| pin.encode(out));
+    let reply = Client::answer(&mut cluster, connection, SHORT).expect("it answers at once");
+    assert_eq!(reply.outcome, Outcome::Overloaded);
+    assert!(has_dropped_keys(&cluster, far));
+    cluster.run_until(5_000, |cluster| {
+        assert!(cluster.brief_status(far).state_bytes >= STATE_BYTES);
+        !has_dropped_keys(cluster, far)
+    });
 }

@@ -92,10 +92,7 @@ fn neither_side_of_a_slow_transfer_holds_a_second_copy_and_no_writer_waits() {
             let sent_at = bench.world.now();
             let (reply, at) = loop {
                 bench.run_for(Micros::from_millis(5));
-                // What the leader's own, paced snapshot retains is no cost of the transfer.
-                if !core(&bench, LEADER).status(false).makes_snapshot {
-                    leader_peak = leader_peak.max(held_bytes(&bench, LEADER));
-                }
+                leader_peak = leader_peak.max(held_bytes(&bench, LEADER));
                 follower_peak = follower_peak.max(held_bytes(&bench, FOLLOWER));
                 if let Some(answer) = bench.take_reply(client) {
                     break answer;
@@ -122,7 +119,7 @@ fn a_lost_leader_leaves_the_old_state_or_a_snapshot_that_needs_no_leader() {
     bench.run_until("spooling", |it| it.spool_count(FOLLOWER) > 0);
     bench.world.kill(LEADER);
     bench.run_until("the follower's vote", |it| replica(it, OTHER).is_leader);
-    assert!(core(&bench, FOLLOWER).memory_usage().state_bytes > DATA_BYTES);
+    assert!(!replica(&bench, FOLLOWER).has_dropped_keys);
 
     bench.run_until("the next transfer", |it| replica(it, FOLLOWER).has_dropped_keys);
     assert!(core(&bench, FOLLOWER).status(false).groups.iter().all(|it| !it.quarantined));

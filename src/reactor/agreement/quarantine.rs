@@ -251,7 +251,7 @@ impl Replica {
         self.divergence.quarantine = Some(Box::new(QuarantineState {
             repair_snapshot: None,
             leader_seen_at: now,
-            has_dropped_keys: false,
+            bytes_before_drop: None,
         }));
         self.divergence.repair_backoff.record_quarantine(now, core.config.election_timeout);
         self.raft.bar(true);

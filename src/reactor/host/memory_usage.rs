@@ -14,7 +14,7 @@
 //! | what those three kinds of images hold of overwritten data | 1.2 times `--memory`, with states and states being received | dropped, or writes wait (`images`) |
 //! | windows: snapshots sent, entries read back, slots sent, slots received | each a quarter of the limit on bytes in flight, and a message of each transfer | they wait |
 //! | states being received | `--memory` and 64 MiB, with the other cores | refused, and sent again later |
-//! | states being received beside the old ones | 1/32 of `--memory`, with the other cores | spooled to the disk (`snapshots::replacing`) |
+//! | states being received beside the old ones | 1/32 of `--memory`, with the other cores | spooled to the disk, if it has room (`snapshots::replacing`) |
 //! | states being sent, as far as they were written over since | 1/32 of `--memory` divided by the number of cores | spooled to the disk, if it has room |
 //! | Pub/Sub messages that are not acknowledged | 32 MiB, shared by their destinations | the oldest are dropped, and subscribers there disconnected |
 //! | values read, in one turn | 16 MiB and one reply | answered in the next turn |
@@ -30,6 +30,7 @@
 //! reaches the bound come on top.
 
 use super::Host;
+use crate::replica::Replica;
 use crate::state::memory::MemoryUsage;
 
 impl Host {
@@ -66,7 +67,7 @@ impl Host {
             total.apply_change(MemoryUsage::default(), replica.last_usage);
         }
         assert_eq!(self.core.usage, total, "what replicas hold is counted as it changes");
-        let state: u64 = self.replicas.iter().map(|replica| replica.machine.bytes()).sum();
+        let state: u64 = self.replicas.iter().map(Replica::counted_state_bytes).sum();
         assert_eq!(total.state_bytes, state, "bytes of state are counted as they change");
     }
 }

@@ -61,7 +61,7 @@ impl Replica {
             return true;
         }
         self.update_memory_usage(core);
-        let growth = allowance.saturating_sub(self.machine.bytes());
+        let growth = allowance.saturating_sub(self.counted_state_bytes());
         if growth <= core.overcommit_headroom() {
             self.end_memory_stall(core);
             return true;
@@ -81,7 +81,7 @@ impl Replica {
     /// If the replica is waiting for memory to apply entries, returns how many bytes they may add to its state.
     pub(super) fn stalled_growth_bytes(&self) -> Option<u64> {
         let stall = self.memory.apply_backpressure.memory_stall?;
-        Some(stall.allowance.saturating_sub(self.machine.bytes()))
+        Some(stall.allowance.saturating_sub(self.counted_state_bytes()))
     }
 
     /// The bytes of the committed entries in memory that are not applied.

@@ -130,7 +130,8 @@ impl Replica {
         demand: &mut MissingMemory,
     ) -> Option<(NodeId, MemoryOffer)> {
         self.update_memory_usage(core);
-        let (ask, state) = (self.memory.reservations.by_node[at].request, self.machine.bytes());
+        let (ask, state) =
+            (self.memory.reservations.by_node[at].request, self.counted_state_bytes());
         // The size that this group's state could reach if no other group had reserved any of the node's memory.
         let by_setting = core.config.memory_max.saturating_sub(core.node_bytes() - state);
         let limit = self.memory.reservations.limit_by_ram(state, by_setting, core.withheld_bytes());

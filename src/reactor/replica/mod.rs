@@ -158,8 +158,16 @@ impl Replica {
             || self.machine.is_suspended()
     }
 
+    /// The state's bytes as they count towards `--memory`. Dropped keys count until the state that replaces them is
+    /// installed, or other groups would take the memory that it needs.
+    pub(crate) fn counted_state_bytes(&self) -> u64 {
+        let before_drop = self.divergence.quarantine.as_ref().and_then(|it| it.bytes_before_drop);
+        before_drop.unwrap_or(0).max(self.machine.bytes())
+    }
+
     fn memory_usage(&self, core: &Core) -> MemoryUsage {
-        let (state_bytes, pressure) = (self.machine.bytes(), &core.memory.pressure);
+        let (state_bytes, pressure) = (self.counted_state_bytes(), &core.memory.pressure);
+        let dropped_bytes = state_bytes - self.machine.bytes();
         let is_limited = pressure.has_data_limit();
         let data = if is_limited { self.machine.data_size() } else { UserDataSize::default() };
         let evictable_bytes = data.evictable_bytes(pressure.evictable_key_kind());
@@ -178,7 +186,7 @@ impl Replica {
             queued_bytes: (self.requests.command_bytes() + self.queued_control_commands.bytes())
                 as u64,
             pending_read_bytes: self.requests.reads.frame_bytes() as u64,
-            incoming_snapshot_bytes: self.incoming_snapshot.bytes(),
+            incoming_snapshot_bytes: self.incoming_snapshot.bytes().saturating_sub(dropped_bytes),
         }
     }
 

@@ -31,7 +31,7 @@ impl Replica {
     }
 
     pub(crate) fn has_dropped_keys(&self) -> bool {
-        self.divergence.quarantine.as_ref().is_some_and(|it| it.has_dropped_keys)
+        self.divergence.quarantine.as_ref().is_some_and(|it| it.bytes_before_drop.is_some())
     }
 
     /// Whether the replica takes no entries, because a snapshot from its spool is about to replace its log. If a new

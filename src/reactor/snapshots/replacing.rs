@@ -10,6 +10,9 @@
 //! snapshot is durable, so a restart finds the old state. If the disk fails the new one, the leader sends another.
 //!
 //! A replica that is quarantined already has no use for its keys. It drops them at once, and needs no spool.
+//!
+//! If the disk is short of space, or a spool has failed, spools could take the room that the install needs. The snapshot
+//! is then restored beside the old state as far as the node's memory allows, and the keys are dropped at that point.
 
 use sunstar_base::Time;
 
@@ -24,10 +27,16 @@ impl Replica {
         // After the last chunk, the rest of the snapshot is in memory anyway.
         let receiver = self.incoming_snapshot.receiver.as_ref();
         let will_grow = receiver.is_some_and(|it| it.spool.is_none() && !it.has_last_chunk);
-        if !will_grow || !self.holds_too_much_twice(core) {
+        let should_spool =
+            core.log_retention.has_disk_space && !self.incoming_snapshot.has_spool_failed;
+        let mut room = core.memory_footprint_max().saturating_sub(core.node_bytes());
+        if should_spool || self.is_quarantined() {
+            room = room.min(core.config.transfer_copy_bytes_max());
+        }
+        if !will_grow || !self.holds_too_much_twice(core, room) {
             return;
         }
-        if self.is_quarantined() && self.can_drop_keys(core) {
+        if (self.is_quarantined() || !should_spool) && self.can_drop_keys(core) {
             self.drop_keys(core, now);
         } else if let Some(receiver) = &mut self.incoming_snapshot.receiver {
             receiver.spool =
@@ -58,13 +67,12 @@ impl Replica {
             && (core.free_discarded_states() || self.machine.free_dropped_keys(KEYS_FREED_PER_TURN))
     }
 
-    fn holds_too_much_twice(&self, core: &Core) -> bool {
+    fn holds_too_much_twice(&self, core: &Core, room: u64) -> bool {
         let received = core.usage.incoming_snapshot_bytes + core.other_cores_snapshot_bytes();
-        let room = core.memory_footprint_max().saturating_sub(core.node_bytes());
         let bytes_max = core.config.transfer_copy_bytes_max();
         // Small states may stay, because all of them together are within the limit.
         let is_small = self.machine.bytes() <= bytes_max / core.memory.node_replica_count();
-        received > bytes_max.min(room) && !is_small && self.machine.key_count() > 0
+        received > room && !is_small && self.machine.key_count() > 0
     }
 
     /// Whether nothing uses the keys. The replica's own snapshot would keep them in memory.
@@ -76,7 +84,8 @@ impl Replica {
         if !self.is_quarantined() {
             self.quarantine_for_log_gap(core, now);
         }
-        self.divergence.quarantine.iter_mut().for_each(|it| it.has_dropped_keys = true);
+        let bytes = Some(self.counted_state_bytes());
+        self.divergence.quarantine.iter_mut().for_each(|it| it.bytes_before_drop = bytes);
         self.machine.discard_all_keys(&mut core.states_to_free);
     }
 }

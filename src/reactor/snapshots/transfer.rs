@@ -173,6 +173,7 @@ impl Replica {
         let Some(spool) = &mut receiver.spool else { return };
         let sender = receiver.transfer_id;
         if !spool.complete_task(result) {
+            self.incoming_snapshot.has_spool_failed = true;
             // The old state is the best guess at the size of the new one.
             core.persistence.free_disk_for_snapshot(self.machine.bytes());
             self.abort_receiving(core);
@@ -199,6 +200,7 @@ impl Replica {
         bytes: u64,
         installed: bool,
     ) {
+        self.incoming_snapshot.has_spool_failed &= !installed;
         let ended = |TransferId { node, sequence_number: id, .. }| (node, id) == (from, transfer);
         if let Some(ended) = self.incoming_snapshot.receiver.take_if(|it| ended(it.transfer_id)) {
             self.send_snapshot_ack(core, ended.transfer_id, bytes, !installed);

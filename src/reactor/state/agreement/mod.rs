@@ -37,7 +37,7 @@ pub(crate) struct QuarantineState {
     pub repair_snapshot: Option<(SnapshotMeta, PendingInstall)>,
     /// When the group was last seen to have a leader.
     pub leader_seen_at: Time,
-    /// Whether the keys were freed to make room for the leader's. Entries are then applied as empty ones, because
-    /// their commands would fill the memory again.
-    pub has_dropped_keys: bool,
+    /// The state's former size, if its keys were freed to make room for the leader's. Entries are then applied as empty
+    /// ones, because their commands would fill the memory again.
+    pub bytes_before_drop: Option<u64>,
 }

@@ -28,6 +28,8 @@ const SNAPSHOT_RETRY_AFTER: Micros = Micros::from_secs(1);
 #[derive(Default)]
 pub(crate) struct IncomingSnapshot {
     pub receiver: Option<Box<SnapshotReceiver>>,
+    /// Whether a spool has failed since the last install, so that the next transfer should do without one.
+    pub has_spool_failed: bool,
 }
 
 impl IncomingSnapshot {
