@@ -92,7 +92,7 @@ impl<'a> AllowanceView<'a> {
         Some(Self { bytes_max, on_full, maxmemory, reservations })
     }
 
-    /// Returns `node`'s `--memory` setting at the time of its reservation, or `None` if it reserved no memory. The
+    /// Returns `node`'s memory limit at the time of its reservation, or `None` if it reserved no memory. The
     /// compact encoding rounds the value down by less than 0.4 %.
     pub fn node_memory_limit(&self, node: NodeId) -> Option<u64> {
         let name = short_node_id(node);
@@ -104,7 +104,7 @@ impl<'a> AllowanceView<'a> {
 }
 
 /// Appends an `Allowance` frame, which limits how large a log entry may make the state machine. `out` must end at a
-/// frame boundary. `members`: the nodes that have reserved that much memory, each with its `--memory`.
+/// frame boundary. `members`: the nodes that have reserved that much memory, each with its memory limit.
 pub fn encode_allowance(
     bytes_max: u64,
     on_full: OnMemoryFull,

@@ -84,7 +84,7 @@ pub struct MemoryOffer {
     pub bytes: u64,
     /// Whether the reserved memory covers the request, or more may follow.
     pub status: ReservationStatus,
-    /// The memory limit (`--memory`) of the member's node, in bytes.
+    /// The memory limit (`--memory`) of the member's node, in bytes. It is less while RAM is short.
     pub memory_limit: u64,
 }
 
