@@ -32,8 +32,8 @@ pub(crate) fn peak_with_children<T>(
         });
         let result = work()?;
         drop(running);
-        let sampled = sampler.join().expect("sampling does not panic");
-        Ok((result, sampled.max(counter(pid, "status", "VmHWM")?)))
+        let peak = sampler.join().expect("sampling does not panic");
+        Ok((result, peak.max(counter(pid, "status", "VmHWM")?)))
     })
 }
 

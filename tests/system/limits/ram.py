@@ -6,17 +6,19 @@ Prints each step's peak of resident memory. Needs root.
 
 import argparse
 import itertools
+import math
 import os
 import random
 import sys
 import time
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
+from json import JSONDecodeError
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
-from lab import Client, check, wait_for
+from lab import Client, check
 from memory import entering, limited, mebibytes
 from testbed import Cluster, Node
 
@@ -51,12 +53,15 @@ class Trial:
             self.write(self.keys[-PIPELINE:])
 
     def overwrite_until(self, is_done: Callable[[], object]) -> None:
-        def attempt() -> object:
-            for _ in range(20):
+        deadline = time.monotonic() + STEP_SECONDS_MAX
+        while time.monotonic() < deadline:
+            for _ in range(4):
                 self.write(self.random.sample(self.keys, PIPELINE))
-            return is_done()
-
-        wait_for("the step ends", attempt, STEP_SECONDS_MAX)
+            # A node that has just been started has no status yet.
+            with suppress(OSError, JSONDecodeError):
+                if is_done():
+                    return
+        raise SystemExit("the step does not end")
 
     def overwrite(self) -> None:
         for _ in range(3 * len(self.keys) // PIPELINE):
@@ -87,6 +92,7 @@ class Trial:
         for _ in range(3):
             self.overwrite_until(self.reaches(self.leader, "snapshot_index"))
         self.follower.start()
+        self.overwrite_until(lambda: next(self.follower.volume.rglob("*.spool.tmp"), None))
         self.await_follower()
 
     def await_follower(self) -> None:
@@ -96,11 +102,12 @@ class Trial:
     def reaches(self, node: Node, field: str) -> Callable[[], bool]:
         """Whether that index of the node has reached what is committed now."""
         target = index(self.leader, "commit_index")
+        check(target > 0, "the leader reports no index")
         return lambda: index(node, field) >= target
 
 
 def index(node: Node, field: str) -> int:
-    return next((int(it[field]) for it in node.replicas() if it["group"] == "g1"), 0)
+    return next((int(it[field]) for it in node.replicas() if it["group"] == 1), 0)
 
 
 def measure(cluster: Cluster, memory_mib: int) -> None:
@@ -133,7 +140,7 @@ def main() -> None:
     parser.add_argument("--cores", type=int, default=1)
     parser.add_argument("--factor", type=float, default=RAM_FACTOR, help="to try another rule")
     options = parser.parse_args()
-    limit = round(options.factor * options.memory) + MIB_PER_CORE * options.cores
+    limit = math.ceil(options.factor * options.memory) + MIB_PER_CORE * options.cores
     print(f"`--memory {options.memory}MiB` in cgroups of {limit} MiB\n")
     with ExitStack() as stack:
         cgroups = [stack.enter_context(limited(limit)) for _ in range(3)]
