@@ -118,7 +118,7 @@ fn reads_and_deletes_work_in_order_when_memory_is_full() {
 fn a_refusal_names_a_node_while_it_lacks_ram() {
     let (mut env, client) = harness_with_key();
     env.cluster.memory_full = true;
-    env.gateway.set_node_lacking_ram(Some(sunstar_base::NodeId(2)));
+    env.gateway.set_node_lacking_ram(Some(NodeId(2)));
     let replies = env.send(client, "INCR k\r\nGET k\r\n");
     assert!(replies.starts_with(&format!("{} Node n2 is near", OOM.trim_end())), "{replies}");
     assert!(replies.ends_with("delete keys.\r\n$1\r\n0\r\n"), "{replies}");
