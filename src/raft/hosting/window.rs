@@ -47,7 +47,7 @@ pub struct Window {
     restarted_at: Time,
     /// Whether the peer is distant, and no message has met a queue or been lost yet.
     is_opening: bool,
-    acknowledged_at: Time,
+    acknowledged_at: Option<Time>,
 }
 
 impl Window {
@@ -64,7 +64,7 @@ impl Window {
             narrow_since: None,
             restarted_at: Time(0),
             is_opening: true,
-            acknowledged_at: Time(0),
+            acknowledged_at: None,
         }
     }
 
@@ -142,7 +142,7 @@ impl Window {
         self.is_opening &= tolerance >= JITTER.0 && delay.0 <= self.round_trip.0 + tolerance;
         // A lone message meets no queue even on a slow link.
         let is_in_burst =
-            now.since(std::mem::replace(&mut self.acknowledged_at, now)).0 <= tolerance;
+            self.acknowledged_at.replace(now).is_some_and(|last| now.since(last).0 <= tolerance);
         if self.is_opening && is_in_burst { OPENING_FACTOR } else { 2 }
     }
 
