@@ -20,7 +20,7 @@ const SAMPLE_TXN_STEP_PARAMS: StepParams = StepParams {
     timestamp_age_ms: 8,
     is_timestamp_confirmed: false,
     allows_stale_read: false,
-    yields_to_waiters: true,
+    yields_to_waiters: false,
     validity: ValidityWindow { locked_at: 9, key_expiry: 10, needs_exact_time: true },
 };
 const HEADER: StepHeader = StepHeader {
@@ -141,6 +141,14 @@ fn encoding_of_logged_transaction_steps_is_stable() {
         let parsed = LockOp::parse(name.as_bytes()).map(|verb| verb as usize);
         assert_eq!(parsed, Some(number), "{name}");
     }
+}
+
+#[test]
+fn yielding_is_the_flag_16() {
+    let params = StepParams { yields_to_waiters: true, ..SAMPLE_TXN_STEP_PARAMS };
+    let mut bytes = Vec::new();
+    params.write(&mut bytes);
+    assert_eq!((bytes[24], StepParams::read(&mut &bytes[..])), (5 + 16, Some(params)));
 }
 
 #[test]
