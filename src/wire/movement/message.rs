@@ -66,7 +66,7 @@ pub enum Message<'a> {
         /// Whether the destination still awaits the pieces in flight. Otherwise they are to be sent again.
         continues: bool,
     },
-    /// Informs the destination group that the slot is queued for migration. An `Offer` follows when it is ready.
+    /// Informs the destination group that the slot waits. An `Offer` follows its turn, and a piece the end of a lock.
     SlotQueued {
         /// The shard map epoch of the migration.
         epoch: u64,

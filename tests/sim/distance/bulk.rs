@@ -230,3 +230,25 @@ fn the_moves_of_a_core_share_a_bound_on_memory_at_960_groups() {
     // A core has 32 MiB of the memory, and an eighth of that for windows. Shares follow a new move a round trip late.
     assert!((2 << 20..6 << 20).contains(&peak));
 }
+
+#[test]
+fn a_slot_that_waits_for_a_lock_is_not_requested_again() {
+    // A small slot waits before its first piece, and a large one before its last.
+    for bytes in [0, MB] {
+        let mut bench = Testbench::new(1, spec(3));
+        let tag = fill(&mut bench, SOURCE, bytes);
+        let client = bench.connect(NodeId(3));
+        let transaction = ["SWAPDB", "1", "2"];
+        bench.call(client, &transaction);
+        // The gateway dies while its transaction holds all slots.
+        bench.set_round_trip(SENDER, NodeId(3), ROUND_TRIP);
+        bench.send(client, &[&transaction]);
+        bench.run_for(Micros::from_millis(330));
+        bench.world.kill(NodeId(3));
+        RetryCounts::take();
+        bench.begin_move(&tag, DESTINATION);
+        let took = bench.run_until("the move", |bench| has_moved(bench, &tag));
+        assert!(took > Micros::from_secs(2), "the lock's lease ended after {took:?}");
+        assert_eq!(RetryCounts::take().repeats[Repeat::Move as usize], 0);
+    }
+}

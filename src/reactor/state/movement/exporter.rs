@@ -400,10 +400,14 @@ impl SlotExporter {
             match export.begin_copy_round(view, slot, window.bytes()) {
                 None => export.awaits_round = false,
                 Some(Prerequisite::Freeze(bytes)) => {
-                    (export.freezing_bytes, export.freeze_asked_at) = (Some(bytes), now);
                     if !was_freezing {
                         export.advanced_at = now;
+                    } else if export.freeze_asked_at == export.advanced_at {
+                        // A lock has prevented the first freeze, and silence would be taken for a loss. This is said only
+                        // once, so that the destination turns to other slots if the lock stays.
+                        effects.send(group, &Message::SlotQueued { epoch, slot });
                     }
+                    (export.freezing_bytes, export.freeze_asked_at) = (Some(bytes), now);
                     export.throttle.release();
                     effects.propose(&Order::Freeze { epoch, slot });
                 }
@@ -467,7 +471,8 @@ impl SlotExporter {
     /// Whether the group `destination` is fetching `slot` or is queued for it, so that it needs no offer.
     pub(super) fn is_slot_requested_by(&self, destination: GroupId, slot: Slot, now: Time) -> bool {
         let is_active = |it: &OutgoingSlotExport| {
-            it.destination == destination && now < it.last_requested_at + EXPORT_IDLE_AFTER
+            it.destination == destination
+                && (it.freezing_bytes.is_some() || now < it.last_requested_at + EXPORT_IDLE_AFTER)
         };
         self.exports.get(&slot).is_some_and(is_active)
             || self.queue.contains(destination, slot, now)

@@ -42,7 +42,7 @@ pub(super) struct IncomingSlotFetch {
     pub asked_at: Time,
     /// Since when the piece has been overdue.
     overdue_at: Option<Time>,
-    /// Whether the source group has reported that the slot is in its export queue.
+    /// Whether the source group has reported that the slot waits there.
     is_queued_at_source: bool,
     /// How often the piece was requested.
     tries: u32,
@@ -107,10 +107,9 @@ impl IncomingSlotFetch {
         self.overdue_at.is_some_and(|at| now >= at + OVERDUE_FETCH_TIMEOUT)
     }
 
-    /// Records that the source group has queued the request for the first piece.
+    /// Records that the source group has the last request, which waits for its turn or for a lock.
     pub(super) fn mark_queued(&mut self) {
-        if self.unapplied.is_empty() && self.requested_piece.is_some_and(|(_, number)| number == 0)
-        {
+        if self.unapplied.is_empty() && self.requested_piece.is_some() {
             (self.is_queued_at_source, self.overdue_at) = (true, None);
         }
     }
