@@ -129,6 +129,11 @@ impl LargeCollection {
         self.lazy_free_handle.discard(&mut self.secondary_index);
     }
 
+    /// Whether only the first chunks of a long element have arrived.
+    pub(crate) const fn has_partial_item(&self) -> bool {
+        self.partial_item.is_some()
+    }
+
     /// The sum of the elements' hashes.
     #[inline]
     pub(crate) fn hash(&self) -> u64 {

@@ -222,7 +222,7 @@ impl KeyCursor<'_> {
             }
             self.change_entry_and_totals(|entry, hash| (before, summarize_entry(entry, hash)));
         }
-        if is_empty {
+        if is_empty && !self.entry().is_some_and(|entry| self.tables.is_loading_item(entry)) {
             self.remove();
         }
     }

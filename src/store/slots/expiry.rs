@@ -3,7 +3,7 @@
 use sunstar_base::Slot;
 
 use super::tables::SlotTables;
-use crate::collection::Collection;
+use crate::collection::{Collection, LargeCollection};
 use crate::indexes::{KeyLock, LockKind, LockMode};
 use crate::table::{Entry, ExpirySortKey, Location, Name};
 
@@ -163,6 +163,12 @@ impl SlotTables {
         deadlines.filter(|&(_, slot)| self.is_slot_owned_and_unlocked(slot))
     }
 
+    /// Whether a restore is between two chunks of one of the entry's elements, which would be lost with the key.
+    pub(super) fn is_loading_item(&self, entry: &Entry) -> bool {
+        entry.as_large_collection().is_some_and(LargeCollection::has_partial_item)
+            && self.log_context.rules.keeps_partly_loaded_fields()
+    }
+
     /// Removes the expired keys with the deadline and name hash in `row`. If only some fields of a hash have expired,
     /// removes up to `fields_max` of them and returns the count.
     fn remove_by_expiry_key(&mut self, slot: Slot, row: ExpirySortKey, fields_max: usize) -> usize {
@@ -170,8 +176,10 @@ impl SlotTables {
         while let Some(entry) =
             self.table(slot).and_then(|table| table.find_by_deadline(name_hash, due))
         {
-            let (Name { key, is_internal, database }, is_gone) =
-                (entry.name(), self.is_expired(slot, entry));
+            let end =
+                if self.is_loading_item(entry) { entry.expiry() } else { entry.effective_expiry() };
+            let is_gone = end != 0 && self.deadline_has_passed(slot, end);
+            let Name { key, is_internal, database } = entry.name();
             let key = key.to_vec();
             let mut cursor = self.raw_cursor(slot, Name { key: &key, is_internal, database });
             if !is_gone {

@@ -162,3 +162,21 @@ fn a_call_that_is_undone_leaves_the_deadlines_as_they_were() {
     host.assert_replies("HLEN {t}h => :2");
     assert_eq!(host.machine.next_expiry(), Some(3_000));
 }
+
+#[test]
+fn restore_keeps_a_long_field_while_the_fields_before_it_expire() {
+    for (version, length) in [(ClusterVersion::SEVENTH, 0), (ClusterVersion::NEWEST, 500_000)] {
+        let mut source = host_with_expiring_fields(200);
+        source.assert_replies("HDEL {t}h lasting late => :2");
+        source.call(&["HSET", "{t}h", "long", &"v".repeat(500_000)]);
+        source.send("HPEXPIREAT {t}h 9000 FIELDS 1 long");
+        let mut target = TestHost::at_version(version);
+        target.now_ms = 2_500;
+        let mut pieces = source.machine.backup_view().slot_pieces(slot(), None);
+        while let Some(piece) = pieces.next_piece(100_000) {
+            assert!(target.load_piece(&piece).starts_with("*3"));
+            target = target.clone_via_snapshot();
+        }
+        target.assert_replies(&format!("HSTRLEN {{t}}h long => :{length}"));
+    }
+}
