@@ -110,7 +110,7 @@ impl Replica {
                 .as_ref()
                 .is_some_and(|it| !it.is_held_by(&self.machine, time))
             {
-                self.requests.reads.retry(round);
+                self.requests.reads.add_to_next_round(round);
                 // This turn's read round has already started. An empty round earns the replica another turn.
                 self.requests.reads.put_back(ReadRound::default());
                 return true;

@@ -181,3 +181,20 @@ fn large_values_among_many_small_ones_keep_their_places() {
         assert_bulk(&bench.call(client, &["ECHO", "end"]).0, "end");
     }
 }
+
+#[test]
+fn a_long_read_follows_its_slot_without_a_pause() {
+    let mut bench = Testbench::new(1, ClusterSpec::for_measuring(2));
+    let (key, value) = (bench.tag_in(GroupId(1)), value_of(4 * MIB));
+    let writer = bench.connect(LEADER);
+    bench.call(writer, &["SET", &key, &value]);
+    for node in [LEADER, FOLLOWER] {
+        bench.set_round_trip(node, NodeId(3), ROUND_TRIP);
+    }
+    let client = warm_client(&mut bench, NodeId(3));
+    RetryCounts::take();
+    bench.send(client, &[&["GET", &key]]);
+    bench.begin_move(&key, GroupId(2));
+    assert_bulk(&bench.await_reply(client).0, &value);
+    assert_eq!(RetryCounts::take().repeats[Repeat::Request as usize], 0);
+}

@@ -452,6 +452,12 @@ impl Core {
             let reply = CallReply { bytes, integer_result, evidence, is_piecewise: true };
             Some(TransferOutcome::Replied(reply))
         } else if transfer.call.reads && step.value == GONE {
+            if step.evidence.place.group != evidence.place.group {
+                // The slot has moved, and the reply has stayed behind. The read follows at once, as after a redirect.
+                transfer.phase = TransferPhase::BackingOff(self.shared.now);
+                self.shared.schedule_wakeup(self.shared.now);
+                return None;
+            }
             // The channel has switched away from the replica that stored the reply, or that has freed it. Repeat the read.
             transfer.holds_back_last_piece = true;
             self.retry_read(transfer, Rejection::TimedOut)

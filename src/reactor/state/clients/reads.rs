@@ -162,6 +162,11 @@ impl PendingReads {
     /// reply.
     pub(crate) fn retry(&mut self, round: ReadRound) {
         Repeat::Request.count();
+        self.add_to_next_round(round);
+    }
+
+    /// Makes the reads of `round` wait for the next read index.
+    pub(crate) fn add_to_next_round(&mut self, round: ReadRound) {
         self.frame_bytes += round.request_frames.len();
         self.next_round.request_frames.extend_from_slice(&round.request_frames);
         self.next_round.waiters.extend(round.waiters);
