@@ -141,7 +141,7 @@ fn a_read_waits_for_the_log_only_if_it_meets_a_due_field() {
 fn dump_stores_field_deadlines_as_wall_clock_times() {
     let (mut source, mut target) = (host_with_expiring_fields(3), TestHost::new());
     source.machine.set_wall_clock_offset(7_000_000);
-    target.machine.set_wall_clock_offset(8_500_000);
+    target.machine.set_wall_clock_offset(8_3_000_000);
     let restore = [&b"RESTORE"[..], b"{t}h", b"0", &source.dump("{t}h")];
     assert_eq!(target.call(&restore), "+OK");
     target.assert_replies("HPEXPIRETIME {t}h FIELDS 3 0 late lasting => *3 :-2 :10000 :-1");
@@ -165,10 +165,10 @@ fn a_call_that_is_undone_leaves_the_deadlines_as_they_were() {
 
 #[test]
 fn restore_keeps_a_long_field_while_the_fields_before_it_expire() {
-    for (version, length) in [(ClusterVersion::SEVENTH, 0), (ClusterVersion::NEWEST, 500_000)] {
+    for (version, length) in [(ClusterVersion::SEVENTH, 0), (ClusterVersion::NEWEST, 3_000_000)] {
         let mut source = host_with_expiring_fields(200);
         source.assert_replies("HDEL {t}h lasting late => :2");
-        source.call(&["HSET", "{t}h", "long", &"v".repeat(500_000)]);
+        source.call(&["HSET", "{t}h", "long", &"v".repeat(3_000_000)]);
         source.send("HPEXPIREAT {t}h 9000 FIELDS 1 long");
         let mut target = TestHost::at_version(version);
         target.now_ms = 2_500;
