@@ -163,7 +163,8 @@ impl CompactEntry {
         }
     }
 
-    #[inline]
+    #[expect(clippy::inline_always, reason = "a `SET` calls it several times on one entry")]
+    #[inline(always)]
     pub(crate) fn key(&self) -> &[u8] {
         match self {
             Self::Inline { key, bytes, .. } => &bytes[..usize::from(*key)],
@@ -174,7 +175,8 @@ impl CompactEntry {
         }
     }
 
-    #[inline]
+    #[expect(clippy::inline_always, reason = "a `SET` calls it several times on one entry")]
+    #[inline(always)]
     pub(crate) fn content(&self) -> &[u8] {
         match self {
             Self::Inline { key, end, bytes, .. } => &bytes[usize::from(*key)..usize::from(*end)],
