@@ -9,8 +9,6 @@ use sunstar_wire::pubsub::{Batch, BatchId, KeyspaceEventsConfig, Packet, PubSubR
 
 use super::stream::{QueuedBatch, RESEND_AFTER, SendQueue};
 
-/// The approximate limit on Pub/Sub bytes in flight to another node. Raft messages may queue behind them.
-pub(super) const REMOTE_WINDOW_BYTES: usize = 256 << 10;
 /// The approximate limit on Pub/Sub bytes in flight to another core of this node or to the gateway.
 const LOCAL_WINDOW_BYTES: usize = 1 << 20;
 
@@ -127,9 +125,9 @@ impl Broker {
             }
             (Packet::Ack(id, _), _) if id.run_id != self.run_id => {}
             (Packet::Ack(id, answers), Endpoint::Peer(peer)) => {
-                self.handle_ack(self.endpoint_of(peer.node), id.number, answers);
+                self.handle_ack(now, self.endpoint_of(peer.node), id.number, answers);
             }
-            (Packet::Ack(id, answers), _) => self.handle_ack(from, id.number, answers),
+            (Packet::Ack(id, answers), _) => self.handle_ack(now, from, id.number, answers),
         }
     }
 
@@ -157,13 +155,12 @@ impl Broker {
             {
                 released.append(&mut stream.mark_stalled(now));
             }
+            let window_bytes = stream.remote_window_bytes();
             let mut start =
                 |size| stream.start_batch(now, self.last_job_or_batch_id, size, self.events_config);
             let sent = match remote {
                 None => start(LOCAL_WINDOW_BYTES),
-                Some(NodeStatus::Up) => {
-                    start(REMOTE_WINDOW_BYTES).or_else(|| stream.resend_if_due(now))
-                }
+                Some(NodeStatus::Up) => start(window_bytes).or_else(|| stream.resend_if_due(now)),
                 Some(NodeStatus::Down) => None,
                 Some(NodeStatus::Removed) => return false,
             };
@@ -230,11 +227,17 @@ impl Broker {
         self.flush_at = Some(now);
     }
 
-    fn handle_ack(&mut self, endpoint: Endpoint, number: u64, answers: Vec<PubSubReply>) {
+    fn handle_ack(
+        &mut self,
+        now: Time,
+        endpoint: Endpoint,
+        number: u64,
+        answers: Vec<PubSubReply>,
+    ) {
         let ended = self
             .send_queues
             .get_mut(&endpoint)
-            .and_then(|stream| stream.acknowledge(number, &answers));
+            .and_then(|stream| stream.acknowledge(now, number, &answers));
         let Some((batches, skipped)) = ended else { return };
         let mut answers = answers.into_iter().skip(skipped);
         for queued in batches {

@@ -1,14 +1,16 @@
 //! One core's queue of Pub/Sub requests for one destination. One batch is in flight at a time, which keeps them in
-//! order and leaves the rest of a link to Raft.
+//! order. Batches for another node grow while they hardly delay the Raft messages behind them.
 //!
 //! A long message is announced, and then cut into one piece for each batch. Only gateways put the pieces together, so
 //! a core without subscribers holds none of it, and a destination without any is not sent it.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 
 use sunstar_base::limits::LONG_VALUE_MAX;
 use sunstar_base::{Micros, Time};
+use sunstar_raft::hosting::Window;
 use sunstar_wire::pubsub::{Batch, BatchId, KeyspaceEventsConfig, PubSubReply, Request};
 use sunstar_wire::retries::{Repeat, Timeout};
 
@@ -18,6 +20,9 @@ pub(super) const QUEUED_BYTES_MAX: usize = 32 << 20;
 const LONG_MESSAGE_QUEUE_BYTES_MAX: usize = LONG_VALUE_MAX + QUEUED_BYTES_MAX;
 /// The approximate memory overhead of a queued Pub/Sub batch, in bytes.
 const QUEUED_BATCH_OVERHEAD: usize = 128;
+
+/// The bounds of the approximate size of a full batch for another node.
+pub(super) const REMOTE_WINDOW_BYTES: RangeInclusive<u64> = 256 << 10..=2 << 20;
 
 /// The pause before a batch is first sent again. It then doubles, up to [`ACK_TIMEOUT`].
 pub(super) const RESEND_AFTER: Micros = Micros::from_millis(100);
@@ -49,6 +54,8 @@ pub(super) struct SendQueue {
     /// If a long message with subscribers is first in the queue: the number of its bytes that are acknowledged.
     long_message_acked_bytes: Option<usize>,
     in_flight: Option<InFlightBatch>,
+    /// The size of the next batch for another node, once one has been full.
+    window: Option<Window>,
     /// When the last dropped Pub/Sub request had been queued. Cleared once the destination acknowledges the loss.
     newest_dropped_at: Option<Time>,
     /// Whether the destination is unresponsive, so that no publisher waits for it.
@@ -106,6 +113,11 @@ impl SendQueue {
         is_awaited
     }
 
+    pub(super) fn remote_window_bytes(&self) -> usize {
+        let bytes = self.window.as_ref().map_or(*REMOTE_WINDOW_BYTES.start(), Window::bytes);
+        usize::try_from(bytes).expect("it is within its bounds")
+    }
+
     /// Puts about `size` bytes in flight as batch `number`, unless one is in flight or there is nothing to send.
     pub(super) fn start_batch(
         &mut self,
@@ -158,10 +170,17 @@ impl SendQueue {
     /// their responses in `answers`.
     pub(super) fn acknowledge(
         &mut self,
+        now: Time,
         number: u64,
         answers: &[PubSubReply],
     ) -> Option<(Vec<QueuedBatch>, usize)> {
         let in_flight = self.in_flight.take_if(|in_flight| in_flight.number == number)?;
+        let (bytes, full) = (in_flight.batch.size() as u64, *REMOTE_WINDOW_BYTES.start());
+        if bytes >= full {
+            // The window keeps a round trip below its timeout, so growing causes no repeat.
+            let new = || Window::new(REMOTE_WINDOW_BYTES, LINK_SETUP_TIME).yielding_above(full);
+            self.window.get_or_insert_with(new).acknowledged(now, in_flight.started_at, bytes);
+        }
         self.newest_dropped_at.take_if(|at| in_flight.newest_dropped_at == Some(*at));
         self.is_stalled = false;
         let has_subscribers = answers.len() == in_flight.batch.count()

@@ -6,8 +6,8 @@ use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::{CoreId, Micros, NodeId, PeerCore, Time};
 use sunstar_wire::pubsub::{KeyspaceEventsConfig, Kind, Packet, PubSubReply, Request};
 
-use super::broker::{Broker, Endpoint, NodeStatus, REMOTE_WINDOW_BYTES};
-use super::stream::{ACK_TIMEOUT, QUEUED_BYTES_MAX, UNREACHABLE_QUEUE_TTL};
+use super::broker::{Broker, Endpoint, NodeStatus};
+use super::stream::{ACK_TIMEOUT, QUEUED_BYTES_MAX, REMOTE_WINDOW_BYTES, UNREACHABLE_QUEUE_TTL};
 
 const TIME_STEP: Micros = Micros::from_millis(10);
 const SHORT_WAIT: Micros = Micros::from_millis(200);
@@ -122,7 +122,10 @@ impl Network {
             }
             Endpoint::Peer(to) if to.node.0 == 3 && self.partitioned_node_status.is_some() => {}
             Endpoint::Peer(to) => {
-                assert!(packet.encode().len() < 2 * REMOTE_WINDOW_BYTES);
+                assert!(
+                    (packet.encode().len() as u64)
+                        < REMOTE_WINDOW_BYTES.start() + REMOTE_WINDOW_BYTES.end()
+                );
                 let smp = u16::try_from(to.node.0).unwrap();
                 for _ in 0..self.faults.as_mut().map_or(1, |random| random.u8(0..=3)) {
                     let delay =
@@ -251,7 +254,7 @@ fn a_long_message_goes_on_after_a_short_outage_and_is_reported_lost_after_a_long
     for (outage, is_lost) in [(ACK_TIMEOUT, false), (UNREACHABLE_QUEUE_TTL, true)] {
         let (mut network, message) = (Network::new(), long_message());
         network.submit(peer(1, 0), Some(0), Request::Publish(Kind::Channel, b"long", &message));
-        network.run_for(SHORT_WAIT);
+        network.run_for(Micros(SHORT_WAIT.0 * 3 / 4));
         let partial_len = network.received_pieces[&peer(3, 1)].len();
         assert!((1..message.len() / 2).contains(&partial_len), "{partial_len}");
         network.partitioned_node_status = Some(NodeStatus::Down);

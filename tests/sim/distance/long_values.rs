@@ -198,3 +198,14 @@ fn a_long_read_follows_its_slot_without_a_pause() {
     assert_bulk(&bench.await_reply(client).0, &value);
     assert_eq!(RetryCounts::take().repeats[Repeat::Request as usize], 0);
 }
+
+#[test]
+fn a_long_message_reaches_a_distant_subscriber_in_few_round_trips() {
+    let mut bench = distant(ClusterSpec::for_measuring(1));
+    let (publisher, subscriber) = (bench.connect(LEADER), bench.connect(FOLLOWER));
+    bench.call(subscriber, &["SUBSCRIBE", "news"]);
+    bench.call(publisher, &["PUBLISH", "news", "short"]);
+    let (reply, took) = bench.call(publisher, &["PUBLISH", "news", &value_of(7 * MIB)]);
+    assert_eq!(reply, Reply::Integer(1));
+    assert_round_trips("PUBLISH", took, 7);
+}
