@@ -141,7 +141,7 @@ fn a_read_waits_for_the_log_only_if_it_meets_a_due_field() {
 fn dump_stores_field_deadlines_as_wall_clock_times() {
     let (mut source, mut target) = (host_with_expiring_fields(3), TestHost::new());
     source.machine.set_wall_clock_offset(7_000_000);
-    target.machine.set_wall_clock_offset(8_3_000_000);
+    target.machine.set_wall_clock_offset(8_500_000);
     let restore = [&b"RESTORE"[..], b"{t}h", b"0", &source.dump("{t}h")];
     assert_eq!(target.call(&restore), "+OK");
     target.assert_replies("HPEXPIRETIME {t}h FIELDS 3 0 late lasting => *3 :-2 :10000 :-1");
