@@ -324,6 +324,10 @@ rules! {
             yields_ranges_to_waiters,
             /// Whether a hash outlives its last field while a restore has loaded only a part of the next one.
             keeps_partly_loaded_fields,
+            /// Whether a slot can keep feeds, the histories of the changes to keys with some prefix.
+            has_feeds,
+            /// Whether a backup schedule can demand encryption, which older releases would ignore.
+            encrypts_scheduled_backups,
         }
     }
 }
