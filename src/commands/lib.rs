@@ -35,8 +35,8 @@ pub use category::{Categories, Risk};
 pub use command::{BehaviorInScripts, ChannelArgs, Command, CommandTip};
 pub use event::{EventLabel, KeyspaceEventRule};
 pub use families::{
-    BitmapCommand, CallCommand, ClusterCommand, ConnectionCommand, GenericCommand, GeoCommand,
-    HashCommand, HyperLogLogCommand, Id, KeyspaceCommand, ListCommand, PubSubCommand,
+    BitmapCommand, CallCommand, ClusterCommand, ConnectionCommand, FeedCommand, GenericCommand,
+    GeoCommand, HashCommand, HyperLogLogCommand, Id, KeyspaceCommand, ListCommand, PubSubCommand,
     ScriptingCommand, ServerCommand, SetCommand, SortedSetCommand, StreamCommand, StringCommand,
     TransactionCommand,
 };

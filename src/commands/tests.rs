@@ -50,7 +50,8 @@ fn a_command_on_keys_either_reads_or_writes_and_has_events_if_it_writes() {
         // These commands' handlers record their keyspace events themselves.
         let is_own = matches!(row.id, Id::XACK | Id::XACKDEL | Id::XAUTOCLAIM | Id::XCLAIM)
             || matches!(row.id, Id::XDELEX | Id::XNACK | Id::XREADGROUP);
-        assert_eq!(is_silent, is_own || row.is_read() || row.id == Id::PFDEBUG, "{row:?}");
+        let changes_no_key = row.is_read() || matches!(row.id, Id::PFDEBUG | Id::Feed(_));
+        assert_eq!(is_silent, is_own || changes_no_key, "{row:?}");
     }
 }
 

@@ -17,7 +17,7 @@ mod values;
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
-use sunstar_commands::{BehaviorInScripts, Command};
+use sunstar_commands::{BehaviorInScripts, Command, Id};
 
 pub use self::fixture::Fixture;
 use self::values::FIRST_KEY_PLACEHOLDER;
@@ -40,11 +40,12 @@ pub struct GeneratedCommand {
 }
 
 /// Iterates over the client commands that groups execute, including those that they execute only in scripts.
+/// `FEED` is left out: it takes prefixes and cursors instead of keys, and runs in no transaction.
 pub fn state_machine_commands() -> impl Iterator<Item = &'static Command> + Clone {
     Command::all_with_subcommands().filter(|row| {
         use BehaviorInScripts::{Allowed, ReplacedByCommand};
         let runs = matches!(row.container().in_scripts, Allowed | ReplacedByCommand(_));
-        row.id.is_keyed() && !row.keys.is_empty()
+        row.id.is_keyed() && !row.keys.is_empty() && !matches!(row.id, Id::Feed(_))
             || runs && if row.is_subcommand() { !row.keys.is_empty() } else { !row.is_container() }
     })
 }

@@ -14,6 +14,7 @@
 //! | Change a key | [`SlotTables::live_key_cursor`](slots::SlotTables::live_key_cursor), which gives a [`KeyCursor`](slots::KeyCursor) |
 //! | Undo changes | [`SlotTables::begin_journal`](slots::SlotTables::begin_journal), then `commit_journal` or `undo_journal` |
 //! | Learn what has changed | [`effects`] |
+//! | Read a feed | [`SlotTables::feed_history`](slots::SlotTables::feed_history) |
 //! | Take a snapshot | [`SlotTables::snapshot_pages`](slots::SlotTables::snapshot_pages) |
 //! | Move or back up a slot | [`transfer`] |
 //! | Defragment memory | [`relocation`] |

@@ -67,6 +67,7 @@ mod bitmaps;
 mod calls;
 mod cluster;
 mod connection;
+mod feeds;
 mod generic;
 mod geo;
 mod hashes;
@@ -115,6 +116,7 @@ macro_rules! families {
 
 families! {
     Bitmap(bitmaps::BitmapCommand)
+    Feed(feeds::FeedCommand)
     Generic(generic::GenericCommand)
     Geo(geo::GeoCommand)
     Hash(hashes::HashCommand)

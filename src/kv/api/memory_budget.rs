@@ -208,6 +208,16 @@ impl MemoryBudget {
         self.is_last_attempt.then(|| self.table_bytes_max().saturating_sub(tables))
     }
 
+    /// Returns the size to which the histories of feeds may grow the tables. They leave half of the reserve to commands.
+    pub(crate) const fn feed_bytes_max(&self) -> u64 {
+        // An entry that was proposed without an allowance has one of 0, which says nothing about free memory.
+        if self.bytes_max == 0 {
+            return u64::MAX;
+        }
+        let with_reserve = self.bytes_max.saturating_add(self.bookkeeping_reserve_bytes / 2);
+        with_reserve.saturating_sub(self.overhead_bytes)
+    }
+
     /// Returns a threshold for skipping the exact memory check. A native-protocol command certainly fits if the size of
     /// the key tables plus twice its own size is below it.
     pub(crate) const fn skip_check_below_bytes(bytes_max: u64, others: u64) -> u64 {

@@ -39,6 +39,8 @@ impl Keyspace<'_> {
             | Id::CALL_SCANSLOT
             | Id::CALL_SCANSLOTS
             | Id::CALL_SLOTHASH => self.check_lock(KeyLock::of_whole_slot(self.slot, mode)),
+            // A transaction that was prepared before the feed has locked only its keys, which would not keep its place.
+            Id::FEED_CREATE => self.check_lock(KeyLock::of_whole_slot(self.slot_of(args[2]), mode)),
             Id::CALL_SWAPSLOTS => self.check_lock(KeyLock::of_all_slots(mode)),
             // The check continues after a conflict, so that the command waits for all its keys at once.
             _ => {
@@ -65,6 +67,14 @@ impl Keyspace<'_> {
             self.lock_state.nearest_expiries.update(|(last, next)| {
                 (last.max(passed.unwrap_or(0)), next.min(upcoming.unwrap_or(u64::MAX)))
             });
+        }
+        // The client of a transaction is answered before this slot runs its writes. Its next write, to any key of the
+        // feed, must not enter the feed first.
+        if self.lock_state.lock_behavior == LockBehavior::WaitAndLockKeys
+            && mode == LockMode::Exclusive
+            && tables.is_in_feed(slot, key)
+        {
+            return self.check_lock(KeyLock::of_whole_slot(slot, mode));
         }
         self.check_lock(required_lock(tables, at, name, mode))
     }

@@ -1,9 +1,11 @@
 //! The wait condition that a blocking command returns when it finds no element. `commands/blocking` does the waiting.
 
+use sunstar_base::limits::DATABASES;
 use sunstar_base::{SLOT_COUNT, Slot};
 use sunstar_rdb::StreamId;
 use sunstar_store::collection::Kind;
 use sunstar_store::encoding::content_hash;
+use sunstar_store::indexes::FeedId;
 
 /// Which attempt at running a blocking command this is, which determines whether the command may wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,4 +38,9 @@ impl WaitCondition {
 pub(crate) fn queue_id_of(kind: Kind, database: u8, key: &[u8]) -> u64 {
     let hash = content_hash::of_bytes(kind as u64, key).wrapping_add(database.into());
     hash.wrapping_mul(SLOT_COUNT.into()) | u64::from(Slot::of_key(key).number())
+}
+
+/// Returns the ID of the queue of a feed's readers. It has a database that no key has, since the prefix may be a key too.
+pub(crate) fn feed_queue_id(feed: &FeedId) -> u64 {
+    queue_id_of(Kind::Stream, DATABASES + feed.database, &feed.prefix)
 }

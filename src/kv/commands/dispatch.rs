@@ -8,7 +8,7 @@ use super::cross::{all_slots, split};
 use super::keyspace::slots;
 use super::scripts::{self, builtins, registry};
 use super::transactions::{exec, once, watch};
-use super::{bitmaps, geo, hyperloglog, keys, load_backup, notifications, streams, strings};
+use super::{bitmaps, feeds, geo, hyperloglog, keys, load_backup, notifications, streams, strings};
 use crate::calls::failure::wrong_arity;
 use crate::calls::{Args, Handler, Keyspace, Outcome, Reply, work};
 
@@ -75,6 +75,7 @@ const fn handler(id: Id) -> Handler {
     match id {
         Id::SORT | Id::SORT_RO => split::sort,
         Id::Bitmap(id) => bitmaps::handler(id),
+        Id::Feed(id) => feeds::handler(id),
         Id::Generic(id) => keys::handler(id),
         Id::Geo(id) => geo::handler(id),
         Id::Hash(id) => hashes::handler(id),

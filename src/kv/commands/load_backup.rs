@@ -3,9 +3,10 @@
 //! Both check their own arity, because before cluster version 3 they must fail exactly as unknown commands do.
 
 use sunstar_store::collection::ValueFormat;
-use sunstar_store::indexes::{DATABASE_MAP_RECORD, DatabaseMap};
+use sunstar_store::indexes::{DATABASE_MAP_RECORD, DatabaseMap, FeedId};
 use sunstar_store::transfer::{EntryChange, SlotPiece, format_version};
 
+use super::feeds;
 use super::scripts::registry;
 use super::transactions::once;
 use crate::calls::failure::{
@@ -28,6 +29,7 @@ pub(super) fn load_slot(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
         rules if !rules.loads_piece_format_4() => Some((2..=3, "2 and 3")),
         rules if !rules.loads_piece_format_5() => Some((2..=4, "2 to 4")),
         rules if !rules.loads_piece_format_6() => Some((2..=5, "2 to 5")),
+        rules if !rules.has_feeds() => Some((2..=6, "2 to 6")),
         _ => None,
     };
     if let Some((format, (range, formats))) = format_version(args[2]).zip(formats)
@@ -39,7 +41,7 @@ pub(super) fn load_slot(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
     let piece = SlotPiece::parse(args[2])
         .map_err(|error| owned_error(format!("ERR bad piece: {error}")))?;
     let slot = space.slot;
-    if piece.header.slot != slot || !piece.entry_changes().all(is_valid_entry) {
+    if piece.header.slot != slot || !piece.entry_changes().all(|it| is_valid_entry(space, it)) {
         return Err(static_error(
             "ERR bad piece: it must hold only keys and ONCE records of this slot",
         ));
@@ -73,11 +75,13 @@ fn check_version_and_arity(space: &Keyspace<'_>, args: &[&[u8]], arity: usize) -
 }
 
 /// Validates a key or internal record from a backup. Commands assume that internal records are well-formed.
-fn is_valid_entry(change: EntryChange<'_>) -> bool {
+fn is_valid_entry(space: &Keyspace<'_>, change: EntryChange<'_>) -> bool {
     let EntryChange::Put { name, format, value, .. } = change else { return false };
     let is_string = format == ValueFormat::String;
     if name == DATABASE_MAP_RECORD {
         is_string && DatabaseMap::decode(value).is_some()
+    } else if let Some(feed) = FeedId::defined_by(space.slot, name) {
+        space.rules().has_feeds() && is_string && feeds::is_valid_definition(&feed, value)
     } else if name.is_internal && !registry::is_registry_record(name.key, format) {
         is_string && !name.is_transient_record() && once::is_valid_reply_cache(value)
     } else {

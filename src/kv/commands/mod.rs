@@ -26,6 +26,7 @@ pub(crate) mod cross;
 mod describe;
 pub(crate) mod dispatch;
 pub(crate) mod entry;
+mod feeds;
 mod geo;
 mod hyperloglog;
 mod keys;

@@ -8,6 +8,7 @@ mod commits;
 mod consumer_groups;
 mod cross;
 mod fast_path;
+mod feeds;
 mod fields;
 mod grouped;
 mod locks;

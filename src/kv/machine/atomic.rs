@@ -55,6 +55,7 @@ impl Batch<'_> {
         } else {
             vec![(Status::Aborted, 0); known.len()]
         };
+        self.append_feed_revisions();
         let rows = places.zip(&known).zip(outcomes);
         let mut answers: Vec<_> = rows
             .map(|((place, command), outcome)| self.cache_or_replay_answer(place, command, outcome))

@@ -303,6 +303,7 @@ impl<'a> Batch<'a> {
         self.is_previous_command_blocked |=
             outcome.0 == Status::WrongSlot || reply.as_deref() == Some(FOREIGN_KEY_ANSWER);
         let looked_up = if is_call { self.state.lookup_counts.take().to_packed_i64() } else { 0 };
+        self.append_feed_revisions();
         let (LogPosition { index, within_entry }, (status, number)) = (log_position, outcome);
         if let Some(changes) = self.state.tables.key_changes_mut() {
             changes.attribute_to_command((self.group, index, within_entry), change_mark);
@@ -319,6 +320,15 @@ impl<'a> Batch<'a> {
             reply
         };
         Answer { reply, number: number | looked_up, ..result.answer(false) }
+    }
+
+    /// Ends a command or an atomic batch, by appending its changes to their feeds.
+    #[inline]
+    pub(super) fn append_feed_revisions(&mut self) {
+        if self.state.tables.has_feed_changes() {
+            let memory_max = self.memory_budget().feed_bytes_max();
+            self.state.tables.append_feed_revisions(memory_max);
+        }
     }
 
     #[inline]

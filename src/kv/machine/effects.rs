@@ -7,7 +7,11 @@ use sunstar_txn::locks::LOCK_AVAILABLE_REPLY;
 
 use super::Machine;
 use crate::api::lookups::LookupCounts;
-use crate::commands::blocking::{deleted_streams, invitations};
+use crate::api::memory_budget::MemoryBudget;
+use crate::calls::keyspace::{CallContext, GroupLogPosition};
+use crate::calls::{Keyspace, work};
+use crate::commands::blocking::{deleted_streams, feed_readers, invitations};
+use crate::commands::dispatch::run_command;
 use crate::locks::queue;
 use crate::state::script_activity::ScriptAbortTime;
 
@@ -27,6 +31,30 @@ impl Machine {
             events.extend(self.tables_mut().events_mut().take_events());
         }
         events
+    }
+
+    /// Returns whether any slot has a feed.
+    #[inline]
+    pub fn has_feeds(&self) -> bool {
+        self.tables().has_feeds()
+    }
+
+    /// Ends a log entry of commands or orders, and wakes the readers of the feeds that it has changed. That changes the
+    /// state, so all replicas must call it for the same entries.
+    ///
+    /// # Panics
+    /// If a change to a key has not entered its feed: a bug of ours.
+    pub fn end_entry(&mut self) {
+        assert!(!self.tables().has_feed_changes(), "a change has bypassed its feed");
+        let Some(feeds) = self.tables_mut().take_changed_feeds() else { return };
+        let (limits, budget) = (self.limits, MemoryBudget::UNLIMITED);
+        let context =
+            CallContext { position: GroupLogPosition::default(), limits: &limits, budget };
+        work::start_meter(u64::MAX, work::command_work_limits(self.rules()));
+        for feed in feeds {
+            let mut space = Keyspace::for_write(self.state_mut(), run_command, feed.slot, context);
+            feed_readers::wake(&mut space, &feed);
+        }
     }
 
     /// Takes the token and reply of each client that the current log entry has unblocked, or whose awaited lock is free.

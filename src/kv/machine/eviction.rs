@@ -127,6 +127,7 @@ impl Machine {
                 tables.evict(at.slot, victim);
             }
         }
+        tables.append_removals_to_feeds();
     }
 
     /// Takes the count of keys evicted since the last call. The count is not replicated.

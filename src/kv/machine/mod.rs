@@ -61,7 +61,8 @@ const SESSION_ID_COUNTER_BITS: u32 = 16;
 /// [`set_host_metadata`](Self::set_host_metadata), or for slot migration [`create_slot`](Self::create_slot),
 /// [`begin_import`](Self::begin_import), [`import_piece`](Self::import_piece),
 /// [`restart_import`](Self::restart_import), [`serve_imported_slot`](Self::serve_imported_slot), [`freeze_slot`](Self::freeze_slot),
-/// [`unfreeze_slot`](Self::unfreeze_slot), [`drop_slot`](Self::drop_slot). Between event-loop turns, independently of the log:
+/// [`unfreeze_slot`](Self::unfreeze_slot), [`drop_slot`](Self::drop_slot), and last [`end_entry`](Self::end_entry).
+/// Between event-loop turns, independently of the log:
 /// [`free_dropped_keys`](Self::free_dropped_keys), and, to learn which keys change,
 /// [`track_key_changes`](Self::track_key_changes), [`take_key_changes`](Self::take_key_changes) and
 /// [`stop_tracking_changes`](Self::stop_tracking_changes). Methods that take `&self` are queries.
@@ -118,6 +119,7 @@ impl Machine {
     ) -> Self {
         state.tables.set_log_context(applied.log_context(group));
         state.tables.record_bulk_removal();
+        state.tables.start_recording_feeds();
         Self {
             group,
             applied,
@@ -173,6 +175,8 @@ impl Machine {
         (self.memory_limits.allowance, self.memory_limits.data_limit) =
             (Allowance::UNLIMITED, None);
         self.tables().protect_writes_from_eviction();
+        // Forget what an entry without commands has left, because a replica that starts from a snapshot lacks it too.
+        self.tables_mut().take_changed_feeds();
         self.state_mut().wakeups.clear();
         self.state_mut().paused_wait_queues.clear();
         self.state_mut().over_limit_scripts.clear();

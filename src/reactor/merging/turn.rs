@@ -1,7 +1,7 @@
 //! Drives multi-leader groups in each event-loop turn: forwards requests to their Raft logs (lanes), and applies the
 //! logs' entries in one merged order.
 
-use sunstar_base::{GroupId, Index, Time, WallTime};
+use sunstar_base::{Bytes, GroupId, Index, Time, WallTime};
 use sunstar_merge::{Content, Entry, Merged, Refusal};
 use sunstar_raft::{self as raft, EntryKind};
 
@@ -346,7 +346,13 @@ impl Replica {
         let Merged { index, entry: Entry { term, timestamp, content, .. }, .. } = merged;
         // Each of a group's logs has its own terms. Take the maximum, as the state machine needs non-decreasing terms.
         let term = term.max(self.machine.applied().1);
-        if let Content::Commands(payload) = content
+        let payload = match content {
+            Content::Commands(payload) => Some(payload),
+            // The entry may expire keys of a feed, and only an entry of commands wakes its readers.
+            Content::Nothing if self.machine.has_feeds() => Some(Bytes::new()),
+            _ => None,
+        };
+        if let Some(payload) = payload
             && !self.has_dropped_keys()
         {
             let entry = raft::Entry { term, index, timestamp, kind: EntryKind::Command, payload };

@@ -215,6 +215,7 @@ pub(crate) const fn execution_mode(id: Id) -> ExecutionMode {
         | Id::SESSION_CLOSE
         | Id::SESSION_INFO => Exclusive(&run_keyed_subcommand),
         Id::Bitmap(_)
+        | Id::Feed(_)
         | Id::Generic(_)
         | Id::Geo(_)
         | Id::Hash(_)

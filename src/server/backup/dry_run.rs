@@ -115,8 +115,10 @@ impl DryRun {
     }
 
     fn load_failure(&self, slot: Slot, cause: &str) -> Failure {
-        let remedy = if self.state_machine.rules().loads_piece_format_6() {
+        let remedy = if self.state_machine.rules().has_feeds() {
             "try an earlier cut"
+        } else if self.state_machine.rules().loads_piece_format_6() {
+            "format 7, which has feeds, needs cluster version 8: upgrade all nodes, and raise --cluster-version-max; otherwise try an earlier cut"
         } else if self.state_machine.rules().loads_piece_format_5() {
             "format 6 needs cluster version 6: upgrade all nodes, and raise --cluster-version-max; otherwise try an earlier cut"
         } else if self.state_machine.rules().loads_piece_format_4() {

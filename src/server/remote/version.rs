@@ -67,12 +67,13 @@ pub fn probe_version_by_backups(client: &mut Client) -> Result<ClusterVersion, F
     if !version.rules().loads_piece_format_5() {
         return Ok(version);
     }
-    // Probe for backup format 6 by loading a piece that holds only the format number. Every cluster rejects that, so no
-    // data changes. Cluster version 5 is recognized by its error text, which is replicated and so never changes.
-    let call = &call_of([&b"LOADSLOT"[..], b"0", &6_u16.to_le_bytes()]);
+    // Probe for backup format 7 by loading a piece that holds only the format number. Every cluster rejects that, so no
+    // data changes. Older versions are recognized by their error texts, which are replicated and so never change.
+    let call = &call_of([&b"LOADSLOT"[..], b"0", &7_u16.to_le_bytes()]);
     let probe = Command::CallSlot { slot: Slot::of_key(b"k"), call, reads: false };
     Ok(match run_probe(client, probe)? {
         Some(Reply::Error(error)) if error.ends_with("formats 2 to 5") => ClusterVersion::FIFTH,
+        Some(Reply::Error(error)) if error.ends_with("formats 2 to 6") => ClusterVersion::SEVENTH,
         _ => version,
     })
 }

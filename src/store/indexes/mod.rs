@@ -1,10 +1,11 @@
-//! Secondary indexes that avoid table scans: expiries, database sizes, prepared transactions and locks. Except for the
+//! Secondary indexes that avoid table scans: expiries, database sizes, feeds, prepared transactions and locks. Except for the
 //! slots' clock offsets, they are derived from the entries and are not stored in snapshots.
 
 mod by_slot;
 mod clock_offsets;
 mod databases;
 mod expiries;
+mod feeds;
 mod key_lock;
 mod locks;
 mod prepared;
@@ -15,6 +16,8 @@ pub use self::clock_offsets::{SlotClockOffsets, hash_of_clock_offset};
 pub use self::databases::{DATABASE_MAP_RECORD, DatabaseMap, DatabaseSize};
 pub(crate) use self::databases::{DatabaseSizes, DatabaseStats};
 pub(crate) use self::expiries::{ExpiryIndex, SlotExpiries};
+pub use self::feeds::FeedId;
+pub(crate) use self::feeds::FeedIndex;
 pub use self::key_lock::{KeyLock, LockMode};
 pub(crate) use self::locks::LockIndex;
 pub use self::locks::{Lock, LockKind};

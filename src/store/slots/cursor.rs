@@ -8,6 +8,7 @@ use sunstar_base::limits::DATABASES;
 use sunstar_meter as meter;
 
 use super::breakdown::BytesByCategory;
+use super::feed_changes::FirstChange;
 use super::journal::UndoOp;
 use super::page::PAGE_SLOTS;
 use super::tables::SlotTables;
@@ -163,6 +164,13 @@ impl KeyCursor<'_> {
 
     /// Changes the expiry of the key, if it exists.
     pub fn set_expiry(&mut self, expiry: u64) {
+        self.tables.set_edits_only_ttls(true);
+        self.store_expiry(expiry);
+        self.tables.set_edits_only_ttls(false);
+    }
+
+    #[inline]
+    fn store_expiry(&mut self, expiry: u64) {
         let Some(entry) = self.entry() else { return };
         if let Some(small) = entry.collection().filter(|_| entry.as_large_collection().is_none()) {
             return self.put_collection(small.into_owned(), expiry);
@@ -393,6 +401,7 @@ impl KeyCursor<'_> {
             self.tables.expired_count += u64::from(!self.name.is_internal);
             self.record_event((b'x', "expired"));
         }
+        self.tables.note_for_feed(self.slot, self.name, FirstChange::Expired);
         // Do not attribute this removal to the command that happened to find the expired key.
         let changes = self.tables.event_recorder.key_changes.take();
         self.remove();
@@ -454,9 +463,11 @@ impl KeyCursor<'_> {
         self.tables.index_ttl(self.slot, self.name.is_internal, [deadlines, Deadlines::default()]);
     }
 
-    /// Records the change for keyspace events and, if this group serves the slot, for client cache invalidation.
+    /// Records the change for keyspace events and, if this group serves the slot, for feeds and client cache invalidation.
     #[inline]
     fn notify_change(&mut self, is_new: bool) {
+        let change = if is_new { FirstChange::Created } else { FirstChange::Written };
+        self.tables.note_for_feed(self.slot, self.name, change);
         if self.tables.event_recorder.key_changes.is_some() && !self.name.is_internal {
             self.record_key_change_event(is_new);
         }

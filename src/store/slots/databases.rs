@@ -84,6 +84,7 @@ impl SlotTables {
             return;
         }
         self.record_bulk_removal();
+        self.note_swap_for_feeds(slot, [one, other]);
         let mut order = self.database_map(slot);
         order.0.swap(one.into(), other.into());
         let mut record = self.raw_cursor(slot, DATABASE_MAP_RECORD);

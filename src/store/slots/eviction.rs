@@ -9,6 +9,7 @@ use std::cmp::Reverse;
 use sunstar_base::eviction::{Eviction, Order};
 use sunstar_base::{Slot, Term};
 
+use super::feed_changes::FirstChange;
 use super::tables::SlotTables;
 use super::usage::{KeyAccessStat, UsageTracker};
 use crate::encoding::content_hash;
@@ -295,6 +296,7 @@ impl SlotTables {
         let entry = self.table(slot).and_then(|table| table.get(name));
         if entry.is_some_and(|it| it.meta().version == key_version && !self.is_expired(slot, it)) {
             self.evicted_count += 1;
+            self.note_for_feed(slot, name, FirstChange::Evicted);
             let mut cursor = self.raw_cursor(slot, name);
             cursor.record_event((b'e', "evicted"));
             cursor.remove();

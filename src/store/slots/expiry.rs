@@ -111,6 +111,7 @@ impl SlotTables {
     pub fn remove_expired(&mut self, keys_max: usize) {
         if self.expiries.has_due_expiry(self.log_context.now_ms) {
             self.remove_oldest_expired(keys_max);
+            self.append_removals_to_feeds();
         }
     }
 
@@ -136,6 +137,11 @@ impl SlotTables {
             if due > self.log_context.now_ms || self.locks.count(LockKind::Prepared) == 0 {
                 return Some((due, slot, None));
             }
+            // Transactions often lock the whole slot of a feed, where a search for a free key would visit all in vain.
+            let whole_slot = KeyLock::of_whole_slot(slot, LockMode::Shared);
+            if !self.feeds_in(slot).is_empty() && self.is_prepared(slot, whole_slot) {
+                continue;
+            }
             let table = self.table(slot)?;
             let free = table.first_matching_expiry(&|row| !self.is_key_locked_by_txn(slot, row));
             let candidate =
@@ -152,10 +158,13 @@ impl SlotTables {
     ) -> bool {
         let entry = self.table(slot).and_then(|table| table.find_by_deadline(name_hash, deadline));
         entry.filter(|it| !it.is_internal_record()).is_some_and(|entry| {
-            let key = KeyLock::of_key(Location::of_key(entry.key()), LockMode::Shared);
-            let mut locks = self.locks.locks_on(slot, LockMode::Exclusive);
-            locks.any(|it| it.kind == LockKind::Prepared && key.is_covered_by_any(&it.keys))
+            self.is_prepared(slot, KeyLock::of_key(Location::of_key(entry.key()), LockMode::Shared))
         })
+    }
+
+    fn is_prepared(&self, slot: Slot, key: KeyLock) -> bool {
+        let mut locks = self.locks.locks_on(slot, LockMode::Exclusive);
+        locks.any(|it| it.kind == LockKind::Prepared && key.is_covered_by_any(&it.keys))
     }
 
     fn served_slot_deadlines(&self) -> impl Iterator<Item = (u64, Slot)> {

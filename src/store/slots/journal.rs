@@ -18,6 +18,7 @@ use sunstar_base::collections::{Map, Set};
 use sunstar_base::{Rules, Slot};
 
 use super::breakdown::BytesByCategory;
+use super::feed_changes::FeedSavepoint;
 use crate::allocation::MemoryCost;
 use crate::collection::{SavedItemKeys, UndoLog};
 use crate::effects::EventSavepoint;
@@ -55,6 +56,7 @@ pub(super) struct SavedTotals {
     pub(super) memory_bytes: MemoryCost,
     pub(super) key_change_count: usize,
     pub(super) event_savepoint: EventSavepoint,
+    pub(super) feed_savepoint: FeedSavepoint,
 }
 
 pub(super) struct UndoRecord {

@@ -8,6 +8,9 @@ mod databases;
 mod discarded;
 mod eviction;
 mod expiry;
+mod feed_changes;
+mod feed_history;
+mod feeds;
 mod journal;
 mod key_protection;
 mod locks;
@@ -29,6 +32,7 @@ mod watch_marks;
 pub use self::cursor::KeyCursor;
 pub use self::data_size::{Evictable, UserDataSize};
 pub use self::eviction::{EVICTION_RANK_MIN, EvictionGoal, Victim};
+pub use self::feed_history::{FeedCursor, FeedEvent, FeedHistory, FeedRevision};
 pub use self::log_context::LogEntryContext;
 pub use self::ownership::{
     ImportProgress, Ownership, SlotCountsByState, SlotState, hash_slot_state,

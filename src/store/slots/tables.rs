@@ -13,6 +13,7 @@ use sunstar_meter as meter;
 
 use super::breakdown::MemoryBreakdown;
 use super::discarded::{DiscardedTables, EAGER_FREE_KEYS_MAX};
+use super::feed_changes::FeedChanges;
 use super::journal::{ClearedSlot, UndoJournal, UndoOp};
 use super::log_context::LogEntryContext;
 use super::ownership::Ownership;
@@ -21,7 +22,8 @@ use super::usage::UsageTracker;
 use crate::allocation::MemoryCost;
 use crate::effects::{EventRecorder, KeyChangeLog};
 use crate::indexes::{
-    DatabaseStats, ExpiryIndex, LockIndex, PreparedTxnIndex, SlotClockOffsets, SlotLockIndex,
+    DatabaseStats, ExpiryIndex, FeedIndex, LockIndex, PreparedTxnIndex, SlotClockOffsets,
+    SlotLockIndex,
 };
 use crate::table::{
     Deadlines, Entry, Location, Name, SECTION_LEN, Table, TableTotals, scan_order_position,
@@ -65,6 +67,8 @@ pub struct SlotTables {
     pub(super) prepared_txns: PreparedTxnIndex,
     pub(super) locks: LockIndex,
     pub(super) slot_locks: SlotLockIndex,
+    pub(super) feeds: FeedIndex,
+    pub(super) feed_changes: FeedChanges,
     /// The version of the last log entry that may have removed keys without updating `last_key_removal_version`.
     /// Not replicated.
     last_bulk_removal_version: u64,
@@ -111,6 +115,8 @@ impl SlotTables {
             prepared_txns: PreparedTxnIndex::default(),
             locks: LockIndex::default(),
             slot_locks: SlotLockIndex::default(),
+            feeds: FeedIndex::default(),
+            feed_changes: FeedChanges::default(),
             last_bulk_removal_version: 0,
             log_context: LogEntryContext::default(),
             read_clock: ReadExpiryClock::default(),
@@ -302,7 +308,7 @@ impl SlotTables {
         self.last_bulk_removal_version = self.log_context.key_version;
     }
 
-    /// Updates the database and lock indexes for an entry's `[old, new]` deadlines. `None` means absent.
+    /// Updates the database, lock and feed indexes for an entry's `[old, new]` deadlines. `None` means absent.
     #[inline]
     pub(super) fn reindex(&mut self, slot: Slot, name: Name<'_>, change: [Option<Deadlines>; 2]) {
         let expiries = change.map(|it| it.map(|it| it.expiry));
@@ -311,6 +317,7 @@ impl SlotTables {
             self.prepared_txns.update(slot, name, expiries[1].is_some());
             self.locks.update(slot, name, expiries[1]);
             self.slot_locks.update(slot, name, expiries[1]);
+            self.feeds.update(slot, name, expiries[1].is_some());
         }
     }
 
@@ -499,6 +506,7 @@ impl SlotTables {
         self.prepared_txns.clear(slot);
         self.locks.clear(slot);
         self.slot_locks.clear(slot);
+        self.feeds.clear(slot);
         if let Some(tracker) = &mut self.usage_tracker {
             tracker.get_mut().clear(slot);
         }

@@ -29,7 +29,9 @@ impl SlotTables {
     }
 
     #[inline]
-    fn totals_for_undo(&self) -> SavedTotals {
+    fn totals_for_undo(&mut self) -> SavedTotals {
+        // A rollback drops all notes, so those from before this point must be events by now.
+        self.seal_feed_events();
         let Self {
             entry_count, hash, internal_count, transient_record_count, expired_count, ..
         } = *self;
@@ -38,6 +40,7 @@ impl SlotTables {
             memory_bytes: self.memory_bytes,
             key_change_count: self.key_changes.as_ref().map_or(0, |changes| changes.position()),
             event_savepoint: self.event_recorder.savepoint(),
+            feed_savepoint: self.feed_changes.savepoint(),
         }
     }
 
@@ -110,6 +113,7 @@ impl SlotTables {
             changes.truncate(start.key_change_count);
         }
         self.event_recorder.truncate(start.event_savepoint);
+        self.feed_changes.roll_back(start.feed_savepoint);
     }
 
     fn undo_record(&mut self, UndoRecord { slot, position, old_totals, operation }: UndoRecord) {
@@ -124,6 +128,7 @@ impl SlotTables {
                 self.prepared_txns.undo_clear(slot, &table);
                 self.locks.undo_clear(slot, &table);
                 self.slot_locks.undo_clear(slot, &table);
+                self.feeds.undo_clear(slot, &table);
                 *self.optional_table_mut(slot) = Some(table);
             }
             UndoOp::Inserted => {

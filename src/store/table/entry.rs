@@ -611,6 +611,15 @@ impl<'a> Name<'a> {
         if self.is_internal { PART_BYTES_MAX } else { VALUE_MAX }
     }
 
+    /// Returns whether this names the definition or the history of a feed.
+    pub(crate) const fn is_feed_record(&self) -> bool {
+        self.is_internal
+            && matches!(
+                self.key,
+                [records::FEED_DEFINITION_PREFIX | records::FEED_HISTORY_PREFIX, ..]
+            )
+    }
+
     /// Returns whether this names a transient record, such as that of a `WATCH`, a blocked client or a lock.
     pub fn is_transient_record(&self) -> bool {
         self.is_internal && records::is_transient_record(self.key)

@@ -36,7 +36,14 @@ pub const KEY_LOCK_PREFIX: u8 = b'@';
 /// The name of the record that stores the Redis function libraries, preceded by a tag that changes whenever they do.
 pub const LIBRARIES_RECORD_NAME: &[u8] = b"$libraries";
 
-/// Returns whether an internal record is temporary: for a `WATCH`, blocked client, transfer, transaction or lock.
+/// The name prefix of a feed's definition. The feed's database and key prefix follow.
+pub(crate) const FEED_DEFINITION_PREFIX: u8 = b'*';
+
+/// The name prefix of a feed's history. The feed's database and key prefix follow.
+pub(crate) const FEED_HISTORY_PREFIX: u8 = b'%';
+
+/// Returns whether a restore drops an internal record: that of a `WATCH`, blocked client, transfer, transaction or lock,
+/// or a feed's history.
 pub(crate) fn is_transient_record(name: &[u8]) -> bool {
     matches!(
         name,
@@ -49,7 +56,8 @@ pub(crate) fn is_transient_record(name: &[u8]) -> bool {
                 | TXN_DECISION_PREFIX
                 | TXN_FENCE_RECORD_NAME
                 | SLOT_LOCK_PREFIX
-                | KEY_LOCK_PREFIX,
+                | KEY_LOCK_PREFIX
+                | FEED_HISTORY_PREFIX,
             ..
         ]
     )

@@ -24,6 +24,9 @@ const FORMAT_V5: u16 = 5;
 /// The format for the stream encoding of cluster version 6.
 const FORMAT_V6: u16 = 6;
 
+/// The format for feeds, added in cluster version 8.
+const FORMAT_V7: u16 = 7;
+
 const FLAGS_OFFSET: usize = 4;
 
 const SLOT_TIME_OFFSET: usize = FLAGS_OFFSET + 1 + 4 * size_of::<u64>();
@@ -46,7 +49,7 @@ pub enum SlotPieceError {
     #[error("it is cut short")]
     Truncated,
     /// The format version is not supported.
-    #[error("it has format {0}; this version reads formats {OLDEST_FORMAT} to {FORMAT_V6}")]
+    #[error("it has format {0}; this version reads formats {OLDEST_FORMAT} to {FORMAT_V7}")]
     Format(u16),
     /// The slot number is out of range.
     #[error("it is of slot {0}, which does not exist")]
@@ -118,7 +121,7 @@ impl SlotPieceHeader {
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, SlotPieceError> {
         let format = u16::from_le_bytes(reader.take_array()?);
-        if !(OLDEST_FORMAT..=FORMAT_V6).contains(&format) {
+        if !(OLDEST_FORMAT..=FORMAT_V7).contains(&format) {
             return Err(SlotPieceError::Format(format));
         }
         let slot = u16::from_le_bytes(reader.take_array()?);
@@ -300,6 +303,7 @@ impl<'a> EntryChange<'a> {
 
     fn min_format(&self) -> u16 {
         match *self {
+            Self::Put { name, .. } if name.is_feed_record() => FORMAT_V7,
             Self::Put { format, value, .. } if format.needs_cluster_version_6(value) => FORMAT_V6,
             Self::Put { format, value, .. } if format.needs_cluster_version_5(value) => FORMAT_V5,
             _ if self.name().key.len() > KEY_MAX => FORMAT_V4,
@@ -381,7 +385,8 @@ impl<'a> SlotPiece<'a> {
             FORMAT_V3 => ClusterVersion::THIRD,
             FORMAT_V4 => ClusterVersion::FOURTH,
             FORMAT_V5 => ClusterVersion::FIFTH,
-            _ => ClusterVersion::SIXTH,
+            FORMAT_V6 => ClusterVersion::SIXTH,
+            _ => ClusterVersion::EIGHTH,
         }
     }
 

@@ -10,7 +10,7 @@ use super::piece::{EntryChange, SlotPieceHeader, mark_last_piece, set_hash_after
 use super::streamed_slot::StreamingSlotExport;
 use crate::collection::ValueFormat;
 use crate::indexes::{DATABASE_MAP_RECORD, DatabaseMap};
-use crate::table::{KeyMeta, Name};
+use crate::table::{KeyMeta, Name, Table};
 
 /// Key versions below this were written under cluster version 1. Later ones include a group ID, and so are higher.
 const V1_KEY_VERSION_END: u64 = 1 << 42;
@@ -90,7 +90,10 @@ impl StreamingSlotExport<'_> {
                                 KeyMeta { version: 0, ..meta },
                             );
                             writer.hash = writer.hash.wrapping_sub(replaced);
-                        } else if !name.is_transient_record() && name != DATABASE_MAP_RECORD {
+                        } else if !name.is_transient_record()
+                            && !name.is_feed_record()
+                            && name != DATABASE_MAP_RECORD
+                        {
                             writer.make_room(name.key.len() + value.len(), format, bytes_max);
                             writer.put(name, meta.expiry, format, value);
                         }
@@ -100,7 +103,7 @@ impl StreamingSlotExport<'_> {
                 });
                 match read {
                     Err(error) => return Some(Err(error)),
-                    Ok(()) if next_source.is_none() => writer.finish(),
+                    Ok(()) if next_source.is_none() => writer.finish(records),
                     Ok(()) => {}
                 }
             }
@@ -144,7 +147,14 @@ impl PieceWriter {
         }
     }
 
-    fn finish(&mut self) {
+    fn finish(&mut self, records: &Table) {
+        // Feeds come last, so that the loaded keys are no events, and nobody lists half of them.
+        for record in records.entries() {
+            let name = record.name();
+            if name.is_feed_record() && !name.is_transient_record() {
+                self.put(name, 0, ValueFormat::String, record.short_value());
+            }
+        }
         mark_last_piece(&mut self.open.bytes);
         set_hash_after(&mut self.open.bytes, self.hash);
         // The reply to the last piece must show the hash of the whole slot.

@@ -18,6 +18,7 @@
 
 mod awaited_keys;
 pub(crate) mod deleted_streams;
+pub(crate) mod feed_readers;
 pub(crate) mod invitations;
 mod push_back;
 mod records;
@@ -227,6 +228,7 @@ fn serve_key(space: &mut Keyspace<'_>, kind: Kind, key: &[u8], before: u64, seri
         && !reservations::is_reserved_exclusively(space, key)
         && let Some((slot, name, waiter)) = waiter_at_rank(space, queue_id, rank)
     {
+        space.tables_mut().seal_feed_events();
         *serial += 1;
         let ready = DatabaseKey { database: space.scope.database, key };
         let popped_key_state = push_back::capture_popped_key_state(space, key, queue_id, *serial);

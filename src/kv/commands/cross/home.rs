@@ -254,6 +254,7 @@ fn run_batched_calls(space: &mut Keyspace<'_>, calls: &[&[u8]], reply: &mut Repl
         let outcome =
             awaited.run_unless_key_is_awaited(space, |space| space.run_command(args, reply));
         reply.catch_error(start, outcome)?;
+        space.tables_mut().seal_feed_events();
         atomicity::check_reply_limits(space, reply)?;
     }
     Ok(())

@@ -111,6 +111,8 @@ pub(crate) fn read_with_last_change_index(
     let (slot, origin) = (space.slot, space.group_position);
     let last = space.in_scope(slot, call.scope, |space| {
         let change_of = |key| match space.entry(key) {
+            // A feed changes without the key that is spelled like its prefix.
+            _ if matches!(call.id(), Some(Id::Feed(_))) => origin.log_position.index,
             Some(entry) if space.expired_field_count(key, entry) > 0 => origin.log_position.index,
             entry => last_change_index(space.tables(), origin, slot, entry),
         };

@@ -246,6 +246,9 @@ pub(crate) fn run_requests(
                 transfers::run_request(space, call, &mut reply)
             })
         };
+        if is_final {
+            space.tables_mut().seal_feed_events();
+        }
         space.check_working_memory(replies.copied_bytes() + 2 * reply.len())?;
         let outcome = atomicity::check_call_limits(space, reply.len()).and(outcome);
         if space.may_queue_for_lock() {
@@ -356,6 +359,7 @@ fn run_slot_writes(space: &mut Keyspace<'_>, part: WriteSet<'_>, reply: &mut Rep
         } else {
             legacy::apply_committed_write(space, call);
         }
+        space.tables_mut().seal_feed_events();
     }
     Ok(())
 }

@@ -4,7 +4,8 @@
 //! command's effect cannot see another command's key unchanged. That is two-phase locking without a commit: each
 //! command takes effect independently, and an abandoned lock expires.
 
-use sunstar_store::indexes::{KeyLock, Lock, LockKind};
+use sunstar_store::indexes::{KeyLock, Lock, LockKind, LockMode};
+use sunstar_store::slots::SlotTables;
 use sunstar_txn::Answer;
 use sunstar_txn::locks::ACQUIRE_REPLY_PREFIX;
 
@@ -42,9 +43,13 @@ pub(crate) fn take_locks(
                     && !(key.conflict_with(recurring).is_some()
                         && has_cross_group_waiters(tables, slot))
             })
-            && find_conflicting_lock(tables, key, is_blocking).is_none()
+            && find_conflicting_lock(tables, widen_for_feeds(tables, key), is_blocking).is_none()
     };
     let refused: Vec<_> = keys.extract_if(.., |key| !is_free(*key)).collect();
+    if tables.has_feeds() {
+        keys = keys.into_iter().map(|key| widen_for_feeds(tables, key)).collect();
+        KeyLock::normalize(&mut keys);
+    }
     queue::dequeue(tables, record_slot, ticket);
     if !keys.is_empty() {
         leases::put(tables, record_slot, &LockKind::Pipeline.name(nonce, 0, &keys), &[], LEASE_MS);
@@ -52,6 +57,14 @@ pub(crate) fn take_locks(
     let mut answer = ACQUIRE_REPLY_PREFIX.to_vec();
     KeyLock::encode_list(&refused, &mut answer);
     reply.push_raw(&answer);
+}
+
+/// Widens a write's lock to its slot if that has feeds. Otherwise a client that has seen a later command of the pipeline
+/// could read the feed, or write to it, ahead of this one.
+#[inline]
+fn widen_for_feeds(tables: &SlotTables, key: KeyLock) -> KeyLock {
+    let slot = key.slot().filter(|&slot| key.is_exclusive() && !tables.feeds_in(slot).is_empty());
+    slot.map_or(key, |slot| KeyLock::of_whole_slot(slot, LockMode::Exclusive))
 }
 
 /// Handles `RELEASE`: releases a pipeline's lock.

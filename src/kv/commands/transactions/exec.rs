@@ -93,7 +93,12 @@ fn run_queued(space: &mut Keyspace<'_>, call: &[u8], reply: &mut Reply) -> Outco
     let is_forbidden = match call.id() {
         Some(id) => matches!(
             id,
-            Id::CALL_EXEC | Id::CALL_ONCE | Id::CALL_SESSION | Id::CALL_WATCH | Id::CALL_UNWATCH
+            Id::CALL_EXEC
+                | Id::CALL_ONCE
+                | Id::CALL_SESSION
+                | Id::CALL_WATCH
+                | Id::CALL_UNWATCH
+                | Id::Feed(_)
         ),
         // Older releases gave this error for any unknown name ending in `WATCH`, and their logs must replay identically.
         None => call.args[0].ends_with(b"WATCH") && space.uses_watch_marks(),

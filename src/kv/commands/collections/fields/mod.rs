@@ -149,7 +149,10 @@ fn edit_ttls(
         TtlChange::ExpireAt(_) => &[HEXPIRE_EVENT],
         TtlChange::Expired => &[HDEL_EVENT],
     };
-    space.modify_collection(key, Hash, edit)?
+    space.tables_mut().set_edits_only_ttls(!matches!(ttl_change, TtlChange::Expired));
+    let outcome = space.modify_collection(key, Hash, edit);
+    space.tables_mut().set_edits_only_ttls(false);
+    outcome?
 }
 
 /// Applies a TTL change to one field, and returns the field's reply code.

@@ -161,6 +161,7 @@ impl CommandExecutor {
             }
             at.offset += frame.bytes.len();
         }
+        hosted.machine.end_entry();
         for (token, reply) in hosted.machine.take_wakeups() {
             let origin = self.blocked_clients.take_client_origin(hosted.group, token);
             let Some(origin) = origin else { continue };
