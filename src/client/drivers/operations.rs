@@ -115,6 +115,24 @@ macro_rules! operations {
                 return request.result(answer);
             }
         }
+
+        /// Returns the next revision of a feed. Waits for it without a timeout, through failovers and outages.
+        /// Dropping the future loses no revision.
+        ///
+        /// # Errors
+        /// If the feed lacks the changes after the watch's cursor, does not exist, or refuses the request.
+        pub async fn next_revision(
+            &self,
+            watch: &mut $crate::api::collections::Watch,
+        ) -> Result<$crate::api::collections::Revision, $crate::api::collections::WatchError> {
+            loop {
+                if let Some(revision) = watch.take_revision() {
+                    return Ok(revision);
+                }
+                let outcome = self.run(watch.request()).await;
+                watch.handle_outcome(outcome)?;
+            }
+        }
     };
 }
 

@@ -1,4 +1,4 @@
-//! Typed commands on hashes, lists, sets, sorted sets, streams, geo indexes and `HyperLogLog`s.
+//! Typed commands on hashes, lists, sets, sorted sets, streams, geo indexes, `HyperLogLog`s and [`Feed`]s.
 //!
 //! A handle such as [`List`] only names a key. Its methods build [`Request`]s, which every client executes with `run`:
 //! writes exactly once, reads linearizably. An absent key counts as an empty collection.
@@ -16,12 +16,16 @@
 //! ```
 
 mod decode;
+mod feed_values;
+mod feeds;
 mod handles;
 mod request;
 mod stream_values;
 mod streams;
 mod wait;
 
+pub use feed_values::{Change, ChangeKind, Cursor, Listing, Revision};
+pub use feeds::{Feed, Watch, WatchError};
 pub use handles::{End, Field, Geo, Hash, HyperLogLog, List, Position, Scored, Set, SortedSet};
 pub use request::{Request, RequestError};
 pub use stream_values::{Claimed, Entry, EntryId, GroupInfo, Pending};

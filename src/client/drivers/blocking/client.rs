@@ -5,7 +5,7 @@ use sunstar_base::collections::Map;
 use sunstar_base::{ClusterId, Time};
 
 use super::sockets::Sockets;
-use crate::api::collections::{Request, RequestError};
+use crate::api::collections::{Request, RequestError, Revision, Watch, WatchError};
 use crate::api::{
     Access, Answer, At, ClientError, Command, CommandError, Multi, MultiAnswer, Options, Reply,
     ensure_seed,
@@ -173,6 +173,20 @@ impl Client {
                 _ = self.core.submit(self.clock.now(), 0, request.command());
             }
             return request.result(answer);
+        }
+    }
+
+    /// Returns the next revision of a feed. Waits for it without a timeout, through failovers and outages.
+    ///
+    /// # Errors
+    /// If the feed lacks the changes after the watch's cursor, does not exist, or refuses the request.
+    pub fn next_revision(&mut self, watch: &mut Watch) -> Result<Revision, WatchError> {
+        loop {
+            if let Some(revision) = watch.take_revision() {
+                return Ok(revision);
+            }
+            let outcome = self.run(watch.request());
+            watch.handle_outcome(outcome)?;
         }
     }
 
