@@ -8,7 +8,7 @@ use std::collections::btree_map::Entry;
 
 use sunstar_base::collections::ColdSort;
 use sunstar_base::glob::Budget;
-use sunstar_commands::rights::KeyAccess;
+use sunstar_commands::rights::{KeyAccess, ends_in_wildcard};
 
 /// Patterns with the access that each grants. After a [`push`](Self::push), call [`build_index`](Self::build_index)
 /// before any lookup.
@@ -87,6 +87,25 @@ impl AclPatternSet {
         wanted: KeyAccess,
         budget: &mut Budget,
     ) -> Option<bool> {
+        self.any_matches(name, budget, |_, access| access.covers(wanted))
+    }
+
+    /// Like [`Self::matches`], for all names that begin with `prefix`. One pattern must match them all.
+    pub(crate) fn covers_prefix(
+        &self,
+        prefix: &[u8],
+        wanted: KeyAccess,
+        budget: &mut Budget,
+    ) -> Option<bool> {
+        self.any_matches(prefix, budget, |it, access| access.covers(wanted) && ends_in_wildcard(it))
+    }
+
+    fn any_matches(
+        &self,
+        name: &[u8],
+        budget: &mut Budget,
+        suffices: impl Fn(&[u8], KeyAccess) -> bool,
+    ) -> Option<bool> {
         // Find the last literal prefix that sorts at or before `name`. Every prefix of `name` is it or an ancestor.
         let mut next = self
             .prefixes
@@ -94,7 +113,7 @@ impl AclPatternSet {
             .checked_sub(1);
         while let Some(prefix) = next.map(|at| self.prefixes[at]) {
             let (pattern, access) = &self.rules[prefix.rule_index];
-            if budget.matches(pattern, name)? && access.covers(wanted) {
+            if budget.matches(pattern, name)? && suffices(pattern, *access) {
                 return Some(true);
             }
             next = prefix.parent;
@@ -116,6 +135,31 @@ mod tests {
     use sunstar_base::glob;
 
     use super::*;
+
+    #[test]
+    fn a_prefix_is_covered_only_if_all_its_keys_match() {
+        let mut random = fastrand::Rng::with_seed(1);
+        let mut word = |bytes: &[u8], length_max: usize| -> Vec<u8> {
+            (0..random.usize(1..=length_max)).map(|_| bytes[random.usize(..bytes.len())]).collect()
+        };
+        let mut covered = 0;
+        for _ in 0..50_000 {
+            let (pattern, prefix) = (word(b"a***?[[]^-\\", 6), word(b"a*]", 2));
+            let mut patterns = AclPatternSet::default();
+            patterns.push(&pattern, KeyAccess::READ);
+            patterns.build_index();
+            let covers = |access| patterns.covers_prefix(&prefix, access, &mut Budget::default());
+            assert_eq!(covers(KeyAccess::WRITE), Some(false));
+            if covers(KeyAccess::READ) == Some(true) {
+                covered += 1;
+                for rest in ["", "*", "z", "a]"] {
+                    let key = [&prefix, rest.as_bytes()].concat();
+                    assert!(glob::matches(&pattern, &key), "{}", pattern.escape_ascii());
+                }
+            }
+        }
+        assert!(covered > 1_000, "{covered}");
+    }
 
     #[test]
     fn the_prefix_index_misses_no_pattern() {

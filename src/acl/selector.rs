@@ -69,8 +69,9 @@ impl CommandRequest<'_> {
 impl rights::AclPatterns for Selector {
     fn meet(&self, need: Need<'_>, budget: &mut Budget) -> Option<bool> {
         match need {
-            Need::Key(..) if self.all_keys => Some(true),
+            Need::Key(..) | Need::Prefix(..) if self.all_keys => Some(true),
             Need::Key(key, access) => self.keys.matches(key, access, budget),
+            Need::Prefix(prefix, access) => self.keys.covers_prefix(prefix, access, budget),
             Need::AllKeys(_) => Some(self.grants_all_keys(KeyAccess::READ)),
             Need::Channel(_) | Need::Channels(_) if self.all_channels => Some(true),
             Need::Channel(name) => self.channels.matches(name, KeyAccess::ALL, budget),

@@ -86,9 +86,15 @@ impl AclPatterns for AclSelector<'_> {
     /// unused, because the script's instruction limit already bounds that work.
     fn meet(&self, need: Need<'_>, _: &mut Budget) -> Option<bool> {
         let grants = |rule: &&[u8]| match (need, *rule) {
+            (Need::Prefix(..), _) if !rights::ends_in_wildcard(rule) => false,
             (Need::Channel(name), [b'&', pattern @ ..])
-            | (Need::Key(name, _), [b'~', pattern @ ..]) => self.glob_matches(pattern, name),
-            (Need::Key(key, wanted), [b'%', only, b'~', pattern @ ..]) => {
+            | (Need::Key(name, _) | Need::Prefix(name, _), [b'~', pattern @ ..]) => {
+                self.glob_matches(pattern, name)
+            }
+            (
+                Need::Key(key, wanted) | Need::Prefix(key, wanted),
+                [b'%', only, b'~', pattern @ ..],
+            ) => {
                 let access = if *only == b'R' { KeyAccess::READ } else { KeyAccess::WRITE };
                 access.covers(wanted) && self.glob_matches(pattern, key)
             }

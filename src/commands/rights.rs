@@ -16,6 +16,8 @@ pub const RESTORE_MARKER: &[u8] = b"sunstar:restoring";
 pub enum Need<'a> {
     /// Permission to access a key in the given way.
     Key(&'a [u8], KeyAccess),
+    /// Permission to access every possible key that begins with a feed's prefix.
+    Prefix(&'a [u8], KeyAccess),
     /// Permission to read every key, because the keys of this `SORT` pattern are known only at run time.
     AllKeys(&'a [u8]),
     /// Permission to use a channel.
@@ -96,7 +98,10 @@ impl Command {
             let access = KeyAccess::from(self.key_access(keys, args));
             let access = KeyAccess { write: access.write && !self.is_read(), ..access };
             let named = keys.positions(args.len(), |at| args[at]);
-            let needs = named.map(move |at| Need::Key(args[at], access));
+            let is_feed = matches!(self.id, Id::Feed(_));
+            let needs = named.map(move |at| {
+                if is_feed { Need::Prefix(args[at], access) } else { Need::Key(args[at], access) }
+            });
             needs.chain(keys.sort_pattern(args).map(Need::AllKeys))
         });
         let (count, need): (_, fn(_) -> _) = match self.channels {
@@ -106,6 +111,22 @@ impl Command {
             ChannelArgs::Patterns => (args.len(), Need::Channels),
         };
         keys.chain(args.iter().copied().skip(1).take(count).map(need))
+    }
+}
+
+/// Whether a glob pattern ends in a `*` that is neither escaped nor in a set. If such a pattern matches a prefix, it
+/// matches every key with that prefix.
+pub fn ends_in_wildcard(mut pattern: &[u8]) -> bool {
+    let mut is_in_set = false;
+    loop {
+        (is_in_set, pattern) = match (is_in_set, pattern) {
+            (false, b"*") => return true,
+            (_, []) => return false,
+            (false, [b'[', b'^', rest @ ..] | [b'[', rest @ ..]) => (true, rest),
+            (true, [b']', rest @ ..]) => (false, rest),
+            (_, [b'\\', _, rest @ ..]) | (true, [_, b'-', _, rest @ ..]) => (is_in_set, rest),
+            _ => (is_in_set, &pattern[1..]),
+        };
     }
 }
 

@@ -11,16 +11,19 @@ use sunstar_base::call::arguments_of;
 use sunstar_base::limits::CALL_MAX;
 use sunstar_base::stage::{Envelope, Owner, Stage, operations_of};
 use sunstar_base::{AlignedBuf, Freshness, GroupId, Index, NodeId, SessionId, Time};
+use sunstar_client::collections::Cursor;
 use sunstar_commands::rights::{KeyAccess, command_of_operation};
 use sunstar_txn::envelope::{self, LockCall};
+use sunstar_txn::locks::WaitNotice;
 use sunstar_wire::WireError;
 use sunstar_wire::backup::BackupRequest;
 use sunstar_wire::client::{
-    Answer, Operation, OperationKind, Operations, Outcome, ReplyBuilder, ReplyHead, Request,
-    RequestBuilder, Status, encode_close_session, encode_open_session, parse_reply, parse_request,
-    peek_id_and_group,
+    Answer, Operation, OperationKind, Operations, Outcome, ReplyBuilder, ReplyHead, ReplyView,
+    Request, RequestBuilder, Status, encode_close_session, encode_open_session, parse_reply,
+    parse_request, peek_id_and_group,
 };
 use sunstar_wire::frame::{Frame, FrameKind, trusted_frames};
+use sunstar_wire::resp::{Reader, Token};
 
 use super::permissions::{AclViolation, authorize, check_call, encode_permissions};
 
@@ -33,6 +36,8 @@ pub struct NativeClient {
     session_id_cipher: Option<SessionCipher>,
     /// Whether this core's ACL users were current when the client's login was last revalidated.
     users_freshness: Freshness,
+    /// Whether the user's permissions have changed, or were in doubt, since the client connected.
+    may_have_lost_rights: bool,
 }
 
 /// The result of checking a native client's frame.
@@ -51,12 +56,17 @@ impl NativeClient {
     pub fn new(acl: &Acl, login: Login, address: SocketAddr) -> Self {
         let session_id_cipher =
             (!login.is_unrestricted()).then(|| acl.session_cipher(login.user()));
-        Self { login, address, session_id_cipher, users_freshness: acl.users_freshness() }
+        let users_freshness = acl.users_freshness();
+        Self { login, address, session_id_cipher, users_freshness, may_have_lost_rights: false }
     }
 
     /// Returns this client with updated permissions after an ACL change, or `None` if it must be disconnected.
     pub fn with_current_permissions(&self, acl: &Acl) -> Option<Self> {
-        Some(Self::new(acl, acl.refresh_login(&self.login)?, self.address))
+        let login = acl.refresh_login(&self.login)?;
+        let may_have_lost_rights = self.may_have_lost_rights
+            || !login.has_same_permissions_as(&self.login)
+            || acl.users_freshness() != Freshness::Current;
+        Some(Self { may_have_lost_rights, ..Self::new(acl, login, self.address) })
     }
 
     /// Whether [`authorize`](Self::authorize) would pass every frame.
@@ -94,16 +104,24 @@ impl NativeClient {
         Ok(reject_frame(id, group, Outcome::Denied, answers))
     }
 
-    /// Encrypts the session IDs in the reactor's replies if the user is restricted.
+    /// Encrypts the session IDs in the reactor's replies if the user is restricted, and withholds the events of feeds
+    /// that it may no longer be allowed to read.
     pub fn encrypt_session_ids(&self, mut replies: Vec<u8>) -> Vec<u8> {
         let Some(cipher) = &self.session_id_cipher else { return replies };
         let frames = AlignedBuf::copy_of(&replies);
         replies.clear();
         for frame in trusted_frames(&frames) {
-            match parse_reply(&frame).map(|reply| reply.head) {
-                Ok(head) if head.session != SessionId(0) => {
+            match parse_reply(&frame) {
+                Ok(ReplyView { head, .. }) if head.session != SessionId(0) => {
                     let session = cipher.encrypt(head.group, head.session);
                     ReplyBuilder::new().encode(&ReplyHead { session, ..head }, &mut replies);
+                }
+                Ok(reply)
+                    if self.may_have_lost_rights
+                        && reply.head.request == 0
+                        && reply.answers().any(|(_, it)| is_feed_reply(it)) =>
+                {
+                    withhold_feed_replies(&reply, &mut replies);
                 }
                 _ => replies.extend_from_slice(frame.bytes),
             }
@@ -180,6 +198,23 @@ impl NativeClient {
         }
         Ok(FrameDecision::ForwardRewritten(AlignedBuf::copy_of(&frame)))
     }
+}
+
+/// Rewrites a frame of wake-ups so that the readers of feeds fetch their replies by a renewal, which is checked.
+fn withhold_feed_replies(wakeups: &ReplyView<'_>, out: &mut Vec<u8>) {
+    let mut answers = ReplyBuilder::new();
+    for (answer, reply) in wakeups.answers() {
+        let notice = WaitNotice { token: answer.number.cast_unsigned(), renew_ms: 0 }.encode();
+        answers.push(answer, Some(if is_feed_reply(reply) { &notice } else { reply }));
+    }
+    answers.encode(&wakeups.head, out);
+}
+
+/// Whether a reply begins with a cursor. If a pop's key looks like one, that only costs its client a renewal.
+fn is_feed_reply(reply: &[u8]) -> bool {
+    let mut reader = Reader::new(reply);
+    matches!(reader.token(), Ok(Token::Array(2)))
+        && matches!(reader.token(), Ok(Token::Bulk(text)) if Cursor::parse(text).is_some())
 }
 
 fn reject_frame(

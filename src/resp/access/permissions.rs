@@ -22,6 +22,9 @@ const UNSUPPORTED_COMMANDS: &str = "\
 const ACL_CHECK_TOO_SLOW: &str = "The user's patterns take too long to compare with this command: send fewer or shorter \
                          names, or begin the patterns with fixed text";
 
+const PREFIX_DENIED: &str = "NOPERM No permissions to access every key with this prefix: name a longer prefix, or \
+                             give the user a key pattern that matches it and ends in *";
+
 /// A command that a user may not run.
 #[derive(Debug)]
 pub(crate) struct AclViolation {
@@ -30,8 +33,8 @@ pub(crate) struct AclViolation {
     denied_name: Vec<u8>,
     /// No rule denies the command: the check took too long, and was given up.
     is_check_too_slow: bool,
-    /// The error to reply with, if a pattern of `SORT` was denied.
-    sort_error: Option<String>,
+    /// The error to reply with, if a pattern of `SORT` or a feed's prefix was denied.
+    own_error: Option<String>,
 }
 
 /// Looks up a command name in an ACL rule. Returns whether it has subcommands, or `None` if it is unknown.
@@ -66,7 +69,7 @@ pub(crate) fn authorize(
         .map_err(|denial| match denial {
             Denial::Command => AclViolation::denied_command(command.name.as_bytes()),
             Denial::Unmet(_, need @ Need::AllKeys(pattern)) => AclViolation {
-                sort_error: Some(sort_pattern_error(args, pattern)),
+                own_error: Some(sort_pattern_error(args, pattern)),
                 ..AclViolation::from_missing_permission(need)
             },
             Denial::Unmet(_, need) => AclViolation::from_missing_permission(need),
@@ -185,12 +188,16 @@ impl AclViolation {
     fn from_missing_permission(need: Need<'_>) -> Self {
         match need {
             Need::Key(key, _) | Need::AllKeys(key) => Self::new(DenialReason::Key, key),
+            Need::Prefix(prefix, _) => Self {
+                own_error: Some(PREFIX_DENIED.to_owned()),
+                ..Self::new(DenialReason::Key, prefix)
+            },
             Need::Channel(name) | Need::Channels(name) => Self::new(DenialReason::Channel, name),
         }
     }
 
     fn new(reason: DenialReason, object: &[u8]) -> Self {
-        Self { reason, denied_name: object.to_vec(), is_check_too_slow: false, sort_error: None }
+        Self { reason, denied_name: object.to_vec(), is_check_too_slow: false, own_error: None }
     }
 
     /// The reason for the refusal, as `ACL DRYRUN` gives it.
@@ -207,7 +214,7 @@ impl AclViolation {
     /// The error that the client gets.
     pub(super) fn error(&self, user: &User) -> String {
         match self.reason {
-            _ if let Some(error) = &self.sort_error => error.clone(),
+            _ if let Some(error) = &self.own_error => error.clone(),
             DenialReason::Key | DenialReason::Channel if !self.is_check_too_slow => {
                 format!("NOPERM No permissions to access a {}", self.reason.name())
             }

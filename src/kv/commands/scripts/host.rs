@@ -212,7 +212,7 @@ impl ScriptHost<'_, '_> {
                 }
                 Denial::Command => ("command", &name[..]),
                 Denial::Unmet(_, need) | Denial::Undecided(need) => match need {
-                    Need::Key(key, _) | Need::AllKeys(key) => ("key", key),
+                    Need::Key(key, _) | Need::Prefix(key, _) | Need::AllKeys(key) => ("key", key),
                     Need::Channel(name) | Need::Channels(name) => ("channel", name),
                 },
             };
