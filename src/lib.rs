@@ -84,7 +84,8 @@ pub mod commands {
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod server;
 
-/// Compiles the code examples in `docs/client.md` as doctests.
+/// Compiles the code examples in `docs/client.md` and `docs/feeds.md` as doctests.
 #[cfg(all(doctest, feature = "tokio"))]
 #[doc = include_str!("../docs/client.md")]
+#[doc = include_str!("../docs/feeds.md")]
 struct ClientGuideDoctests;

@@ -7,6 +7,7 @@ use crate::access::AccessControl;
 use crate::blocking::{PUSH_BACK_TIMEOUT, PoppedElementDelivery};
 use crate::connection::Connection;
 use crate::context::{Context, CoreQuery, CoreReply};
+use crate::feeds::FeedReaders;
 use crate::node::{Parameter, Settings, TopologyView};
 use crate::node_wide::{Broadcasts, Monitors, Sentinel};
 use crate::plan::{AccessMode, Steps};
@@ -35,6 +36,7 @@ pub struct Gateway {
     pub(crate) tracker: KeyTracker,
     pub(crate) invalidation_barriers: InvalidationBarriers,
     pub(crate) pop_delivery: PoppedElementDelivery,
+    pub(crate) feed_readers: FeedReaders,
     pub(crate) router: Router,
     pub(crate) pubsub: PubSub,
 }
@@ -64,6 +66,7 @@ impl Gateway {
             tracker: KeyTracker::default(),
             invalidation_barriers: InvalidationBarriers::default(),
             pop_delivery: PoppedElementDelivery::default(),
+            feed_readers: FeedReaders::default(),
             pubsub: PubSub::default(),
         }
     }

@@ -18,7 +18,7 @@
 //! | `protocol`, `node`, `plan`, `scripts` | Arguments and reply texts; settings and the view; the planner and its routes; cached scripts |
 //! | `connection`, `stats` | One client's input, batch, queue and replies; counters |
 //! | `context` | State shared by all subsystems: connections, calls in flight, outputs |
-//! | `access`, `node_wide`, `tracking`, `blocking`, `routing`, `pubsub` | The subsystems, each with its own state |
+//! | `access`, `node_wide`, `tracking`, `blocking`, `feeds`, `routing`, `pubsub` | The subsystems, each with its own state |
 //! | `gateway.rs`, `commands`, `dispatch` | All of that state; handlers; the entry points |
 //!
 //! **Routes.** `plan/planner.rs` decides how a command on keys reaches its groups. Its table shows the route of each kind of work.
@@ -52,6 +52,7 @@ mod commands;
 mod connection;
 mod context;
 mod dispatch;
+mod feeds;
 mod gateway;
 mod node;
 mod node_wide;

@@ -124,6 +124,7 @@ pub(crate) const ORDERS: &[(&str, &[&str])] = &[
             "node_wide",
             "tracking",
             "blocking",
+            "feeds",
             "routing",
             "pubsub",
             "commands",

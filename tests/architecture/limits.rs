@@ -46,6 +46,9 @@ const CURRENT: &[Limit] = &[
     ("Time that a blocking", "resp/connection/blocked.rs", "OUTAGE_WAIT_MAX"),
     ("Time for [putting", "resp/blocking/returns.rs", "PUSH_BACK_TIMEOUT"),
     ("Elements put back", "kv/commands/blocking/push_back.rs", "ORDERED_PUSH_BACKS_MAX"),
+    ("Prefix of a", "kv/commands/feeds.rs", "FEED_PREFIX_BYTES_MAX"),
+    ("Feeds in one slot", "kv/commands/feeds.rs", "FEEDS_PER_SLOT_MAX"),
+    ("History of a feed", "kv/commands/feeds.rs", "HISTORY_BYTES_MAX"),
     ("Nodes in a cluster", "base/limits.rs", "NODES_MAX"),
     ("Nodes that all connect", "base/limits.rs", "FIRST_NODES_MAX"),
     ("Cores per node", "base/limits.rs", "CORES_MAX"),
@@ -75,6 +78,7 @@ const COMPLETE: &[&str] = &["src/base/limits.rs", "src/kv/calls/", "src/kv/comma
 
 /// No user meets these: they size steps, encodings and messages between nodes, or belong to earlier cluster versions.
 const INTERNAL: &[&str] = &[
+    "kv/commands/blocking/feed_readers.rs REPLY_WORK_MAX",
     "base/limits.rs ADDRESS_MAX",
     "base/limits.rs ANNEX_MAX",
     "base/limits.rs AUTHOR_MAX",

@@ -375,6 +375,10 @@ fn resume_connection(cx: &mut Context, tracker: &mut KeyTracker, state: Box<Conn
 /// Cancels a connection's wait; returns whether it had one. An element that was popped already is still delivered.
 pub(crate) fn unblock(cx: &mut Context, connection: ConnectionId, cancel: CancelReason) -> bool {
     let Some(state) = cx.connections.get_mut(connection) else { return false };
+    if let Some(reader) = &state.blocking.feed_reader {
+        cx.outbox.runnable.push_back(connection);
+        return reader.cancel_reason.set(cancel).is_ok();
+    }
     let mut is_unblocked = false;
     if let Some(wait) = state.blocking.cross_group.as_mut().filter(|it| it.cancel_reason.is_none())
     {

@@ -3,7 +3,7 @@
 use sunstar_commands::Id;
 
 use super::{
-    acl, acl_log, client, client_list, cluster, command, config, connection, databases, eval,
+    acl, acl_log, client, client_list, cluster, command, config, connection, databases, eval, feed,
     function, get_keys, help, info, keyspace, latency, memory, once, persistence, pubsub, script,
     script_kill, sentinel, server, slow_log, tracking, transaction, watch,
 };
@@ -120,6 +120,7 @@ pub(crate) const fn execution_mode(id: Id) -> ExecutionMode {
             Immediate(&eval::run_script)
         }
         Id::EXEC => Immediate(&transaction::exec),
+        Id::FEED_READ => Exclusive(&feed::read),
         Id::FLUSHALL | Id::FLUSHDB => Immediate(&keyspace::flush),
         Id::FUNCTION_DELETE => Exclusive(&function::delete),
         Id::FUNCTION_DUMP => Exclusive(&function::dump),
@@ -195,6 +196,7 @@ pub(crate) const fn execution_mode(id: Id) -> ExecutionMode {
         Id::CLUSTER | Id::CLUSTER_HELP => Exclusive(&Help(help::CLUSTER_HELP)),
         Id::COMMAND_HELP => Exclusive(&Help(help::COMMAND_HELP)),
         Id::CONFIG | Id::CONFIG_HELP => Exclusive(&Help(help::CONFIG_HELP)),
+        Id::FEED | Id::FEED_HELP => Exclusive(&Help(help::FEED_HELP)),
         Id::FUNCTION | Id::FUNCTION_HELP => Exclusive(&Help(help::FUNCTION_HELP)),
         Id::LATENCY | Id::LATENCY_HELP => Exclusive(&Help(help::LATENCY_HELP)),
         Id::MEMORY | Id::MEMORY_HELP => Exclusive(&Help(help::MEMORY_HELP)),
@@ -207,7 +209,11 @@ pub(crate) const fn execution_mode(id: Id) -> ExecutionMode {
         Id::SLOWLOG | Id::SLOWLOG_HELP => Exclusive(&Help(help::SLOWLOG_HELP)),
         Id::XGROUP_HELP => Exclusive(&Help(help::XGROUP_HELP)),
         Id::XINFO_HELP => Exclusive(&Help(help::XINFO_HELP)),
-        Id::MEMORY_USAGE
+        Id::FEED_CREATE
+        | Id::FEED_DROP
+        | Id::FEED_INFO
+        | Id::FEED_LIST
+        | Id::MEMORY_USAGE
         | Id::OBJECT_ENCODING
         | Id::OBJECT_FREQ
         | Id::OBJECT_IDLETIME
@@ -215,7 +221,6 @@ pub(crate) const fn execution_mode(id: Id) -> ExecutionMode {
         | Id::SESSION_CLOSE
         | Id::SESSION_INFO => Exclusive(&run_keyed_subcommand),
         Id::Bitmap(_)
-        | Id::Feed(_)
         | Id::Generic(_)
         | Id::Geo(_)
         | Id::Hash(_)

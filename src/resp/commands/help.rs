@@ -149,6 +149,20 @@ RESETSTAT
 REWRITE
     Rewrite the configuration file.";
 
+pub(super) const FEED_HELP: &str = "\
+CREATE <prefix> [MAXBYTES <bytes>]
+    Start keeping the changes to the keys that begin with <prefix>, which must
+    contain a {tag}. The history has 4 MiB by default.
+DROP <prefix>
+    Remove the feed. Its keys stay.
+INFO <prefix>
+    Show the size of the feed's history, and its oldest and newest cursors.
+LIST <prefix>
+    Return a cursor, and the keys with their values at that cursor.
+READ <prefix> <cursor> [COUNT <count>] [BLOCK <milliseconds>]
+    Return the next cursor and the revisions after <cursor>. BLOCK waits for one,
+    and 0 means for ever. After the error GAP, start again with LIST.";
+
 pub(super) const FUNCTION_HELP: &str = "\
 LOAD [REPLACE] <code>
     Store a library for the whole cluster.

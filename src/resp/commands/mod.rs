@@ -13,6 +13,7 @@ mod connection;
 mod databases;
 mod defrag_settings;
 mod eval;
+mod feed;
 mod function;
 mod get_keys;
 mod graph;

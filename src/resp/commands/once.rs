@@ -6,7 +6,7 @@
 use sunstar_base::Slot;
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
-use sunstar_commands::{Command, Flags};
+use sunstar_commands::{Command, Flags, Id};
 
 use super::eval::write_script_call;
 use crate::connection::{Connection, ReplyShape};
@@ -49,7 +49,8 @@ fn validate_inner_command(
     // `ONCE` must store the reply for retries. For `FLUSHALL` and the like, only a cross-group transaction can do so.
     let writes_keyspace = inner.has(Flags::KEYSPACE) && !inner.is_read();
     let is_committed = writes_keyspace && gateway.router.policy.is_atomic(state.mode());
-    if !(inner.id.is_keyed() || inner.runs_script() || is_committed) {
+    let is_keyed = inner.id.is_keyed() && !matches!(inner.id, Id::Feed(_));
+    if !(is_keyed || inner.runs_script() || is_committed) {
         return Err("ERR Command not allowed inside ONCE".to_owned());
     }
     let keys = keys::command_keys(inner, own).filter(|key| !key.is_empty() || !inner.runs_script());

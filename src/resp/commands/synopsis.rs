@@ -101,7 +101,7 @@ fn type_of_value(name: &str) -> &'static str {
     match name {
         "key" | "key1" | "key2" | "newkey" | "destkey" | "source" | "destination" | "sourcekey"
         | "src" | "dst" => "key",
-        "bit" | "bits" | "client-id" | "count" | "cursor" | "db" | "decrement"
+        "bit" | "bits" | "bytes" | "client-id" | "count" | "cursor" | "db" | "decrement"
         | "destination-db" | "end" | "entries-read" | "frequency" | "increment" | "index"
         | "index1" | "index2" | "milliseconds" | "min-match-len" | "ms" | "len" | "limit"
         | "rank" | "stop" | "offset" | "protover" | "seconds" | "sequence" | "slot" | "start"

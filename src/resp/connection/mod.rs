@@ -7,6 +7,7 @@ mod blocked;
 mod chunked_output;
 mod client;
 mod cross_group_wait;
+mod feed_reader;
 mod filter;
 mod input;
 mod listing;
@@ -37,6 +38,7 @@ pub(crate) use blocked::{
 pub(crate) use chunked_output::CHUNK_BYTES;
 pub(crate) use client::Client;
 pub(crate) use cross_group_wait::{CrossGroupWait, KeyWatcher, WaitPhase};
+pub(crate) use feed_reader::{FeedReader, SharedReply};
 pub(crate) use filter::ClientFilter;
 pub use input::READ_AHEAD_MAX;
 pub(crate) use input::SHORT_COMMAND_MAX;

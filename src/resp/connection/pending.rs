@@ -66,6 +66,8 @@ pub(crate) enum ReplyShape {
     },
     /// The result is not sent to the client. It belongs to one slot's wait of a command blocked on several groups.
     ToKeyWatcher,
+    /// The result goes to the blocked readers of feeds, which know the call by this ticket.
+    ToFeedReaders(usize),
     /// The result goes not to the client but to the `PipelineSequencer`, which keeps a pipeline in order across groups.
     ToPipelineSequencer(SequencerRequest),
 }
@@ -81,6 +83,13 @@ pub(crate) enum SequencerRequest {
     JoinLockQueue(u64),
     /// A request to lock a pipeline's keys in one group: the lock's ID, and an index into the lock's list of groups.
     LockGroupKeys(u64, u32),
+}
+
+impl ReplyShape {
+    /// Whether the outcome goes to a part of the gateway that keeps it in a buffer of its own.
+    pub(crate) const fn needs_owned_reply(self) -> bool {
+        matches!(self, Self::JobStep { .. } | Self::ToFeedReaders(_) | Self::ToPipelineSequencer(_))
+    }
 }
 
 impl Pending {
@@ -103,6 +112,7 @@ impl Pending {
             | ReplyShape::PartOfExecReplies
             | ReplyShape::JobStep { .. }
             | ReplyShape::ToKeyWatcher
+            | ReplyShape::ToFeedReaders(_)
             | ReplyShape::ToPipelineSequencer(_) => writer.ok(),
             ReplyShape::Number => writer.integer(applied.number),
             ReplyShape::ValueOrNull if applied.effect == Effect::Done => writer.bulk(applied.value),

@@ -1,6 +1,7 @@
 //! Popped elements that their client does not have yet, and the calls that put them back.
 
 use std::collections::VecDeque;
+use std::rc::Rc;
 
 use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::scope::Scope;
@@ -10,6 +11,7 @@ use sunstar_wire::resp::{Reader, Token};
 
 use super::blocked::{BlockedCommand, SingleGroupWait};
 use super::cross_group_wait::CrossGroupWait;
+use super::feed_reader::FeedReader;
 use super::pending::Pending;
 use crate::protocol::{Rope, SharedBytes};
 
@@ -22,6 +24,7 @@ pub(crate) struct BlockingState {
     /// The connection's blocking command, if its keys are in several groups. While it tries to pop from one of them,
     /// `single_group` holds that attempt.
     pub(crate) cross_group: Option<Box<CrossGroupWait>>,
+    pub(crate) feed_reader: Option<Rc<FeedReader>>,
     /// The replies with popped elements that are not written to the socket yet, oldest first.
     pub(crate) undelivered_pops: VecDeque<(PopReply, Pending)>,
     /// Whether the half-closed client was sent a byte to test that it still reads (`blocking/pop_delivery.rs`).

@@ -170,16 +170,17 @@ impl Connection {
     pub(crate) const fn is_waiting(&self) -> bool {
         self.batch.in_flight > 0
             || self.blocking.cross_group.is_some()
+            || self.blocking.feed_reader.is_some()
             || self.is_next_command_postponed
             || self.replies.is_full
             || self.awaits_invalidations()
     }
 
     /// Whether the client waits for an element, or its next command is postponed.
-    pub(crate) const fn is_blocked(&self) -> bool {
+    pub(crate) fn is_blocked(&self) -> bool {
         self.is_next_command_postponed
             || self.blocking.single_group.is_some()
-            || matches!(&self.blocking.cross_group, Some(it) if it.has_blocked)
+            || self.awaits_element()
     }
 
     /// Whether a command that must run alone is in flight.
@@ -388,6 +389,7 @@ impl Connection {
     pub(crate) fn awaits_element(&self) -> bool {
         self.blocking.single_group.as_ref().is_some_and(|it| it.has_blocked)
             || self.blocking.cross_group.as_ref().is_some_and(|it| it.has_blocked)
+            || self.blocking.feed_reader.as_ref().is_some_and(|it| it.has_blocked.get())
     }
 
     /// Converts the outcome of a command's or transaction's single call into a reply of this `shape`.

@@ -40,7 +40,7 @@ impl Gateway {
 
     /// Turns every outcome that has arrived into its reply.
     pub(super) fn process_completions(&mut self) {
-        use ReplyShape::{JobStep, ToPipelineSequencer};
+        use ReplyShape::ToPipelineSequencer;
         let end = self.cx.wall_time();
         // Consecutive completions usually belong to one connection, so cache its lookup.
         let mut current: Option<&mut Connection> = None;
@@ -109,7 +109,7 @@ impl Gateway {
                 continue;
             }
             self.router.maybe_end_script(&mut pending, &mut completion.outcome);
-            if matches!(pending.reply_shape, JobStep { .. } | ToPipelineSequencer(_)) {
+            if pending.reply_shape.needs_owned_reply() {
                 let outcome = reply_or_failure(&completion.outcome)
                     .map(|it| SharedBytes::charged_to_budget(it.to_vec(), &self.cx.budget));
                 current = None;
@@ -190,11 +190,14 @@ impl Gateway {
         self.resume_answered_connections();
     }
 
-    /// Passes an owned reply to its receiver: a client, a multi-request job, or the `PipelineSequencer`.
+    /// Passes an owned reply to its receiver: a client, a multi-request job, a feed's readers, or the `PipelineSequencer`.
     fn dispatch_reply(&mut self, pending: Pending, reply: CallResult) {
         match pending.reply_shape {
             ReplyShape::JobStep { job_id, step_id } => {
                 return self.router.handle_step(&mut self.cx, job_id, step_id, reply, pending);
+            }
+            ReplyShape::ToFeedReaders(ticket) => {
+                return self.feed_readers.handle_outcome(&mut self.cx, ticket, reply);
             }
             ReplyShape::ToPipelineSequencer(call) => {
                 let (sequencer, clients) = (&mut self.router.sequencer, &mut self.cx.connections);

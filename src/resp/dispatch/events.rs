@@ -216,6 +216,7 @@ impl Gateway {
         if self.router.commit_batcher.mark_overdue_batches(self.cx.now) {
             self.router.handle_outages(&mut self.cx);
         }
+        self.feed_readers.tick(&mut self.cx);
         self.invalidation_barriers.tick(self.cx.now);
         announce_node_changes(self);
         self.cx.resume_postponed_if_due();
@@ -246,6 +247,7 @@ impl Gateway {
             self.cx.is_copying_large_payload().then_some(self.cx.now),
             self.pop_delivery.deadline(),
             self.router.deadline(),
+            self.feed_readers.deadline(),
             self.invalidation_barriers.deadline(),
             self.pubsub.held_replies.deadline(),
             self.sentinel.deadline(),
@@ -276,6 +278,7 @@ impl Gateway {
             || self.broadcasts.has_in_flight()
             || self.invalidation_barriers.is_busy()
             || self.pubsub.is_busy()
+            || self.feed_readers.is_busy()
             || self.pop_delivery.deadline().is_some()
             || self.router.deadline().is_some()
             || self.cx.is_copying_large_payload()
@@ -287,6 +290,7 @@ impl Gateway {
         self.cx.is_stopping = true;
         self.cx.calls.client.linger_for(Micros(0));
         unblock_clients(&mut self.cx, None, CancelReason::Stopping);
+        self.feed_readers.begin_shutdown(&mut self.cx);
     }
 
     /// Whether every started command has its reply, and none is ready to run. Paused commands have not started.
@@ -398,6 +402,10 @@ impl Gateway {
                 continue;
             }
             let Some(connection) = self.cx.outbox.connections_to_flush.pop() else {
+                if self.feed_readers.has_unsent_reads() {
+                    self.feed_readers.send_reads(&mut self.cx);
+                    continue;
+                }
                 // The output that was just sent may have freed memory for the client core to fetch long replies.
                 if !self.cx.calls.client.lacks_room() {
                     return None;

@@ -167,6 +167,7 @@ impl Gateway {
         if state.prefetched_data.take().is_some() {
             // Drop the cached function libraries, which may be stale if the command was rejected before it checked them.
             state.libraries = None;
+            state.blocking.feed_reader = None;
             end_cross_group_wait(&mut self.cx, state.blocking.cross_group.take());
         }
         if state.tracking.is_some() {

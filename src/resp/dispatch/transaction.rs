@@ -27,6 +27,8 @@ const NOT_EXECUTED_ERROR: &str = "ERR not executed: the first command of the tra
 fn is_forbidden_in_multi(command: &'static Command, args: Args<'_>) -> bool {
     match command.id {
         Id::Transaction(_) => command.id != Id::UNWATCH,
+        // A transaction's own revision exists only at its end, so no cursor would describe its keys.
+        Id::Feed(_) => command.id != Id::FEED_HELP,
         Id::CLIENT_REPLY => !args.is_word(2, "on"),
         Id::FLUSHALL | Id::FLUSHDB | Id::MONITOR | Id::SAVE | Id::SWAPDB | Id::SYNC => true,
         _ => false,
@@ -69,7 +71,7 @@ impl Gateway {
                 let slots = declared_script_keys(command, args).map(Slot::of_key);
                 transaction.add_call(resolved, args, head, rest, slots);
             }
-            id if !matches!(id, Id::Transaction(_))
+            id if !matches!(id, Id::Transaction(_) | Id::Feed(_))
                 && keys::command_keys(resolved, args).next().is_some() =>
             {
                 write_scope_and_name(

@@ -51,8 +51,9 @@ impl Gateway {
     /// Unblocks a client that lost permission for its blocking command, and closes a subscriber that lost a channel.
     fn recheck_permissions(&mut self, id: ConnectionId) {
         let Some(state) = self.cx.connections.get(id) else { return };
-        // Wake a command that is blocked on keys of several groups. Rerunning it checks its permissions again.
-        self.cx.outbox.runnable.extend(state.blocking.cross_group.is_some().then_some(id));
+        // Wake a command that is blocked on keys of several groups, or on a feed. Rerunning it checks its permissions again.
+        let reruns = state.blocking.cross_group.is_some() || state.blocking.feed_reader.is_some();
+        self.cx.outbox.runnable.extend(reruns.then_some(id));
         let Some(user) = state.auth.login.as_ref().map(Login::user) else { return };
         let call =
             state.blocking.single_group.as_ref().and_then(|it| arguments_of(&it.wait.command));

@@ -105,11 +105,16 @@ impl Traits {
     #[inline(never)]
     fn from_uncommon_command_flags(command: &Command, args: Args<'_>) -> Self {
         let has = |flags| command.has(flags);
-        let is_stream = matches!(command.id, Id::Stream(_));
         let is_keyspace = has(Flags::KEYSPACE) && !has(Flags::SAMPLES);
         let has_pattern =
             has(Flags::KEY_PATTERNS) && args.iter_from(2).any(|it| it.contains(&b'*'));
-        let blocks = has(Flags::BLOCKING) && (!is_stream || block_timeout(args).is_some());
+        let blocks = has(Flags::BLOCKING)
+            && match command.id {
+                Id::Stream(_) => block_timeout(args).is_some(),
+                // A reader of a feed that waits takes no route of its own (`crate::feeds`).
+                Id::Feed(_) => false,
+                _ => true,
+            };
         let is_indivisible = is_keyspace && !has(Flags::READONLY | Flags::PER_KEY);
         let walks = has(Flags::KEYSPACE | Flags::SAMPLES) && command.is_read();
         Self::UNLOGGED.only_if(has(Flags::UNLOGGED))

@@ -202,6 +202,7 @@ impl Statistics {
             ReplyShape::Ok
             | ReplyShape::Number
             | ReplyShape::ToKeyWatcher
+            | ReplyShape::ToFeedReaders(_)
             | ReplyShape::ToPipelineSequencer(_) => {}
         }
     }

@@ -167,7 +167,8 @@ impl KeyTracker {
         let Some(tracking) = &mut state.tracking else { return };
         self.script_clients.extend(tracking.changed_during_script.is_some().then_some(state.id));
         let names_keys = |it: &&Command| {
-            if it.runs_script() { !scripts_report } else { it.has(Flags::READONLY) }
+            let reads_keys = it.has(Flags::READONLY) && !matches!(it.id, Id::Feed(_));
+            if it.runs_script() { !scripts_report } else { reads_keys }
         };
         if let Some(command) = command.filter(names_keys) {
             keys::command_keys(command, args).for_each(|key| tracking.record_read(key));

@@ -207,7 +207,7 @@ const APART: &[(&str, &str)] = &[
     ("lolwut", "another picture"),
     ("latency|doctor memory|doctor", "another doctor"),
     ("monitor psubscribe ssubscribe subscribe", "it turns a connection into another one"),
-    ("once session", "only Sunstar has it"),
+    ("feed once session", "only Sunstar has it"),
     ("pfselftest", "it takes Redis seconds"),
     ("punsubscribe sunsubscribe unsubscribe", "it has several replies"),
     ("quit", "nothing comes behind it"),
