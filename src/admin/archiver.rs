@@ -1,6 +1,7 @@
 //! The interfaces through which a node backs up or exports its own cluster. Dependent crates implement them.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use sunstar_acl::Users;
@@ -18,10 +19,22 @@ pub trait BackupStoreOperations {
     fn is_restoring(&self, source: &BackupSource) -> Result<bool, String>;
     /// Returns a location for a new backup under `root`.
     fn name(&mut self, root: &str) -> Result<String, String>;
-    /// Writes a backup of `source` to `location`.
-    fn take(&mut self, source: BackupSource, location: &str) -> Result<BackupTimeAndSize, String>;
-    /// Reads the whole backup at `location`. Returns the defect if it is not a valid backup of `cluster`.
-    fn verify(&mut self, cluster: ClusterId, location: &str) -> Result<Option<String>, String>;
+    /// Writes a backup of `source` to `location`. If `source` has a key file, the backup is encrypted, and that file
+    /// must also have the key of the `earlier` backup.
+    fn take(
+        &mut self,
+        source: BackupSource,
+        location: &str,
+        earlier: Option<&str>,
+    ) -> Result<BackupTimeAndSize, String>;
+    /// Reads the whole backup at `location`. Returns the defect if it is not a valid backup of `source`. A
+    /// missing key is an error, and so is a plain backup unless `allows_plain` is set.
+    fn verify(
+        &mut self,
+        source: BackupSource,
+        location: &str,
+        allows_plain: bool,
+    ) -> Result<Option<String>, String>;
     /// Returns the total bytes of the backup parts at `location`, or 0 if there are none.
     fn size(&mut self, location: &str) -> Result<u64, String>;
     /// Deletes the backup at a location, if there is one.
@@ -45,6 +58,8 @@ pub struct BackupSource {
     pub users_and_settings: UsersAndSettings,
     /// Bytes per second of a scheduled backup, or 0 for no limit. The default grows with the cluster.
     pub backup_rate: Option<u64>,
+    /// The file with the keys of scheduled backups.
+    pub backup_key_file: Option<PathBuf>,
 }
 
 /// A cluster's users and settings, as returned by `GET /users` and stored in backups.

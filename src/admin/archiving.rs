@@ -117,6 +117,17 @@ impl BackupWorker {
         response.recv_timeout(QUERY_TIMEOUT).or(Err("core 0 does not answer"))
     }
 
+    /// Returns the source for one backup, which has a key file if that backup is encrypted.
+    fn backup_source_for(&self, is_encrypted: bool) -> Result<BackupSource, &'static str> {
+        let source = self.backup_source()?;
+        if is_encrypted && source.backup_key_file.is_none() {
+            return Err(
+                "the schedule encrypts, and this node has no key; restart it with --backup-key-file",
+            );
+        }
+        Ok(source)
+    }
+
     /// Reads or changes the shard master's backup list. Returns `None` if the change had no effect. Retries may send a
     /// change twice, which is harmless.
     #[expect(
@@ -167,15 +178,22 @@ impl BackupIo for BackupWorker {
         self.stores.name(root)
     }
 
-    fn take(&mut self, location: &str) -> Result<(u64, u64), String> {
-        let source = self.backup_source()?;
-        let (taken_at, bytes) = self.stores.take(source, location)?;
+    fn take(&mut self, location: &str, earlier: Option<&str>) -> Result<(u64, u64), String> {
+        // Ask again now that the backup is listed, because the schedule may have begun to encrypt since the scan.
+        let schedule = self.catalogue()?.schedule.filter(|it| it.contains_backup(location));
+        let encrypts = schedule.ok_or("the schedule has changed while a backup began")?.encrypts;
+        let mut source = self.backup_source_for(encrypts)?;
+        if !encrypts && source.backup_key_file.take().is_some() {
+            tracing::warn!(target: LOG_TARGET, location, "a backup is not encrypted: the schedule lacks --encrypt");
+        }
+        let (taken_at, bytes) = self.stores.take(source, location, earlier)?;
         Ok((taken_at.0 / 1_000, bytes))
     }
 
     fn verify(&mut self, location: &str) -> Result<Option<String>, String> {
-        let cluster = self.backup_source()?.cluster;
-        self.stores.verify(cluster, location)
+        let is_encrypted = self.catalogue()?.must_be_encrypted(location);
+        let source = self.backup_source_for(is_encrypted)?;
+        self.stores.verify(source, location, !is_encrypted)
     }
 
     fn size(&mut self, location: &str) -> Result<u64, String> {

@@ -11,12 +11,8 @@ const FORMAT_VERSION: [u8; 4] = 2_u32.to_le_bytes();
 const ZSTD_LEVEL: i32 = 3;
 
 /// Compresses the contents of a backup file.
-///
-/// # Panics
-/// If there is no memory.
 pub fn compress_file(part: &[u8]) -> Vec<u8> {
-    let frame = zstd::bulk::compress(part, ZSTD_LEVEL).expect("any bytes can be compressed");
-    let mut file = [&MAGIC[..], &FORMAT_VERSION, &frame].concat();
+    let mut file = [&MAGIC[..], &FORMAT_VERSION, &compress_frame(part)].concat();
     file.extend(crc32c(&file).to_le_bytes());
     file
 }
@@ -32,6 +28,14 @@ pub fn decompress_file(file: Vec<u8>) -> Result<Vec<u8>, FileError> {
     if crc32c(body) != u32::from_le_bytes(*checksum) {
         return Err(FileError::BadChecksum);
     }
+    decompress_frame(frame)
+}
+
+pub(crate) fn compress_frame(part: &[u8]) -> Vec<u8> {
+    zstd::bulk::compress(part, ZSTD_LEVEL).expect("any bytes can be compressed")
+}
+
+pub(crate) fn decompress_frame(frame: &[u8]) -> Result<Vec<u8>, FileError> {
     let length = zstd::zstd_safe::get_frame_content_size(frame).ok().flatten();
     let length = length.filter(|&it| it <= FILE_BYTES_MAX).and_then(|it| usize::try_from(it).ok());
     zstd::bulk::decompress(frame, length.ok_or(FileError::BadRecord)?).or(Err(FileError::BadRecord))

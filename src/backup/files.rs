@@ -1,17 +1,23 @@
 //! A backup's files (parts), and the consistency checks across them. Writing and reading share these checks.
 
+use std::ops::Range;
+
 use sunstar_base::checksum::crc32c;
 use sunstar_base::{ClusterId, SLOT_COUNT, Slot, WallTime};
 use sunstar_kv::{SlotPieceError, SlotPieceSummary};
 use sunstar_wire::WireError;
 use sunstar_wire::backup::{FieldReader, SlotClockOffsets, push_blob};
 
+use crate::encryption::KeyError;
 use crate::restore_marker::RestoreMarkerTracker;
 
 pub(crate) const MAGIC: &[u8; 8] = b"SUNSTARB";
 const FORMAT_VERSION: u32 = 1;
 
 const HEADER_BYTES: usize = 40;
+
+/// Where a part's header has the backup's ID, the cluster's ID and the part's number.
+pub(crate) const POSITION_FIELDS: Range<usize> = 12..36;
 
 const KIND_PIECE: u8 = 1;
 const KIND_RESTORE_POINT: u8 = 2;
@@ -105,11 +111,17 @@ pub enum FileError {
     #[error("it does not begin like a part of a Sunstar backup")]
     BadMagic,
     /// The file has this unknown format version.
-    #[error("it has format {0}; this version reads formats 1 and 2")]
+    #[error("it has format {0}; this version reads formats 1 to 3")]
     UnknownFormat(u32),
     /// The file does not follow the previous one: it was renamed, or belongs to another backup.
     #[error("it does not follow the part before it: it was renamed or is from another backup")]
     OutOfSequence,
+    /// The file has a valid checksum and names a known key, but is not what that key has sealed.
+    #[error("it was changed after it was encrypted")]
+    NotAuthentic,
+    /// The keys do not go with the file, which is no sign of damage.
+    #[error("it {0}")]
+    Key(#[from] KeyError),
     /// A record cannot be read.
     #[error("a record is malformed")]
     BadRecord,
@@ -127,6 +139,27 @@ pub enum FileError {
 impl From<WireError> for FileError {
     fn from(_: WireError) -> Self {
         Self::BadRecord
+    }
+}
+
+/// What the files of all formats have in common.
+pub(crate) struct Envelope<'a> {
+    pub(crate) format: u32,
+    /// The bytes between the format and the checksum.
+    pub(crate) fields: FieldReader<'a>,
+    checksum: u32,
+}
+
+impl<'a> Envelope<'a> {
+    pub(crate) fn verify(bytes: &'a [u8]) -> Result<Self, FileError> {
+        let (body, checksum) = bytes.split_last_chunk().ok_or(FileError::BadMagic)?;
+        let mut fields = FieldReader(body.strip_prefix(MAGIC).ok_or(FileError::BadMagic)?);
+        let checksum = u32::from_le_bytes(*checksum);
+        if crc32c(body) != checksum {
+            return Err(FileError::BadChecksum);
+        }
+        let format = fields.u32()?;
+        Ok(Self { format, fields, checksum })
     }
 }
 
@@ -210,13 +243,7 @@ impl Verifier {
 
     /// Checks header and checksum, and returns the records.
     fn verify_header<'a>(&mut self, bytes: &'a [u8]) -> Result<FieldReader<'a>, FileError> {
-        let (body, checksum) = bytes.split_last_chunk().ok_or(FileError::BadMagic)?;
-        let mut fields = FieldReader(body.strip_prefix(MAGIC).ok_or(FileError::BadMagic)?);
-        let checksum = u32::from_le_bytes(*checksum);
-        if crc32c(body) != checksum {
-            return Err(FileError::BadChecksum);
-        }
-        let format = fields.u32()?;
+        let Envelope { format, mut fields, checksum } = Envelope::verify(bytes)?;
         if format != FORMAT_VERSION {
             return Err(FileError::UnknownFormat(format));
         }

@@ -17,8 +17,10 @@
 mod compression;
 mod copy;
 mod cut;
+mod encryption;
 mod files;
 mod io;
+mod keys;
 mod load_queue;
 mod restore_marker;
 mod source_queue;
@@ -27,10 +29,12 @@ mod tests;
 
 pub use compression::{compress_file, decompress_file};
 pub use copy::Backup;
+pub use encryption::{EncryptedHeader, KeyError, Keyring, UnpackedFile, encrypt_file};
 pub use files::{
     BackupFile, BackupIds, FILE_BYTES_MAX, FileError, RestorePoint, Verifier, file_name,
     parse_file_number,
 };
 pub use io::{BackupError, BackupIo, FETCH_BYTES_MAX, Progress, ReplicaId, Request, Response};
+pub use keys::{BackupKey, KeyFileError, KeyId};
 pub use load_queue::{LOAD_PIECE_BYTES, Load, LoadQueue, SentLoad, loads_of};
 pub use sunstar_kv::RESTORE_MARKER;

@@ -62,7 +62,7 @@ fn full_and_incremental_pieces(piece_bytes: usize) -> [Vec<Vec<u8>>; 2] {
     [full, incremental].map(|round| collect_pieces(round, piece_bytes))
 }
 
-fn backup_files(backup_id: u64) -> [Vec<u8>; 2] {
+pub(crate) fn backup_files(backup_id: u64) -> [Vec<u8>; 2] {
     let identity = BackupIds { backup_id, cluster: ClusterId(0xc1) };
     let mut writer = BackupWriter::new(Verifier::from_backup_ids(identity));
     full_and_incremental_pieces(1_000).map(|round| {

@@ -95,6 +95,8 @@ pub struct NodeConfig {
     pub open_backup_stores: Option<OpenStoresFn>,
     /// Bytes per second of a scheduled backup, or 0 for no limit. The default grows with the cluster.
     pub backup_rate: Option<u64>,
+    /// The file with the keys of scheduled backups.
+    pub backup_key_file: Option<PathBuf>,
 }
 
 /// The kernel interface used for I/O. File formats and durability do not depend on it.
@@ -254,6 +256,7 @@ impl Default for NodeConfig {
             rdb_exporter: None,
             open_backup_stores: None,
             backup_rate: None,
+            backup_key_file: None,
         }
     }
 }

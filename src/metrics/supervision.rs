@@ -80,7 +80,9 @@ fn backup_summary(status: &BackupStatus, now: WallTime) -> String {
             0 => format!("the newest {}", it.keep),
             seconds => format!("those of {}", format_duration(seconds.into())),
         };
-        format!("every {} to {}, keeping {retention}", format_duration(it.every_s.into()), it.to)
+        let period = format_duration(it.every_s.into());
+        let encrypted = if it.encrypts { ", encrypted" } else { "" };
+        format!("every {period} to {}{encrypted}, keeping {retention}", it.to)
     });
     match backup_age_s(status, now) {
         Some(seconds) => format!("{schedule}; the newest is {} old", format_duration(seconds)),

@@ -94,7 +94,7 @@ pub(crate) const ORDERS: &[(&str, &[&str])] = &[
     ("src/txn", &["envelope", "coordinator"]),
     (
         "src/server",
-        &["config", "remote", "keys", "node", "backup", "migration", "inspect", "ctl", "dev"],
+        &["remote", "backup", "config", "keys", "node", "migration", "inspect", "ctl", "dev"],
     ),
     (
         "src/store",

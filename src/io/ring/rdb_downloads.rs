@@ -124,6 +124,7 @@ impl Core {
             tls: self.auth.security.outbound_tls().cloned(),
             users_and_settings: UsersAndSettings::from_user_table(acl.users(), has_settings),
             backup_rate: self.node.config.backup_rate,
+            backup_key_file: self.node.config.backup_key_file.clone(),
         }
     }
 

@@ -45,6 +45,10 @@ pub struct Schedule {
     pub keep_s: u32,
     /// When the schedule was set. The shard master fills this in.
     pub since_ms: u64,
+    /// Whether backups are encrypted, so that a node without a key takes none. JSON omits `false`, because older
+    /// releases refuse unknown fields.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub encrypts: bool,
 }
 
 /// The catalogue's record of one backup.
@@ -152,6 +156,14 @@ impl BackupCatalogue {
                 && period(it.begun_ms) >= period(now_ms)
         };
         (!self.complete_backups().next().is_some_and(is_current)).then_some(&schedule.to)
+    }
+
+    /// Whether the schedule demands that this backup be encrypted. One from before its last change may be plain.
+    pub fn must_be_encrypted(&self, location: &str) -> bool {
+        self.schedule.as_ref().is_some_and(|schedule| {
+            schedule.encrypts
+                && self.find(location).is_none_or(|it| it.begun_ms >= schedule.since_ms)
+        })
     }
 
     /// Checks that a schedule's location is not inside another backup, which would hide its backups or be deleted.

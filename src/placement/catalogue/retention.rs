@@ -41,7 +41,7 @@ impl BackupEntry {
 
 impl Schedule {
     /// Whether `location` names a scheduled backup directly below this schedule's location.
-    fn contains_backup(&self, location: &str) -> bool {
+    pub fn contains_backup(&self, location: &str) -> bool {
         BackupName::parse(location).is_some_and(|name| name.path_in(&self.to) == location)
             && !super::has_query_or_fragment(location)
     }

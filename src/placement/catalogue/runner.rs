@@ -31,8 +31,9 @@ pub trait BackupIo {
     fn is_restoring(&mut self) -> Result<bool, String>;
     /// Generates the location for a new backup below `root`.
     fn name(&mut self, root: &str) -> Result<String, String>;
-    /// Takes a backup. Returns its point in time in Unix milliseconds, and its size in bytes.
-    fn take(&mut self, location: &str) -> Result<(u64, u64), String>;
+    /// Takes a backup. Returns its point in time in Unix milliseconds, and its size in bytes. An encrypted backup
+    /// fails if this node lacks the key of `earlier`, the newest intact one.
+    fn take(&mut self, location: &str, earlier: Option<&str>) -> Result<(u64, u64), String>;
     /// Reads a whole backup, and returns its defect if it is not a valid backup of this cluster. `Err` is inconclusive.
     fn verify(&mut self, location: &str) -> Result<Option<String>, String>;
     /// Returns the total size of the backup files at `location`, or 0 if there are none.
@@ -234,7 +235,7 @@ impl<'a> BackupRunner<'a> {
         location: &str,
         earlier: Option<&str>,
     ) -> Result<(u64, u64), String> {
-        let taken = self.backup_io.take(location)?;
+        let taken = self.backup_io.take(location, earlier)?;
         self.verify_backup(location)?;
         self.check_exists(earlier).map(|()| taken)
     }

@@ -6,7 +6,7 @@ const HOUR_MS: u64 = 3_600_000;
 const NEWEST_VERSION: ClusterVersion = ClusterVersion::NEWEST;
 
 fn schedule_change(to: &str, keep: u32, keep_s: u32) -> CatalogueChange {
-    let schedule = Schedule { to: to.into(), every_s: 3_600, keep, keep_s, since_ms: 0 };
+    let schedule = Schedule { to: to.into(), every_s: 3_600, keep, keep_s, ..Schedule::default() };
     CatalogueChange::Schedule(Some(schedule))
 }
 
@@ -153,4 +153,20 @@ fn overdue_and_stalled_backups_are_reported() {
     follower.follows = false;
     catalogue.apply(&CatalogueChange::Note(follower), 1, NEWEST_VERSION);
     assert_eq!(troubles(&catalogue, HOUR_MS), [""; 0]);
+}
+
+#[test]
+fn only_backups_from_before_an_encrypting_schedule_may_be_plain() {
+    let entry = |begun_ms| BackupEntry {
+        location: format!("/b/{begun_ms}"),
+        begun_ms,
+        ..BackupEntry::default()
+    };
+    for encrypts in [false, true] {
+        let schedule = Some(Schedule { since_ms: 2, encrypts, ..Schedule::default() });
+        let catalogue =
+            BackupCatalogue { schedule, began_ms: Some(0), backups: vec![entry(1), entry(2)] };
+        let demanded = ["/b/1", "/b/2", "/b/unlisted"].map(|it| catalogue.must_be_encrypted(it));
+        assert_eq!(demanded, [false, encrypts, encrypts]);
+    }
 }

@@ -163,13 +163,19 @@ impl PlacementChecks<'_> {
     /// Checks a change to the backup catalogue. Before cluster version 6 replicas accept any backup record, so the
     /// leader checks it against the fully applied catalogue.
     fn check_backup(&self, master: &Master, change: &CatalogueChange) -> Result<(), GroupRefusal> {
-        let (catalogue, is_guarded) =
-            (master.catalogue(), self.meta_leader.machine.rules().guards_backups());
+        let (catalogue, rules) = (master.catalogue(), self.meta_leader.machine.rules());
         match change {
+            CatalogueChange::Schedule(Some(schedule))
+                if schedule.encrypts && !rules.encrypts_scheduled_backups() =>
+            {
+                let message = "an encrypted schedule needs version 8 of the cluster";
+                let remedy = "finish the upgrade, or use `sunstar ctl backup` with --key-file";
+                Err(new_refusal(GroupError::Refused, message).with_remedy(remedy))
+            }
             CatalogueChange::Schedule(Some(schedule)) => catalogue
                 .check_not_inside_backup(schedule)
                 .map_err(|cause| new_refusal(GroupError::Invalid, cause)),
-            CatalogueChange::Note(note) if note.node.is_some() && !is_guarded => {
+            CatalogueChange::Note(note) if note.node.is_some() && !rules.guards_backups() => {
                 self.check_log_applied()?;
                 let is_accepted = catalogue.accepts_change(change);
                 if is_accepted { Ok(()) } else { Err(convert_master_refusal(&Refusal::NoChange)) }

@@ -1,14 +1,17 @@
 //! Command-line arguments of the backup and restore commands.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use chrono::DateTime;
 use clap::{Arg, ArgMatches, Command, value_parser};
+use sunstar_backup::{BackupKey, Keyring};
 use sunstar_base::{ClusterId, WallTime};
 use sunstar_cli::failure::Failure;
 use sunstar_cli::{bool_flag, byte_size, duration_flag, required_arg, value_flag};
 use sunstar_placement::without_credentials;
 
+use super::key_file::read_key_file;
 use super::progress::log;
 use super::rate_limit::RateLimit;
 use super::reading::RestorePointSelector;
@@ -35,7 +38,8 @@ the command ends. If it is interrupted, run it again to continue.";
 /// Adds the arguments of `sunstar ctl backup` to `command`.
 pub fn add_backup_args(command: Command) -> Command {
     let follow = bool_flag("follow", "Keep running and add a cut every second, until interrupted");
-    let arguments = [location_argument(), follow.conflicts_with("timeout")];
+    let key_file = key_file_flag("Encrypt the backup with the first key in this file");
+    let arguments = [location_argument(), follow.conflicts_with("timeout"), key_file];
     command.args(arguments).args(rate_and_timeout_args()).after_help(BACKUP_HELP)
 }
 
@@ -43,6 +47,16 @@ pub(super) fn rate_and_timeout_args() -> [Arg; 2] {
     let help = "Bytes per second for copying whole slots, or 0 for no limit; default: 32MiB from each node";
     let rate = value_flag("max-rate", "SIZE", help).value_parser(byte_size::parse);
     [rate, timeout_argument().help("Give up after this long without progress")]
+}
+
+fn key_file_flag(help: &'static str) -> Arg {
+    value_flag("key-file", "FILE", help).value_parser(value_parser!(PathBuf))
+}
+
+pub(super) fn decryption_args() -> [Arg; 2] {
+    let help =
+        "With --key-file, also accept parts that are not encrypted, and so not authenticated";
+    [key_file_flag("Decrypt the backup with the keys in this file"), bool_flag("allow-plain", help)]
 }
 
 fn max_scratch_flag() -> Arg {
@@ -65,6 +79,7 @@ pub fn add_restore_args(command: Command) -> Command {
     command
         .arg(location_argument())
         .args(restore_point_args())
+        .args(decryption_args())
         .args([replace, keys_only, replace_users, max_scratch_flag(), timeout_argument()])
         .after_help(RESTORE_HELP)
 }
@@ -75,6 +90,7 @@ pub fn inspect_command() -> Command {
         .about("Verify a backup by rebuilding its slots in TMPDIR, and show what it holds")
         .arg(location_argument())
         .args(restore_point_args())
+        .args(decryption_args())
         .arg(bool_flag("list", "List every cut"))
         .args([max_scratch_flag(), timeout_argument()])
 }
@@ -113,6 +129,17 @@ pub(super) fn timeout_from_args(matches: &ArgMatches) -> Duration {
 /// Opens a store for reading, with the command's timeout.
 pub(super) fn open_store(matches: &ArgMatches, location: &str) -> Result<Store, Failure> {
     Store::open(location, &RetryPolicy::with_timeout(timeout_from_args(matches)))
+}
+
+/// Opens a store for a command that has the [`decryption_args`].
+pub(super) fn open_store_with_keys(matches: &ArgMatches, location: &str) -> Result<Store, Failure> {
+    let keyring = Keyring::new(read_keys(matches)?, matches.get_flag("allow-plain"));
+    Ok(open_store(matches, location)?.with_keyring(keyring))
+}
+
+/// Returns the keys in `--key-file`, or none without that flag.
+pub(super) fn read_keys(matches: &ArgMatches) -> Result<Vec<BackupKey>, Failure> {
+    matches.get_one::<PathBuf>("key-file").map_or(Ok(Vec::new()), |path| read_key_file(path))
 }
 
 /// Returns the size in bytes of the backup at `location`. Tolerates a backup that a schedule has just deleted.

@@ -10,7 +10,8 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 use sunstar_admin::UsersAndSettings;
 use sunstar_backup::{
-    Backup, BackupError, BackupIds, BackupIo, Progress, ReplicaId, Request, Response, RestorePoint,
+    Backup, BackupError, BackupIds, BackupIo, Keyring, Progress, ReplicaId, Request, Response,
+    RestorePoint,
 };
 use sunstar_base::{Micros, SLOT_COUNT, WallTime};
 use sunstar_cli::failure::Failure;
@@ -47,6 +48,8 @@ pub(super) struct BackupOptions {
 pub(super) fn take_backup(matches: &ArgMatches) -> Result<Summary, Failure> {
     let (location, master) =
         (&arguments::backup_location(matches), MasterClient::from_args(matches));
+    let keyring = Keyring::new(arguments::read_keys(matches)?, false);
+    let key_id = keyring.encryption_key().map(|it| it.id().to_string());
     let links = LinkPool::new(&master)?;
     let metadata = master.users_and_settings().unwrap_or_else(|error| {
         log(&format!("warning: the backup holds no users and settings: {}", error.text()));
@@ -59,12 +62,14 @@ pub(super) fn take_backup(matches: &ArgMatches) -> Result<Summary, Failure> {
     let reporter = is_continuous.then(|| notes.clone().spawn());
     let options =
         BackupOptions { rate_limit: arguments::rate_limit(matches), timeout, metadata, reporter };
-    let (cut, written) = back_up_to(links, location, options)?;
+    let (cut, written) = back_up_to(links, location, keyring, options)?;
     notes.report_restore_point(&cut, written, false);
     let (location, size) = (location.trim_end_matches('/'), format_size(written));
+    let encrypted =
+        key_id.as_ref().map_or(String::new(), |it| format!(", encrypted with key {it}"));
     Ok(Summary {
-        text: format!("{} is in {location}; {size} written", describe(&cut)),
-        json: json!({ "cut": cut.number, "time": format_time(cut.time), "written_bytes": written }),
+        text: format!("{} is in {location}; {size} written{encrypted}", describe(&cut)),
+        json: json!({ "cut": cut.number, "time": format_time(cut.time), "written_bytes": written, "key_id": key_id }),
     })
 }
 
@@ -86,10 +91,12 @@ fn reject_scheduled_location(location: &str, timeout: Duration) -> Result<(), Fa
 fn back_up_to(
     links: LinkPool,
     location: &str,
+    keyring: Keyring,
     options: BackupOptions,
 ) -> Result<(RestorePoint, u64), Failure> {
     let retries = RetryPolicy::with_timeout(options.timeout);
-    let uploads = Uploads::new(Store::create(location, &retries)?, UploadOrdering::Sequential);
+    let store = Store::create(location, &retries)?.with_keyring(keyring);
+    let uploads = Uploads::new(store, UploadOrdering::Sequential);
     let is_stop_requested = retries.is_stop_requested;
     let mut run = BackupRun { is_stop_requested, ..BackupRun::new(uploads, links, &options) };
     let mut backup = run.open()?;

@@ -1,9 +1,9 @@
-//! Reads and decompresses backup files ahead of their use in several threads, to hide an object store's latency.
+//! Reads and unpacks backup files ahead of their use in several threads, to hide an object store's latency.
 
 use std::collections::VecDeque;
 use std::thread;
 
-use sunstar_backup::{FileError, decompress_file};
+use sunstar_backup::{FileError, UnpackedFile};
 
 use super::store::Store;
 use super::store_retry::StoreError;
@@ -11,10 +11,10 @@ use super::store_retry::StoreError;
 /// The number of backup parts that are read concurrently.
 pub(super) const READ_AHEAD_FILES: usize = 8;
 
-/// A downloaded backup file: its stored size and its decompressed content.
+/// A downloaded backup file: its stored size and its content.
 pub(super) struct Download {
     pub(super) stored_bytes: u64,
-    pub(super) content: Result<Vec<u8>, FileError>,
+    pub(super) content: Result<UnpackedFile, FileError>,
 }
 
 /// Downloads the backup files with the given `numbers`, and yields each with its number, in order.
@@ -27,7 +27,7 @@ pub(super) fn download_files(
         let read = move || {
             store.read(number).map(|file| Download {
                 stored_bytes: file.len() as u64,
-                content: decompress_file(file),
+                content: store.keyring.unpack(number, file),
             })
         };
         (thread::Builder::new().name("backup-download".to_owned()).spawn(read), number)

@@ -57,6 +57,7 @@ pub fn export_command() -> Command {
     admin_command("export", "Write one moment of the cluster to an RDB file that Redis loads")
         .args([file, force, backup, without_functions, for_redis_8_8, for_valkey])
         .args(arguments::restore_point_args().map(|choice| choice.requires("backup")))
+        .args(arguments::decryption_args().map(|flag| flag.requires("backup")))
         .args(arguments::rate_and_timeout_args())
         .after_help("The cluster keeps serving. TMPDIR needs room for all of its data.")
 }
@@ -160,7 +161,7 @@ fn spool_snapshot(
             spool_from_cluster(LinkPool::new(&MasterClient::from_args(matches))?, rate, timeout)?;
         return Ok((spool, point, None));
     };
-    let store = arguments::open_store(matches, location)?;
+    let store = arguments::open_store_with_keys(matches, location)?;
     // The RDB file is written in slot order, so the temporary file must hold all of the backup's slots at once.
     let (backup, origin) =
         selection::select_backup(matches, &store, BackupFilter::default(), Some(u64::MAX))?;

@@ -16,6 +16,7 @@ mod downloads;
 mod dry_run;
 mod env_vars;
 mod exporting;
+mod key_file;
 mod link_pool;
 mod listing;
 mod passes;
@@ -49,6 +50,7 @@ use sunstar_placement::BackupFilter;
 
 pub use self::arguments::{add_backup_args, add_restore_args, inspect_command, list_command};
 pub use self::exporting::{export, export_command, export_rdb_for_sync_command};
+pub use self::key_file::read_node_key_file;
 pub use self::progress::wall_time;
 use self::progress::{format_size, format_time};
 use self::reading::VerifiedBackup;
@@ -88,7 +90,7 @@ pub fn list(matches: &ArgMatches) -> Result<ExitCode, Failure> {
 }
 
 fn verify(matches: &ArgMatches) -> Result<Summary, Failure> {
-    let store = arguments::open_store(matches, &arguments::backup_location(matches))?;
+    let store = arguments::open_store_with_keys(matches, &arguments::backup_location(matches))?;
     let (filter, scratch_max) = (BackupFilter::default(), arguments::scratch_bytes_max(matches));
     let (mut backup, origin) = selection::select_backup(matches, &store, filter, scratch_max)?;
     let (_, totals) = backup.map_slots("verifying", || |_| Ok(()))?;
@@ -109,6 +111,12 @@ fn verify(matches: &ArgMatches) -> Result<Summary, Failure> {
         let (users, settings) = (metadata.users.len(), metadata.settings.map_or(0, |it| it.len()));
         lines.push(format!("besides users: {users}, settings: {settings}"));
         (json["users"], json["settings"]) = (users.into(), settings.into());
+    }
+    let key_ids: Vec<_> = backup.key_ids.iter().map(|id| id.map(|it| it.to_string())).collect();
+    if key_ids != [None] {
+        let names: Vec<_> = key_ids.iter().map(|it| it.as_deref().unwrap_or("none")).collect();
+        lines.push(format!("key     {}", names.join(", ")));
+        json["key_ids"] = key_ids.into();
     }
     json["gap_max_ms"] = gap.into();
     if matches.get_flag("list") {

@@ -26,20 +26,27 @@ pub(super) fn list(matches: &ArgMatches) -> Result<Summary, Failure> {
     let runs = BackupName::sort_newest_first(&listing.backups);
     let stored = reading::read_backup_ids(&store, &runs)?;
     let clusters: Vec<_> =
-        stored.iter().map(|run| run.cluster().map(|it| format!("{:016x}", it.0))).collect();
-    for (run, cluster) in runs.iter().zip(&clusters) {
+        stored.iter().map(|(run, _)| run.cluster().map(|it| format!("{:016x}", it.0))).collect();
+    let key_ids: Vec<_> = stored.iter().map(|(_, id)| id.map(|it| it.to_string())).collect();
+    for ((run, cluster), key_id) in runs.iter().zip(&clusters).zip(&key_ids) {
         let (begun, location) = (run.rfc3339_time(), run.path_in(store.base_location()));
         let bytes = arguments::backup_size_bytes(matches, &location)?;
         backups.push(
-            json!({ "location": location, "begun": begun, "bytes": bytes, "cluster": cluster }),
+            json!({ "location": location, "begun": begun, "bytes": bytes, "cluster": cluster, "key_id": key_id }),
         );
         rows.push(vec![begun, format_size(bytes), location]);
     }
-    if clusters.iter().flatten().min() != clusters.iter().flatten().max() {
-        let cells = clusters.iter().map(|it| it.as_deref().unwrap_or("unknown"));
-        for (row, cell) in rows.iter_mut().zip(["CLUSTER"].into_iter().chain(cells)) {
+    let mut add_column = |title, cells: &[Option<String>], absent| {
+        let cells = cells.iter().map(|it| it.as_deref().unwrap_or(absent));
+        for (row, cell) in rows.iter_mut().zip([title].into_iter().chain(cells)) {
             row.insert(2, cell.to_owned());
         }
+    };
+    if key_ids.iter().any(Option::is_some) {
+        add_column("KEY", &key_ids, "-");
+    }
+    if clusters.iter().flatten().min() != clusters.iter().flatten().max() {
+        add_column("CLUSTER", &clusters, "unknown");
     }
     Ok(Summary { text: render(&rows).trim_end().to_owned(), json: json!({ "backups": backups }) })
 }

@@ -4,12 +4,16 @@ use std::thread;
 use std::time::Duration;
 
 use sunstar_admin::UsersAndSettings;
-use sunstar_backup::{BackupFile, BackupIds, FileError, RestorePoint, Verifier, decompress_file};
+use sunstar_backup::{
+    BackupFile, BackupIds, EncryptedHeader, FileError, KeyId, RestorePoint, Verifier,
+    decompress_file,
+};
 use sunstar_base::{ClusterId, WallTime};
 use sunstar_cli::failure::Failure;
 use sunstar_placement::{BackupName, StoredBackup};
 
 use super::downloads::{Download, READ_AHEAD_FILES, download_files};
+use super::key_file::key_failure;
 use super::progress::{ProgressPrinter, format_size, format_time, log};
 use super::scratch::ScratchSpace;
 use super::store::{RETRY_HINT, Store};
@@ -32,15 +36,15 @@ pub(super) enum RestorePointSelector {
 
 /// Verifies all parts of a backup so that it can be continued. Returns `None` if there are no parts.
 pub(super) fn verify_for_resume(store: &Store) -> Result<Option<Verifier>, Failure> {
-    let (chain, bytes) = read_backup_files(store, |_| Ok(true))?;
+    let (chain, bytes) = read_backup_files(store, |_, _| Ok(true))?;
     Ok((bytes > 0).then_some(chain))
 }
 
-/// Reads the backup ID and cluster ID of each scheduled backup from its first file, which holds nothing else.
+/// Reads the IDs of each scheduled backup, its cluster and its key from its first file. That needs no key.
 pub(super) fn read_backup_ids(
     store: &Store,
     runs: &[&BackupName],
-) -> Result<Vec<StoredBackup>, Failure> {
+) -> Result<Vec<(StoredBackup, Option<KeyId>)>, Failure> {
     let mut identified = Vec::new();
     for batch in runs.chunks(READ_AHEAD_FILES) {
         thread::scope(|scope| {
@@ -55,20 +59,27 @@ pub(super) fn read_backup_ids(
     Ok(identified)
 }
 
-fn identify_backup(run: &Store) -> Result<StoredBackup, Failure> {
-    let mut chain = Verifier::default();
-    let is_known = match run.read(0) {
-        Ok(file) => decompress_file(file).is_ok_and(|part| chain.read(&part).is_ok()),
+pub(super) fn identify_backup(run: &Store) -> Result<(StoredBackup, Option<KeyId>), Failure> {
+    let (ids, key_id) = match run.read(0) {
+        Ok(file) => identify_first_file(file).map_or((None, None), |(ids, key)| (Some(ids), key)),
         Err(error) if error.is_transient() => return Err(store_outage_error(&error)),
         // An unreadable old backup, as in an archive tier, must not prevent the restore of a newer one.
         Err(error) => {
             log(&format!("warning: a backup's cluster is unknown: {}", error.cause));
-            false
+            (None, None)
         }
     };
-    let BackupIds { backup_id, cluster } = chain.backup_ids();
-    let id_and_cluster = is_known.then_some((backup_id, cluster));
-    Ok(StoredBackup { location: run.to_string(), id_and_cluster })
+    let id_and_cluster = ids.map(|it| (it.backup_id, it.cluster));
+    Ok((StoredBackup { location: run.to_string(), id_and_cluster }, key_id))
+}
+
+fn identify_first_file(file: Vec<u8>) -> Result<(BackupIds, Option<KeyId>), FileError> {
+    if let Some(header) = EncryptedHeader::parse(&file)? {
+        return Ok((header.backup_ids, Some(header.key_id)));
+    }
+    let mut chain = Verifier::default();
+    chain.read(&decompress_file(file)?)?;
+    Ok((chain.backup_ids(), None))
 }
 
 pub(super) enum BackupValidity {
@@ -78,7 +89,8 @@ pub(super) enum BackupValidity {
     Invalid(String),
 }
 
-/// Verifies every file's checksum, order and slot hashes. A store failure returns `Err`, rather than `Invalid`.
+/// Verifies every file's checksum, order and slot hashes. A store failure or a missing or wrong key returns
+/// `Err` rather than `Invalid`, so that nobody skips or deletes a backup that may be intact.
 pub(super) fn verify_backup(store: &Store) -> Result<BackupValidity, Failure> {
     let (mut chain, mut last) = (Verifier::default(), None);
     let listing = store.list()?;
@@ -91,10 +103,11 @@ pub(super) fn verify_backup(store: &Store) -> Result<BackupValidity, Failure> {
         let part = match download {
             Err(error) if !is_damage(error.kind) => return Err(store_outage_error(&error)),
             Err(error) => return Ok(BackupValidity::Invalid(error.cause)),
-            Ok(download) => download.content,
+            Ok(download) => download.content.map(|it| it.part),
         };
         match part.and_then(|it| chain.read(&it).map(|it| (it.restore_point, it.mid_restore))) {
             Ok((point, is_restoring)) => last = point.map(|it| (it.time, is_restoring)).or(last),
+            Err(FileError::Key(error)) => return Err(key_failure(store, number, error)),
             Err(damage @ FileError::UnknownFormat(_)) => {
                 let cause = damage_message(store, number, &damage);
                 return Err(Failure::general(format!("{cause}; use a newer release")));
@@ -122,7 +135,7 @@ fn damage_message(store: &Store, number: u64, damage: &FileError) -> String {
 /// Calls `visit` on each backup file in order until it returns false. Returns the verifier and the bytes read.
 fn read_backup_files(
     store: &Store,
-    mut visit: impl FnMut(BackupFile<'_>) -> Result<bool, Failure>,
+    mut visit: impl FnMut(BackupFile<'_>, Option<KeyId>) -> Result<bool, Failure>,
 ) -> Result<(Verifier, u64), Failure> {
     let count = store.list()?.expected_file_count;
     let (mut chain, mut total, mut ticker) = (Verifier::default(), 0, ProgressPrinter::new());
@@ -132,17 +145,20 @@ fn read_backup_files(
         let Download { stored_bytes, content } = download.map_err(|error| {
             if error.is_transient() { store_outage_error(&error) } else { refuse(error.cause) }
         })?;
-        let damaged = |damage| refuse(damage_message(store, number, &damage));
+        let damaged = |error| match error {
+            FileError::Key(error) => key_failure(store, number, error),
+            damage => refuse(damage_message(store, number, &damage)),
+        };
         total += stored_bytes;
-        let bytes = content.map_err(damaged)?;
-        let content = chain.read(&bytes).map_err(damaged)?;
+        let file = content.map_err(damaged)?;
+        let content = chain.read(&file.part).map_err(damaged)?;
         if let Some(point) = &content.restore_point {
             remedy =
                 format!("{} can still be restored, with --cut {}", describe(point), point.number);
         }
         ticker
             .print_if_due(|| format!("reading: {number} of {count} parts, {}", format_size(total)));
-        if !visit(content)? {
+        if !visit(content, file.key_id)? {
             break;
         }
     }
@@ -156,6 +172,8 @@ pub(super) struct VerifiedBackup {
     /// The times of all restore points up to and including the selected one.
     pub(super) restore_times: Vec<WallTime>,
     pub(super) bytes_read: u64,
+    /// The keys of the files that were read, in the order of their first use. `None` stands for plain files.
+    pub(super) key_ids: Vec<Option<KeyId>>,
     /// The users and settings as of the restore point, if the backup has them.
     pub(super) metadata: Option<UsersAndSettings>,
     /// A warning if the restore point does not reflect the state at the requested time.
@@ -173,10 +191,13 @@ impl VerifiedBackup {
         use RestorePointSelector::{AtOrBefore, Newest, Number};
         let mut scratch = ScratchSpace::new(store, scratch_max)?;
         let (mut chosen, mut too_late, mut restore_times) = (None, None, Vec::new());
-        let (mut metadata, mut newer) = (None, None);
+        let (mut metadata, mut newer, mut key_ids) = (None, None, Vec::new());
         // The number of the last complete restore point: one not taken while the cluster was itself being restored.
         let mut whole = None;
-        let (chain, bytes_read) = read_backup_files(store, |part| {
+        let (chain, bytes_read) = read_backup_files(store, |part, key_id| {
+            if !key_ids.contains(&key_id) {
+                key_ids.push(key_id);
+            }
             if let Some(json) = part.settings {
                 let damaged =
                     |error| Failure::general(format!("the users in {store} are damaged: {error}"));
@@ -223,6 +244,7 @@ impl VerifiedBackup {
                     restore_point: point,
                     restore_times,
                     bytes_read,
+                    key_ids,
                     metadata,
                     time_warning: warning,
                     scratch,

@@ -21,7 +21,7 @@ use super::{arguments, selection, spreading, users_and_settings};
 const FINITE_TTL_MAX: Micros = Micros::from_secs(100 * 365 * 24 * 3_600);
 
 pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
-    let store = arguments::open_store(matches, &arguments::backup_location(matches))?;
+    let store = arguments::open_store_with_keys(matches, &arguments::backup_location(matches))?;
     let (master, replaces) = (MasterClient::from_args(matches), matches.get_flag("replace"));
     // Check the target cluster both before and after reading the backup, because reading may take a long time.
     let (version, query) = {

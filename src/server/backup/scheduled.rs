@@ -6,7 +6,8 @@
 //!
 //! Object store libraries can panic, a network share can hang, and a store can return garbage. None of that may crash a
 //! node, so a child process does everything that involves the store. The node only fetches the snapshot, as it does for
-//! `SYNC`. The child therefore needs neither the nodes' key nor a certificate.
+//! `SYNC`. The child therefore needs neither the nodes' key nor a certificate. It reads the key file for backups
+//! itself, so those keys are in no message.
 
 mod child;
 mod messages;
@@ -18,7 +19,7 @@ use sunstar_backup::RESTORE_MARKER;
 use sunstar_base::call::call_of;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::scope::Scope;
-use sunstar_base::{ClusterId, Slot, WallTime};
+use sunstar_base::{Slot, WallTime};
 use sunstar_client::Options;
 use sunstar_client::{Answer, Command, Reply};
 
@@ -86,18 +87,31 @@ impl BackupStoreOperations for WorkerClient {
         self.call(StoreOperation::Name, root, &[])
     }
 
-    fn take(&mut self, source: BackupSource, location: &str) -> Result<(WallTime, u64), String> {
+    fn take(
+        &mut self,
+        source: BackupSource,
+        location: &str,
+        earlier: Option<&str>,
+    ) -> Result<(WallTime, u64), String> {
         let (links, metadata) = (LinkPool::for_own_cluster(&source), source.users_and_settings);
         let rate_limit = RateLimit::parse(source.backup_rate);
         let options =
             BackupOptions { rate_limit, timeout: STALL_TIMEOUT, metadata, reporter: None };
+        let (key_file, earlier) = (source.backup_key_file, earlier.map(str::to_owned));
+        self.call::<()>(StoreOperation::Create { key_file, earlier }, location, &[])?;
         let sink = WorkerUpload { worker: self, backup_location: location };
         let (point, bytes) = back_up_to_sink(links, sink, options).map_err(|it| it.text)?;
         Ok((point.time, bytes))
     }
 
-    fn verify(&mut self, cluster: ClusterId, location: &str) -> Result<Option<String>, String> {
-        self.call(StoreOperation::Verify(cluster), location, &[])
+    fn verify(
+        &mut self,
+        source: BackupSource,
+        location: &str,
+        allows_plain: bool,
+    ) -> Result<Option<String>, String> {
+        let (cluster, key_file) = (source.cluster, source.backup_key_file);
+        self.call(StoreOperation::Verify { cluster, key_file, allows_plain }, location, &[])
     }
 
     fn size(&mut self, location: &str) -> Result<u64, String> {

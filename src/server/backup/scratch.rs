@@ -146,9 +146,9 @@ impl ScratchSpace {
             let changed = |_| {
                 failed(format!("{} has changed since it was checked", self.store.file_path(number)))
             };
-            let bytes = download.map_err(|error| failed(error.cause))?.content.map_err(changed)?;
+            let file = download.map_err(|error| failed(error.cause))?.content.map_err(changed)?;
             let checksum = self.file_checksums[usize::try_from(number).expect("below a length")];
-            for (slot, piece) in BackupFile::reread_pieces(&bytes, checksum).map_err(changed)? {
+            for (slot, piece) in BackupFile::reread_pieces(&file.part, checksum).map_err(changed)? {
                 if slots.contains(slot) {
                     self.spool.push_pre_restore_point_piece(slot, piece)?;
                 }

@@ -20,7 +20,7 @@ pub(super) struct SelectedBackup {
     warning: Option<String>,
 }
 
-/// Selects and reads a backup, skipping damaged ones. Store errors are fatal, or an outage could select older data.
+/// Selects and reads a backup, skipping damaged ones. Store and key errors are fatal, or they could select older data.
 pub(super) fn select_backup(
     matches: &ArgMatches,
     store: &Store,
@@ -58,6 +58,7 @@ pub(super) fn select_backup(
     };
     let runs =
         reading::read_backup_ids(store, &runs.into_iter().filter(has_begun).collect::<Vec<_>>())?;
+    let runs: Vec<_> = runs.into_iter().map(|(run, _)| run).collect();
     let resumed_backup_id = query.resumed_backup_id.filter(|_| latest.is_none());
     let query = BackupFilter { source, resumed_backup_id, ..query };
     let BackupCandidates { backups: runs, cluster, warning } =
@@ -67,7 +68,7 @@ pub(super) fn select_backup(
     }
     let mut skipped = Vec::new();
     for location in runs.into_iter().map(|it| it.location.clone()) {
-        let run = arguments::open_store(matches, &location)?;
+        let run = arguments::open_store(matches, &location)?.with_keyring(store.keyring.clone());
         let failure = match VerifiedBackup::read(&run, choice, scratch_max) {
             Ok(backup) => {
                 return SelectedBackup { location, skipped_backups: Some(skipped), warning }

@@ -12,7 +12,7 @@ use object_store::list::{PaginatedListOptions, PaginatedListResult};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{GetResultPayload, ObjectStore, ObjectStoreExt, PutMode, PutPayload};
-use sunstar_backup::{FILE_BYTES_MAX, file_name, parse_file_number};
+use sunstar_backup::{FILE_BYTES_MAX, Keyring, file_name, parse_file_number};
 use sunstar_cli::failure::Failure;
 use sunstar_placement::{BackupName, has_query_or_fragment};
 use tokio::runtime::{Builder, Runtime};
@@ -66,6 +66,8 @@ pub(super) struct Store {
     pub(super) has_restore_point: bool,
     /// How many backup files just before the one being written may still be uploading.
     pub(super) pending_uploads: u64,
+    /// The keys for uploads and downloads. The store itself passes bytes on as they are.
+    pub(super) keyring: Arc<Keyring>,
 }
 
 impl Store {
@@ -76,6 +78,10 @@ impl Store {
     /// Opens a location for writing. Creates a missing directory, readable only by its owner.
     pub(super) fn create(location: &str, retries: &RetryPolicy) -> Result<Self, Failure> {
         Self::open_with_timeout(location, retries, Self::open_or_create)
+    }
+
+    pub(super) fn with_keyring(self, keyring: impl Into<Arc<Keyring>>) -> Self {
+        Self { keyring: keyring.into(), ..self }
     }
 
     /// Lists a location, which may be a directory that does not exist.
@@ -157,6 +163,7 @@ impl Store {
             retry_policy,
             has_restore_point: false,
             pending_uploads: 0,
+            keyring: Arc::default(),
         })
     }
 

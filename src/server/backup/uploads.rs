@@ -1,11 +1,12 @@
-//! Compresses and stores a backup's parts in several threads, while the next ones are fetched.
+//! Compresses, encrypts and stores a backup's parts in several threads, while the next ones are fetched.
 
 use std::collections::VecDeque;
 use std::sync::mpsc::{self, Receiver};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use sunstar_backup::compress_file;
+use ring::rand::{SystemRandom, generate};
+use sunstar_backup::{compress_file, encrypt_file};
 
 use super::progress::now;
 use super::store::Store;
@@ -18,7 +19,7 @@ const SLOW_UPLOAD_THRESHOLD: Duration = Duration::from_secs(4);
 
 /// A destination for a backup's files. Both methods return the bytes stored since the last call to either.
 pub(super) trait BackupFileSink {
-    /// Starts storing the next backup file, compressed if `packs` is true.
+    /// Starts storing the next backup file, compressed if `packs` is true or the file is encrypted.
     fn write(&mut self, number: u64, part: Vec<u8>, packs: bool) -> Result<u64, String>;
     /// Waits until all backup files written so far are durable.
     fn sync(&mut self) -> Result<u64, String>;
@@ -77,7 +78,12 @@ impl BackupFileSink for Uploads {
         let previous = self.last_upload_done.replace(newest).filter(|_| is_sequential);
         store.pending_uploads = if previous.is_some() { 0 } else { self.in_flight.len() as u64 };
         let upload = move || {
-            let file = if packs { compress_file(&part) } else { part };
+            // Encrypt once for all of the store's retries, which recognize an earlier attempt by its bytes.
+            let file = match store.keyring.encryption_key() {
+                Some(key) => encrypt_file(&part, key, random_salt()?),
+                None if packs => compress_file(&part),
+                None => part,
+            };
             if previous.is_some_and(|it| it.recv().is_err()) {
                 return Err(format!("the part before {} was not stored", store.file_path(number)));
             }
@@ -97,8 +103,14 @@ impl BackupFileSink for Uploads {
     }
 }
 
+fn random_salt() -> Result<[u8; 32], &'static str> {
+    let cause = "the system gives no random bytes for encryption; allow the system call getrandom";
+    Ok(generate(&SystemRandom::new()).or(Err(cause))?.expose())
+}
+
 #[cfg(test)]
 mod tests {
+    use sunstar_backup::{BackupKey, Keyring};
     use tempfile::TempDir;
 
     use super::*;
@@ -121,6 +133,20 @@ mod tests {
         for order in [UploadOrdering::Sequential, UploadOrdering::Concurrent] {
             assert_eq!(upload_test_files(&tempfile::tempdir().unwrap(), order), (Ok(400), 40));
         }
+    }
+
+    #[test]
+    fn the_same_part_is_never_encrypted_alike_twice() {
+        let [first, second] = [(); 2].map(|()| {
+            let (directory, retries) =
+                (TempDir::new().unwrap(), RetryPolicy::with_timeout(Duration::MAX));
+            let keyring = Keyring::new(BackupKey::parse_file(&[b'7'; 64]).unwrap(), false);
+            let store = Store::open(directory.path().to_str().unwrap(), &retries).unwrap();
+            let mut uploads = Uploads::new(store.with_keyring(keyring), UploadOrdering::Sequential);
+            uploads.write(0, vec![0; 44], false).and_then(|_| uploads.sync()).unwrap();
+            uploads.store.read(0).unwrap()
+        });
+        assert_ne!(first, second);
     }
 
     #[test]

@@ -10,6 +10,7 @@ use crate::acl::Digest;
 use crate::client::Access;
 use crate::io::{Security, TlsMode};
 use crate::tls::{CertRequirements, NodeFiles, NodeTls, host_of};
+use sunstar_backup_driver::read_node_key_file;
 use sunstar_cli::access::{USER_VARIABLE, access_from_credentials, read_password};
 
 pub(super) fn check_settings(settings: &Settings, layers: &Layers) -> Result<(), ConfigError> {
@@ -41,6 +42,10 @@ pub(super) fn load_security(
         tls_mode: settings.tls_mode.unwrap_or(TlsMode::Require),
         ..settings.security.clone()
     };
+    if let Some(path) = &settings.node.backup_key_file {
+        // Check the file now, because this node may take its first backup only when another has failed.
+        read_node_key_file(path).map_err(|it| format!("storage.backup_key_file: {}", it.text))?;
+    }
     let password = settings.read_password()?;
     security.auth_policy.initial_password_hash = password.as_deref().map(Digest::new);
     let mut access =

@@ -433,6 +433,12 @@ pub static SETTINGS: &[Setting] = &[
             "Bytes per second at which this node copies the cluster for a scheduled backup, or 0 \
              for no limit. Default: 32MiB from each node that sends keys",
         ),
+    setting("storage.backup_key_file", "backup-key-file", "FILE")
+        .field(&SettingField(Optional(PATH), |it| &mut it.node.backup_key_file))
+        .help(
+            "File with the keys for a backup schedule that has --encrypt, one on each line: the \
+             first encrypts, and all decrypt. It is read anew for each backup",
+        ),
     setting("security.password_file", "password-file", "FILE")
         .field(&SettingField(Optional(PATH), |it| &mut it.password_file))
         .reloadable()

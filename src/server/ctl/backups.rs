@@ -8,7 +8,7 @@ use sunstar_admin::{PlacementOperation, PlacementView};
 use sunstar_backup_driver::wall_time;
 use sunstar_cli::failure::Failure;
 use sunstar_cli::table::render;
-use sunstar_cli::{required_arg, seconds, value_flag, wants_json};
+use sunstar_cli::{bool_flag, required_arg, seconds, value_flag, wants_json};
 use sunstar_metrics::SupervisionReport;
 use sunstar_placement::{BackupEntry, BackupStage, CatalogueChange, Schedule, format_mebibytes};
 use sunstar_remote::admin_request::AdminError;
@@ -42,9 +42,15 @@ pub(super) fn command() -> Command {
     let every = value_flag("every", "DURATION", "Take one in each such period; at first 24h");
     let help = "Keep this many, those of this long, or all; at first 14d";
     let keep = value_flag("keep", "COUNT|DURATION|all", help);
+    let encrypt = bool_flag(
+        "encrypt",
+        "Encrypt with each node's --backup-key-file; a node without it takes none",
+    );
+    let no_encrypt = bool_flag("no-encrypt", "Stop encrypting").conflicts_with("encrypt");
     let schedule = admin_command("schedule", "Have the cluster take backups and delete old ones")
         .arg(location("An absolute path on the nodes, or an s3://, gs:// or az:// URL"))
         .args([every.value_parser(seconds::parse), keep.value_parser(parse_retention)])
+        .args([encrypt, no_encrypt])
         .after_help(SCHEDULE_HELP);
     let unschedule =
         admin_command("unschedule", "End the schedule, and leave its backups where they are");
@@ -78,6 +84,8 @@ fn schedule_from_flags(
     });
     schedule.to.clone_from(matches.get_one("location").expect("required"));
     schedule.every_s = matches.get_one("every").copied().unwrap_or(schedule.every_s);
+    schedule.encrypts =
+        matches.get_flag("encrypt") || schedule.encrypts && !matches.get_flag("no-encrypt");
     if let Some(&Retention { backup_count, max_age_s, is_unit_ambiguous }) = matches.get_one("keep")
     {
         if is_unit_ambiguous && max_age_s < schedule.every_s {

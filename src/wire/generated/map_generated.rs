@@ -3936,6 +3936,7 @@ impl<'a> Schedule<'a> {
   pub const VT_KEEP: ::flatbuffers::VOffsetT = 8;
   pub const VT_KEEP_S: ::flatbuffers::VOffsetT = 10;
   pub const VT_SINCE_MS: ::flatbuffers::VOffsetT = 12;
+  pub const VT_ENCRYPTS: ::flatbuffers::VOffsetT = 14;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -3952,6 +3953,7 @@ impl<'a> Schedule<'a> {
     builder.add_keep(args.keep);
     builder.add_every_s(args.every_s);
     if let Some(x) = args.to { builder.add_to(x); }
+    builder.add_encrypts(args.encrypts);
     builder.finish()
   }
 
@@ -3991,6 +3993,13 @@ impl<'a> Schedule<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<u64>(Schedule::VT_SINCE_MS, Some(0)).unwrap()}
   }
+  #[inline]
+  pub fn encrypts(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(Schedule::VT_ENCRYPTS, Some(false)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Schedule<'_> {
@@ -4004,6 +4013,7 @@ impl ::flatbuffers::Verifiable for Schedule<'_> {
      .visit_field::<u32>("keep", Self::VT_KEEP, false)?
      .visit_field::<u32>("keep_s", Self::VT_KEEP_S, false)?
      .visit_field::<u64>("since_ms", Self::VT_SINCE_MS, false)?
+     .visit_field::<bool>("encrypts", Self::VT_ENCRYPTS, false)?
      .finish();
     Ok(())
   }
@@ -4014,6 +4024,7 @@ pub struct ScheduleArgs<'a> {
     pub keep: u32,
     pub keep_s: u32,
     pub since_ms: u64,
+    pub encrypts: bool,
 }
 impl<'a> Default for ScheduleArgs<'a> {
   #[inline]
@@ -4024,6 +4035,7 @@ impl<'a> Default for ScheduleArgs<'a> {
       keep: 0,
       keep_s: 0,
       since_ms: 0,
+      encrypts: false,
     }
   }
 }
@@ -4054,6 +4066,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ScheduleBuilder<'a, 'b, A> {
     self.fbb_.push_slot::<u64>(Schedule::VT_SINCE_MS, since_ms, 0);
   }
   #[inline]
+  pub fn add_encrypts(&mut self, encrypts: bool) {
+    self.fbb_.push_slot::<bool>(Schedule::VT_ENCRYPTS, encrypts, false);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ScheduleBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     ScheduleBuilder {
@@ -4077,6 +4093,7 @@ impl ::core::fmt::Debug for Schedule<'_> {
       ds.field("keep", &self.keep());
       ds.field("keep_s", &self.keep_s());
       ds.field("since_ms", &self.since_ms());
+      ds.field("encrypts", &self.encrypts());
       ds.finish()
   }
 }

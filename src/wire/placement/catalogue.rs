@@ -60,14 +60,15 @@ pub(super) fn parse_catalogue_change(change: &schema::ChangeCatalogue<'_>) -> Ca
 }
 
 fn build_schedule(schedule: &Schedule, body: &mut Body) -> WIPOffset<schema::Schedule<'static>> {
-    let Schedule { every_s, keep, keep_s, since_ms, .. } = *schedule;
+    let Schedule { every_s, keep, keep_s, since_ms, encrypts, .. } = *schedule;
     let to = Some(body.create_string(&schedule.to));
-    schema::Schedule::create(body, &schema::ScheduleArgs { to, every_s, keep, keep_s, since_ms })
+    let args = schema::ScheduleArgs { to, every_s, keep, keep_s, since_ms, encrypts };
+    schema::Schedule::create(body, &args)
 }
 
 fn parse_schedule(it: schema::Schedule<'_>) -> Schedule {
     let (every_s, keep, keep_s, since_ms) = (it.every_s(), it.keep(), it.keep_s(), it.since_ms());
-    Schedule { to: it.to().to_owned(), every_s, keep, keep_s, since_ms }
+    Schedule { to: it.to().to_owned(), every_s, keep, keep_s, since_ms, encrypts: it.encrypts() }
 }
 
 fn build_backup_entry(entry: &BackupEntry, body: &mut Body) -> WIPOffset<schema::Backup<'static>> {

@@ -103,7 +103,7 @@ fn sample_shard_master() -> Master {
 }
 
 fn sample_backup_schedule() -> Schedule {
-    Schedule { to: "/b".to_owned(), every_s: 1, keep: 2, keep_s: 3, since_ms: 4 }
+    Schedule { to: "/b".to_owned(), every_s: 1, keep: 2, keep_s: 3, since_ms: 4, encrypts: false }
 }
 
 fn sample_backup() -> BackupEntry {
@@ -133,6 +133,7 @@ fn automatic_placement_commands_round_trip() {
     let backups = [
         CatalogueChange::Schedule(None),
         CatalogueChange::Schedule(Some(sample_backup_schedule())),
+        CatalogueChange::Schedule(Some(Schedule { encrypts: true, ..sample_backup_schedule() })),
         CatalogueChange::Note(sample_backup()),
         CatalogueChange::Forget("/b".to_owned()),
     ];

@@ -12,22 +12,22 @@ use crate::support::resp::start_connected;
 use crate::support::{ONE, connect, path_in, sunstar, testbed, version_max};
 
 /// The backups that are listed as complete, oldest first.
-fn complete(cluster: &Cluster) -> Vec<String> {
+pub(super) fn complete(cluster: &Cluster) -> Vec<String> {
     let list = cluster.ctl().done(&["backups"]);
     let complete =
         list["backups"].as_array().expect("a list").iter().filter(|it| it["cut_ms"].is_u64());
     complete.map(|it| it["location"].as_str().expect("a text").to_owned()).collect()
 }
 
-fn await_complete(cluster: &Cluster, count: usize) -> Vec<String> {
+pub(super) fn await_complete(cluster: &Cluster, count: usize) -> Vec<String> {
     wait_for("backups are complete", || Some(complete(cluster)).filter(|it| it.len() >= count))
 }
 
-fn await_trouble(cluster: &Cluster, text: &str) {
+pub(super) fn await_trouble(cluster: &Cluster, text: &str) {
     wait_until(text, || cluster.ctl().done(&["backups"])["troubles"].to_string().contains(text));
 }
 
-fn inspect(words: &[&str]) -> Value {
+pub(super) fn inspect(words: &[&str]) -> Value {
     let output = sunstar([&["inspect", "backup", "--output=json"], words].concat());
     serde_json::from_slice(&output.stdout).expect("JSON")
 }

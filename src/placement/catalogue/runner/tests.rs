@@ -103,7 +103,7 @@ impl World {
             format!("{}/{place}", if self.storage == Storage::S3Bucket { "s3://b" } else { "" });
         let is_continued = self.catalogue.schedule.as_ref().is_some_and(|it| it.to == to);
         self.schedule_number += u64::from(!is_continued);
-        let schedule = Schedule { to, every_s: 1, keep, keep_s, since_ms: 0 };
+        let schedule = Schedule { to, every_s: 1, keep, keep_s, ..Schedule::default() };
         self.apply(&CatalogueChange::Schedule(Some(schedule)));
     }
 
@@ -335,7 +335,7 @@ impl BackupIo for MockBackupAccess<'_> {
         Ok(self.world.add_backup(root, backup))
     }
 
-    fn take(&mut self, location: &str) -> Result<(u64, u64), String> {
+    fn take(&mut self, location: &str, _: Option<&str>) -> Result<(u64, u64), String> {
         for number in 0..FILES_PER_BACKUP {
             let disk = self.begin_request()?;
             self.backup_mut(location).files.insert((disk, number));

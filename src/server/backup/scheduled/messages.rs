@@ -5,6 +5,7 @@
 
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -19,12 +20,24 @@ pub(super) const WORKER_SUBCOMMAND: &str = "backup-worker";
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// An operation that the worker performs on a backup location; see [`BackupStoreOperations`](sunstar_admin::BackupStoreOperations).
-#[derive(Clone, Copy, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub(super) enum StoreOperation {
     Name,
-    Write { number: u64, packs: bool },
+    /// Begins a backup, encrypted if there is a key file. That file must also have the key of the `earlier` backup.
+    Create {
+        key_file: Option<PathBuf>,
+        earlier: Option<String>,
+    },
+    Write {
+        number: u64,
+        packs: bool,
+    },
     Sync,
-    Verify(ClusterId),
+    Verify {
+        cluster: ClusterId,
+        key_file: Option<PathBuf>,
+        allows_plain: bool,
+    },
     Size,
     Delete,
 }

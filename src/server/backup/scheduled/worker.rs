@@ -9,12 +9,14 @@ use std::{env, fs, io, panic, thread};
 
 use rustix::process::{Signal, set_parent_process_death_signal};
 use serde_json::Value;
+use sunstar_backup::{BackupKey, KeyError, Keyring};
 use sunstar_cli::failure::Failure;
 use sunstar_placement::BackupName;
 
 use super::messages::{
     STALL_TIMEOUT, StoreOperation, WORKER_SUBCOMMAND, WorkerReply, receive_frame, send_frame,
 };
+use crate::key_file::read_node_key_file;
 use crate::progress::{format_time, wall_time};
 use crate::reading::{self, BackupValidity};
 use crate::redaction::redact;
@@ -96,21 +98,33 @@ fn execute_operation(
             let name = BackupName::next_after(&runs, &format_time(wall_time()), fastrand::u32(..));
             name.path_in(location).into()
         }
-        StoreOperation::Write { number, packs } => {
-            if number == 0 {
-                // Upload the files concurrently. An interruption may leave gaps, but a scheduled backup is never resumed.
-                let store = Store::create(location, retries)?;
-                *written = Some(Uploads::new(store, UploadOrdering::Concurrent));
+        StoreOperation::Create { key_file, earlier } => {
+            let keys = key_file.as_deref().map(read_node_key_file).transpose()?;
+            if let Some((keys, earlier)) = keys.as_deref().zip(earlier) {
+                check_has_key_of(&Store::open(&earlier, retries)?, keys)?;
             }
-            let uploads = written.as_mut().expect("a backup begins with part 0");
+            let keyring = Keyring::new(keys.unwrap_or_default(), false);
+            let store = Store::create(location, retries)?.with_keyring(keyring);
+            // Upload the files concurrently. An interruption may leave gaps, but a scheduled backup is never resumed.
+            *written = Some(Uploads::new(store, UploadOrdering::Concurrent));
+            Value::Null
+        }
+        StoreOperation::Write { number, packs } => {
+            let uploads = written.as_mut().expect("a backup begins with `Create`");
             uploads.write(number, part, packs).map_err(Failure::general)?.into()
         }
         StoreOperation::Sync => {
-            let uploads = written.as_mut().expect("a backup begins with part 0");
+            let uploads = written.as_mut().expect("a backup begins with `Create`");
             uploads.sync().map_err(Failure::general)?.into()
         }
-        StoreOperation::Verify(meant) => {
-            match reading::verify_backup(&Store::open(location, retries)?)? {
+        StoreOperation::Verify { cluster: meant, key_file, allows_plain } => {
+            let keys = match key_file.as_deref().map(read_node_key_file) {
+                // A lost key file must not stop plain backups. An encrypted one still fails, for lack of its key.
+                Some(Err(_)) if allows_plain => Vec::new(),
+                keys => keys.transpose()?.unwrap_or_default(),
+            };
+            let store = Store::open(location, retries)?;
+            match reading::verify_backup(&store.with_keyring(Keyring::new(keys, allows_plain)))? {
                 BackupValidity::Valid { cluster, .. } if meant.accepts(cluster) => Value::Null,
                 BackupValidity::Valid { .. } => {
                     format!("{location} is another cluster's backup").into()
@@ -123,4 +137,17 @@ fn execute_operation(
         StoreOperation::Size => Store::list_location(location, retries)?.total_bytes.into(),
         StoreOperation::Delete => Store::delete(location, retries).map(|()| Value::Null)?,
     })
+}
+
+/// Fails if `keys` cannot decrypt the schedule's newest backup. Otherwise a node with the wrong key file would replace
+/// the backups, one by one, with some that the operator cannot decrypt.
+fn check_has_key_of(newest: &Store, keys: &[BackupKey]) -> Result<(), Failure> {
+    match reading::identify_backup(newest)? {
+        (_, Some(id)) if keys.iter().all(|key| key.id() != id) => Err(Failure::general(format!(
+            "{newest} {}; add it to this node's file or, if it is lost, run `sunstar ctl backups unschedule` and set the \
+             schedule anew",
+            KeyError::Wrong(id)
+        ))),
+        _ => Ok(()),
+    }
 }
