@@ -82,6 +82,7 @@ pub(crate) fn command() -> Command {
         .subcommand(dev::command())
         .subcommands(keys::commands())
         .subcommand(keys::session_command())
+        .subcommand(keys::watch::command())
         .subcommand(load::command_line::command("bench"))
         .subcommand(migration::import_command())
         .subcommand(backup::export_command())
@@ -101,7 +102,7 @@ pub(crate) fn command() -> Command {
 
 /// The subcommands that connect to a cluster, and therefore accept credential and TLS flags.
 pub(crate) const REMOTE_COMMANDS: &[&str] =
-    &["ctl", "export", "import", "put", "append", "get", "delete", "session"];
+    &["ctl", "export", "import", "put", "append", "get", "delete", "session", "watch"];
 
 const EXAMPLES: &str = "\
 Try it:

@@ -80,6 +80,7 @@ pub fn main() -> ExitCode {
         ("dev", _) => dev::run(matches),
         ("put" | "append" | "get" | "delete", _) => Ok(keys::run(name, matches)),
         ("session", _) => Ok(keys::open_session(matches)),
+        ("watch", _) => Ok(keys::watch::run(matches)),
         ("import", _) => migration::import(matches),
         ("export", _) => backup::export(matches),
         ("bench", _) => Ok(load::command_line::run("sunstar", matches)),

@@ -6,6 +6,7 @@ mod across;
 mod backup;
 mod collections;
 mod cores;
+mod feeds;
 mod following;
 mod gathering;
 mod history;

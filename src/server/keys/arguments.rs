@@ -102,7 +102,7 @@ fn identity_flags() -> [Arg; 2] {
     ]
 }
 
-fn common_flags() -> [Arg; 3] {
+pub(super) fn common_flags() -> [Arg; 3] {
     let long = |name| Arg::new(name).long(name);
     [
         long("target")

@@ -6,6 +6,7 @@
 
 mod arguments;
 mod outcome;
+pub(super) mod watch;
 
 use std::process::ExitCode;
 use std::sync::mpsc;

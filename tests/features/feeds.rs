@@ -1,0 +1,105 @@
+//! Tests feeds on real nodes: through Redis clients, the Rust client and `sunstar watch`.
+
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
+
+use serde_json::{Value, json};
+use sunstar::client::collections::{Feed, WatchError};
+use sunstar::client::{Answer, Command};
+use sunstar_testbed::Process;
+use sunstar_testbed::resp::Connection;
+
+use crate::support::site::{LOCKED, PASSWORD, Site};
+use crate::support::{ONE, THREE, connect, resp, start_native, sunstar, testbed};
+
+const FEED: Feed<'_> = Feed(b"{app}/");
+
+#[test]
+fn every_kind_of_reader_gets_each_change_once_although_the_leader_dies() {
+    let (mut cluster, gateways) = resp::start(THREE, true);
+    let (mut writer, mut reader) = (connect(&cluster), connect(&cluster));
+    let group = writer.run(FEED.create()).unwrap().place.group;
+    let leader = usize::try_from(cluster.await_leader_of_each()[&group.0]).unwrap() - 1;
+    let start = reader.run(FEED.list()).unwrap().value.cursor;
+    let (mut watch, mut cursor) = (FEED.watch(start), start.to_string());
+    let mut redis = Connection::connect(gateways[(leader + 1) % 3]);
+    let mut command = testbed().command();
+    command.args(["watch", "{app}/", "--timeout", "2m", "--after", &cursor]);
+    command.args(["--target", &cluster.targets()[leader]]).stdout(Stdio::piped());
+    let mut program = Process::spawn(&mut command).unwrap();
+    let mut lines = BufReader::new(program.take_stdout().unwrap()).lines();
+
+    for count in 1..=10 {
+        redis.send_all([["FEED", "READ", "{app}/", &cursor, "BLOCK", "0"]]).unwrap();
+        if count == 5 {
+            cluster.node(leader).kill();
+        }
+        writer.increment(b"{app}/n", 1).unwrap();
+        let revision = reader.next_revision(&mut watch).unwrap();
+        assert_eq!(revision.changes[0].value, Some(count.to_string().into()));
+        cursor = revision.cursor.to_string();
+        let reply = redis.receive().unwrap().to_string();
+        assert_eq!(reply, format!("{cursor} {cursor} set {{app}}/n string {count}"));
+        let line = lines.next().unwrap().unwrap();
+        assert_eq!(line, format!("{cursor} set \"{{app}}/n\" string \"{count}\""));
+    }
+
+    writer.run(FEED.remove()).unwrap();
+    assert_eq!(reader.next_revision(&mut watch), Err(WatchError::NoFeed));
+    assert_eq!(program.await_exit().code(), Some(4));
+    writer.run(FEED.create()).unwrap();
+    assert_eq!(reader.next_revision(&mut watch), Err(WatchError::Gap));
+}
+
+#[test]
+fn watch_prints_any_bytes_as_text_and_ends_with_its_pipe() {
+    let (cluster, mut client) = start_native(ONE, &[]);
+    let target = &cluster.targets()[0];
+    let watch = ["watch", "{app}/", "--create", "--target", target, "--timeout", "2m"];
+    client.put(b"{app}/\n", b"\x1b\"\xff").unwrap();
+    let [text, json] = ["text", "json"].map(|format| {
+        let mut command = testbed().command();
+        command
+            .args(watch)
+            .args(["--output", format])
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        let mut program = Process::spawn(&mut command).unwrap();
+        let line = BufReader::new(program.take_stdout().unwrap()).lines().next().unwrap().unwrap();
+        sunstar_testbed::wait_until("a change finds the pipe closed", || {
+            client.put(b"{app}/other", b"").unwrap();
+            program.exit_status().is_some()
+        });
+        let output = program.wait_with_output().unwrap();
+        assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
+        line
+    });
+    assert!(text.ends_with(r#" set "{app}/\n" string "\x1b\"\xff""#), "{text}");
+    let event =
+        json!({ "event": "set", "key": "{app}/\n", "type": "string", "value_base64": "GyL/" });
+    assert_eq!(serde_json::from_str::<Value>(&json).unwrap()["events"][0], event);
+    for (cursor, code) in [("1-0000000000000000", 5), ("1", 2)] {
+        assert_eq!(sunstar(watch.into_iter().chain(["--after", cursor])).status.code(), Some(code));
+    }
+}
+
+#[test]
+fn a_native_reader_that_loses_its_rights_while_it_waits_gets_no_event() {
+    let site = Site::start(ONE, LOCKED);
+    let admin = |commands| site.redis(0, &format!("AUTH {PASSWORD};{commands}"));
+    let setup = "FEED CREATE {app}/;ACL SETUSER ann on >pw +@all ~{app}/ ~{app}/ann/*";
+    assert_eq!(admin(setup), "+OK +OK +OK");
+    let mut client = site.client(&site.access("ann", "pw")).unwrap();
+    assert!(client.run(FEED.list()).is_err());
+    let own = Feed(b"{app}/ann/");
+    let cursor = client.run(own.list()).unwrap().value.cursor;
+    let wait = format!("BLOCK START id FEED READ {{app}}/ann/ {cursor} BLOCK 0");
+    let call = sunstar::base::call::call_of(wait.split(' '));
+    let ticket = client.submit(Command::Call { key: own.0, call: &call, reads: false }).unwrap();
+    // This write shares the wait's frame, so the wait has begun when it returns.
+    client.delete(b"{app}/ann/none").unwrap();
+    assert_eq!(admin("ACL SETUSER ann resetkeys;SET {app}/ann/k secret"), "+OK +OK +OK");
+    let Answer { value, .. } = client.wait(ticket).unwrap();
+    assert!(value.starts_with(b"+WAITING"), "{}", value.escape_ascii());
+    assert!(matches!(client.next_revision(&mut own.watch(cursor)), Err(WatchError::Request(_))));
+}
