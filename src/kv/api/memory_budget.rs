@@ -210,8 +210,11 @@ impl MemoryBudget {
 
     /// Returns the size to which the histories of feeds may grow the tables. They leave half of the reserve to commands.
     pub(crate) const fn feed_bytes_max(&self) -> u64 {
-        // An entry that was proposed without an allowance has one of 0, which says nothing about free memory.
-        if self.bytes_max == 0 {
+        // Some allowances say nothing about free memory. An entry that was proposed without one has 0, and a new leader
+        // derives one from a state that lacks the entries which it has yet to apply.
+        let used = self.bytes_used_at_command_start + self.overhead_bytes;
+        let is_outdated = used > self.bytes_max.saturating_add(self.bookkeeping_reserve_bytes);
+        if self.bytes_max == 0 || is_outdated && !self.is_last_attempt {
             return u64::MAX;
         }
         let with_reserve = self.bytes_max.saturating_add(self.bookkeeping_reserve_bytes / 2);
@@ -282,5 +285,24 @@ impl MemoryBudget {
             || bytes <= self.bytes_max.saturating_add(extra);
         let required = RequiredMemory { bytes, is_size_known };
         if fits { Ok(()) } else { Err(OutOfMemory::Allowance(required)) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outdated_allowance_trims_no_feed() {
+        let feed_bytes_max = |used, is_hard| {
+            let allowance = Allowance { bytes_max: 64 << 20, is_hard };
+            let budget = MemoryBudget::new(allowance, &Limits::default(), used, 0);
+            MemoryBudget { is_last_attempt: is_hard, ..budget }.feed_bytes_max()
+        };
+        let bound = feed_bytes_max(0, false);
+        assert!(bound < 128 << 20, "{bound}");
+        assert_eq!(feed_bytes_max(bound + 1, false), bound);
+        assert_eq!(feed_bytes_max(128 << 20, true), bound);
+        assert_eq!(feed_bytes_max(128 << 20, false), u64::MAX);
     }
 }
