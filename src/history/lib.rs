@@ -25,11 +25,14 @@
 //!
 //! A write of *unknown* outcome stays *open* forever: it may have happened at any time after it began, once, or never.
 //! Absent on purpose: sessions' internals, and initial states other than empty.
+//!
+//! [`feeds`] has the clients and the check of feeds.
 
 mod appends;
 mod check_report;
 mod counters;
 mod dependent_writes;
+pub mod feeds;
 mod file;
 mod generate;
 mod keys;
