@@ -10,10 +10,11 @@
 //! ```
 //!
 //! It checks that the history is linearizable, no command ran twice, and cross-group transactions are strictly
-//! serializable. Blocking pops must lose no job, pipelines must keep their order, and flushes must leave no key. Every
-//! group must accept writes soon after each heal, and no process may exit by itself. Every shard map change must
-//! complete or be rejected for a valid reason, and no slot may be served by two groups. At the end, every key must be
-//! readable, and all replicas must be equal and placed as the map says. `sunstar-disks` covers failing disks.
+//! serializable. Blocking pops must lose no job, pipelines must keep their order, flushes must leave no key, and feeds
+//! must have every change once and in order. Every group must accept writes soon after each heal, and no process may
+//! exit by itself. Every shard map change must complete or be rejected for a valid reason, and no slot may be served by
+//! two groups. At the end, every key must be readable, and all replicas must be equal and placed as the map says.
+//! `sunstar-disks` covers failing disks.
 
 mod clients;
 mod clock;

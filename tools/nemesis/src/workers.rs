@@ -1,19 +1,21 @@
-//! Redis clients that pop jobs, send pipelines and flush a database, in the slots that the transactions hold.
+//! Redis clients that pop jobs, send pipelines and flush a database, in the slots that the transactions hold. Others use feeds.
 //!
 //! | promise | check |
 //! |---|---|
 //! | blocking pops on several keys and `BLMOVE` lose and double no element | `jobs` |
 //! | pipelines keep their order between slots | `laps` |
+//! | a feed has every change once and in order | `feeds` |
 //! | a flush removes every key of its database | here. The other checks would miss the keys of database 0 |
 //!
 //! All workers begin at the same moments, because commands that take milliseconds would hardly ever meet by chance.
 
+mod feeds;
 mod jobs;
 mod laps;
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -21,6 +23,7 @@ use fastrand::Rng;
 use sunstar_client::blocking::Clock;
 use sunstar_testbed::resp::{Connection, Reply};
 
+use self::feeds::{FeedWorker, ROLES};
 use self::jobs::Jobs;
 use self::laps::Laps;
 use crate::transactions::{FINAL_MAX, generation_at};
@@ -45,7 +48,9 @@ const FLUSHED_KEYS: u64 = 40;
 #[derive(Debug)]
 pub(crate) struct Workers {
     clock: Clock,
-    threads: Vec<(Sender<Vec<SocketAddr>>, JoinHandle<Worker>)>,
+    senders: Vec<Sender<Vec<SocketAddr>>>,
+    threads: Vec<JoinHandle<Worker>>,
+    feed_threads: Vec<JoinHandle<FeedWorker>>,
 }
 
 #[derive(Debug)]
@@ -79,21 +84,51 @@ impl Workers {
         flushes: bool,
     ) -> Result<Self> {
         let mut random = Rng::with_seed(!seed);
-        let start = |worker| {
+        let mut link = |worker| {
             let (random, gateways) = (random.fork(), gateways.to_vec());
-            let link = Link { worker, random, gateways, connection: None, serials: 0 };
-            let (jobs, laps) = Default::default();
-            let worker = Worker { link, jobs, laps, survivors: flushes.then(Vec::new) };
-            let (sender, receiver) = mpsc::channel();
-            let thread = std::thread::Builder::new().spawn(move || worker.run(clock, &receiver));
-            Ok((sender, thread.map_err(at("start a thread of", Path::new("workers")))?))
+            Link { worker, random, gateways, connection: None, serials: 0 }
         };
-        Ok(Self { clock, threads: (0..WORKERS).map(start).collect::<Result<_, Trouble>>()? })
+        let (senders, threads, feed_threads) = Default::default();
+        let mut workers = Self { clock, senders, threads, feed_threads };
+        for number in 0..WORKERS {
+            let (jobs, laps) = Default::default();
+            let worker =
+                Worker { link: link(number), jobs, laps, survivors: flushes.then(Vec::new) };
+            let thread = workers.spawn(worker, |it| &mut it.link, Worker::work)?;
+            workers.threads.push(thread);
+        }
+        for (number, role) in (0..).zip(ROLES) {
+            let worker = FeedWorker::new(link(number), role);
+            let thread = workers.spawn(worker, |it| &mut it.link, FeedWorker::work)?;
+            workers.feed_threads.push(thread);
+        }
+        Ok(workers)
+    }
+
+    /// Starts a thread that calls `work` at every beat, and keeps the addresses of the worker's link up to date.
+    fn spawn<W: Send + 'static>(
+        &mut self,
+        mut worker: W,
+        link_of: fn(&mut W) -> &mut Link,
+        work: fn(&mut W, Clock),
+    ) -> Result<JoinHandle<W>> {
+        let ((sender, receiver), clock) = (mpsc::channel(), self.clock);
+        self.senders.push(sender);
+        let run = move || loop {
+            match receiver.recv_timeout(Duration::from_micros(BEAT_US - clock.now().0 % BEAT_US)) {
+                Ok(gateways) => link_of(&mut worker).gateways = gateways,
+                Err(RecvTimeoutError::Disconnected) => return worker,
+                Err(RecvTimeoutError::Timeout) => work(&mut worker, clock),
+            }
+        };
+        std::thread::Builder::new()
+            .spawn(run)
+            .map_err(at("start a thread of", Path::new("workers")))
     }
 
     /// Sends the nodes' current Redis addresses to all workers.
     pub(crate) fn tell(&self, gateways: &[SocketAddr]) {
-        for (sender, _) in &self.threads {
+        for sender in &self.senders {
             sender.send(gateways.to_vec()).expect("a worker runs until it is told to end");
         }
     }
@@ -103,8 +138,11 @@ impl Workers {
     /// # Errors
     /// If a queue cannot be read.
     pub(crate) fn finish(self) -> Result<Vec<Checked>> {
-        let threads: Vec<_> = self.threads.into_iter().map(|(_, thread)| thread).collect();
-        let mut workers = threads.into_iter().map(|it| it.join().expect("it ends by itself"));
+        drop(self.senders);
+        let feed_workers =
+            self.feed_threads.into_iter().map(|it| it.join().expect("it ends by itself"));
+        let feeds = FeedWorker::audit(feed_workers.collect(), self.clock);
+        let mut workers = self.threads.into_iter().map(|it| it.join().expect("it ends by itself"));
         let mut all = workers.next().expect("there are some");
         for worker in workers {
             all.jobs.absorb(worker.jobs);
@@ -120,6 +158,7 @@ impl Workers {
         let mut checks = vec![
             Checked::counted("jobs", all.jobs.check(), "popped or moved, none lost or doubled"),
             Checked::counted("pipelines", all.laps.check(), "in order"),
+            Checked::counted("feeds", feeds, "writes, each once and in order"),
         ];
         checks.extend(all.survivors.map(|survivors| {
             let found = match survivors.iter().sum() {
@@ -133,18 +172,8 @@ impl Workers {
 }
 
 impl Worker {
-    fn run(mut self, clock: Clock, gateways: &Receiver<Vec<SocketAddr>>) -> Self {
-        loop {
-            match gateways.recv_timeout(Duration::from_micros(BEAT_US - clock.now().0 % BEAT_US)) {
-                Ok(gateways) => self.link.gateways = gateways,
-                Err(RecvTimeoutError::Disconnected) => return self,
-                Err(RecvTimeoutError::Timeout) => self.work(generation_at(clock)),
-            }
-        }
-    }
-
-    fn work(&mut self, generation: u64) {
-        let link = &mut self.link;
+    fn work(&mut self, clock: Clock) {
+        let (link, generation) = (&mut self.link, generation_at(clock));
         if let Some(survivors) = &mut self.survivors
             && link.random.u8(..FLUSH_IN) == 0
         {
