@@ -76,7 +76,7 @@ pub use faults::{Fault, FaultCounts};
 pub use hardware::Hardware;
 pub use lasting_fault::LastingFaultKind;
 pub use network_conditions::LinkQuality;
-pub use run::{RunMonitor, RunProgressUpdate, has_cross_group_txns, has_gateways, run};
+pub use run::{RunMonitor, RunProgressUpdate, has_cross_group_txns, has_feeds, has_gateways, run};
 pub use run_report::{CommandCounts, Failure, Report, RunOptions};
 pub use scale::{PhaseCosts, ScaleRun};
 pub use shrink::{MinimizedRun, shrink};

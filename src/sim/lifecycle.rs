@@ -8,6 +8,7 @@
 //!
 //! - no acknowledged write is lost, and no client is answered by another cluster or by a group that restarted empty
 //!   (`clients`);
+//! - a feed has every change once and in order (`feeds`);
 //! - no member stops, and after each scenario every member is ready, has caught up and serves all keys (`health`);
 //! - any member may stop once all are ready, and one that passes its health checks serves (`claims`).
 //!
@@ -15,6 +16,7 @@
 
 mod claims;
 mod clients;
+mod feeds;
 mod health;
 mod hosts;
 mod lost_files;
@@ -30,6 +32,7 @@ use sunstar_base::{ClusterId, Micros, NodeId, Time};
 use sunstar_peering::InitialState;
 
 use self::clients::Clients;
+use self::feeds::{FIRST_FEED_CLIENT, Feeds};
 use crate::cluster_spec::ClusterSpec;
 use crate::gateway::GatewayConfig;
 use crate::node::{MemberState, UnmountedDisk};
@@ -95,6 +98,7 @@ struct LifecycleRun<'a, 'b> {
     next_round_at: Time,
     next_report_at: Time,
     clients: Clients,
+    feeds: Feeds,
     last_request_id: u64,
     /// The scenario events simulated so far, in order, as (cluster index, event name).
     scenario_log: Vec<(usize, &'static str)>,
@@ -121,6 +125,7 @@ pub(super) fn run_lifecycle(seed: u64, limits: &RunOptions, watch: &mut RunMonit
         stormy: simulated,
         faults,
         commands: run.clients.command_counts,
+        redis: run.feeds.observations.counts_by_name(),
         trace_hash: run.world.trace_hash(),
         failure,
         ..Report::default()
@@ -153,6 +158,7 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
             retired_nodes: Vec::new(),
             disk_copies: Vec::new(),
             clients: Clients::default(),
+            feeds: Feeds::new(seed),
             pending_crash: None,
             next_round_at: Time(0),
             next_report_at: Time(0),
@@ -170,6 +176,7 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
         for _ in 0..SCENARIOS_PER_RUN {
             self.run_scenario(limits)?;
         }
+        self.audit_feeds()?;
         self.clients.check_histories(&mut self.world)
     }
 
@@ -244,8 +251,12 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
             for line in self.world.take_trace() {
                 (self.monitor.on_update)(RunProgressUpdate::TraceLine(line));
             }
-            if let Some(event) = event {
-                self.clients.handle_client_event(event, &mut self.world)?;
+            match event {
+                Some(event) if event.client() >= FIRST_FEED_CLIENT => {
+                    self.handle_feed_event(&event)?;
+                }
+                Some(event) => self.clients.handle_client_event(event, &mut self.world)?,
+                None => {}
             }
         }
         Ok(())
@@ -269,6 +280,7 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
         }
         let installed: Vec<NodeInstance> = self.node_by_host.values().copied().collect();
         installed.iter().try_for_each(|&node| self.drive_bootstrap(node))?;
+        self.poll_feed_clients();
         match self.random.choice(installed) {
             Some(node) if self.random.bool() => self.clients.increment(node, &mut self.world),
             _ => Ok(()),

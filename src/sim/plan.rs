@@ -30,6 +30,8 @@ pub(super) struct RunPlan {
     pub(super) client_lifetime: Micros,
     /// How long the cluster stays at its first version, in runs that test an upgrade.
     pub(super) version_upgrade_delay: Option<Micros>,
+    /// Whether the Redis clients, if there are any, include those of feeds.
+    pub(super) has_feeds: bool,
 }
 
 /// The settings that calm runs combine.
@@ -126,6 +128,7 @@ impl RunPlan {
             fault_phase,
             client_lifetime,
             version_upgrade_delay,
+            has_feeds: has_feeds(seed),
         }
     }
 
@@ -170,6 +173,7 @@ impl RunPlan {
             fault_phase,
             client_lifetime: fault_phase,
             version_upgrade_delay: None,
+            has_feeds: has_feeds(seed),
         }
     }
 
@@ -229,6 +233,7 @@ impl RunPlan {
             command_timeout: Micros::from_secs(4),
         });
         (self.client_options, self.version_upgrade_delay) = (Options::default(), None);
+        self.has_feeds = true;
         // A native client that ends in a lock's queue is a fault: its place stays until its lease is over.
         self.client_lifetime = Micros(u64::MAX / 8);
         self.fault_phase = Micros::from_secs(if settings.is_distant { 12 } else { 3 });
@@ -324,6 +329,11 @@ fn random_redis_setup(
         GatewayConfig { forwards_commands, command_timeout: Micros::from_secs(random.u64(1..=4)) };
     let pause_us = fault_time.0 * clients as u64 / PIPELINE_PAUSES_PER_RUN;
     (workload.for_redis(clients, pause_us), (clients > 0).then_some(gateways))
+}
+
+/// Half of the runs have no feeds, because a group without any takes faster paths.
+const fn has_feeds(seed: u64) -> bool {
+    seed % 4 >= 2
 }
 
 /// Picks the number of Raft logs (lanes) per group. One run in three has multi-leader groups.

@@ -10,6 +10,7 @@
 //! | with forwarding, so do those on any slots | `pipelines` |
 //! | work across groups is atomic | `bank` |
 //! | concurrent transactions' locks change no command's result | `fuzzers` |
+//! | a feed has every change once and in order | `feeds` |
 //! | a cached value is invalidated | `cache` |
 //! | every command gets a reply | clients have no timeout, and the run waits for them |
 //! | a client that leaves loses no job, and one that half-closes loses no reply | `half_close` |
@@ -21,6 +22,7 @@ mod cache;
 mod client;
 mod collections;
 mod connection;
+mod feeds;
 mod fuzzers;
 mod half_close;
 mod observations;
@@ -35,6 +37,7 @@ pub(super) use bank::BankWorkload;
 pub(super) use client::RedisClient;
 pub(super) use collections::CollectionClients;
 pub(super) use connection::parse_reply;
+pub(super) use feeds::FeedClients;
 pub(super) use fuzzers::Fuzzers;
 pub(super) use half_close::HalfCloseClients;
 pub(super) use observations::Observations;

@@ -15,6 +15,7 @@
 //! same, and every slot is where the newest shard map has it.
 
 mod calm;
+mod feeds;
 mod final_checks;
 mod half_close;
 mod lasting_fault;
@@ -37,8 +38,8 @@ use super::faults::{Fault, FaultCounts};
 use super::lasting_fault::{LastingFaultInjector, LastingFaultKind};
 use super::plan::{CalmSettings, RunPlan};
 use super::redis::{
-    BankWorkload, CollectionClients, Fuzzers, HalfCloseClients, Observations, PipelineChecker,
-    RedisClient, ScriptClient, TourClients,
+    BankWorkload, CollectionClients, FeedClients, Fuzzers, HalfCloseClients, Observations,
+    PipelineChecker, RedisClient, ScriptClient, TourClients,
 };
 use super::run_report::{CommandCounts, Failure, Report, RunOptions};
 use super::workload::UNKNOWN_WRITES_MAX;
@@ -116,6 +117,7 @@ struct Run<'a, 'b> {
     pipeline_checker: PipelineChecker,
     fuzzers: Fuzzers,
     tour_clients: TourClients,
+    feed_clients: FeedClients,
     /// The settings of a calm run, once its checks have begun.
     calm: Option<CalmSettings>,
     next_load_report_at: Time,
@@ -191,6 +193,7 @@ impl<'a, 'b> Run<'a, 'b> {
             pipeline_checker: PipelineChecker::default(),
             fuzzers: Fuzzers::default(),
             tour_clients: TourClients::default(),
+            feed_clients: FeedClients::default(),
             calm: None,
             next_load_report_at: Time(0),
             next_state_report_at: Time(0),
@@ -431,7 +434,6 @@ impl<'a, 'b> Run<'a, 'b> {
                 Outcome::Unknown { .. } => commands.unknown += 1,
             }
         }
-        let events = self.observations.coverage_counts.iter();
         Report {
             seed,
             shape: match self.calm {
@@ -444,7 +446,7 @@ impl<'a, 'b> Run<'a, 'b> {
             map_changes: self.world.map_change_count(),
             slots_moved: self.world.slot_move_count(),
             commands,
-            redis: events.map(|(&kind, &count)| (kind.to_owned(), count)).collect(),
+            redis: self.observations.counts_by_name(),
             trace_hash: self.world.trace_hash(),
             failure,
         }
@@ -474,6 +476,11 @@ pub fn has_cross_group_txns(seed: u64) -> bool {
         && spec.groups > 1
         && !spec.concentrates_slots
         && version_upgrade_delay.is_none()
+}
+
+/// Whether the run of `seed` has feeds.
+pub fn has_feeds(seed: u64) -> bool {
+    has_gateways(seed) && RunPlan::from_seed(seed).has_feeds
 }
 
 /// Whether the run of `seed` has Redis clients.

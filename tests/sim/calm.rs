@@ -11,6 +11,7 @@ fn run_calmly(seeds: std::ops::Range<u64>) {
         let report = run_passing(seed, &RunOptions { calm: true, ..RunOptions::default() });
         assert!(report.faults.keys().all(|kind| kind == "move"), "{report:?}");
         assert!(report.redis["request of the tour"] >= 20, "{report:?}");
+        assert!(report.redis["write in a feed"] >= 10, "{report:?}");
     }
 }
 

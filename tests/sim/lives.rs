@@ -23,6 +23,7 @@ fn no_history_of_a_cluster_loses_a_write_or_stops_it() {
     ];
     let found = (0..12).any(|seed| {
         let report = run_passing(seed, &limits);
+        assert!(report.redis["write in a feed"] >= 50, "{report:?}");
         missing.retain(|&event| !report.faults.contains_key(event));
         missing.is_empty()
     });

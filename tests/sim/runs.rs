@@ -17,8 +17,11 @@ fn redis_clients_meet_all_that_is_checked() {
     let mut missing = vec![
         "aborted",
         "committed",
+        "expiry in a feed",
         "function",
+        "gap in a feed",
         "invalidation",
+        "listing of a feed",
         "moved",
         "repeated",
         "reply limit",
@@ -26,6 +29,7 @@ fn redis_clients_meet_all_that_is_checked() {
         "trial ran",
         "long string written",
         "woken",
+        "write in a feed",
     ];
     let found = (0..30).filter(|&seed| has_gateways(seed)).any(|seed| {
         let report = run_passing(seed, &RunOptions::default());

@@ -43,7 +43,7 @@ const OTHER_CALLS: [&str; 10] = [
 /// The line that a pipeline has echoed between its other call and its counters.
 const SEPARATOR: &str = "counters\r\n";
 
-const REPLY_TIMEOUT: Micros = Micros::from_secs(3);
+pub(super) const REPLY_TIMEOUT: Micros = Micros::from_secs(3);
 
 #[derive(Default)]
 pub(super) struct Clients {

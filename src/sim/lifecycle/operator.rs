@@ -20,6 +20,7 @@ impl LifecycleRun<'_, '_> {
             (nodes.clone(), nodes.clone(), hosts.len() as u64);
         self.clusters.push(Cluster { initial_nodes, members, last_node_id, ..Cluster::default() });
         self.clients.add_cluster(&nodes, self.random.fork());
+        self.add_feed_clients();
         self.random.shuffle(&mut nodes);
         for node in nodes {
             self.start_blank(node, InitialState::Auto);

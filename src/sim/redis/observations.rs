@@ -29,6 +29,10 @@ impl Observations {
         *self.coverage_counts.entry(event).or_default() += 1;
     }
 
+    pub(crate) fn counts_by_name(&self) -> BTreeMap<String, u64> {
+        self.coverage_counts.iter().map(|(&event, &count)| (event.to_owned(), count)).collect()
+    }
+
     pub(super) fn record_error(&mut self, error: &str) {
         // `EXECABORT` follows another error, which is judged by itself.
         let is_expected = error.starts_with("MOVED") || error.starts_with("EXECABORT");

@@ -52,6 +52,8 @@ impl Run<'_, '_> {
             self.bank_workload.handle_client_event(event, world, observed)
         } else if self.tour_clients.has_client(number) {
             self.tour_clients.handle_client_event(event, world, observed)
+        } else if self.feed_clients.has_client(number) {
+            self.feed_clients.handle_client_event(event, world, observed)
         } else if self.fuzzers.has_client(number) {
             self.fuzzers.handle_client_event(event, world, observed)
         } else if self.pipeline_checker.has_client(number) {
@@ -90,7 +92,7 @@ impl Run<'_, '_> {
         Err(self.failure("a settled cluster fails a Redis command", record.to_string()))
     }
 
-    /// Adds the collection, script and bank clients. They retry forever, so runs that lose a group omit them.
+    /// Adds the collection, script, bank and feed clients. They retry forever, so runs that lose a group omit them.
     pub(super) fn add_retrying_clients(&mut self) {
         if self.plan.gateway_config.is_some() && self.options.siege != Some(LastingFaultKind::Loss)
         {
@@ -106,6 +108,9 @@ impl Run<'_, '_> {
                     self.plan.workload.hot_hash_tags().filter(|_| self.options.siege.is_none());
                 self.bank_workload = BankWorkload::new(next_client, tags, random, world);
                 self.fuzzers = Fuzzers::new(next_client, self.bank_workload.key_prefixes(), random);
+            }
+            if self.plan.has_feeds {
+                self.add_feed_clients();
             }
         }
     }
@@ -141,7 +146,8 @@ impl Run<'_, '_> {
             scripts.start_audit(self.world.now());
         }
         self.await_retrying_clients()?;
-        self.collection_clients.check().map_err(|(what, detail)| self.failure(what, detail))
+        self.collection_clients.check().map_err(|(what, detail)| self.failure(what, detail))?;
+        self.audit_feeds()
     }
 
     fn any_pending_command(&self) -> Option<&String> {
@@ -152,6 +158,7 @@ impl Run<'_, '_> {
             .or_else(|| self.pipeline_checker.pending_pipeline())
             .or_else(|| self.fuzzers.pending_command())
             .or_else(|| self.tour_clients.pending_request())
+            .or_else(|| self.feed_clients.pending_request())
     }
 
     fn poll_redis_clients(&mut self) {
@@ -165,6 +172,7 @@ impl Run<'_, '_> {
         self.pipeline_checker.poll(relay_pause_us, &mut self.world);
         self.bank_workload.poll(pause_us, &mut self.world);
         self.tour_clients.poll(pause_us, &mut self.world);
+        self.feed_clients.poll(pause_us, &self.world.members(), &mut self.world);
         // Wait for the upgrade, because earlier cluster versions lack some commands and cross-group transactions.
         self.fuzzers
             .poll(pause_us.filter(|_| self.limit_tester.supports_rollback), &mut self.world);
