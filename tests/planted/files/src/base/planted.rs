@@ -218,6 +218,10 @@ planted_bugs! {
     LimitLeavesTrace,
     /// Bug: keys expire while a prepared transaction has their slot locked, before its commands have run.
     HeldKeysExpire,
+    /// The writes that a prepare tries out and undoes enter their feed.
+    FeedHasPrepares,
+    /// A feed compares only the number of a cursor, and not its hash.
+    FeedHashIgnored,
 
     // --- kv ---
     /// A retried command is executed again instead of being answered from its session's cache.
@@ -318,6 +322,10 @@ planted_bugs! {
     BackupFinishesKeepersOnly,
     /// A `SET` on the fast path ignores other clients' locks.
     DirectWritePassesLock,
+    /// A prepare locks only the keys that it writes in a feed, so a later write can enter the feed first.
+    FeedSlotUnlocked,
+    /// The keys of a slot that arrives from another group enter their feed again.
+    FeedHasArrivals,
 
     // --- client ---
     /// A frame sent on a lost connection is assumed not to have executed.

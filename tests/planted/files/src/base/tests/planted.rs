@@ -43,6 +43,10 @@ const FOR_THE_SIMULATOR: &[&str] = &[
     "RetiredFounderBegins",
     "StrangerStopsCluster",
     "RollbackUnnoticed",
+    "FeedHasPrepares",
+    "FeedHashIgnored",
+    "FeedSlotUnlocked",
+    "FeedHasArrivals",
 ];
 
 /// Mistakes that take whole reactors, and which of their tests run first.

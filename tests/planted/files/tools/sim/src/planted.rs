@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use sunstar_base::planted;
-use sunstar_simulation::{LastingFaultKind, Report, RunOptions, has_cross_group_txns};
+use sunstar_simulation::{LastingFaultKind, Report, RunOptions, has_cross_group_txns, has_feeds};
 
 use crate::arguments::{Arguments, Output};
 use crate::crew::Worker;
@@ -75,8 +75,9 @@ fn hunt_one(name: &str) -> io::Result<Hunt> {
     let mut faultless = Worker::new();
     let mut seeds = 0;
     let mut found = None;
-    let mut fitting =
-        (0..).filter(|&seed| !ACROSS_GROUPS.contains(&name) || has_cross_group_txns(seed));
+    let mut fitting = (0..)
+        .filter(|&seed| !ACROSS_GROUPS.contains(&name) || has_cross_group_txns(seed))
+        .filter(|&seed| !name.starts_with("Feed") || has_feeds(seed));
     while found.is_none() && (elapsed(begun) < PATIENCE || seeds < SEEDS) {
         let limits = RunOptions {
             siege: siege(name),
@@ -177,6 +178,8 @@ const ACROSS_GROUPS: &[&str] = &[
     "AbsentKeyUnlocked",
     "RehearsedReadIgnored",
     "RehearsalNotValidated",
+    "FeedHasPrepares",
+    "FeedSlotUnlocked",
 ];
 
 /// Returns the lasting fault that reveals a planted bug, if random transient faults do not.
