@@ -14,7 +14,8 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
-use h2::client::SendRequest;
+use h2::SendStream;
+use h2::client::{ResponseFuture, SendRequest};
 use hdrhistogram::Histogram;
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Runtime};
@@ -199,7 +200,7 @@ pub(crate) fn status(endpoint: SocketAddr) -> Result<(u64, u64), BenchError> {
         .ok_or_else(|| BenchError::Failed(format!("etcd at {endpoint} does not answer")))
 }
 
-fn runtime() -> Result<Runtime, BenchError> {
+pub(super) fn runtime() -> Result<Runtime, BenchError> {
     Builder::new_current_thread()
         .enable_io()
         .enable_time()
@@ -207,7 +208,7 @@ fn runtime() -> Result<Runtime, BenchError> {
         .map_err(BenchError::io("starting an executor"))
 }
 
-async fn connect(endpoint: SocketAddr) -> Result<SendRequest<Bytes>, h2::Error> {
+pub(super) async fn connect(endpoint: SocketAddr) -> Result<SendRequest<Bytes>, h2::Error> {
     let stream = TcpStream::connect(endpoint).await.map_err(h2_error)?;
     stream.set_nodelay(true).map_err(h2_error)?;
     let (client, connection) = h2::client::Builder::new()
@@ -234,7 +235,11 @@ async fn fill(
     }
 }
 
-async fn put(client: &mut SendRequest<Bytes>, key: &[u8], value: &[u8]) -> Result<(), h2::Error> {
+pub(super) async fn put(
+    client: &mut SendRequest<Bytes>,
+    key: &[u8],
+    value: &[u8],
+) -> Result<(), h2::Error> {
     let mut message = Vec::with_capacity(PREFIX + key.len() + value.len() + 16);
     message.resize(PREFIX, 0);
     protobuf::put_request(key, value, &mut message);
@@ -254,15 +259,26 @@ async fn range(client: &mut SendRequest<Bytes>, key: &[u8]) -> Result<u64, h2::E
 async fn call(
     client: &mut SendRequest<Bytes>,
     method: &'static str,
-    mut message: Vec<u8>,
+    message: Vec<u8>,
 ) -> Result<Bytes, h2::Error> {
+    let (response, _stream) = send(client, method, message, true).await?;
+    read_reply(response.await?).await
+}
+
+/// Opens a stream, and sends its first message.
+pub(super) async fn send(
+    client: &mut SendRequest<Bytes>,
+    method: &'static str,
+    mut message: Vec<u8>,
+    is_last: bool,
+) -> Result<(ResponseFuture, SendStream<Bytes>), h2::Error> {
     message.resize(message.len().max(PREFIX), 0);
     let length = u32::try_from(message.len() - PREFIX).expect("requests are small");
     message[1..PREFIX].copy_from_slice(&length.to_be_bytes());
     std::future::poll_fn(|context| client.poll_ready(context)).await?;
     let (response, mut stream) = client.send_request(request(method), false)?;
-    stream.send_data(message.into(), true)?;
-    read_reply(response.await?).await
+    stream.send_data(message.into(), is_last)?;
+    Ok((response, stream))
 }
 
 fn request(method: &'static str) -> http::Request<()> {
@@ -317,7 +333,7 @@ fn drove(tallies: Vec<Tally>, seconds: f64, client_cpu: Duration) -> Result<Drov
     })
 }
 
-fn histogram() -> Histogram<u64> {
+pub(super) fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, 60_000_000, 3).expect("bounds in order, three digits")
 }
 
@@ -334,7 +350,7 @@ fn failed(what: &'static str) -> impl FnOnce(h2::Error) -> BenchError {
 }
 
 /// gRPC's prefix of a message: whether it is compressed, and its length.
-const PREFIX: usize = 5;
+pub(super) const PREFIX: usize = 5;
 /// Flow control never holds a request or a reply back.
 const WINDOW: u32 = 1 << 24;
 const STREAMS: usize = 4096;

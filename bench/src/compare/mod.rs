@@ -21,6 +21,7 @@ mod redis;
 mod report;
 mod results;
 pub(crate) mod valkey;
+pub(crate) mod watch;
 
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! The four protobuf messages that the etcd client needs, by hand.
+//! The protobuf messages that the etcd client needs, by hand.
 //!
 //! Source: etcd 3.4, `etcdserver/etcdserverpb/rpc.proto`; the Protocol Buffers encoding guide.
 
@@ -8,6 +8,8 @@ pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
 pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
 /// gRPC method that tells who leads.
 pub(crate) const STATUS: &str = "/etcdserverpb.Maintenance/Status";
+/// gRPC method of a watch.
+pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 /// Appends a `PutRequest`: key is field 1, value field 2.
 pub(crate) fn put_request(key: &[u8], value: &[u8], out: &mut Vec<u8>) {
@@ -32,6 +34,25 @@ pub(crate) fn status_response(message: &[u8]) -> Option<(u64, u64)> {
 /// Returns the number of keys a `RangeResponse` found: its field 4.
 pub(crate) fn range_count(message: &[u8]) -> Option<u64> {
     Some(field(message, 4).ok()?.map_or(0, Value::number))
+}
+
+/// Appends a `WatchRequest` whose field 1 creates a watch from a key (field 1) up to another (field 2).
+pub(crate) fn watch_request(prefix: &[u8], out: &mut Vec<u8>) {
+    let mut create = Vec::new();
+    bytes_field(1, prefix, &mut create);
+    bytes_field(2, &[prefix, &[u8::MAX]].concat(), &mut create);
+    bytes_field(1, &create, out);
+}
+
+/// Returns the number of events in a `WatchResponse`, which repeats its field 11 for each.
+pub(crate) fn event_count(mut message: &[u8]) -> Option<u64> {
+    let mut count = 0;
+    while !message.is_empty() {
+        let tag = take_varint(&mut message)?;
+        take_value(&mut message, tag & 7)?;
+        count += u64::from(tag >> 3 == 11);
+    }
+    Some(count)
 }
 
 /// The message is no protobuf.

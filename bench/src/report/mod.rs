@@ -22,7 +22,7 @@ use clap::ValueEnum;
 use self::caption::Caption;
 use self::page::Findings;
 use crate::compare::groups::Layout;
-use crate::compare::{Etcd, valkey};
+use crate::compare::{Etcd, valkey, watch};
 use crate::cores::{self, CORES};
 use crate::error::BenchError;
 use crate::rig::{self, Rig};
@@ -100,6 +100,8 @@ enum Section {
     FirstSeconds,
     /// Throughput and latency beside three etcd nodes.
     Etcd,
+    /// The rate and delay of a feed's events, beside etcd's watches.
+    Watch,
     /// Eight cores beside one.
     Cores,
     /// Defaults beside one group and many, on three nodes with four cores.
@@ -129,7 +131,7 @@ impl Section {
             Self::Cores | Self::ThreeNodes | Self::OneNode | Self::Restart => {
                 Some(format!("`valkey-benchmark` {}", valkey()?))
             }
-            Self::Etcd => Some(format!("etcd {}", Etcd::version(&options.etcd)?)),
+            Self::Etcd | Self::Watch => Some(format!("etcd {}", Etcd::version(&options.etcd)?)),
             Self::FirstSeconds | Self::Failover => None,
         })
     }
@@ -167,6 +169,7 @@ impl Section {
             Self::Overwrites => overwrites::measure(rig, options.overwrite_seconds),
             Self::FirstSeconds => first_seconds::measure(rig).map(plain),
             Self::Etcd => throughput::beside_etcd(rig, &options.etcd),
+            Self::Watch => watch::measure(rig, &options.etcd).map(plain),
             Self::Cores => cores::measure(rig, CORES.into())
                 .map(|it| Findings { headlines: it.headlines(), ..plain(it.describe(rig)) }),
             Self::ThreeNodes => throughput::by_groups(rig, Layout { nodes: 3, cores: 4 }),
