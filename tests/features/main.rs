@@ -5,6 +5,7 @@
 mod across;
 mod backup;
 mod collections;
+mod coordination;
 mod cores;
 mod feeds;
 mod following;
