@@ -1,14 +1,15 @@
 //! The `LOADSLOT` calls of a restore, and when each may be sent.
 //!
 //! Concurrent commands are unordered. So a piece waits for the replies to those that it builds on, while other pieces
-//! keep the link full.
+//! keep the link full. The parts of one long value fill it too: each is sent right behind the last, and the group refuses
+//! one that has overtaken it. That one is sent again in its turn.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::RangeInclusive;
 
-use sunstar_base::call::call_of;
-use sunstar_base::{Micros, Slot, Time};
+use sunstar_base::call::{call_of, push_argument};
+use sunstar_base::{Micros, Rules, Slot, Time};
 use sunstar_kv::{RESTORE_MARKER, RestorePiece, StreamingSlotExport};
 use sunstar_raft::hosting::Window;
 
@@ -61,44 +62,40 @@ pub fn loads_of(
 /// The calls that have no reply yet.
 #[derive(Debug)]
 pub struct LoadQueue {
-    /// The calls that wait for room in the window.
-    ready: VecDeque<Load>,
-    /// The calls that wait for another's reply.
-    blocked: Vec<Load>,
-    /// The slots and sequence numbers of all calls.
-    unfinished: BTreeSet<(Slot, u64)>,
+    unsent: VecDeque<Load>,
+    /// Whether each call is in flight, by its slot and sequence number.
+    unfinished: BTreeMap<(Slot, u64), bool>,
     unsent_bytes: u64,
     in_flight_bytes: u64,
     window: Window,
+    uses_marks: bool,
 }
 
 /// A call in flight.
 #[derive(Debug)]
 pub struct SentLoad {
-    /// The slot that it loads.
-    pub slot: Slot,
-    /// The piece in the call, without its bytes.
-    pub piece: RestorePiece,
-    bytes: u64,
+    /// The call, with its options.
+    pub load: Load,
+    /// The call's length without options.
+    bytes: usize,
     sent_at: Time,
     /// The bytes that were in flight with this call as the last.
     in_flight_bytes: u64,
 }
 
-impl Default for LoadQueue {
-    fn default() -> Self {
+impl LoadQueue {
+    /// Creates an empty queue for a cluster that follows `rules`.
+    pub fn new(rules: Rules) -> Self {
         Self {
-            ready: VecDeque::new(),
-            blocked: Vec::new(),
-            unfinished: BTreeSet::new(),
+            unsent: VecDeque::new(),
+            unfinished: BTreeMap::new(),
             unsent_bytes: 0,
             in_flight_bytes: 0,
             window: Window::new(WINDOW_BYTES, ELECTION_TIMEOUT),
+            uses_marks: rules.orders_loaded_pieces(),
         }
     }
-}
 
-impl LoadQueue {
     /// Whether to read further ahead.
     pub const fn has_room(&self) -> bool {
         self.unsent_bytes < READ_AHEAD_BYTES
@@ -111,43 +108,61 @@ impl LoadQueue {
 
     /// Adds a call. Those of one slot come in order.
     pub fn push(&mut self, load: Load) {
-        self.unfinished.insert((load.slot, load.piece.sequence));
+        self.unfinished.insert((load.slot, load.piece.sequence), false);
         self.unsent_bytes += load.call.len() as u64;
-        if is_ready(&load, &self.unfinished) {
-            self.ready.push_back(load);
-        } else {
-            self.blocked.push(load);
-        }
+        self.unsent.push_back(load);
     }
 
     /// Takes a call that may be sent now.
-    pub fn next_call(&mut self, now: Time) -> Option<(Vec<u8>, SentLoad)> {
-        let Load { slot, call, piece } =
-            self.ready.pop_front_if(|_| self.in_flight_bytes < self.window.bytes())?;
-        let bytes = call.len() as u64;
-        self.unsent_bytes -= bytes;
-        self.in_flight_bytes += bytes;
-        Some((
-            call,
-            SentLoad { slot, piece, bytes, sent_at: now, in_flight_bytes: self.in_flight_bytes },
-        ))
+    pub fn next_call(&mut self, now: Time) -> Option<SentLoad> {
+        if self.in_flight_bytes >= self.window.bytes() {
+            return None;
+        }
+        let at = self.unsent.iter().position(|load| {
+            let may_follow = self.uses_marks && load.piece.follows_mark;
+            self.awaited_calls(load).all(|is_in_flight| is_in_flight && may_follow)
+        })?;
+        let mut load = self.unsent.remove(at)?;
+        let bytes = load.call.len();
+        if self.awaited_calls(&load).next().is_some() {
+            push_argument(&mut load.call, b"FOLLOW");
+        }
+        if self.uses_marks && load.piece.marks_last_key {
+            push_argument(&mut load.call, b"MARK");
+        }
+        self.unfinished.insert((load.slot, load.piece.sequence), true);
+        self.unsent_bytes -= bytes as u64;
+        self.in_flight_bytes += bytes as u64;
+        Some(SentLoad { load, bytes, sent_at: now, in_flight_bytes: self.in_flight_bytes })
     }
 
     /// Records a reply, which may let further calls go.
     pub fn on_reply(&mut self, now: Time, sent: &SentLoad) {
-        self.in_flight_bytes -= sent.bytes;
+        self.in_flight_bytes -= sent.bytes as u64;
         self.window.acknowledged(now, sent.sent_at, sent.in_flight_bytes);
-        self.unfinished.remove(&(sent.slot, sent.piece.sequence));
-        self.ready.extend(self.blocked.extract_if(.., |it| is_ready(it, &self.unfinished)));
+        self.unfinished.remove(&(sent.load.slot, sent.load.piece.sequence));
     }
-}
 
-fn is_ready(Load { slot, piece, .. }: &Load, unfinished: &BTreeSet<(Slot, u64)>) -> bool {
-    unfinished.range((*slot, piece.awaited.start)..(*slot, piece.awaited.end)).next().is_none()
+    /// Takes back a call that came too early. Now it waits for the replies, so no call is sent more than twice.
+    pub fn on_too_early(&mut self, now: Time, mut sent: SentLoad) {
+        self.on_reply(now, &sent);
+        sent.load.call.truncate(sent.bytes);
+        sent.load.piece.follows_mark = false;
+        self.push(sent.load);
+    }
+
+    /// Returns, for each call whose reply `load` awaits, whether it is in flight.
+    fn awaited_calls(&self, Load { slot, piece, .. }: &Load) -> impl Iterator<Item = bool> {
+        let calls = (*slot, piece.awaited.start)..(*slot, piece.awaited.end);
+        self.unfinished.range(calls).map(|(_, &is_in_flight)| is_in_flight)
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
+    use sunstar_base::ClusterVersion;
     use sunstar_kv::SlotContent;
 
     use super::*;
@@ -167,31 +182,58 @@ mod tests {
         Load { slot, call: vec![0; LOAD_PIECE_BYTES], piece }
     }
 
+    /// Returns the percentage of a long link that the calls fill.
+    fn share_of_link(mut loads: impl Iterator<Item = Load>, overtaker: Option<u64>) -> u64 {
+        let mut queue = LoadQueue::new(ClusterVersion::NEWEST.rules());
+        let (mut in_flight, mut done) = (VecDeque::new(), BTreeSet::new());
+        let (mut now, mut free_at) = (Time(0), Time(0));
+        let is_due = |it: &Load, done: &BTreeSet<_>| {
+            it.piece.awaited.clone().all(|sequence| done.contains(&(it.slot, sequence)))
+        };
+        loop {
+            while queue.has_room()
+                && let Some(load) = loads.next()
+            {
+                queue.push(load);
+            }
+            while let Some(sent) = queue.next_call(now) {
+                assert_ne!(is_due(&sent.load, &done), sent.load.call.ends_with(b"FOLLOW"));
+                free_at = free_at.max(now) + Micros(sent.bytes as u64 / BYTES_PER_US);
+                let overtakes = Some(sent.load.piece.sequence) == overtaker;
+                let at = in_flight.len().saturating_sub(overtakes.into());
+                in_flight.insert(at, (free_at + ROUND_TRIP, sent));
+            }
+            let Some((replied_at, sent)) = in_flight.pop_front() else { break };
+            now = now.max(replied_at);
+            if is_due(&sent.load, &done) {
+                assert!(done.insert((sent.load.slot, sent.load.piece.sequence)));
+                queue.on_reply(now, &sent);
+            } else {
+                queue.on_too_early(now, sent);
+            }
+        }
+        assert_eq!(done.len() as u64, PIECES);
+        100 * PIECES * LOAD_PIECE_BYTES as u64 / BYTES_PER_US / now.0
+    }
+
     #[test]
     fn slots_of_any_size_fill_a_long_link_and_no_piece_overtakes_one_that_it_awaits() {
         for per_slot in [1, 2, 20, PIECES] {
-            let (mut queue, mut in_flight, mut done) =
-                (LoadQueue::default(), VecDeque::new(), BTreeSet::new());
-            let (mut numbers, mut now, mut free_at) = (0..PIECES, Time(0), Time(0));
-            loop {
-                while queue.has_room()
-                    && let Some(number) = numbers.next()
-                {
-                    queue.push(load(number, per_slot));
-                }
-                while let Some((_, sent)) = queue.next_call(now) {
-                    assert!(sent.piece.awaited.clone().all(|it| done.contains(&(sent.slot, it))));
-                    free_at = free_at.max(now) + Micros(sent.bytes / BYTES_PER_US);
-                    in_flight.push_back((free_at + ROUND_TRIP, sent));
-                }
-                let Some((replied_at, sent)) = in_flight.pop_front() else { break };
-                now = replied_at;
-                done.insert((sent.slot, sent.piece.sequence));
-                queue.on_reply(now, &sent);
-            }
-            assert_eq!(done.len() as u64, PIECES);
-            let percent = 100 * PIECES * LOAD_PIECE_BYTES as u64 / BYTES_PER_US / now.0;
+            let percent = share_of_link((0..PIECES).map(|it| load(it, per_slot)), None);
             assert!(percent >= 85, "{percent} % with {per_slot} pieces in a slot");
+        }
+    }
+
+    #[test]
+    fn one_long_value_fills_a_long_link_also_after_a_piece_came_too_early() {
+        let part = |sequence| {
+            let mut load = load(sequence, PIECES);
+            (load.piece.awaited, load.piece.follows_mark) = (0..sequence, sequence > 1);
+            load
+        };
+        for (overtaker, percent_min) in [(None, 85), (Some(500), 70)] {
+            let percent = share_of_link((0..PIECES).map(part), overtaker);
+            assert!(percent >= percent_min, "{percent} % with {overtaker:?}");
         }
     }
 }

@@ -322,6 +322,8 @@ rules! {
             reads_delivery_notes,
             /// Whether a transaction that locks slot ranges can give way to all blocked clients that have a key reserved.
             yields_ranges_to_waiters,
+            /// Whether `LOADSLOT` can mark an unfinished value, and refuse a piece that has overtaken that mark.
+            orders_loaded_pieces,
             /// Whether a hash outlives its last field while a restore has loaded only a part of the next one.
             keeps_partly_loaded_fields,
             /// Whether a slot can keep feeds, the histories of the changes to keys with some prefix.

@@ -84,6 +84,7 @@ pub use self::api::memory_budget::{Allowance, DataLimit, RequiredMemory};
 pub use self::calls::named_keys::{add_locks_for_declared_keys, first_key_in_slot, lock_for_key};
 pub use self::commands::entry::dry_run::predict_per_slot_requests;
 pub use self::commands::legacy::is_allowed_when_full;
+pub use self::commands::load_backup::PIECE_TOO_EARLY;
 pub use self::commands::rehearsal::{KeyCopyCache, Rehearsal, RehearsalConfig, ResumeContext};
 pub use self::machine::Machine;
 pub use self::machine::batch::Batch;

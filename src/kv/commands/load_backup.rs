@@ -18,9 +18,16 @@ use crate::calls::{Args, Keyspace, Outcome, Reply, number};
 /// years, yet safe from overflow.
 const WALL_CLOCK_OFFSET_MS_MAX: u64 = 1 << 44;
 
-/// Handles `LOADSLOT clock-offset piece`, which loads one piece of a backup. Piece 0 clears the slot first.
+/// The error for a piece that has overtaken the one that it follows. It has no effect.
+pub const PIECE_TOO_EARLY: &str = "EARLY the previous piece is not loaded";
+
+/// Handles `LOADSLOT clock-offset piece [FOLLOW] [MARK]`, which loads one piece of a backup. Piece 0 clears the slot
+/// first.
 pub(super) fn load_slot(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    check_version_and_arity(space, &args, 3)?;
+    let [follows, marks] = [&b"FOLLOW"[..], b"MARK"].map(|option| {
+        space.rules().orders_loaded_pieces() && args.iter().skip(3).any(|it| *it == option)
+    });
+    check_version_and_arity(space, &args, 3 + usize::from(follows) + usize::from(marks))?;
     let date_ahead =
         number::to_i64(args[1]).filter(|ms| ms.unsigned_abs() <= WALL_CLOCK_OFFSET_MS_MAX);
     let date_ahead = date_ahead.ok_or(NOT_AN_INTEGER)?;
@@ -46,18 +53,31 @@ pub(super) fn load_slot(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
             "ERR bad piece: it must hold only keys and ONCE records of this slot",
         ));
     }
-    let tables = space.tables_mut();
-    if piece.header.sequence == 0 {
+    let (tables, sequence) = (space.tables_mut(), piece.header.sequence);
+    let mut changes = piece.entry_changes().peekable();
+    if follows && let Some(&EntryChange::Put { name, meta, .. }) = changes.peek() {
+        let version = tables.raw_cursor(slot, name).entry().map(|it| it.meta().version);
+        if version != Some(marked_version(meta.version, sequence.wrapping_sub(1))) {
+            return Err(static_error(PIECE_TOO_EARLY));
+        }
+    }
+    if sequence == 0 {
         tables.clear(slot);
         tables.set_clock_offset(slot, tables.log_context().log_to_wall_ms - date_ahead);
     }
-    for change in piece.entry_changes() {
-        if let EntryChange::Put { name, meta, format: form, value } = change {
-            tables.raw_cursor(slot, name).load_encoded(form, value, meta);
+    while let Some(EntryChange::Put { name, mut meta, format, value }) = changes.next() {
+        if marks && changes.peek().is_none() {
+            meta.version = marked_version(meta.version, sequence);
         }
+        tables.raw_cursor(slot, name).load_encoded(format, value, meta);
     }
     reply_slot_summary(space, reply);
     Ok(())
+}
+
+/// Returns the version of a key whose value is loaded up to the piece `sequence`. Its next part brings `version` back.
+const fn marked_version(version: u64, sequence: u64) -> u64 {
+    version ^ (sequence % (1 << 32))
 }
 
 /// Handles `SLOTHASH`: replies with the slot's content hash, its key count, and the time by which its keys expire.

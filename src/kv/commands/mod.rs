@@ -32,7 +32,7 @@ mod hyperloglog;
 mod keys;
 mod keyspace;
 pub(crate) mod legacy;
-mod load_backup;
+pub(crate) mod load_backup;
 pub(crate) mod native;
 mod notifications;
 pub(crate) mod rehearsal;

@@ -4,6 +4,7 @@
 //! hash is skipped, which is how an interrupted restore continues.
 
 use clap::ArgMatches;
+use sunstar_backup::LoadQueue;
 use sunstar_base::{ClusterVersion, Micros, SlotSet, WallTime};
 use sunstar_cli::failure::Failure;
 use sunstar_remote::master::MasterClient;
@@ -53,6 +54,7 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     let eviction_warned = capacity.check(&master)?;
     let mut target = TargetCluster::fetch_slot_states(&master)?;
     (target.checked_slots, target.eviction_warned) = (slots.clone(), eviction_warned);
+    target.queue = LoadQueue::new(version.rules());
     if !replaces {
         target.check_empty_or_resuming(Some(&id))?;
     }

@@ -10,11 +10,11 @@ use sunstar_backup::{
     LOAD_PIECE_BYTES, Load, LoadQueue, RESTORE_MARKER as MARKER, RestorePoint, SentLoad, loads_of,
 };
 use sunstar_base::call::call_of;
-use sunstar_base::{Micros, Slot, SlotSet, Time, WallTime};
+use sunstar_base::{ClusterVersion, Micros, Slot, SlotSet, Time, WallTime};
 use sunstar_cli::failure::Failure;
 use sunstar_client::blocking::{Client, Ticket};
 use sunstar_client::{ClientError, Command, Options, Rejection, Reply};
-use sunstar_kv::StreamingSlotExport;
+use sunstar_kv::{PIECE_TOO_EARLY, StreamingSlotExport};
 use sunstar_placement::BackupFilter;
 use sunstar_remote::admin_request::PollTimer;
 use sunstar_remote::master::MasterClient;
@@ -48,7 +48,7 @@ pub(super) struct TargetCluster {
     slot_states: Vec<SlotState>,
     /// What each slot is to become.
     pub(super) checked_slots: Vec<CheckedSlot>,
-    queue: LoadQueue,
+    pub(super) queue: LoadQueue,
     in_flight: VecDeque<(Ticket, SentLoad)>,
     started: Instant,
     /// Whether the user was warned that keys may be evicted.
@@ -84,7 +84,7 @@ impl TargetCluster {
                         client,
                         slot_states,
                         checked_slots: Vec::new(),
-                        queue: LoadQueue::default(),
+                        queue: LoadQueue::new(ClusterVersion::THIRD.rules()),
                         in_flight: VecDeque::new(),
                         started,
                         eviction_warned: false,
@@ -293,16 +293,22 @@ impl TargetCluster {
 
     /// Sends the calls that may be sent, and checks the reply to the oldest.
     fn await_reply(&mut self) -> Result<(), Failure> {
-        while let Some((call, sent)) = self.queue.next_call(self.time()) {
-            let command = Command::CallSlot { slot: sent.slot, call: &call, reads: false };
+        while let Some(sent) = self.queue.next_call(self.time()) {
+            let command =
+                Command::CallSlot { slot: sent.load.slot, call: &sent.load.call, reads: false };
             self.in_flight
                 .push_back((self.client.submit(command).map_err(partial_restore_error)?, sent));
         }
         let (ticket, sent) =
             self.in_flight.pop_front().expect("a call waits only for one in flight");
-        let SentLoad { slot, piece, .. } = &sent;
+        let state = await_slot_state(&mut self.client, ticket);
+        if state.as_ref().is_err_and(|error| error == PIECE_TOO_EARLY) {
+            self.queue.on_too_early(self.time(), sent);
+            return Ok(());
+        }
+        let Load { slot, piece, .. } = &sent.load;
         let failed = |cause: &str| partial_restore_error(format!("slot {slot}: {cause}"));
-        let state = await_slot_state(&mut self.client, ticket).map_err(|cause| failed(&cause))?;
+        let state = state.map_err(|cause| failed(&cause))?;
         self.queue.on_reply(self.time(), &sent);
         let first_expiry = self.checked_slots[slot.position()].first_expiry;
         let has_expired = first_expiry.is_some_and(|expiry| expiry <= state.now_ms);

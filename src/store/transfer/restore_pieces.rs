@@ -28,6 +28,11 @@ pub struct RestorePiece {
     pub sequence: u64,
     /// The pieces that must be loaded before this one. Others may overtake it.
     pub awaited: Range<u64>,
+    /// Whether the previous piece's [mark](Self::marks_last_key) may stand for the replies that this one awaits.
+    pub follows_mark: bool,
+    /// Whether the piece's last key may carry a mark until the next piece. The mark shows that all which that one awaits
+    /// is loaded, so it need not wait for the replies.
+    pub marks_last_key: bool,
     /// The content hash of the whole slot, if this piece completes it.
     pub slot_hash: Option<u64>,
     /// The number of keys in this piece and all earlier ones.
@@ -94,7 +99,7 @@ impl StreamingSlotExport<'_> {
                             && !name.is_feed_record()
                             && name != DATABASE_MAP_RECORD
                         {
-                            writer.make_room(name.key.len() + value.len(), format, bytes_max);
+                            writer.make_room(name, format, value, bytes_max);
                             writer.put(name, meta.expiry, format, value);
                         }
                     }
@@ -119,16 +124,27 @@ impl PieceWriter {
             bytes: header(slot, 0),
             sequence: 0,
             awaited: 0..0,
+            follows_mark: false,
+            marks_last_key: false,
             slot_hash: None,
             key_count: 0,
         };
         Self { slot, version, hash, value_start: None, open, sealed: VecDeque::new() }
     }
 
-    /// Begins another piece if `bytes` more do not fit.
-    fn make_room(&mut self, bytes: usize, format: ValueFormat, bytes_max: usize) {
+    /// Begins another piece if the change does not fit.
+    fn make_room(&mut self, name: Name<'_>, format: ValueFormat, value: &[u8], bytes_max: usize) {
         let factor = if format.is_continuation() { SIZE_FACTOR_WITHIN_VALUE } else { 1 };
-        if self.value_start.is_some() && self.open.bytes.len() + bytes > factor * bytes_max {
+        let open = &mut self.open;
+        if let Some(start) = self.value_start
+            && open.bytes.len() + name.key.len() + value.len() > factor * bytes_max
+        {
+            let has_all_earlier_parts = start == open.sequence || open.awaited.end == open.sequence;
+            // Until piece 0 has emptied the slot, a mark could be that of an earlier restore.
+            open.marks_last_key = open.sequence > 0
+                && has_all_earlier_parts
+                && format.is_continuation()
+                && format.builds_on_earlier_parts(value);
             self.seal();
         }
         self.open.bytes.reserve_exact(bytes_max.saturating_sub(self.open.bytes.len()));
@@ -159,6 +175,7 @@ impl PieceWriter {
         set_hash_after(&mut self.open.bytes, self.hash);
         // The reply to the last piece must show the hash of the whole slot.
         (self.open.slot_hash, self.open.awaited) = (Some(self.hash), 0..self.open.sequence);
+        self.open.follows_mark = false;
         self.seal();
     }
 
@@ -169,6 +186,8 @@ impl PieceWriter {
             bytes: header(self.slot, sequence),
             sequence,
             awaited: 0..1,
+            follows_mark: self.open.marks_last_key,
+            marks_last_key: false,
             ..self.open
         };
         self.sealed.push_back(std::mem::replace(&mut self.open, next));

@@ -26,13 +26,17 @@ fn run_command(machine: &mut Machine, line: &str) {
 }
 
 fn run_call(machine: &mut Machine, call: &[u8]) {
+    let reply = reply_to(machine, call);
+    assert_ne!(reply[0], b'-', "{}", reply.escape_ascii());
+}
+
+fn reply_to(machine: &mut Machine, call: &[u8]) -> Vec<u8> {
     let (index, sequence) = (machine.applied().0.next(), Sequence(1));
     machine.begin_entry(index, Term(1), WallTime(1_000_000));
     let session = machine.open_session(0).unwrap();
     let command = Command { sequence, operation: Operation::Call { slot: slot(), args: call } };
     let mut batch = machine.begin_batch(session, sequence).unwrap();
-    let reply = batch.apply(LogPosition { index, within_entry: 0 }, Some(command)).reply.unwrap();
-    assert_ne!(reply[0], b'-', "{}", reply.escape_ascii());
+    batch.apply(LogPosition { index, within_entry: 0 }, Some(command)).reply.unwrap().to_vec()
 }
 
 /// Returns a state machine with every data type, small and large, long elements, TTLs and a consumer group.
@@ -180,6 +184,34 @@ fn restored_pieces_give_the_slot_in_any_order_that_they_allow() {
         (Some(restored.content_hash()), restored.restorable_digest()),
         (hash, content.restorable_digest())
     );
+}
+
+#[test]
+fn a_piece_that_follows_a_mark_is_refused_until_all_that_it_awaits_is_loaded() {
+    let content = populated_machine().slot_content(slot());
+    let source = content.piece_source(3_000);
+    let streamed = StreamingSlotExport::from_pieces(slot(), &source).unwrap();
+    let pieces: Vec<_> = streamed.restore_pieces(7, None, 2_000).map(Result::unwrap).collect();
+    let call = |piece: &sunstar_kv::RestorePiece| {
+        let options = [(piece.follows_mark, "FOLLOW"), (piece.marks_last_key, "MARK")];
+        let options = options.into_iter().filter(|it| it.0).map(|it| it.1.as_bytes());
+        call_of([b"LOADSLOT", &b"0"[..], &piece.bytes].into_iter().chain(options))
+    };
+    let mut target = Machine::with_version(ClusterVersion::NEWEST, GroupId(1), &SlotSet::full());
+    let mut refusals = 0;
+    for (at, piece) in pieces.iter().enumerate() {
+        for later in pieces[at + 1..].iter().take(2).filter(|it| it.follows_mark) {
+            assert!(reply_to(&mut target, &call(later)).starts_with(b"-EARLY"));
+            refusals += 1;
+        }
+        run_call(&mut target, &call(piece));
+    }
+    assert!(refusals > 100, "{refusals}");
+    assert_eq!(Some(target.slot_content(slot()).content_hash()), pieces.last().unwrap().slot_hash);
+
+    let mut older = Machine::with_version(ClusterVersion::SEVENTH, GroupId(1), &SlotSet::full());
+    let marking = pieces.iter().find(|it| it.marks_last_key).unwrap();
+    assert!(reply_to(&mut older, &call(marking)).starts_with(b"-ERR wrong number"));
 }
 
 #[test]
