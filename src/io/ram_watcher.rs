@@ -31,6 +31,7 @@ struct LatestReading {
     /// 0 if nothing could be read.
     limit_bytes: AtomicU64,
     smallest_limit_bytes: AtomicU64,
+    attainable_bytes: AtomicU64,
 }
 
 impl RamWatcher {
@@ -60,7 +61,9 @@ impl RamWatcher {
         let limit_bytes = self.latest.limit_bytes.load(Ordering::Acquire);
         let free_bytes = self.latest.free_bytes.load(Ordering::Relaxed);
         let smallest_limit_bytes = self.latest.smallest_limit_bytes.load(Ordering::Relaxed);
-        (limit_bytes > 0).then_some(RamUsage { free_bytes, limit_bytes, smallest_limit_bytes })
+        let attainable_bytes = self.latest.attainable_bytes.load(Ordering::Relaxed);
+        let usage = RamUsage { free_bytes, limit_bytes, smallest_limit_bytes, attainable_bytes };
+        (limit_bytes > 0).then_some(usage)
     }
 }
 
@@ -69,6 +72,7 @@ impl LatestReading {
         if let Some(usage) = usage {
             self.free_bytes.store(usage.free_bytes, Ordering::Relaxed);
             self.smallest_limit_bytes.store(usage.smallest_limit_bytes, Ordering::Relaxed);
+            self.attainable_bytes.store(usage.attainable_bytes, Ordering::Relaxed);
         }
         self.limit_bytes.store(usage.map_or(0, |it| it.limit_bytes), Ordering::Release);
         self.number.fetch_add(1, Ordering::Release);
@@ -87,10 +91,18 @@ fn measure(mounts: &CgroupMounts, read: ReadFile<'_>) -> Option<RamUsage> {
         let free_bytes = limit_bytes.saturating_sub(cgroup.unreclaimable_bytes()?);
         Some(RamUsage::new(free_bytes, limit_bytes))
     });
-    cgroups.chain(machine_usage(read)).reduce(|one, other| RamUsage {
+    let usage = cgroups.chain(machine_usage(read)).reduce(|one, other| RamUsage {
         smallest_limit_bytes: one.smallest_limit_bytes.min(other.smallest_limit_bytes),
         ..cmp::min_by_key(one, other, |it| it.free_bytes)
-    })
+    })?;
+    let left_by_others = own_bytes(read).map_or(u64::MAX, |it| it.saturating_add(usage.free_bytes));
+    Some(RamUsage { attainable_bytes: left_by_others.min(usage.smallest_limit_bytes), ..usage })
+}
+
+/// Returns the size of the pages that this process has written. Source: `proc_pid_status(5)`.
+fn own_bytes(read: ReadFile<'_>) -> Option<u64> {
+    let status = read("/proc/self/status")?.replace('\t', " ");
+    Some((stat_field(&status, "RssAnon:")? + stat_field(&status, "VmSwap:")?) << 10)
 }
 
 /// Source: `proc_meminfo(5)`.
@@ -149,6 +161,14 @@ mod tests {
         assert_eq!(charge(&POD, &[("/c/pod/node/memory.high", "100\n")]), Some((100, 100)));
         let full = ("/proc/meminfo", "MemTotal: 64 kB\nMemAvailable: 0 kB\n");
         assert_eq!(charge(&POD, &[full]), Some((64 << 10, 64 << 10)));
+    }
+
+    #[test]
+    fn a_node_can_attain_what_it_has_and_what_is_free() {
+        let files = [MACHINE, ("/proc/self/status", "RssAnon:\t    3 kB\nVmSwap:\t2 kB\n")];
+        let read = |path: &str| files.iter().find(|it| it.0 == path).map(|it| it.1.to_owned());
+        let usage = measure(&CgroupMounts::detect(&read), &read).unwrap();
+        assert_eq!(usage.attainable_bytes, 37 << 10);
     }
 
     #[test]

@@ -46,6 +46,18 @@ fn a_follower_whose_values_take_twice_their_estimate_stops_the_writes() {
 }
 
 #[test]
+fn values_that_are_not_resident_yet_get_only_what_a_neighbour_leaves() {
+    let (mut cluster, mut writer) = with_writer(1, 1, 64 * MIB);
+    let usage = RamUsage { attainable_bytes: 4 * MIB, ..RamUsage::new(4 * MIB, LIMIT) };
+    while writer.make(&mut cluster, 100 * KIB) {
+        let now = cluster.now;
+        cluster.reactor_mut(N1).record_ram_usage(now, Some(usage));
+        assert!(state(&cluster, N1) <= 4 * MIB - MARGIN);
+    }
+    assert!(state(&cluster, N1) > 2 * MIB);
+}
+
+#[test]
 fn a_neighbour_stops_only_growth_and_only_while_it_is_there() {
     let (mut cluster, mut writer) = with_writer(3, 1, 4 * MIB);
     assert_eq!(writer.fill(&mut cluster, 10), 10);

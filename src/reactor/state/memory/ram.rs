@@ -27,12 +27,19 @@ pub struct RamUsage {
     pub limit_bytes: u64,
     /// The smallest limit of the machine and all these cgroups. Unlike `limit_bytes`, other processes do not change it.
     pub smallest_limit_bytes: u64,
+    /// What other processes leave to the node: the free bytes, and those that it has already.
+    pub attainable_bytes: u64,
 }
 
 impl RamUsage {
     /// Returns the usage under a single limit.
     pub const fn new(free_bytes: u64, limit_bytes: u64) -> Self {
-        Self { free_bytes, limit_bytes, smallest_limit_bytes: limit_bytes }
+        Self {
+            free_bytes,
+            limit_bytes,
+            smallest_limit_bytes: limit_bytes,
+            attainable_bytes: limit_bytes,
+        }
     }
 
     /// Returns the bytes that count against the limit, including those of other processes.
@@ -111,8 +118,9 @@ impl RamGuard {
             + for_cores.min(limit_bytes / CORE_MARGINS_LIMIT_DIVISOR);
         // The reading was taken at some time since the last one, so it may not show the growth since then.
         let measured = self.reading.map_or(state_bytes, |last| last.state_bytes.min(state_bytes));
-        // Pages that were never written count in a state, but are not charged yet. Hence the bound.
-        let capacity = measured.saturating_add(free_bytes).min(limit_bytes);
+        // Runs of zeros and copies that share their blocks count in a state, but are charged only once they are
+        // written, which is no growth and is never refused. Hence the bound.
+        let capacity = measured.saturating_add(free_bytes).min(usage.attainable_bytes);
         let state_bytes_max = capacity.saturating_sub(margin_bytes);
         let footprint_max = (state_bytes + held.copy_bytes)
             .saturating_add(free_bytes)
