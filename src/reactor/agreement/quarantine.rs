@@ -242,7 +242,7 @@ impl Replica {
         tracing::info!(
             group = %self.group,
             core = %core.config.core,
-            "the log has no more what this replica's state goes on with: it waits for its leader's state"
+            "this replica is too far behind for the log: it serves nothing until it has its leader's snapshot"
         );
         self.quarantine_diverged_state(core, now);
     }
