@@ -104,6 +104,7 @@ impl Replies {
         self.write(|writer| writer.error(text));
     }
 
+    #[inline]
     pub(super) fn reserve_reply_position(&mut self) -> u64 {
         self.queue.push_back(None);
         self.last_position()

@@ -135,7 +135,11 @@ impl Gateway {
     }
 
     /// Updates statistics, `MONITOR`, tracking and the reply mode after a command, unless it has to wait.
-    #[inline]
+    #[inline(always)]
+    #[expect(
+        clippy::inline_always,
+        reason = "in every command, and the call costs as much as the work"
+    )]
     fn record_executed_command(
         &mut self,
         state: &mut Connection,

@@ -93,6 +93,7 @@ impl AccessSet {
     }
 
     /// Whether a command with this slot and read/write mode conflicts with none of the commands in flight.
+    #[inline]
     pub(crate) fn allows(&self, SlotAccess { mode, slot, .. }: SlotAccess) -> bool {
         !self.has_exclusive_command
             && match mode {

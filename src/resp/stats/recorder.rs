@@ -41,6 +41,7 @@ impl Stats {
     }
 
     /// Records a completed command in the statistics and the slow log. `position` is its reply's position.
+    #[inline]
     pub(crate) fn record_completed(
         &mut self,
         state: &mut Connection,
@@ -81,6 +82,7 @@ impl Stats {
         true
     }
 
+    #[inline]
     fn record_command(&mut self, state: &mut Connection, command: &'static Command, when: Timing) {
         let failed = self.record_error(state);
         let tracks_latency = self.node_parameters.get(Parameter::LatencyTracking) != 0;

@@ -89,6 +89,7 @@ impl RequestBuilder {
     }
 
     /// Whether one more command with this many bytes of key, value and expected value fits the frame.
+    #[inline]
     pub fn fits(&self, bytes: usize) -> bool {
         Self::fits_frame(self.headers.len() + 1, self.data_len() + bytes)
     }
