@@ -3,7 +3,7 @@
 use sunstar_base::{Time, decimal};
 use sunstar_client::collections::Cursor;
 
-use crate::connection::{CancelReason, Connection, FeedReader, SHORT_REPLY_BYTES_MAX};
+use crate::connection::{CancelReason, Connection, FeedReader};
 use crate::context::Context;
 use crate::feeds::{FeedQuery, Prefix, empty_page};
 use crate::gateway::Gateway;
@@ -46,11 +46,8 @@ fn resume(cx: &Context, state: &mut Connection, reader: &FeedReader, args: Args<
         state.is_closing |= state.input.has_ended && reader.has_blocked.get();
         return Verdict::Wait;
     };
-    match &reply.outcome {
-        Ok(page) if page.len() > SHORT_REPLY_BYTES_MAX => state.reply_resp3(page.clone().into()),
-        Ok(_) => state.reply(|writer| reply.write(writer)),
-        Err(failure) => state.fail(&failure.to_string()),
-    }
+    reply.write(&mut state.replies);
+    Verdict::Done
 }
 
 /// Returns the error that sends a reader to another node, if it cannot wait on this one.

@@ -43,11 +43,17 @@ impl ChunkedOutput {
         self.replies.back_mut().expect("something is withheld").1 = true;
     }
 
+    /// The approximate size of the next chunk.
+    pub(crate) fn chunk_bytes(&self) -> usize {
+        self.replies.front().and_then(|(reply, _)| reply.chunk_bytes).unwrap_or(CHUNK_BYTES)
+    }
+
     /// Removes and returns the next chunk, and whether the driver must report when it has been written.
     pub(crate) fn next_chunk(&mut self) -> Result<(Vec<u8>, bool), ReadError> {
+        let size = self.chunk_bytes();
         let (reply, _) = self.replies.front_mut().expect("something is withheld");
         let before = reply.remaining_bytes();
-        let part = reply.next_chunk(CHUNK_BYTES)?;
+        let part = reply.next_chunk(size)?;
         self.bytes -= before - reply.remaining_bytes();
         let ended = self.replies.pop_front_if(|(reply, _)| reply.remaining_bytes() == 0);
         Ok((part, ended.is_some_and(|(_, wants_receipt)| wants_receipt)))

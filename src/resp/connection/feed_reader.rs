@@ -7,7 +7,17 @@ use sunstar_base::{ConnectionId, Time};
 use sunstar_wire::resp::{Protocol, Writer};
 
 use super::blocked::CancelReason;
-use crate::protocol::{CallResult, write_encoded};
+use super::chunked_output::CHUNK_BYTES;
+use super::long_reply::{LongReply, SHORT_REPLY_BYTES_MAX};
+use super::replies::Replies;
+use crate::protocol::{CallResult, SharedBytes, write_encoded};
+
+/// The bytes of a reply that are copied at once for all its readers together. One write wakes thousands of them, and a
+/// whole copy for each could exceed the node's memory.
+const COPIED_BYTES_MAX: usize = 16 << 20;
+
+/// The smallest chunk that is worth a write to a socket.
+const CHUNK_BYTES_MIN: usize = 4 << 10;
 
 #[derive(Debug)]
 pub(crate) struct FeedReader {
@@ -22,8 +32,9 @@ pub(crate) struct FeedReader {
 /// A reply for many readers, which is converted to RESP2 only once. Groups store it as plain RESP3.
 #[derive(Debug)]
 pub(crate) struct SharedReply {
-    pub(crate) outcome: CallResult,
-    resp2: OnceCell<Vec<u8>>,
+    outcome: CallResult,
+    resp2: OnceCell<SharedBytes>,
+    chunk_bytes: usize,
 }
 
 impl FeedReader {
@@ -37,20 +48,37 @@ impl FeedReader {
 }
 
 impl SharedReply {
-    pub(crate) fn new(outcome: CallResult) -> Rc<Self> {
-        Rc::new(Self { outcome, resp2: OnceCell::new() })
+    pub(crate) fn new(outcome: CallResult, reader_count: usize) -> Rc<Self> {
+        let chunk_bytes =
+            (COPIED_BYTES_MAX / reader_count.max(1)).clamp(CHUNK_BYTES_MIN, CHUNK_BYTES);
+        Rc::new(Self { outcome, resp2: OnceCell::new(), chunk_bytes })
     }
 
-    /// Writes the reply, which must be no failure.
-    pub(crate) fn write(&self, writer: &mut Writer<'_>) {
-        let reply = self.outcome.as_deref().expect("the caller has looked");
-        if writer.protocol() == Protocol::Resp3 {
-            return writer.encoded(reply);
-        }
-        writer.encoded(self.resp2.get_or_init(|| {
+    /// Answers one reader's command.
+    pub(crate) fn write(&self, replies: &mut Replies) {
+        let mut long = match &self.outcome {
+            Err(failure) => return replies.error(&failure.to_string()),
+            Ok(page) if page.len() > SHORT_REPLY_BYTES_MAX => {
+                LongReply::from_resp3(page.clone().into(), replies.protocol)
+            }
+            Ok(page) => {
+                let page =
+                    if replies.protocol == Protocol::Resp3 { page } else { self.in_resp2(page) };
+                if page.len() <= self.chunk_bytes {
+                    return replies.write(|writer| writer.encoded(page));
+                }
+                LongReply::from_encoded([page.clone()])
+            }
+        };
+        long.chunk_bytes = Some(self.chunk_bytes);
+        replies.write_long_reply(long);
+    }
+
+    fn in_resp2(&self, page: &[u8]) -> &SharedBytes {
+        self.resp2.get_or_init(|| {
             let mut converted = Vec::new();
-            write_encoded(reply, &mut Writer::new(&mut converted, Protocol::Resp2));
-            converted
-        }));
+            write_encoded(page, &mut Writer::new(&mut converted, Protocol::Resp2));
+            converted.into()
+        })
     }
 }

@@ -22,6 +22,8 @@ pub(crate) struct LongReply {
     remaining_bytes: usize,
     /// How many of the reply's first bytes were sent ahead, to test whether a half-closed client is still connected.
     pub(crate) bytes_already_sent: usize,
+    /// The size of the reply's chunks, if that is less than usual.
+    pub(super) chunk_bytes: Option<usize>,
 }
 
 /// How an aggregate's elements are converted to RESP2 (`sunstar_base::resp`).

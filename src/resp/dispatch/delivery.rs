@@ -5,10 +5,10 @@ use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_client::{Applied, Outcome, Rejection};
 
 use crate::connection::{
-    CHUNK_BYTES, ClientPhase, CommandTrackingInfo, Connection, LongReply, Pending, ReplyShape,
-    UNREAD_MAX, WaitOutcome,
+    ClientPhase, CommandTrackingInfo, Connection, LongReply, Pending, ReplyShape, UNREAD_MAX,
+    WaitOutcome,
 };
-use crate::context::{DropReason, FlowControl, Output};
+use crate::context::{DropReason, Output};
 use crate::gateway::Gateway;
 use crate::plan::AccessMode;
 use crate::protocol::{CallResult, Refusal, SharedBytes, reply_or_failure, split_exec_reply};
@@ -298,11 +298,12 @@ impl Gateway {
         bytes.shrink_to_fit();
         let bytes = SharedBytes::charged_to_budget(bytes, &self.cx.budget);
         state.replies.chunked_output.push_bytes(bytes);
-        if state.replies.unsent_bytes >= CHUNK_BYTES {
+        let chunk_bytes = state.replies.chunked_output.chunk_bytes();
+        if state.replies.unsent_bytes >= chunk_bytes {
             self.cx.check_output_limit(connection);
             return None;
         }
-        if !FlowControl::may_copy_more_bytes(state) {
+        if state.bytes_copied_this_turn >= chunk_bytes {
             return None;
         }
         let Ok((bytes, wants_receipt)) = state.replies.chunked_output.next_chunk() else {

@@ -63,7 +63,7 @@ impl FeedQuery {
 
 impl Cohort {
     pub(super) fn answer(self, cx: &mut Context, outcome: CallResult) {
-        let reply = SharedReply::new(outcome);
+        let reply = SharedReply::new(outcome, self.readers.len());
         for reader in self.readers.iter().filter_map(Weak::upgrade) {
             wake(cx, &reader, reply.clone());
         }
@@ -85,7 +85,7 @@ impl Cohort {
         self.readers.retain(|reader| {
             let Some(reader) = reader.upgrade() else { return false };
             if reader.deadline <= cx.now {
-                wake(cx, &reader, SharedReply::new(outcome()));
+                wake(cx, &reader, SharedReply::new(outcome(), 1));
                 return false;
             }
             // A blocked client is closed if its input has ended, and its socket is read to notice that.

@@ -110,6 +110,22 @@ fn a_woken_reader_gets_the_reply_of_a_plain_read() {
 }
 
 #[test]
+fn a_large_revision_is_not_copied_for_all_readers_at_once() {
+    let mut world = World::new();
+    let read = format!("FEED READ {{a}} {} BLOCK 0\r\nPING", world.cursor());
+    let readers = [(); 1_000].map(|()| world.gateways.connect_to(1));
+    for reader in readers {
+        world.gateways.ask(reader, &read);
+        world.gateways.first.set_unsent_bytes(reader, 20_000, world.gateways.cluster.now);
+    }
+    world.gateways.pass(50);
+    world.gateways.call_and_pass(world.writer, &format!("SET {{a}}k {}", "x".repeat(60_000)), 50);
+    assert!(readers.iter().all(|&reader| world.gateways.heard(reader).is_empty()));
+    world.gateways.first.set_unsent_bytes(readers[0], 0, world.gateways.cluster.now);
+    assert_eq!(world.gateways.hear_after(readers[0], 20), world.call(&read));
+}
+
+#[test]
 fn readers_that_come_and_go_on_slow_links_miss_nothing() {
     let (mut world, mut random) = (World::new(), fastrand::Rng::with_seed(1));
     let start = world.cursor();
@@ -168,6 +184,24 @@ fn a_wait_outlasts_a_failover_and_a_move() {
     assert!(world.gateways.cluster.serves(GroupId(1), slot));
     world.call("SET {a}y 1");
     world.assert_hears(second, "{a}y");
+}
+
+#[test]
+fn a_reader_polls_while_the_disks_are_full() {
+    let mut world = World::new();
+    let nodes = world.gateways.cluster.ids();
+    world.gateways.cluster.full.extend(nodes);
+    let value = "x".repeat(60_000);
+    assert!((0..1_000).any(|at| world.call(&format!("SET other{{a}}{at} {value}")) != "+OK"));
+    let [patient, hasty] = [0, 500].map(|ms| world.block(&format!("FEED READ {{a}} @ BLOCK {ms}")));
+    let before = world.gateways.count_sent(b"START");
+    assert_eq!(world.gateways.hear_after(hasty, 1_000), empty_reply(&world.cursor()));
+    let attempts = world.gateways.count_sent(b"START") - before;
+    assert!((2..=25).contains(&attempts), "{attempts}");
+    world.gateways.cluster.full.clear();
+    assert_eq!(world.gateways.hear_after(patient, 2_000), "");
+    assert_eq!(world.call("SET {a}k 1"), "+OK");
+    world.assert_hears(patient, "{a}k");
 }
 
 #[test]
