@@ -2,15 +2,20 @@
 
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
+use std::time::Duration;
 
+use futures_lite::future::zip;
 use serde_json::{Value, json};
+use sunstar::client::blocking::Clock;
 use sunstar::client::collections::{Feed, WatchError};
-use sunstar::client::{Answer, Command};
+use sunstar::client::{Answer, Command, Options, asynchronous};
 use sunstar_testbed::Process;
 use sunstar_testbed::resp::Connection;
+use tokio::time::{sleep, timeout};
 
 use crate::support::site::{LOCKED, PASSWORD, Site};
 use crate::support::{ONE, THREE, connect, resp, start_native, sunstar, testbed};
+use crate::transactions::runtime::Tokio;
 
 const FEED: Feed<'_> = Feed(b"{app}/");
 
@@ -49,6 +54,54 @@ fn every_kind_of_reader_gets_each_change_once_although_the_leader_dies() {
     assert_eq!(program.await_exit().code(), Some(4));
     writer.run(FEED.create()).unwrap();
     assert_eq!(reader.next_revision(&mut watch), Err(WatchError::Gap));
+}
+
+#[test]
+fn the_asynchronous_clients_lose_nothing_with_a_dropped_wait() {
+    let (cluster, mut writer) = start_native(ONE, &[]);
+    writer.run(FEED.create()).unwrap();
+    let start = writer.run(FEED.list()).unwrap().value.cursor;
+    let (targets, moment) = (cluster.targets(), Duration::from_millis(30));
+    let (neutral, driver) =
+        asynchronous::connect(&targets, Options::default(), Tokio(Clock::new()));
+    let follow = async move {
+        let connecting = sunstar::client::tokio::Client::connect(&targets, Options::default());
+        let shared = connecting.await.unwrap();
+        let (mut one, mut other) = (FEED.watch(start), FEED.watch(start));
+        let mut next_of_both =
+            async || zip(shared.next_revision(&mut one), neutral.next_revision(&mut other)).await;
+        for count in 1..=3 {
+            assert!(timeout(moment, next_of_both()).await.is_err());
+            let write = async {
+                sleep(moment).await;
+                shared.increment(b"{app}/n", 1).await.unwrap();
+            };
+            let ((first, second), ()) = zip(next_of_both(), write).await;
+            assert_eq!(first, second);
+            assert_eq!(first.unwrap().changes[0].value, Some(count.to_string().into()));
+        }
+        shared.run(FEED.remove()).await.unwrap();
+        assert_eq!(next_of_both().await, (Err(WatchError::NoFeed), Err(WatchError::NoFeed)));
+    };
+    tokio::runtime::Runtime::new().unwrap().block_on(zip(follow, driver));
+}
+
+#[test]
+fn watch_creates_no_feed_within_another() {
+    let (cluster, mut client) = start_native(ONE, &[]);
+    client.run(FEED.create()).unwrap();
+    let flags = ["--create", "--target", &cluster.targets()[0], "--after", "1-0000000000000000"];
+    for (prefix, error) in [("{app}/web/", "lacks the changes"), ("{app}", "overlaps")] {
+        let output = sunstar(["watch", prefix].into_iter().chain(flags));
+        assert!(String::from_utf8_lossy(&output.stderr).contains(error), "{output:?}");
+    }
+}
+
+#[test]
+fn watch_names_the_cluster_version_that_it_needs() {
+    let (cluster, _) = start_native(ONE, &["--cluster-version-max=7"]);
+    let output = sunstar(["watch", "{app}/", "--create", "--target", &cluster.targets()[0]]);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("version 8"), "{output:?}");
 }
 
 #[test]

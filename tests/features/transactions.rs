@@ -1,6 +1,6 @@
 //! Tests the native clients' transactions on real nodes with three groups.
 
-mod runtime;
+pub(crate) mod runtime;
 
 use sunstar::client::blocking::{Client, Clock, Transaction};
 use sunstar::client::collections::{End, Hash, List, Set};

@@ -52,7 +52,7 @@ pub(crate) fn run(matches: &ArgMatches) -> ExitCode {
         Ok(client) => client,
         Err(outcome) => return outcome.report(false),
     };
-    let failure = match follow(&mut client, matches) {
+    let failure = match create_and_follow(&mut client, matches) {
         // A reader such as `head` leaves on purpose.
         Ok(error) if error.kind() == ErrorKind::BrokenPipe => return ExitCode::SUCCESS,
         Ok(error) => Failure::general(format!("standard output: {error}")),
@@ -64,18 +64,37 @@ pub(crate) fn run(matches: &ArgMatches) -> ExitCode {
         Err(WatchError::Request(RequestError::Client(error @ ClientError::Unknown(_)))) => {
             Failure::no_response(error)
         }
+        Err(WatchError::Request(RequestError::Failed(text)))
+            if text.starts_with("ERR unknown command") =>
+        {
+            Failure::general("feeds need cluster version 8: finish the upgrade of all nodes")
+        }
         Err(error) => Failure::general(error),
     };
     failure.report()
 }
 
-/// Prints the listing and the revisions until standard output fails, and returns that error.
-fn follow(client: &mut Client, matches: &ArgMatches) -> Result<io::Error, WatchError> {
+fn create_and_follow(client: &mut Client, matches: &ArgMatches) -> Result<io::Error, WatchError> {
     let feed = Feed(matches.get_one::<OsString>("prefix").expect("it is required").as_bytes());
-    let as_json = wants_json(matches);
-    if matches.get_flag("create") {
-        client.run(feed.create())?;
+    let refusal = match matches.get_flag("create").then(|| client.run(feed.create())) {
+        // That does not matter if a feed with a shorter prefix has the keys.
+        Some(Err(refusal @ RequestError::Failed(_))) => Some(refusal),
+        Some(Err(error)) => return Err(error.into()),
+        _ => None,
+    };
+    match (follow(client, feed, matches), refusal) {
+        (Err(WatchError::NoFeed), Some(refusal)) => Err(refusal.into()),
+        (outcome, _) => outcome,
     }
+}
+
+/// Prints the listing and the revisions until standard output fails, and returns that error.
+fn follow(
+    client: &mut Client,
+    feed: Feed<'_>,
+    matches: &ArgMatches,
+) -> Result<io::Error, WatchError> {
+    let as_json = wants_json(matches);
     let mut watch = if let Some(&cursor) = matches.get_one::<Cursor>("after") {
         feed.watch(cursor)
     } else {

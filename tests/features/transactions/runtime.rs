@@ -10,9 +10,9 @@ use sunstar_base::{Micros, Time};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-pub(super) struct Tokio(pub(super) Clock);
+pub(crate) struct Tokio(pub(crate) Clock);
 
-pub(super) struct Stream(TcpStream);
+pub(crate) struct Stream(TcpStream);
 
 impl Runtime for Tokio {
     type Stream = Stream;
