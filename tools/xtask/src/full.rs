@@ -51,6 +51,7 @@ pub(crate) const STEPS: &[Step] = &[
         "The manual's examples, restored seconds, interruptions and damage",
         backups,
     ),
+    Step::new("backup-reader", "A reader written from the schema decrypts a backup", backup_reader),
     Step::new("security", "The manual's commands for TLS and users", security),
     Step::new("monitoring", "Metrics, alert rules, and the status page in a browser", monitoring),
     Step::new("packages", "Manifests, profiles and configuration files of the packages", packages),
@@ -250,6 +251,13 @@ fn backups(context: &Context) -> Result<()> {
     )
     .run()?;
     Ok(())
+}
+
+fn backup_reader(context: &Context) -> Result<()> {
+    let server = server_for_scripts(context)?;
+    let python =
+        programs::python(context, "backup", &["-r", "tests/system/backup/requirements.txt"])?;
+    Ok(cmd!(context.shell, "{python} tests/system/backup/reader_check.py {server}").run()?)
 }
 
 fn security(context: &Context) -> Result<()> {
