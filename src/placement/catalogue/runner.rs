@@ -194,9 +194,12 @@ impl<'a> BackupRunner<'a> {
         };
         let Some(BackupEntry { location, .. }) = missing else { return Ok(()) };
         scan.check_no_errors()?;
+        // A new schedule is plain by default, so the remedy must not drop the encryption.
+        let encrypts = scan.catalogue.schedule.as_ref().is_some_and(|it| it.encrypts);
+        let flag = if encrypts { " with --encrypt" } else { "" };
         let cause = format!(
             "{location} is gone: mount {root} again or, if it was emptied, run `sunstar ctl backups unschedule` and set \
-             the schedule anew"
+             the schedule anew{flag}"
         );
         Err(BackupFailure { cause, misses_backups: own.is_some() })
     }

@@ -43,6 +43,16 @@ fn holds(directory: &str, bytes: &[u8]) -> bool {
     contents(directory).values().any(|file| file.windows(bytes.len()).any(|it| it == bytes))
 }
 
+/// Waits for a trouble whose remedy is a new schedule, which would be plain without the flag.
+fn assert_remedy_keeps_encryption(cluster: &Cluster, trouble: &str) {
+    let mut shown = String::new();
+    wait_until("the schedule fails", || {
+        shown = cluster.ctl().json(&["backups"]).1["troubles"].to_string();
+        shown.contains(trouble)
+    });
+    assert!(shown.contains("anew with --encrypt"), "{shown}");
+}
+
 #[test]
 fn an_encrypted_backup_is_continued_with_a_new_key_restored_and_exported() {
     let (cluster, mut redis) = start_redis(ONE, &[]);
@@ -181,8 +191,12 @@ fn a_schedule_writes_and_deletes_nothing_without_the_right_key() {
     assert_refused(&cluster, &lenient, "not in the key file");
     let before = contents(root);
     schedule(&["--every=1s", "--keep=1"]);
-    await_trouble(&cluster, "not in the key file");
+    assert_remedy_keeps_encryption(&cluster, "not in the key file");
     assert_eq!((contents(root), complete(&cluster)), (before, runs.clone()));
+    let unmounted = &path_in(&cluster, "unmounted");
+    fs::rename(root, unmounted).unwrap();
+    assert_remedy_keeps_encryption(&cluster, "is gone: mount");
+    fs::rename(unmounted, root).unwrap();
 
     key_file(&cluster, "keys", &[NEW, OLD]);
     wait_until("a new backup replaces both", || runs.iter().all(|it| !Path::new(it).exists()));

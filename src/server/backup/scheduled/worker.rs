@@ -145,7 +145,7 @@ fn check_has_key_of(newest: &Store, keys: &[BackupKey]) -> Result<(), Failure> {
     match reading::identify_backup(newest)? {
         (_, Some(id)) if keys.iter().all(|key| key.id() != id) => Err(Failure::general(format!(
             "{newest} {}; add it to this node's file or, if it is lost, run `sunstar ctl backups unschedule` and set the \
-             schedule anew",
+             schedule anew with --encrypt",
             KeyError::Wrong(id)
         ))),
         _ => Ok(()),
