@@ -32,7 +32,7 @@ pub trait BackupIo {
     /// Generates the location for a new backup below `root`.
     fn name(&mut self, root: &str) -> Result<String, String>;
     /// Takes a backup. Returns its point in time in Unix milliseconds, and its size in bytes. An encrypted backup
-    /// fails if this node lacks the key of `earlier`, the newest intact one.
+    /// fails if this node lacks the key of `earlier`, the newest intact one, or else one that may be intact.
     fn take(&mut self, location: &str, earlier: Option<&str>) -> Result<(u64, u64), String>;
     /// Reads a whole backup, and returns its defect if it is not a valid backup of this cluster. `Err` is inconclusive.
     fn verify(&mut self, location: &str) -> Result<Option<String>, String>;
@@ -213,7 +213,10 @@ impl<'a> BackupRunner<'a> {
             return Err("the schedule has changed while a backup began".to_owned());
         }
         let earlier = scan.intact_backups().next().map(|it| it.location.as_str());
-        let cause = match self.write_and_verify(&location, earlier) {
+        // An outage that hid all backups from the scan must not spare this node the check of its keys.
+        let unseen = scan.catalogue.complete_backups().find(|it| !scan.has_backup_size(it));
+        let taken = self.backup_io.take(&location, earlier.or(unseen.map(|it| &*it.location)));
+        let cause = match taken.and_then(|it| self.verify_new(&location, earlier).map(|()| it)) {
             Ok((cut_ms, bytes)) => {
                 if self.record_entry(BackupEntry {
                     cut_ms: Some(cut_ms),
@@ -232,15 +235,10 @@ impl<'a> BackupRunner<'a> {
         Err(cause)
     }
 
-    /// Takes and verifies a backup. Fails if the `earlier` one is gone, because the storage must then have been replaced.
-    fn write_and_verify(
-        &mut self,
-        location: &str,
-        earlier: Option<&str>,
-    ) -> Result<(u64, u64), String> {
-        let taken = self.backup_io.take(location, earlier)?;
+    /// Verifies a new backup. Fails if the `earlier` one is gone, because the storage must then have been replaced.
+    fn verify_new(&mut self, location: &str, earlier: Option<&str>) -> Result<(), String> {
         self.verify_backup(location)?;
-        self.check_exists(earlier).map(|()| taken)
+        self.check_exists(earlier)
     }
 
     /// Deletes expired backups. `fresh` is the backup that this node has just taken and verified.

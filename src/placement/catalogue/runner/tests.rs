@@ -67,6 +67,8 @@ struct World {
     partial_listing_at_request: u64,
     /// The location of a backup whose size lookup always fails.
     unreadable_backup: Option<String>,
+    /// The node whose key file lacks the key of the other nodes' backups.
+    node_with_wrong_key: Option<NodeId>,
     /// The source of a restore that was interrupted.
     interrupted_restore_source: Option<String>,
     restore_source_change_count: u64,
@@ -335,7 +337,10 @@ impl BackupIo for MockBackupAccess<'_> {
         Ok(self.world.add_backup(root, backup))
     }
 
-    fn take(&mut self, location: &str, _: Option<&str>) -> Result<(u64, u64), String> {
+    fn take(&mut self, location: &str, earlier: Option<&str>) -> Result<(u64, u64), String> {
+        if earlier.is_some() && self.world.node_with_wrong_key == Some(self.node) {
+            return Err("it lacks the key".to_owned());
+        }
         for number in 0..FILES_PER_BACKUP {
             let disk = self.begin_request()?;
             self.backup_mut(location).files.insert((disk, number));
@@ -475,6 +480,18 @@ fn older_backups_are_kept_if_the_newest_is_corrupt() {
     world.set_schedule("a", 1, 0);
     assert_eq!(world.run_node(NodeId(1), false).unwrap_err().cause, "it is damaged");
     assert_eq!(world.intact_backup_count(), 1);
+}
+
+#[test]
+fn a_failed_request_lets_no_node_with_a_wrong_key_replace_the_backups() {
+    for call in 1..20 {
+        let mut world = world_with_backups(Storage::S3Bucket, 1, &[1]);
+        let before = world.catalogue.backups.clone();
+        world.node_with_wrong_key = Some(NodeId(2));
+        world.failure_at_request = world.request_count + call;
+        assert!(world.run_node(NodeId(2), true).is_err(), "call {call}");
+        assert!(world.catalogue.complete_backups().eq(&before), "call {call}");
+    }
 }
 
 #[test]
