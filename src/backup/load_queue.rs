@@ -9,7 +9,7 @@ use std::io;
 use std::ops::RangeInclusive;
 
 use sunstar_base::call::{call_of, push_argument};
-use sunstar_base::{Micros, Rules, Slot, Time};
+use sunstar_base::{Micros, Rules, Slot, SlotSet, Time};
 use sunstar_kv::{RESTORE_MARKER, RestorePiece, StreamingSlotExport};
 use sunstar_raft::hosting::Window;
 
@@ -69,6 +69,10 @@ pub struct LoadQueue {
     in_flight_bytes: u64,
     window: Window,
     uses_marks: bool,
+    /// The slots in which keys or fields may expire between two pieces.
+    expiring_slots: SlotSet,
+    /// Those of them in which a mark was missed. Expiry erases marks, so their pieces no longer count on one.
+    slots_that_lose_marks: SlotSet,
 }
 
 /// A call in flight.
@@ -93,6 +97,8 @@ impl LoadQueue {
             in_flight_bytes: 0,
             window: Window::new(WINDOW_BYTES, ELECTION_TIMEOUT),
             uses_marks: rules.orders_loaded_pieces(),
+            expiring_slots: SlotSet::new(),
+            slots_that_lose_marks: SlotSet::new(),
         }
     }
 
@@ -119,7 +125,9 @@ impl LoadQueue {
             return None;
         }
         let at = self.unsent.iter().position(|load| {
-            let may_follow = self.uses_marks && load.piece.follows_mark;
+            let may_follow = self.uses_marks
+                && load.piece.follows_mark
+                && !self.slots_that_lose_marks.contains(load.slot);
             self.awaited_calls(load).all(|is_in_flight| is_in_flight && may_follow)
         })?;
         let mut load = self.unsent.remove(at)?;
@@ -143,9 +151,17 @@ impl LoadQueue {
         self.unfinished.remove(&(sent.load.slot, sent.load.piece.sequence));
     }
 
+    /// Records that a deadline in the backup of `slot` has passed.
+    pub fn on_expiry(&mut self, slot: Slot) {
+        self.expiring_slots.insert(slot);
+    }
+
     /// Takes back a call that came too early. Now it waits for the replies, so no call is sent more than twice.
     pub fn on_too_early(&mut self, now: Time, mut sent: SentLoad) {
         self.on_reply(now, &sent);
+        if self.expiring_slots.contains(sent.load.slot) {
+            self.slots_that_lose_marks.insert(sent.load.slot);
+        }
         sent.load.call.truncate(sent.bytes);
         sent.load.piece.follows_mark = false;
         self.push(sent.load);
@@ -180,6 +196,12 @@ mod tests {
         piece.sequence = sequence;
         piece.awaited = 0..if sequence + 1 == per_slot { sequence } else { sequence.min(1) };
         Load { slot, call: vec![0; LOAD_PIECE_BYTES], piece }
+    }
+
+    fn part(sequence: u64) -> Load {
+        let mut load = load(sequence, PIECES);
+        (load.piece.awaited, load.piece.follows_mark) = (0..sequence, sequence > 1);
+        load
     }
 
     /// Returns the percentage of a long link that the calls fill.
@@ -225,12 +247,27 @@ mod tests {
     }
 
     #[test]
+    fn only_the_first_window_of_an_expired_value_is_sent_twice() {
+        let mut queue = LoadQueue::new(ClusterVersion::NEWEST.rules());
+        (0..100).for_each(|sequence| queue.push(part(sequence)));
+        let (mut in_flight, mut now, mut refusals) = (VecDeque::new(), Time(0), 0);
+        while !queue.is_empty() {
+            in_flight.extend(std::iter::from_fn(|| queue.next_call(now)));
+            let sent = in_flight.pop_front().unwrap();
+            now = sent.sent_at + ROUND_TRIP;
+            if sent.load.call.ends_with(b"FOLLOW") {
+                refusals += 1;
+                queue.on_too_early(now, sent);
+            } else {
+                queue.on_reply(now, &sent);
+                queue.on_expiry(sent.load.slot);
+            }
+        }
+        assert!((1..10).contains(&refusals), "{refusals}");
+    }
+
+    #[test]
     fn one_long_value_fills_a_long_link_also_after_a_piece_came_too_early() {
-        let part = |sequence| {
-            let mut load = load(sequence, PIECES);
-            (load.piece.awaited, load.piece.follows_mark) = (0..sequence, sequence > 1);
-            load
-        };
         for (overtaker, percent_min) in [(None, 85), (Some(500), 70)] {
             let percent = share_of_link((0..PIECES).map(part), overtaker);
             assert!(percent >= percent_min, "{percent} % with {overtaker:?}");

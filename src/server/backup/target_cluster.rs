@@ -299,6 +299,9 @@ impl TargetCluster {
             self.in_flight
                 .push_back((self.client.submit(command).map_err(partial_restore_error)?, sent));
         }
+        // In different lanes, most parts of a long value would come too early.
+        let has_marks = self.in_flight.iter().any(|(_, it)| it.load.piece.marks_last_key);
+        self.client.write_to_one_leader(has_marks);
         let (ticket, sent) =
             self.in_flight.pop_front().expect("a call waits only for one in flight");
         let state = await_slot_state(&mut self.client, ticket);
@@ -312,6 +315,9 @@ impl TargetCluster {
         self.queue.on_reply(self.time(), &sent);
         let first_expiry = self.checked_slots[slot.position()].first_expiry;
         let has_expired = first_expiry.is_some_and(|expiry| expiry <= state.now_ms);
+        if has_expired {
+            self.queue.on_expiry(*slot);
+        }
         let has_evicted = self.eviction_warned && state.key_count < piece.key_count;
         if piece.slot_hash.is_some_and(|it| it != state.hash) && !has_expired && !has_evicted {
             return Err(failed(

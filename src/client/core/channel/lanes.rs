@@ -6,7 +6,7 @@
 //!   have no order: a frame that must follow another is not sealed before that one has completed.
 //! - Everything else goes to the channel's target, because a long reply is fetched from the replica that has read it.
 //! - A gateway sends its writes to the target too, so that its frames stay in order. Its target is its own node, if that
-//!   leads a lane.
+//!   leads a lane. A restore also writes to the target, while it loads the parts of a long value.
 //!
 //! No reply says that a node has become a leader again. So a client that uses such a group asks its leaders for the map in
 //! turn, which also measures how far away they are.
@@ -110,7 +110,7 @@ impl Channel {
 
     /// Returns the connection for the next frame of writes, if writes are spread over several leaders.
     pub(super) fn next_write_link(&mut self, shared: &SharedState) -> Option<ConnectionId> {
-        if !self.has_lanes() || shared.session_owner.is_some() {
+        if !self.has_lanes() || shared.session_owner.is_some() || shared.writes_to_one_leader {
             return None;
         }
         let unanswered = |link| -> usize {

@@ -237,6 +237,12 @@ impl Core {
         self.shared.waits_while_busy = true;
     }
 
+    /// Sets whether all writes for a group go to one of its leaders, so that they rarely overtake each other.
+    #[doc(hidden)]
+    pub const fn write_to_one_leader(&mut self, is_enabled: bool) {
+        self.shared.writes_to_one_leader = is_enabled;
+    }
+
     pub(crate) const fn operation_timeout(&self) -> Micros {
         self.shared.options.operation_timeout
     }

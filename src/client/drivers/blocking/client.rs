@@ -76,6 +76,12 @@ impl Client {
         Ok(client)
     }
 
+    /// Sets whether all writes for a group go to one of its leaders, so that they rarely overtake each other.
+    #[doc(hidden)]
+    pub const fn write_to_one_leader(&mut self, is_enabled: bool) {
+        self.core.write_to_one_leader(is_enabled);
+    }
+
     /// Reads a value, linearizably.
     ///
     /// # Errors

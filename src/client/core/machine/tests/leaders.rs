@@ -46,6 +46,13 @@ fn equally_near_leaders_take_turns() {
 }
 
 #[test]
+fn a_client_can_keep_its_writes_to_one_leader() {
+    let mut world = with_equidistant_leaders(World::new(1, 1, Options::default()));
+    world.core.write_to_one_leader(true);
+    assert!(world.append_serially(30).contains(&30));
+}
+
+#[test]
 fn writes_that_would_fit_one_frame_are_divided_unless_they_are_ordered() {
     for (in_order, expected) in [(false, [8, 8, 8]), (true, [0, 0, 24])] {
         let mut world =
