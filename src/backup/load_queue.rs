@@ -124,12 +124,16 @@ impl LoadQueue {
         if self.in_flight_bytes >= self.window.bytes() {
             return None;
         }
-        let at = self.unsent.iter().position(|load| {
+        let is_ready = |load: &Load| {
             let may_follow = self.uses_marks
                 && load.piece.follows_mark
                 && !self.slots_that_lose_marks.contains(load.slot);
             self.awaited_calls(load).all(|is_in_flight| is_in_flight && may_follow)
-        })?;
+        };
+        // Pieces with a fixed place in their slot go first. The others then fill the link while those are awaited.
+        let has_fixed_place = |load: &Load| load.piece.awaited.end == load.piece.sequence;
+        let first = self.unsent.iter().position(|it| has_fixed_place(it) && is_ready(it));
+        let at = first.or_else(|| self.unsent.iter().position(is_ready))?;
         let mut load = self.unsent.remove(at)?;
         let bytes = load.call.len();
         if self.awaited_calls(&load).next().is_some() {
