@@ -142,7 +142,11 @@ impl RamGuard {
     /// Whether a request that lacks `missing_bytes` is just too large: RAM is ample, and freeing some would not help.
     pub(crate) fn is_oversized(&self, missing_bytes: u64) -> bool {
         self.reading.is_some_and(|it| {
-            it.usage.free_bytes > 2 * it.margin_bytes && missing_bytes > it.margin_bytes
+            // Free RAM is not ample if values that are not resident yet need all of it.
+            let is_backed = it.state_bytes + it.margin_bytes <= it.usage.attainable_bytes;
+            is_backed
+                && it.usage.free_bytes > 2 * it.margin_bytes
+                && missing_bytes > it.margin_bytes
         })
     }
 
@@ -164,5 +168,24 @@ impl RamGuard {
             );
         }
         waits
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_request_is_blamed_for_ram_that_the_states_lack_already() {
+        let usage = RamUsage { attainable_bytes: 400 << 20, ..RamUsage::new(350 << 20, 800 << 20) };
+        for (state_bytes, is_oversized) in [(50 << 20, true), (450 << 20, false)] {
+            let mut guard = RamGuard::default();
+            guard.record(
+                Time(0),
+                usage,
+                NodeHoldings { state_bytes, copy_bytes: 0, core_count: 1 },
+            );
+            assert_eq!(guard.is_oversized(110 << 20), is_oversized);
+        }
     }
 }
