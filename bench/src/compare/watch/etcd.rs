@@ -7,7 +7,7 @@ use h2::client::SendRequest;
 use h2::{RecvStream, SendStream};
 use tokio::task::spawn_local;
 
-use super::{Fallible, PREFIX, VALUE, Watcher, Writer, key};
+use super::clients::{Fallible, PREFIX, VALUE, Watcher, Writer, key};
 use crate::compare::{etcd_client, protobuf};
 
 pub(super) struct Puts(SendRequest<Bytes>);

@@ -7,7 +7,7 @@ use sunstar::base::resp::{self, Protocol, ReadError, Reader, Token};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::{Fallible, PREFIX, VALUE, Watcher, Writer, key};
+use super::clients::{Fallible, PREFIX, VALUE, Watcher, Writer, key};
 
 const READ_BYTES_MIN: usize = 16 << 10;
 

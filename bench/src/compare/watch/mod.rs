@@ -3,6 +3,7 @@
 //! A writer sends a burst of writes, and waits until every watcher has all their events. So no backlog builds up, and the
 //! rate is one that the watchers sustain. Each watcher has a connection of its own, and all share the writer's thread.
 
+mod clients;
 mod etcd;
 mod feed;
 
@@ -19,6 +20,7 @@ use hdrhistogram::Histogram;
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::timeout;
 
+use self::clients::{Fallible, Watcher, Writer};
 use super::Etcd;
 use super::contestant::{Contestant, Via};
 use super::etcd_client::{histogram, runtime};
@@ -31,27 +33,7 @@ use crate::rig::Rig;
 
 /// The watchers, and the writes of a burst.
 const LOADS: [(u64, u64); 4] = [(1, 1), (1, 512), (1_000, 1), (1_000, 64)];
-const PREFIX: &str = "{watched}:";
-const VALUE: &[u8] = &[b'v'; 16];
 const BURST_TIMEOUT: Duration = Duration::from_secs(30);
-
-type Fallible<T> = Result<T, Box<dyn Error>>;
-
-/// A connection that writes to one of the two systems.
-trait Writer: Sized {
-    async fn connect(address: SocketAddr) -> Fallible<Self>;
-
-    /// Sets `count` keys with one call each, all in flight at once.
-    async fn write(&mut self, count: u64) -> Fallible<()>;
-}
-
-/// A connection that follows [`PREFIX`] from the moment at which it is made.
-trait Watcher: Sized + 'static {
-    async fn connect(address: SocketAddr) -> Fallible<Self>;
-
-    /// Waits for the next events, and returns their number.
-    async fn receive(&mut self) -> Fallible<u64>;
-}
 
 /// What the watchers tell the writer.
 struct Progress {
@@ -198,8 +180,4 @@ impl Progress {
             None => Poll::Pending,
         }
     }
-}
-
-fn key(number: u64) -> String {
-    format!("{PREFIX}{number:06}")
 }
