@@ -56,10 +56,6 @@ pub(crate) enum ExecutionMode {
 
 #[expect(clippy::too_many_lines, reason = "one arm for each handler")]
 #[inline(always)]
-#[expect(
-    clippy::inline_always,
-    reason = "in every command, and the call costs as much as the work"
-)]
 pub(crate) const fn execution_mode(id: Id) -> ExecutionMode {
     use ExecutionMode::{Exclusive, Immediate, RoutedByKeys};
     match id {
