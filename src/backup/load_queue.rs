@@ -225,8 +225,8 @@ mod tests {
             while let Some(sent) = queue.next_call(now) {
                 assert_ne!(is_due(&sent.load, &done), sent.load.call.ends_with(b"FOLLOW"));
                 free_at = free_at.max(now) + Micros(sent.bytes as u64 / BYTES_PER_US);
-                let overtakes = Some(sent.load.piece.sequence) == overtaker;
-                let at = in_flight.len().saturating_sub(overtakes.into());
+                let is_early = Some(sent.load.piece.sequence) == overtaker;
+                let at = in_flight.len().saturating_sub(is_early.into());
                 in_flight.insert(at, (free_at + ROUND_TRIP, sent));
             }
             let Some((replied_at, sent)) = in_flight.pop_front() else { break };
