@@ -223,6 +223,7 @@ mod tests {
                 queue.push(load);
             }
             while let Some(sent) = queue.next_call(now) {
+                assert!(is_due(&sent.load, &done) || sent.load.piece.follows_mark);
                 assert_ne!(is_due(&sent.load, &done), sent.load.call.ends_with(b"FOLLOW"));
                 free_at = free_at.max(now) + Micros(sent.bytes as u64 / BYTES_PER_US);
                 let is_early = Some(sent.load.piece.sequence) == overtaker;
