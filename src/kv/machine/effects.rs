@@ -33,12 +33,6 @@ impl Machine {
         events
     }
 
-    /// Returns whether any slot has a feed.
-    #[inline]
-    pub fn has_feeds(&self) -> bool {
-        self.tables().has_feeds()
-    }
-
     /// Ends a log entry of commands or orders, and wakes the readers of the feeds that it has changed. That changes the
     /// state, so all replicas must call it for the same entries.
     ///

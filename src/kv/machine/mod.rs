@@ -562,6 +562,7 @@ impl Machine {
         let Dataset { sessions, state: State { tables, .. } } = self.dataset();
         DatasetSizeStats {
             key_count: tables.entry_count() - tables.internal_count(),
+            has_feeds: tables.has_feeds(),
             expiring_key_count: tables.expiring_keys(),
             internal_record_count: tables.internal_count() - tables.transient_record_count(),
             bytes: tables.memory() + sessions.memory_bytes() + self.host_metadata().len() as u64,
@@ -603,6 +604,12 @@ impl Machine {
     #[inline]
     pub fn bytes(&self) -> u64 {
         self.size_stats().bytes
+    }
+
+    /// Returns whether any slot has a feed.
+    #[inline]
+    pub fn has_feeds(&self) -> bool {
+        self.size_stats().has_feeds
     }
 
     /// Returns how many sessions are open.

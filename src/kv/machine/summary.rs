@@ -21,6 +21,7 @@ pub(super) struct DatasetSizeStats {
     pub(super) internal_record_count: u64,
     pub(super) bytes: u64,
     pub(super) session_count: usize,
+    pub(super) has_feeds: bool,
 }
 
 /// The events and changes of finished calls, which the host can take without waiting for a suspended call.

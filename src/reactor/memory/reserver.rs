@@ -52,6 +52,11 @@ fn may_ask_again(reserver: &MemoryReserver, now: Time) -> bool {
         && (!reserver.got_less_than_requested || now.since(reserver.last_asked_at) >= REFUSAL_TTL)
 }
 
+/// Returns each group's share of the memory that a node sets aside for growth.
+fn headroom_share(core: &Core) -> u64 {
+    core.config.memory_max / HEADROOM_DIVISOR / core.memory.node_replica_count()
+}
+
 impl Replica {
     /// Whether each new log entry must say how large it may grow the group's data. This is safe even before this group
     /// is upgraded: once the cluster version has such limits, every node can parse them.
@@ -73,7 +78,8 @@ impl Replica {
         }
         // Estimate the memory needed: most commands add less than twice their own size, and each entry not yet applied
         // is assumed to need as much as this one.
-        let growth = 2 * self.requests.command_bytes() as u64 * (1 + self.unapplied_count().min(8));
+        let growth = 2 * self.requests.command_bytes() as u64 * (1 + self.unapplied_count().min(8))
+            + self.feed_growth(core);
         let is_fast_path = self.memory.reserver.as_deref().is_some_and(|reserver| {
             self.machine.bytes() + growth < reserver.fast_path_threshold
                 && reserver.term == self.raft.term()
@@ -82,6 +88,15 @@ impl Replica {
         is_fast_path
             || self.lanes.has_no_state_machine()
             || self.reserve_for_commands(core, now, growth)
+    }
+
+    /// Returns the bytes by which the histories of feeds are expected to grow at once. A short command can have long
+    /// events, and is not deferred for them: without reserved memory, the history would be trimmed.
+    #[inline]
+    fn feed_growth(&self, core: &Core) -> u64 {
+        // Arriving slots get only the reserved memory that commands may not use.
+        let may_grow = self.machine.has_feeds() && self.slots.arriving_slots().is_empty();
+        if may_grow { headroom_share(core) } else { 0 }
     }
 
     /// Appends to a log entry the size up to which applying it may grow the state machine.
@@ -137,7 +152,7 @@ impl Replica {
             return false;
         }
         if is_due || has_new_members {
-            self.request_headroom(core, now, 4 * growth);
+            self.request_headroom(core, now, growth);
         }
         self.update_command_deferral(core, now);
         let reserver = self.memory_reserver_mut();
@@ -180,8 +195,7 @@ impl Replica {
 
     /// Returns the bytes of memory that the group reserves in advance, so that its state machine can grow.
     fn memory_headroom(&self, core: &Core) -> u64 {
-        let each = core.config.memory_max / HEADROOM_DIVISOR / core.memory.node_replica_count();
-        each.min(BASE_HEADROOM_BYTES_MAX) + self.machine.bytes() / HEADROOM_DIVISOR
+        headroom_share(core).min(BASE_HEADROOM_BYTES_MAX) + self.machine.bytes() / HEADROOM_DIVISOR
     }
 
     fn memory_headroom_for_imports(&self, core: &Core) -> u64 {
@@ -328,13 +342,13 @@ impl Replica {
 
     fn lower_reservation(&mut self, core: &mut Core, now: Time) {
         self.refresh_memory_request(core);
-        self.request_headroom(core, now, 0);
+        self.request_headroom(core, now, self.feed_growth(core));
     }
 
-    /// Asks the members to reserve the usual spare memory, plus `extra` bytes for commands.
-    fn request_headroom(&mut self, core: &mut Core, now: Time, extra: u64) {
+    /// Asks the members to reserve the usual spare memory, plus several times the expected `growth`.
+    fn request_headroom(&mut self, core: &mut Core, now: Time, growth: u64) {
         let headroom_bytes =
-            self.memory_headroom(core) + extra + self.memory_reserver_mut().headroom;
+            self.memory_headroom(core) + 4 * growth + self.memory_reserver_mut().headroom;
         let import_bytes = self.memory_headroom_for_imports(core);
         let size = ReservationSize { headroom_bytes, import_bytes, import_shortfall: None };
         self.request_memory(core, now, size);

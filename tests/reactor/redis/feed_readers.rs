@@ -126,6 +126,17 @@ fn a_large_revision_is_not_copied_for_all_readers_at_once() {
 }
 
 #[test]
+fn a_burst_of_short_commands_with_long_events_causes_no_gap() {
+    let mut world = World::new();
+    assert_eq!(world.call("FEED CREATE {a} MAXBYTES 67108864"), "+OK");
+    let cursor = world.cursor();
+    let burst: Vec<_> = (480_000..480_300).map(|bit| format!("SETBIT {{a}}k {bit} 1")).collect();
+    world.call(&burst.join("\r\n"));
+    let reply = world.call(&format!("FEED READ {{a}}other {cursor}"));
+    assert!(reply.starts_with("*2 "), "{reply}");
+}
+
+#[test]
 fn readers_that_come_and_go_on_slow_links_miss_nothing() {
     let (mut world, mut random) = (World::new(), fastrand::Rng::with_seed(1));
     let start = world.cursor();
