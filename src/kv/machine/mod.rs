@@ -565,7 +565,7 @@ impl Machine {
             has_feeds: tables.has_feeds(),
             expiring_key_count: tables.expiring_keys(),
             internal_record_count: tables.internal_count() - tables.transient_record_count(),
-            bytes: tables.memory() + sessions.memory_bytes() + self.host_metadata().len() as u64,
+            bytes: self.bytes(),
             session_count: sessions.len(),
         }
     }
@@ -603,13 +603,17 @@ impl Machine {
     /// metadata. The result is the same on every replica.
     #[inline]
     pub fn bytes(&self) -> u64 {
-        self.size_stats().bytes
+        if let Some(summary) = &self.cached_summary {
+            return summary.size_stats.bytes;
+        }
+        self.tables().memory() + self.sessions().memory_bytes() + self.host_metadata().len() as u64
     }
 
     /// Returns whether any slot has a feed.
     #[inline]
     pub fn has_feeds(&self) -> bool {
-        self.size_stats().has_feeds
+        let summary = self.cached_summary.as_ref();
+        summary.map_or_else(|| self.tables().has_feeds(), |it| it.size_stats.has_feeds)
     }
 
     /// Returns how many sessions are open.

@@ -441,6 +441,19 @@ pub fn peek_id_and_group(frame: &Frame<'_>) -> Result<(u64, GroupId), WireError>
     Ok((table.u64(request)?, GroupId(group)))
 }
 
+/// Returns the first command of a `Read` frame if it is a `Call`, without validating the frame. This rules out rare
+/// calls at a fraction of the cost of [`parse_request`].
+#[inline]
+pub fn peek_first_read_call<'a>(frame: &Frame<'a>) -> Option<&'a [u8]> {
+    let read = FlatTable::root(frame.body_if_kind_matches(FrameKind::Read).ok()?).ok()?;
+    let row = schema::Operation(*read.vector(schema::Read::VT_OPERATIONS).ok()??.first()?);
+    if row.kind() != OperationKind::Call.number() {
+        return None;
+    }
+    let data = read.vector::<1>(schema::Read::VT_DATA).ok()??.as_flattened();
+    data.get(row.key_length().into()..)?.get(..row.value_length() as usize)
+}
+
 /// The [numbers](OperationKind::number) of the kinds of a `Write` or `Read` frame's commands, without validating them.
 ///
 /// # Errors

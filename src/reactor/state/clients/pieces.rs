@@ -8,11 +8,8 @@ use sunstar_base::call::{arguments_of, split_argument};
 use sunstar_base::stage::{RAW, STAGE, Stage, Token};
 use sunstar_base::{Slot, WallTime};
 use sunstar_kv::{Machine, Status};
-use sunstar_wire::client::{OperationKind, Request, parse_request};
+use sunstar_wire::client::{Request, parse_request, peek_first_read_call};
 use sunstar_wire::frame::Frame;
-
-/// No request for one piece is longer, so longer frames need not be parsed.
-const REQUEST_BYTES_MAX: usize = 512;
 
 /// The long reply that a frame asks for a piece of.
 #[derive(Clone, Copy, Debug)]
@@ -25,14 +22,11 @@ impl WantedReply {
     /// Returns `None` unless the frame asks for one piece and nothing else.
     #[inline]
     pub(crate) fn of_frame(frame: &Frame<'_>) -> Option<Self> {
-        if frame.bytes.len() > REQUEST_BYTES_MAX {
+        if split_argument(peek_first_read_call(frame)?)?.0 != STAGE {
             return None;
         }
         let Ok(Request::Read(batch)) = parse_request(frame) else { return None };
-        let call = batch.operations().next().filter(|it| it.kind == OperationKind::Call)?;
-        if batch.len() > 1 || split_argument(call.value)?.0 != STAGE {
-            return None;
-        }
+        let call = batch.operations().next().filter(|_| batch.len() == 1)?;
         let Stage::Get(&token, ..) = Stage::read(&arguments_of(call.value)?)? else { return None };
         Some(Self { slot: call.slot()?, token })
     }

@@ -17,7 +17,9 @@ use std::collections::VecDeque;
 
 use sunstar_base::{AlignedBuf, GroupId, Index, WallTime};
 use sunstar_txn::envelope::allows_stale_read;
-use sunstar_wire::client::{Operation, OperationKind, Request, parse_request};
+use sunstar_wire::client::{
+    Operation, OperationKind, Request, parse_request, peek_first_read_call,
+};
 use sunstar_wire::frame;
 use sunstar_wire::retries::Repeat;
 
@@ -132,7 +134,8 @@ impl PendingReads {
         let may_be_stale =
             |it: Operation<'_>| it.kind == OperationKind::Call && allows_stale_read(it.value);
         frame::trusted_frames(&self.next_round.request_frames).all(|frame| {
-            matches!(parse_request(&frame), Ok(Request::Read(batch)) if batch.operations().all(may_be_stale))
+            peek_first_read_call(&frame).is_some_and(allows_stale_read)
+                && matches!(parse_request(&frame), Ok(Request::Read(batch)) if batch.operations().all(may_be_stale))
         })
     }
 
