@@ -198,6 +198,22 @@ fn a_wait_outlasts_a_failover_and_a_move() {
 }
 
 #[test]
+fn blocked_clients_follow_their_slot_at_once() {
+    let (mut world, slot) = (World::new(), Slot::of_key(b"a"));
+    let clients = ["FEED READ {a} @ BLOCK 0", "BLPOP {a}jobs 0"].map(|it| world.block(it));
+    let blocked_at = world.gateways.now_ms();
+    world.gateways.cluster.move_slot(slot, GroupId(1));
+    world.gateways.update_view_after(200);
+    assert!(world.gateways.cluster.serves(GroupId(1), slot));
+    world.call("RPUSH {a}jobs 1 2");
+    for client in clients {
+        world.assert_hears(client, "{a}jobs");
+    }
+    let waited = world.gateways.now_ms() - blocked_at;
+    assert!(waited < 600, "they were found by the renewal of every second: {waited} ms");
+}
+
+#[test]
 fn a_reader_polls_while_the_disks_are_full() {
     let mut world = World::new();
     let nodes = world.gateways.cluster.ids();

@@ -77,6 +77,17 @@ impl BlockedClients {
         Some(self.routes_by_group.get_mut(&group)?.by_wakeup_token.remove(&token)?.origin)
     }
 
+    /// Returns the tokens of the clients that are blocked on slots which `machine` no longer serves.
+    pub(super) fn stranded_tokens(
+        &self,
+        group: GroupId,
+        machine: &Machine,
+    ) -> impl Iterator<Item = u64> {
+        let routes =
+            self.routes_by_group.get(&group).into_iter().flat_map(|it| &it.by_wakeup_token);
+        routes.filter(|(_, it)| !machine.served_slots().contains(it.slot)).map(|(&token, _)| token)
+    }
+
     pub(crate) fn record_forwarded(&mut self, connection: ConnectionId, to: CoreId) {
         self.cores_by_connection.entry(connection).or_default().insert(to);
     }

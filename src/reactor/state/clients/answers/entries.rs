@@ -139,9 +139,12 @@ impl CommandExecutor {
         replies: &mut Replies,
     ) -> Option<SuspendedEntry> {
         let EntryContext { entry, waiters, reply_context } = applying;
+        let mut has_lost_slots = false;
         while let Some(frame) = frame::scan_trusted(&entry.payload[at.offset..]) {
             if frame.kind == FrameKind::Order {
+                let served_before = hosted.machine.served_slot_count();
                 hosted.apply_control_frame(&frame);
+                has_lost_slots |= hosted.machine.served_slot_count() < served_before;
             } else if frame.kind != FrameKind::Allowance {
                 let progress =
                     self.apply_request_frame(&mut hosted, applying, &frame, &mut at, task.take());
@@ -162,7 +165,15 @@ impl CommandExecutor {
             at.offset += frame.bytes.len();
         }
         hosted.machine.end_entry();
-        for (token, reply) in hosted.machine.take_wakeups() {
+        let mut wakeups = hosted.machine.take_wakeups();
+        if has_lost_slots {
+            // A slot's new group can reach a blocked client only after that has renewed its wait.
+            let tokens = self.blocked_clients.stranded_tokens(hosted.group, hosted.machine);
+            wakeups.extend(
+                tokens.map(|token| (token, kv::WaitNotice { token, renew_ms: 0 }.encode())),
+            );
+        }
+        for (token, reply) in wakeups {
             let origin = self.blocked_clients.take_client_origin(hosted.group, token);
             let Some(origin) = origin else { continue };
             let number = token.cast_signed();
