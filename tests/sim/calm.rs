@@ -28,6 +28,11 @@ fn nothing_waits_without_a_cause_between_regions() {
 }
 
 #[test]
+fn the_first_shared_commit_between_regions_is_not_overdue() {
+    run_passing(1_798_950_470_244, &RunOptions { calm: true, ..RunOptions::default() });
+}
+
+#[test]
 fn faults_cause_timeouts_and_repeats_that_are_counted() {
     let until = Some(Micros::from_secs(10));
     let options =

@@ -29,6 +29,9 @@ const BATCHES_PER_GROUP_MAX: usize = 1;
 const BATCH_OVERDUE_BASE_DELAY: Micros = Micros::from_millis(200);
 const BATCH_OVERDUE_FACTOR: u64 = 4;
 
+/// The mean batch duration that is assumed until one is measured. The groups may be in other regions.
+const BATCH_DURATION_ASSUMED: Micros = Micros::from_millis(200);
+
 /// The cap on one batch's duration in the moving average, so that an outage cannot inflate the average.
 const BATCH_DURATION_SAMPLE_MAX: Micros = Micros::from_millis(500);
 
@@ -158,7 +161,9 @@ impl TxnBatchPool {
         let started_at =
             |batch: &TxnBatchHandle| Some(batch.borrow().pool_state.as_ref()?.started_at);
         let start = self.batches.iter().find_map(started_at)?;
-        let delay = BATCH_OVERDUE_BASE_DELAY.0 + BATCH_OVERDUE_FACTOR * self.mean_duration.0;
+        let mean =
+            if self.mean_duration.0 == 0 { BATCH_DURATION_ASSUMED } else { self.mean_duration };
+        let delay = BATCH_OVERDUE_BASE_DELAY.0 + BATCH_OVERDUE_FACTOR * mean.0;
         Some(start + Micros(delay))
     }
 
