@@ -183,6 +183,8 @@ pub(super) fn append_flat_frame<const FIELDS: usize>(
 
 /// Replaces `out` with the start of a frame: a blank header, and everything before its last vector's elements. Give
 /// that vector a count but no bytes. The caller must then append the elements and one zero byte.
+#[expect(clippy::inline_always, reason = "the caller knows the kinds of the fields")]
+#[inline(always)]
 pub(super) fn write_prefix<const FIELDS: usize>(fields: &[Field<'_>; FIELDS], out: &mut Vec<u8>) {
     const { assert!(FIELDS <= FIELDS_MAX) };
     out.clear();
@@ -192,6 +194,8 @@ pub(super) fn write_prefix<const FIELDS: usize>(fields: &[Field<'_>; FIELDS], ou
 }
 
 /// Appends a body with these fields to `out`, whose length must be a multiple of eight.
+#[expect(clippy::inline_always, reason = "the caller knows the kinds of the fields")]
+#[inline(always)]
 fn write_flat_body<const FIELDS: usize>(fields: &[Field<'_>; FIELDS], out: &mut Vec<u8>) {
     let body = out.len();
     let vtable = 2 * size_of::<VOffsetT>() + FIELDS * size_of::<VOffsetT>();

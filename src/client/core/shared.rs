@@ -71,7 +71,8 @@ pub(super) struct SharedState {
     /// The ID for the next connection. IDs are never reused.
     pub(super) next_connection_id: u64,
     /// Buffers of completed batches, kept for reuse.
-    pub(super) staged_batch_pool: Vec<StagedBatch>,
+    #[expect(clippy::vec_box, reason = "each frame would otherwise copy its batch six times")]
+    pub(super) staged_batch_pool: Vec<Box<StagedBatch>>,
     pub(super) spare_frames: Vec<SealedRequest>,
     pub(super) spare_callers: Vec<Vec<Caller>>,
     pub(super) counters: Counters,
@@ -335,7 +336,7 @@ impl SharedState {
     }
 
     /// Queues the commands of a batch that was never sent for rerouting.
-    pub(super) fn reroute_staged_batch(&mut self, mut staged: StagedBatch) {
+    pub(super) fn reroute_staged_batch(&mut self, mut staged: Box<StagedBatch>) {
         let session =
             (staged.first_sequence != Sequence(0)).then(|| (SessionId::default(), Sequence(1)));
         let frame = staged.builder.seal(0, GroupId::default(), session, SealedRequest::default());
@@ -372,11 +373,13 @@ impl SharedState {
         }
     }
 
-    pub(super) fn new_staged_batch(&mut self) -> StagedBatch {
-        self.staged_batch_pool.pop().unwrap_or_default()
+    pub(super) fn new_staged_batch(&mut self, deadline: Time) -> Box<StagedBatch> {
+        let mut staged = self.staged_batch_pool.pop().unwrap_or_default();
+        staged.deadline = deadline;
+        staged
     }
 
-    pub(super) fn recycle_staged_batch(&mut self, mut staged: StagedBatch) {
+    pub(super) fn recycle_staged_batch(&mut self, mut staged: Box<StagedBatch>) {
         if self.staged_batch_pool.len() < SPARE_BUFFERS_MAX {
             staged.clear();
             self.staged_batch_pool.push(staged);

@@ -161,13 +161,17 @@ impl Replica {
     /// The state's bytes as they count towards `--memory`. Dropped keys count until the state that replaces them is
     /// installed, or other groups would take the memory that it needs.
     pub(crate) fn counted_state_bytes(&self) -> u64 {
-        let before_drop = self.divergence.quarantine.as_ref().and_then(|it| it.bytes_before_drop);
-        before_drop.unwrap_or(0).max(self.machine.bytes())
+        self.bytes_before_drop().max(self.machine.bytes())
+    }
+
+    fn bytes_before_drop(&self) -> u64 {
+        self.divergence.quarantine.as_ref().and_then(|it| it.bytes_before_drop).unwrap_or(0)
     }
 
     fn memory_usage(&self, core: &Core) -> MemoryUsage {
-        let (state_bytes, pressure) = (self.counted_state_bytes(), &core.memory.pressure);
-        let dropped_bytes = state_bytes - self.machine.bytes();
+        let (machine_bytes, pressure) = (self.machine.bytes(), &core.memory.pressure);
+        let state_bytes = self.bytes_before_drop().max(machine_bytes);
+        let dropped_bytes = state_bytes - machine_bytes;
         let is_limited = pressure.has_data_limit();
         let data = if is_limited { self.machine.data_size() } else { UserDataSize::default() };
         let evictable_bytes = data.evictable_bytes(pressure.evictable_key_kind());

@@ -13,7 +13,7 @@ use sunstar_wire::client::ReplyView;
 use super::Channel;
 use super::reply::fail_batch;
 use crate::api::{Outcome, Rejection};
-use crate::core::batch::{Batch, BatchState, Continuation, StagedBatch};
+use crate::core::batch::{Batch, BatchState, Continuation};
 use crate::core::shared::SharedState;
 use crate::core::unrouted::Caller;
 use crate::core::wire_fields::WireFields;
@@ -33,7 +33,8 @@ impl Channel {
             || last.is_full(read.size(), &shared.options)
         {
             let (deadline, continuation) = (last.deadline, Some(Continuation::default()));
-            let next = StagedBatch { deadline, continuation, ..shared.new_staged_batch() };
+            let mut next = shared.new_staged_batch(deadline);
+            next.continuation = continuation;
             self.staged_reads.push_back(next);
         }
         self.staged_reads.back_mut().expect("checked above").push(Sequence(0), read, caller);

@@ -70,8 +70,8 @@ pub(super) struct Channel {
     session: SessionState,
     /// The sequence number for the next write. Starts at 1 in every session.
     next_sequence: Sequence,
-    staged_writes: VecDeque<StagedBatch>,
-    staged_reads: VecDeque<StagedBatch>,
+    staged_writes: VecDeque<Box<StagedBatch>>,
+    staged_reads: VecDeque<Box<StagedBatch>>,
     /// The request for a voucher that is in flight. It stays past its deadline, so that a stalled core is asked only once.
     voucher_request: Option<VoucherRequest>,
     /// The earliest time to request another voucher.
@@ -189,13 +189,13 @@ impl Channel {
                 || staged.deadline.0.abs_diff(caller.deadline.0) > DEADLINE_SPREAD_IN_FRAME_MAX.0
         });
         if begins {
-            let staged = shared.new_staged_batch();
-            let awaits_earlier_writes = shared.options.in_order
+            let mut staged = shared.new_staged_batch(caller.deadline);
+            staged.atomic = atomic;
+            staged.awaits_earlier_writes = shared.options.in_order
                 && !read
                 && queue.back().is_some_and(|last| !last.is_piece());
-            let deadline = caller.deadline;
-            queue.push_back(StagedBatch { deadline, atomic, awaits_earlier_writes, ..staged });
-            shared.schedule_wakeup(deadline);
+            queue.push_back(staged);
+            shared.schedule_wakeup(caller.deadline);
         }
         let staged = queue.back_mut().expect("pushed above if there was none");
         if atomic {
@@ -360,7 +360,7 @@ impl Channel {
         while self.may_send_staged(true, shared) {
             let min_pending = self.min_pending_sequence(session);
             let none_in_flight = self.count_in_flight(true) == 0;
-            let fits = |staged: &mut StagedBatch| {
+            let fits = |staged: &mut Box<StagedBatch>| {
                 let end = staged.first_sequence.0 + staged.callers.len() as u64;
                 (!staged.awaits_earlier_writes || none_in_flight)
                     && end - min_pending.0 <= SESSION_WINDOW_MAX
@@ -386,7 +386,7 @@ impl Channel {
     /// Finishes encoding a frame and sends it. For writes, `session` has the session ID and its lowest pending sequence.
     fn seal_and_send(
         &mut self,
-        mut staged: StagedBatch,
+        mut staged: Box<StagedBatch>,
         session: Option<(SessionId, Sequence)>,
         link: ConnectionId,
         shared: &mut SharedState,
@@ -397,7 +397,7 @@ impl Channel {
         let session_sequence = session.map(|(session, _)| (session, staged.first_sequence));
         let spare = shared.spare_callers.pop().unwrap_or_default();
         let callers = std::mem::replace(&mut staged.callers, spare);
-        let StagedBatch { deadline, atomic, continuation, .. } = staged;
+        let StagedBatch { deadline, atomic, continuation, .. } = *staged;
         shared.recycle_staged_batch(staged);
         let blocks_staged_writes = session_sequence.is_some()
             && self.staged_writes.front().is_some_and(|next| next.awaits_earlier_writes);

@@ -10,7 +10,6 @@ use std::slice;
 use sunstar_base::Sequence;
 
 use super::Channel;
-use crate::core::batch::StagedBatch;
 use crate::core::shared::SharedState;
 use crate::core::unrouted::{Caller, CommandRole};
 use crate::core::wire_fields::WireFields;
@@ -33,11 +32,11 @@ impl Channel {
             let caller = Caller { role: CommandRole::Ordinary, ..caller };
             return self.stage(slice::from_ref(piece), caller, shared);
         }
-        let mut staged = StagedBatch { deadline: caller.deadline, ..shared.new_staged_batch() };
+        let mut staged = shared.new_staged_batch(caller.deadline);
         shared.schedule_wakeup(caller.deadline);
         if piece.is_read() {
             staged.push(Sequence(0), piece, caller);
-            let at = self.staged_reads.partition_point(StagedBatch::is_piece);
+            let at = self.staged_reads.partition_point(|it| it.is_piece());
             self.staged_reads.insert(at, staged);
         } else {
             staged.push(self.next_sequence, piece, caller);

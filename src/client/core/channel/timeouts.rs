@@ -151,7 +151,7 @@ fn abandoned_outcome(batch: &Batch, rejection: Rejection, doubt: Doubt) -> Outco
     }
 }
 
-fn reject_staged_batch(staged: StagedBatch, rejection: Rejection, shared: &mut SharedState) {
+fn reject_staged_batch(staged: Box<StagedBatch>, rejection: Rejection, shared: &mut SharedState) {
     for caller in &staged.callers {
         shared.completions.reject(caller.ticket, rejection);
     }
