@@ -92,6 +92,13 @@ impl World {
                 .all(|core| core.replicas().all(|it| it.leader == preferred(it.group)))
     }
 
+    /// Whether every replica merges all lanes that the map lists. A new group takes them up one by one.
+    pub(super) fn merges_all_lanes(&self) -> bool {
+        let replicas = self.reactors().flat_map(|core| core.status(false).groups);
+        let mut with_state = replicas.filter(|it| it.group.lane() == 0);
+        with_state.all(|it| it.lanes.len().max(1) >= self.shard_map().lanes_of(it.group).count())
+    }
+
     /// Returns a member for which [`Self::is_caught_up`] does not hold, with its replica if it runs one.
     pub(super) fn lagging_member(&self) -> Option<(GroupId, NodeId, Option<ReplicaView>)> {
         let map = self.shard_map();

@@ -94,8 +94,9 @@ impl Run<'_, '_> {
 
     fn await_first_start(&mut self) -> Result<(), Failure> {
         self.run_until(self.world.now() + START_TIME)?;
-        self.run_while(self.world.now() + START_TIME_MAX, |run| !run.world.has_settled())?;
-        if self.world.has_settled() {
+        let has_started = |run: &Self| run.world.has_settled() && run.world.merges_all_lanes();
+        self.run_while(self.world.now() + START_TIME_MAX, |run| !has_started(run))?;
+        if has_started(self) {
             return Ok(());
         }
         Err(self.failure("a new cluster does not settle", self.world.describe_replicas()))
