@@ -33,6 +33,11 @@ fn the_first_shared_commit_between_regions_is_not_overdue() {
 }
 
 #[test]
+fn a_group_that_adopts_a_map_late_offers_no_slot_that_was_requested() {
+    run_passing(1_798_951_062_257, &RunOptions { calm: true, ..RunOptions::default() });
+}
+
+#[test]
 fn faults_cause_timeouts_and_repeats_that_are_counted() {
     let until = Some(Micros::from_secs(10));
     let options =

@@ -476,6 +476,7 @@ impl SlotExporter {
         };
         self.exports.get(&slot).is_some_and(is_active)
             || self.queue.contains(destination, slot, now)
+            || self.early_requests.get(&slot).is_some_and(|(asker, ..)| asker.group == destination)
     }
 }
 
