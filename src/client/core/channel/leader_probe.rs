@@ -102,7 +102,7 @@ impl Channel {
                 self.leader_probes.push(probe);
             }
         }
-        // In a single-leader group, do not probe the known leader: it would answer even if it had been deposed.
+        // In a single-leader group, do not probe the known leader: earlier releases answer even when deposed.
         let only_leader = (!self.has_lanes()).then_some(self.target_node);
         for probe in self.leader_probes.iter_mut().filter(|it| Some(it.node) != only_leader) {
             if shared.now < probe.due_at {
