@@ -10,6 +10,7 @@ use sunstar::reactor::PlacementOperation;
 use sunstar::wire::client::{
     FLAG_BY_SLOT, Operation, OperationKind, Outcome, RequestBuilder, Status,
 };
+use sunstar::wire::retries::{Repeat, RetryCounts, Timeout};
 use tracing::Level;
 
 use super::client::{Client, reply_of};
@@ -186,6 +187,31 @@ fn a_command_that_adds_a_few_bytes_to_full_memory_is_answered() {
     let mut writer = Writer::numbered(&mut cluster, G1, 2);
     for _ in 0..5 {
         assert!(!writer.make(&mut cluster, 1));
+    }
+}
+
+#[test]
+fn a_lost_request_for_memory_is_repeated_at_a_link_reset_or_shortly_before_its_timeout() {
+    for (is_reset, percent_of_timeout) in [(true, 0..10), (false, 60..100)] {
+        let (mut cluster, mut writer) = with_writer(3, 1, 64 * MIB);
+        assert!(writer.make(&mut cluster, KIB));
+        let (leader, follower) = cluster.leader_and_follower(G1);
+        cluster.cut(leader, follower);
+        assert_eq!(writer.try_make(&mut cluster, 8 * MIB), None);
+        let (connection, sent_at) = (writer.send(&mut cluster, 8 * MIB), cluster.now);
+        cluster.run_rounds(2);
+        RetryCounts::take();
+        if is_reset {
+            cluster.mend_cuts();
+        } else {
+            cluster.cuts.clear();
+        }
+        cluster.run_until(ROUNDS, |cluster| cluster.replies.contains_key(&connection));
+        assert_eq!(writer.hear(&cluster.replies[&connection]), Some(true));
+        let percent = 100 * cluster.now.since(sent_at).0 / cluster.election_timeout.0;
+        assert!(percent_of_timeout.contains(&percent), "{percent} % with a reset: {is_reset}");
+        let RetryCounts { timeouts, repeats, .. } = RetryCounts::take();
+        assert_eq!((timeouts[Timeout::Memory as usize], repeats[Repeat::Memory as usize]), (0, 1));
     }
 }
 

@@ -32,8 +32,8 @@ const BASE_HEADROOM_BYTES_MAX: u64 = 4 << 20;
 /// The minimum bytes requested for a command that ran out of memory.
 const REQUEST_BYTES_MIN: u64 = 1 << 10;
 
-/// A request for memory is resent after an election timeout divided by this.
-const RESENDS_PER_ELECTION_TIMEOUT: u64 = 8;
+/// How often in an election timeout an unanswered request for memory is checked, and perhaps sent again.
+const CHECKS_PER_ELECTION_TIMEOUT: u64 = 8;
 
 /// The bytes that a memory reservation request asks for, on top of the state machine's current size.
 #[derive(Clone, Copy, Debug, Default)]
@@ -261,7 +261,7 @@ impl Replica {
         }
         self.refresh_memory_request(core);
         let (group, has_commands) = (self.group, self.requests.has_queued_commands());
-        let resend = core.config.election_timeout.0 / RESENDS_PER_ELECTION_TIMEOUT;
+        let resend = core.config.election_timeout.0 / CHECKS_PER_ELECTION_TIMEOUT;
         let reserver = self.memory_reserver_mut();
         reserver.commands_await_memory &= has_commands;
         if reserver.commands_await_memory {
@@ -296,6 +296,20 @@ impl Replica {
                 reserver.raft_config_index.map(|index| if is_up { Index(u64::MAX) } else { index });
             reserver.memory_refusal = None;
             reserver.finish_if_members_answered(now, other_states_bytes);
+        }
+    }
+
+    /// Repeats the memory request if `node` has yet to answer it, because their link was reset.
+    pub(crate) fn repeat_memory_request(&mut self, core: &mut Core, now: Time, node: NodeId) {
+        let term = self.raft.term();
+        let Some(reserver) = self.memory.reserver.as_deref() else { return };
+        let request = reserver.last_request;
+        if reserver.awaits_member_replies
+            && reserver.term == term
+            && reserver.offers.pending_members(request.number).any(|it| it == node)
+        {
+            Repeat::Memory.count();
+            self.send_memory_message(core, now, node, MemoryMessage::Ask(request));
         }
     }
 
@@ -367,12 +381,11 @@ impl Replica {
             reserver.finish_if_members_answered(now, other_states_bytes);
         }
         let is_resend_due =
-            now.since(reserver.last_asked_at).0 >= timeout.0 / RESENDS_PER_ELECTION_TIMEOUT;
+            now.since(reserver.last_asked_at).0 >= timeout.0 / CHECKS_PER_ELECTION_TIMEOUT;
         if reserver.awaits_member_replies && is_resend_due {
             reserver.last_asked_at = now;
             let request = reserver.last_request;
-            for node in reserver.offers.pending_members(request.number).collect::<Vec<_>>() {
-                Repeat::Memory.count();
+            for node in reserver.offers.members_to_ask_again(now, timeout, request.number) {
                 self.send_memory_message(core, now, node, MemoryMessage::Ask(request));
             }
         } else if reserver.clear_stale_oom_size(now, size) {
@@ -385,7 +398,7 @@ impl Replica {
     fn arm_request_timer(&mut self, core: &mut Core, now: Time) {
         let reserver = self.memory_reserver_mut();
         let resend =
-            now + Micros(core.config.election_timeout.0.div_ceil(RESENDS_PER_ELECTION_TIMEOUT));
+            now + Micros(core.config.election_timeout.0.div_ceil(CHECKS_PER_ELECTION_TIMEOUT));
         let need_ends = reserver.oom_size.map(|(_, until)| until).filter(|&until| until > now);
         let resend = reserver.awaits_member_replies.then_some(resend);
         if let Some(at) = resend.into_iter().chain(need_ends).min() {

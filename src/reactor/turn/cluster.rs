@@ -78,6 +78,7 @@ impl Reactor {
             let meta = self.host.replicas[i].group == META;
             if meta || self.host.replicas[i].raft.configuration().is_member(node) {
                 self.host.step_raft(now, i, raft::Input::PeerReset { peer: node });
+                self.host.replicas[i].repeat_memory_request(&mut self.host.core, now, node);
             }
         }
     }

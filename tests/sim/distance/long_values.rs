@@ -125,10 +125,7 @@ fn transfers_that_share_a_slow_link_cause_no_timeout() {
         }
         assert!(clients.iter().all(|&client| bench.await_reply(client).0 == reply));
     }
-    let mut counts = RetryCounts::take();
-    // A leader asks again for memory sooner than one piece crosses this link.
-    counts.repeats[Repeat::Memory as usize] = 0;
-    assert!(counts.timeouts.iter().chain(&counts.repeats).all(|&it| it == 0), "{counts:?}");
+    assert_eq!(RetryCounts::take(), RetryCounts::default());
 }
 
 #[test]

@@ -3,11 +3,15 @@
 use sunstar_base::{Micros, NodeId, Time};
 use sunstar_wire::peer::MemoryOffer;
 use sunstar_wire::peer::ReservationStatus::{self, Evicting, Exhausted, Pending};
-use sunstar_wire::retries::Timeout;
+use sunstar_wire::retries::{Repeat, Timeout};
 
 /// The election timeout divided by this is how long to wait for a member that has never answered. The wait is short
 /// because that member is usually the failed previous leader, and clients have already waited for an election.
 const FIRST_REPLY_TIMEOUT_DIVISOR: u64 = 4;
+
+/// A silent member is asked again only once it has an election timeout divided by this left. Until then the request is
+/// probably behind long entries, for a link's window may queue them that long.
+const REPEAT_PERIOD_DIVISOR: u64 = 4;
 
 /// Slots that move between two groups on the same node may use extra memory: the node's limit divided by this.
 pub(crate) const SLOT_MOVE_HEADROOM_DIVISOR: u64 = 16;
@@ -75,8 +79,7 @@ impl MemberMemoryOffers {
     /// Excludes from memory reservations the members that have not answered a request in time.
     pub(crate) fn exclude_unresponsive_members(&mut self, now: Time, timeout: Micros) {
         for member in &mut self.0 {
-            let part = if member.offer.is_some() { 1 } else { FIRST_REPLY_TIMEOUT_DIVISOR };
-            if member.unanswered_since.is_some_and(|since| now.since(since).0 >= timeout.0 / part) {
+            if member.is_overdue_at(now, timeout) {
                 if !member.is_down_or_unresponsive {
                     Timeout::Memory.count();
                 }
@@ -88,6 +91,27 @@ impl MemberMemoryOffers {
     /// Returns the members that have not given a final answer to the request `number`.
     pub(crate) fn pending_members(&self, number: u64) -> impl Iterator<Item = NodeId> {
         self.non_excluded_members().filter(move |it| !it.has_answered(number)).map(|it| it.node)
+    }
+
+    /// Returns the members to which the request `number` should be sent again, and counts the repeats among them.
+    pub(crate) fn members_to_ask_again(
+        &self,
+        now: Time,
+        timeout: Micros,
+        number: u64,
+    ) -> Vec<NodeId> {
+        let soon = now + Micros(timeout.0 / REPEAT_PERIOD_DIVISOR);
+        let mut nodes = Vec::new();
+        for member in self.non_excluded_members().filter(|it| !it.has_answered(number)) {
+            // A member that waits for other groups' memory is kept from timing out by its answers to these renewals.
+            if member.offer.is_some_and(|it| it.number == number) {
+                nodes.push(member.node);
+            } else if member.is_overdue_at(soon, timeout) {
+                Repeat::Memory.count();
+                nodes.push(member.node);
+            }
+        }
+        nodes
     }
 
     /// Returns the fewest bytes that any member has reserved for the group. One that has not answered counts as `default`.
@@ -128,6 +152,11 @@ impl MemberMemoryOffers {
 impl MemberMemoryOffer {
     const fn new(node: NodeId) -> Self {
         Self { node, offer: None, unanswered_since: None, is_down_or_unresponsive: false }
+    }
+
+    fn is_overdue_at(&self, at: Time, timeout: Micros) -> bool {
+        let part = if self.offer.is_some() { 1 } else { FIRST_REPLY_TIMEOUT_DIVISOR };
+        self.unanswered_since.is_some_and(|since| at.since(since).0 >= timeout.0 / part)
     }
 
     fn has_answered(&self, number: u64) -> bool {
