@@ -86,7 +86,8 @@ impl Broker {
         self.last_job_or_batch_id
     }
 
-    /// Returns the number of the oldest batch that has yet to reach a responsive gateway.
+    /// Returns the number of the oldest batch that has yet to reach a responsive gateway, apart from the long
+    /// messages of clients, which others pass.
     pub(crate) fn oldest_undelivered_batch(&self) -> Option<u64> {
         self.send_queues.values().filter_map(SendQueue::oldest_unacked).min()
     }
@@ -214,8 +215,8 @@ impl Broker {
             (Rc::new(batch), requester.map(|_| self.last_job_or_batch_id), 0);
         let id = BatchId { run_id: self.run_id, number: self.last_job_or_batch_id };
         for endpoint in endpoints {
-            let queued =
-                QueuedBatch { id, batch: batch.clone(), submitted_at: now, fan_out_job_id };
+            let (batch, acked_bytes) = (batch.clone(), None);
+            let queued = QueuedBatch { id, batch, submitted_at: now, fan_out_job_id, acked_bytes };
             pending_acks += usize::from(self.send_queues.entry(endpoint).or_default().push(queued));
         }
         if let Some(requester) = requester {

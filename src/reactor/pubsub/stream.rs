@@ -2,7 +2,8 @@
 //! order. Batches for another node grow while they hardly delay the Raft messages behind them.
 //!
 //! A long message is announced, and then cut into one piece for each batch. Only gateways put the pieces together, so
-//! a core without subscribers holds none of it, and a destination without any is not sent it.
+//! a core without subscribers holds none of it, and a destination without any is not sent it. Other clients' short
+//! requests pass between the pieces.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -41,6 +42,8 @@ pub(super) struct QueuedBatch {
     pub(super) submitted_at: Time,
     /// If the requests went to several destinations, the ID of the job that combines all their responses.
     pub(super) fan_out_job_id: Option<u64>,
+    /// For a long message that the destination has subscribers for: the number of its bytes that are acknowledged.
+    pub(super) acked_bytes: Option<usize>,
 }
 
 #[derive(Default)]
@@ -51,8 +54,6 @@ pub(super) struct SendQueue {
     bytes: usize,
     /// The memory used by queued long messages, which are sent in pieces.
     long_message_bytes: usize,
-    /// If a long message with subscribers is first in the queue: the number of its bytes that are acknowledged.
-    long_message_acked_bytes: Option<usize>,
     in_flight: Option<InFlightBatch>,
     /// The size of the next batch for another node, once one has been full.
     window: Option<Window>,
@@ -80,12 +81,12 @@ impl QueuedBatch {
         self.batch.size() + QUEUED_BATCH_OVERHEAD
     }
 
-    /// Appends the next piece of a long Pub/Sub message to `batch`, given that `sent` bytes are sent already. Returns
-    /// the new number of sent bytes, or `None` after the last piece.
-    fn push_piece(&self, sent: Option<usize>, size: usize, batch: &mut Batch) -> Option<usize> {
+    /// Appends the next piece of a long Pub/Sub message to `batch`. Returns the new number of sent bytes, or `None`
+    /// after the last piece.
+    fn push_piece(&self, size: usize, batch: &mut Batch) -> Option<usize> {
         let (kind, channel, message) = self.batch.long_message().expect("the caller has looked");
         let narrow = |bytes| u32::try_from(bytes).expect("the length of a blob");
-        let Some(start) = sent else {
+        let Some(start) = self.acked_bytes else {
             batch.push(Request::BeginLongMessage(self.id, kind, channel, narrow(message.len())));
             return Some(0);
         };
@@ -96,6 +97,12 @@ impl QueuedBatch {
 
     fn has_long_message(&self) -> bool {
         self.batch.long_message().is_some()
+    }
+
+    /// Whether this is a long message whose publisher waits for it. Later batches are then those of other clients, and
+    /// need not stay behind it. That is not known of a script's message.
+    fn may_be_passed(&self) -> bool {
+        self.fan_out_job_id.is_some() && self.has_long_message()
     }
 }
 
@@ -135,7 +142,7 @@ impl SendQueue {
         let (mut merged_batch_count, mut partial_message_bytes_sent) = (0, None);
         if let Some(queued) = self.queue.front().filter(|it| it.has_long_message()) {
             (merged_batch_count, partial_message_bytes_sent) =
-                (1, queued.push_piece(self.long_message_acked_bytes, size, &mut batch));
+                (1, queued.push_piece(size, &mut batch));
         } else {
             while let Some(queued) = self.queue.get(merged_batch_count)
                 && batch.size() < size
@@ -185,17 +192,34 @@ impl SendQueue {
         self.is_stalled = false;
         let has_subscribers = answers.len() == in_flight.batch.count()
             && answers.last().is_some_and(|it| it.subscribers > 0);
-        self.long_message_acked_bytes = in_flight
+        let acked_bytes = in_flight
             .partial_message_bytes_sent
             .filter(|&sent| in_flight.merged_batch_count > 0 && (sent > 0 || has_subscribers));
-        let done =
-            if self.long_message_acked_bytes.is_some() { 0 } else { in_flight.merged_batch_count };
-        let batches: Vec<_> = self.queue.drain(..done).collect();
+        if acked_bytes.is_some() {
+            self.queue[0].acked_bytes = acked_bytes;
+            self.let_short_batches_pass();
+            return None;
+        }
+        let batches: Vec<_> = self.queue.drain(..in_flight.merged_batch_count).collect();
         for queued in &batches {
             *self.queued_bytes_counter_for(queued) -= queued.memory_cost();
         }
         let own: usize = batches.iter().map(|queued| queued.batch.count()).sum();
         Some((batches, in_flight.batch.count() - own))
+    }
+
+    /// Moves short batches ahead of the long messages that they may pass. Long messages keep their order, so a gateway
+    /// collects only one of them at a time.
+    fn let_short_batches_pass(&mut self) {
+        let (mut short, mut long) = (Vec::new(), Vec::new());
+        while let Some(queued) =
+            self.queue.pop_front_if(|it| it.may_be_passed() || !it.has_long_message())
+        {
+            if queued.has_long_message() { &mut long } else { &mut short }.push(queued);
+        }
+        for queued in short.into_iter().chain(long).rev() {
+            self.queue.push_front(queued);
+        }
     }
 
     pub(super) fn is_ack_overdue(&self, now: Time) -> bool {
@@ -232,9 +256,11 @@ impl SendQueue {
         self.in_flight.is_some() || !self.queue.is_empty()
     }
 
-    /// Returns the ID of the oldest unacknowledged Pub/Sub batch, unless the destination is unresponsive.
+    /// Returns the ID of the oldest unacknowledged batch that later ones cannot pass, unless the destination is
+    /// unresponsive.
     pub(super) fn oldest_unacked(&self) -> Option<u64> {
-        self.queue.front().filter(|_| !self.is_stalled).map(|queued| queued.id.number)
+        let oldest = self.queue.iter().find(|queued| !queued.may_be_passed());
+        oldest.filter(|_| !self.is_stalled).map(|queued| queued.id.number)
     }
 
     /// Whether the destination has acknowledged every queued batch and every notice of dropped messages.
@@ -246,13 +272,13 @@ impl SendQueue {
         if queued.has_long_message() { &mut self.long_message_bytes } else { &mut self.bytes }
     }
 
-    /// Drops the oldest queued batch if nothing waits for its response and `may_drop` allows it. If the batch was
+    /// Drops the first queued batch if nothing waits for its response and `may_drop` allows it. If the batch was
     /// already sent it may still arrive, but it counts as lost and is never resent under a new sequence number.
     fn drop_oldest(&mut self, may_drop: impl Fn(&QueuedBatch) -> bool) -> bool {
         let oldest = self.queue.pop_front_if(|it| it.fan_out_job_id.is_none() && may_drop(it));
         let Some(queued) = oldest else { return false };
         *self.queued_bytes_counter_for(&queued) -= queued.memory_cost();
-        (self.newest_dropped_at, self.long_message_acked_bytes) = (Some(queued.submitted_at), None);
+        self.newest_dropped_at = self.newest_dropped_at.max(Some(queued.submitted_at));
         if let Some(in_flight) = &mut self.in_flight {
             in_flight.merged_batch_count = in_flight.merged_batch_count.saturating_sub(1);
         }

@@ -229,23 +229,41 @@ fn long_message() -> Vec<u8> {
 }
 
 #[test]
-fn a_long_message_stays_in_order_and_is_sent_only_to_subscribers() {
+fn a_long_message_of_a_script_stays_in_order_and_is_sent_only_to_subscribers() {
     for seed in 0..3 {
         let faults = (seed > 0).then(|| fastrand::Rng::with_seed(seed));
         let mut network = Network { faults, ..Network::new() };
         let message = long_message();
         network.publish(peer(1, 0), "before");
-        network.submit(peer(1, 0), Some(0), Request::Publish(Kind::Channel, b"long", &message));
+        network.submit(peer(1, 0), None, Request::Publish(Kind::Channel, b"long", &message));
         network.publish(peer(1, 0), "after");
         network.run_for(UNREACHABLE_QUEUE_TTL);
         // Publishers may stop waiting for a node behind a bad link.
-        assert!(seed > 0 || network.receiver_counts == [6, 4, 6], "{:?}", network.receiver_counts);
+        assert!(seed > 0 || network.receiver_counts == [6, 6], "{:?}", network.receiver_counts);
         assert!(network.is_idle() && network.received.len() == 6, "seed {seed}");
         for (core, received) in &network.received {
             assert_eq!(received, &["before", "long", "after"], "seed {seed}");
             let expected = if core.node.0 == 2 { &[][..] } else { &message };
             assert!(network.received_pieces[core] == expected, "seed {seed}: {core}");
         }
+    }
+}
+
+#[test]
+fn short_messages_pass_the_long_ones_of_clients_up_to_that_of_a_script() {
+    let (mut network, message) = (Network::new(), long_message());
+    for (ticket, channel) in [(Some(0), "first"), (Some(0), "second"), (None, "script")] {
+        let long = Request::Publish(Kind::Channel, channel.as_bytes(), &message);
+        network.submit(peer(1, 0), ticket, long);
+        network.publish(peer(1, 0), &format!("after-{channel}"));
+    }
+    network.run_for(UNREACHABLE_QUEUE_TTL);
+    assert_eq!(network.receiver_counts, [6, 6, 4, 4, 6]);
+    // Node 2 gets no pieces, so nothing has to pass them there.
+    for (core, received) in network.received.iter().filter(|(core, _)| core.node.0 != 2) {
+        let expected = "first after-first after-second second script after-script";
+        assert_eq!(received.join(" "), expected, "{core}");
+        assert!(network.received_pieces[core] == message.repeat(3), "{core}");
     }
 }
 

@@ -1,5 +1,6 @@
 //! `PUBLISH`, `PUBSUB`, and the three kinds of `SUBSCRIBE` and `UNSUBSCRIBE`.
 
+use sunstar_base::limits::VALUE_MAX;
 use sunstar_commands::Id;
 use sunstar_wire::pubsub::{Kind, Recipients, Request};
 
@@ -20,7 +21,7 @@ pub(super) fn publish(gateway: &mut Gateway, state: &mut Connection, args: Args<
         (Kind::Shard, route_shard_channels(&mut gateway.cx, state, args.iter_from(1).take(1))?)
     };
     // Check for backpressure before copying the message, which may be long.
-    if gateway.pubsub.is_broker_backlog_full() {
+    if gateway.pubsub.is_broker_backlog_full(args.at(2).len() > VALUE_MAX) {
         return Ok(gateway.cx.postpone_current_command(state));
     }
     let batch = Request::Publish(kind, args.at(1), args.at(2)).into();

@@ -53,6 +53,8 @@ pub(crate) struct PipelineBatch {
     pub(crate) queue: Option<Box<CommandQueue>>,
     /// The `PUBLISH` commands that wait for the rest of the pipelined batch. They count as in flight.
     pub(crate) deferred_publishes: Vec<DeferredPublish>,
+    /// Whether the connection's last request to the broker was a long message. A further `PUBLISH` would pass it.
+    pub(crate) ends_with_long_message: bool,
     pub(super) routing: BatchRouting,
     /// What `routing()` returns between pipelined batches. It remembers whether the last one spanned several groups.
     routing_between_batches: BatchRouting,
@@ -87,6 +89,7 @@ impl Default for PipelineBatch {
             shard_map: None,
             queue: None,
             deferred_publishes: Vec::new(),
+            ends_with_long_message: false,
             routing: BatchRouting::SendImmediately,
             routing_between_batches: BatchRouting::NothingInFlight,
             first_command_access: AccessMode::Exclusive.into(),

@@ -248,9 +248,11 @@ fn subcommand_of(container: &'static Command, args: Args<'_>) -> Result<&'static
 }
 
 impl Connection {
-    /// Whether the command continues a run of `PUBLISH` commands. It need not wait, because the broker keeps their order.
+    /// Whether the command continues a run of `PUBLISH` commands. It need not wait, because the broker keeps the order
+    /// of short messages.
     fn is_consecutive_publish(&self, args: Args<'_>) -> bool {
         self.batch.in_flight < IN_FLIGHT_COMMANDS_MAX
+            && !self.batch.ends_with_long_message
             && self.last_command.is_some_and(|last| last.publishes() && last.is_named(args.at(0)))
     }
 }

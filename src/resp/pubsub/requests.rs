@@ -1,17 +1,17 @@
 //! `PUBLISH`, `SPUBLISH` and `PUBSUB`: commands that the Pub/Sub broker forwards to other gateways.
 
+use sunstar_base::limits::VALUE_MAX;
 use sunstar_wire::pubsub::{BATCH_BYTES_MAX, Batch, PubSubReply, Recipients, ToBroker};
 
 use super::state::PubSub;
 use super::waiter::{ReplyFormat, ResponseWaiter};
-use crate::connection::{
-    Connection, DeferredPublish, DeferredReply, IN_FLIGHT_COMMANDS_MAX, SHORT_COMMAND_MAX,
-};
+use crate::connection::{Connection, DeferredPublish, DeferredReply, IN_FLIGHT_COMMANDS_MAX};
 use crate::context::{Context, Output};
 use crate::node_wide::Broadcasts;
 use crate::protocol::Verdict;
 
-/// The maximum bytes of a core's commands in flight at the broker. Beyond that, further commands wait.
+/// The maximum bytes of a core's short requests in flight at the broker, and of its long messages. Beyond that, further
+/// commands of the kind wait.
 const IN_FLIGHT_BYTES_MAX: usize = 8 << 20;
 
 /// The approximate memory overhead of each submitted command, in bytes.
@@ -34,26 +34,27 @@ impl PubSub {
     ) {
         let size = batch.size() + COMMAND_OVERHEAD;
         self.last_request_id += 1;
+        self.in_flight_bytes[usize::from(waiter.awaits_long_message())] += size;
         self.in_flight_broker_requests.insert(self.last_request_id, (waiter, size));
-        self.in_flight_bytes += size;
         cx.outbox.emit(Output::PubSub(ToBroker::Submit(self.last_request_id, recipients, batch)));
     }
 
-    /// Whether this core has so many bytes in flight at the broker that further commands must wait.
-    pub(crate) const fn is_broker_backlog_full(&self) -> bool {
-        self.in_flight_bytes > IN_FLIGHT_BYTES_MAX
+    /// Whether this core has so many bytes in flight at the broker that further long messages, or short
+    /// requests, must wait.
+    pub(crate) fn is_broker_backlog_full(&self, is_long: bool) -> bool {
+        self.in_flight_bytes[usize::from(is_long)] > IN_FLIGHT_BYTES_MAX
     }
 
     /// Whether later pipelined commands may start before this `PUBLISH` of `bytes` is sent. Not if keyspace events are
     /// on or the client is a subscriber: those commands' events or replies could arrive before the message.
     pub(crate) fn may_defer_publish(&self, state: &Connection, bytes: usize) -> bool {
         let has_capacity = state.batch.deferred_publishes.len() < IN_FLIGHT_COMMANDS_MAX
-            && !self.is_broker_backlog_full();
+            && !self.is_broker_backlog_full(false);
         let has_events = self.keyspace_events_config.has_class(b'K')
             || self.keyspace_events_config.has_class(b'E');
         state.batch.in_flight > 0
             && has_capacity
-            && bytes <= SHORT_COMMAND_MAX
+            && bytes <= VALUE_MAX
             && !has_events
             && state.subscriber.is_none()
     }
@@ -120,10 +121,12 @@ impl PubSub {
         if batch.size() - long_bytes > BATCH_BYTES_MAX {
             return state.fail(CHANNEL_NAMES_TOO_LONG_ERROR);
         }
-        if self.is_broker_backlog_full() {
+        let is_long = long_bytes > 0;
+        if self.is_broker_backlog_full(is_long) {
             return cx.postpone_current_command(state);
         }
-        let format = if long_bytes > 0 { ReplyFormat::LongMessageReceiverCount } else { format };
+        state.batch.ends_with_long_message = is_long;
+        let format = if is_long { ReplyFormat::LongMessageReceiverCount } else { format };
         let waiter = ResponseWaiter::ClientCommand(state.begin_exclusive_command(cx.now), format);
         self.submit_to_broker(cx, recipients, batch, waiter);
         Verdict::InFlight
@@ -138,10 +141,11 @@ impl PubSub {
     ) {
         let (waiter, size) =
             self.in_flight_broker_requests.remove(&ticket).expect("an outcome comes once");
-        if self.is_broker_backlog_full() {
+        let is_long = waiter.awaits_long_message();
+        if self.is_broker_backlog_full(is_long) {
             cx.retry_postponed_commands();
         }
-        self.in_flight_bytes -= size;
+        self.in_flight_bytes[usize::from(is_long)] -= size;
         match waiter {
             ResponseWaiter::ClientCommand(awaited, format) => {
                 cx.complete_deferred(&awaited, |_, writer| match answers {

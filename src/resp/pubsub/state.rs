@@ -17,7 +17,8 @@ pub(crate) struct PubSub {
     pub(super) subscribers: [BTreeMap<Vec<u8>, BTreeSet<ConnectionId>>; 3],
     /// The requests in flight at the broker, by ticket, each with its size.
     pub(super) in_flight_broker_requests: BTreeMap<u64, (ResponseWaiter, usize)>,
-    pub(super) in_flight_bytes: usize,
+    /// The sums of those sizes: of the short requests, and of the long messages, which the short ones need not wait for.
+    pub(super) in_flight_bytes: [usize; 2],
     pub(super) partial_messages: BTreeMap<BatchId, PartialMessage>,
     pub(super) last_request_id: u64,
     pub(crate) keyspace_events_config: KeyspaceEventsConfig,

@@ -44,6 +44,12 @@ pub(crate) enum ReplyFormat {
     ClientKillByAddress,
 }
 
+impl ResponseWaiter {
+    pub(super) const fn awaits_long_message(&self) -> bool {
+        matches!(self, Self::ClientCommand(_, ReplyFormat::LongMessageReceiverCount))
+    }
+}
+
 impl ReplyFormat {
     pub(crate) fn write(&self, answers: &[PubSubReply], writer: &mut Writer<'_>) {
         let count = || answers[0].subscribers;

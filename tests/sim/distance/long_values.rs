@@ -206,3 +206,26 @@ fn a_long_message_reaches_a_distant_subscriber_in_few_round_trips() {
     assert_eq!(reply, Reply::Integer(1));
     assert_round_trips("PUBLISH", took, 7);
 }
+
+#[test]
+fn other_publishers_pass_a_long_message_and_its_own_connection_does_not() {
+    let mut bench = distant(ClusterSpec::for_measuring(1));
+    let [long, other] = [LEADER; 2].map(|node| warm_client(&mut bench, node));
+    let subscriber = bench.connect(FOLLOWER);
+    bench.pipeline(subscriber, &[&["SUBSCRIBE", "long"], &["SUBSCRIBE", "own"]]);
+    let script = ["EVAL", "return redis.call('PUBLISH', 'other', 1)", "1", "small"];
+    bench.call(other, &script);
+    bench.limit_link(FOLLOWER, 12);
+    RetryCounts::take();
+    let value = value_of(16 * MIB);
+    bench.send(long, &[&["PUBLISH", "long", &value], &["PUBLISH", "own", "1"]]);
+    while bench.take_reply(long).is_none() {
+        assert_round_trips("a script", bench.call(other, &script).1, 6);
+        assert_round_trips("PUBLISH", bench.call(other, &["PUBLISH", "other", "2"]).1, 5);
+    }
+    for (channel, message) in [("long", value.as_str()), ("own", "1")] {
+        let parts = ["message", channel, message].map(|it| Reply::Bulk(it.into()));
+        assert!(bench.await_reply(subscriber).0 == Reply::Array(parts.to_vec()), "{channel}");
+    }
+    assert_eq!(RetryCounts::take(), RetryCounts::default());
+}
