@@ -32,7 +32,7 @@ pub(super) const RESEND_AFTER: Micros = Micros::from_millis(100);
 const LINK_SETUP_TIME: Micros = Micros::from_millis(400);
 /// How long publishers wait for a node that is up but does not acknowledge.
 pub(super) const ACK_TIMEOUT: Micros = Micros::from_secs(2);
-/// How long requests are kept for a node that cannot be reached.
+/// How long requests are kept for a node that acknowledges nothing.
 pub(super) const UNREACHABLE_QUEUE_TTL: Micros = Micros::from_secs(10);
 
 /// Requests that were submitted together. All destinations share their bytes.
@@ -55,6 +55,8 @@ pub(super) struct SendQueue {
     /// The memory used by queued long messages, which are sent in pieces.
     long_message_bytes: usize,
     in_flight: Option<InFlightBatch>,
+    /// When the destination last acknowledged a batch of this queue.
+    pub(super) acked_at: Time,
     /// The size of the next batch for another node, once one has been full.
     window: Option<Window>,
     /// When the last dropped Pub/Sub request had been queued. Cleared once the destination acknowledges the loss.
@@ -189,7 +191,7 @@ impl SendQueue {
             self.window.get_or_insert_with(new).acknowledged(now, in_flight.started_at, bytes);
         }
         self.newest_dropped_at.take_if(|at| in_flight.newest_dropped_at == Some(*at));
-        self.is_stalled = false;
+        (self.is_stalled, self.acked_at) = (false, now);
         let has_subscribers = answers.len() == in_flight.batch.count()
             && answers.last().is_some_and(|it| it.subscribers > 0);
         let acked_bytes = in_flight
@@ -234,7 +236,9 @@ impl SendQueue {
             Timeout::Publish.count();
             jobs.extend(self.queue.iter_mut().filter_map(|queued| queued.fan_out_job_id.take()));
         }
-        let has_expired = |since| now.since(since) >= UNREACHABLE_QUEUE_TTL;
+        // A long message may take far longer than the limit, as long as its pieces arrive.
+        let acked_at = self.acked_at;
+        let has_expired = |since: Time| now.since(since.max(acked_at)) >= UNREACHABLE_QUEUE_TTL;
         while self.drop_oldest(|queued| has_expired(queued.submitted_at)) {}
         self.in_flight.take_if(|it| it.merged_batch_count == 0 && has_expired(it.started_at));
         if self.queue.is_empty() {

@@ -269,7 +269,9 @@ fn short_messages_pass_the_long_ones_of_clients_up_to_that_of_a_script() {
 
 #[test]
 fn a_long_message_goes_on_after_a_short_outage_and_is_reported_lost_after_a_long_one() {
-    for (outage, is_lost) in [(ACK_TIMEOUT, false), (UNREACHABLE_QUEUE_TTL, true)] {
+    // The limit counts from the last acknowledgement, which may arrive after the outage has begun.
+    let long_outage = Micros(UNREACHABLE_QUEUE_TTL.0 + SHORT_WAIT.0);
+    for (outage, is_lost) in [(ACK_TIMEOUT, false), (long_outage, true)] {
         let (mut network, message) = (Network::new(), long_message());
         network.submit(peer(1, 0), Some(0), Request::Publish(Kind::Channel, b"long", &message));
         network.run_for(Micros(SHORT_WAIT.0 * 3 / 4));
@@ -286,6 +288,23 @@ fn a_long_message_goes_on_after_a_short_outage_and_is_reported_lost_after_a_long
         assert!(pieces.ends_with(&message) && is_lost != (*pieces == message.repeat(2)));
         assert_eq!(network.receiver_counts, [1, 4]);
     }
+}
+
+#[test]
+fn a_long_message_outlasts_a_short_outage_however_long_it_has_travelled() {
+    let (mut network, message) = (Network::new(), long_message().repeat(6));
+    network.submit(peer(1, 0), Some(0), Request::Publish(Kind::Channel, b"long", &message));
+    for _ in 0..3 {
+        network.run_for(Micros(SHORT_WAIT.0 / 2));
+        let arrived = network.received_pieces.get(&peer(3, 1)).map_or(0, Vec::len);
+        assert!(arrived < message.len());
+        network.partitioned_node_status = Some(NodeStatus::Down);
+        network.run_for(Micros(UNREACHABLE_QUEUE_TTL.0 / 2));
+        network.reconnect(3);
+    }
+    network.run_for(UNREACHABLE_QUEUE_TTL);
+    assert_eq!(network.received[&peer(3, 1)], ["long"]);
+    assert!(network.received_pieces[&peer(3, 1)] == message);
 }
 
 #[test]
