@@ -92,6 +92,13 @@ impl Broker {
         self.send_queues.values().filter_map(SendQueue::oldest_unacked).min()
     }
 
+    /// Whether each destination that has yet to get `last_batch` or an earlier one has acknowledged something after `since`.
+    pub(crate) fn has_progressed_towards(&self, last_batch: u64, since: Time) -> bool {
+        self.send_queues.values().all(|queue| {
+            queue.acked_at > since || queue.oldest_unacked().is_none_or(|it| it > last_batch)
+        })
+    }
+
     /// Sends requests to these other `nodes`, and to the gateways of this node that may need them.
     pub(super) fn submit(
         &mut self,

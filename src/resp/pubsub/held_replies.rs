@@ -6,7 +6,7 @@
 //! The later outcomes of its pipeline are held too, because one of them may start a script in another group.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_base::{ConnectionId, Index, Micros, Time};
@@ -15,8 +15,8 @@ use sunstar_client::{Applied, Completion, Outcome, Place};
 use sunstar_commands::script_notes::CommandPlace;
 use sunstar_wire::retries::Timeout;
 
-/// The longest wait, for when a node hangs or the leader's notice is lost. A delivery over a new link takes six round
-/// trips. The wait must stay below a transaction's lease, because a script across groups keeps its locks meanwhile.
+/// The longest wait without a note from the leader, for when a node hangs or a note is lost. A delivery over a new link
+/// takes six round trips. This stays below a transaction's lease, because a script across groups keeps its locks meanwhile.
 const DELIVERY_WAIT_MAX: Micros = Micros::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -63,10 +63,15 @@ impl HeldReplies {
         self.deadline.is_none()
     }
 
-    /// Records that a command has published. Its outcome comes next.
+    /// Records that a command has published. Its outcome comes next. If it is known already, its messages are still
+    /// on their way, so its wait and those of its group's earlier commands begin anew.
     pub(crate) fn add_publisher(&mut self, place: CommandPlace, now: Time) {
         let deadline = now + DELIVERY_WAIT_MAX;
-        self.publishers.entry(place).or_insert(Publisher { deadline, held: Vec::new() });
+        if self.publishers.contains_key(&place) {
+            let renewed = self.publishers.range_mut(up_to(place));
+            return renewed.for_each(|(_, publisher)| publisher.deadline = deadline);
+        }
+        self.publishers.insert(place, Publisher { deadline, held: Vec::new() });
         self.deadline.get_or_insert(deadline);
     }
 
@@ -101,7 +106,7 @@ impl HeldReplies {
 
     /// Gives `client` the outcomes that have waited for the messages of `last`, or for earlier ones of its group.
     pub(crate) fn release_up_to(&mut self, last: CommandPlace, client: &mut Core) {
-        let delivered = (last.0, Index::ZERO, 0)..=last;
+        let delivered = up_to(last);
         self.awaited_by_connection.retain(|_, place| !delivered.contains(place));
         for (_, publisher) in self.publishers.extract_if(delivered, |_, _| true) {
             for HeldOutcome { completion, buffer, value } in publisher.held {
@@ -122,4 +127,9 @@ impl HeldReplies {
         }
         self.deadline = self.publishers.values().map(|it| it.deadline).min();
     }
+}
+
+/// Returns the places of a command and of its group's earlier ones.
+const fn up_to(last: CommandPlace) -> RangeInclusive<CommandPlace> {
+    (last.0, Index::ZERO, 0)..=last
 }

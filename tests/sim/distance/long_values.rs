@@ -3,7 +3,7 @@
 use sunstar::base::{ConnectionId, GroupId, Micros, NodeId};
 use sunstar::client::{Command, Reply};
 use sunstar::sim::{ClusterSpec, Testbench};
-use sunstar::wire::retries::{Repeat, RetryCounts};
+use sunstar::wire::retries::{Repeat, RetryCounts, Timeout};
 
 use super::{ROUND_TRIP, distant};
 
@@ -215,17 +215,42 @@ fn other_publishers_pass_a_long_message_and_its_own_connection_does_not() {
     bench.pipeline(subscriber, &[&["SUBSCRIBE", "long"], &["SUBSCRIBE", "own"]]);
     let script = ["EVAL", "return redis.call('PUBLISH', 'other', 1)", "1", "small"];
     bench.call(other, &script);
-    bench.limit_link(FOLLOWER, 12);
     RetryCounts::take();
-    let value = value_of(16 * MIB);
+    let value = value_of(24 * MIB);
     bench.send(long, &[&["PUBLISH", "long", &value], &["PUBLISH", "own", "1"]]);
     while bench.take_reply(long).is_none() {
-        assert_round_trips("a script", bench.call(other, &script).1, 6);
-        assert_round_trips("PUBLISH", bench.call(other, &["PUBLISH", "other", "2"]).1, 5);
+        assert_round_trips("a script", bench.call(other, &script).1, 4);
+        assert_round_trips("PUBLISH", bench.call(other, &["PUBLISH", "other", "2"]).1, 3);
     }
     for (channel, message) in [("long", value.as_str()), ("own", "1")] {
         let parts = ["message", channel, message].map(|it| Reply::Bulk(it.into()));
         assert!(bench.await_reply(subscriber).0 == Reply::Array(parts.to_vec()), "{channel}");
     }
     assert_eq!(RetryCounts::take(), RetryCounts::default());
+}
+
+#[test]
+fn a_script_waits_for_its_long_message_as_long_as_pieces_arrive() {
+    let mut bench = distant(ClusterSpec::for_measuring(2));
+    let [first, second] = [1, 2].map(|group| bench.tag_in(GroupId(group)));
+    let (publisher, subscriber) = (bench.connect(FOLLOWER), bench.connect(NodeId(3)));
+    bench.call(subscriber, &["SUBSCRIBE", "news"]);
+    bench.call(publisher, &["MSET", &first, "1", &second, "2"]);
+    for node in [LEADER, FOLLOWER] {
+        bench.set_round_trip(node, NodeId(3), Micros(2 * ROUND_TRIP.0));
+    }
+    let script = "for _, key in ipairs(KEYS) do redis.call('INCR', key) end \
+                  return redis.call('PUBLISH', 'news', string.rep('x', 24 * 2^20))";
+    for keys in [&["1", &first][..], &["2", &first, &second]] {
+        RetryCounts::take();
+        let eval = [&["EVAL", script], keys].concat();
+        let (replies, took) = bench.pipeline(publisher, &[&eval, &["PUBLISH", "news", "next"]]);
+        assert_eq!(replies, [0, 1].map(Reply::Integer));
+        assert!(took > Micros::from_secs(2), "{took:?} show nothing");
+        for length in [24 * MIB, "next".len()] {
+            let Reply::Array(parts) = bench.await_reply(subscriber).0 else { panic!("no message") };
+            assert!(matches!(&parts[2], Reply::Bulk(it) if it.len() == length), "{keys:?}");
+        }
+        assert_eq!(RetryCounts::take().timeouts[Timeout::Publish as usize], 0);
+    }
 }

@@ -6,7 +6,7 @@ pub(crate) mod rounds;
 
 use std::collections::VecDeque;
 
-use sunstar_base::{GroupId, Index, NodeId, SessionId, Slot};
+use sunstar_base::{GroupId, Index, NodeId, SessionId, Slot, Time};
 use sunstar_kv::{CommandPlace, Limits};
 use sunstar_placement::ShardMap;
 use sunstar_wire::client::{Answer, Outcome, ReplyBuilder, ReplyHead, Status};
@@ -58,6 +58,8 @@ struct AwaitedDelivery {
     last_publisher: CommandPlace,
     /// The broker's last batch at the end of the frame's turn, when it has all the frame's messages.
     last_batch: Option<u64>,
+    /// When the sender was last told to wait. Set with `last_batch`.
+    noted_at: Time,
 }
 
 /// The header fields shared by all replies of one group.
