@@ -4,7 +4,7 @@ use sunstar::base::call::call_of;
 use sunstar::base::stage::{ANY_OWNER, Handle, RAW, Stage};
 use sunstar::base::{ConnectionId, NodeId, Sequence};
 use sunstar::kv::Limits;
-use sunstar::wire::client::{Operation, OperationKind, RequestBuilder, Status};
+use sunstar::wire::client::{FLAG_LONG_VALUE, Operation, OperationKind, RequestBuilder, Status};
 
 use super::client::Client;
 use super::cluster::{Cluster, G1};
@@ -51,6 +51,8 @@ fn request_for_header(handle: &[u8]) -> Vec<u8> {
     Stage::Get(&Handle::read(handle).expect("the reply is long").token, 0, 4).to_call()
 }
 
+const HANDLE_BYTES: usize = 33;
+
 const HEADER: [u8; 5] = [RAW, b'$', b'1', b'0', b'0'];
 
 #[test]
@@ -82,6 +84,26 @@ fn a_lagging_replica_does_not_report_the_reply_of_a_write_as_gone() {
     cluster.cuts.clear();
     let fetch = send_reads(&mut cluster, &mut client, follower, &[call(&piece)]);
     assert_eq!(first_value(&mut cluster, fetch), Some(HEADER.to_vec()));
+}
+
+#[test]
+fn a_get_returns_a_long_string_only_with_its_flag() {
+    let (mut cluster, mut client) = cluster_with_long_value();
+    let grow = call_of(["SETRANGE", "k", "1048576", "x"]);
+    client.write(&mut cluster, OperationKind::Call, "k", &grow);
+    let leader = cluster.await_leader(1, G1);
+    for (flags, inline_reply_bytes_max, expected) in [
+        (0, 2 << 20, [(Status::ValueTooLarge, 0), (Status::ReplyFull, 0)]),
+        (FLAG_LONG_VALUE, 2 << 20, [(Status::Ok, (1 << 20) + 1), (Status::NotFound, 0)]),
+        (FLAG_LONG_VALUE, 64, [(Status::ValueTooLarge, HANDLE_BYTES), (Status::NotFound, 0)]),
+    ] {
+        cluster.set_limits(Limits { inline_reply_bytes_max, ..Limits::STANDARD });
+        let reads = [Operation { flags, ..get(b"k") }, get(b"missing")];
+        let sent = send_reads(&mut cluster, &mut client, leader, &reads);
+        let answers = Client::answer(&mut cluster, sent, 200).expect("a reply").answers;
+        let found: Vec<_> = answers.iter().map(|(it, value)| (it.status, value.len())).collect();
+        assert_eq!(found, expected);
+    }
 }
 
 /// The client repeats a read that did not fit. If a later one were answered now, it would show an older state.

@@ -29,12 +29,14 @@ pub(super) struct InternalOutcome {
     pub(super) value: Vec<u8>,
     /// A caller's command whose reply did not fit in a frame, and whose piecewise transfer has not started yet.
     pub(super) long_reply_command: Option<UnroutedCommand>,
+    /// Whether later commands of its pipeline were sent with that command.
+    pub(super) has_followers: bool,
 }
 
 impl InternalOutcome {
     pub(super) const fn new(ticket: u64, outcome: Outcome<'static>, evidence: Evidence) -> Self {
         let value = Vec::new();
-        Self { ticket, outcome, evidence, value, long_reply_command: None }
+        Self { ticket, outcome, evidence, value, long_reply_command: None, has_followers: false }
     }
 }
 

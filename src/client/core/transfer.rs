@@ -56,6 +56,8 @@ pub(super) struct PiecewiseTransfer {
     /// Whether the last piece waits until all others have arrived. A replica frees a read's reply when its end is fetched,
     /// so an earlier piece that is retried finds it gone. Waiting costs a round trip, so it begins after the first loss.
     pub(super) holds_back_last_piece: bool,
+    /// The only reply that a repeated read may have. Later reads of its pipeline are answered, so a newer one is out of order.
+    pub(super) required_reply: Option<Handle>,
     /// When the step in flight began.
     pub(super) step_began_at: Time,
     /// How long the previous step took. The step before the pieces is short, so it tells a far link from a slow one.

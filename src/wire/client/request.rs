@@ -22,6 +22,9 @@ pub const FLAG_ORDERED: u8 = 4;
 /// Operation flag: the operation may overtake earlier ones that wait for a lock.
 pub const FLAG_MAY_PASS_LOCK_WAITERS: u8 = 8;
 
+/// Operation flag: a `Get` accepts a value of any length, or a handle for it (`schema/values.md`).
+pub const FLAG_LONG_VALUE: u8 = 16;
+
 /// A client's frame after its handshake.
 #[derive(Clone, Copy, Debug)]
 pub enum Request<'a> {
@@ -197,7 +200,7 @@ pub struct Operation<'a> {
     pub sequence: Sequence,
     /// The command's type.
     pub kind: OperationKind,
-    /// Any of `FLAG_EXPECT_ABSENT`, `FLAG_BY_SLOT`, `FLAG_ORDERED` and `FLAG_MAY_PASS_LOCK_WAITERS`.
+    /// Any of the `FLAG_*` constants.
     pub flags: u8,
     /// The key, `1..=KEY_MAX` bytes; with `FLAG_BY_SLOT` the slot instead.
     pub key: &'a [u8],

@@ -4,6 +4,7 @@
 //! [`NotExecutedProof`], which only this file can create.
 
 use sunstar_base::GroupId;
+use sunstar_base::stage::{CROWDED, Handle};
 use sunstar_txn::FOREIGN_KEY_ANSWER;
 use sunstar_wire::client::{Answer, Status};
 
@@ -51,9 +52,12 @@ impl<'a> AnswerClassifier<'a> {
         if self.previous_read_pending && caller.follows_previous || is_behind_lock {
             return AnswerVerdict::Resubmit(NotExecutedProof { redirect_to: None });
         }
-        self.previous_read_pending = (row.status == Status::WrongSlot
-            || caller.is_call && value == FOREIGN_KEY_ANSWER)
-            && self.batch.session_sequence.is_none();
+        let is_repeated = match row.status {
+            Status::WrongSlot => true,
+            Status::ValueTooLarge => !caller.is_call && Handle::read(value).is_none(),
+            _ => caller.is_call && (value == FOREIGN_KEY_ANSWER || value == CROWDED),
+        };
+        self.previous_read_pending = is_repeated && self.batch.session_sequence.is_none();
         if self.previous_read_pending && row.status == Status::WrongSlot && !value.is_empty() {
             self.locked_order_stream = Some(caller.order_stream);
         }

@@ -8,7 +8,7 @@ use sunstar_wire::client::{Answer, Outcome as Fate, ReplyView, Status};
 use sunstar_wire::retries::Repeat;
 
 use super::classifier::{AnswerClassifier, AnswerVerdict};
-use super::transfer_replies::{drop_long_reply, may_need_download, transfer_step_outcome};
+use super::transfer_replies::{TransferSteps, drop_long_reply, may_need_download};
 use super::{Channel, SessionState, TRIES_PER_MEMBER};
 use crate::api::{Doubt, Evidence, Outcome, Place, Rejection};
 use crate::core::batch::{Batch, BatchState, decode_commands};
@@ -203,15 +203,16 @@ impl Channel {
         if batch.continuation.is_some_and(|it| !it.is_in_order(reply)) {
             let mut commands = Vec::new();
             decode_commands(&batch.frame, &batch.callers, &mut commands);
-            for (command, (_, value)) in commands.iter().zip(reply.answers()) {
-                drop_long_reply(command, value, &mut shared.completions);
+            for (command, answer) in commands.iter().zip(reply.answers()) {
+                drop_long_reply(command, answer, &mut shared.completions);
             }
             fail_batch(batch, Outcome::Rejected(Rejection::Aborted), shared);
             return Ok(());
         }
-        let (mut has_retries, mut has_transfers, mut offset) = (false, false, 0);
+        let (mut has_retries, mut offset) = (false, 0);
+        let next_frame = self.in_flight.get(at).filter(|it| it.continuation.is_some());
         let evidence = batch.command_identities();
-        let (mut commands, mut classifier) = (Vec::new(), AnswerClassifier::new(&batch));
+        let (mut steps, mut classifier) = (TransferSteps::default(), AnswerClassifier::new(&batch));
         let answers = batch.callers.iter().zip(evidence).zip(reply.answers());
         for (at, ((caller, evidence), (row, value))) in answers.enumerate() {
             let verdict = classifier.classify(row, value, caller);
@@ -220,13 +221,12 @@ impl Channel {
             let evidence = Evidence { place, ..evidence };
             let range = offset..offset + value.len();
             offset = range.end;
-            if (is_internal_ticket(caller.ticket) || may_need_download(row, value))
-                && let Some(step) =
-                    transfer_step_outcome(&batch, &mut commands, at, &verdict, row, value, evidence)
-            {
-                shared.completions.internal_outcomes.push(step);
-                has_transfers = true;
-                continue;
+            if is_internal_ticket(caller.ticket) || may_need_download(row, value) {
+                let next = batch.callers.get(at + 1).or_else(|| next_frame?.callers.first());
+                let out = &mut shared.completions;
+                if steps.try_take((&batch, at, next), &verdict, (row, value), evidence, out) {
+                    continue;
+                }
             }
             complete_command(caller.ticket, evidence, &verdict, row.number, value, range, shared);
         }
@@ -236,7 +236,7 @@ impl Channel {
                 // Reroute the staged writes too, so that they still execute after the resubmitted commands.
                 self.reroute_staged_writes(shared);
             }
-        } else if !has_transfers && !classifier.previous_read_pending {
+        } else if !steps.has_unanswered_read && !classifier.previous_read_pending {
             self.admit_continuation(at, reply);
         }
         shared.recycle_batch(batch.frame, batch.callers);
@@ -255,9 +255,7 @@ impl Channel {
             let (row, value) = rows.nth(command.len() - 1).expect("one for each command");
             let verdict = classifier.classify(row, value, &command.caller);
             let AnswerVerdict::Resubmit(no_effect) = verdict else { continue };
-            if row.status == Status::Ok {
-                drop_long_reply(&command, value, &mut shared.completions);
-            }
+            drop_long_reply(&command, (row, value), &mut shared.completions);
             if command.caller.role == CommandRole::Speculative {
                 shared.completions.reject(command.caller.ticket, Rejection::Aborted);
                 continue;

@@ -8,7 +8,10 @@ use super::classifier::AnswerVerdict;
 use crate::api::{Applied, Effect, Evidence, Outcome, Rejection};
 use crate::core::batch::{Batch, decode_commands};
 use crate::core::completions::{Completions, IGNORED_TICKET, InternalOutcome, is_internal_ticket};
-use crate::core::unrouted::UnroutedCommand;
+use crate::core::unrouted::{Caller, CommandRole, UnroutedCommand};
+
+/// The most bytes that are fetched for one frame's speculative reads. A gateway would drop any more.
+const SPECULATIVE_FETCH_BYTES_MAX: u64 = 30 << 20;
 
 /// Returns whether an answer may mean that the reply is too large for a frame. Callers also check the command kind.
 #[inline]
@@ -16,48 +19,81 @@ pub(super) fn may_need_download(row: Answer, value: &[u8]) -> bool {
     row.status == Status::ValueTooLarge || value == CROWDED || Handle::read(value).is_some()
 }
 
-/// Returns the outcome of command number `at` in `batch`, if its answer concerns a large command or reply that is sent
-/// in pieces. `commands` caches the batch's decoded commands.
-#[cold]
-pub(super) fn transfer_step_outcome(
-    batch: &Batch,
-    commands: &mut Vec<UnroutedCommand>,
-    at: usize,
-    verdict: &AnswerVerdict,
-    row: Answer,
-    value: &[u8],
-    evidence: Evidence,
-) -> Option<InternalOutcome> {
-    let ticket = batch.callers[at].ticket;
-    let place = evidence.place;
-    let number = row.number;
-    let applied = |effect| Outcome::Applied(Applied { effect, number, value: &[], place });
-    let outcome = match *verdict {
-        AnswerVerdict::Applied(effect) => applied(effect),
-        AnswerVerdict::Blocked if is_internal_ticket(ticket) => applied(Effect::Done),
-        AnswerVerdict::Rejected(rejection) if !batch.atomic => Outcome::Rejected(rejection),
-        _ => return None,
-    };
-    let mut step = InternalOutcome::new(ticket, outcome, evidence);
-    step.value = value.to_vec();
-    if is_internal_ticket(ticket) {
-        return Some(step);
+/// Turns the answers of one frame into steps of transfers.
+#[derive(Default)]
+pub(super) struct TransferSteps {
+    /// The frame's commands, once one of them was needed.
+    commands: Vec<UnroutedCommand>,
+    /// The total length of the long replies to speculative reads.
+    speculative_bytes: u64,
+    /// Whether a read's result will not come from this answer, so that the frame's continuation may not follow.
+    pub(super) has_unanswered_read: bool,
+}
+
+impl TransferSteps {
+    /// Takes the answer to command number `at`, if it concerns a command or reply that is sent in pieces. `next` is the
+    /// caller of the command that was sent behind it.
+    #[cold]
+    pub(super) fn try_take(
+        &mut self,
+        (batch, at, next): (&Batch, usize, Option<&Caller>),
+        verdict: &AnswerVerdict,
+        (row, value): (Answer, &[u8]),
+        evidence: Evidence,
+        out: &mut Completions,
+    ) -> bool {
+        let (caller, number, place) = (batch.callers[at], row.number, evidence.place);
+        let applied = |effect| Outcome::Applied(Applied { effect, number, value: &[], place });
+        let outcome = match *verdict {
+            AnswerVerdict::Applied(effect) => applied(effect),
+            AnswerVerdict::Blocked if is_internal_ticket(caller.ticket) => applied(Effect::Done),
+            AnswerVerdict::Rejected(rejection) if !batch.atomic => Outcome::Rejected(rejection),
+            _ => return false,
+        };
+        let mut step = InternalOutcome::new(caller.ticket, outcome, evidence);
+        let handle = Handle::read(value);
+        if !is_internal_ticket(caller.ticket) {
+            if self.commands.is_empty() {
+                decode_commands(&batch.frame, &batch.callers, &mut self.commands);
+            }
+            let Some(command) = self.commands.get(at).filter(|it| has_long_reply(it, row)) else {
+                return false;
+            };
+            if caller.role == CommandRole::Speculative {
+                self.speculative_bytes += handle.map_or(0, |it| it.length);
+                if self.speculative_bytes > SPECULATIVE_FETCH_BYTES_MAX {
+                    drop_long_reply(command, (row, value), out);
+                    out.reject(caller.ticket, Rejection::Aborted);
+                    self.has_unanswered_read = true;
+                    return true;
+                }
+            }
+            step.outcome = applied(Effect::Done);
+            step.long_reply_command = Some(command.clone());
+            step.has_followers = next.is_some_and(|it| it.order_stream == caller.order_stream);
+        }
+        self.has_unanswered_read |= handle.is_none();
+        out.internal_outcomes.push(InternalOutcome { value: value.to_vec(), ..step });
+        true
     }
-    if commands.is_empty() {
-        decode_commands(&batch.frame, &batch.callers, commands);
-    }
-    let command = commands.get(at)?;
-    let is_long = match command.kind() {
+}
+
+/// Whether the value of `row`, if it looks like a handle, is one. A `Get` may return any bytes.
+fn has_long_reply(command: &UnroutedCommand, row: Answer) -> bool {
+    match command.kind() {
         OperationKind::Get => row.status == Status::ValueTooLarge,
         OperationKind::Call => row.status == Status::Ok,
         _ => false,
-    };
-    is_long.then(|| InternalOutcome { long_reply_command: Some(command.clone()), ..step })
+    }
 }
 
 /// Has the group free the long reply, if any, of a read whose answer is dropped. It would crowd out others until it expires.
-pub(super) fn drop_long_reply(command: &UnroutedCommand, value: &[u8], out: &mut Completions) {
-    if command.kind() == OperationKind::Call && Handle::read(value).is_some() {
+pub(super) fn drop_long_reply(
+    command: &UnroutedCommand,
+    (row, value): (Answer, &[u8]),
+    out: &mut Completions,
+) {
+    if has_long_reply(command, row) && Handle::read(value).is_some() {
         let aborted = Outcome::Rejected(Rejection::Aborted);
         out.internal_outcomes.push(InternalOutcome {
             value: value.to_vec(),

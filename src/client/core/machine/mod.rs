@@ -18,7 +18,9 @@ use sunstar_base::collections::VecMap;
 use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_base::sources::Name;
 use sunstar_base::{ClusterId, ConnectionId, GroupId, Micros, PeerCore, Slot, Time};
-use sunstar_wire::client::{OperationKind, Outcome as Fate, ReplyView, parse_reply};
+use sunstar_wire::client::{
+    FLAG_LONG_VALUE, OperationKind, Outcome as Fate, ReplyView, parse_reply,
+};
 use sunstar_wire::frame::{Frame, FrameKind, FrameScan, PROTOCOL_VERSION, scan_frame};
 use sunstar_wire::handshake::{ClientHelloReply, is_permanent_refusal};
 use sunstar_wire::map::parse_map_reply;
@@ -133,7 +135,7 @@ impl Core {
 
     /// [`submit`](Self::submit) for a command whose value may continue with a `Tail`. `slot`, if given, is the
     /// command's, and saves hashing its key. A [long](Self::is_long) command is unordered, regardless of the options.
-    /// The sources of a call's scripts are sent only if its group lacks them.
+    /// The sources of a call's scripts are sent only if its group lacks them. The client must not be a restricted user.
     ///
     /// # Errors
     /// As `submit`.
@@ -146,8 +148,11 @@ impl Core {
         slot: Option<Slot>,
     ) -> Result<(), CommandError> {
         let (mut delta, string_max) = ([0; 8], self.transfers.string_bytes_max);
-        let fields = WireFields { tail, ..command.to_wire(&mut delta) }
+        let mut fields = WireFields { tail, ..command.to_wire(&mut delta) }
             .with_string_length_limit(string_max.as_ref());
+        if fields.kind == OperationKind::Get {
+            fields.flags = FLAG_LONG_VALUE;
+        }
         fields.check_limits()?;
         self.shared.advance_clock(now);
         if self.closing {

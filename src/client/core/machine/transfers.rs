@@ -212,6 +212,7 @@ impl Core {
             step_began_at: Time(deadline.0.saturating_sub(self.shared.options.operation_timeout.0)),
             round_trip: Micros(0),
             holds_back_last_piece: false,
+            required_reply: None,
             deadline: self.shared.now + self.shared.options.operation_timeout,
             held_back_writes: Vec::new(),
         };
@@ -273,15 +274,16 @@ impl Core {
         let (id, mut transfer) = if let Some(command) = step.long_reply_command.take() {
             let (call, kind) = LongCall::new(&command.fields(), self.transfers.piece_threshold);
             let caller = Caller { ticket: step.ticket, ..command.caller };
-            let (id, transfer) = self.new_transfer(caller, call, kind);
-            if step.ticket == IGNORED_TICKET
-                && let Some(handle) = Handle::read(&step.value)
-            {
+            let (id, mut transfer) = self.new_transfer(caller, call, kind);
+            let handle = Handle::read(&step.value);
+            if let Some(handle) = handle.filter(|_| step.ticket == IGNORED_TICKET) {
                 return self.free_reply_on_server(&transfer, handle);
             }
-            if transfer.kind == CommandKind::Get {
+            if step.value.is_empty() {
+                // The group has refused a `Get`, which now goes as a call.
                 return self.send_first_step(id, transfer);
             }
+            transfer.required_reply = handle.filter(|it| step.has_followers && it.length > 0);
             (id, transfer)
         } else {
             let Some(transfer) = self.transfers.active.remove(&step.ticket) else { return };
@@ -375,7 +377,14 @@ impl Core {
         if bytes == CROWDED {
             return self.retry_read(transfer, Rejection::Overloaded);
         }
-        let Some(handle) = Handle::read(&bytes).filter(|it| it.length > 0) else {
+        let handle = Handle::read(&bytes).filter(|it| it.length > 0);
+        if transfer.required_reply.is_some_and(|it| Some(it) != handle) {
+            if let Some(handle) = handle {
+                self.free_reply_on_server(transfer, handle);
+            }
+            return Some(TransferOutcome::rejected(Rejection::TimedOut));
+        }
+        let Some(handle) = handle else {
             let reply = CallReply { bytes, integer_result, evidence, is_piecewise: false };
             return Some(TransferOutcome::Replied(reply));
         };

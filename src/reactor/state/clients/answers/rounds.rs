@@ -1,13 +1,15 @@
 //! Answers a batch of read requests from the state machine.
 //!
-//! Plain key lookups run at once. A request with Redis commands runs as a task, which can be suspended.
+//! Plain key lookups run at once. A request with Redis commands or long values runs as a task, which can be suspended.
 
-use sunstar_base::stage::{CROWDED, Handle, owner_of};
+use sunstar_base::call::call_of;
+use sunstar_base::resp::{Reader, Token};
+use sunstar_base::stage::{CROWDED, Handle, Owner, owner_of};
 use sunstar_base::{AlignedBuf, Index, Slot, WallTime, sources};
 use sunstar_kv::{self as kv, Machine, SuspendedTask, TimeSliceResult};
 use sunstar_wire::client::{
-    Answer, Operation, OperationKind, Outcome, ReadBatch, ReplyBuilder, Request, Status,
-    parse_request,
+    Answer, FLAG_LONG_VALUE, Operation, OperationKind, Outcome, ReadBatch, ReplyBuilder, Request,
+    Status, parse_request,
 };
 use sunstar_wire::frame::{self, Frame};
 
@@ -25,6 +27,9 @@ pub(crate) struct SuspendedRead(SuspendedTask<(ReplyBuilder, ReadResult)>);
 /// The result of executing a batch of reads: see [`Machine::read_at_time`]. The answers themselves are in a reply
 /// builder. There, the slot number in each `WrongSlot` has yet to be replaced by the group to redirect to.
 type ReadResult = Result<(), WallTime>;
+
+/// A `Get` with [`FLAG_LONG_VALUE`] has found a long string, and is left without an answer.
+struct NeedsCall;
 
 pub(crate) enum ReadRoundProgress {
     Complete,
@@ -104,9 +109,16 @@ impl CommandExecutor {
         if rest.is_none() {
             self.slot_locality_stats.record_frame(batch.operations(), &mut self.read_hotspots);
         }
+        if rest.is_none() && batch.operations().all(|it| it.kind != OperationKind::Call) {
+            let read = || execute_gets(machine, batch.operations(), &mut self.builder);
+            match machine.read_at_time(now, read) {
+                Ok(Err(NeedsCall)) => self.builder.clear(),
+                result => return TimeSliceResult::Done(result.map(drop)),
+            }
+        }
         let progress = if let Some(SuspendedRead(task)) = rest {
             task.resume(machine)
-        } else if batch.operations().any(|operation| operation.kind == OperationKind::Call) {
+        } else {
             let bytes = AlignedBuf::copy_of(frame.bytes);
             let mut builder = std::mem::take(&mut self.builder);
             machine.set_limits(self.limits);
@@ -117,9 +129,6 @@ impl CommandExecutor {
                     machine.read_at_time(now, || execute_reads(machine, &batch, &mut builder));
                 (builder, read)
             })
-        } else {
-            let read = || execute_gets(machine, batch.operations(), &mut self.builder);
-            return TimeSliceResult::Done(machine.read_at_time(now, read));
         };
         match progress {
             TimeSliceResult::Done((builder, read)) => {
@@ -145,22 +154,47 @@ fn execute_reads(machine: &Machine, batch: &ReadBatch<'_>, builder: &mut ReplyBu
     let (applied, ..) = machine.applied();
     let calls = batch.operations().filter(|it| it.kind == OperationKind::Call);
     let (mut ahead, mut fetched) = (calls.filter_map(|it| Some((it.slot()?, it.value))), 0_usize);
-    let mut long_reply_count = 0;
+    let (mut long_reply_count, mut is_truncated) = (0, false);
     for operation in batch.operations() {
         if fetched == 0 && batch.len() > 1 {
             fetched = machine.prefetch_keys_of_calls(&mut ahead);
         }
         fetched = fetched.saturating_sub(1);
-        if matches!(builder.last_status(), Some(Status::ReplyFull | Status::ValueTooLarge))
-            || long_reply_count == LONG_REPLIES_MAX
-        {
+        if is_truncated || long_reply_count == LONG_REPLIES_MAX {
             builder.push(answer(Status::ReplyFull, 0, applied), None);
-        } else if operation.kind == OperationKind::Call {
-            long_reply_count += usize::from(execute_read_call(machine, &operation, builder));
-        } else {
-            execute_gets(machine, std::iter::once(operation), builder);
+            continue;
         }
+        let is_long = if operation.kind == OperationKind::Call {
+            execute_read_call(machine, &operation, builder)
+        } else {
+            execute_gets(machine, std::iter::once(operation), builder).is_err()
+                && execute_long_get(machine, operation.key, builder)
+        };
+        long_reply_count += usize::from(is_long);
+        is_truncated = match builder.last_status() {
+            Some(Status::ValueTooLarge) => !is_long,
+            status => status == Some(Status::ReplyFull),
+        };
     }
+}
+
+/// Answers a `Get` of a long string by a call, and returns whether the value is too long for a frame.
+#[cold]
+fn execute_long_get(machine: &Machine, key: &[u8], builder: &mut ReplyBuilder) -> bool {
+    let (applied, ..) = machine.applied();
+    let (owner, call) = (Some(Owner::default()), call_of([b"GET", key]));
+    let (_, reply) = machine.execute_read(owner, Slot::of_key(key), &call);
+    machine.take_lookup_counts();
+    let is_long = is_long_reply(&reply);
+    match Reader::new(&reply).token() {
+        Ok(Token::Bulk(value)) => builder.push(answer(Status::Ok, 0, applied), Some(value)),
+        _ => builder.push(answer(Status::ValueTooLarge, 0, applied), is_long.then_some(&reply)),
+    }
+    is_long
+}
+
+fn is_long_reply(reply: &[u8]) -> bool {
+    Handle::read(reply).is_some() || reply == CROWDED
 }
 
 /// Answers a call, and returns whether its reply is too long for a frame.
@@ -181,7 +215,7 @@ fn execute_read_call(
         Some((status, reply)) => {
             let looked_up = machine.take_lookup_counts().to_packed_i64();
             builder.push(answer(convert::status_to_wire(status), looked_up, applied), Some(&reply));
-            return Handle::read(&reply).is_some() || reply == CROWDED;
+            return is_long_reply(&reply);
         }
         None => builder.push(answer(Status::UnknownCommand, 0, applied), None),
     }
@@ -192,11 +226,11 @@ fn execute_gets<'a>(
     machine: &Machine,
     mut operations: impl Iterator<Item = Operation<'a>> + Clone,
     builder: &mut ReplyBuilder,
-) {
+) -> Result<(), NeedsCall> {
     let (applied, ..) = machine.applied();
     // The client reads a value again later if it is oversized, or the reply is full. The reads after it must be retried
     // too, or they would return older data than that second read.
-    let mut is_truncated = false;
+    let (mut is_truncated, mut result) = (false, Ok(()));
     machine.read_keys(operations.clone().map(|operation| operation.key), |value| {
         let operation = operations.next().expect("a value for each of them");
         match value {
@@ -209,12 +243,16 @@ fn execute_gets<'a>(
                 wrong_slot_answer(&operation, applied),
                 Some(&machine.encode_locks_blocking_get(operation.key)),
             ),
+            Err(kv::Status::ValueTooLarge) if operation.flags & FLAG_LONG_VALUE != 0 => {
+                (is_truncated, result) = (true, Err(NeedsCall));
+            }
             Err(status) => {
                 is_truncated = status == kv::Status::ValueTooLarge;
                 builder.push(answer(convert::status_to_wire(status), 0, applied), None);
             }
         }
     });
+    result
 }
 
 fn wrong_slot_answer(operation: &Operation<'_>, applied: Index) -> Answer {
