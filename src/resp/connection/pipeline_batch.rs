@@ -71,7 +71,9 @@ pub(crate) struct PipelineBatch {
     pub(crate) speculation: Option<Box<Speculation>>,
     /// The mean size of the last reads' replies. Its first value leaves no room for speculative reads.
     mean_reply_bytes: usize,
-    /// `None` until a batch is full of reads, and again after some were abandoned.
+    /// The number of reads that this mean stands for.
+    mean_weight: usize,
+    /// `None` until a batch is full of reads.
     read_window: Option<Box<ReadWindow>>,
     /// The current limit on speculative reads. It falls when some are abandoned, so that little work is wasted.
     speculative_reads_max: usize,
@@ -100,6 +102,7 @@ impl Default for PipelineBatch {
             writes_max: FIRST_BATCH_WRITES_MAX,
             speculation: None,
             mean_reply_bytes: REPLY_BYTES_TARGET / FIRST_BATCH_READS_MAX,
+            mean_weight: 0,
             read_window: None,
             speculative_reads_max: SPECULATIVE_READS_MAX,
         }
@@ -390,15 +393,19 @@ impl PipelineBatch {
         self.queue = None;
         self.reply_capacity = self.reply_bytes.min(PREALLOCATED_BYTES_MAX);
         let mut reads = self.used_slots.read_count();
+        let mut earlier_reads = 0;
         if let Some(speculation) = self.speculation.take() {
             let Speculation { count, abandoned_count, .. } = *speculation;
             reads = reads.saturating_sub(abandoned_count).max(self.reads_max);
             let passed = if abandoned_count == 0 {
                 self.speculative_reads_max
             } else {
-                self.read_window = None;
                 count.saturating_sub(abandoned_count)
             };
+            if count > 0 {
+                // A batch may fall between two large values, so earlier batches of its pipeline count too, by half.
+                earlier_reads = self.mean_weight / 2;
+            }
             self.speculative_reads_max = (2 * passed).clamp(FIRST_BATCH_READS_MAX, WIDE_READS_MAX);
         }
         let count =
@@ -407,7 +414,9 @@ impl PipelineBatch {
         let fits = REPLY_BYTES_TARGET / mean.max(1);
         if reads > 0 {
             self.reads_max = (self.reads_max * 2).min(fits).clamp(1, BATCH_READS_MAX);
-            self.mean_reply_bytes = mean.max(1);
+            let bytes = earlier_reads * self.mean_reply_bytes + self.reply_bytes;
+            self.mean_weight = earlier_reads + reads;
+            self.mean_reply_bytes = (bytes / self.mean_weight).max(1);
         }
         if reads == 0 || self.used_slots.command_count(AccessMode::ReadViaLog) > 0 {
             self.writes_max = (self.writes_max * 2).min(fits).clamp(1, IN_FLIGHT_COMMANDS_MAX);

@@ -57,8 +57,6 @@ impl Speculation {
         mean_reply_bytes: usize,
     ) -> Self {
         let room = WINDOW_BYTES_MAX.saturating_sub(core_load.expected_bytes.get());
-        // Long replies come in pieces, which have their own window.
-        let room = if mean_reply_bytes > FRAME_REPLY_BYTES { 0 } else { room };
         Self {
             raw_commands: Vec::new(),
             count: 0,

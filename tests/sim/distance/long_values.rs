@@ -156,6 +156,51 @@ fn a_long_pipeline_of_small_reads_takes_few_round_trips() {
 }
 
 #[test]
+fn long_values_among_small_ones_share_their_rounds() {
+    for (kib, groups, node, max) in
+        [(1_000, 3, LEADER, 16), (1_200, 1, FOLLOWER, 8), (3_000, 1, LEADER, 12)]
+    {
+        let mut bench = distant(ClusterSpec::for_measuring(groups));
+        let (client, value) = (warm_client(&mut bench, node), value_of(kib << 10));
+        let long_gets = ["a", "b", "c"].map(|key| ["GET", key]);
+        for [_, key] in long_gets {
+            bench.call(client, &["SET", key, &value]);
+        }
+        let get_at = |at: usize| match at % 1_000 {
+            999 => &long_gets[at % 3][..],
+            _ => &["GET", "small"],
+        };
+        let gets: Vec<_> = (0..40_000).map(get_at).collect();
+        let (replies, took) = bench.pipeline(client, &gets);
+        for (get, reply) in gets.iter().zip(&replies) {
+            assert_bulk(reply, if get[1] == "small" { "1" } else { &value });
+        }
+        assert_round_trips("a pipeline with 40 long values", took, max);
+    }
+}
+
+/// The reply stays behind in the old group, so the read is repeated after the next one was answered.
+#[test]
+fn a_repeated_long_read_is_not_newer_than_the_read_behind_it() {
+    let mut bench = Testbench::new(1, ClusterSpec::for_measuring(2));
+    let (long, value) = (bench.tag_in(GroupId(1)), value_of(16 * MIB));
+    let (writer, short) = (bench.connect(LEADER), format!("{long}short"));
+    bench.pipeline(writer, &[&["SET", &long, &value], &["SET", &short, "old"]]);
+    for node in [LEADER, FOLLOWER] {
+        bench.set_round_trip(node, NodeId(3), ROUND_TRIP);
+    }
+    let client = warm_client(&mut bench, NodeId(3));
+    bench.call(client, &["GET", &short]);
+    bench.send(client, &[&["STRLEN", &long], &["GETRANGE", &long, "0", "-1"], &["GET", &short]]);
+    assert_eq!(bench.await_reply(client).0, Reply::Integer(16 << 20));
+    bench.pipeline(writer, &[&["SET", &short, "new"], &["SET", &long, "new"]]);
+    bench.begin_move(&long, GroupId(2));
+    let first = bench.await_reply(client).0;
+    assert!(matches!(first, Reply::Error(_)), "{:.200}", format!("{first:?}"));
+    assert_bulk(&bench.await_reply(client).0, "old");
+}
+
+#[test]
 fn large_values_among_many_small_ones_keep_their_places() {
     let (large, long) = (value_of(MIB / 2), value_of(3 * MIB));
     let pairs = [["a", "1"], ["b", "2"], ["c", "3"], ["large", &large], ["long", &long]];

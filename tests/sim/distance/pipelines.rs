@@ -72,6 +72,33 @@ fn reads_of_several_groups_take_half_of_a_long_link() {
 }
 
 #[test]
+fn reads_of_long_values_take_a_quarter_to_half_of_a_long_link() {
+    for (groups, node, bytes, percent_min) in [
+        (1, LEADER, 3 * MIB, 50),
+        (1, FOLLOWER, 1_200 * KIB, 45),
+        (1, FOLLOWER, 8 * MIB, 45),
+        (6, FOLLOWER, 3 * MIB, 25),
+    ] {
+        assert!(link_percent(groups, node, bytes) >= percent_min);
+    }
+}
+
+#[test]
+fn few_long_values_are_fetched_in_vain() {
+    const BYTES_PER_US: u64 = 25;
+    let mut bench = distant(ClusterSpec::for_measuring(1));
+    let client = bench.connect(FOLLOWER);
+    store(&mut bench, client, "small", 1);
+    store(&mut bench, client, "long", 3 * MIB);
+    bench.limit_link(LEADER, BYTES_PER_US);
+    let began = bench.world.now();
+    send_gets(&mut bench, client, [vec!["small"; 200], vec!["long"; 50]].concat().into_iter());
+    let wanted: u64 = (0..250).map(|_| await_value(&mut bench, client).len() as u64).sum();
+    let possible = BYTES_PER_US * bench.world.now().since(began).0;
+    assert!(possible < wanted * 7 / 4, "the time of {possible} bytes for {wanted}");
+}
+
+#[test]
 fn pipelines_that_share_a_slow_link_cause_no_timeout() {
     for bytes_per_us in [3, 20] {
         let mut bench = distant(ClusterSpec::for_measuring(1));
@@ -89,13 +116,13 @@ fn pipelines_that_share_a_slow_link_cause_no_timeout() {
     }
 }
 
-/// A long value is read a second time, after the frames behind its own have run.
+/// A long value is fetched after the frames behind its own have run.
 #[test]
 fn a_later_frame_never_shows_an_older_state() {
     let mut bench = distant(ClusterSpec::for_measuring(1));
     let (reader, writer) = (bench.connect(FOLLOWER), bench.connect(LEADER));
     store(&mut bench, writer, "large", MIB - KIB);
-    store(&mut bench, writer, "long", MIB + KIB);
+    store(&mut bench, writer, "long", 2 * MIB + KIB);
     let script = "for _, key in ipairs(KEYS) do redis.call('SETRANGE', key, 0, ARGV[1]) end";
     // Two reads share a frame. The gaps vary, so that the long value is the last of its frame in some batch.
     let keys: Vec<_> =
