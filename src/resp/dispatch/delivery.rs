@@ -99,13 +99,9 @@ impl Gateway {
                     continue;
                 }
             }
-            // A group never rejects a read for memory, so `MemoryFull` means that this gateway has no room for the reply.
-            if completion.outcome == Outcome::Rejected(Rejection::MemoryFull)
-                && pending.access.mode == AccessMode::Read
-                && !pending.is_blocking()
-            {
+            if let Some(refusal) = refusal_of_long_reply(&pending, &completion.outcome) {
                 current = None;
-                self.dispatch_reply(pending, Err(Refusal::OverMemoryBudget.into()));
+                self.dispatch_reply(pending, Err(refusal.into()));
                 continue;
             }
             self.router.maybe_end_script(&mut pending, &mut completion.outcome);
@@ -323,6 +319,17 @@ impl Gateway {
         }
         Some(Output::Send { connection, bytes })
     }
+}
+
+/// Returns why a read has failed, if that was in fetching its reply. A group never rejects a read for these reasons.
+#[inline]
+fn refusal_of_long_reply(pending: &Pending, outcome: &Outcome<'_>) -> Option<Refusal> {
+    let refusal = match outcome {
+        Outcome::Rejected(Rejection::MemoryFull) => Refusal::OverMemoryBudget,
+        Outcome::Rejected(Rejection::Aborted) if !pending.is_speculative => Refusal::LongReplyLost,
+        _ => return None,
+    };
+    (pending.access.mode == AccessMode::Read).then_some(refusal)
 }
 
 /// Whether a group has executed a read. A key of the wrong type is reported as `UnknownCommand`.

@@ -49,6 +49,8 @@ pub(crate) enum Refusal {
     OverMemoryBudget,
     /// The command turned out to need several groups, but later commands of its pipeline have already started.
     LaterCommandsAlreadyStarted,
+    /// A read's long reply could not be fetched, and a new one would be out of its pipeline's order.
+    LongReplyLost,
     /// The command was queued behind transactions on the same keys, and those timed out waiting for a group.
     QueueTimeout,
     /// Another transaction has kept one of the keys locked for too long.
@@ -226,6 +228,10 @@ impl Refusal {
                 "TRYAGAIN it needs keys of other slots unexpectedly, and later commands of its pipeline have begun. \
                  Nothing was executed"
             }
+            Self::LongReplyLost => {
+                "TRYAGAIN its long reply was lost when a leader or slot moved, and later reads of its pipeline have seen \
+                 older data"
+            }
             Self::QueueTimeout => {
                 "TRYAGAIN earlier transactions on its keys take too long. Nothing was executed"
             }
@@ -270,7 +276,7 @@ mod tests {
         let refusals = [OverMemoryBudget, LaterCommandsAlreadyStarted, QueueTimeout, LockTimeout]
             .into_iter()
             .chain([TooManyTxnRetries, BatchFailed, TimerOnly, NoScript, NoScriptRegistry])
-            .chain([NoTxnSupport, TooLargeToCommit]);
+            .chain([NoTxnSupport, TooLargeToCommit, LongReplyLost]);
         let partial =
             Failure::partly_executed(PartialExecution::SomeKeys, Failure::Rejected(TimedOut));
         let others = [UNANSWERED_WRITE_FAILURE, BAD_REPLY, partial, Failure::SlotInOtherGroup];

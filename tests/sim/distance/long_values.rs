@@ -179,25 +179,49 @@ fn long_values_among_small_ones_share_their_rounds() {
     }
 }
 
-/// The reply stays behind in the old group, so the read is repeated after the next one was answered.
+/// The reply stays behind in the old group, so the read is repeated after the next one was answered. If large values
+/// fill a frame before them, both reads have been sent a second time.
 #[test]
 fn a_repeated_long_read_is_not_newer_than_the_read_behind_it() {
-    let mut bench = Testbench::new(1, ClusterSpec::for_measuring(2));
-    let (long, value) = (bench.tag_in(GroupId(1)), value_of(16 * MIB));
-    let (writer, short) = (bench.connect(LEADER), format!("{long}short"));
-    bench.pipeline(writer, &[&["SET", &long, &value], &["SET", &short, "old"]]);
-    for node in [LEADER, FOLLOWER] {
-        bench.set_round_trip(node, NodeId(3), ROUND_TRIP);
+    for large_count in [0, 4] {
+        let mut bench = Testbench::new(1, ClusterSpec::for_measuring(2));
+        let (long, writer) = (bench.tag_in(GroupId(1)), bench.connect(LEADER));
+        let [short, large] = ["short", "large"].map(|name| format!("{long}{name}"));
+        for (key, kib) in [(&long, 16 << 10), (&large, 1_000), (&short, 1)] {
+            bench.call(writer, &["SET", key, &value_of(kib << 10)]);
+        }
+        for node in [LEADER, FOLLOWER] {
+            bench.set_round_trip(node, NodeId(3), ROUND_TRIP);
+        }
+        let client = warm_client(&mut bench, NodeId(3));
+        let keys = [vec![&large; large_count], vec![&short, &long, &short]].concat();
+        let gets: Vec<_> = keys.into_iter().map(|key| ["GET", key]).collect();
+        bench.send(client, &gets.iter().map(|get| &get[..]).collect::<Vec<_>>());
+        for _ in 0..=large_count {
+            bench.await_reply(client);
+        }
+        bench.pipeline(writer, &[&["SET", &short, "new"], &["SET", &long, "new"]]);
+        bench.begin_move(&long, GroupId(2));
+        let reply = format!("{:.200}", format!("{:?}", bench.await_reply(client).0));
+        assert!(reply.contains("TRYAGAIN its long reply was lost"), "{large_count}: {reply}");
+        assert_bulk(&bench.await_reply(client).0, &value_of(1 << 10));
     }
-    let client = warm_client(&mut bench, NodeId(3));
-    bench.call(client, &["GET", &short]);
-    bench.send(client, &[&["STRLEN", &long], &["GETRANGE", &long, "0", "-1"], &["GET", &short]]);
-    assert_eq!(bench.await_reply(client).0, Reply::Integer(16 << 20));
-    bench.pipeline(writer, &[&["SET", &short, "new"], &["SET", &long, "new"]]);
-    bench.begin_move(&long, GroupId(2));
-    let first = bench.await_reply(client).0;
-    assert!(matches!(first, Reply::Error(_)), "{:.200}", format!("{first:?}"));
-    assert_bulk(&bench.await_reply(client).0, "old");
+}
+
+#[test]
+fn the_first_of_many_long_values_does_not_wait_for_the_others() {
+    let (mut bench, value) = (distant(ClusterSpec::for_measuring(1)), value_of(3 * MIB));
+    let client = warm_client(&mut bench, FOLLOWER);
+    bench.call(client, &["SET", "long", &value]);
+    // Small replies raise the number of reads in a batch.
+    for count in [16, 32, 64] {
+        bench.pipeline(client, &vec![&["GET", "small"][..]; count]);
+    }
+    let began = bench.world.now();
+    bench.send(client, &[&["GET", "long"][..]; 128]);
+    let (reply, at) = bench.await_reply(client);
+    assert_bulk(&reply, &value);
+    assert_round_trips("the first reply", at.since(began), 10);
 }
 
 #[test]

@@ -76,7 +76,7 @@ fn reads_of_long_values_take_a_quarter_to_half_of_a_long_link() {
     for (groups, node, bytes, percent_min) in [
         (1, LEADER, 3 * MIB, 50),
         (1, FOLLOWER, 1_200 * KIB, 45),
-        (1, FOLLOWER, 8 * MIB, 45),
+        (1, FOLLOWER, 8 * MIB, 25),
         (6, FOLLOWER, 3 * MIB, 25),
     ] {
         assert!(link_percent(groups, node, bytes) >= percent_min);
@@ -92,7 +92,9 @@ fn few_long_values_are_fetched_in_vain() {
     store(&mut bench, client, "long", 3 * MIB);
     bench.limit_link(LEADER, BYTES_PER_US);
     let began = bench.world.now();
-    send_gets(&mut bench, client, [vec!["small"; 200], vec!["long"; 50]].concat().into_iter());
+    let keys = [vec!["small"; 200], vec!["long"; 50]].concat();
+    let reads: Vec<_> = keys.into_iter().map(|key| ["GETRANGE", key, "0", "-1"]).collect();
+    bench.send(client, &reads.iter().map(|read| &read[..]).collect::<Vec<_>>());
     let wanted: u64 = (0..250).map(|_| await_value(&mut bench, client).len() as u64).sum();
     let possible = BYTES_PER_US * bench.world.now().since(began).0;
     assert!(possible < wanted * 7 / 4, "the time of {possible} bytes for {wanted}");

@@ -70,7 +70,8 @@ impl TransferSteps {
             }
             step.outcome = applied(Effect::Done);
             step.long_reply_command = Some(command.clone());
-            step.has_followers = next.is_some_and(|it| it.order_stream == caller.order_stream);
+            step.has_followers = next
+                .is_some_and(|it| it.follows_previous || it.order_stream == caller.order_stream);
         }
         self.has_unanswered_read |= handle.is_none();
         out.internal_outcomes.push(InternalOutcome { value: value.to_vec(), ..step });

@@ -382,7 +382,7 @@ impl Core {
             if let Some(handle) = handle {
                 self.free_reply_on_server(transfer, handle);
             }
-            return Some(TransferOutcome::rejected(Rejection::TimedOut));
+            return Some(TransferOutcome::rejected(Rejection::Aborted));
         }
         let Some(handle) = handle else {
             let reply = CallReply { bytes, integer_result, evidence, is_piecewise: false };

@@ -21,6 +21,10 @@ use crate::state::clients::replies::Replies;
 /// The most long replies to one frame. Each takes little room in the frame's reply, but much work and memory here.
 const LONG_REPLIES_MAX: usize = 128;
 
+/// A frame stops at a long string if its `Get`s already have so many bytes left to fetch. The gateway sends the rest of a
+/// pipeline when it has those, so it does not hold a whole batch of long values at once.
+const LONG_GET_BYTES_MAX: u64 = 8 << 20;
+
 /// A suspended frame of reads.
 pub(crate) struct SuspendedRead(SuspendedTask<(ReplyBuilder, ReadResult)>);
 
@@ -154,7 +158,7 @@ fn execute_reads(machine: &Machine, batch: &ReadBatch<'_>, builder: &mut ReplyBu
     let (applied, ..) = machine.applied();
     let calls = batch.operations().filter(|it| it.kind == OperationKind::Call);
     let (mut ahead, mut fetched) = (calls.filter_map(|it| Some((it.slot()?, it.value))), 0_usize);
-    let (mut long_reply_count, mut is_truncated) = (0, false);
+    let (mut long_reply_count, mut long_get_bytes, mut is_truncated) = (0, 0, false);
     for operation in batch.operations() {
         if fetched == 0 && batch.len() > 1 {
             fetched = machine.prefetch_keys_of_calls(&mut ahead);
@@ -166,9 +170,15 @@ fn execute_reads(machine: &Machine, batch: &ReadBatch<'_>, builder: &mut ReplyBu
         }
         let is_long = if operation.kind == OperationKind::Call {
             execute_read_call(machine, &operation, builder)
+        } else if execute_gets(machine, std::iter::once(operation), builder).is_ok() {
+            false
+        } else if long_get_bytes < LONG_GET_BYTES_MAX {
+            let reply = execute_long_get(machine, operation.key, builder);
+            long_get_bytes += Handle::read(&reply).map_or(0, |it| it.length);
+            is_long_reply(&reply)
         } else {
-            execute_gets(machine, std::iter::once(operation), builder).is_err()
-                && execute_long_get(machine, operation.key, builder)
+            builder.push(answer(Status::ReplyFull, 0, applied), None);
+            false
         };
         long_reply_count += usize::from(is_long);
         is_truncated = match builder.last_status() {
@@ -178,9 +188,9 @@ fn execute_reads(machine: &Machine, batch: &ReadBatch<'_>, builder: &mut ReplyBu
     }
 }
 
-/// Answers a `Get` of a long string by a call, and returns whether the value is too long for a frame.
+/// Answers a `Get` of a long string by a call, and returns that call's reply.
 #[cold]
-fn execute_long_get(machine: &Machine, key: &[u8], builder: &mut ReplyBuilder) -> bool {
+fn execute_long_get(machine: &Machine, key: &[u8], builder: &mut ReplyBuilder) -> Vec<u8> {
     let (applied, ..) = machine.applied();
     let (owner, call) = (Some(Owner::default()), call_of([b"GET", key]));
     let (_, reply) = machine.execute_read(owner, Slot::of_key(key), &call);
@@ -190,7 +200,7 @@ fn execute_long_get(machine: &Machine, key: &[u8], builder: &mut ReplyBuilder) -
         Ok(Token::Bulk(value)) => builder.push(answer(Status::Ok, 0, applied), Some(value)),
         _ => builder.push(answer(Status::ValueTooLarge, 0, applied), is_long.then_some(&reply)),
     }
-    is_long
+    reply
 }
 
 fn is_long_reply(reply: &[u8]) -> bool {
