@@ -9,6 +9,7 @@ use std::thread::{self, JoinHandle};
 use sunstar_base::limits::HANDSHAKE_BODY_MAX;
 use sunstar_base::{AlignedBuf, ClusterId, GroupId, Incarnation, NodeId};
 use sunstar_placement::ShardMap;
+use sunstar_testbed::free_address;
 use sunstar_wal::SEGMENT_BYTES_MIN;
 use sunstar_wire::client::encode_open_session;
 use sunstar_wire::frame::{
@@ -70,12 +71,6 @@ impl TestNode {
     fn connect_to_peer_port(&self) -> Connection {
         Connection::connect(self.config.peer_addr)
     }
-}
-
-/// A port that was free a moment ago.
-fn free_address() -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    listener.local_addr().expect("bound")
 }
 
 fn test_config(data_dir: PathBuf) -> NodeConfig {

@@ -48,9 +48,14 @@ mod tests {
 
     #[test]
     fn port_search_skips_ports_in_use() {
-        let first = find_free_range(3, &[]).expect("some are free");
-        let _taken = TcpListener::bind((Ipv4Addr::LOCALHOST, first + 1)).expect("was free");
+        // Another test may take a free port first.
+        let (taken, _listener) = loop {
+            let port = find_free_range(3, &[]).expect("some are free") + 1;
+            if let Ok(listener) = TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
+                break (port, listener);
+            }
+        };
         let other = find_free_range(3, &[]).expect("others are free");
-        assert!(other + 2 < first + 1 || other > first + 1, "{other} overlaps {}", first + 1);
+        assert!(!(other..other + 3).contains(&taken), "{other} overlaps {taken}");
     }
 }
