@@ -29,6 +29,11 @@ pub trait BlockSelector {
     /// Returns whether `block` should move.
     fn should_move(&mut self, block: HeapBlock<'_>) -> bool;
 
+    /// Returns the size below which no block is selected. A walk leaves out what is too small to hold such a block.
+    fn block_bytes_min(&self) -> u64 {
+        0
+    }
+
     /// Reports the new place of the block that was last asked about, if it could move.
     fn on_moved(&mut self, _block: HeapBlock<'_>) {}
 }
@@ -94,6 +99,10 @@ impl<'a> Relocation<'a> {
     /// Lets the step go on for about `visits` more blocks.
     pub const fn extend(&mut self, visits: usize) {
         self.visits_left += visits;
+    }
+
+    pub(crate) fn block_bytes_min(&self) -> u64 {
+        self.selector.block_bytes_min()
     }
 
     pub(crate) const fn is_spent(&self) -> bool {

@@ -5,7 +5,7 @@
 //!
 //! The allocator reports the waste among small blocks. That among large ones (`system/heap_pages.rs`) shows only as
 //! resident memory that nothing explains, which has other causes too. So for that a pass merely *searches*: it looks at
-//! large blocks alone, and with the least effort until it finds one to move.
+//! the slots that can hold a large block, and with the least effort until it finds one to move.
 //!
 //! Some waste cannot be removed, because blocks other than keys and values hold its pages. After a pass that has moved
 //! little, the remaining waste is therefore *accepted*, and only growth beyond it starts another.

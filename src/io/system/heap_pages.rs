@@ -69,6 +69,10 @@ impl BlockSelector for SparsePages {
             && unsafe { mi_unsafe_heap_page_is_under_utilized(null_mut(), address, percent) }
     }
 
+    fn block_bytes_min(&self) -> u64 {
+        if self.includes_small_blocks { 0 } else { SMALL_BLOCK_BYTES_MAX as u64 + 1 }
+    }
+
     fn on_moved(&mut self, block: HeapBlock<'_>) {
         if block.bytes() <= SMALL_BLOCK_BYTES_MAX {
             self.moved_small_bytes += block.bytes() as u64;

@@ -53,6 +53,11 @@ impl SlotPage {
         self.tables.into_iter().flatten()
     }
 
+    /// Returns the memory of the largest table, which bounds the size of its allocations.
+    pub(super) fn largest_table_bytes(&self) -> u64 {
+        self.tables.iter().flatten().map(|it| it.totals().memory_bytes.bytes).max().unwrap_or(0)
+    }
+
     pub(crate) fn key_count(&self) -> usize {
         self.tables.iter().flatten().map(Table::len).sum()
     }

@@ -1,5 +1,7 @@
 //! The walk over all slots that [relocates](crate::relocation) their blocks.
 
+use std::rc::Rc;
+
 use super::page::{PAGE_SLOTS, SlotPage};
 use super::tables::SlotTables;
 use crate::relocation::{Relocation, RelocationCursor};
@@ -7,13 +9,19 @@ use crate::relocation::{Relocation, RelocationCursor};
 impl SlotTables {
     /// Relocates blocks from `cursor` on until `step` is spent. Returns whether the walk has reached its end.
     pub fn relocate(&mut self, cursor: &mut RelocationCursor, step: &mut Relocation<'_>) -> bool {
+        let bytes_min = step.block_bytes_min();
         while let Some(page) = self.slot_table_pages.get_mut(cursor.slot / PAGE_SLOTS) {
             if step.is_spent() {
                 return false;
             }
             step.spend(1);
             let mut next_slot = (cursor.slot + 1).next_multiple_of(PAGE_SLOTS);
-            if let Some(page) = page.as_mut().and_then(|it| step.visit_rc(it, || SlotPage::EMPTY)) {
+            let is_too_small = |it: &Rc<SlotPage>| it.largest_table_bytes() < bytes_min;
+            if cursor.slot.is_multiple_of(PAGE_SLOTS) && page.as_ref().is_some_and(is_too_small) {
+                step.spend(PAGE_SLOTS);
+            } else if let Some(page) =
+                page.as_mut().and_then(|it| step.visit_rc(it, || SlotPage::EMPTY))
+            {
                 let mut rest = page.tables[cursor.slot % PAGE_SLOTS..].iter_mut();
                 if let Some(Some(table)) = rest.next()
                     && !table.relocate(cursor, step)
@@ -45,6 +53,21 @@ mod tests {
     impl BlockSelector for AllBlocks {
         fn should_move(&mut self, _: HeapBlock<'_>) -> bool {
             true
+        }
+    }
+
+    /// Selects the blocks above 80 KiB, and counts them.
+    struct LargeBlocks(u32);
+
+    impl BlockSelector for LargeBlocks {
+        fn should_move(&mut self, block: HeapBlock<'_>) -> bool {
+            let is_large = block.bytes() as u64 >= self.block_bytes_min();
+            self.0 += u32::from(is_large);
+            is_large
+        }
+
+        fn block_bytes_min(&self) -> u64 {
+            (80 << 10) + 1
         }
     }
 
@@ -118,15 +141,28 @@ mod tests {
     }
 
     #[test]
+    fn a_search_for_large_blocks_leaves_out_small_tables_even_if_they_are_shared() {
+        let mut tables = SlotTables::new_scratch();
+        let put = |tables: &mut SlotTables, key: &[u8], value: &[u8]| {
+            tables.raw_cursor(Slot::of_key(key), Name::of_user_key(key)).put(value);
+        };
+        (0..5_000).for_each(|number| put(&mut tables, format!("{number}").as_bytes(), &[7; 100]));
+        let search = |tables: &mut SlotTables| {
+            let mut large = LargeBlocks(0);
+            let mut step = Relocation::new(&mut large, usize::MAX);
+            assert!(tables.relocate(&mut RelocationCursor::default(), &mut step));
+            (step.moved_blocks, step.kept_blocks, step.has_skipped)
+        };
+        assert_eq!(search(&mut tables), (0, 0, false));
+        let snapshot = tables.scratch_copy();
+        assert_eq!(search(&mut tables), (0, 0, false));
+        drop(snapshot);
+        put(&mut tables, b"large", &vec![7; 81 << 10]);
+        assert_eq!(search(&mut tables).0, 1);
+    }
+
+    #[test]
     fn a_large_index_moves_once_in_a_pass() {
-        struct LargeBlocks(u32);
-        impl BlockSelector for LargeBlocks {
-            fn should_move(&mut self, block: HeapBlock<'_>) -> bool {
-                let is_large = block.bytes() > 80 << 10;
-                self.0 += u32::from(is_large);
-                is_large
-            }
-        }
         let mut tables = SlotTables::new_scratch();
         for key in (0..15_000).map(|number| format!("{{tag}}{number}")) {
             tables.raw_cursor(Slot::of_key(b"tag"), Name::of_user_key(key.as_bytes())).put(b"v");
