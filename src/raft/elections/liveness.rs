@@ -160,14 +160,17 @@ impl Raft {
         }
         let interval = self.config.heartbeat_interval.0;
         let random = self.random.u64(0..(interval / 4).max(1));
-        Micros(interval * self.campaign_rank() + random + self.preferred_leader_head_start(None).0)
+        Micros(interval * self.campaign_rank() + random)
     }
 
-    /// Returns how many possibly live voters campaign before this one. The order differs by group, so that a failed
-    /// node's leaderships spread over the other nodes.
+    /// Returns how many possibly live voters campaign before this one. After the preferred leader, the order differs by
+    /// group, so that a failed node's leaderships spread over the other nodes.
     fn campaign_rank(&self) -> u64 {
         let group = u64::from(self.config.group.0);
-        let order_key = |node: NodeId| (node.0 ^ group).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        let order_key = |node: NodeId| {
+            let is_ordinary = self.config.preferred_leader != Some(node);
+            (is_ordinary, (node.0 ^ group).wrapping_mul(0x9E37_79B9_7F4A_7C15))
+        };
         let own_id = self.config.node;
         let others = self.membership.current().other_voters(own_id);
         let before = |&node: &NodeId| {
@@ -176,8 +179,8 @@ impl Raft {
         others.filter(before).count() as u64
     }
 
-    /// Returns the extra delay that lets the preferred leader campaign first: one election timeout, or zero if that
-    /// node is this one, is down, is not a voter, or is the current `leader`.
+    /// Returns what is added to a random election timeout so that the preferred leader campaigns first: one election
+    /// timeout, or zero if that node is this one, is down, is not a voter, or is the current `leader`.
     pub(crate) fn preferred_leader_head_start(&self, leader: Option<NodeId>) -> Micros {
         let electable = |&node: &NodeId| {
             node != self.config.node

@@ -174,8 +174,8 @@ impl Raft {
         let free = term > self.hard_state.term || self.may_vote_for(from);
         let covered = self.log.is_no_newer_than(last.index, last.term);
         let granted = free && self.may_vote() && covered;
-        if !covered && self.config.lease.is_some() && self.role() == RoleKind::PreCandidate {
-            // Promises end at different times, so the sender may have ignored this replica's request. It is free now, but
+        if !covered && self.role() == RoleKind::PreCandidate {
+            // The sender may have ignored this replica's request, because it gave up its leader later. It is free now, but
             // cannot win this vote. Without a second request, both would wait for an election timeout.
             self.resend_vote_request(from, output);
         }

@@ -39,8 +39,8 @@ pub struct RaftConfig {
     pub election_timeout: Micros,
     /// The time between a leader's heartbeats.
     pub heartbeat_interval: Micros,
-    /// The node that should lead. It campaigns soon after starting. Other nodes wait one extra election timeout,
-    /// unless the preferred node is known to be down or is the leader that timed out.
+    /// The node that should lead. It campaigns soon after starting, and first when a leader is known to be lost. The other
+    /// nodes' election timers run one timeout longer, unless it is known to be down or is the leader that timed out.
     pub preferred_leader: Option<NodeId>,
     /// Whether the host reports liveness with `Input::PeerUp` and `Input::PeerDown`. If so, an idle group sends no
     /// messages, and followers keep a silent leader whose node is up.
