@@ -27,6 +27,10 @@ pub const LONG_VALUE_MAX: usize = 512 << 20;
 /// The maximum bytes of an encoded command since cluster version 4. Above [`CALL_MAX`], it is sent in pieces.
 pub const LONG_CALL_MAX: usize = 1 << 30;
 
+/// The most bytes of replies that a gateway's core asks for at once. They take longer on a link of 1 Gbit/s than a round
+/// trip of 80 ms. Nodes of earlier releases close a connection with 16 MiB of unsent replies.
+pub const READ_WINDOW_BYTES_MAX: usize = 15 << 20;
+
 /// The number of databases, as in Redis' default configuration.
 pub const DATABASES: u8 = 16;
 

@@ -49,6 +49,12 @@ pub fn owner_of(expected: &[u8]) -> Option<Owner> {
     (!expected.is_empty()).then(|| expected.try_into().unwrap_or_default())
 }
 
+/// Returns whether `reply` stands for one that is too long for a frame: it is a [`Handle`], or [`CROWDED`].
+#[inline]
+pub fn is_long_reply(reply: &[u8]) -> bool {
+    reply == CROWDED || Handle::read(reply).is_some()
+}
+
 /// Parses the limit on string length, which a command may carry in its `expected` field instead of [`ANY_OWNER`]. The
 /// limit is a setting of the sending node, so it travels in the command for all replicas to apply the same one.
 #[inline]

@@ -3,15 +3,12 @@
 //! A connection has one batch in flight, so the link is idle for a round trip between two batches. Nearby that hardly
 //! matters, and small batches delay other clients least. If a full batch takes long, a [`Window`] sizes the next ones.
 
+use sunstar_base::limits::READ_WINDOW_BYTES_MAX;
 use sunstar_base::{Micros, Time};
 use sunstar_raft::hosting::Window;
 
 /// The target size in bytes of a pipelined batch's replies, unless its window is wider.
 pub(super) const REPLY_BYTES_TARGET: usize = 1 << 20;
-
-/// The widest window, which a core's connections share. It takes longer on a link of 1 Gbit/s than a round trip of 80 ms.
-/// Nodes of earlier releases close a connection with 16 MiB of unsent replies.
-pub(super) const WINDOW_BYTES_MAX: usize = 15 << 20;
 
 /// Batches that are quicker than this need no window: they already return about 1 Gbit/s.
 const SLOW_BATCH: Micros = Micros::from_millis(10);
@@ -40,7 +37,7 @@ impl ReadWindow {
         self.sent_at = Some(now);
         self.window.take_if(|_| now >= self.ended_at + TIMEOUT_MAX);
         let Some(window) = &self.window else { return REPLY_BYTES_TARGET };
-        usize::try_from(window.bytes()).expect("within `WINDOW_BYTES_MAX`")
+        usize::try_from(window.bytes()).expect("within `READ_WINDOW_BYTES_MAX`")
     }
 
     /// Adapts the window if the batch that has ended was timed.
@@ -54,7 +51,7 @@ impl ReadWindow {
         }
         // A request is repeated after half of the command's timeout.
         let timeout = (TIMEOUT_IN_DELAYS * took.0).min(command_timeout.0 / 4).min(TIMEOUT_MAX.0);
-        let bounds = REPLY_BYTES_TARGET as u64..=WINDOW_BYTES_MAX as u64;
+        let bounds = REPLY_BYTES_TARGET as u64..=READ_WINDOW_BYTES_MAX as u64;
         let window = self.window.get_or_insert_with(|| Window::new(bounds, Micros(timeout)));
         window.acknowledged(now, sent_at, reply_bytes as u64);
     }

@@ -9,10 +9,11 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use sunstar_base::limits::READ_WINDOW_BYTES_MAX;
 use sunstar_wire::client::REPLY_VALUES_MAX;
 
 use super::input::READ_AHEAD_MAX;
-use super::read_window::{REPLY_BYTES_TARGET, WINDOW_BYTES_MAX};
+use super::read_window::REPLY_BYTES_TARGET;
 
 /// The most speculative reads in one batch, unless it is wide. All of a core's connections together have twice a batch's
 /// limit, so other clients wait for at most so many more reads.
@@ -21,7 +22,7 @@ pub(super) const SPECULATIVE_READS_MAX: usize = 4_096;
 /// A wide batch may have one speculative read for every so many bytes of its target.
 const WIDE_BYTES_PER_READ: usize = 1 << 10;
 
-pub(super) const WIDE_READS_MAX: usize = WINDOW_BYTES_MAX / WIDE_BYTES_PER_READ;
+pub(super) const WIDE_READS_MAX: usize = READ_WINDOW_BYTES_MAX / WIDE_BYTES_PER_READ;
 
 /// The expected bytes of replies for each frame of a wide batch. The margin spares reads whose sizes vary.
 const FRAME_REPLY_BYTES: usize = REPLY_VALUES_MAX / 2;
@@ -56,7 +57,7 @@ impl Speculation {
         window_bytes: usize,
         mean_reply_bytes: usize,
     ) -> Self {
-        let room = WINDOW_BYTES_MAX.saturating_sub(core_load.expected_bytes.get());
+        let room = READ_WINDOW_BYTES_MAX.saturating_sub(core_load.expected_bytes.get());
         Self {
             raw_commands: Vec::new(),
             count: 0,

@@ -1,7 +1,8 @@
 //! Detects answers that belong to a piecewise transfer: replies to its steps, and notices that a result does not fit in
 //! the frame.
 
-use sunstar_base::stage::{CROWDED, Handle};
+use sunstar_base::limits::READ_WINDOW_BYTES_MAX;
+use sunstar_base::stage::{Handle, is_long_reply};
 use sunstar_wire::client::{Answer, OperationKind, Status};
 
 use super::classifier::AnswerVerdict;
@@ -10,13 +11,13 @@ use crate::core::batch::{Batch, decode_commands};
 use crate::core::completions::{Completions, IGNORED_TICKET, InternalOutcome, is_internal_ticket};
 use crate::core::unrouted::{Caller, CommandRole, UnroutedCommand};
 
-/// The most bytes that are fetched for one frame's speculative reads. A gateway would drop any more.
-const SPECULATIVE_FETCH_BYTES_MAX: u64 = 30 << 20;
+/// The most bytes that are fetched for one frame's speculative reads. A gateway drops what exceeds twice its window.
+const SPECULATIVE_FETCH_BYTES_MAX: u64 = 2 * READ_WINDOW_BYTES_MAX as u64;
 
 /// Returns whether an answer may mean that the reply is too large for a frame. Callers also check the command kind.
 #[inline]
 pub(super) fn may_need_download(row: Answer, value: &[u8]) -> bool {
-    row.status == Status::ValueTooLarge || value == CROWDED || Handle::read(value).is_some()
+    row.status == Status::ValueTooLarge || is_long_reply(value)
 }
 
 /// Turns the answers of one frame into steps of transfers.

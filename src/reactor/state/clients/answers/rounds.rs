@@ -4,7 +4,7 @@
 
 use sunstar_base::call::call_of;
 use sunstar_base::resp::{Reader, Token};
-use sunstar_base::stage::{CROWDED, Handle, Owner, owner_of};
+use sunstar_base::stage::{Handle, Owner, is_long_reply, owner_of};
 use sunstar_base::{AlignedBuf, Index, Slot, WallTime, sources};
 use sunstar_kv::{self as kv, Machine, SuspendedTask, TimeSliceResult};
 use sunstar_wire::client::{
@@ -201,10 +201,6 @@ fn execute_long_get(machine: &Machine, key: &[u8], builder: &mut ReplyBuilder) -
         _ => builder.push(answer(Status::ValueTooLarge, 0, applied), is_long.then_some(&reply)),
     }
     reply
-}
-
-fn is_long_reply(reply: &[u8]) -> bool {
-    Handle::read(reply).is_some() || reply == CROWDED
 }
 
 /// Answers a call, and returns whether its reply is too long for a frame.
