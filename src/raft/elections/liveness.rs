@@ -17,7 +17,9 @@
 //! - The detector watches nodes, but one group's connection or thread may hang alone. So a follower that suspects
 //!   its leader sends `WhoLeads` and runs its election timer. It suspects the leader when another member requests
 //!   votes, when a forwarded request times out, or when entries stay uncommitted.
-//! - If the detector does not report the leader as up, the ordinary election timeout applies.
+//! - If the detector has no report on the leader, the ordinary election timeout applies.
+//! - A leader's last messages can arrive after the report that it is down. A follower takes them, but still answers
+//!   candidates, and campaigns unless heartbeats go on.
 //!
 //! A late or wrong detector costs time or elections, never safety: it does not cancel a lease's promises (`lease`).
 //!
@@ -86,6 +88,16 @@ impl Raft {
             && follower.leader_run_id.is_some()
             && follower.leader_run_id == self.node_liveness.run_id(leader)
             && self.membership.current().is_voter(leader)
+    }
+
+    pub(crate) fn is_reported_down(&self, node: NodeId) -> bool {
+        self.config.shared_detector && self.node_liveness.is_down(node)
+    }
+
+    /// Returns how long a follower waits for the next message of a leader that is reported down. If the report is wrong,
+    /// a heartbeat comes sooner.
+    pub(crate) fn patience_with_lost_leader(&mut self) -> Micros {
+        Micros(2 * self.config.heartbeat_interval.0 + self.staggered_campaign_delay().0)
     }
 
     /// Whether this follower needs no election timer: its leader is up and believed to lead, and all entries are committed.

@@ -151,7 +151,8 @@ impl Raft {
         match &self.role {
             Role::Follower(follower) => {
                 let is_recent = now < follower.last_contact + self.config.election_timeout;
-                follower.leader.is_some() && (is_recent || self.leader_is_alive())
+                let has_leader = follower.leader.is_some_and(|it| !self.is_reported_down(it));
+                has_leader && (is_recent || self.leader_is_alive())
             }
             Role::PreCandidate(_) | Role::Candidate(_) => false,
             Role::Leader(_) => true,

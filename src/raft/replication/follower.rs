@@ -103,6 +103,9 @@ impl Raft {
             Role::Leader(_) => return false,
             _ => self.become_follower(now, Some(from), output),
         }
+        if run_id.is_none() && self.is_reported_down(from) {
+            self.follower_state().election_at = now + self.patience_with_lost_leader();
+        }
         self.renew_vote_promise(now, from);
         true
     }
