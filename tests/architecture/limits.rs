@@ -86,6 +86,7 @@ const INTERNAL: &[&str] = &[
     "base/limits.rs HANDSHAKE_BODY_MAX",
     "base/limits.rs PEER_FRAME_BODY_MAX",
     "base/limits.rs PING_BODY_MAX",
+    "base/limits.rs READ_WINDOW_BYTES_MAX",
     "kv/calls/failure.rs ERROR_QUOTE_BYTES_MAX",
     "kv/calls/legacy.rs PREDICTED_REPLY_BYTES_MAX",
     "kv/calls/legacy.rs PREDICTED_GET_BYTES_MAX",
