@@ -102,7 +102,7 @@ impl Raft {
         match body {
             Body::PreVote { last_index, last_term } => {
                 let last = EntryId { index: last_index, term: last_term };
-                self.handle_pre_vote(from, term, last, output);
+                self.handle_pre_vote(now, from, term, last, output);
             }
             Body::PreVoteResponse { granted } => {
                 self.handle_pre_vote_response(now, from, term, granted, output);

@@ -88,6 +88,19 @@ impl Raft {
         Micros(timeout + random + self.preferred_leader_head_start(leader).0)
     }
 
+    /// Returns what is added to a random election timeout so that the preferred leader campaigns first: one election
+    /// timeout, or zero if that node is this one, is down, is not a voter, or is the current `leader`.
+    fn preferred_leader_head_start(&self, leader: Option<NodeId>) -> Micros {
+        let electable = |&node: &NodeId| {
+            node != self.config.node
+                && Some(node) != leader
+                && self.membership.current().is_voter(node)
+                && !self.node_liveness.is_down(node)
+        };
+        let preferred = self.config.preferred_leader.filter(electable);
+        preferred.map_or(Micros(0), |_| self.config.election_timeout)
+    }
+
     /// Whether this replica is a leader that has failed check-quorum and must step down.
     fn has_lost_quorum(&self, now: Time) -> bool {
         matches!(&self.role, Role::Leader(leader) if now >= self.quorum_deadline(leader))

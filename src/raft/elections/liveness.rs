@@ -175,32 +175,20 @@ impl Raft {
         Micros(interval * self.campaign_rank() + random)
     }
 
-    /// Returns how many possibly live voters campaign before this one. After the preferred leader, the order differs by
-    /// group, so that a failed node's leaderships spread over the other nodes.
+    /// Returns how many possibly live voters campaign before this one.
     fn campaign_rank(&self) -> u64 {
+        let others = self.membership.current().other_voters(self.config.node);
+        others.filter(|&node| self.campaigns_after(node)).count() as u64
+    }
+
+    /// Whether `voter` may be up, and campaigns before this replica. After the preferred leader, the order differs by
+    /// group, so that a failed node's leaderships spread over the other nodes.
+    pub(super) fn campaigns_after(&self, voter: NodeId) -> bool {
         let group = u64::from(self.config.group.0);
         let order_key = |node: NodeId| {
             let is_ordinary = self.config.preferred_leader != Some(node);
             (is_ordinary, (node.0 ^ group).wrapping_mul(0x9E37_79B9_7F4A_7C15))
         };
-        let own_id = self.config.node;
-        let others = self.membership.current().other_voters(own_id);
-        let before = |&node: &NodeId| {
-            !self.node_liveness.is_down(node) && order_key(node) < order_key(own_id)
-        };
-        others.filter(before).count() as u64
-    }
-
-    /// Returns what is added to a random election timeout so that the preferred leader campaigns first: one election
-    /// timeout, or zero if that node is this one, is down, is not a voter, or is the current `leader`.
-    pub(crate) fn preferred_leader_head_start(&self, leader: Option<NodeId>) -> Micros {
-        let electable = |&node: &NodeId| {
-            node != self.config.node
-                && Some(node) != leader
-                && self.membership.current().is_voter(node)
-                && !self.node_liveness.is_down(node)
-        };
-        let preferred = self.config.preferred_leader.filter(electable);
-        preferred.map_or(Micros(0), |_| self.config.election_timeout)
+        !self.node_liveness.is_down(voter) && order_key(voter) < order_key(self.config.node)
     }
 }

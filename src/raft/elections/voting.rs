@@ -15,7 +15,7 @@
 //!
 //! Source: Raft, sections 5.2 and 5.4.1.
 
-use sunstar_base::{Bytes, NodeId, Term, Time};
+use sunstar_base::{Bytes, Micros, NodeId, Term, Time};
 
 use crate::state::{
     CandidateState, EntryId, Leader, Progress, Raft, Role, VoteResult, is_restart_counter_vote,
@@ -167,6 +167,7 @@ impl Raft {
 
     pub(crate) fn handle_pre_vote(
         &mut self,
+        now: Time,
         from: NodeId,
         term: Term,
         last: EntryId,
@@ -175,16 +176,31 @@ impl Raft {
         let free = term > self.hard_state.term || self.may_vote_for(from);
         let covered = self.log.is_no_newer_than(last.index, last.term);
         let granted = free && self.may_vote() && covered;
-        if !covered && self.role() == RoleKind::PreCandidate {
-            // The sender may have ignored this replica's request, because it gave up its leader later. It is free now, but
-            // cannot win this vote. Without a second request, both would wait for an election timeout.
-            self.resend_vote_request(from, output);
+        if !covered {
+            self.repeat_pre_vote(now, from, output);
         }
         let mut response = self.build_message(from, MessageBody::PreVoteResponse { granted });
         if granted {
             response.term = term;
         }
         output.messages_after_durable.push(response);
+    }
+
+    /// Asks `voter` again, whose own pre-vote has shown a shorter log. It may have ignored the first request because it gave
+    /// up its leader later, and then both would wait for an election timeout. Those that granted this pre-vote may be
+    /// waiting for `voter` too, so they ask in turn, or they would split the vote.
+    fn repeat_pre_vote(&mut self, now: Time, voter: NodeId, output: &mut Output) {
+        let Role::PreCandidate(candidacy) = &self.role else { return };
+        if candidacy.has_voted(voter) {
+            return;
+        }
+        let rivals = candidacy.votes.iter().filter(|it| it.1 && self.campaigns_after(it.0));
+        let delay = Micros(self.config.heartbeat_interval.0 * rivals.count() as u64);
+        if delay.0 == 0 {
+            self.resend_vote_request(voter, output);
+        } else if let Role::PreCandidate(candidacy) = &mut self.role {
+            candidacy.election_at = candidacy.election_at.min(now + delay);
+        }
     }
 
     pub(crate) fn handle_vote(
