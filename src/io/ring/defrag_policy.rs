@@ -4,8 +4,8 @@
 //! moved, which is near the end of the pass. So the effort follows the waste, to finish before writers add much to it.
 //!
 //! The allocator reports the waste among small blocks. That among large ones (`system/heap_pages.rs`) shows only as
-//! resident memory that nothing explains, which has other causes too. So for that a pass merely *searches*: it looks at
-//! the slots that can hold a large block, and with the least effort until it finds one to move.
+//! resident memory that nothing explains, which has other causes too. So for that a pass merely *searches*: it skips runs
+//! of slots too small to hold a large block, and makes the least effort until it finds one to move.
 //!
 //! Some waste cannot be removed, because blocks other than keys and values hold its pages. After a pass that has moved
 //! little, the remaining waste is therefore *accepted*, and only growth beyond it starts another.

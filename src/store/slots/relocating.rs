@@ -16,7 +16,8 @@ impl SlotTables {
             }
             step.spend(1);
             let mut next_slot = (cursor.slot + 1).next_multiple_of(PAGE_SLOTS);
-            let is_too_small = |it: &Rc<SlotPage>| it.largest_table_bytes() < bytes_min;
+            let is_too_small =
+                |it: &Rc<SlotPage>| bytes_min > 0 && it.largest_table_bytes() < bytes_min;
             if cursor.slot.is_multiple_of(PAGE_SLOTS) && page.as_ref().is_some_and(is_too_small) {
                 step.spend(PAGE_SLOTS);
             } else if let Some(page) =
