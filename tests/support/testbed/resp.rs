@@ -6,6 +6,7 @@
 use std::fmt;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
 
 use crate::wait::TIMEOUT;
 
@@ -30,7 +31,15 @@ impl Connection {
     /// # Errors
     /// If the connection fails.
     pub fn try_connect(address: SocketAddr) -> io::Result<Self> {
-        let stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
+        Self::try_connect_within(address, TIMEOUT)
+    }
+
+    /// Connects to a server whose machine may be gone, so that not even a refusal comes.
+    ///
+    /// # Errors
+    /// If the connection fails, or takes longer than `patience`.
+    pub fn try_connect_within(address: SocketAddr, patience: Duration) -> io::Result<Self> {
+        let stream = TcpStream::connect_timeout(&address, patience)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
         stream.set_write_timeout(Some(TIMEOUT))?;

@@ -124,6 +124,11 @@ impl Transactions {
     }
 }
 
+/// Connects to a gateway. It soon gives up, or a node that was removed would keep the client from the next rounds of faults.
+pub(crate) fn connect(gateway: SocketAddr) -> Option<Connection> {
+    Connection::try_connect_within(gateway, Duration::from_secs(1)).ok()
+}
+
 impl Client {
     fn run(mut self, gateways: &Receiver<Vec<SocketAddr>>) -> Self {
         let mut pause = Duration::ZERO;
@@ -152,7 +157,7 @@ impl Client {
     /// Sends `accesses`, records their results, and returns whether all succeeded.
     fn perform(&mut self, form: Form, accesses: &[Access]) -> bool {
         let gateway = self.gateways[self.random.usize(..self.gateways.len())];
-        let connection = self.connection.take().or_else(|| Connection::try_connect(gateway).ok());
+        let connection = self.connection.take().or_else(|| connect(gateway));
         let Some(mut connection) = connection else { return false };
         let start = self.micros();
         let replies = exchange(&mut connection, form, accesses).unwrap_or_default();

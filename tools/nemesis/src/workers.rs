@@ -26,7 +26,7 @@ use sunstar_testbed::resp::{Connection, Reply};
 use self::feeds::{FeedWorker, ROLES};
 use self::jobs::Jobs;
 use self::laps::Laps;
-use crate::transactions::{FINAL_MAX, generation_at};
+use crate::transactions::{FINAL_MAX, connect, generation_at};
 use crate::trouble::{Result, Trouble, at};
 use crate::verdict::Checked;
 
@@ -222,6 +222,6 @@ impl Link {
 
     fn take_connection(&mut self) -> Option<Connection> {
         let gateway = self.gateways[self.random.usize(..self.gateways.len())];
-        self.connection.take().or_else(|| Connection::try_connect(gateway).ok())
+        self.connection.take().or_else(|| connect(gateway))
     }
 }
