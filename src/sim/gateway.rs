@@ -183,6 +183,7 @@ impl SimulatedProcess {
             gateway.set_piece_limits(PIECE_REQUESTS_ABOVE_BYTES, PIECE_BYTES_MIN);
         }
         gateway.set_wall_clock_offset(io.wall_clock_offset_us);
+        gateway.set_median_clock(own.reactor.median_clock_ahead_us(io.now));
         let unfinished = own.reactor.open_txns();
         gateway.resolve_abandoned_txns(&unfinished, io.now);
         gateway.tick(io.now);

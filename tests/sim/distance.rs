@@ -2,6 +2,7 @@
 
 mod budgets;
 mod bulk;
+mod contention;
 mod long_values;
 mod pipelines;
 mod reads;

@@ -133,6 +133,7 @@ impl RespListener {
         }
         if now.since(self.stats_updated_at) >= STATS_INTERVAL {
             self.stats_updated_at = now;
+            gateway.set_median_clock(reactor.median_clock_ahead_us(now));
             gateway.resolve_abandoned_txns(&reactor.open_txns(), now);
             if std::mem::take(&mut self.are_stats_stale) {
                 publish_stats(&node.stats[self.core], &core_stats_without_db_sizes(reactor));

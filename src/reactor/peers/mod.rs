@@ -202,6 +202,11 @@ impl Peers {
         ))
     }
 
+    /// Returns the wall clocks of the nodes that are up and have reported one.
+    pub(crate) fn wall_clocks(&self, now: Time) -> impl Iterator<Item = WallTime> {
+        self.clocks.keys().filter_map(move |&node| self.wall_clock_of(node, now))
+    }
+
     pub(crate) fn is_up(&self, node: NodeId) -> bool {
         self.up.contains_key(&node)
     }

@@ -7,6 +7,7 @@ use sunstar_base::limits::DATABASES;
 use sunstar_base::{ClusterVersion, GroupId, Micros, NodeId, SlotSet, Time};
 use sunstar_kv::Limits;
 use sunstar_placement::META;
+use sunstar_raft::hosting::lower_middle;
 use sunstar_txn::Unfinished;
 use sunstar_wal::BatchNumber;
 use sunstar_wire::map::SlotRun;
@@ -95,6 +96,14 @@ impl Reactor {
         };
         here.flat_map(|it| it.machine.open_txns().map(|left| (spare(left), it.is_leader())))
             .collect()
+    }
+
+    /// Returns how many microseconds the median of the nodes' wall clocks is ahead of this node's.
+    #[doc(hidden)]
+    pub fn median_clock_ahead_us(&self, now: Time) -> i64 {
+        let own = self.host.core.config.clock(now);
+        let median = lower_middle(self.host.core.peers.wall_clocks(now).chain([own]).collect());
+        median.unwrap_or(own).0.wrapping_sub(own.0).cast_signed()
     }
 
     /// Returns this core's status for the admin API. `with_hash` adds state hashes, which means reading all data.

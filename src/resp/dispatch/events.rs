@@ -427,6 +427,12 @@ impl Gateway {
         self.cx.settings.wall_clock_offset_us = offset;
     }
 
+    /// Reports how far the median of the nodes' wall clocks is ahead of this node's.
+    #[doc(hidden)]
+    pub fn set_median_clock(&mut self, ahead_us: i64) {
+        self.router.txn_context.median_clock_ahead_us.set(ahead_us);
+    }
+
     /// Names a node that refuses writes for lack of RAM, so that `OOM` errors can give the cause.
     pub fn set_node_lacking_ram(&mut self, node: Option<NodeId>) {
         self.cx.connections.set_node_lacking_ram(node);

@@ -31,6 +31,8 @@ pub(crate) struct TxnContext {
     pub(crate) last_fencing_token_by_slot: RefCell<BTreeMap<Slot, u64>>,
     /// The offset in microseconds from this core's monotonic clock to the groups' wall clock; `None` until reported.
     clock_offset: Cell<Option<u64>>,
+    /// How far the median of the nodes' wall clocks is ahead of this node's. The groups' clocks follow such a median.
+    pub(crate) median_clock_ahead_us: Cell<i64>,
     /// The start time of this core's youngest transaction, in microseconds.
     newest_txn_start_us: Cell<u64>,
     cross_group_totals: Cell<CrossGroupTotals>,
@@ -62,6 +64,7 @@ impl TxnContext {
             memory_budget_handle,
             last_fencing_token_by_slot: RefCell::default(),
             clock_offset: Cell::default(),
+            median_clock_ahead_us: Cell::default(),
             newest_txn_start_us: Cell::default(),
             cross_group_totals: Cell::default(),
             supports_multi_slot: Cell::default(),
@@ -97,10 +100,12 @@ impl TxnContext {
     }
 
     /// Returns the start time of a new transaction or wait. The older one wins a conflict, so the time comes from the
-    /// groups' clocks: otherwise a node whose clock is behind would always win.
+    /// groups' clocks, or until one has answered from the nodes' median. By its own clock, a node that is behind would always
+    /// win, and one that is ahead would starve.
     pub(crate) fn next_start_time(&self, now: Time, wall: WallTime) -> WallTime {
-        let (date, last) =
-            (self.cluster_time(now).unwrap_or(wall).0, self.newest_txn_start_us.get());
+        let median = wall.0.saturating_add_signed(self.median_clock_ahead_us.get());
+        let date = self.cluster_time(now).map_or(median, |it| it.0);
+        let last = self.newest_txn_start_us.get();
         // The clock stands still during an event-loop turn, so add 1 to keep start times unique, unless it was set back.
         let start =
             if (date..date + self.lock_timeout.0).contains(&last) { last + 1 } else { date };
