@@ -35,8 +35,11 @@ impl ClusterVersion {
     /// Version 8. `schema/README.md` lists its differences from version 7.
     pub const EIGHTH: Self = Self(8);
 
+    /// Version 9. `schema/README.md` lists its differences from version 8.
+    pub const NINTH: Self = Self(9);
+
     /// The highest version that this build supports.
-    pub const NEWEST: Self = Self::EIGHTH;
+    pub const NEWEST: Self = Self::NINTH;
 }
 
 impl Default for ClusterVersion {

@@ -331,6 +331,12 @@ rules! {
             /// Whether a backup schedule can demand encryption, which older releases would ignore.
             encrypts_scheduled_backups,
         }
+        NINTH {
+            /// Whether a leader trims the histories of feeds for a member that lacks memory.
+            trims_histories,
+            /// Whether the stored reply to a write shares the long strings that it returns, rather than copying them.
+            shares_strings_with_replies,
+        }
     }
 }
 

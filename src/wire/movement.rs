@@ -186,6 +186,7 @@ mod tests {
             Order::AddLane { lane: GroupId(5).with_lane(1) },
             Order::Raise { epoch: u64::MAX, version: ClusterVersion::SECOND },
             Order::SetDate { offset_micros: -7 },
+            Order::Trim { bytes: 5 << 32 },
         ];
         for order in orders {
             let buffer = encode_aligned(|out| order.encode(out));

@@ -104,6 +104,7 @@ pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
         PeerBody::Room(report),
         PeerBody::Room(MemoryMessage::Evict { bytes: 3, data: 4, coldness_min: 5 }),
         PeerBody::Room(MemoryMessage::Stalled { bytes: 6 }),
+        PeerBody::Room(MemoryMessage::Trim { bytes_max: 7 }),
         PeerBody::Whereabouts { committed, leader: NodeId(4), configuration: b"members" },
         PeerBody::AdminRequest { request: 17, body: b"{}" },
         PeerBody::AdminReply { request: 17, body: b"{\"ok\":true}" },

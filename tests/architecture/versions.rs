@@ -17,7 +17,7 @@ const EXEMPT: &[(&str, &str)] = &[
 
 /// The constants of `ClusterVersion` that stand for one number for ever.
 const NUMBERED: &[&str] =
-    &["FIRST", "SECOND", "THIRD", "FOURTH", "FIFTH", "SIXTH", "SEVENTH", "EIGHTH"];
+    &["FIRST", "SECOND", "THIRD", "FOURTH", "FIFTH", "SIXTH", "SEVENTH", "EIGHTH", "NINTH"];
 
 /// The names of the rules that `ClusterVersion` answers too. The compiler keeps the others to `Rules`.
 pub(crate) fn released_rules() -> BTreeSet<String> {

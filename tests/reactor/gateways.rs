@@ -88,7 +88,11 @@ impl Gateways {
         Self::once_ready(Cluster::new(nodes, groups, 4 << 20, 7), forward, newest)
     }
 
-    fn once_ready(mut cluster: Cluster, forward: bool, version_max: ClusterVersion) -> Self {
+    pub(crate) fn once_ready(
+        mut cluster: Cluster,
+        forward: bool,
+        version_max: ClusterVersion,
+    ) -> Self {
         if version_max != ClusterVersion::NEWEST {
             cluster.hold_version(version_max);
         }

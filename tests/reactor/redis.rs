@@ -25,6 +25,7 @@ mod across_waiters;
 mod collections;
 mod consumer_groups;
 mod eviction;
+mod feed_memory;
 mod feed_readers;
 mod fields;
 mod fourth_version;

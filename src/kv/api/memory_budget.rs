@@ -79,12 +79,19 @@ pub(crate) struct EntryMemoryLimits {
     pub(crate) required_memory: Option<RequiredMemory>,
     /// The smallest overshoot, in bytes, among commands that exceeded the group's `maxmemory` share. Not replicated.
     pub(crate) excess_data_bytes: Option<u64>,
+    /// Whether an order has shrunk the state, which outdates the sizes that commands have required. Not replicated.
+    pub(crate) has_trimmed_histories: bool,
 }
 
 impl Default for EntryMemoryLimits {
     fn default() -> Self {
-        let allowance = Allowance::UNLIMITED;
-        Self { allowance, data_limit: None, required_memory: None, excess_data_bytes: None }
+        Self {
+            allowance: Allowance::UNLIMITED,
+            data_limit: None,
+            required_memory: None,
+            excess_data_bytes: None,
+            has_trimmed_histories: false,
+        }
     }
 }
 

@@ -130,6 +130,31 @@ impl Machine {
         tables.append_removals_to_feeds();
     }
 
+    /// Returns the part of [`Self::bytes`] that old revisions of feeds take in served slots.
+    #[inline]
+    pub fn history_bytes(&self) -> u64 {
+        let summary = self.cached_summary.as_ref();
+        summary.map_or_else(|| self.tables().history_bytes(), |it| it.size_stats.history_bytes)
+    }
+
+    /// Frees `bytes` of [`Self::history_bytes`] in a log entry, or all of them if they are fewer.
+    pub fn trim_histories(&mut self, bytes: u64) {
+        self.tables_mut().trim_histories(bytes);
+        self.memory_limits.has_trimmed_histories = true;
+    }
+
+    /// Returns whether [`Self::take_required_memory`] has anything to return.
+    #[inline]
+    pub const fn has_required_memory(&self) -> bool {
+        self.memory_limits.required_memory.is_some()
+    }
+
+    /// Returns whether [`Self::trim_histories`] has run since the last call.
+    #[inline]
+    pub const fn take_has_trimmed_histories(&mut self) -> bool {
+        std::mem::replace(&mut self.memory_limits.has_trimmed_histories, false)
+    }
+
     /// Takes the count of keys evicted since the last call. The count is not replicated.
     pub fn take_evicted_count(&mut self) -> u64 {
         self.dataset.as_mut().map_or(0, |content| content.state.tables.take_evicted_count())

@@ -563,6 +563,7 @@ impl Machine {
         DatasetSizeStats {
             key_count: tables.entry_count() - tables.internal_count(),
             has_feeds: tables.has_feeds(),
+            history_bytes: tables.history_bytes(),
             expiring_key_count: tables.expiring_keys(),
             internal_record_count: tables.internal_count() - tables.transient_record_count(),
             bytes: self.bytes(),

@@ -22,6 +22,7 @@ pub(super) struct DatasetSizeStats {
     pub(super) bytes: u64,
     pub(super) session_count: usize,
     pub(super) has_feeds: bool,
+    pub(super) history_bytes: u64,
 }
 
 /// The events and changes of finished calls, which the host can take without waiting for a suspended call.

@@ -19,6 +19,7 @@ use sunstar_wire::movement::Order;
 use sunstar_wire::peer::ReservationStatus;
 
 use super::eviction_poll::advance_eviction_poll;
+use super::histories::{forward_history_goal, propose_trimming};
 use crate::core::Core;
 use crate::host::Host;
 use crate::messages::memory::{EvictionQuota, MemoryMessageBody, MemoryShortfall};
@@ -65,9 +66,12 @@ fn run_eviction(host: &mut Host, now: Time, is_paused: bool) {
         }
     }
     advance_eviction_poll(host, now);
+    forward_history_goal(host, now);
     for i in 0..host.replicas.len() {
+        propose_trimming(host, now, i, is_paused);
         propose_eviction(host, now, i, is_paused);
-        if host.replicas[i].memory.eviction.quota.is_some() {
+        let GroupEvictionState { quota, history_bytes_max, .. } = host.replicas[i].memory.eviction;
+        if quota.is_some() || history_bytes_max.is_some() {
             host.core.memory.pressure.schedule_eviction_check(now + EVICTION_RECHECK_INTERVAL);
         }
     }
@@ -80,9 +84,8 @@ fn propose_eviction(host: &mut Host, now: Time, i: usize, is_paused: bool) {
     let GroupEvictionState { quota, last_proposed_eviction, lowest_bytes_while_behind, .. } =
         replica.memory.eviction;
     let Some(quota) = quota else { return };
-    let may_write = core.persistence.can_write() && !is_paused && !replica.awaits_leader();
-    let may_choose = replica.is_trusted_leader() && may_write;
-    if may_choose && (replica.has_victims_in_flight() || replica.machine.is_suspended()) {
+    let may_choose = !is_paused && replica.may_propose_removals(core);
+    if may_choose && replica.has_unsettled_size() {
         return;
     }
     // Drop an eviction quota that cannot be met now. It would be stale later, and the next poll sets a new one.
@@ -111,6 +114,7 @@ fn propose_eviction(host: &mut Host, now: Time, i: usize, is_paused: bool) {
     let is_behind = bytes > 0 && victims.is_full;
     host.replicas[i].memory.eviction = GroupEvictionState {
         quota: (bytes > 0).then_some(EvictionQuota { bytes, ..quota }),
+        history_bytes_max: None,
         last_proposed_eviction: (entry, victims.freed_bytes),
         cached_key_sample: None,
         lowest_bytes_while_behind: is_behind
@@ -227,6 +231,16 @@ impl Replica {
         let ahead = self.machine.wall_clock_offset();
         let log_time = || WallTime(core.config.clock(now).0.saturating_sub_signed(ahead));
         self.machine.set_eviction(rule, log_time);
+    }
+
+    /// Whether this replica can propose entries that evict keys or trim histories.
+    pub(super) fn may_propose_removals(&self, core: &Core) -> bool {
+        self.is_trusted_leader() && core.persistence.can_write() && !self.awaits_leader()
+    }
+
+    /// Whether the last such entry or a long command has yet to be applied, so that the next one would remove too much.
+    pub(super) fn has_unsettled_size(&self) -> bool {
+        self.has_victims_in_flight() || self.machine.is_suspended()
     }
 
     fn has_victims_in_flight(&self) -> bool {

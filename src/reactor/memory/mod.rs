@@ -17,6 +17,7 @@
 //! refusal is valid only briefly, and then the proposer asks again, so no member has to remember whom to notify when
 //! memory is freed.
 //!
+//! The histories of feeds give way before a command is refused or a key evicted (`histories`).
 //! While slots leave a full node, or are about to, commands are deferred for longer (`deferral`).
 //!
 //! A member that is down or silent is left out. When it meets entries that it has reserved nothing for, it applies them
@@ -36,6 +37,7 @@ pub(crate) mod applying;
 mod deferral;
 pub(crate) mod eviction;
 mod eviction_poll;
+mod histories;
 mod ram;
 mod reservations;
 mod reserver;

@@ -173,7 +173,9 @@ impl Replica {
             Some(ReservationStatus::Pending)
         } else if bytes < ask.needed {
             let can_have = if ask.least > limit { limit } else { bytes };
-            core.answer_if_ram_lacks(now, &ask, bytes, by_setting)
+            let has_arriving_slots = !self.slots.arriving_slots().is_empty();
+            core.request_trimming(now, &ask, can_have, &self.machine, has_arriving_slots)
+                .or_else(|| core.answer_if_ram_lacks(now, &ask, bytes, by_setting))
                 .or_else(|| Some(evict_or_refuse(core, now, &ask, can_have)))
         } else {
             Some(ReservationStatus::Enough)

@@ -30,6 +30,7 @@ impl Core {
             incoming_snapshot_bytes: held.incoming_snapshot_bytes,
             cow_image_bytes: self.memory.cow_image_bytes,
             replica_count: self.memory.replica_count,
+            trimmable_bytes: held.trimmable_bytes,
         }
     }
 
@@ -83,7 +84,8 @@ impl Core {
     /// Whether writes that need memory are rejected: the node exceeds its limit, has less free than the last rejected
     /// request needed, or is at `maxmemory`.
     pub(crate) fn is_out_of_memory(&self) -> bool {
-        let Some(free) = self.config.memory_max.checked_sub(self.node_bytes()) else { return true };
+        let kept = self.node_bytes() - self.node_trimmable_bytes();
+        let Some(free) = self.config.memory_max.checked_sub(kept) else { return true };
         self.memory.share.last_refused_growth_bytes.is_some_and(|bytes| free < bytes)
             || self.is_at_maxmemory()
     }
@@ -194,6 +196,7 @@ impl Core {
             Body::UsageReport(stats) => self.handle_usage_report(now, from, stats),
             Body::AssignedShare(share) => self.set_assigned_share(share),
             Body::EvictForShortfall(shortfall) => self.record_shortfall(shortfall),
+            Body::TrimHistories(goal) => self.set_history_goal(now, goal),
             Body::EvictionPoll => {
                 pressure.eviction_poll_requested = true;
                 pressure.schedule_eviction_check(now);

@@ -46,7 +46,12 @@ pub(crate) fn update_replica_memory(host: &mut Host, now: Time, i: usize) {
         replica.expire_reservations(core, now);
     }
     replica.sync_eviction_policy(core, now);
+    let was_command_stopped = replica.machine.has_required_memory();
     replica.check_state_growth(core, now);
+    replica.forget_need_after_trimming();
+    if was_command_stopped {
+        replica.end_refusal_while_histories_remain(core);
+    }
     replica.track_peak_size(core);
 }
 
@@ -168,6 +173,7 @@ impl Replica {
                 self.send_snapshot_if_it_fits(core, now, from, bytes);
             }
             MemoryMessage::Shrink { bytes } => self.evict_to_state_size(core, now, bytes),
+            MemoryMessage::Trim { bytes_max } => self.handle_trim_request(core, now, bytes_max),
             MemoryMessage::Survey { number } => self.answer_poll(core, now, from, number),
             MemoryMessage::Report { number, data, unsure, evictable, spared, ranks } => {
                 let report = EvictionReport {

@@ -21,6 +21,17 @@ pub(crate) enum MemoryMessageBody {
     EvictionReports(Vec<EvictionReport>),
     /// From core 0: how much each of this core's groups must evict, and the node's bytes of evictable keys in use.
     EvictionQuotas(Vec<EvictionQuota>, u64),
+    /// To every core: ask the leaders of its groups to trim the histories of their feeds.
+    TrimHistories(HistoryGoal),
+}
+
+/// By how much the histories of all feeds on a node are to shrink.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HistoryGoal {
+    /// The size of the histories when the goal was set; never 0.
+    pub bytes: u64,
+    /// The size that they may keep.
+    pub bytes_max: u64,
 }
 
 /// The memory that a waiting command or slot lacks.
@@ -64,6 +75,8 @@ pub(crate) struct EvictionQuota {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct UsageBytes {
     pub state_bytes: u64,
+    /// The part of `state_bytes` that trimming the histories of feeds can free.
+    pub trimmable_bytes: u64,
     /// The bytes of clients' keys and values within `state_bytes`; `evictable_bytes` is the part that may be evicted. Both
     /// are 0 unless the cluster limits its data size.
     pub data_bytes: u64,
@@ -85,6 +98,7 @@ impl UsageBytes {
         let combined = |field: fn(Self) -> u64| op(field(self), field(other));
         Self {
             state_bytes: combined(|it| it.state_bytes),
+            trimmable_bytes: combined(|it| it.trimmable_bytes),
             evictable_bytes: combined(|it| it.evictable_bytes),
             pending_removal_bytes: combined(|it| it.pending_removal_bytes),
             data_bytes: combined(|it| it.data_bytes),

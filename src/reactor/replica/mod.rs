@@ -168,6 +168,16 @@ impl Replica {
         self.divergence.quarantine.as_ref().and_then(|it| it.bytes_before_drop).unwrap_or(0)
     }
 
+    /// The bytes that this replica would free if it asked its leader to trim all histories.
+    fn trimmable_bytes(&self) -> u64 {
+        let bytes = self.machine.history_bytes();
+        let is_trimmable = bytes > 0
+            && self.machine.rules().trims_histories()
+            && self.raft.leader().is_some()
+            && !self.is_memory_stalled();
+        if is_trimmable { bytes } else { 0 }
+    }
+
     fn memory_usage(&self, core: &Core) -> MemoryUsage {
         let (machine_bytes, pressure) = (self.machine.bytes(), &core.memory.pressure);
         let state_bytes = self.bytes_before_drop().max(machine_bytes);
@@ -182,6 +192,7 @@ impl Replica {
         };
         MemoryUsage {
             state_bytes,
+            trimmable_bytes: self.trimmable_bytes(),
             data_bytes: data.bytes,
             evictable_bytes,
             pending_removal_bytes,

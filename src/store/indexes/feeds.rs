@@ -51,6 +51,10 @@ impl FeedIndex {
         self.0.get(&slot).map_or(&[], Vec::as_slice)
     }
 
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &FeedId> {
+        self.0.values().flatten()
+    }
+
     /// Updates the index after the record `name` was written or removed.
     #[inline(never)]
     pub(crate) fn update(&mut self, slot: Slot, name: Name<'_>, exists: bool) {

@@ -1,11 +1,12 @@
-//! Tracks the memory used by internal records and by expiring keys (see `served_data_size`).
+//! Tracks the memory used by internal records, by histories and by expiring keys (see `served_data_size`).
 //!
 //! Keys without an expiry are not counted here, so a plain write costs only one comparison.
 
 use sunstar_base::Slot;
 
 use crate::indexes::SlotArray;
-use crate::table::{Entry, entry_cost};
+use crate::table::records::FEED_HISTORY_PREFIX;
+use crate::table::{Entry, Name, empty_history_cost, entry_cost};
 
 /// The memory of internal records and expiring keys, by slot. Derived from the entries, so not in snapshots.
 #[derive(Default)]
@@ -19,26 +20,34 @@ pub(super) struct MemoryBreakdown {
 #[derive(Clone, Copy, Default)]
 pub(super) struct BytesByCategory {
     pub(super) internal_records: u64,
+    /// The part of `internal_records` that trimming the histories of feeds can free.
+    pub(super) histories: u64,
     pub(super) expiring_keys: u64,
 }
 
 impl BytesByCategory {
     /// Assigns one entry's `cost` to its category.
     #[inline]
-    pub(super) const fn new(is_record: bool, cost: u64, expiry: u64) -> Self {
-        match (is_record, expiry) {
-            (true, _) => Self { internal_records: cost, expiring_keys: 0 },
-            (false, 0) => Self { internal_records: 0, expiring_keys: 0 },
-            (false, _) => Self { internal_records: 0, expiring_keys: cost },
+    pub(super) fn new(name: Name<'_>, cost: u64, expiry: u64) -> Self {
+        let none = Self::default();
+        match (name.is_internal, name.key) {
+            (true, [FEED_HISTORY_PREFIX, ..]) => {
+                let histories = cost.saturating_sub(empty_history_cost(name));
+                Self { internal_records: cost, histories, ..none }
+            }
+            (true, _) => Self { internal_records: cost, ..none },
+            (false, _) if expiry == 0 => none,
+            (false, _) => Self { expiring_keys: cost, ..none },
         }
     }
 
     pub(super) fn from_entry(entry: &Entry) -> Self {
-        Self::new(entry.is_internal_record(), entry_cost(entry).bytes, entry.expiry())
+        Self::new(entry.name(), entry_cost(entry).bytes, entry.expiry())
     }
 
     const fn replace(&mut self, old: Self, new: Self) {
         self.internal_records = self.internal_records - old.internal_records + new.internal_records;
+        self.histories = self.histories - old.histories + new.histories;
         self.expiring_keys = self.expiring_keys - old.expiring_keys + new.expiring_keys;
     }
 }

@@ -544,7 +544,7 @@ impl KeyCursor<'_> {
     #[inline]
     fn update_memory_breakdown(&mut self, old: (u64, u64), new: (u64, u64)) {
         if self.name.is_internal || old.1 | new.1 != 0 {
-            let parts = |(cost, expiry)| BytesByCategory::new(self.name.is_internal, cost, expiry);
+            let parts = |(cost, expiry)| BytesByCategory::new(self.name, cost, expiry);
             self.tables.memory_breakdown.update_slot(self.slot, parts(old), parts(new));
         }
     }

@@ -72,7 +72,7 @@ impl SlotTables {
     /// not served, but a command changes both by the same amount.
     #[inline]
     pub const fn total_data(&self) -> UserDataSize {
-        let BytesByCategory { internal_records, expiring_keys: expiring_bytes } =
+        let BytesByCategory { internal_records, expiring_keys: expiring_bytes, .. } =
             self.memory_breakdown.total();
         UserDataSize { bytes: self.memory_bytes.bytes - internal_records, expiring_bytes }
     }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use sunstar_base::call::{call_of, push_argument, split_argument};
 
-use crate::collection::Collection;
+use crate::collection::{Collection, Kind};
 use crate::string::StrRef;
 use crate::table::Entry;
 
@@ -153,6 +153,13 @@ impl FeedHistory<'_> {
     }
 }
 
+/// Returns a history that is at `cursor` and has no revisions.
+pub(super) fn new_history<'a>(cursor: FeedCursor) -> Collection<'a> {
+    let mut list = Collection::new(Kind::List);
+    list.insert(0, &cursor.to_bytes());
+    list
+}
+
 /// Removes the oldest revisions of a history that exceeds `bytes_max`. The newest stays if it fits by itself.
 pub(super) fn trim(list: &mut Collection<'_>, bytes_max: usize) {
     let mut bytes = list.data_bytes();
@@ -175,6 +182,6 @@ pub(super) fn trim(list: &mut Collection<'_>, bytes_max: usize) {
     list.insert(0, &oldest.to_bytes());
 }
 
-fn cursor_at(list: &Collection<'_>, rank: usize) -> FeedCursor {
+pub(super) fn cursor_at(list: &Collection<'_>, rank: usize) -> FeedCursor {
     FeedRevision::decode(list.at(rank).value).cursor
 }

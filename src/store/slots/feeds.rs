@@ -15,10 +15,10 @@ use sunstar_base::Slot;
 use sunstar_meter as meter;
 
 use super::feed_changes::FirstChange;
-use super::feed_history::{self, FeedCursor, FeedEvent, FeedHistory};
+use super::feed_history::{self, FeedCursor, FeedEvent, FeedHistory, new_history};
 use super::log_context::LogEntryContext;
 use super::tables::SlotTables;
-use crate::collection::{Collection, Kind};
+use crate::collection::Kind;
 use crate::encoding::content_hash;
 use crate::indexes::FeedId;
 use crate::table::{Entry, Location, Name};
@@ -49,7 +49,7 @@ impl SlotTables {
         let definition = record(&feed.definition_name())?;
         let bytes_max = u64::from_le_bytes(*definition.short_value().first_chunk()?);
         // A restore brings no history, and gives the definition a new version, which its hash covers.
-        let restored = || new_history(definition.content_hash());
+        let restored = || new_history(FeedCursor { number: 0, hash: definition.content_hash() });
         let list =
             record(&feed.history_name()).and_then(Entry::collection).unwrap_or_else(restored);
         Some(FeedHistory { bytes_max: usize::try_from(bytes_max).ok()?, list })
@@ -62,7 +62,7 @@ impl SlotTables {
         let name = feed.history_name();
         let mut record = self.raw_cursor(feed.slot, Name::of_internal_record(&name));
         if record.entry().is_none() {
-            record.put_collection(new_history(hash), 0);
+            record.put_collection(new_history(FeedCursor { number: 0, hash }), 0);
         }
         record.edit(Kind::List, |list| feed_history::trim(list, bytes_max));
         self.raw_cursor(feed.slot, Name::of_internal_record(&feed.definition_name()))
@@ -218,10 +218,4 @@ impl SlotTables {
             feed_history::trim(list, bytes_max);
         });
     }
-}
-
-fn new_history<'a>(hash: u64) -> Collection<'a> {
-    let mut list = Collection::new(Kind::List);
-    list.insert(0, &FeedCursor { number: 0, hash }.to_bytes());
-    list
 }

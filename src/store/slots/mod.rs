@@ -10,6 +10,7 @@ mod eviction;
 mod expiry;
 mod feed_changes;
 mod feed_history;
+mod feed_trimming;
 mod feeds;
 mod journal;
 mod key_protection;

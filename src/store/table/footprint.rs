@@ -4,7 +4,7 @@
 //! version. It is calibrated to the server's allocator: `tests/system/limits/memory.py` makes the comparison.
 
 use super::compact::INLINE_MAX;
-use super::entry::Entry;
+use super::entry::{Entry, Name};
 use crate::allocation::{MemoryCost, allocated_size};
 use crate::collection::LargeCollection;
 
@@ -38,6 +38,13 @@ pub fn entry_cost(entry: &Entry) -> MemoryCost {
     own + entry.big_value_memory()
 }
 
+/// Returns at least the memory estimate of a feed's history that has this name and no revisions.
+pub(crate) fn empty_history_cost(name: Name<'_>) -> u64 {
+    /// More than a packed list of one cursor takes, and less than one with a revision.
+    const VALUE_BYTES_MAX: u64 = 32;
+    KEY_OVERHEAD + allocated_size(name.key.len() as u64 + VALUE_BYTES_MAX)
+}
+
 /// Returns an entry's memory estimate under cluster versions 1 to 3, which use it to meter scripts and in replies.
 #[inline(always)]
 #[expect(
@@ -53,7 +60,7 @@ pub fn v3_entry_bytes(entry: &Entry) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::{KeyMeta, Name};
+    use crate::table::KeyMeta;
 
     #[test]
     fn an_expiry_costs_less_than_in_the_legacy_accounting() {

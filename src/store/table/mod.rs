@@ -36,6 +36,7 @@ pub(crate) use self::chunks::SECTION_LEN;
 pub(crate) use self::deadlines::ExpirySortKey;
 pub(crate) use self::entry::Deadlines;
 pub use self::entry::{Entry, KEY_VERSION_END, KeyMeta, Name};
+pub(crate) use self::footprint::empty_history_cost;
 pub use self::footprint::{entry_cost, v3_entry_bytes};
 pub use self::location::Location;
 pub(crate) use self::location::leading_arguments;

@@ -108,7 +108,7 @@ pub const ENUM_MIN_KIND: u8 = 0;
 pub const ENUM_MAX_KIND: u8 = 49;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_KIND: [Kind; 40] = [
+pub const ENUM_VALUES_KIND: [Kind; 41] = [
   Kind::None,
   Kind::BeginEpoch,
   Kind::Piece,
@@ -131,6 +131,7 @@ pub const ENUM_VALUES_KIND: [Kind; 40] = [
   Kind::Settle,
   Kind::Reconcile,
   Kind::Evict,
+  Kind::Trim,
   Kind::TransitionWanted,
   Kind::Transition,
   Kind::Pull,
@@ -178,6 +179,7 @@ impl Kind {
   pub const Settle: Self = Self(28);
   pub const Reconcile: Self = Self(29);
   pub const Evict: Self = Self(30);
+  pub const Trim: Self = Self(31);
   pub const TransitionWanted: Self = Self(32);
   pub const Transition: Self = Self(33);
   pub const Pull: Self = Self(34);
@@ -222,6 +224,7 @@ impl Kind {
     Self::Settle,
     Self::Reconcile,
     Self::Evict,
+    Self::Trim,
     Self::TransitionWanted,
     Self::Transition,
     Self::Pull,
@@ -266,6 +269,7 @@ impl Kind {
       Self::Settle => Some("Settle"),
       Self::Reconcile => Some("Reconcile"),
       Self::Evict => Some("Evict"),
+      Self::Trim => Some("Trim"),
       Self::TransitionWanted => Some("TransitionWanted"),
       Self::Transition => Some("Transition"),
       Self::Pull => Some("Pull"),

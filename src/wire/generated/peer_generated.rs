@@ -305,10 +305,10 @@ impl ::flatbuffers::SimpleToVerifyInSlice for StateTopic {}
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_ROOM_TOPIC: u8 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_ROOM_TOPIC: u8 = 11;
+pub const ENUM_MAX_ROOM_TOPIC: u8 = 12;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_ROOM_TOPIC: [RoomTopic; 12] = [
+pub const ENUM_VALUES_ROOM_TOPIC: [RoomTopic; 13] = [
   RoomTopic::Ask,
   RoomTopic::AskForLane,
   RoomTopic::Enough,
@@ -321,6 +321,7 @@ pub const ENUM_VALUES_ROOM_TOPIC: [RoomTopic; 12] = [
   RoomTopic::Survey,
   RoomTopic::Report,
   RoomTopic::Evict,
+  RoomTopic::Trim,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -340,9 +341,10 @@ impl RoomTopic {
   pub const Survey: Self = Self(9);
   pub const Report: Self = Self(10);
   pub const Evict: Self = Self(11);
+  pub const Trim: Self = Self(12);
 
   pub const ENUM_MIN: u8 = 0;
-  pub const ENUM_MAX: u8 = 11;
+  pub const ENUM_MAX: u8 = 12;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::Ask,
     Self::AskForLane,
@@ -356,6 +358,7 @@ impl RoomTopic {
     Self::Survey,
     Self::Report,
     Self::Evict,
+    Self::Trim,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -372,6 +375,7 @@ impl RoomTopic {
       Self::Survey => Some("Survey"),
       Self::Report => Some("Report"),
       Self::Evict => Some("Evict"),
+      Self::Trim => Some("Trim"),
       _ => None,
     }
   }

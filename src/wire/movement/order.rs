@@ -130,6 +130,11 @@ pub enum Order<'a> {
         /// The encoded keys to evict (`schema/values.md`).
         victims: &'a [u8],
     },
+    /// Removes old revisions from the histories of feeds (`schema/feeds.md`).
+    Trim {
+        /// The bytes of memory to free.
+        bytes: u64,
+    },
     /// Adds a lane (a further Raft log) from which the group's state is built. It is the only command in its entry.
     AddLane {
         /// The lane (additional Raft log) to add.
@@ -292,6 +297,7 @@ impl Order<'_> {
                 AllFields { kind: Kind::SetDate, next: offset_micros.cast_unsigned(), ..none }
             }
             Order::Evict { victims } => AllFields { kind: Kind::Evict, data: victims, ..none },
+            Order::Trim { bytes } => AllFields { kind: Kind::Trim, next: bytes, ..none },
             Order::AddLane { lane } => AllFields { kind: Kind::AddLane, group: lane, ..none },
             Order::Raise { epoch, version } => {
                 AllFields { kind: Kind::Raise, epoch, version: version.0, ..none }
@@ -346,6 +352,7 @@ pub fn parse_order<'a>(frame: &Frame<'a>) -> Result<Option<Order<'a>>, WireError
         }
         Kind::SetDate => Order::SetDate { offset_micros: next.cast_signed() },
         Kind::Evict => Order::Evict { victims: data },
+        Kind::Trim => Order::Trim { bytes: next },
         Kind::AddLane => Order::AddLane { lane: GroupId(step.group()) },
         Kind::Raise => Order::Raise { epoch, version: ClusterVersion(step.version()) },
         _ => return Ok(None),

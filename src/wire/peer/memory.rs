@@ -53,6 +53,11 @@ pub enum MemoryMessage<'a> {
         /// Only keys that are at least as cold as this eviction rank are evicted.
         coldness_min: u64,
     },
+    /// A member's node lacks memory, and asks the leader to trim the histories of feeds. Since cluster version 9.
+    Trim {
+        /// The most bytes that the group's histories are to keep.
+        bytes_max: u64,
+    },
 }
 
 /// A request to reserve memory, which replaces the sender's earlier requests.
@@ -97,7 +102,7 @@ pub enum ReservationStatus {
     Pending,
     /// The node does not have the needed memory.
     Exhausted,
-    /// The node lacks the needed memory, and is evicting keys to free it. Since cluster version 6.
+    /// The node lacks the needed memory, and is evicting keys or trimming histories to free it. Since cluster version 6.
     Evicting,
 }
 
@@ -133,6 +138,7 @@ impl<'a> MemoryMessage<'a> {
             Self::Reclaim => RoomArgs { topic: Topic::Reclaim, ..none },
             Self::Stalled { bytes } => RoomArgs { topic: Topic::Stalled, bytes, ..none },
             Self::Shrink { bytes } => RoomArgs { topic: Topic::Shrink, bytes, ..none },
+            Self::Trim { bytes_max } => RoomArgs { topic: Topic::Trim, bytes: bytes_max, ..none },
             Self::Survey { number } => RoomArgs { topic: Topic::Survey, number, ..none },
             Self::Report { number, data, unsure, evictable, spared, .. } => {
                 RoomArgs { topic: Topic::Report, number, data, unsure, evictable, spared, ..none }
@@ -173,6 +179,7 @@ impl<'a> MemoryMessage<'a> {
                 ranks: table.ranks().map(|ranks| ranks.bytes()).unwrap_or_default(),
             },
             Topic::Evict => Self::Evict { bytes, data: table.data(), coldness_min: least },
+            Topic::Trim => Self::Trim { bytes_max: bytes },
             _ => return None,
         })
     }

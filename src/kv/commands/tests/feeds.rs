@@ -483,3 +483,47 @@ fn elements_of_keys(host: &TestHost, keys: &[String]) -> Vec<BTreeSet<[Vec<u8>; 
     };
     keys.iter().map(|key| elements(key).unwrap_or_default()).collect()
 }
+
+#[test]
+fn trimming_frees_what_histories_are_said_to_take_and_begins_with_the_largest() {
+    let (mut host, mut small) = host_with_feed();
+    host.assert_replies("FEED CREATE {t}large: => +OK");
+    assert_eq!(host.machine.history_bytes(), 0);
+    let early = Reader::list(&host, "{t}large:");
+    host.send("SET {t}:key small");
+    (0..100).for_each(|_| _ = host.send("SETRANGE {t}large:key 20000 x"));
+    let mut current = Reader::list(&host, "{t}large:");
+    for bytes in [1, 1_500_000, u64::MAX] {
+        let mut restored = host.clone_via_snapshot();
+        let (state, histories) = (host.machine.bytes(), host.machine.history_bytes());
+        assert_eq!(restored.machine.history_bytes(), histories);
+        for replica in [&mut host, &mut restored] {
+            replica
+                .machine
+                .begin_next_entry(WallTime(replica.now_ms * 1_000))
+                .trim_histories(bytes);
+            replica.check_invariants();
+        }
+        assert_eq!(host.machine.state_hash(), restored.machine.state_hash());
+        let (freed, wanted) = (state - host.machine.bytes(), bytes.min(histories));
+        assert!((wanted..wanted + 200_000).contains(&freed), "{freed} for {wanted}");
+        assert!(early.has_gap(&host));
+        assert_eq!(small.has_gap(&host), bytes == u64::MAX);
+    }
+    assert_eq!(host.machine.history_bytes(), 0);
+    small = Reader::list(&host, "{t}:");
+    small.assert_events(&mut host, "DEL {t}:key => del {t}:key");
+    current.assert_events(&mut host, "DEL {t}large:key => del {t}large:key");
+}
+
+#[test]
+fn a_frozen_slot_keeps_its_histories() {
+    let (mut host, _) = host_with_feed();
+    host.send("SETRANGE {t}:key 20000 x");
+    assert!(host.machine.history_bytes() > 20_000);
+    host.machine.begin_next_entry(WallTime(host.now_ms * 1_000)).freeze_slot(slot()).unwrap();
+    let hash = host.machine.tables().slot_content_hash(slot());
+    host.machine.trim_histories(u64::MAX);
+    assert_eq!(host.machine.tables().slot_content_hash(slot()), hash);
+    assert_eq!(host.machine.history_bytes(), 0);
+}

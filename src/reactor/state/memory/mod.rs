@@ -99,6 +99,8 @@ impl ReplicaMemoryState {
 pub(crate) struct MemoryUsage {
     /// The bytes of the state machine: its data and its working memory.
     pub state_bytes: u64,
+    /// The part of `state_bytes` that trimming the histories of feeds can free now.
+    pub trimmable_bytes: u64,
     /// The bytes of `state_bytes` that are user data, not working memory. 0 unless `maxmemory` or eviction is configured.
     pub data_bytes: u64,
     /// The part of `data_bytes` that the cluster's policy may evict.
@@ -122,6 +124,7 @@ impl MemoryUsage {
     pub(crate) fn apply_change(&mut self, before: Self, after: Self) {
         let replace = |total: &mut u64, before, after| *total = *total - before + after;
         replace(&mut self.state_bytes, before.state_bytes, after.state_bytes);
+        replace(&mut self.trimmable_bytes, before.trimmable_bytes, after.trimmable_bytes);
         replace(&mut self.data_bytes, before.data_bytes, after.data_bytes);
         replace(&mut self.evictable_bytes, before.evictable_bytes, after.evictable_bytes);
         replace(

@@ -4,7 +4,7 @@ use sunstar_base::eviction::Eviction;
 use sunstar_base::{CoreId, GroupId, Index, Term, Time};
 use sunstar_kv::Evictable;
 
-use crate::messages::memory::{EvictionQuota, EvictionReport, MemoryShortfall};
+use crate::messages::memory::{EvictionQuota, EvictionReport, HistoryGoal, MemoryShortfall};
 
 /// A core's state of eviction and `maxmemory`.
 #[derive(Debug, Default)]
@@ -28,6 +28,10 @@ pub(crate) struct MemoryPressure {
     pub last_eviction_count: (u64, Option<Time>),
     /// The state of polling all cores for data sizes and eviction candidates. Used on core 0 only.
     pub node_eviction_poll: NodeEvictionPoll,
+    /// How far the node's histories must shrink. Kept here until forwarded to the groups' leaders.
+    pub history_goal: Option<HistoryGoal>,
+    /// The first and the last time in a series of requests that have waited for the last bytes of the histories.
+    pub wait_for_last_revisions: Option<(Time, Time)>,
 }
 
 /// One core's query to its groups' leaders for their data sizes and eviction candidates.
@@ -77,7 +81,9 @@ impl MemoryPressure {
 pub(crate) struct GroupEvictionState {
     /// The eviction that members have requested and that is not yet proposed.
     pub quota: Option<EvictionQuota>,
-    /// The position of the last proposed eviction entry, and the bytes that it evicts.
+    /// The size to which members have asked to trim the group's histories, until that is proposed.
+    pub history_bytes_max: Option<u64>,
+    /// The position of the last proposed entry that evicts or trims, and the bytes of data that it evicts.
     pub last_proposed_eviction: ((Term, Index), u64),
     /// The eviction priorities and sizes of some random keys, and when this sample expires. It is cached so that the
     /// members get the same sample, and so make the same choice.

@@ -160,10 +160,14 @@ impl ReplicatedGroupState<'_> {
             Order::Evict { victims } if self.machine.rules().evicts_keys() => {
                 self.machine.evict(victims);
             }
+            Order::Trim { bytes } if self.machine.rules().trims_histories() => {
+                self.machine.trim_histories(bytes);
+            }
             // `AddLane` adds a Raft log to a multi-leader group. It is handled where the logs are merged, not here.
             Order::Govern { .. }
             | Order::FoundMaster { .. }
             | Order::Evict { .. }
+            | Order::Trim { .. }
             | Order::AddLane { .. } => return Err(ControlCommandError::Unknown),
         }
         Ok(())
