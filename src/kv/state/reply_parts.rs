@@ -95,14 +95,23 @@ impl ReplyParts {
         })
     }
 
-    /// Returns the whole reply as one string. Each part is freed once it is copied.
-    pub(crate) fn into_string(self) -> LongString {
-        let mut string = LongString::new();
+    /// Returns the reply as a sequence of non-empty strings. A whole value of at least `shared_bytes_min` is one of them,
+    /// and shares its blocks. All between two of those is copied into one string, and each part is freed once it is copied.
+    pub(crate) fn into_strings(self, shared_bytes_min: usize) -> Vec<LongString> {
+        let (mut strings, mut copy) = (Vec::new(), LongString::new());
         for (_, part) in self.parts {
-            let (text, range) = part.string_and_range();
-            text.slices(range).for_each(|block| string.append(block));
+            match part.string_and_range() {
+                (StrRef::Long(value), range)
+                    if range.len() >= value.len().max(shared_bytes_min) =>
+                {
+                    strings.extend([std::mem::take(&mut copy), value.clone()]);
+                }
+                (text, range) => text.slices(range).for_each(|block| copy.append(block)),
+            }
         }
-        string
+        strings.push(copy);
+        strings.retain(|string| !string.is_empty());
+        strings
     }
 
     /// Returns a hash of the reply. Equal hashes are taken to mean equal bytes.

@@ -3,6 +3,8 @@
 //! A command's pieces are collected in an internal record of its slot, as is a long reply to a logged command. The
 //! record is hashed, snapshotted, counted, undone and moved like a key, and has a TTL. So a new leader, or the slot's
 //! next group, can resume the transfer. Running the command also deletes the record, so it cannot run twice.
+//!
+//! A reply may take several records, because a long value shares its blocks and its hash only with a record of its own.
 
 use sunstar_base::call::arguments_of;
 use sunstar_base::limits::{LONG_CALL_MAX, VALUE_MAX};
@@ -24,6 +26,9 @@ const PIECES_TTL_MS: u64 = 60_000;
 
 /// The size limit in bytes of a write's reply that is stored for its client to fetch in pieces.
 const PIECEWISE_REPLY_BYTES_MAX: usize = 2 << 30;
+
+/// The shortest string that a stored reply shares. A record below about 2 MiB is stored in one piece, as a copy.
+const SHARED_STRING_BYTES_MIN: usize = 3 << 20;
 
 /// The most bytes of a long reply that a client can fetch with one request.
 const PIECE_BYTES_MAX: usize = 1 << 20;
@@ -68,7 +73,9 @@ pub(super) fn handle_piecewise_upload(
             return run_uploaded_call(space, token, envelope, execute, reply);
         }
         Stage::Drop(token) => {
-            space.internal_record_cursor(&piece_record_name(token)).remove();
+            for number in 0..stored_parts(space, token).count().max(1) {
+                space.internal_record_cursor(&part_record_name(token, number)).remove();
+            }
             reply.ok();
         }
         _ => return Err(MALFORMED),
@@ -181,10 +188,16 @@ pub(super) fn store_long_reply(space: &mut Keyspace<'_>, reply: &mut Reply) -> O
     // Undercount the reply by 1/64, so that the memory freed by removing a value always suffices to return it.
     let counted_bytes = length.saturating_sub(length / 64) as u64;
     space.budget.check(space.tables().memory() + counted_bytes, false)?;
-    let string = reply.take_buffers().into_string();
+    let shares = space.rules().shares_strings_with_replies();
+    let shared_bytes_min = if shares { SHARED_STRING_BYTES_MIN } else { usize::MAX };
+    let parts = reply.take_buffers().into_strings(shared_bytes_min);
     let (token, expiry) =
         (new_transfer_token(space, owner), space.slot_ms() + PIECES_TTL_MS + length as u64 / 1_024);
-    space.internal_record_cursor(&piece_record_name(&token)).put_long_string(string, expiry);
+    for (number, part) in parts.into_iter().enumerate() {
+        space
+            .internal_record_cursor(&part_record_name(&token, number))
+            .put_long_string(part, expiry);
+    }
     reply.push_raw(&Handle { token, length: length as u64 }.to_reply());
     Ok(())
 }
@@ -217,14 +230,24 @@ pub(super) fn fetch_piece(space: &Keyspace<'_>, args: &[&[u8]]) -> Option<Vec<u8
     piece.push(RAW);
     let now_ms = tables.read_time_ms();
     if !space.state().long_replies.borrow_mut().fetch(token, offset, length, now_ms, &mut piece) {
-        let Some(text) = stored_piece_data(space, &piece_record_name(token)) else {
+        let mut parts = stored_parts(space, token).peekable();
+        if parts.peek().is_none() {
             return Some(GONE.to_vec());
-        };
-        let range = offset.min(text.len())..offset.saturating_add(length).min(text.len());
-        text.slices(range).for_each(|block| piece.extend_from_slice(block));
+        }
+        let mut bounds = [offset, offset.saturating_add(length)];
+        for text in parts {
+            let [start, end] = bounds.map(|at| at.min(text.len()));
+            text.slices(start..end).for_each(|block| piece.extend_from_slice(block));
+            bounds = bounds.map(|at| at.saturating_sub(text.len()));
+        }
     }
     meter::charge_bytes(0, piece.len());
     Some(piece)
+}
+
+/// Returns the strings that are stored under `token`, in order.
+fn stored_parts<'a>(space: &'a Keyspace<'_>, token: &'a Token) -> impl Iterator<Item = StrRef<'a>> {
+    (0..).map_while(|number| stored_piece_data(space, &part_record_name(token, number)))
 }
 
 fn stored_piece_data<'a>(space: &'a Keyspace<'_>, name: &[u8]) -> Option<StrRef<'a>> {
@@ -243,4 +266,10 @@ fn piece_record_name(token: &Token) -> [u8; 25] {
     let mut name = [PIECEWISE_TRANSFER_PREFIX; 25];
     name[1..].copy_from_slice(token);
     name
+}
+
+/// Returns the name of one of the records of a reply. The first has no number.
+fn part_record_name(token: &Token, number: usize) -> Vec<u8> {
+    let suffix = (number > 0).then_some((number as u64).to_le_bytes());
+    piece_record_name(token).into_iter().chain(suffix.into_iter().flatten()).collect()
 }

@@ -4,6 +4,7 @@ use sunstar_base::call::call_of;
 use sunstar_base::limits::{CALL_REPLY_MAX, LONG_CALL_MAX, VALUE_MAX};
 use sunstar_base::stage::{Envelope, GONE, Handle, Owner, RAW, Stage, Token};
 use sunstar_commands::grants::Grants;
+use sunstar_store::table::{Entry, Name};
 
 use super::*;
 
@@ -158,6 +159,58 @@ fn the_long_reply_to_a_write_is_part_of_the_state() {
     assert!(host.fetch_reply(&reply) == bulk(&value));
     host.call_piecewise(&Stage::Drop(&Handle::read(&reply).unwrap().token).to_call());
     assert_eq!(host.machine.tables().entry_count(), 0);
+}
+
+/// Returns a host whose keys `{t}k` and `{t}copy` hold `value`.
+fn host_with_long_value(version: ClusterVersion, value: &[u8]) -> TestHost {
+    let mut host = TestHost::at_version(version);
+    host.run_staged(&call_of([&b"SET"[..], b"{t}k", value]), b"");
+    host.send("COPY {t}k {t}copy");
+    host
+}
+
+#[test]
+fn the_reply_to_a_write_shares_a_long_value_and_outlasts_its_changes() {
+    let value = random_bytes(3 * VALUE_MAX + 5);
+    let single = ["GETDEL {t}k", "GETSET {t}k new", "SET {t}k new GET", "GETEX {t}k EX 9"];
+    let several = ["GETDEL {t}k", "EXISTS {t}k", "GET {t}copy", "GETRANGE {t}copy 1 -1"];
+    let replies = [b"*4\r\n", &bulk(&value)[..], b":0\r\n", &bulk(&value), &bulk(&value[1..])];
+    let exec = (call_of(exec_args(several.map(encode))), replies.concat());
+    for (call, expected) in single.map(|it| (encode(it), bulk(&value))).into_iter().chain([exec]) {
+        let mut host = host_with_long_value(ClusterVersion::NEWEST, &value);
+        let reply = host.call_piecewise(&call);
+        let records = host.machine.tables().entries().filter(|it| it.is_internal_record());
+        let first_block = |it: &Entry| Some(it.as_string()?.slices(0..1).next()?.as_ptr());
+        let copy = host.machine.tables().live_entry(slot(), Name::of_user_key(b"{t}copy")).unwrap();
+        assert!(
+            records.map(first_block).any(|it| it == first_block(copy)),
+            "{}",
+            reply_text(&call)
+        );
+
+        host.send("SETRANGE {t}copy 0 changed");
+        host.check_invariants();
+        assert!(host.fetch_reply(&reply) == expected);
+        host.machine = host.machine.clone_via_snapshot(1 << 16);
+        assert!(host.fetch_reply(&reply) == expected);
+        host.call_piecewise(&Stage::Drop(&Handle::read(&reply).unwrap().token).to_call());
+        assert_eq!(host.machine.tables().internal_count(), 0);
+    }
+}
+
+#[test]
+fn a_reply_is_one_record_before_version_9_and_all_its_records_expire() {
+    let value = random_bytes(3 * VALUE_MAX);
+    for (version, records) in [(ClusterVersion::EIGHTH, 1), (ClusterVersion::NINTH, 3)] {
+        let mut host = host_with_long_value(version, &value);
+        let take = encode("GETDEL {t}k");
+        let reply = host.call_piecewise_with_allowance(host.machine.bytes(), &take).unwrap();
+        assert_eq!(host.machine.tables().internal_count(), records);
+        assert!(host.fetch_reply(&reply) == bulk(&value));
+        host.now_ms += 70_000;
+        host.send("DEL {t}k");
+        assert_eq!(host.machine.tables().internal_count(), 0);
+    }
 }
 
 #[test]
