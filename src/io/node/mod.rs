@@ -41,7 +41,7 @@ use super::data_dir::{
 use super::ram_watcher::RamWatcher;
 use super::ring::{CoreWaker, Listeners, StateSharedByCores, connect_cores};
 use super::starting::{Ports, StartupReporter};
-use super::system::Clock;
+use super::system::{Clock, allocator};
 
 /// Checks that a node could start with `config`. The only side effect is creating the data directory.
 ///
@@ -99,6 +99,7 @@ fn serve<F: FnOnce()>(
     skipped: &[LoggedCommandId],
     started: impl FnOnce(Arc<StateSharedByCores>) -> io::Result<F>,
 ) -> Result<(), RunError> {
+    allocator::purge_promptly();
     check_settings(&config)?;
     check_system(&config)?;
     config.io_backend = backend::choose_backend(config.io_backend, config.smp)?;

@@ -2,12 +2,24 @@
 #![expect(unsafe_code, reason = "an allocator's interface is unsafe")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
+use std::ffi::c_long;
 
-use libmimalloc_sys::{mi_heap_collect, mi_heap_new, mi_heap_t, mi_malloc, mi_zalloc};
+use libmimalloc_sys::{
+    mi_heap_new, mi_heap_t, mi_malloc, mi_option_arena_purge_min_size, mi_option_arena_purge_mult,
+    mi_option_set_default, mi_theap_collect, mi_theap_t, mi_zalloc,
+};
 use mimalloc::MiMalloc;
+
+unsafe extern "C" {
+    /// Returns the calling thread's part of `heap`, which it creates if need be. The crate lacks this public function.
+    fn mi_heap_theap(heap: *mut mi_heap_t) -> *mut mi_theap_t;
+}
 
 /// The alignment of every mimalloc block. Requesting it explicitly would use a slower path that pads the block.
 const MIN_ALIGN: usize = 8;
+
+/// The least that mimalloc returns to the OS at once: its smallest page.
+const PURGE_KIB_MIN: c_long = 64;
 
 /// The global allocator: mimalloc, except that page-aligned blocks come from the system allocator.
 ///
@@ -55,6 +67,16 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
+/// Has mimalloc return free pages to the OS after one second instead of four, and without waiting for a whole huge page
+/// to be free. The RAM that a node plans with has no room for more.
+pub(crate) fn purge_promptly() {
+    // SAFETY: the function takes any value, and the options are read anew for each purge.
+    unsafe {
+        mi_option_set_default(mi_option_arena_purge_mult, 1);
+        mi_option_set_default(mi_option_arena_purge_min_size, PURGE_KIB_MIN);
+    }
+}
+
 /// Returns this thread's free pages to the OS. Scans all of the thread's pages.
 pub(crate) fn release_free_pages() {
     // SAFETY: `mi_collect` takes no pointer, and any thread may call it from outside the allocator.
@@ -67,11 +89,12 @@ pub(crate) fn skip_purge_delay() {
         // SAFETY: the function takes no argument.
         static EMPTY_HEAP: *mut mi_heap_t = unsafe { mi_heap_new() };
     }
-    // Collecting any heap does that. Collecting the thread's own would also walk its lists of free blocks.
+    // Collecting any heap does that. Collecting the thread's own would also walk its lists of free blocks, and
+    // `mi_heap_collect` does just that for a heap that has never allocated.
     let heap = EMPTY_HEAP.with(|it| *it);
     if !heap.is_null() {
         // SAFETY: the heap is never deleted.
-        unsafe { mi_heap_collect(heap, true) };
+        unsafe { mi_theap_collect(mi_heap_theap(heap), true) };
     }
 }
 
@@ -105,10 +128,21 @@ mod tests {
 
     #[test]
     fn words_are_aligned_without_padding() {
-        for size in [8, 48, 80, 1_280, 20 << 10] {
+        for size in [8, 48, 80, 1_280, 20 << 10, 96 << 10] {
             let blocks = sample_allocations(size, MIN_ALIGN);
             assert_eq!(blocks.map(|it| (it.0 % MIN_ALIGN, it.1)), [(0, size); 9]);
         }
+    }
+
+    /// mimalloc's arenas double in size, and have 16 GiB once a node holds 120 GiB. This touches none of it.
+    #[test]
+    fn an_arena_of_the_largest_size_can_be_made() {
+        let mut arena = std::ptr::null_mut();
+        // SAFETY: `arena` is valid for a write. The arena is exclusive, so no other test allocates in it.
+        let error = unsafe {
+            libmimalloc_sys::mi_reserve_os_memory_ex(16 << 30, false, false, true, &raw mut arena)
+        };
+        assert_eq!(error, 0);
     }
 
     /// Without block alignment, every log write would need an extra copy.

@@ -6,7 +6,7 @@
 //! | *large*: up to 512 KiB | 4 MiB | stays *abandoned*: no thread lists it, until one needs its free blocks |
 //!
 //! mimalloc's public functions see only listed pages. So a large block's page is looked up with two internal ones, and
-//! `Cargo.toml` names the exact version.
+//! `Cargo.toml` names the exact version. `.cargo/config.toml` turns the pages of 4 MiB on.
 #![expect(unsafe_code, reason = "an allocator's interface is unsafe")]
 
 use std::ffi::c_void;
@@ -14,16 +14,16 @@ use std::mem::MaybeUninit;
 use std::ptr::null_mut;
 
 use libmimalloc_sys::{
-    mi_block_visit_fun, mi_heap_area_t, mi_heap_t, mi_unsafe_heap_page_is_under_utilized,
+    mi_block_visit_fun, mi_heap_area_t, mi_heap_t, mi_theap_get_default, mi_theap_t,
+    mi_unsafe_heap_page_is_under_utilized,
 };
 use sunstar_reactor::{BlockSelector, HeapBlock};
 
 const SMALL_BLOCK_BYTES_MAX: usize = 80 << 10;
 
 unsafe extern "C" {
-    fn mi_theap_get_default() -> *mut c_void;
     fn mi_theap_visit_blocks(
-        thread_heap: *const c_void,
+        thread_heap: *const mi_theap_t,
         visits_blocks: bool,
         visitor: mi_block_visit_fun,
         argument: *mut c_void,
@@ -102,7 +102,7 @@ pub(crate) fn free_small_block_bytes() -> u64 {
     let mut sum = 0_u64;
     // SAFETY: only this thread changes its lists of pages, and the visitor neither allocates nor frees.
     unsafe {
-        mi_theap_visit_blocks(mi_theap_get_default(), false, Some(add_page), (&raw mut sum).cast());
+        mi_theap_visit_blocks(mi_theap_get_default(), false, add_page, (&raw mut sum).cast());
     }
     sum
 }
