@@ -3,13 +3,14 @@
 //! - One leader at most per group and term.
 //! - Within the life of a process no term and no commit index falls.
 //! - After the same entry all replicas of a group hold the same: keys, values, sessions.
+//! - No gateway acts on a cluster version that all replicas had left, even just after a restart.
 //! - No slot is served by two groups (`slot_owners`).
 
 use std::collections::BTreeMap;
 
 use sunstar_base::collections::{VecMap, VecSet};
-use sunstar_base::{CoreId, GroupId, Index, NodeId, Term};
-use sunstar_reactor::ReplicaView;
+use sunstar_base::{ClusterVersion, CoreId, GroupId, Index, NodeId, Term, Time};
+use sunstar_reactor::{Reactor, ReplicaView};
 
 use super::environment::Environment;
 use super::event::Pid;
@@ -28,6 +29,10 @@ pub(super) struct Invariants {
     pub(super) client_visible_index: VecMap<GroupId, Index>,
     /// For each node, the groups that it leads and that are migrating slots.
     migrations: VecMap<NodeId, VecSet<GroupId>>,
+    /// The newest cluster version that each replica has had.
+    replica_versions: VecMap<(NodeId, GroupId), ClusterVersion>,
+    /// The newest cluster version that all replicas had at one time. A group that is added later does not lower it.
+    settled_version: ClusterVersion,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,12 +61,34 @@ impl Invariants {
             *begun =
                 (*begun).max(Index(replica.applied_index.0 + replica.unapplied_entries.min(1)));
             self.track_migration(node.id, &replica);
+            self.track_version(node.id, &replica);
         }
+        self.check_version(node.id, &core.reactor, node.time(env));
     }
 
     pub(super) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         let mut terms = self.leaders.range((group, Term(0))..=(group, Term(u64::MAX)));
         terms.next_back().map(|(_, &leader)| leader)
+    }
+
+    fn track_version(&mut self, id: NodeId, replica: &ReplicaView) {
+        if replica.group.lane() > 0 {
+            return;
+        }
+        let known = self.replica_versions.entry((id, replica.group)).or_default();
+        if replica.version > *known {
+            *known = replica.version;
+            let oldest = self.replica_versions.values().copied().min().unwrap_or_default();
+            self.settled_version = self.settled_version.max(oldest);
+        }
+    }
+
+    fn check_version(&self, id: NodeId, reactor: &Reactor, now: Time) {
+        let (shown, settled) = (reactor.cluster_version(), self.settled_version);
+        assert!(
+            shown >= settled || reactor.awaited_version(now).is_some(),
+            "{id} serves commands at cluster version {shown}, although all replicas have had {settled}"
+        );
     }
 
     fn track_migration(&mut self, id: NodeId, replica: &ReplicaView) {

@@ -101,6 +101,39 @@ fn a_node_that_is_down_is_waited_for() {
     cluster.assert_replicas_agree();
 }
 
+/// Runs until all running nodes serve, and checks after each round that none does so at a version before `version`.
+fn await_serving_at(cluster: &mut Cluster, version: ClusterVersion) {
+    cluster.run_until(ROUNDS, |cluster| {
+        let running = cluster.ids().into_iter().filter(|&id| cluster.is_up(id));
+        let waiting = running.filter(|&id| {
+            let reactor = cluster.reactor(id);
+            let waits = reactor.awaited_version(cluster.now).is_some();
+            assert!(waits || reactor.cluster_version() == version, "{id} is not at {version}");
+            waits
+        });
+        waiting.count() == 0
+    });
+}
+
+/// The snapshots have one version and the logs the next. The fourth node has no replica, and the first stays down.
+#[test]
+fn a_restarted_node_serves_only_once_it_knows_the_version() {
+    use ClusterVersion as V;
+    let upgrades = [(V::FIRST, V::NEWEST), (V::FIFTH, V::NEWEST), (V::FOURTH, V::FIFTH)];
+    for (in_snapshots, in_logs) in upgrades {
+        let mut cluster = Cluster::new(4, 1, 128 << 10, 8);
+        cluster.hold_version(in_snapshots);
+        await_version(&mut cluster, in_snapshots);
+        let (mut client, key) = Client::with_key(&mut cluster, G1);
+        client.put_times(&mut cluster, &key, 50, &vec![7; 20_000]);
+        cluster.hold_version(in_logs);
+        await_version(&mut cluster, in_logs);
+        cluster.crash_each(cluster.ids());
+        cluster.start_each((2..=4).map(NodeId));
+        await_serving_at(&mut cluster, in_logs);
+    }
+}
+
 /// Reassigns all even slots six times, faster than they can move. Returns the first rejection.
 fn scatter(cluster: &mut Cluster) -> Option<GroupRefusal> {
     let slots: Vec<(u16, u16)> = (0..16_384).step_by(2).map(|slot| (slot, slot)).collect();

@@ -34,7 +34,12 @@ impl ShardMasterService {
         request: MasterRequest,
     ) {
         let leader = host.index_of(META).filter(|&i| host.replicas[i].is_trusted_leader());
-        let rules = host.core.cluster_version().rules();
+        // A core that does not know the version yet leaves it to the leader to refuse a request.
+        let rules = if leader.is_some() || host.core.peers.is_version_confirmed {
+            host.core.cluster_version().rules()
+        } else {
+            host.core.peers.common_version_max().rules()
+        };
         let is_older = !rules.forwards_to_shard_master();
         let is_read_only =
             matches!(&request, MasterRequest::Govern { operation, .. } if operation.is_query());

@@ -19,6 +19,9 @@
 //!
 //! A new cluster begins at version 1, which lacks most commands. So while an early version is about to be left
 //! ([`expected_cluster_version`]), gateways delay their clients and groups admit no calls.
+//!
+//! A core that starts knows only the version of its snapshots, which its logs may have left. Until it has *confirmed*
+//! the version ([`try_confirm_cluster_version`]), its gateway delays clients too, and it tells peers of no version.
 
 use sunstar_base::{ClusterVersion, Micros, NodeId, Time};
 use sunstar_placement::{FIRST_EPOCH, META, ShardMap};
@@ -120,6 +123,10 @@ pub(crate) fn handle_peer_versions(host: &mut Host, from: NodeId, reported: Peer
         host.schedule_replica(i);
     }
     set_version_in_force(host, reported.in_force, true);
+    // Version 1 proves nothing, since a core that has confirmed no version reports that too.
+    if knows_of_upgrade(&host.core) && reported.in_force == host.core.cluster_version() {
+        confirm_cluster_version(host);
+    }
 }
 
 /// Makes this node announce no version above `newest`, so that the cluster stays at it and can be downgraded.
@@ -133,10 +140,9 @@ pub(crate) fn cap_version(host: &mut Host, newest: ClusterVersion) {
 /// Returns the version that groups have or are about to upgrade to.
 pub(crate) fn expected_cluster_version(core: &Core, now: Time) -> ClusterVersion {
     let (peers, map) = (&core.peers, &core.map);
-    let is_unknown = !knows_of_upgrade(core) && !peers.is_version_confirmed;
     let last_up_at = map.nodes.iter().filter_map(|node| peers.up_since(node.id)).max();
-    if is_unknown || is_forming(core) {
-        peers.common_version_max()
+    if !peers.is_version_confirmed || is_forming(core) {
+        peers.common_version_max().max(core.target_cluster_version())
     } else if last_up_at.is_none_or(|at| now < at + UPGRADE_TIME_MAX) {
         common_version(core, map).max(core.target_cluster_version())
     } else {
@@ -181,38 +187,65 @@ pub(crate) fn set_version_in_force(host: &mut Host, cluster_version: ClusterVers
     announce_versions(host);
 }
 
-/// Checks whether this core's cluster version is known to be up to date. After startup it may be too low, until the
-/// core applies a log or hears from a peer. A core without replicas does neither, so the first core to know tells the
-/// others.
+/// Confirms this core's cluster version once no later one can be in force, or a replica shows that none is.
 pub(crate) fn try_confirm_cluster_version(host: &mut Host) {
     if host.core.peers.is_version_confirmed {
         return;
     }
-    let is_current = |it: &Replica| it.raft.leader().is_some() && it.has_applied_own_term();
-    let cluster_version = host.core.cluster_version();
-    if cluster_version.rules().has_holds()
-        || !host.core.peers.common_version_max().rules().has_holds()
-        || host.replicas.iter().any(|it| it.is_hosted() && is_current(it))
-    {
-        host.core.peers.is_version_confirmed = true;
-        host.core.broadcast_to_cores(|| CoreMessage::VersionConfirmed { cluster_version });
+    let current = host.replicas.iter().filter(|it| shows_version_in_force(&host.core, it));
+    if let Some(version) = current.map(|it| it.machine.cluster_version()).max() {
+        // The replica may have applied its upgrade in this very turn.
+        set_version_in_force(host, version, true);
+        confirm_cluster_version(host);
+    } else if host.core.cluster_version() >= host.core.peers.common_version_max() {
+        confirm_cluster_version(host);
     }
 }
 
-/// Handles another core's confirmation that `version` is the current cluster version.
+/// Whether a replica has applied every upgrade that its group had before this process started.
+fn shows_version_in_force(core: &Core, replica: &Replica) -> bool {
+    let is_current =
+        replica.is_hosted() && replica.raft.leader().is_some() && replica.has_applied_own_term();
+    // A group that is added begins at version 1 whatever its cluster has, and a secondary lane stays there.
+    let is_founded = replica.group == META
+        || replica.group.lane() == 0
+            && core.map.group(replica.group).is_some_and(|it| it.born == FIRST_EPOCH);
+    is_current && (is_founded || replica.machine.rules().stores_cluster_version())
+}
+
+/// Also tells the other cores and nodes, since one without replicas has no other way to find out.
+fn confirm_cluster_version(host: &mut Host) {
+    if !host.core.peers.is_version_confirmed {
+        let cluster_version = host.core.cluster_version();
+        host.core.broadcast_to_cores(|| CoreMessage::VersionConfirmed { cluster_version });
+        handle_version_confirmed(host, cluster_version);
+    }
+}
+
+/// Handles a core's confirmation that `version` is the current cluster version.
 pub(crate) fn handle_version_confirmed(host: &mut Host, version: ClusterVersion) {
     // If this core already knows a newer cluster version than the sender, it must confirm and announce that itself.
-    host.core.peers.is_version_confirmed |= version >= host.core.cluster_version();
+    let is_newest = version >= host.core.cluster_version();
     set_version_in_force(host, version, false);
+    if is_newest && !host.core.peers.is_version_confirmed {
+        host.core.peers.is_version_confirmed = true;
+        if knows_of_upgrade(&host.core) {
+            announce_to_peers(&mut host.core);
+        }
+    }
 }
 
 /// Notifies all nodes and local replicas that this core's versions have changed. Idle groups would not notice.
 fn announce_versions(host: &mut Host) {
-    // Any message will do to announce the cluster versions, because every batch sent to a peer includes them.
-    for node in host.core.peers.broadcast_targets() {
-        resend_map_epoch(&mut host.core, node);
-    }
+    announce_to_peers(&mut host.core);
     for i in 0..host.replicas.len() {
         host.schedule_replica(i);
+    }
+}
+
+fn announce_to_peers(core: &mut Core) {
+    // Any message will do to announce the cluster versions, because every batch sent to a peer includes them.
+    for node in core.peers.broadcast_targets() {
+        resend_map_epoch(core, node);
     }
 }

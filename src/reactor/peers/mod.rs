@@ -52,7 +52,7 @@ pub(crate) struct Peers {
     /// Each node's incarnation (data directory ID) at the last contact, and whether it is the first one known.
     last_incarnations: VecMap<NodeId, (Incarnation, bool)>,
     up: VecMap<NodeId, Peer>,
-    /// The cluster versions that this core announces in each batch.
+    /// The newest cluster version that this node supports, and the newest that this core knows to be in force.
     pub cluster_versions: PeerVersions,
     /// The version of the user table that this core announces in each batch.
     pub users_version: u64,
@@ -132,6 +132,15 @@ impl Peers {
     pub(crate) fn common_version_max(&self) -> ClusterVersion {
         let reported = self.up.values().filter_map(|peer| peer.newest_supported_version);
         reported.fold(self.cluster_versions.newest_supported, Ord::min)
+    }
+
+    /// The versions for each batch. Peers take the one in force as confirmed, so until then it is the first.
+    const fn announced_versions(&self) -> PeerVersions {
+        if self.is_version_confirmed {
+            self.cluster_versions
+        } else {
+            PeerVersions { in_force: ClusterVersion::FIRST, ..self.cluster_versions }
+        }
     }
 
     pub(crate) fn record_identity(&mut self, node: NodeId, incarnation: Incarnation, first: bool) {
@@ -256,7 +265,7 @@ impl Peers {
 
     /// Ends the frame of the messages just queued for `group`, so that the receiver need not wait for later ones.
     pub(crate) fn close_outgoing_frame(&mut self, to: NodeId, group: GroupId) {
-        let (versions, users_version) = (self.cluster_versions, self.users_version);
+        let (versions, users_version) = (self.announced_versions(), self.users_version);
         if let Some(outgoing) = self.batch_for_group(to, group).filter(|it| !it.builder.is_empty())
         {
             outgoing.close_frame(versions, users_version);
@@ -272,9 +281,10 @@ impl Peers {
     }
 
     pub(crate) fn drain_into_effects(&mut self, effects: &mut Effects) {
+        let versions = self.announced_versions();
         for (&to, outgoing) in &mut self.outgoing_batches {
             if !outgoing.builder.is_empty() {
-                outgoing.close_frame(self.cluster_versions, self.users_version);
+                outgoing.close_frame(versions, self.users_version);
             }
             if !outgoing.frames.is_empty() {
                 let bytes = std::mem::take(&mut outgoing.frames);
@@ -295,9 +305,10 @@ impl Peers {
     }
 
     fn batch_for(&mut self, to: PeerCore) -> &mut OutgoingBatch {
+        let versions = self.announced_versions();
         let outgoing = self.outgoing_batches.entry(to).or_default();
         if outgoing.builder.size_bound() > BATCH_TARGET_BYTES {
-            outgoing.close_frame(self.cluster_versions, self.users_version);
+            outgoing.close_frame(versions, self.users_version);
         }
         outgoing
     }

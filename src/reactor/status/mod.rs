@@ -8,7 +8,7 @@ mod report;
 pub(crate) mod usage;
 
 use serde::Serialize;
-use sunstar_base::{CoreId, GroupId, Index, NodeId, Term};
+use sunstar_base::{ClusterVersion, CoreId, GroupId, Index, NodeId, Term};
 
 use crate::messages::lanes::LaneStatus;
 use crate::state::agreement::hashes::HashMismatch;
@@ -210,6 +210,8 @@ pub struct ReplicaView {
     pub last_index: Index,
     /// The number of log entries not applied yet. For a multi-leader group, this covers all its Raft logs.
     pub unapplied_entries: u64,
+    /// The cluster version of the replica's state.
+    pub version: ClusterVersion,
     /// The epoch of the shard map that the group has adopted.
     pub epoch: u64,
     /// The number of slots that are migrating into the group and are not served by it yet.

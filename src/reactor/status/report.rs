@@ -71,6 +71,7 @@ impl Replica {
             applied_index: self.applied_index(),
             last_index: self.raft.last_index(),
             unapplied_entries: self.unapplied_count(),
+            version: self.machine.cluster_version(),
             epoch: self.slots.epoch(),
             members_epoch: self.slots.members_epoch(),
             arriving_slots: self.slots.arriving_slots().len(),

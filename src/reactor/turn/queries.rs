@@ -332,10 +332,13 @@ impl Reactor {
         (has_holds || is_known).then_some(has_holds)
     }
 
-    /// Returns the version that a gateway's clients should wait for, while the one in force would split their
-    /// transactions and is about to be left.
+    /// Returns the version that a gateway's clients should wait for: while the one in force is not confirmed, or would
+    /// split their transactions and is about to be left.
     pub fn awaited_version(&self, now: Time) -> Option<ClusterVersion> {
-        let in_force = Some(self.cluster_version()).filter(|it| !it.rules().has_holds())?;
+        let in_force = self.cluster_version();
+        if self.host.core.peers.is_version_confirmed && in_force.rules().has_holds() {
+            return None;
+        }
         Some(self.expected_cluster_version(now)).filter(|&expected| expected > in_force)
     }
 
