@@ -1,10 +1,12 @@
 //! Tests adding and removing nodes and groups, and moving slots, with `sunstar ctl` and real processes.
 
+use std::fs;
+
 use serde_json::{Value, json};
 use sunstar_test_appends::{append_during, assert_all_found};
 use sunstar_testbed::{Ctl, Node, NodeConfig, free_address, http, wait_until};
 
-use crate::support::{THREE, items, node_ids, sunstar, testbed};
+use crate::support::{ONE, THREE, items, node_ids, sunstar, testbed};
 
 const CLIENTS: usize = 6;
 
@@ -49,6 +51,52 @@ fn a_fourth_node_joins_starts_again_and_another_of_its_name_is_refused() {
     wait_until("the shard master misses it too", || {
         ctl.json(&["join", "--members=n1,n2,n4", "--dry-run"]).1["reason"] == "node-down"
     });
+}
+
+#[test]
+fn a_single_node_keeps_an_address_that_was_set_by_hand_until_it_moves() {
+    const PUBLIC: &str = "public.invalid:7400";
+    let listed = |node: &Node| node.ctl().done(&["nodes"])["nodes"][0]["client_address"].clone();
+    let set_by_hand = |node: &Node| {
+        let (admin, peer) = (node.config().admin, node.config().peer);
+        let body = json!({"operation": "add-node", "node": 1, "client_address": PUBLIC, "peer_address": peer});
+        assert_eq!(http::post(admin, "/placement", &body.to_string()).expect("an answer").0, 200);
+    };
+    // A node asks for a correction before it asks anything else, so an answer to `ctl` comes after that.
+    let assert_kept_at_restart = |node: &mut Node| {
+        assert!(node.terminate().success());
+        node.start();
+        node.await_ready();
+        node.ctl().await_health();
+        assert_eq!(listed(node), PUBLIC);
+    };
+    let mut cluster = testbed().prepare(ONE);
+    let node = cluster.node(0);
+    node.config_mut().unset("initial-nodes");
+    node.start();
+    node.await_ready();
+    let record = node.config().data_dir.join("addresses");
+    let first = node.config().client;
+    for moved in [free_address(), first] {
+        set_by_hand(node);
+        assert_kept_at_restart(node);
+
+        node.kill();
+        node.config_mut().client = moved;
+        node.start();
+        node.await_ready();
+        wait_until("the map has the new address", || listed(node) == moved.to_string());
+        let is_recorded = |text: String| text.trim().ends_with(&moved.to_string());
+        wait_until("the node knows that", || fs::read_to_string(&record).is_ok_and(is_recorded));
+    }
+    set_by_hand(node);
+    wait_until("the node has stored that map", || {
+        let map = fs::read(node.config().data_dir.join("map")).expect("a map");
+        String::from_utf8_lossy(&map).contains(PUBLIC)
+    });
+    // The directory of an earlier release has no record.
+    fs::remove_file(&record).expect("it was recorded");
+    assert_kept_at_restart(node);
 }
 
 fn assert_refused(ctl: &Ctl, line: &str, cause: &str) {

@@ -5,6 +5,7 @@
 //! <data>/superblock    two slots of 4096 bytes; its presence means "formatted"
 //! <data>/peers         which incarnation of each other node was seen (`peers_file`)
 //! <data>/map           the newest shard map (`map_file`)
+//! <data>/addresses     optional: the addresses that the node gave the map (`addresses_file`)
 //! <data>/disk.json     optional: the speed of the disk, from `sunstar check --save`
 //! <data>/users         the newest table of users (`users_file`)
 //! <data>/skipped       optional: commands that are not executed (`skip_file`)
@@ -12,6 +13,7 @@
 //! <data>/core-<c>/     one core's segments, end mark and snapshots (or elsewhere: `layout`)
 //! ```
 
+mod addresses_file;
 mod error;
 mod files;
 mod identity;
@@ -27,6 +29,8 @@ mod rival;
 mod skip_file;
 mod users_file;
 
+pub use addresses_file::keeps_listed_addresses;
+pub(super) use addresses_file::record_addresses;
 pub(super) use error::LoadError;
 pub use error::{DataDirError, RecoverFilesError, StoredMapError};
 pub(super) use files::{create_directory, disable_copy_on_write, replace_file};

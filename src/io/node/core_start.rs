@@ -144,7 +144,11 @@ impl CoreStartup {
         }
         reactor.step(node.clock.now(), Input::SuperviseAtBootstrap { auto_balance });
         reactor.step(node.clock.now(), Input::UsersLoaded { table: &self.users });
-        if let Some(advertised) = node.config.advertised.as_ref().filter(|_| core == CoreId(0)) {
+        // A new node's map is right. Checking it could only undo what an operator sets in the first moments.
+        if let Some(advertised) = node.config.advertised.as_ref().filter(|_| core == CoreId(0))
+            && !(node.is_first_start
+                && node.config.shard_map.node(advertised.id) == Some(advertised))
+        {
             reactor.step(node.clock.now(), Input::Advertise(advertised));
         }
         if let Some(map) = &self.fetched_map {

@@ -37,6 +37,7 @@ use super::config::NodeConfig;
 use super::data_dir::{
     DataDir, DataDirError, LockedDir, PeersFile, StoredMap, check_no_rival_cluster,
     create_directory, load_map, migrate_layout, newer_map, persist_skipped_commands, read_users,
+    record_addresses,
 };
 use super::ram_watcher::RamWatcher;
 use super::ring::{CoreWaker, Listeners, StateSharedByCores, connect_cores};
@@ -124,6 +125,9 @@ fn serve<F: FnOnce()>(
     }
     let data_dir = locked.open_or_format(&config)?;
     let mut fetched_map = choose_shard_map(&mut config)?;
+    if let Some(own) = &config.advertised {
+        record_addresses(&config.data_dir, own, data_dir.newly_formatted);
+    }
     reporter.report_loading(config.shard_map.nodes.len());
     bootstrap::dial_founder(&config, data_dir.superblock().incarnation, reporter.progress.clone())?;
     let mut incarnations = PeersFile(&config.data_dir).read()?;

@@ -35,7 +35,7 @@ use super::sockets::{Sockets, Token};
 use super::stop_progress::StopProgress;
 use super::ticks::TickTimer;
 use crate::config::RespConfig;
-use crate::data_dir::{write_map, write_users};
+use crate::data_dir::write_users;
 use crate::disk::Disk;
 use crate::system::{Completion, Ring};
 
@@ -165,7 +165,7 @@ impl Core {
             defrag: DefragState::new(),
             stop_progress: StopProgress::default(),
             map_writer: (id == CoreId(0))
-                .then(|| BackgroundWriter::start("shard map", write_map, config, notifier))
+                .then(|| BackgroundWriter::for_map(config, notifier))
                 .transpose()?,
             users_writer: (id == CoreId(0))
                 .then(|| BackgroundWriter::start("users", write_users, config, notifier))

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
 use sunstar_base::{ClusterId, Micros, Time};
+use sunstar_reactor::ShardMapWrite;
 
 use crate::config::NodeConfig;
-use crate::data_dir::DataDirError;
+use crate::data_dir::{DataDirError, record_addresses, write_map};
 use crate::system::{EventFdNotifier, WakingSender, Worker, die, is_disk_full};
 
 /// The delay before retrying a write that failed on a full disk.
@@ -28,10 +29,28 @@ pub(super) struct BackgroundWriter<W> {
     retry_at: Time,
 }
 
+impl BackgroundWriter<ShardMapWrite> {
+    /// Starts the writer of the shard map, which also notes when a map has taken up this node's addresses.
+    pub(super) fn for_map(
+        config: &NodeConfig,
+        notifier: &Arc<EventFdNotifier>,
+    ) -> io::Result<Self> {
+        let advertised = config.advertised.clone();
+        let store = move |directory: &Path, cluster, write: &ShardMapWrite| {
+            write_map(directory, cluster, write)?;
+            if let Some(own) = &advertised {
+                record_addresses(directory, own, false);
+            }
+            Ok(())
+        };
+        Self::start("shard map", store, config, notifier)
+    }
+}
+
 impl<W: Clone + Send + 'static> BackgroundWriter<W> {
     pub(super) fn start(
         label: &'static str,
-        store: fn(&Path, ClusterId, &W) -> Result<(), DataDirError>,
+        store: impl Fn(&Path, ClusterId, &W) -> Result<(), DataDirError> + Send + 'static,
         config: &NodeConfig,
         notifier: &Arc<EventFdNotifier>,
     ) -> io::Result<Self> {

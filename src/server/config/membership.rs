@@ -6,7 +6,10 @@ use super::cluster;
 use super::layers::{ConfigError, Layers};
 use super::settings::Settings;
 use crate::base::NodeId;
-use crate::io::{FoundingConfigHash, InitialState, NodeConfig, PossibleLaneCounts, read_identity};
+use crate::io::{
+    FoundingConfigHash, InitialState, NodeConfig, PossibleLaneCounts, keeps_listed_addresses,
+    read_identity,
+};
 use crate::placement::{DEFAULT_REPLICAS, GROUPS_MAX, NodeInfo, ShardMap};
 
 const WILDCARD_CAUSE: &str = "others must be told where to go, and a wildcard is no destination: say \
@@ -58,6 +61,11 @@ impl Membership {
             let is_alone = founds_alone(settings);
             settings.node.advertised = initial_node_info(local, is_alone, settings, layers)?;
             let first = initial_cluster(is_alone, settings, layers)?;
+            if settings.advertised_addresses.is_none() {
+                // Only `--join-as`, or a change of its own addresses, lets a node overrule what was set by hand.
+                let NodeConfig { data_dir, advertised, .. } = &mut settings.node;
+                advertised.take_if(|own| keeps_listed_addresses(data_dir, own));
+            }
             check_replicas(settings, first.shard_map.nodes.len(), layers)?;
             let with_zones = settings.node.auto_placement && !settings.node.zone.is_empty();
             // An explicit `--groups` turns automatic placement off by default, so that all requested groups are used.

@@ -110,8 +110,8 @@ fn serve(
 fn warn_if_moved(node: &NodeConfig) {
     if let Some(address) = ports::unserved_address(node) {
         tracing::warn!(
-            "the shard map lists this node at {address}, where it does not listen. If it has moved, keep \
-             --initial-nodes and add --join-as HOST:PEERPORT/HOST:CLIENTPORT"
+            "the shard map lists this node at {address}, where it does not listen. If it has moved, add \
+             --join-as HOST:PEERPORT/HOST:CLIENTPORT, and leave --initial-nodes as it was"
         );
     }
 }
