@@ -62,6 +62,22 @@ pub struct BackupSource {
     pub backup_key_file: Option<PathBuf>,
 }
 
+/// Where an export keeps its temporary files.
+#[derive(Debug)]
+pub struct ExportSpace {
+    /// The directory of the files, which have no names there.
+    pub directory: PathBuf,
+    /// The free bytes that the files must leave on that volume, because a node's log and snapshots need them.
+    pub reserved_bytes: u64,
+}
+
+impl Default for ExportSpace {
+    /// All of the temporary directory.
+    fn default() -> Self {
+        Self { directory: std::env::temp_dir(), reserved_bytes: 0 }
+    }
+}
+
 /// A cluster's users and settings, as returned by `GET /users` and stored in backups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -31,7 +31,9 @@ mod timeout;
 mod transport;
 mod users;
 
-pub use archiver::{BackupSource, BackupStoreOperations, OpenStoresFn, UsersAndSettings};
+pub use archiver::{
+    BackupSource, BackupStoreOperations, ExportSpace, OpenStoresFn, UsersAndSettings,
+};
 pub use archiving::BackupThread;
 pub use cluster_header::{CLUSTER_HEADER, parse_cluster_header};
 pub use csrf::HostNames;

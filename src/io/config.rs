@@ -91,6 +91,8 @@ pub struct NodeConfig {
     pub reloader: Reloader,
     /// The function that creates the RDB file for `SYNC`.
     pub rdb_exporter: Option<Exporter>,
+    /// Whether those files are made in the data directory, because the temporary one is in memory or missing.
+    pub exports_in_data_dir: bool,
     /// Takes scheduled backups.
     pub open_backup_stores: Option<OpenStoresFn>,
     /// Bytes per second of a scheduled backup, or 0 for no limit. The default grows with the cluster.
@@ -254,6 +256,7 @@ impl Default for NodeConfig {
             security: Security::default(),
             reloader: Reloader::default(),
             rdb_exporter: None,
+            exports_in_data_dir: false,
             open_backup_stores: None,
             backup_rate: None,
             backup_key_file: None,

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, Read, Seek};
 
 use flume::{Receiver, Sender, TryRecvError};
-use sunstar_admin::BackupSource;
+use sunstar_admin::{BackupSource, ExportSpace};
 
 use crate::system::{allocator, threads};
 
@@ -14,7 +14,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 const QUEUED_CHUNKS_MAX: usize = 8;
 
 /// A function that writes a point-in-time copy of the cluster to a temporary file.
-pub type Exporter = fn(&BackupSource) -> Result<File, String>;
+pub type Exporter = fn(&BackupSource, &ExportSpace) -> Result<File, String>;
 
 /// An RDB file that a background thread creates and streams. After this handle is dropped, the thread exits once the
 /// file is complete.

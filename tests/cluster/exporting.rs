@@ -27,6 +27,25 @@ fn sync_needs_few_descriptors_and_no_named_file_and_waits_for_no_other_reader() 
 }
 
 #[test]
+fn sync_makes_its_file_in_the_data_directory_if_tmpdir_is_in_memory() {
+    let mut cluster = testbed().prepare(ONE);
+    let gateway = cluster.serve_resp()[0];
+    cluster.set_env("TMPDIR", "/dev/shm");
+    cluster.start_all();
+    assert_eq!(Connection::connect(gateway).ask("SETRANGE large 29999999 x"), ":30000000");
+
+    let stalled = begin_sync(gateway);
+    let node = cluster.node(0);
+    let descriptors = fs::read_dir(format!("/proc/{}/fd", node.process().pid())).unwrap();
+    let files = descriptors.filter_map(|it| fs::read_link(it.ok()?.path()).ok());
+    let unnamed: Vec<_> = files.filter(|it| it.to_string_lossy().ends_with("(deleted)")).collect();
+    let data_dir = node.config().data_dir.canonicalize().unwrap();
+    assert!(unnamed.iter().any(|it| it.parent() == Some(&data_dir)), "{unnamed:?}");
+    assert!(!unnamed.iter().any(|it| it.starts_with("/dev/shm")), "{unnamed:?}");
+    assert!(read_file(stalled).len() > 30_000_000);
+}
+
+#[test]
 fn a_backup_and_an_export_outlast_a_slow_script() {
     let (cluster, gateways) = start_with(ONE_SMP2, &["--resp-forward", "--groups=2"]);
     let mut redis = Connection::connect(gateways[0]);

@@ -3,7 +3,7 @@
 //! A core creates one file at a time, which no client can delay. It sends several concurrently, so a slow client does
 //! not block others.
 
-use sunstar_admin::{BackupSource, UsersAndSettings};
+use sunstar_admin::{BackupSource, ExportSpace, UsersAndSettings};
 use sunstar_base::{ConnectionId, Micros, Time};
 use sunstar_client::Credentials;
 
@@ -102,11 +102,17 @@ impl Core {
     fn start_export(&self) -> Result<(RdbExport, FdReservation), String> {
         let exporter = self.node.config.rdb_exporter.ok_or("this node makes none")?;
         let source = self.export_source();
+        let space = if self.node.config.exports_in_data_dir {
+            let directory = self.node.config.data_dir.clone();
+            ExportSpace { directory, reserved_bytes: self.reactor.needed_disk_bytes() }
+        } else {
+            ExportSpace::default()
+        };
         // The export connects to each group. Count two descriptors for each, since both ends may be in this process.
         let count = FDS_PER_EXPORT + 2 * self.peering.map().owning_groups().len() as u64;
         let permit = self.node.fd_reservations.try_acquire(count, self.descriptor_budget());
         let permit = permit.ok_or_else(|| CloseReason::NoDescriptor.to_string())?;
-        let export = RdbExport::start(move || exporter(&source));
+        let export = RdbExport::start(move || exporter(&source, &space));
         Ok((export.map_err(|error| error.to_string())?, permit))
     }
 

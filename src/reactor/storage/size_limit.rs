@@ -15,9 +15,7 @@ use crate::state::snapshots::throttle::SNAPSHOT_BYTES_PER_LOG_BYTE;
 /// removes the spare segments that the log cannot use.
 pub(crate) fn record_free_space(host: &mut Host, free_bytes: u64) {
     let core = &mut host.core;
-    // Leave disk space for all cores to write a snapshot at once while their logs keep growing.
-    let logs = core.config.always_allowed_log_bytes().saturating_mul(core.config.core_count.into());
-    let needed = size_with_log_growth(core.node_bytes()).saturating_add(logs);
+    let needed = needed_disk_bytes(core);
     core.log_retention.has_disk_space = free_bytes > needed;
     // A spool must leave room for the log that its follower needs after the snapshot.
     let may_spool = free_bytes > needed.saturating_add(core.node_bytes() / 2);
@@ -26,6 +24,12 @@ pub(crate) fn record_free_space(host: &mut Host, free_bytes: u64) {
     update_lagging_followers(host);
     let files_max = size_with_log_growth(segments_max(&host.core));
     host.core.persistence.remove_spare_segments(files_max);
+}
+
+/// Returns the free disk space with which all cores can write a snapshot at once while their logs keep growing.
+pub(crate) fn needed_disk_bytes(core: &Core) -> u64 {
+    let logs = core.config.always_allowed_log_bytes().saturating_mul(core.config.core_count.into());
+    size_with_log_growth(core.node_bytes()).saturating_add(logs)
 }
 
 /// Whether the log has too many segments, so that the oldest is to be freed. Those that are kept for followers do not

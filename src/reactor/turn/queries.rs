@@ -49,6 +49,11 @@ impl Reactor {
         size_limit::record_free_space(&mut self.host, free_bytes);
     }
 
+    /// Returns the free disk space that the node's logs and snapshots need, and other files must leave them.
+    pub fn needed_disk_bytes(&self) -> u64 {
+        size_limit::needed_disk_bytes(&self.host.core)
+    }
+
     /// Tells the reactor how much RAM its node has left, or that this is unknown. To be called on every core, once for
     /// each new reading, or never. It may bring [`Self::deadline`] forward.
     pub fn record_ram_usage(&mut self, now: Time, usage: Option<RamUsage>) {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::{ArgMatches, Command, value_parser};
 use rustix::fs::{AtFlags, CWD, linkat};
-use sunstar_admin::BackupSource;
+use sunstar_admin::{BackupSource, ExportSpace};
 use sunstar_backup::RestorePoint;
 use sunstar_base::SLOT_COUNT;
 use sunstar_cli::failure::Failure;
@@ -26,7 +26,7 @@ use super::passes::KeyTotals;
 use super::progress::{ProgressPrinter, format_time, log};
 use super::rate_limit::RateLimit;
 use super::selection::{self, SelectedBackup};
-use super::spool::SpoolFile;
+use super::spool::{SpoolFile, check_room};
 use super::spooler::spool_from_cluster;
 use super::summary::{Summary, print_result};
 
@@ -89,7 +89,7 @@ fn export_to_file(matches: &ArgMatches) -> Result<Summary, Failure> {
         is_for_valkey: matches.get_flag("for-valkey"),
     };
     let (spool, point, origin) = spool_snapshot(matches)?;
-    let totals = write_rdb(spool, &point, &file, dialect, unwritable)?;
+    let totals = write_rdb(spool, &point, &file, 0, dialect, unwritable)?;
     link_anonymous_file(&file, path, &directory).map_err(unwritable)?;
     let text = format!("{name} holds the cluster as of {}: {totals}", format_time(point.time));
     let summary = Summary { text, json: totals.to_json(&point) };
@@ -100,14 +100,20 @@ fn export_to_file(matches: &ArgMatches) -> Result<Summary, Failure> {
 ///
 /// # Errors
 /// If the file cannot be produced.
-pub fn export_rdb_for_sync_command(source: &BackupSource) -> Result<File, String> {
+pub fn export_rdb_for_sync_command(
+    source: &BackupSource,
+    space: &ExportSpace,
+) -> Result<File, String> {
     let make = || {
-        let links = LinkPool::for_own_cluster(source);
-        let (spool, point) = spool_from_cluster(links, RateLimit::Unlimited, SYNC_EXPORT_TIMEOUT)?;
-        let file = tempfile::tempfile().map_err(tmpdir_error)?;
+        let (links, spool) = (LinkPool::for_own_cluster(source), SpoolFile::new_in(space)?);
+        let (spool, point) =
+            spool_from_cluster(links, spool, RateLimit::Unlimited, SYNC_EXPORT_TIMEOUT)?;
+        let file = tempfile::tempfile_in(&space.directory).map_err(tmpdir_error)?;
+        // The file is about as large as the spool. One slot may hold nearly all of that.
+        check_room(&file, space.reserved_bytes, spool.length())?;
         let dialect =
             RdbDialect { includes_functions: true, is_for_redis_8_8: false, is_for_valkey: false };
-        write_rdb(spool, &point, &file, dialect, tmpdir_error).map(|_| file)
+        write_rdb(spool, &point, &file, space.reserved_bytes, dialect, tmpdir_error).map(|_| file)
     };
     make().map_err(|failure| failure.text)
 }
@@ -116,6 +122,7 @@ fn write_rdb(
     mut spool: SpoolFile,
     point: &RestorePoint,
     file: &File,
+    reserved_bytes: u64,
     RdbDialect { includes_functions, is_for_redis_8_8, is_for_valkey }: RdbDialect,
     unwritable: impl Fn(io::Error) -> Failure,
 ) -> Result<KeyTotals, Failure> {
@@ -130,6 +137,7 @@ fn write_rdb(
         }
     };
     spool.stream_slots(|slot, round| {
+        check_room(file, reserved_bytes, 0)?;
         // Create the writer only at the first slot, whose function libraries determine the RDB header's version.
         let writer = writer.get_or_insert_with(|| {
             let libraries =
@@ -157,8 +165,8 @@ fn spool_snapshot(
     let Some(location) = matches.get_one::<String>("backup") else {
         let (rate, timeout) =
             (arguments::rate_limit(matches), arguments::timeout_from_args(matches));
-        let (spool, point) =
-            spool_from_cluster(LinkPool::new(&MasterClient::from_args(matches))?, rate, timeout)?;
+        let links = LinkPool::new(&MasterClient::from_args(matches))?;
+        let (spool, point) = spool_from_cluster(links, SpoolFile::new()?, rate, timeout)?;
         return Ok((spool, point, None));
     };
     let store = arguments::open_store_with_keys(matches, location)?;

@@ -8,6 +8,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
+use sunstar_admin::ExportSpace;
 use sunstar_base::checksum::crc32c;
 use sunstar_base::{SLOT_COUNT, Slot, SlotSet};
 use sunstar_cli::failure::Failure;
@@ -32,6 +33,8 @@ pub(super) struct SpoolFile {
     /// An anonymous temporary file, which is deleted when the process exits.
     file: File,
     length: u64,
+    /// The free bytes that the file leaves on its volume.
+    reserved_bytes: u64,
     slot_buckets: Vec<SlotBucket>,
     /// The decisions on cross-group transactions found in all pieces, even those after the last restore point.
     txn_outcomes: CommitDecisions,
@@ -64,10 +67,23 @@ struct SlotPieces {
 
 impl SpoolFile {
     pub(super) fn new() -> Result<Self, Failure> {
-        let (file, slot_buckets) =
-            (with_tmpdir_hint(tempfile::tempfile())?, vec![SlotBucket::default(); BUCKET_COUNT]);
+        Self::new_in(&ExportSpace::default())
+    }
+
+    pub(super) fn new_in(
+        &ExportSpace { ref directory, reserved_bytes }: &ExportSpace,
+    ) -> Result<Self, Failure> {
+        let file = with_tmpdir_hint(tempfile::tempfile_in(directory))?;
+        let slot_buckets = vec![SlotBucket::default(); BUCKET_COUNT];
         let (txn_outcomes, restore_point_txn_outcomes) = Default::default();
-        Ok(Self { file, length: 0, slot_buckets, txn_outcomes, restore_point_txn_outcomes })
+        Ok(Self {
+            file,
+            length: 0,
+            reserved_bytes,
+            slot_buckets,
+            txn_outcomes,
+            restore_point_txn_outcomes,
+        })
     }
 
     /// Returns the number of bytes that `piece` occupies in the file.
@@ -77,8 +93,11 @@ impl SpoolFile {
 
     /// Returns the free space in the file system, or `None` if it does not report a size.
     pub(super) fn free_disk_bytes(&self) -> Option<u64> {
-        let found = rustix::fs::fstatvfs(&self.file).ok().filter(|it| it.f_blocks > 0)?;
-        Some(found.f_bavail.saturating_mul(found.f_frsize))
+        free_disk_bytes(&self.file)
+    }
+
+    pub(super) const fn length(&self) -> u64 {
+        self.length
     }
 
     pub(super) fn push(&mut self, slot: Slot, piece: &[u8]) -> Result<(), Failure> {
@@ -234,6 +253,7 @@ impl SpoolFile {
     }
 
     fn append(&mut self, bytes: &[u8]) -> Result<Extent, Failure> {
+        check_room(&self.file, self.reserved_bytes, bytes.len() as u64)?;
         let offset = self.length;
         with_tmpdir_hint(self.file.write_all_at(bytes, offset))?;
         self.length += bytes.len() as u64;
@@ -256,6 +276,24 @@ impl SpoolFile {
 pub(super) fn interleaved_bucket_order() -> impl Iterator<Item = usize> {
     const { assert!(BUCKET_COUNT.is_power_of_two()) };
     (0..BUCKET_COUNT).map(|step| step.reverse_bits() >> (usize::BITS - BUCKET_COUNT.ilog2()))
+}
+
+/// Checks that the volume of `file` has room for `bytes` more beside the `reserved_bytes`, if any are reserved.
+pub(super) fn check_room(file: &File, reserved_bytes: u64, bytes: u64) -> Result<(), Failure> {
+    let is_short = |free| free < reserved_bytes.saturating_add(bytes);
+    if reserved_bytes > 0 && free_disk_bytes(file).is_some_and(is_short) {
+        return Err(Failure::general(format!(
+            "the data directory's disk lacks room beside the {} MiB that the node needs free; set the node's TMPDIR to \
+             another disk, or run `sunstar export` on another machine",
+            reserved_bytes >> 20
+        )));
+    }
+    Ok(())
+}
+
+fn free_disk_bytes(file: &File) -> Option<u64> {
+    let found = rustix::fs::fstatvfs(file).ok().filter(|it| it.f_blocks > 0)?;
+    Some(found.f_bavail.saturating_mul(found.f_frsize))
 }
 
 pub(super) fn with_tmpdir_hint<T>(result: io::Result<T>) -> Result<T, Failure> {

@@ -25,14 +25,15 @@ struct SnapshotSpooler {
     progress: ProgressPrinter,
 }
 
-/// Copies a consistent snapshot of the cluster to a temporary file, retrying until `timeout` passes without progress.
+/// Copies a consistent snapshot of the cluster to `spool`, retrying until `timeout` passes without progress.
 pub(super) fn spool_from_cluster(
     mut link_pool: LinkPool,
+    spool: SpoolFile,
     rate_limit: RateLimit,
     timeout: Duration,
 ) -> Result<(SpoolFile, RestorePoint), Failure> {
     let cluster = link_pool.fetch_map().map_err(Failure::no_response)?.cluster;
-    let (verifier, spool) = (Verifier::default(), SpoolFile::new()?);
+    let verifier = Verifier::default();
     let (last_progress_at, progress) = (now(), ProgressPrinter::new());
     let mut host =
         SnapshotSpooler { link_pool, verifier, spool, rate_limit, last_progress_at, progress };

@@ -97,7 +97,15 @@ fn serve(
         Membership::Joining(joining) => joining::join(&config, joining)?,
     };
     let (rdb_exporter, open_backup_stores) = (Some(rdb_exporter), Some(open_backup_stores));
-    let node = NodeConfig { security, reloader, rdb_exporter, open_backup_stores, ..node };
+    let exports_in_data_dir = !matches!(io::memory_fs_name(&std::env::temp_dir()), Ok(None));
+    let node = NodeConfig {
+        security,
+        reloader,
+        rdb_exporter,
+        exports_in_data_dir,
+        open_backup_stores,
+        ..node
+    };
     match io::run_skipping_commands(node, &config.settings.skip_commands) {
         Ok(()) => Ok(ExitCode::SUCCESS),
         Err(error @ RunError::ClusterExists) => {

@@ -135,6 +135,16 @@ fn assert_matches_rebuild(spool: &mut SpoolFile) -> SlotContent {
 }
 
 #[test]
+fn a_spool_leaves_the_reserved_space_free() {
+    for (reserved_bytes, fits) in [(1, true), (u64::MAX / 2, false)] {
+        let space = ExportSpace { reserved_bytes, ..ExportSpace::default() };
+        let mut spool = SpoolFile::new_in(&space).unwrap();
+        let pushed = spool.push(Slot::of_key(b"key"), &vec![0; 2 * BUFFER_BYTES]);
+        assert_eq!((pushed.is_ok(), spool.length() > 0), (fits, fits));
+    }
+}
+
+#[test]
 fn streamed_slot_matches_rebuilt_slot_for_any_piece_size() {
     let image = populated_machine().backup_view();
     for piece_bytes in [300, 512 << 10] {
