@@ -22,6 +22,9 @@ pub(crate) const COMPACT: &str = "compact";
 /// Data directories and a backup with random numbers in their logs, and groups that were split and replaced.
 pub(crate) const DRAWN: &str = "drawn";
 
+/// Data directories and backups with feeds, groups that left and came back, and encryption.
+pub(crate) const FEEDS: &str = "feeds";
+
 /// Directories of the Raft server's hosts.
 pub(crate) const EMBEDDED: &str = "embedded";
 
@@ -31,8 +34,8 @@ pub(crate) const ABORTED: &str = "aborted";
 /// The lists of what was offered.
 pub(crate) const SURFACE: &str = "surface";
 
-const PARTS: [&str; 9] =
-    [STRINGS, TYPED, ACROSS, CONSUMERS, COMPACT, DRAWN, EMBEDDED, ABORTED, SURFACE];
+const PARTS: [&str; 10] =
+    [STRINGS, TYPED, ACROSS, CONSUMERS, COMPACT, DRAWN, FEEDS, EMBEDDED, ABORTED, SURFACE];
 
 /// A recorded release. One that lacked a feature, or was not recorded in full, lacks a part.
 #[derive(Debug)]

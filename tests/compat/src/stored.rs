@@ -6,6 +6,7 @@ mod compact;
 mod consumers;
 mod drawn;
 mod embedded;
+mod feeds;
 mod nodes;
 mod strings;
 mod typed;
@@ -21,7 +22,7 @@ use sunstar_testbed::Testbed;
 
 use self::nodes::Hosts;
 use crate::release::{
-    ABORTED, ACROSS, COMPACT, CONSUMERS, DRAWN, EMBEDDED, Release, STRINGS, TYPED,
+    ABORTED, ACROSS, COMPACT, CONSUMERS, DRAWN, EMBEDDED, FEEDS, Release, STRINGS, TYPED,
 };
 
 /// The check of one archive.
@@ -82,6 +83,7 @@ fn jobs<'a>(testbed: &'a Testbed, release: &Release) -> Vec<Job<'a>> {
         (CONSUMERS, consumers::CONTENTS),
         (COMPACT, compact::CONTENTS),
         (DRAWN, drawn::CONTENTS),
+        (FEEDS, feeds::CONTENTS),
     ] {
         let Some(folder) = release.part(part) else { continue };
         let other = folder.clone();
@@ -89,6 +91,10 @@ fn jobs<'a>(testbed: &'a Testbed, release: &Release) -> Vec<Job<'a>> {
         jobs.push(Job { name: name(part), hosts: Some(Hosts::Three), run });
         let run = Box::new(move || across::check_backup(testbed, &other, contents));
         jobs.push(Job { name: format!("{} backup {part}", release.name), hosts: None, run });
+    }
+    if let Some(folder) = release.part(FEEDS) {
+        let run = Box::new(move || feeds::check_encrypted_backup(testbed, &folder));
+        jobs.push(Job { name: name("encrypted backup"), hosts: None, run });
     }
     if let Some(folder) = release.part(ABORTED) {
         let run = Box::new(move || aborted::check(testbed, &folder));

@@ -77,13 +77,14 @@ pub(crate) const DISK_TOOLS: &[(&str, &str)] = &[
 ];
 
 /// The commits of the releases, and their newest cluster versions.
-const RELEASES: [(&str, &str); 6] = [
+const RELEASES: [(&str, &str); 7] = [
     ("8973341", "1"),
     ("d15a47d", "3"),
     ("9cf6eb69", "4"),
     ("9525027c", "5"),
     ("3b1ab80c", "6"),
     ("f32e52dc", "7"),
+    ("690a9768", "8"),
 ];
 
 fn shipped(context: &Context) -> Result<()> {

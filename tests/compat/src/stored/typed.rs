@@ -52,14 +52,20 @@ pub(super) fn check_backup(testbed: &Testbed, folder: &Path) -> io::Result<Vec<S
 
 /// One new node that holds the backup in `folder`.
 pub(super) fn restore(testbed: &Testbed, folder: &Path) -> io::Result<(Cluster, Client)> {
-    let mut cluster = testbed.prepare(Shape { nodes: 1, smp: 1 });
+    let (cluster, client) = start_empty_node(testbed);
     nodes::unpack(&folder.join(BACKUP), &cluster)?;
+    ctl_on_backup(&cluster, "restore");
+    Ok((cluster, client))
+}
+
+/// Starts a node into which a backup can be restored.
+pub(super) fn start_empty_node(testbed: &Testbed) -> (Cluster, Client) {
+    let mut cluster = testbed.prepare(Shape { nodes: 1, smp: 1 });
     cluster.serve_resp();
     cluster.set("resp-forward", true);
     cluster.set("memory", "256MiB");
     let client = nodes::start(&mut cluster);
-    ctl_on_backup(&cluster, "restore");
-    Ok((cluster, client))
+    (cluster, client)
 }
 
 /// Writes the directories, the backup and what they hold into a new folder.
