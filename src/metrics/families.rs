@@ -214,6 +214,8 @@ const CORE_METRICS: &[MetricFamily] = &[
         .help("Queue size at which requests are refused"),
     gauge("sunstar_core_state_bytes", PerCore(|it| it.status.state_bytes.into()))
         .help("Memory for keys, values and sessions"),
+    gauge("sunstar_core_feed_history_bytes", PerCore(|it| it.status.history_bytes.into()))
+        .help("The part of that memory in the histories of feeds"),
     gauge("sunstar_core_state_limit_bytes", PerCore(|it| it.status.memory_max.into()))
         .help("The core's share of `--memory`, which follows its state"),
     gauge("sunstar_core_client_buffer_bytes", PerCore(|it| it.client_buffers_bytes.into()))

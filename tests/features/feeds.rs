@@ -1,6 +1,7 @@
 //! Tests feeds on real nodes: through Redis clients, the Rust client and `sunstar watch`.
 
 use std::io::{BufRead, BufReader};
+use std::ops::Range;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -14,7 +15,9 @@ use sunstar_testbed::resp::Connection;
 use tokio::time::{sleep, timeout};
 
 use crate::support::site::{LOCKED, PASSWORD, Site};
-use crate::support::{ONE, THREE, connect, resp, start_native, sunstar, testbed};
+use crate::support::{
+    ONE, ONE_SMP2, THREE, connect, resp, start_native, start_redis, sunstar, testbed,
+};
 use crate::transactions::runtime::Tokio;
 
 const FEED: Feed<'_> = Feed(b"{app}/");
@@ -95,6 +98,34 @@ fn watch_creates_no_feed_within_another() {
         let output = sunstar(["watch", prefix].into_iter().chain(flags));
         assert!(String::from_utf8_lossy(&output.stderr).contains(error), "{output:?}");
     }
+}
+
+#[test]
+fn an_operator_sees_the_histories_of_all_cores_and_they_give_way_to_a_key() {
+    let (mut cluster, mut redis) =
+        start_redis(ONE_SMP2, &["--memory=64MiB", "--groups=4", "--resp-forward"]);
+    for feed in 0..24 {
+        assert_eq!(redis.ask(&format!("FEED CREATE {{{feed}}}/")), "+OK");
+        redis.ask_all(&vec![format!("SETRANGE {{{feed}}}/key 59999 x"); 70]).unwrap();
+    }
+    let (node, name) = (cluster.node(0), "sunstar_core_feed_history_bytes{");
+    let assert_history_mib = |redis: &mut Connection, expected: Range<u64>| {
+        let cores = node.json("/status")["cores"].as_array().unwrap().clone();
+        let bytes: u64 = cores.iter().map(|core| core["history_bytes"].as_u64().unwrap()).sum();
+        assert!(expected.contains(&(bytes >> 20)), "{bytes}");
+        sunstar_testbed::wait_until("all three agree", || {
+            let (status, metrics) = (node.json("/status"), node.get("/metrics").1);
+            let cores = status["cores"].as_array().unwrap().iter();
+            let bytes: u64 = cores.map(|core| core["history_bytes"].as_u64().unwrap()).sum();
+            let samples = metrics.lines().filter(|line| line.starts_with(name));
+            let values = samples.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>());
+            values.map(Result::unwrap).sum::<u64>() == bytes
+                && redis.ask("INFO memory").contains(&format!("mem_feed_histories:{bytes}"))
+        });
+    };
+    assert_history_mib(&mut redis, 32..68);
+    assert_eq!(redis.ask("SETRANGE large 39999999 x"), ":40000000");
+    assert_history_mib(&mut redis, 0..26);
 }
 
 #[test]

@@ -221,6 +221,7 @@ fn publish_stats(shared: &SharedStats, stats: &NodeStats) {
     shared.all_replica_keys.store(stats.locally_stored_key_count, Ordering::Relaxed);
     shared.state_bytes.store(stats.state_machine_bytes, Ordering::Relaxed);
     shared.working_memory_bytes.store(stats.working_memory_bytes, Ordering::Relaxed);
+    shared.history_bytes.store(stats.history_bytes, Ordering::Relaxed);
     shared.disk_full.store(stats.disk_full_cores, Ordering::Relaxed);
 }
 
@@ -236,6 +237,7 @@ fn node_stats(node: &StateSharedByCores) -> NodeStats {
         locally_stored_key_count: sum(|core| &core.all_replica_keys),
         state_machine_bytes: sum(|core| &core.state_bytes),
         working_memory_bytes: sum(|core| &core.working_memory_bytes),
+        history_bytes: sum(|core| &core.history_bytes),
         disk_full_cores: sum(|core| &core.disk_full),
         resident_bytes,
         cpu_user,
@@ -264,6 +266,7 @@ fn core_stats_without_db_sizes(reactor: &Reactor) -> NodeStats {
         locally_stored_key_count: status.groups.iter().map(|group| group.keys).sum(),
         state_machine_bytes: status.state_bytes,
         working_memory_bytes: status.working_bytes,
+        history_bytes: status.history_bytes,
         disk_full_cores: u64::from(status.disk_full),
         log_bytes: status.log_size_bytes,
         unfreed_key_count: status.unreclaimed_keys,

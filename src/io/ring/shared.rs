@@ -53,6 +53,7 @@ pub(super) struct SharedStats {
     pub(super) all_replica_keys: AtomicU64,
     pub(super) state_bytes: AtomicU64,
     pub(super) working_memory_bytes: AtomicU64,
+    pub(super) history_bytes: AtomicU64,
     /// 1 while writes are rejected because the disk is full, otherwise 0.
     pub(super) disk_full: AtomicU64,
 }

@@ -189,10 +189,11 @@ fn check_descriptors(input: &RuleInput<'_>) -> Option<String> {
         .then(|| format!("{node} has {connections} connections and may open {max} files"))
 }
 
-/// Returns the total bytes of the node's replica states, and its `--memory` limit.
+/// Returns the bytes of the node's replica states without their histories, which give way to writes, and its `--memory` limit.
 fn state_bytes_and_limit(input: &RuleInput<'_>) -> (u64, u64) {
     let report = input.report;
-    (report.sum(|core| core.status.state_bytes), report.sum(|core| core.status.memory_max))
+    let kept = report.sum(|core| core.status.state_bytes.saturating_sub(core.status.history_bytes));
+    (kept, report.sum(|core| core.status.memory_max))
 }
 
 fn is_memory_full(input: &RuleInput<'_>) -> bool {

@@ -21,7 +21,7 @@ fn rules_trigger_at_their_thresholds() {
     let expires: SampleMutator = |it, _, seconds| {
         it.report.security.certificate_expires_at = Some(START_UNIX_SECS + seconds);
     };
-    let cases: [(&str, u64, u64, SampleMutator); 21] = [
+    let cases: [(&str, u64, u64, SampleMutator); 22] = [
         ("client_port_unreachable", 9, 2, |it, _, node| {
             it.report.cores[0].meters.unresponsive_nodes.push(NodeId(node));
         }),
@@ -40,6 +40,10 @@ fn rules_trigger_at_their_thresholds() {
         ("replica_stalled", 0, 1, |it, _, flag| first_replica(it).stalled = flag == 1),
         ("memory_high", 899, 900, |it, _, bytes| it.report.cores[0].status.state_bytes = bytes),
         ("memory_full", 1_000, 1_001, |it, _, bytes| it.report.cores[0].status.state_bytes = bytes),
+        ("memory_high", 101, 100, |it, _, bytes| {
+            let status = &mut it.report.cores[0].status;
+            (status.state_bytes, status.history_bytes) = (1_000, bytes);
+        }),
         ("core_saturated", 90, 91, |it, n, percent| {
             it.report.cores[0].meters.busy_time = Micros(n * percent * 20_000);
         }),

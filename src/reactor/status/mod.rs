@@ -27,6 +27,8 @@ pub struct CoreStatus {
     pub state_bytes: u64,
     /// The part of `state_bytes` that is working memory, which `maxmemory` does not count.
     pub working_bytes: u64,
+    /// The part of `working_bytes` that old revisions of feeds take.
+    pub history_bytes: u64,
     /// The core's share of the node's memory, roughly proportional to its states. The shares add up to `--memory`.
     pub memory_max: u64,
     /// The bytes reserved for the growth of the core's state machines.

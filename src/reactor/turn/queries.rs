@@ -123,6 +123,7 @@ impl Reactor {
             groups_lacking_vote: groups_lacking_vote(&self.host),
             state_bytes: self.host.core.usage.state_bytes,
             working_bytes: self.host.core.usage.state_bytes.saturating_sub(data.sum()),
+            history_bytes: self.host.replicas.iter().map(|it| it.machine.history_bytes()).sum(),
             memory_max: self.host.core.memory_share_for_status(),
             reserved_bytes: self.host.core.usage.reserved_bytes,
             memory_full: self.host.core.is_out_of_memory(),

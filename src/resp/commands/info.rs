@@ -154,6 +154,7 @@ fn memory_section(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut Info
     text.put("used_memory_dataset", data);
     text.put("used_memory_dataset_perc", format!("{}%", format_ratio(data * 100, used)));
     text.put("mem_not_counted_for_evict", used - data);
+    text.put("mem_feed_histories", report.node_stats.history_bytes);
     let policy = cx.cluster_settings.get("maxmemory-policy").unwrap_or("noeviction");
     text.put("maxmemory_policy", policy);
     let active = used + report.statistics.defrag.free_block_bytes;

@@ -43,6 +43,8 @@ pub struct NodeStats {
     pub state_machine_bytes: u64,
     /// The part of `state_machine_bytes` that is working memory.
     pub working_memory_bytes: u64,
+    /// The part of `working_memory_bytes` that old revisions of feeds take.
+    pub history_bytes: u64,
     /// How many cores refuse writes because the disk is full.
     pub disk_full_cores: u64,
     /// Bytes of log on the disk that are in use.
@@ -69,6 +71,7 @@ impl NodeStats {
             (&mut self.locally_stored_key_count, other.locally_stored_key_count),
             (&mut self.state_machine_bytes, other.state_machine_bytes),
             (&mut self.working_memory_bytes, other.working_memory_bytes),
+            (&mut self.history_bytes, other.history_bytes),
             (&mut self.disk_full_cores, other.disk_full_cores),
             (&mut self.log_bytes, other.log_bytes),
             (&mut self.unfreed_key_count, other.unfreed_key_count),
