@@ -30,12 +30,12 @@ fn create_feed(gateways: &mut Gateways, client: ConnectionId, prefix: &str) -> S
     let create = format!("SETRANGE {prefix}key {} x", VALUE - 1);
     assert_eq!(gateways.call(client, &create), format!(":{VALUE}"));
     let info = gateways.call(client, &format!("FEED INFO {prefix}"));
-    info.rsplit(' ').next().unwrap().to_owned()
+    info.rsplit(' ').next().expect("the cursor comes last").to_owned()
 }
 
 /// Adds about `bytes` of revisions to a feed, by writes that need no memory themselves.
 fn revise(gateways: &mut Gateways, client: ConnectionId, prefix: &str, bytes: u64) {
-    let count = usize::try_from(bytes).unwrap() / VALUE;
+    let count = usize::try_from(bytes).expect("it is small") / VALUE;
     assert_eq!(each(gateways, client, 0..count, |it| format!("SETRANGE {prefix}key 0 {it}")), 0);
 }
 
