@@ -86,8 +86,7 @@ fn interval_after(usage: Option<RamUsage>) -> Duration {
 
 /// Returns the usage of the machine or of one of the process's cgroups, whichever has the least free.
 fn measure(mounts: &CgroupMounts, read: ReadFile<'_>) -> Option<RamUsage> {
-    let cgroups = mounts.cgroups("memory", read).into_iter().filter_map(|cgroup| {
-        let limit_bytes = cgroup.memory_limit()?;
+    let cgroups = mounts.memory_limits(read).into_iter().filter_map(|(cgroup, limit_bytes)| {
         let free_bytes = limit_bytes.saturating_sub(cgroup.unreclaimable_bytes()?);
         Some(RamUsage::new(free_bytes, limit_bytes))
     });
@@ -111,7 +110,17 @@ fn machine_usage(read: ReadFile<'_>) -> Option<RamUsage> {
     let bytes = |name| stat_field(&meminfo, name)?.checked_mul(1 << 10);
     let limit_bytes = bytes("MemTotal:").filter(|&total| total > 0)?;
     let available = bytes("MemAvailable:")?.saturating_add(zfs_cache_bytes(read).unwrap_or(0));
-    Some(RamUsage::new(available.min(limit_bytes), limit_bytes))
+    let used = limit_bytes.saturating_sub(available);
+    let unsplit = unsplit_huge_page_bytes(bytes, used).unwrap_or(0);
+    Some(RamUsage::new(limit_bytes - used + unsplit, limit_bytes))
+}
+
+/// Returns the freed parts of huge pages, among the `used` bytes that `MemAvailable` leaves out. The kernel splits such
+/// a page only under pressure. Until then all of it is on the lists of anonymous pages, though only a part is mapped.
+fn unsplit_huge_page_bytes(bytes: impl Fn(&'static str) -> Option<u64>, used: u64) -> Option<u64> {
+    let listed = || bytes("Active(anon):")?.checked_add(bytes("Inactive(anon):")?);
+    let anonymous = listed().map_or(used, |listed| listed.min(used));
+    anonymous.checked_sub(bytes("AnonPages:")?)?.checked_sub(bytes("Shmem:")?)
 }
 
 /// Returns what ZFS would give back of its cache. That may be most of the RAM, and `MemAvailable` leaves it out.
@@ -140,6 +149,13 @@ mod tests {
         ("/c/pod/memory.stat", "anon 4900\n"),
     ];
 
+    /// A container of version 1, without a limit of its own.
+    const CONTAINER: [(&str, &str); 3] = [
+        MACHINE,
+        ("/proc/self/cgroup", "4:memory:/task/box\n"),
+        ("/proc/self/mountinfo", "40 30 0:34 /task/box /m rw - cgroup cgroup rw,memory\n"),
+    ];
+
     /// Returns the charged bytes and the limit. `changes` replace the files of the same name.
     fn charge(files: &[(&str, &str)], changes: &[(&str, &str)]) -> Option<(u64, u64)> {
         let read = |path: &str| {
@@ -153,6 +169,32 @@ mod tests {
         assert_eq!(charge(&POD, &[]), Some((325, 1_000)));
         let zfs = ("/proc/spl/kstat/zfs/arcstats", "c_min  4  1024\nsize  4  3072\n");
         assert_eq!(charge(&[MACHINE, zfs], &[]), Some((30 << 10, 64 << 10)));
+    }
+
+    #[test]
+    fn memory_that_was_given_back_lazily_is_not_charged() {
+        let stat = "anon 800\nfile 100\nshmem 20\ninactive_file 750\nactive_file 30\n";
+        assert_eq!(charge(&POD, &[("/c/pod/node/memory.stat", stat)]), Some((120, 1_000)));
+        let stat = "total_rss 800\ntotal_cache 100\ntotal_shmem 20\ntotal_inactive_file 750\n\
+                    total_active_file 30\nhierarchical_memory_limit 1000\n";
+        assert_eq!(charge(&CONTAINER, &[("/m/memory.stat", stat)]), Some((120, 1_000)));
+    }
+
+    #[test]
+    fn freed_parts_of_huge_pages_are_not_charged_but_the_memory_of_drivers_is() {
+        let meminfo = "MemTotal: 64 kB\nMemAvailable: 4 kB\nActive(anon): 30 kB\n\
+                       Inactive(anon): 10 kB\nAnonPages: 25 kB\nShmem: 5 kB\n";
+        assert_eq!(charge(&[("/proc/meminfo", meminfo)], &[]), Some((50 << 10, 64 << 10)));
+    }
+
+    #[test]
+    fn a_hidden_limit_is_shared_with_all_that_the_container_holds() {
+        let changes = [
+            ("/proc/self/cgroup", "4:memory:/task/box/service\n"),
+            ("/m/service/memory.stat", "total_rss 100\nhierarchical_memory_limit 1000\n"),
+            ("/m/memory.stat", "total_rss 700\nhierarchical_memory_limit 1000\n"),
+        ];
+        assert_eq!(charge(&CONTAINER, &changes), Some((700, 1_000)));
     }
 
     #[test]

@@ -8,6 +8,9 @@
 //!
 //! Source: cgroups(7), the kernel's `admin-guide/cgroup-v2` and `cgroup-v1`.
 
+/// Version 1 shows the absence of a limit as a value above this.
+const V1_UNLIMITED_BYTES: u64 = 1 << 62;
+
 /// The tightest limits of a process's cgroups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CgroupLimits {
@@ -24,6 +27,7 @@ pub(crate) type ReadFile<'a> = &'a dyn Fn(&str) -> Option<String>;
 pub(crate) struct CgroupMounts(Vec<String>);
 
 /// The process's cgroup in one hierarchy, or an ancestor of it.
+#[derive(Clone)]
 pub(crate) struct Cgroup<'a> {
     directory: String,
     is_v2: bool,
@@ -42,10 +46,9 @@ impl CgroupLimits {
     /// Detects this process's limits. `read` returns the text of the file at a path, if it exists.
     pub fn detect(read: impl Fn(&str) -> Option<String>) -> Self {
         let mounts = CgroupMounts::detect(&read);
-        let [memory, cpu] = ["memory", "cpu"].map(|controller| mounts.cgroups(controller, &read));
         Self {
-            memory_bytes: memory.iter().filter_map(Cgroup::memory_limit).min(),
-            millicpus: cpu.iter().filter_map(Cgroup::millicpus).min(),
+            memory_bytes: mounts.memory_limits(&read).iter().map(|&(_, bytes)| bytes).min(),
+            millicpus: mounts.cgroups("cpu", &read).iter().filter_map(Cgroup::millicpus).min(),
         }
     }
 }
@@ -57,8 +60,26 @@ impl CgroupMounts {
         Self(lines.map(str::to_owned).collect())
     }
 
-    /// Returns the cgroups in which `controller` may limit the process now. A running process can be moved.
-    pub(crate) fn cgroups<'a>(&self, controller: &str, read: ReadFile<'a>) -> Vec<Cgroup<'a>> {
+    /// Returns the cgroups that limit the process's memory now, each with its limit in bytes.
+    pub(crate) fn memory_limits<'a>(&self, read: ReadFile<'a>) -> Vec<(Cgroup<'a>, u64)> {
+        let cgroups = self.cgroups("memory", read);
+        let with_limit = |it: &Cgroup<'a>| Some((it.clone(), it.memory_limit()?));
+        let mut limits: Vec<_> = cgroups.iter().filter_map(with_limit).collect();
+        // A container does not see the cgroups above its own, but version 1 tells their tightest limit. What is
+        // charged there is unknown, and the highest visible cgroup comes closest.
+        let mut visible = cgroups.iter().filter(|it| !it.is_v2);
+        if let Some(own) = visible.next()
+            && let Some(hidden) = own.inherited_memory_limit()
+            && limits.iter().all(|&(_, bytes)| hidden < bytes)
+        {
+            limits.push((visible.next_back().unwrap_or(own).clone(), hidden));
+        }
+        limits
+    }
+
+    /// Returns the cgroups in which `controller` may limit the process now, from its own upwards. A running process
+    /// can be moved.
+    fn cgroups<'a>(&self, controller: &str, read: ReadFile<'a>) -> Vec<Cgroup<'a>> {
         let membership = read("/proc/self/cgroup").unwrap_or_default();
         let mut cgroups = Vec::new();
         for hierarchy in self.0.iter().filter_map(|line| CgroupMount::parse(line)) {
@@ -118,14 +139,19 @@ impl<'a> CgroupMount<'a> {
 }
 
 impl Cgroup<'_> {
-    pub(crate) fn memory_limit(&self) -> Option<u64> {
+    fn memory_limit(&self) -> Option<u64> {
         if self.is_v2 {
             // Above `memory.high` the process is throttled, and it cannot free memory.
             ["memory.max", "memory.high"].into_iter().filter_map(|file| self.number(file)).min()
         } else {
-            // A huge value means unlimited.
-            self.number("memory.limit_in_bytes").filter(|&bytes| bytes < 1 << 62)
+            self.number("memory.limit_in_bytes").filter(|&bytes| bytes < V1_UNLIMITED_BYTES)
         }
+    }
+
+    /// Returns the tightest limit of a version 1 cgroup and all its ancestors.
+    fn inherited_memory_limit(&self) -> Option<u64> {
+        let limit = stat_field(&self.text("memory.stat")?, "hierarchical_memory_limit");
+        limit.filter(|&bytes| bytes < V1_UNLIMITED_BYTES)
     }
 
     /// Returns the memory of the cgroup and its descendants that the kernel cannot reclaim without swapping.
@@ -140,7 +166,20 @@ impl Cgroup<'_> {
         };
         let stat = self.text("memory.stat")?;
         let others = others.iter().filter_map(|name| stat_field(&stat, name));
-        Some(others.fold(stat_field(&stat, anonymous)?, u64::saturating_add))
+        let held = others.fold(stat_field(&stat, anonymous)?, u64::saturating_add);
+        Some(held.saturating_sub(self.lazily_freed_bytes(&stat).unwrap_or(0)))
+    }
+
+    /// Returns the memory that was given back with `MADV_FREE`. It still counts as anonymous, but the kernel has moved
+    /// it to its lists of file pages, which are longer than the page cache by that much.
+    fn lazily_freed_bytes(&self, stat: &str) -> Option<u64> {
+        let names = if self.is_v2 {
+            ["active_file", "inactive_file", "file", "shmem"]
+        } else {
+            ["total_active_file", "total_inactive_file", "total_cache", "total_shmem"]
+        };
+        let [active, inactive, cache, shared] = names.map(|name| stat_field(stat, name));
+        active?.checked_add(inactive?)?.checked_sub(cache?.checked_sub(shared?)?)
     }
 
     /// Reads the CPU quota and its period, both in µs. A quota of `max` or -1 means unlimited.
@@ -238,12 +277,26 @@ mod tests {
     }
 
     #[test]
+    fn version_1_tells_the_limit_of_a_hidden_parent() {
+        for own in ["9223372036854771712\n", "2000\n", "1000\n"] {
+            let limits = limits_from_files(&[
+                ("/proc/self/cgroup", "4:memory:/task/box\n"),
+                ("/proc/self/mountinfo", "40 30 0:34 /task/box /m rw - cgroup cgroup rw,memory\n"),
+                ("/m/memory.limit_in_bytes", own),
+                ("/m/memory.stat", "rss 5\nhierarchical_memory_limit 1000\n"),
+            ]);
+            assert_eq!(limits.memory_bytes, Some(1_000), "{own}");
+        }
+    }
+
+    #[test]
     fn unlimited_cgroups_yield_no_limits() {
         assert_eq!(limits_from_files(&[]), CgroupLimits::default());
         let limits = limits_from_files(&[
             ("/proc/self/cgroup", "4:memory:/\n"),
             ("/proc/self/mountinfo", "40 30 0:34 / /m rw - cgroup cgroup rw,memory\n"),
             ("/m/memory.limit_in_bytes", "9223372036854771712\n"),
+            ("/m/memory.stat", "hierarchical_memory_limit 9223372036854771712\n"),
         ]);
         assert_eq!(limits, CgroupLimits::default());
     }
