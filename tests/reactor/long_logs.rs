@@ -1,9 +1,11 @@
 //! Restarts from logs whose payloads stay on the disk until they are applied.
 
-use sunstar::base::{GroupId, NodeId};
+use sunstar::base::{ClusterVersion, GroupId, NodeId};
+use sunstar::kv::Limits;
 
 use super::client::{Client, key_of};
 use super::cluster::Cluster;
+use super::gateways::Gateways;
 
 const VALUE_BYTES: usize = 8_000;
 const WRITES: usize = 480;
@@ -62,6 +64,36 @@ fn a_restart_holds_little_of_its_log_and_reads_it_once_for_all_groups() {
         cluster.status(id).log_reads
     });
     assert!(many < one + one / 2, "{one} reads for one group, {many} for twelve");
+}
+
+#[test]
+fn entries_that_arrive_during_a_replay_count_as_in_flight() {
+    const MIB: u64 = 1 << 20;
+    let (mut cluster, slow) = (Cluster::new(3, 1, 8 << 20, 1), NodeId(3));
+    (cluster.live_segments_max, cluster.entries_memory_max) = (100, IN_MEMORY);
+    cluster.restart_with_memory(32 * MIB);
+    cluster.await_led(5_000, 1);
+    let (mut gateways, caller) =
+        Gateways::before(cluster, true, ClusterVersion::NEWEST).with_client();
+    let script = r#"EVAL "for i = 1, 3e6 do end return redis.call('incr', KEYS[1])" 1 n"#;
+    assert_eq!(gateways.say_within(caller, script, 1_000), ":1");
+    let cluster = &mut gateways.cluster;
+    let mut client = Client::open(cluster, 1, GroupId(1));
+    let long = vec![7; 1 << 20];
+    (0..3).for_each(|_| _ = client.put(cluster, "k", &long));
+
+    // The script takes this node hundreds of turns, during which the end of its log stays on the disk.
+    cluster.restart(slow);
+    let limits = Limits { time_slice_work: 1_000, ..Limits::STANDARD };
+    cluster.reactor_mut(slow).set_execution_limits(limits);
+    let mut most = 0;
+    for _ in 0..30 {
+        client.put(cluster, "k", &long);
+        most = most.max(cluster.brief_status(slow).under_way_bytes);
+    }
+    let limit = cluster.brief_status(slow).under_way_max;
+    assert!((limit / 8..limit).contains(&most), "{most} bytes, with a limit of {limit}");
+    cluster.assert_all_converge(10_000);
 }
 
 /// The leader can commit nothing, and so load nothing, before the follower has all of its log.

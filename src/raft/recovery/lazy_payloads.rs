@@ -38,6 +38,12 @@ impl Raft {
         self.log.bytes_loaded_after(index)
     }
 
+    /// Returns the approximate size of the committed entries in memory that are not applied yet. That includes those
+    /// which were appended behind the unloaded ones.
+    pub fn unapplied_bytes(&self) -> usize {
+        self.log.unapplied_memory_bytes()
+    }
+
     /// Replaces placeholders with entries read from disk, in order. Ignores any entry that is not the next to load.
     ///
     /// # Panics

@@ -138,9 +138,20 @@ impl Log {
 
     /// Returns the approximate size in bytes of the entries in memory.
     pub(crate) fn memory_bytes(&self) -> usize {
-        let absent = |(first, last): (Index, Index)| self.cost_between(first.previous(), last);
-        self.cost_between(self.base_entry.index, self.last_index())
-            - self.unloaded_payload_range.map_or(0, absent)
+        self.memory_bytes_between(self.base_entry.index, self.last_index())
+    }
+
+    /// Returns the approximate size of the committed entries that are not applied, without those still on disk.
+    pub(crate) fn unapplied_memory_bytes(&self) -> usize {
+        self.memory_bytes_between(self.applied_index, self.commit_index)
+    }
+
+    /// Returns the cost of the entries after `after` up to `upto`, without those whose payloads are still on disk.
+    fn memory_bytes_between(&self, after: Index, upto: Index) -> usize {
+        let clamp = |index: Index| index.clamp(after, upto);
+        let absent =
+            |(first, last): (Index, Index)| self.cost_between(clamp(first.previous()), clamp(last));
+        self.cost_between(after, upto) - self.unloaded_payload_range.map_or(0, absent)
     }
 
     /// Marks the payloads from `first` on as placeholders, whose real sizes are `lengths`.

@@ -84,12 +84,6 @@ impl Replica {
         Some(stall.allowance.saturating_sub(self.counted_state_bytes()))
     }
 
-    /// The bytes of the committed entries in memory that are not applied.
-    fn unapplied_entry_bytes(&self) -> u64 {
-        let uncommitted = self.raft.bytes_loaded_after(self.raft.commit_index());
-        self.raft.bytes_loaded_after(self.raft.applied_index()).saturating_sub(uncommitted) as u64
-    }
-
     /// If applying has long been stalled for lack of memory, transfers leadership or requests the leader's snapshot.
     pub(super) fn try_resolve_stall(&mut self, core: &mut Core, now: Time) {
         let Some(stall) = &mut self.memory.apply_backpressure.memory_stall else { return };
@@ -174,11 +168,23 @@ pub(crate) fn memory_health(host: &Host, i: usize) -> Fitness {
 
 /// Whether a follower applies so slowly that its entries exhaust the core's in-flight limit. Only committed entries
 /// count, because the follower can free those without further appends.
+///
+/// After a start all groups of a core are behind at once, so their shares would add up beyond the limit. And entries
+/// are of no use yet to one that is still reading its own log.
 fn is_backlogged(host: &Host, replica: &Replica) -> bool {
-    replica.has_more_to_apply()
-        && host.exceeds_in_flight_limit(0)
-        && replica.unapplied_entry_bytes()
+    let raft = &replica.raft;
+    let exceeds_share = || {
+        raft.unapplied_bytes() as u64
             > host.core.in_flight_bytes_max() / APPLY_BACKLOG_SHARE_DIVISOR
+    };
+    if raft.unloaded().is_some() {
+        raft.commit_index() > raft.applied_index()
+            && (host.exceeds_in_flight_limit(0) || exceeds_share())
+    } else {
+        replica.has_more_to_apply()
+            && host.exceeds_in_flight_limit(0)
+            && (replica.is_catching_up() || exceeds_share())
+    }
 }
 
 /// Returns the size to which a log entry may grow its group's state, or 0 if this node has reserved that memory.
