@@ -76,8 +76,21 @@ fn a_neighbour_stops_only_growth_and_only_while_it_is_there() {
 }
 
 #[test]
+fn an_almost_empty_node_stores_however_little_is_free() {
+    for (free_bytes, stored) in [(0, 100 * KIB..200 * KIB), (MARGIN - KIB, 450 * KIB..550 * KIB)] {
+        let mut cluster = started(1, 1, 4 * MIB);
+        report(&mut cluster, N1, LIMIT - free_bytes);
+        assert_eq!(cluster.reactor(N1).ram_level(), RamLevel::Low);
+        let mut writer = Writer::new(&mut cluster, G1);
+        while writer.make(&mut cluster, 10 * KIB) {}
+        assert!(stored.contains(&state(&cluster, N1)), "{}", state(&cluster, N1));
+    }
+}
+
+#[test]
 fn a_write_waits_while_the_node_frees_memory() {
     let (mut cluster, mut writer) = with_writer(1, 1, 4 * MIB);
+    assert_eq!(writer.fill(&mut cluster, 2), 2);
     report(&mut cluster, N1, LIMIT);
     cluster.run_rounds(50);
     assert_eq!(writer.try_make(&mut cluster, 100 * KIB), None);

@@ -9,6 +9,9 @@ const MARGIN_STATE_DIVISOR: u64 = 16;
 const MARGIN_BYTES_PER_CORE: u64 = 32 << 20;
 const CORE_MARGINS_LIMIT_DIVISOR: u64 = 8;
 
+/// States below 1/N of the cores' margin are too small to matter, so they may grow however little RAM is free.
+const NEGLIGIBLE_STATE_DIVISOR: u64 = 8;
+
 /// A change of less than 1/N of the margin is noise: every reading differs a little.
 pub(crate) const NOISE_DIVISOR: u64 = 8;
 
@@ -86,7 +89,7 @@ pub(crate) struct RamReading {
     state_bytes: u64,
     /// The RAM that the states must leave free.
     pub margin_bytes: u64,
-    /// The size to which the states may grow. It is below their present size if less than the margin is free.
+    /// The size to which the states may grow. It may be below their present size.
     pub state_bytes_max: u64,
     /// The size to which states, images and received snapshots may grow together.
     pub footprint_max: u64,
@@ -113,24 +116,28 @@ impl RamGuard {
     pub(crate) fn record(&mut self, now: Time, usage: RamUsage, held: NodeHoldings) {
         let RamUsage { free_bytes, smallest_limit_bytes: limit_bytes, .. } = usage;
         let state_bytes = held.state_bytes;
-        let for_cores = MARGIN_BYTES_PER_CORE * u64::from(held.core_count);
-        let margin_bytes = state_bytes / MARGIN_STATE_DIVISOR
-            + for_cores.min(limit_bytes / CORE_MARGINS_LIMIT_DIVISOR);
+        let for_cores = (MARGIN_BYTES_PER_CORE * u64::from(held.core_count))
+            .min(limit_bytes / CORE_MARGINS_LIMIT_DIVISOR);
+        let margin_bytes = state_bytes / MARGIN_STATE_DIVISOR + for_cores;
         // The reading was taken at some time since the last one, so it may not show the growth since then.
         let measured = self.reading.map_or(state_bytes, |last| last.state_bytes.min(state_bytes));
         // Runs of zeros and copies that share their blocks count in a state, but are charged only once they are
         // written, which is no growth and is never refused. Hence the bound.
         let capacity = measured.saturating_add(free_bytes).min(usage.attainable_bytes);
-        let state_bytes_max = capacity.saturating_sub(margin_bytes);
+        // Refusing writes cannot relieve a machine on which the states are the smaller part of the problem. So they
+        // never leave more free than they hold.
+        let harmless_bytes = (capacity / 2).max(for_cores / NEGLIGIBLE_STATE_DIVISOR);
+        let state_bytes_max = capacity.saturating_sub(margin_bytes).max(harmless_bytes);
         let footprint_max = (state_bytes + held.copy_bytes)
             .saturating_add(free_bytes)
             .saturating_sub(margin_bytes + margin_bytes / 2);
         self.reading =
             Some(RamReading { usage, state_bytes, margin_bytes, state_bytes_max, footprint_max });
 
-        let has_room = free_bytes > margin_bytes + margin_bytes / NOISE_DIVISOR;
+        let is_harmless = state_bytes < harmless_bytes;
+        let has_room = is_harmless || free_bytes > margin_bytes + margin_bytes / NOISE_DIVISOR;
         self.shortage.take_if(|it| has_room && now >= it.last_request_at + SHORTAGE_TTL);
-        self.level = if self.shortage.is_some() || free_bytes < margin_bytes {
+        self.level = if self.shortage.is_some() || free_bytes < margin_bytes && !is_harmless {
             RamLevel::Full
         } else if free_bytes < 2 * margin_bytes {
             RamLevel::Low
