@@ -12,7 +12,7 @@ mod packed;
 pub use batch_builder::PeerBatchBuilder;
 pub use batch_view::{PeerBatchView, PeerMessageIter, parse_peer_batch};
 pub use entry_kind::{encode_entry_kind, entry_kind_from_number, entry_kind_number};
-pub use memory::{MemoryMessage, MemoryOffer, ReservationStatus, ReserveRequest};
+pub use memory::{MemoryMessage, MemoryOffer, RamStanding, ReservationStatus, ReserveRequest};
 
 use sunstar_base::{ClusterVersion, GroupId, Index, NodeId, Term, Time, WallTime};
 use sunstar_raft::MessageBody;

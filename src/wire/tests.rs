@@ -20,8 +20,8 @@ use super::handshake::{
 use super::map::{ClusterView, GroupView, NodeView, SlotRun, parse_map_reply};
 use super::movement;
 use super::peer::{
-    ChunkAck, MemoryMessage, MemoryOffer, PeerBatchBuilder, PeerBody, ReservationStatus,
-    ReserveRequest, SnapshotChunk, StateHashMessage, parse_peer_batch,
+    ChunkAck, MemoryMessage, MemoryOffer, PeerBatchBuilder, PeerBody, RamStanding,
+    ReservationStatus, ReserveRequest, SnapshotChunk, StateHashMessage, parse_peer_batch,
 };
 
 pub(super) fn sole_frame(buffer: &AlignedBuf) -> Frame<'_> {
@@ -89,16 +89,19 @@ pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
     let ranks = &[8; 16];
     let report =
         MemoryMessage::Report { number: 3, data: 4, unsure: 5, evictable: 6, spared: 7, ranks };
-    let offer =
-        |status| MemoryMessage::Offer(MemoryOffer { number: 1, bytes: 2, status, memory_limit: 3 });
+    let offer = |status, ram| {
+        let (number, bytes, memory_limit, bytes_without_ram) = (1, 2, 3, 4);
+        let offer = MemoryOffer { number, bytes, status, memory_limit, ram, bytes_without_ram };
+        MemoryMessage::Offer(offer)
+    };
     let others = [
         PeerBody::Room(MemoryMessage::Ask(reserve)),
         PeerBody::Room(MemoryMessage::Ask(ReserveRequest { fence: Some(last_index), ..reserve })),
         PeerBody::Room(MemoryMessage::Ask(ReserveRequest { no_eviction: true, ..reserve })),
-        PeerBody::Room(offer(ReservationStatus::Enough)),
-        PeerBody::Room(offer(ReservationStatus::Pending)),
-        PeerBody::Room(offer(ReservationStatus::Exhausted)),
-        PeerBody::Room(offer(ReservationStatus::Evicting)),
+        PeerBody::Room(offer(ReservationStatus::Enough, RamStanding::Ample)),
+        PeerBody::Room(offer(ReservationStatus::Pending, RamStanding::Lacking)),
+        PeerBody::Room(offer(ReservationStatus::Exhausted, RamStanding::Stalled)),
+        PeerBody::Room(offer(ReservationStatus::Evicting, RamStanding::Tight)),
         PeerBody::Room(MemoryMessage::Reclaim),
         PeerBody::Room(MemoryMessage::Survey { number: 3 }),
         PeerBody::Room(report),

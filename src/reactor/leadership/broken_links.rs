@@ -4,7 +4,8 @@
 //!
 //! A replica of any group also reports itself unfit to lead while it applies its log after a start.
 //! Its leader sees only that its log is complete, and would hand over to one that cannot answer for
-//! a long time. It does the same during and after a stall of its disk (`DiskStall`).
+//! a long time. It does the same during and after a stall of its disk (`DiskStall`), and
+//! while its node is out of RAM.
 
 use sunstar_base::{NodeId, Time};
 use sunstar_merge::Connectivity;
@@ -14,6 +15,7 @@ use sunstar_wire::movement::Message;
 use crate::core::Core;
 use crate::host::Host;
 use crate::replica::Replica;
+use crate::state::memory::ram::RamLevel;
 
 impl Replica {
     /// Whether the replica follows, and has yet to apply what was committed before its start. Group
@@ -60,7 +62,9 @@ pub(super) fn report_unfit_to_lead(host: &mut Host, now: Time) -> bool {
         let is_lane = watches_lanes && core.map.is_multi_leader(replica.group);
         let voters = replica.raft.configuration().voters.iter().copied();
         let down = voters.filter(|&voter| is_lane && voter != node && !core.peers.is_up(voter));
-        let is_slow = replica.is_catching_up() || core.disk_stall.is_active_or_recent(now);
+        let is_slow = replica.is_catching_up()
+            || core.disk_stall.is_active_or_recent(now)
+            || core.memory.ram.level() == RamLevel::Full;
         let missed = &mut replica.leadership.leader_fitness.unreachable_voters;
         *missed = down.map(|voter| (voter, missed.get(&voter).copied().unwrap_or(now))).collect();
         let is_unfit = is_slow || !missed.is_empty();

@@ -161,12 +161,13 @@ impl Replica {
         }
     }
 
-    /// The voter that should lead instead, because the disk has stalled here or a link is broken.
+    /// The voter that should lead instead, because the disk has stalled or RAM has run out here, or a link is broken.
     fn healthier_leader_candidate(&self, core: &Core, now: Time) -> Option<NodeId> {
         let (own, timeout) = (core.config.node, core.config.election_timeout);
         // Wait half a timeout, so that voters whose disks have also stalled can report that first.
         let all_report = core.cluster_version().rules().reports_broken_links();
-        if !all_report || !core.disk_stall.has_lasted(now, Micros(timeout.0 / 2)) {
+        let has_stalled = core.disk_stall.has_lasted(now, Micros(timeout.0 / 2));
+        if !all_report || !has_stalled && !core.memory.ram.has_lasting_shortage() {
             return self.better_connected_voter(core, now);
         }
         let is_fit = |node| {
@@ -174,7 +175,7 @@ impl Replica {
             node != own && core.peers.is_up(node) && !matches!(report, Some([]))
         };
         // With its disk stalled, this replica cannot vote for a successor. If the others cannot elect one without it,
-        // keep leading, so that at least reads are served.
+        // keep leading, so that at least reads are served. Nor would they go on without a replica that lacks RAM.
         let voters = &self.raft.configuration().voters;
         let can_elect = voters.iter().filter(|&&node| is_fit(node)).count() > voters.len() / 2;
         self.raft.successor(|node| can_elect && is_fit(node) && !self.divergence.has_diverged(node))

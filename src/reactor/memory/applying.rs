@@ -4,10 +4,10 @@
 //! `--memory`. A member that is named applies it, unless it has far less memory now: so nothing here holds up a healthy
 //! cluster, or a node that restarts.
 //!
-//! Other entries were proposed while the member was away. It applies them while the node stays within its overcommit
-//! limit, and *stalls* otherwise. It never decides differently: it resumes when other groups have freed memory, or with
-//! its leader's state, if that is small enough by now. Meanwhile it takes no entries, serves no reads, and hands its
-//! leadership over.
+//! Other entries were proposed while the member was away, or left behind for lack of RAM. It applies them while the node
+//! stays within its overcommit limit and its RAM, and *stalls* otherwise. It never decides differently: it resumes when
+//! memory is free again, or with its leader's state, if that is small enough by now. Meanwhile it takes no entries,
+//! serves no reads, and hands its leadership over.
 
 use sunstar_base::{Bytes, NodeId, Time};
 use sunstar_raft::EntryKind;
@@ -112,6 +112,9 @@ impl Replica {
                  nothing until there is room. Raise --memory or its RAM, delete keys, or move groups to other nodes"
             );
         }
+        if lacks_memory && core.memory.ram.is_short() {
+            core.memory.ram.record_shortage(now);
+        }
         if !has_timed_out {
             self.refuse_all_requests(core);
         }
@@ -156,7 +159,7 @@ pub(crate) fn memory_health(host: &Host, i: usize) -> Fitness {
     let replica = &host.replicas[i];
     if replica.is_memory_stalled()
         || replica.awaits_spooled_snapshot()
-        || replica.memory.apply_backpressure.is_paused && host.exceeds_in_flight_limit(0)
+        || replica.awaits_memory_to_apply() && host.exceeds_in_flight_limit(0)
     {
         Fitness::Exhausted
     } else if replica.lanes.is_apply_backlogged() || is_backlogged(host, replica) {

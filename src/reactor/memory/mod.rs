@@ -22,7 +22,8 @@
 //!
 //! A member that is down or silent is left out. When it meets entries that it has reserved nothing for, it applies them
 //! as far as it has free memory, and *stalls* otherwise (`applying`). Copies of states have their own budget
-//! (`images`). A node whose cgroup or machine runs out of memory offers less than its `--memory` (`ram`).
+//! (`images`). A node whose cgroup or machine runs out of memory offers less than its `--memory`, and is left behind if
+//! a majority has plenty (`ram`).
 //!
 //! All that is about `--memory`, and counts a whole state: its *data*, and its *working memory* (`docs/memory.md`). The
 //! cluster's `maxmemory` counts only data. Leaders evict keys for it, or reject writes that add data (`eviction`,

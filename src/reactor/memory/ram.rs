@@ -7,18 +7,21 @@
 //! |---|---|
 //! | under two margins | shrinks its cache of entries and its bytes in flight; the driver frees the allocator's memory |
 //! | under one and a half | drops or slows images (`images`) |
-//! | under one | reserves nothing for growth, so that its groups refuse writes that need memory |
+//! | under one | reserves nothing for growth |
 //!
 //! The last step *withholds* the part of `--memory` that RAM does not back, before any is reserved. Writers cannot
-//! outrun that, however old a reading is, and other members see only a smaller offer.
+//! outrun that, however old a reading is. Each offer says how the member stands for RAM. If a majority has plenty, the
+//! group leaves the member behind (`state::memory::offers`), which then stalls (`applying`); a leader first hands over.
+//! Otherwise the group refuses writes that need memory.
 //!
 //! Another process may take RAM for a moment, so free RAM decides nothing that lasts. Eviction and placement
 //! go by `--memory`, and what was reserved is always applied.
 
 use sunstar_base::Time;
-use sunstar_wire::peer::{ReservationStatus, ReserveRequest};
+use sunstar_wire::peer::{RamStanding, ReservationStatus, ReserveRequest};
 
 use crate::core::Core;
+use crate::replica::Replica;
 use crate::state::memory::offers::SLOT_MOVE_HEADROOM_DIVISOR;
 use crate::state::memory::ram::{NOISE_DIVISOR, NodeHoldings, RamGuard, RamUsage};
 use crate::state::memory::share::BALANCER_CORE;
@@ -84,13 +87,15 @@ impl Core {
         self.unbacked_bytes().abs_diff(self.withheld_bytes()) > scale / NOISE_DIVISOR
     }
 
-    /// Returns how large the node's states may grow by entries for which no memory was reserved. Only the limit of
-    /// the RAM counts here, so that other processes stall no replica.
+    /// Returns how large the node's states may grow by entries for which no memory was reserved.
     pub(super) fn unreserved_state_bytes_max(&self) -> u64 {
-        let reading = self.memory.ram.reading;
-        let ram = reading
-            .map_or(u64::MAX, |it| it.usage.smallest_limit_bytes.saturating_sub(it.margin_bytes));
+        let ram = self.memory.ram.reading.map_or(u64::MAX, |it| it.unreserved_bytes_max);
         self.config.overcommitted_memory_max().min(ram)
+    }
+
+    /// Returns the bytes by which the node's stalled replicas will grow when they catch up.
+    pub(super) const fn node_lag_bytes(&self) -> u64 {
+        self.usage.lag_bytes + self.memory.share.other_cores_usage().lag_bytes
     }
 
     /// Answers a request that got only `offered` bytes, if RAM is the cause. `by_setting` is the size that `--memory`
@@ -115,5 +120,37 @@ impl Core {
                 ReservationStatus::Exhausted
             }
         })
+    }
+}
+
+impl Replica {
+    /// Returns how this member stands for RAM, which limits the state to `limit` where `--memory` allows `by_setting`.
+    pub(super) fn ram_standing(
+        &self,
+        core: &Core,
+        ask: &ReserveRequest,
+        limit: u64,
+        by_setting: u64,
+    ) -> RamStanding {
+        let margin = core.memory.ram.reading.map_or(0, |it| it.margin_bytes);
+        if limit >= by_setting {
+            RamStanding::Ample
+        } else if self.is_memory_stalled() {
+            RamStanding::Stalled
+        } else if limit < ask.least {
+            RamStanding::Lacking
+        } else if limit < ask.least.max(ask.size).saturating_add(margin) {
+            RamStanding::Tight
+        } else {
+            RamStanding::Ample
+        }
+    }
+
+    /// Whether the node has RAM for the leader's state in place of this one, as far as it knows that state's size.
+    pub(crate) fn has_ram_for_snapshot(&self, core: &Core) -> bool {
+        let own = self.last_usage.state_bytes;
+        let growth = self.memory.reservations.proposer_state_bytes().saturating_sub(own);
+        let reading = core.memory.ram.reading;
+        reading.is_none_or(|it| growth <= it.unreserved_bytes_max.saturating_sub(core.node_bytes()))
     }
 }

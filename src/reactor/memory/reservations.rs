@@ -174,8 +174,17 @@ impl Replica {
         } else if bytes < ask.needed {
             let can_have = if ask.least > limit { limit } else { bytes };
             let has_arriving_slots = !self.slots.arriving_slots().is_empty();
-            core.request_trimming(now, &ask, can_have, &self.machine, has_arriving_slots)
-                .or_else(|| core.answer_if_ram_lacks(now, &ask, bytes, by_setting))
+            let by_ram = core.answer_if_ram_lacks(now, &ask, bytes, by_setting);
+            // Trimming costs every replica its revisions. So a member does not ask for it while the group may yet go on
+            // without its RAM, nor while it cannot apply the result.
+            let may_trim = by_ram != Some(ReservationStatus::Pending)
+                && core.memory.apply_stalled_groups.is_empty();
+            let trim =
+                || core.request_trimming(now, &ask, can_have, &self.machine, has_arriving_slots);
+            may_trim
+                .then(trim)
+                .flatten()
+                .or(by_ram)
                 .or_else(|| Some(evict_or_refuse(core, now, &ask, can_have)))
         } else {
             Some(ReservationStatus::Enough)
@@ -202,8 +211,14 @@ impl Replica {
             let retry_at = now + core.config.heartbeat_interval;
             self.memory.schedule_check(&mut core.memory, self.group, retry_at);
         }
-        let verdict = verdict.filter(|_| is_new)?;
-        Some((node, MemoryOffer { number: ask.number, bytes, status: verdict, memory_limit }))
+        let status = verdict.filter(|_| is_new)?;
+        let ram = self.ram_standing(core, &ask, limit, by_setting);
+        // Other groups that have left this node behind will need their part of `--memory` when it catches up.
+        let owed = core.node_lag_bytes() - self.last_usage.lag_bytes;
+        let bytes_without_ram =
+            by_setting.saturating_sub(owed).min(ask.desired.max(ask.needed)).max(bytes);
+        let number = ask.number;
+        Some((node, MemoryOffer { number, bytes, status, memory_limit, ram, bytes_without_ram }))
     }
 
     /// Ends the reservations that no entry can use any more.

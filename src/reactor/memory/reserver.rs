@@ -250,7 +250,7 @@ impl Replica {
         let other_states_bytes = core.node_bytes().saturating_sub(self.last_usage.state_bytes);
         if let Some(reserver) = &mut self.memory.reserver {
             reserver.offers.record(now, from, offer, reserver.last_request.number);
-            reserver.finish_if_members_answered(now, other_states_bytes);
+            reserver.finish_if_members_answered(now, &self.raft, other_states_bytes);
         }
     }
 
@@ -295,7 +295,7 @@ impl Replica {
             reserver.raft_config_index =
                 reserver.raft_config_index.map(|index| if is_up { Index(u64::MAX) } else { index });
             reserver.memory_refusal = None;
-            reserver.finish_if_members_answered(now, other_states_bytes);
+            reserver.finish_if_members_answered(now, &self.raft, other_states_bytes);
         }
     }
 
@@ -378,7 +378,7 @@ impl Replica {
         let Some(reserver) = self.memory.reserver.as_deref_mut() else { return };
         if reserver.awaits_member_replies {
             reserver.offers.exclude_unresponsive_members(now, timeout);
-            reserver.finish_if_members_answered(now, other_states_bytes);
+            reserver.finish_if_members_answered(now, &self.raft, other_states_bytes);
         }
         let is_resend_due =
             now.since(reserver.last_asked_at).0 >= timeout.0 / CHECKS_PER_ELECTION_TIMEOUT;

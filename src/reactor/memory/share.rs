@@ -31,6 +31,7 @@ impl Core {
             cow_image_bytes: self.memory.cow_image_bytes,
             replica_count: self.memory.replica_count,
             trimmable_bytes: held.trimmable_bytes,
+            lag_bytes: held.lag_bytes,
         }
     }
 

@@ -91,6 +91,8 @@ pub(crate) struct UsageBytes {
     pub cow_image_bytes: u64,
     /// The number of replicas on the cores.
     pub replica_count: u64,
+    /// The bytes by which stalled replicas will grow when they catch up.
+    pub lag_bytes: u64,
 }
 
 impl UsageBytes {
@@ -105,6 +107,7 @@ impl UsageBytes {
             claimed: combined(|it| it.claimed),
             incoming_snapshot_bytes: combined(|it| it.incoming_snapshot_bytes),
             cow_image_bytes: combined(|it| it.cow_image_bytes),
+            lag_bytes: combined(|it| it.lag_bytes),
             replica_count: combined(|it| it.replica_count),
         }
     }

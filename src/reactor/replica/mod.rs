@@ -197,6 +197,7 @@ impl Replica {
             evictable_bytes,
             pending_removal_bytes,
             reserved_bytes: self.memory.reservations.largest_bytes.saturating_sub(state_bytes),
+            lag_bytes: self.memory.lag_bytes(state_bytes),
             log_entry_bytes: self.raft.entries_bytes() as u64,
             queued_bytes: (self.requests.command_bytes() + self.queued_control_commands.bytes())
                 as u64,

@@ -128,6 +128,8 @@ impl Replica {
         if is_new_transfer && chunk.offset > 0 {
             // The earlier chunks were lost, here or in transit.
             return self.send_snapshot_ack(core, sender, 0, false);
+        } else if is_new_transfer && !self.has_ram_for_snapshot(core) {
+            return self.send_snapshot_ack(core, sender, 0, true);
         } else if is_new_transfer {
             self.abort_receiving(core);
         }

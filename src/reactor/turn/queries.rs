@@ -58,6 +58,9 @@ impl Reactor {
     /// each new reading, or never. It may bring [`Self::deadline`] forward.
     pub fn record_ram_usage(&mut self, now: Time, usage: Option<RamUsage>) {
         self.host.core.record_ram_usage(now, usage);
+        if self.ram_level() == RamLevel::Full {
+            self.leader_transfers.schedule_leader_check(&self.host.core, now);
+        }
     }
 
     /// Returns how close the node is to the limit of its RAM.

@@ -91,6 +91,35 @@ pub struct MemoryOffer {
     pub status: ReservationStatus,
     /// The memory limit (`--memory`) of the member's node, in bytes. It is less while RAM is short.
     pub memory_limit: u64,
+    /// What RAM has to do with the offer.
+    pub ram: RamStanding,
+    /// The size up to which `--memory` alone would meet the request. It counts only if the member is left behind.
+    pub bytes_without_ram: u64,
+}
+
+/// Whether a member has the RAM for a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RamStanding {
+    /// RAM is no concern. Earlier releases always say so.
+    Ample = 0,
+    /// The member has the RAM, but little more.
+    Tight = 1,
+    /// The member has no RAM for the command or slot that waits.
+    Lacking = 2,
+    /// The member is short of RAM, and has stalled.
+    Stalled = 3,
+}
+
+impl RamStanding {
+    const fn from_number(number: u64) -> Self {
+        match number {
+            0 => Self::Ample,
+            2 => Self::Lacking,
+            3 => Self::Stalled,
+            // `Tight` changes nothing for any member, so it also stands for what a newer release may send.
+            _ => Self::Tight,
+        }
+    }
 }
 
 /// The status of a member's memory reservation.
@@ -126,14 +155,22 @@ impl<'a> MemoryMessage<'a> {
                 spared: request.no_eviction.into(),
                 ..none
             },
-            Self::Offer(MemoryOffer { number, bytes, status, memory_limit: memory }) => {
-                let topic = match status {
+            Self::Offer(offer) => {
+                let topic = match offer.status {
                     ReservationStatus::Enough => Topic::Enough,
                     ReservationStatus::Pending => Topic::Pending,
                     ReservationStatus::Exhausted => Topic::Exhausted,
                     ReservationStatus::Evicting => Topic::Evicting,
                 };
-                RoomArgs { topic, number, bytes, memory, ..none }
+                RoomArgs {
+                    topic,
+                    number: offer.number,
+                    bytes: offer.bytes,
+                    memory: offer.memory_limit,
+                    spared: offer.ram as u64,
+                    size: offer.bytes_without_ram,
+                    ..none
+                }
             }
             Self::Reclaim => RoomArgs { topic: Topic::Reclaim, ..none },
             Self::Stalled { bytes } => RoomArgs { topic: Topic::Stalled, bytes, ..none },
@@ -157,8 +194,11 @@ impl<'a> MemoryMessage<'a> {
         let request = |fence| {
             Self::Ask(ReserveRequest { number, size, least, needed, desired, fence, no_eviction })
         };
-        let memory_limit = table.memory();
-        let offer = |status| Self::Offer(MemoryOffer { number, bytes, status, memory_limit });
+        let (memory_limit, ram) = (table.memory(), RamStanding::from_number(table.spared()));
+        let offer = |status| {
+            let bytes_without_ram = size;
+            Self::Offer(MemoryOffer { number, bytes, status, memory_limit, ram, bytes_without_ram })
+        };
         Some(match table.topic() {
             Topic::Ask => request(Some(Index(table.fence()))),
             Topic::AskForLane => request(None),

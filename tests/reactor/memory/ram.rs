@@ -1,12 +1,15 @@
 //! Tests that a node stays within the RAM that it really has, whatever its `--memory`.
 
 use sunstar::base::{AlignedBuf, GroupId, NodeId, Slot};
-use sunstar::reactor::{RamLevel, RamUsage};
+use sunstar::reactor::{PlacementOperation, RamLevel, RamUsage};
 use sunstar::wire::client::Outcome;
 use sunstar::wire::frame::{FrameScan, scan_frame};
 use sunstar::wire::movement::{Message, parse_message};
 
-use super::{G1, G2, KIB, MIB, N1, N3, ROUNDS, Writer, race, started, state, with_writer};
+use super::{
+    G1, G2, KIB, MIB, N1, N3, ROUNDS, SESSIONS_BYTES, Writer, is_led_by_all, race, restart_with,
+    started, state, with_writer,
+};
 use crate::cluster::Cluster;
 use crate::gateways::Gateways;
 
@@ -21,6 +24,34 @@ fn report(cluster: &mut Cluster, node: NodeId, other_bytes: u64) {
     cluster.reactor_mut(node).record_ram_usage(now, Some(usage));
 }
 
+const N2: NodeId = NodeId(2);
+
+/// Reports that the node has far more RAM than `--memory`.
+fn report_plenty(cluster: &mut Cluster, node: NodeId) {
+    let now = cluster.now;
+    cluster.reactor_mut(node).record_ram_usage(now, Some(RamUsage::new(1 << 40, 1 << 40)));
+}
+
+fn is_stalled(cluster: &Cluster, node: NodeId) -> bool {
+    cluster.brief(node).iter().any(|it| it.stalled)
+}
+
+/// Makes a key while `short` has no RAM free and keeps saying so. Returns whether there was memory for the key.
+fn make_beside(cluster: &mut Cluster, writer: &mut Writer, short: NodeId) -> bool {
+    for _ in 0..20 {
+        let connection = writer.send(cluster, 100 * KIB);
+        cluster.run_until(ROUNDS, |cluster| {
+            report(cluster, short, LIMIT);
+            cluster.replies.contains_key(&connection)
+        });
+        if let Some(is_made) = writer.hear(&cluster.replies[&connection]) {
+            return is_made;
+        }
+        cluster.run_rounds(10);
+    }
+    panic!("put off again and again");
+}
+
 #[test]
 fn writers_do_not_outrun_the_only_reading() {
     let mut cluster = started(3, 3, 64 * MIB);
@@ -32,17 +63,104 @@ fn writers_do_not_outrun_the_only_reading() {
 }
 
 #[test]
-fn a_follower_whose_values_take_twice_their_estimate_stops_the_writes() {
+fn a_follower_whose_values_take_twice_their_estimate_stalls_within_its_ram() {
     let (mut cluster, mut writer) = with_writer(3, 1, 64 * MIB);
     assert_ne!(cluster.leader(G1), Some(N3));
-    while writer.make(&mut cluster, 100 * KIB) {
+    for _ in 0..100 {
         let waste = state(&cluster, N3);
-        assert!(2 * waste < LIMIT - MARGIN / 2, "{waste}");
+        assert!(2 * waste < LIMIT, "{waste}");
         report(&mut cluster, N3, waste);
+        assert!(writer.make(&mut cluster, 100 * KIB));
     }
-    assert!(state(&cluster, N3) > 3 * MIB);
-    assert_eq!(cluster.reactor(N3).ram_level(), RamLevel::Full);
+    cluster.run_until(ROUNDS, |cluster| is_stalled(cluster, N3));
+    assert!((2 * MIB..LIMIT / 2).contains(&state(&cluster, N3)), "{}", state(&cluster, N3));
+}
+
+#[test]
+fn a_member_without_ram_falls_behind_and_catches_up_whether_it_led_or_not() {
+    for short in [N1, N3] {
+        let (mut cluster, mut writer) = with_writer(3, 1, 64 * MIB);
+        assert_eq!((writer.fill(&mut cluster, 10), cluster.leader(G1)), (10, Some(N1)));
+        for _ in 0..100 {
+            assert!(make_beside(&mut cluster, &mut writer, short), "{short}");
+        }
+        for _ in 0..ROUNDS {
+            report(&mut cluster, short, LIMIT);
+            cluster.round();
+            assert_ne!(cluster.leader(G1), Some(short));
+        }
+        assert!(is_stalled(&cluster, short));
+        assert!(state(&cluster, short) < 7 * MIB, "it applies only what it had reserved");
+        cluster.run_until(3 * ROUNDS, |cluster| {
+            report_plenty(cluster, short);
+            cluster.brief(short)[0].keys == 110 && cluster.leader(G1) == Some(N1)
+        });
+        cluster.assert_converges(ROUNDS);
+    }
+}
+
+#[test]
+fn a_group_with_lanes_goes_on_without_a_leader_that_has_no_ram() {
+    let mut cluster = started(3, 1, 64 * MIB);
+    cluster.governed(N1, &PlacementOperation::Join { groups: 1, lanes: 3 });
+    cluster.run_until(ROUNDS, |cluster| {
+        let groups = cluster.groups();
+        let whole = groups.iter().filter(|(_, it)| it.lanes.len() == 3 && it.slots == 8_192);
+        whole.count() == 3 && is_led_by_all(cluster, G2)
+    });
+    let mut writer = Writer { node: Some(N1), ..Writer::new(&mut cluster, G2) };
+    for _ in 0..100 {
+        assert!(make_beside(&mut cluster, &mut writer, N3));
+    }
+    cluster.run_until(ROUNDS, |cluster| {
+        report(cluster, N3, LIMIT);
+        (0..3).all(|lane| cluster.leader(G2.with_lane(lane)).is_some_and(|it| it != N3))
+    });
+    assert!(make_beside(&mut cluster, &mut writer, N3));
+    report_plenty(&mut cluster, N3);
+    cluster.run_until(ROUNDS, |it| it.replica(N3, G2).is_some_and(|it| it.keys == 101));
+}
+
+#[test]
+fn the_memory_of_a_member_that_is_left_behind_still_binds_all_its_groups() {
+    let mut cluster = started(3, 2, 64 * MIB);
+    restart_with(&mut cluster, N3, 6 * MIB);
+    cluster.run_rounds(1_000);
+    let mut writers = [G1, G2].map(|group| Writer::new(&mut cluster, group));
+    assert!((0..30).all(|_| make_beside(&mut cluster, &mut writers[0], N3)));
+    while make_beside(&mut cluster, &mut writers[1], N3) {}
+    let held = state(&cluster, N1);
+    assert!(state(&cluster, N3) < MIB);
+    assert!((5 * MIB..7 * MIB + SESSIONS_BYTES).contains(&held), "{held}");
+}
+
+#[test]
+fn no_member_is_left_behind_if_the_others_are_nearly_as_short() {
+    let (mut cluster, mut writer) = with_writer(3, 1, 64 * MIB);
+    for (node, other_bytes) in [(N1, 4 * MIB), (N2, 4 * MIB), (N3, 4 * MIB + MARGIN / 2)] {
+        report(&mut cluster, node, other_bytes);
+    }
+    assert!((20..26).contains(&writer.fill(&mut cluster, 100)));
     cluster.assert_converges(ROUNDS);
+    assert!(!is_stalled(&cluster, N3));
+}
+
+#[test]
+fn a_member_without_ram_takes_no_snapshot_that_would_exceed_it() {
+    let (mut cluster, mut writer) = with_writer(3, 1, 64 * MIB);
+    assert_eq!(writer.fill(&mut cluster, 10), 10);
+    for _ in 0..100 {
+        assert!(make_beside(&mut cluster, &mut writer, N3));
+    }
+    cluster.run_until(ROUNDS, |cluster| is_stalled(cluster, N3));
+    for _ in 0..100 {
+        writer.client.put(&mut cluster, "key", &vec![7; 1 << 20]);
+    }
+    cluster.run_rounds(3_000);
+    assert!(cluster.brief(N1)[0].snapshot_index > cluster.brief(N3)[0].last_index);
+    assert!(state(&cluster, N3) < 7 * MIB, "{}", state(&cluster, N3));
+    report_plenty(&mut cluster, N3);
+    cluster.run_until(ROUNDS, |cluster| cluster.brief(N3)[0].keys == 111);
 }
 
 #[test]
@@ -58,9 +176,10 @@ fn values_that_are_not_resident_yet_get_only_what_a_neighbour_leaves() {
 }
 
 #[test]
-fn a_neighbour_stops_only_growth_and_only_while_it_is_there() {
+fn neighbours_of_a_majority_stop_only_growth_and_only_while_they_are_there() {
     let (mut cluster, mut writer) = with_writer(3, 1, 4 * MIB);
     assert_eq!(writer.fill(&mut cluster, 10), 10);
+    report(&mut cluster, N2, LIMIT);
     report(&mut cluster, N3, LIMIT);
     cluster.run_until(100, |cluster| cluster.brief_status(N3).reserved_bytes == 0);
     assert!(!writer.make(&mut cluster, KIB));
@@ -70,6 +189,7 @@ fn a_neighbour_stops_only_growth_and_only_while_it_is_there() {
     assert_eq!(cluster.brief_status(N3).memory_max, 4 * MIB, "placement goes by this");
 
     cluster.run_rounds(3_000);
+    report(&mut cluster, N2, 0);
     report(&mut cluster, N3, 0);
     assert_eq!(writer.fill(&mut cluster, 30), 30);
     assert_eq!(cluster.reactor(N3).ram_level(), RamLevel::Ample);
@@ -102,13 +222,13 @@ fn a_write_waits_while_the_node_frees_memory() {
 }
 
 #[test]
-fn a_returning_member_stalls_for_its_limit_but_not_for_a_neighbour() {
-    for (keys, stalls) in [(10, false), (100, true)] {
+fn a_returning_member_stalls_for_its_limit_and_for_a_neighbour() {
+    for (keys, other_bytes, stalls) in [(10, 0, false), (100, 0, true), (10, LIMIT, true)] {
         let (mut cluster, mut writer) = with_writer(3, 1, 16 * MIB);
         cluster.crash(N3);
         assert_eq!(writer.fill(&mut cluster, keys), keys);
         cluster.start(N3);
-        report(&mut cluster, N3, LIMIT);
+        report(&mut cluster, N3, other_bytes);
         cluster
             .run_until(ROUNDS, |it| it.brief(N3)[0].stalled || it.brief(N3)[0].keys == keys as u64);
         assert_eq!(cluster.brief(N3)[0].stalled, stalls);
@@ -153,6 +273,27 @@ fn a_neighbour_leaves_each_group_its_reserve_but_no_more() {
 }
 
 #[test]
+fn histories_are_trimmed_for_the_ram_of_a_majority_only() {
+    for (short, is_trimmed) in [(&[N3][..], false), (&[N2, N3], true)] {
+        let mut gateways = Gateways::on_every_node(started(3, 1, 64 * MIB), 0);
+        let client = gateways.connect_to(1);
+        assert_eq!(gateways.call(client, "FEED CREATE {a}/ MAXBYTES 99000000"), "+OK");
+        for number in 0..100 {
+            let command = format!("SETRANGE {{a}}/key 60000 {}", number % 10);
+            assert_eq!(gateways.call(client, &command), ":60001");
+        }
+        let held = state(&gateways.cluster, N1);
+        for &node in short {
+            report(&mut gateways.cluster, node, LIMIT);
+        }
+        gateways.pass(100);
+        assert_eq!(gateways.say_within(client, "SETRANGE new 100000 x", 4_000), ":100001");
+        gateways.pass(3_000);
+        assert_eq!(state(&gateways.cluster, N1) < held, is_trimmed, "{short:?}");
+    }
+}
+
+#[test]
 fn a_cache_that_lacks_a_little_ram_evicts_for_a_large_write() {
     let mut gateways = Gateways::on_every_node(started(1, 1, 4 * MIB), 0);
     let client = gateways.connect_to(1);
@@ -182,6 +323,10 @@ fn a_moving_slot_borrows_only_from_a_margin_that_is_free() {
     let is_lender = |node: &NodeId| from.contains(node) && cluster.leader(G2) != Some(*node);
     let lender = to.into_iter().find(is_lender).expect("two nodes hold both groups");
     let slot = Slot::of_key(writer.keys[0].as_bytes());
+    // Two members are short, or the group would leave the lender behind.
+    let other = cluster.leader(G2).expect("the group is led");
+    let other_bytes = LIMIT - state(&cluster, other) - 2 * MARGIN;
+    report(&mut cluster, other, other_bytes);
     report(&mut cluster, lender, LIMIT);
     cluster.move_slot(slot, G2);
     cluster.run_rounds(1_500);

@@ -303,14 +303,16 @@ fn object_tells_of_the_use_that_the_policy_goes_by() {
 fn no_key_is_evicted_for_ram_that_another_process_has_taken() {
     let mut gateways = warm_gateways(3, 1);
     let client = configure(&mut gateways, 0, "allkeys-lru");
-    fill(&mut gateways, client, "key", 0..100, "");
+    fill(&mut gateways, client, "key", 0..200, "");
     let limit_bytes = 8 << 20;
-    for (free_bytes, expected) in [(limit_bytes / 8, "-OOM"), (limit_bytes / 2, ":20001")] {
+    for (free_bytes, expected) in [(0, "-OOM"), (limit_bytes / 2, ":20001")] {
         let (now, usage) = (gateways.cluster.now, RamUsage::new(free_bytes, limit_bytes));
-        gateways.cluster.reactor_mut(NodeId(3)).record_ram_usage(now, Some(usage));
+        for node in [NodeId(2), NodeId(3)] {
+            gateways.cluster.reactor_mut(node).record_ram_usage(now, Some(usage));
+        }
         gateways.cluster.run_rounds(100);
         let reply = gateways.call(client, "SETRANGE large 20000 x");
         assert!(reply.starts_with(expected), "{reply}");
-        assert_eq!(left(&mut gateways, client, "key", 0..100), 100);
+        assert_eq!(left(&mut gateways, client, "key", 0..200), 200);
     }
 }

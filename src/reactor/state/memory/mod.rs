@@ -82,6 +82,12 @@ pub(crate) struct ReplicaMemoryState {
 }
 
 impl ReplicaMemoryState {
+    /// Returns [`MemoryUsage::lag_bytes`] for a replica whose state has `state_bytes`.
+    pub(crate) fn lag_bytes(&self, state_bytes: u64) -> u64 {
+        let stall = self.apply_backpressure.memory_stall;
+        stall.map_or(0, |_| self.reservations.proposer_state_bytes().saturating_sub(state_bytes))
+    }
+
     /// Sets the timer that rechecks this replica's memory needs to `at` or earlier. `group` is the replica's group.
     pub(crate) fn schedule_check(&mut self, memory: &mut CoreMemory, group: GroupId, at: Time) {
         if self.recheck_at.is_none_or(|alarm| at < alarm) {
@@ -109,6 +115,8 @@ pub(crate) struct MemoryUsage {
     pub pending_removal_bytes: u64,
     /// The bytes of memory reserved for the state machine to grow beyond its current size.
     pub reserved_bytes: u64,
+    /// The bytes by which the leader's state exceeds that of a replica that waits for memory.
+    pub lag_bytes: u64,
     /// Log entries in memory, applied or not.
     pub log_entry_bytes: u64,
     /// The bytes of client frames and control commands that are not yet in an entry.
@@ -133,6 +141,7 @@ impl MemoryUsage {
             after.pending_removal_bytes,
         );
         replace(&mut self.reserved_bytes, before.reserved_bytes, after.reserved_bytes);
+        replace(&mut self.lag_bytes, before.lag_bytes, after.lag_bytes);
         replace(&mut self.log_entry_bytes, before.log_entry_bytes, after.log_entry_bytes);
         replace(&mut self.queued_bytes, before.queued_bytes, after.queued_bytes);
         replace(&mut self.pending_read_bytes, before.pending_read_bytes, after.pending_read_bytes);

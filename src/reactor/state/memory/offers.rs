@@ -1,8 +1,12 @@
 //! The members' answers to a proposer that asks them to reserve memory.
+//!
+//! The smallest offer counts. But a follower that lacks RAM is *left behind* if a majority has plenty, since killing it
+//! would let the group go on too. Only its `--memory` counts then, and entries do not name it as having reserved them.
 
 use sunstar_base::{Micros, NodeId, Time};
-use sunstar_wire::peer::MemoryOffer;
-use sunstar_wire::peer::ReservationStatus::{self, Evicting, Exhausted, Pending};
+use sunstar_raft::Configuration;
+use sunstar_wire::peer::ReservationStatus::{self, Enough, Evicting, Exhausted, Pending};
+use sunstar_wire::peer::{MemoryOffer, RamStanding};
 use sunstar_wire::retries::{Repeat, Timeout};
 
 /// The election timeout divided by this is how long to wait for a member that has never answered. The wait is short
@@ -30,6 +34,8 @@ struct MemberMemoryOffer {
     unanswered_since: Option<Time>,
     /// Whether the member is down or unresponsive, so that reservations ignore it until it answers.
     is_down_or_unresponsive: bool,
+    /// Whether the group goes on without the member's RAM. Set by `choose_left_behind` after the offers have changed.
+    is_left_behind: bool,
 }
 
 impl MemberMemoryOffers {
@@ -62,6 +68,7 @@ impl MemberMemoryOffers {
             member.is_down_or_unresponsive |= !is_up(member.node);
             if let Some(offer) = &mut member.offer {
                 offer.bytes = offer.bytes.min(ceiling);
+                offer.bytes_without_ram = offer.bytes_without_ram.min(ceiling);
             }
         }
     }
@@ -85,6 +92,27 @@ impl MemberMemoryOffers {
                 }
                 (member.offer, member.is_down_or_unresponsive) = (None, true);
             }
+        }
+    }
+
+    /// Decides which members the group goes on without. The `proposer` is never one: it hands its leadership over.
+    ///
+    /// If the majority is nearly as short, going on would gain little room and cost a replica. A member that has
+    /// stalled is lost already.
+    pub(super) fn choose_left_behind(&mut self, proposer: NodeId, members: &Configuration) {
+        let is_ample = |node: &&NodeId| {
+            let member = self.non_excluded_members().find(|it| it.node == **node);
+            member.and_then(|it| it.offer).is_some_and(|it| it.ram == RamStanding::Ample)
+        };
+        let has_ample_majority = [&members.voters, &members.outgoing]
+            .iter()
+            .all(|it| it.is_empty() || it.iter().filter(is_ample).count() > it.len() / 2);
+        for member in self.0.iter_mut().filter(|it| it.node != proposer) {
+            member.is_left_behind = match member.offer.map(|it| it.ram) {
+                Some(RamStanding::Stalled) => true,
+                Some(RamStanding::Lacking) => has_ample_majority,
+                Some(RamStanding::Ample | RamStanding::Tight) | None => false,
+            };
         }
     }
 
@@ -116,8 +144,7 @@ impl MemberMemoryOffers {
 
     /// Returns the fewest bytes that any member has reserved for the group. One that has not answered counts as `default`.
     pub(super) fn smallest_offer(&self, default: u64) -> u64 {
-        let offered =
-            self.non_excluded_members().map(|it| it.offer.map_or(default, |offer| offer.bytes));
+        let offered = self.non_excluded_members().map(|it| it.bytes_max().unwrap_or(default));
         offered.min().unwrap_or(default)
     }
 
@@ -125,23 +152,37 @@ impl MemberMemoryOffers {
     /// reserved an additional `1 / SLOT_MOVE_HEADROOM_DIVISOR` of its node's memory.
     pub(crate) fn smallest_offer_with_loans(&self, default: u64, lenders: &[NodeId]) -> u64 {
         let offered = self.non_excluded_members().map(|it| {
-            let Some(offer) = it.offer else { return default };
-            let lendable = if lenders.contains(&it.node) { offer.memory_limit } else { 0 };
-            offer.bytes.saturating_add(lendable / SLOT_MOVE_HEADROOM_DIVISOR)
+            let loan = it.offer.filter(|_| lenders.contains(&it.node));
+            let lendable = loan.map_or(0, |offer| offer.memory_limit);
+            it.bytes_max().unwrap_or(default).saturating_add(lendable / SLOT_MOVE_HEADROOM_DIVISOR)
         });
         offered.min().unwrap_or(default)
     }
 
     /// Returns the status sent by the member that reserved the least. On a tie, `Exhausted` wins, then `Evicting`.
-    pub(super) fn smallest_offer_status(&self) -> Option<ReservationStatus> {
-        let offers = self.0.iter().filter_map(|member| member.offer);
+    ///
+    /// The status of a member that is left behind is about its RAM, so it is replaced: by whether its `--memory`
+    /// allows the `least` size that is of use, or will after an eviction.
+    pub(super) fn smallest_offer_status(&self, least: u64) -> Option<ReservationStatus> {
+        let any_evicts = self.0.iter().filter_map(|it| it.offer).any(|it| it.status == Evicting);
+        let offers = self.0.iter().filter_map(|member| {
+            let bytes = member.bytes_max()?;
+            let status = match member.is_left_behind {
+                false => member.offer?.status,
+                true if bytes >= least => Enough,
+                true if any_evicts => Evicting,
+                true => Exhausted,
+            };
+            Some((bytes, status))
+        });
         let rank = |status| (status != Exhausted, status != Evicting);
-        offers.min_by_key(|offer| (offer.bytes, rank(offer.status))).map(|offer| offer.status)
+        offers.min_by_key(|&(bytes, status)| (bytes, rank(status))).map(|(_, status)| status)
     }
 
-    /// Returns the members that have answered a memory request, each with the part of its `--memory` that RAM backs.
+    /// Returns the members that have reserved the allowance, each with the part of its `--memory` that RAM backs.
     pub(crate) fn memory_limits(&self) -> impl Iterator<Item = (NodeId, u64)> {
-        self.0.iter().filter_map(|member| Some((member.node, member.offer?.memory_limit)))
+        let sponsors = self.0.iter().filter(|member| !member.is_left_behind);
+        sponsors.filter_map(|member| Some((member.node, member.offer?.memory_limit)))
     }
 
     fn non_excluded_members(&self) -> impl Iterator<Item = &MemberMemoryOffer> {
@@ -151,7 +192,18 @@ impl MemberMemoryOffers {
 
 impl MemberMemoryOffer {
     const fn new(node: NodeId) -> Self {
-        Self { node, offer: None, unanswered_since: None, is_down_or_unresponsive: false }
+        Self {
+            node,
+            offer: None,
+            unanswered_since: None,
+            is_down_or_unresponsive: false,
+            is_left_behind: false,
+        }
+    }
+
+    /// Returns the size to which the member lets the state grow, if it has answered.
+    fn bytes_max(&self) -> Option<u64> {
+        self.offer.map(|it| if self.is_left_behind { it.bytes_without_ram } else { it.bytes })
     }
 
     fn is_overdue_at(&self, at: Time, timeout: Micros) -> bool {
@@ -160,6 +212,7 @@ impl MemberMemoryOffer {
     }
 
     fn has_answered(&self, number: u64) -> bool {
-        self.offer.is_some_and(|it| it.number == number && it.status != Pending)
+        let is_final = |offer: MemoryOffer| offer.status != Pending || self.is_left_behind;
+        self.offer.is_some_and(|it| it.number == number && is_final(it))
     }
 }

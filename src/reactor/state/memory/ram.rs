@@ -18,6 +18,10 @@ pub(crate) const NOISE_DIVISOR: u64 = 8;
 /// How long requests wait at the start of a shortage, while the node frees what it can.
 const FREEING_TIME: Micros = Micros::from_secs(1);
 
+/// How long a leader's requests lack RAM before it hands over. Other members report their own shortage meanwhile, and
+/// the rest of `FREEING_TIME` is enough for the handover, so that no write is refused.
+const HANDOVER_DELAY: Micros = Micros::from_millis(300);
+
 /// How long a shortage lasts after the last request that lacked RAM. Health rules sample more often than that.
 const SHORTAGE_TTL: Micros = Micros::from_secs(3);
 
@@ -59,7 +63,7 @@ pub enum RamLevel {
     Ample,
     /// The node frees what it can.
     Low,
-    /// The node also refuses writes that need memory.
+    /// The node also reserves no memory for writes.
     Full,
 }
 
@@ -91,6 +95,8 @@ pub(crate) struct RamReading {
     pub margin_bytes: u64,
     /// The size to which the states may grow. It may be below their present size.
     pub state_bytes_max: u64,
+    /// The size to which entries without a reservation may grow the states. They may use half of what is left free.
+    pub unreserved_bytes_max: u64,
     /// The size to which states, images and received snapshots may grow together.
     pub footprint_max: u64,
 }
@@ -128,11 +134,18 @@ impl RamGuard {
         // never leave more free than they hold.
         let harmless_bytes = (capacity / 2).max(for_cores / NEGLIGIBLE_STATE_DIVISOR);
         let state_bytes_max = capacity.saturating_sub(margin_bytes).max(harmless_bytes);
+        let unreserved_bytes_max = state_bytes_max.midpoint(capacity.max(state_bytes_max));
         let footprint_max = (state_bytes + held.copy_bytes)
             .saturating_add(free_bytes)
             .saturating_sub(margin_bytes + margin_bytes / 2);
-        self.reading =
-            Some(RamReading { usage, state_bytes, margin_bytes, state_bytes_max, footprint_max });
+        self.reading = Some(RamReading {
+            usage,
+            state_bytes,
+            margin_bytes,
+            state_bytes_max,
+            unreserved_bytes_max,
+            footprint_max,
+        });
 
         let is_harmless = state_bytes < harmless_bytes;
         let has_room = is_harmless || free_bytes > margin_bytes + margin_bytes / NOISE_DIVISOR;
@@ -144,6 +157,11 @@ impl RamGuard {
         } else {
             RamLevel::Ample
         };
+    }
+
+    /// Whether requests have lacked RAM for so long that other nodes should lead.
+    pub(crate) fn has_lasting_shortage(&self) -> bool {
+        self.shortage.is_some_and(|it| it.last_request_at >= it.began_at + HANDOVER_DELAY)
     }
 
     /// Whether a request that lacks `missing_bytes` is just too large: RAM is ample, and freeing some would not help.
@@ -170,8 +188,8 @@ impl RamGuard {
                 charged_bytes = usage.charged_bytes(),
                 limit_bytes = usage.limit_bytes,
                 margin_bytes,
-                "this node is near the memory limit of its cgroup or machine: its groups refuse writes that \
-                 need memory. Give it more RAM, stop other processes there, or delete keys"
+                "this node is near the memory limit of its cgroup or machine: its replicas fall behind, or \
+                 their groups refuse writes that need memory. Give it more RAM, stop other processes there, or delete keys"
             );
         }
         waits

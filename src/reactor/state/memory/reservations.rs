@@ -65,6 +65,12 @@ impl Reservations {
         self.by_node.iter().map(|it| it.bytes).max().unwrap_or(0)
     }
 
+    /// Returns the size of the state on the node that last asked for memory, or 0 if none has.
+    pub(crate) fn proposer_state_bytes(&self) -> u64 {
+        let latest = self.by_node.iter().map(|it| (it.term, it.request.size)).max();
+        latest.map_or(0, |(_, bytes)| bytes)
+    }
+
     /// Returns the most that may be offered for a state of `state` bytes, which `--memory` limits to `by_setting`.
     ///
     /// The reserve for commands that add no data lies above the offer, so a group that bore the whole node's deficit

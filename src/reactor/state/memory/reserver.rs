@@ -1,6 +1,7 @@
 //! The state of a proposer's memory requests to its group's members (`memory::reserver`).
 
 use sunstar_base::{AlignedBuf, Index, Term, Time};
+use sunstar_raft::Raft;
 use sunstar_wire::allowance::{MaxmemoryLimit, OnMemoryFull, encode_allowance};
 use sunstar_wire::peer::{ReservationStatus, ReserveRequest};
 
@@ -130,14 +131,20 @@ impl MemoryReserver {
 
     /// Sets the group's allowance from what its members have reserved, and ends the reservation
     /// request once all have answered. Records a refusal if a member is out of memory.
-    pub(crate) fn finish_if_members_answered(&mut self, now: Time, other_states_bytes: u64) {
+    pub(crate) fn finish_if_members_answered(
+        &mut self,
+        now: Time,
+        raft: &Raft,
+        other_states_bytes: u64,
+    ) {
+        self.offers.choose_left_behind(raft.config().node, raft.configuration());
         let all_answered =
             || self.offers.pending_members(self.last_request.number).next().is_none();
         if self.awaits_member_replies && all_answered() {
             self.awaits_member_replies = false;
             self.got_less_than_requested =
                 self.offers.smallest_offer(self.reserved_size) < self.last_request.desired;
-            let status = self.offers.smallest_offer_status();
+            let status = self.offers.smallest_offer_status(self.last_request.least);
             self.awaits_eviction = status == Some(ReservationStatus::Evicting);
             let is_refused = self.awaits_eviction || status == Some(ReservationStatus::Exhausted);
             let refusal = MemoryRefusal { refused_at: now, other_states_bytes };
