@@ -14,7 +14,7 @@ use sunstar_wire::retries::Repeat;
 
 use crate::core::Core;
 use crate::replica::Replica;
-use crate::state::memory::reserver::{MemoryRefusal, MemoryReserver};
+use crate::state::memory::reserver::{MemoryRefusal, MemoryReserver, RequestState};
 
 /// How long to wait before asking a member for memory again, after it refused or granted only a part.
 const REFUSAL_TTL: Micros = Micros::from_millis(50);
@@ -48,7 +48,7 @@ struct ReservationSize {
 
 /// Whether the members have answered the last memory request, and any delay after a partial grant is over.
 fn may_ask_again(reserver: &MemoryReserver, now: Time) -> bool {
-    !reserver.awaits_member_replies
+    !reserver.awaits_member_replies()
         && (!reserver.got_less_than_requested || now.since(reserver.last_asked_at) >= REFUSAL_TTL)
 }
 
@@ -115,7 +115,8 @@ impl Replica {
 
     /// Whether a multi-leader group holds commands back from its Raft logs until memory is reserved or keys evicted.
     pub(crate) fn commands_await_memory(&self) -> bool {
-        let is_holding = |it: &MemoryReserver| it.commands_await_memory && it.awaits_member_replies;
+        let is_holding =
+            |it: &MemoryReserver| it.commands_await_memory && it.awaits_member_replies();
         self.is_multi_lane()
             && (self.memory.eviction.commands_await_eviction
                 || self.memory.reserver.as_deref().is_some_and(is_holding))
@@ -140,7 +141,7 @@ impl Replica {
         let is_due = if shortfall > 0 {
             let is_fresh =
                 |refusal: MemoryRefusal| now.since(refusal.refused_at).0 < REFUSAL_TTL.0 / 2;
-            let is_asked = reserver.awaits_member_replies && reserver.is_for_oom_command;
+            let is_asked = reserver.request_state == RequestState::AskingForCommand;
             !is_asked && !reserver.memory_refusal.is_some_and(is_fresh)
         } else {
             may_ask_again(reserver, now) && size + growth >= reserver.refill_threshold()
@@ -161,7 +162,7 @@ impl Replica {
         } else {
             !reserver.got_less_than_requested && size + growth > reserver.allowance
         };
-        reserver.commands_await_memory = is_short && reserver.awaits_member_replies;
+        reserver.commands_await_memory = is_short && reserver.awaits_member_replies();
         reserver.update_fast_path_threshold();
         !reserver.commands_await_memory
     }
@@ -225,9 +226,9 @@ impl Replica {
         reserver.requested_size =
             size + extra.headroom_bytes.max(for_command.map_or(0, |(_, needed)| needed));
         reserver.release_below_state_bytes = size.saturating_sub(usual);
-        (reserver.first_asked_at, reserver.last_asked_at, reserver.awaits_member_replies) =
-            (now, now, true);
-        reserver.is_for_oom_command = for_command.is_some();
+        (reserver.first_asked_at, reserver.last_asked_at) = (now, now);
+        reserver.request_state =
+            for_command.map_or(RequestState::AskingAhead, |_| RequestState::AskingForCommand);
         reserver.offers.begin(now, desired.max(needed), |node| core.is_reachable(node));
         if reserver.reserved_size > desired.max(needed) {
             reserver.memory_refusal = None;
@@ -271,7 +272,7 @@ impl Replica {
             let give_way_after =
                 resend * (1 + (reserver.last_request.number + u64::from(group.0)) % 4);
             let waited = now.since(reserver.first_asked_at);
-            if !reserver.awaits_member_replies || waited.0 < give_way_after {
+            if !reserver.awaits_member_replies() || waited.0 < give_way_after {
                 return;
             }
             (reserver.oom_size, reserver.commands_await_memory) = (None, false);
@@ -304,7 +305,7 @@ impl Replica {
         let term = self.raft.term();
         let Some(reserver) = self.memory.reserver.as_deref() else { return };
         let request = reserver.last_request;
-        if reserver.awaits_member_replies
+        if reserver.awaits_member_replies()
             && reserver.term == term
             && reserver.offers.pending_members(request.number).any(|it| it == node)
         {
@@ -376,13 +377,13 @@ impl Replica {
         let proposes = self.is_leader() || self.is_multi_lane();
         self.memory.reserver.take_if(|reserver| !proposes || reserver.term != term);
         let Some(reserver) = self.memory.reserver.as_deref_mut() else { return };
-        if reserver.awaits_member_replies {
+        if reserver.awaits_member_replies() {
             reserver.offers.exclude_unresponsive_members(now, timeout);
             reserver.finish_if_members_answered(now, &self.raft, other_states_bytes);
         }
         let is_resend_due =
             now.since(reserver.last_asked_at).0 >= timeout.0 / CHECKS_PER_ELECTION_TIMEOUT;
-        if reserver.awaits_member_replies && is_resend_due {
+        if reserver.awaits_member_replies() && is_resend_due {
             reserver.last_asked_at = now;
             let request = reserver.last_request;
             for node in reserver.offers.members_to_ask_again(now, timeout, request.number) {
@@ -400,7 +401,7 @@ impl Replica {
         let resend =
             now + Micros(core.config.election_timeout.0.div_ceil(CHECKS_PER_ELECTION_TIMEOUT));
         let need_ends = reserver.oom_size.map(|(_, until)| until).filter(|&until| until > now);
-        let resend = reserver.awaits_member_replies.then_some(resend);
+        let resend = reserver.awaits_member_replies().then_some(resend);
         if let Some(at) = resend.into_iter().chain(need_ends).min() {
             self.memory.schedule_check(&mut core.memory, self.group, at);
         }

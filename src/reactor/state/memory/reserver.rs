@@ -21,10 +21,7 @@ pub(crate) struct MemoryReserver {
     pub last_request: ReserveRequest,
     pub first_asked_at: Time,
     pub last_asked_at: Time,
-    /// Whether some member has not answered the last memory request yet.
-    pub awaits_member_replies: bool,
-    /// Whether the last memory request is for a command that ran out of memory.
-    pub is_for_oom_command: bool,
+    pub request_state: RequestState,
     /// Whether the last answered request was granted less memory than it wanted.
     pub got_less_than_requested: bool,
     /// The state size that the last memory request wants for commands, excluding memory for incoming slots.
@@ -35,8 +32,6 @@ pub(crate) struct MemoryReserver {
     /// The size to which new entries may grow the state machine: the part of `reserved_size` that commands may use.
     pub allowance: u64,
     pub memory_refusal: Option<MemoryRefusal>,
-    /// Whether the member that refused to reserve memory is now evicting keys to free that memory.
-    pub awaits_eviction: bool,
     /// Whether slots are about to move off the member that refused to reserve more memory (`memory::deferral`).
     pub awaits_slot_moves: bool,
     /// Set if a command has recently been aborted for exceeding `maxmemory`.
@@ -65,12 +60,25 @@ pub(crate) struct MemoryReserver {
     pub commands_await_memory: bool,
 }
 
+/// Whether members have yet to answer the last memory request, and what it is for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum RequestState {
+    #[default]
+    Answered,
+    /// The request is for growth that is expected, or for slots. A member that lacks the memory refuses no command.
+    AskingAhead,
+    /// The request is for a command that ran out of memory, and the answers decide its fate.
+    AskingForCommand,
+}
+
 /// A member's answer that it has no more memory to reserve.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MemoryRefusal {
     pub refused_at: Time,
     /// The bytes used by this node's other state machines when the memory request was rejected.
     pub other_states_bytes: u64,
+    /// Whether the member is evicting keys to free the memory.
+    awaits_eviction: bool,
 }
 
 /// Records that a command exceeded its group's share of `maxmemory`.
@@ -94,6 +102,10 @@ pub(crate) struct SlotMoveWait {
 }
 
 impl MemoryReserver {
+    pub(crate) fn awaits_member_replies(&self) -> bool {
+        self.request_state != RequestState::Answered
+    }
+
     /// Returns by how many bytes `allowance` must grow to fit the command that ran out of memory.
     pub(crate) fn missing_bytes(&self) -> u64 {
         self.oom_size.map_or(0, |(min_size, _)| min_size.saturating_sub(self.allowance))
@@ -140,15 +152,16 @@ impl MemoryReserver {
         self.offers.choose_left_behind(raft.config().node, raft.configuration());
         let all_answered =
             || self.offers.pending_members(self.last_request.number).next().is_none();
-        if self.awaits_member_replies && all_answered() {
-            self.awaits_member_replies = false;
+        if self.awaits_member_replies() && all_answered() {
+            let is_for_command =
+                std::mem::take(&mut self.request_state) == RequestState::AskingForCommand;
             self.got_less_than_requested =
                 self.offers.smallest_offer(self.reserved_size) < self.last_request.desired;
             let status = self.offers.smallest_offer_status(self.last_request.least);
-            self.awaits_eviction = status == Some(ReservationStatus::Evicting);
-            let is_refused = self.awaits_eviction || status == Some(ReservationStatus::Exhausted);
-            let refusal = MemoryRefusal { refused_at: now, other_states_bytes };
-            self.memory_refusal = (self.is_for_oom_command && is_refused).then_some(refusal);
+            let awaits_eviction = status == Some(ReservationStatus::Evicting);
+            let is_refused = awaits_eviction || status == Some(ReservationStatus::Exhausted);
+            let refusal = MemoryRefusal { refused_at: now, other_states_bytes, awaits_eviction };
+            self.memory_refusal = (is_for_command && is_refused).then_some(refusal);
         }
         self.adopt_smallest_offer();
     }
@@ -187,8 +200,8 @@ impl MemoryReserver {
 
     /// Whether commands that would grow the state beyond `allowance` fail instead of waiting. They do if a member is
     /// out of memory and will not free any soon.
-    pub(crate) const fn rejects_excess(&self) -> bool {
-        self.memory_refusal.is_some() && !self.awaits_eviction && !self.awaits_slot_moves
+    pub(crate) fn rejects_excess(&self) -> bool {
+        self.memory_refusal.is_some_and(|it| !it.awaits_eviction) && !self.awaits_slot_moves
     }
 
     /// Encodes the frame that says how large a log entry may make the group's state. Empty in older cluster versions.
