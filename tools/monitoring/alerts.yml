@@ -178,7 +178,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "A node refuses writes, because its cgroup or machine is out of memory"
+          summary: "A node takes no more data, because its cgroup or machine is out of memory"
           description: "Give the node more RAM, stop other processes there or delete keys. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarRamLow
         expr: sunstar_health_problems{rule="ram_low"} > 0

@@ -98,10 +98,13 @@ pub(super) const RULES: &[Rule] = &[
         severity: Critical,
         grace_s: 0,
         alert_after: Some("30s"),
-        description: "A node refuses writes, because its cgroup or machine is out of memory",
+        description: "A node takes no more data, because its cgroup or machine is out of memory",
         remedy: RAM_REMEDY,
         check: Check::Node(|facts| {
-            Some(check_ram(facts, RamLevel::Full)? + ": its groups refuse writes that need more")
+            Some(
+                check_ram(facts, RamLevel::Full)?
+                    + ": it falls behind, or its groups refuse writes",
+            )
         }),
     },
     Rule {
