@@ -55,20 +55,21 @@ fn a_fourth_node_joins_starts_again_and_another_of_its_name_is_refused() {
 
 #[test]
 fn a_single_node_keeps_an_address_that_was_set_by_hand_until_it_moves() {
-    const PUBLIC: &str = "public.invalid:7400";
+    let public = free_address().to_string();
     let listed = |node: &Node| node.ctl().done(&["nodes"])["nodes"][0]["client_address"].clone();
     let set_by_hand = |node: &Node| {
         let (admin, peer) = (node.config().admin, node.config().peer);
-        let body = json!({"operation": "add-node", "node": 1, "client_address": PUBLIC, "peer_address": peer});
+        let body = json!({"operation": "add-node", "node": 1, "client_address": public, "peer_address": peer});
         assert_eq!(http::post(admin, "/placement", &body.to_string()).expect("an answer").0, 200);
     };
-    // A node asks for a correction before it asks anything else, so an answer to `ctl` comes after that.
     let assert_kept_at_restart = |node: &mut Node| {
         assert!(node.terminate().success());
         node.start();
         node.await_ready();
         node.ctl().await_health();
-        assert_eq!(listed(node), PUBLIC);
+        assert_eq!(listed(node), public);
+        // A correction could still be on its way, but a node that makes one does not log this.
+        node.await_log("where it does not listen");
     };
     let mut cluster = testbed().prepare(ONE);
     let node = cluster.node(0);
@@ -92,7 +93,7 @@ fn a_single_node_keeps_an_address_that_was_set_by_hand_until_it_moves() {
     set_by_hand(node);
     wait_until("the node has stored that map", || {
         let map = fs::read(node.config().data_dir.join("map")).expect("a map");
-        String::from_utf8_lossy(&map).contains(PUBLIC)
+        String::from_utf8_lossy(&map).contains(&public)
     });
     // The directory of an earlier release has no record.
     fs::remove_file(&record).expect("it was recorded");
