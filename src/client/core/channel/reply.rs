@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::{ConnectionId, NodeId, sources};
 use sunstar_wire::client::{Answer, Outcome as Fate, ReplyView, Status};
 use sunstar_wire::retries::Repeat;
@@ -250,6 +251,8 @@ impl Channel {
         let (mut rows, mut classifier) = (reply.answers(), AnswerClassifier::new(batch));
         // After the server reports one script missing, resend the later scripts with their code too, to save round trips.
         let mut sent_sources = None;
+        // Hundreds of large replies take many rounds. A group that fills each of them has not stalled.
+        let is_full = reply.answers().map(|(_, value)| value.len()).sum::<usize>() >= VALUE_MAX;
         for mut command in unrouted {
             // The commands of an atomic batch are retried together, so the last answer represents all of them.
             let (row, value) = rows.nth(command.len() - 1).expect("one for each command");
@@ -263,6 +266,9 @@ impl Channel {
             let is_put_off = matches!(row.status, Status::WindowExceeded | Status::ReplyFull);
             if is_put_off && row.number == sources::MISSING {
                 sent_sources = Some(BTreeSet::new());
+            } else if is_put_off && is_full && shared.waits_while_busy {
+                let deadline = shared.now + shared.options.operation_timeout;
+                command.caller.deadline = command.caller.deadline.max(deadline);
             }
             if sent_sources
                 .as_mut()

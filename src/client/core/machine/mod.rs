@@ -236,7 +236,8 @@ impl Core {
         self.shared.blocked_calls.grace_period = Some(span);
     }
 
-    /// Makes `operation_timeout` restart whenever a group reports that it is busy with long calls.
+    /// Makes `operation_timeout` restart whenever a group reports that it is busy with long calls, and for a command
+    /// that it puts off behind a full reply.
     #[doc(hidden)]
     pub const fn outwait_long_calls(&mut self) {
         self.shared.waits_while_busy = true;
