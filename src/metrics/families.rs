@@ -218,8 +218,12 @@ const CORE_METRICS: &[MetricFamily] = &[
         .help("The part of that memory in the histories of feeds"),
     gauge("sunstar_core_state_limit_bytes", PerCore(|it| it.status.memory_max.into()))
         .help("The core's share of `--memory`, which follows its state"),
+    gauge("sunstar_core_pool_bytes", PerCore(|it| it.pool_bytes.into()))
+        .help("Requests, entries, replies and messages that are passing through"),
+    gauge("sunstar_core_pool_limit_bytes", PerCore(|it| it.pool_max.into()))
+        .help("The size of the core's pool"),
     gauge("sunstar_core_client_buffer_bytes", PerCore(|it| it.client_buffers_bytes.into()))
-        .help("Partial requests and unsent replies"),
+        .help("Short requests, from their arrival until their replies are sent"),
     gauge("sunstar_core_link_buffer_bytes", PerCore(|it| it.link_buffers_bytes.into()))
         .help("Buffers to and from other nodes"),
     gauge("sunstar_core_log_cache_bytes", PerCore(|it| it.status.entries_in_memory_bytes.into()))

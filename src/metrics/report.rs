@@ -83,9 +83,13 @@ pub struct CoreReport {
     pub system_calls: u64,
     /// The number of open connections with clients and nodes.
     pub connections: usize,
-    /// The bytes of clients' incomplete frames and unsent replies.
+    /// The bytes of everything that passes through the core: requests, entries, replies, messages and links.
+    pub pool_bytes: usize,
+    /// The size of the core's pool. Only long commands and replies take `pool_bytes` beyond it, by borrowing.
+    pub pool_max: usize,
+    /// The bytes of clients' short requests, from their arrival until their replies are sent.
     pub client_buffers_bytes: usize,
-    /// The limit on `client_buffers_bytes`, above which the client with the largest buffers is closed.
+    /// The limit on `client_buffers_bytes`, above which clients that do not take their replies are closed.
     pub client_buffers_max: usize,
     /// Bytes in the buffers of links to and from other nodes.
     pub link_buffers_bytes: usize,

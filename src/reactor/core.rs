@@ -45,6 +45,8 @@ pub(crate) struct Core {
     pub migration_inbox_bytes: usize,
     /// The memory used by all replicas: the sum of their `last_usage`.
     pub usage: MemoryUsage,
+    /// What the core's pool leaves for the entries in flight and the recent ones. The driver sets it.
+    pub pool_room_bytes: u64,
     /// Discarded state machines whose memory is not freed yet.
     pub states_to_free: GarbageQueue,
     /// When to free the next batch of discarded state machines in `states_to_free`.
@@ -93,6 +95,7 @@ impl Core {
             long_commands: LongCommandScheduler::default(),
             read_buffers: ReadBufferTracker::default(),
             usage: MemoryUsage::default(),
+            pool_room_bytes: u64::MAX,
             log_retention: LogRetention::default(),
             states_to_free: GarbageQueue::default(),
             free_states_at: None,
@@ -228,12 +231,18 @@ impl Core {
         memory.saturating_add(memory / MEMORY_OVERSHOOT_DIVISOR).min(ram)
     }
 
+    /// What a read may use beyond `--memory`, so that reads work on a full node. Beyond the pool it needs free RAM.
+    pub(crate) fn borrowable_read_bytes(&self) -> u64 {
+        let free_ram = self.memory.ram.reading.map_or(u64::MAX, |it| it.usage.free_bytes);
+        (self.config.memory_max / 4).min(free_ram.max(self.pool_room_bytes))
+    }
+
     /// The most bytes of commands, reads and unapplied entries that may be in flight on the core at present.
     pub(crate) fn in_flight_bytes_max(&self) -> u64 {
         if self.memory.ram.is_short() {
             IN_FLIGHT_BYTES_RANGE.0
         } else {
-            self.config.in_flight_bytes_max()
+            self.config.in_flight_bytes_max().min(self.pool_room_bytes.max(IN_FLIGHT_BYTES_RANGE.0))
         }
     }
 }

@@ -11,6 +11,7 @@ use crate::feeds::FeedReaders;
 use crate::node::{Parameter, Settings, TopologyView};
 use crate::node_wide::{Broadcasts, Monitors, Sentinel};
 use crate::plan::{AccessMode, Steps};
+use crate::pool::Pool;
 use crate::protocol::Verdict;
 use crate::pubsub::PubSub;
 use crate::routing::{MultiStepJob, Router};
@@ -20,7 +21,7 @@ use crate::tracking::{InvalidationBarriers, KeyTracker};
 /// One core's gateway for Redis clients.
 ///
 /// Call order:
-/// - **Events**: `on_connect`, `on_input`, `input_ended`, `set_unsent_bytes`, `on_reply_written`, `on_close` for
+/// - **Events**: `on_connect`, `admit_input`, `on_input`, `input_ended`, `set_unsent_bytes`, `on_reply_written`, `on_close` for
 ///   clients; `on_native_*` for the connections that the gateway asked for; `on_message` for the node's other cores;
 ///   `tick`; `begin_turn`; `update_topology` when the view of the cluster changed; `on_keys_changed` after the replies of a
 ///   reactor turn, and `end_turn` after every core has done so.
@@ -44,7 +45,13 @@ pub struct Gateway {
 impl Gateway {
     /// A gateway without connections.
     pub fn new(settings: Settings, view: TopologyView) -> Self {
-        let mut cx = Context::new(settings, view);
+        let pool = Pool::new(settings.memory_max, settings.core_count);
+        Self::with_pool(settings, view, pool)
+    }
+
+    /// A gateway without connections, whose driver uses the same `pool` for its sockets and its reactor.
+    pub fn with_pool(settings: Settings, view: TopologyView, pool: Pool) -> Self {
+        let mut cx = Context::new(settings, view, pool);
         let Settings { core, wall_clock_offset_us, started_at, .. } = cx.settings;
         let started = WallTime(wall_clock_offset_us.saturating_add(started_at.0));
         cx.calls.client.set_owner(SessionOwner {

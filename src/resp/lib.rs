@@ -39,7 +39,7 @@
 //! batch in flight it is read no further than [`READ_AHEAD_MAX`]; with more than [`UNREAD_MAX`] unread, its next commands
 //! wait, and reading continues only if the client reads nothing (`context/flow.rs`).
 //!
-//! **Long commands and replies** count against one budget (`protocol/budget.rs`), and no turn copies one whole. A long
+//! **Long commands and replies** count against the core's [`Pool`], as all buffers do, and no turn copies one whole. A long
 //! command is collected in the buffer that the client core then sends (`connection/long_command.rs`), calls and replies
 //! are made of shared buffers (`protocol/rope.rs`), and a long reply is converted as its client takes it
 //! (`connection/long_reply.rs`).
@@ -57,6 +57,7 @@ mod gateway;
 mod node;
 mod node_wide;
 mod plan;
+mod pool;
 mod protocol;
 mod pubsub;
 mod routing;
@@ -73,5 +74,6 @@ pub use connection::{READ_AHEAD_MAX, UNREAD_MAX};
 pub use context::{DropReason, LoadingProgress, Message, Output};
 pub use gateway::Gateway;
 pub use node::{NodeStats, NodeView, Settings, TopologyView};
+pub use pool::{Line, MemoryCharge, Part, Pool};
 pub use stats::{CommandTotals, CrossGroupTotals, DefragStats, GatewayTotals};
 pub use transport::{Transport, TransportOutput};

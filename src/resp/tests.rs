@@ -4,6 +4,7 @@ mod access;
 mod client_caching;
 mod clients;
 mod cores;
+mod crowds;
 mod deadlines;
 mod extremes;
 mod flow;
@@ -27,7 +28,8 @@ use sunstar_fake_cluster::cluster::{FakeCluster, Faults};
 use sunstar_placement::{NodeInfo, ShardMap};
 
 use super::{
-    Gateway, Message, NodeStats, NodeView, Output, READ_AHEAD_MAX, Settings, TopologyView,
+    Gateway, MemoryCharge, Message, NodeStats, NodeView, Output, Part, READ_AHEAD_MAX, Settings,
+    TopologyView,
 };
 
 const MIB: usize = 1 << 20;
@@ -43,6 +45,8 @@ struct Harness {
     paused_connections: Vec<ConnectionId>,
     /// The number of unread bytes of each client that has stopped reading.
     unread_bytes: BTreeMap<ConnectionId, usize>,
+    /// The pool's charge for those bytes, in tests that count them as the server's sockets do.
+    socket_charge: MemoryCharge,
     /// Messages for the gateways of other cores.
     core_messages: Vec<(u16, Message)>,
     /// Whether frames to the cluster are held back.
@@ -120,6 +124,7 @@ impl Harness {
             closed: Vec::new(),
             paused_connections: Vec::new(),
             unread_bytes: BTreeMap::new(),
+            socket_charge: MemoryCharge::default(),
             core_messages: Vec::new(),
             is_partitioned: false,
             undelivered_frames: Vec::new(),
@@ -227,6 +232,7 @@ impl Harness {
                     if let Some(unread) = self.unread_bytes.get_mut(&connection) {
                         *unread += bytes.len();
                         self.gateway.set_unsent_bytes(connection, *unread, self.now);
+                        self.socket_charge.set(self.unread_bytes.values().sum());
                     }
                     self.untaken_replies.entry(connection).or_default().extend(&bytes);
                     self.gateway.recycle_buffer(bytes);
@@ -251,8 +257,7 @@ impl Harness {
                     let error = "there is no disk".to_owned();
                     self.gateway.on_rdb_exported(request_id, Err(error), self.now);
                 }
-                Output::ReportClientMemory { .. }
-                | Output::PauseKeyRemoval { .. }
+                Output::PauseKeyRemoval { .. }
                 | Output::ReportKeyChanges { .. }
                 | Output::PurgeMemory => {}
                 Output::ToCore { core, message } => self.core_messages.push((core, message)),

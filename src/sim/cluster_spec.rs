@@ -42,6 +42,8 @@ pub struct ClusterSpec {
     pub entry_cache_bytes_max: u64,
     /// The bytes of state that one node may hold; see `reactor::ReactorConfig`.
     pub memory_max: u64,
+    /// Whether the cores' pools are so small that a few Redis clients are a crowd, and wait for each other.
+    pub has_tiny_pools: bool,
     /// The resource limits of a single request, on every core.
     pub limits: Limits,
     /// The piece size of slot migrations. With small pieces, even small slots take many rounds to move.
@@ -78,6 +80,7 @@ impl ClusterSpec {
             live_segments_max: 3,
             entry_cache_bytes_max: 64 << 10,
             memory_max: AMPLE_MEMORY,
+            has_tiny_pools: false,
             limits: Limits::STANDARD,
             migration_piece_bytes: 256 << 10,
             full_mesh_nodes_max: usize::MAX,

@@ -126,6 +126,8 @@ impl SimulatedProcess {
         self.expire_handshakes(core, io);
         self.core(core).peering.tick(io.now);
         self.pump_peering(core, io);
+        let Core { pool, reactor, .. } = self.core(core);
+        pool.tick(reactor);
         self.tick_gateway(core, io);
         let free_bytes = if io.disk.is_full() { 0 } else { self.free_disk_bytes };
         self.core(core).reactor.record_free_space(free_bytes);
@@ -163,6 +165,7 @@ impl SimulatedProcess {
         let mut effects = Effects::default();
         own.reactor.finish_turn(now, &mut effects);
         own.reactor.check_invariants();
+        own.pool.charge_reactor(&own.reactor);
         own.turn_count += 1;
         let meter = own.traffic_meter.as_mut();
         let spent = meter.map_or(Micros(0), |it| std::mem::take(&mut it.turn_cpu_time));

@@ -9,7 +9,7 @@ use sunstar_base::{CoreId, Freshness, Micros, NodeId, Time};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::{Input, ReactorConfig};
 use sunstar_resp::{
-    Gateway, NodeStats, NodeView, Output, Settings, TopologyView, Transport, TransportOutput,
+    Gateway, NodeStats, NodeView, Output, Pool, Settings, TopologyView, Transport, TransportOutput,
 };
 use sunstar_wire::pubsub::ToGateway;
 
@@ -46,6 +46,7 @@ impl GatewayConfig {
         config: &ReactorConfig,
         host: NodeId,
         map: Rc<ShardMap>,
+        pool: Pool,
         now: Time,
     ) -> Transport<WireId> {
         let ReactorConfig { cluster, node, core, core_count, seed, wall_clock_offset_us, .. } =
@@ -69,7 +70,7 @@ impl GatewayConfig {
         };
         let (leaders, nodes, stats) = Default::default();
         let view = TopologyView { cluster, node, map, leaders, nodes, stats };
-        let mut gateway = Gateway::new(settings, view);
+        let mut gateway = Gateway::with_pool(settings, view, pool);
         gateway.enable_cross_group_txns();
         Transport::new(gateway)
     }
@@ -127,8 +128,10 @@ impl SimulatedProcess {
                 TransportOutput::CloseRemote(wire) => _ = self.close_socket_silently(io.env, wire),
             }
         }
-        if let Some(transport) = &self.core(core).transport {
+        let own = self.core(core);
+        if let Some(transport) = &own.transport {
             transport.gateway.check_invariants();
+            own.pool.check();
         }
     }
 
@@ -153,11 +156,11 @@ impl SimulatedProcess {
             Output::PauseKeyRemoval { until } => step(Input::ClientsPaused { until }),
             Output::ReportKeyChanges { enabled } => step(Input::TrackKeyChanges { enabled }),
             Output::PubSub(message) => step(Input::PubSub(message)),
-            // Ignore the gateway outputs that only limit socket memory, which is not simulated.
-            Output::PauseReading { .. }
-            | Output::ResumeReading { .. }
-            | Output::ReportClientMemory { .. }
-            | Output::PurgeMemory => {}
+            Output::PauseReading { connection } | Output::ResumeReading { connection } => {
+                let is_paused = matches!(output, Output::PauseReading { .. });
+                self.set_paused(core, io.env, to_wire_id(connection), is_paused);
+            }
+            Output::PurgeMemory => {}
             Output::EditUsers { .. } | Output::ExportRdb { .. } => {
                 unreachable!("no simulated client administers")
             }

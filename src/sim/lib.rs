@@ -51,6 +51,7 @@ mod packet;
 mod partitions;
 mod peers;
 mod plan;
+mod pool;
 mod probes;
 mod process;
 mod redis;

@@ -24,6 +24,7 @@ use super::inbox::InboxItem;
 use super::network::Delivery;
 use super::packet::{Packet, Port};
 use super::peers::stored_incarnations;
+use super::pool::SimulatedPool;
 use super::process::{Core, SimulatedProcess};
 
 /// The cluster ID of the simulation's initial nodes.
@@ -139,8 +140,10 @@ impl Node {
             let config = self.config(core, now, spec, &map, &superblock);
             let settings = peering_settings(self, &config);
             let peering = Peering::new(now, settings, map.clone(), stored_incarnations(&self.disk));
-            let transport =
-                env.gateway_config.map(|it| it.create_gateway(&config, self.id, map.clone(), now));
+            let pool = SimulatedPool::new(&config, spec.has_tiny_pools);
+            let transport = env
+                .gateway_config
+                .map(|it| it.create_gateway(&config, self.id, map.clone(), pool.pool.clone(), now));
             let mut reactor = Reactor::new(now, config, recovered)?;
             reactor.set_has_random_cluster_id(peering.has_random_cluster_id());
             reactor.set_execution_limits(spec.limits);
@@ -157,7 +160,7 @@ impl Node {
                 reactor.step(now, Input::Advertise(&advertised));
             }
             let traffic_meter = spec.hardware.map(TrafficMeter::new);
-            started.push(Core { traffic_meter, ..Core::new(reactor, peering, transport) });
+            started.push(Core { traffic_meter, ..Core::new(reactor, peering, transport, pool) });
         }
         if let Some(hardware) = spec.hardware.filter(|_| !env.network.has_bandwidth_limit(self.id))
         {

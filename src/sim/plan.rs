@@ -266,8 +266,10 @@ fn random_spec(random: &mut fastrand::Rng) -> ClusterSpec {
     spec.read_lease = (random.u32(0..3) == 0).then_some(Lease { drift_percent: 10 });
     spec.live_segments_max = random.usize(2..6);
     spec.entry_cache_bytes_max = 16 << (10 + random.u32(0..6));
-    // A fork of a copy leaves the seed's other choices as they are without leases.
-    let lease_ms = [None, Some(20), Some(50), Some(200)][random.clone().fork().usize(0..4)];
+    // A fork of a copy leaves the seed's other choices as they are without leases and pools.
+    let mut aside = random.clone().fork();
+    let lease_ms = [None, Some(20), Some(50), Some(200)][aside.usize(0..4)];
+    spec.has_tiny_pools = aside.u32(0..3) == 0;
     spec.lease_length = spec.read_lease.and(lease_ms).map(Micros::from_millis);
     spec.lossy_links = random.u32(0..4) == 0;
     spec.migration_piece_bytes = 64 << random.u32(0..13);

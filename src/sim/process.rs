@@ -16,6 +16,7 @@ use super::event_loop::IoContext;
 use super::hardware::TrafficMeter;
 use super::inbox::InboxItem;
 use super::network::WireId;
+use super::pool::SimulatedPool;
 use super::sockets::Socket;
 
 /// The tick intervals of a busy and of an idle process.
@@ -63,6 +64,7 @@ pub(super) struct Core {
     pub(super) peering: Peering<WireId>,
     /// The core's gateway, in runs with Redis clients.
     pub(super) transport: Option<Transport<WireId>>,
+    pub(super) pool: SimulatedPool,
     pub(super) handshake_deadlines: HandshakeDeadlines<WireId>,
     /// The core's input counters, in runs with `Hardware` limits.
     pub(super) traffic_meter: Option<TrafficMeter>,
@@ -183,6 +185,7 @@ impl Core {
         reactor: Reactor,
         peering: Peering<WireId>,
         transport: Option<Transport<WireId>>,
+        pool: SimulatedPool,
     ) -> Self {
         Self {
             reactor,
@@ -194,6 +197,7 @@ impl Core {
             precise_timer_at: Time(0),
             peering,
             transport,
+            pool,
             handshake_deadlines: HandshakeDeadlines::default(),
             traffic_meter: None,
             turn_count: 0,

@@ -18,6 +18,9 @@ use super::network::{Side, WireId};
 use super::packet::{Packet, Port};
 use super::process::SimulatedProcess;
 
+/// The most bytes that one read takes from a Redis client.
+const READ_BYTES_MAX: usize = 1 << 20;
+
 /// One end of a connection.
 #[derive(Debug)]
 pub(super) struct Socket {
@@ -27,8 +30,12 @@ pub(super) struct Socket {
     core: Option<CoreId>,
     /// The bytes received but not yet handled.
     input: AlignedBuf,
+    /// How much of a Redis client's `input` has been read. It is dropped only as a whole, which keeps the cost linear.
+    read_offset: usize,
     /// Whether the peer has closed its end, so that no data follows `input`.
     received_eof: bool,
+    /// Whether the gateway has paused reading. What arrives meanwhile stays in `input`, as in the kernel.
+    is_paused: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +53,15 @@ pub(super) enum SocketRole {
 
 impl Socket {
     fn new(side: Side, role: SocketRole, core: Option<CoreId>) -> Self {
-        Self { side, role, core, input: AlignedBuf::new(), received_eof: false }
+        Self {
+            side,
+            role,
+            core,
+            input: AlignedBuf::new(),
+            read_offset: 0,
+            received_eof: false,
+            is_paused: false,
+        }
     }
 }
 
@@ -118,6 +133,9 @@ impl SimulatedProcess {
     /// Handles a socket's received bytes while `core` still owns the socket.
     pub(super) fn read(&mut self, core: CoreId, io: &mut IoContext<'_>, wire: WireId) {
         let Some(socket) = self.socket_of(core, wire) else { return };
+        if socket.role == SocketRole::Redis {
+            return self.read_redis_client(core, io, wire);
+        }
         let mut input = std::mem::take(&mut socket.input);
         let mut taken = 0;
         while taken < input.len()
@@ -137,17 +155,50 @@ impl SimulatedProcess {
         let Some(socket) = self.sockets.get_mut(&wire) else { return };
         input.consume(taken);
         socket.input = input;
-        if !socket.received_eof || socket.core != Some(core) {
-            return;
-        }
-        if socket.role == SocketRole::Redis {
-            self.core(core).transport().gateway.input_ended(to_connection_id(wire), io.now);
-        } else {
+        if socket.received_eof && socket.core == Some(core) {
             self.close_socket(core, io, wire);
         }
     }
 
-    /// Handles received bytes, and returns how many it consumed: all for a gateway, otherwise one whole frame or none.
+    /// Passes as much of a Redis client's input to the gateway as `io` would read in one turn.
+    fn read_redis_client(&mut self, core: CoreId, io: &mut IoContext<'_>, wire: WireId) {
+        let Some(socket) = self.socket_of(core, wire).filter(|it| !it.is_paused) else { return };
+        let (input, received_eof) = (std::mem::take(&mut socket.input), socket.received_eof);
+        let (start, connection) = (socket.read_offset, to_connection_id(wire));
+        let own = self.core(core);
+        let (is_tight, gateway) = (own.pool.is_tight(), &mut own.transport().gateway);
+        let bytes_max =
+            if is_tight { gateway.admit_input(connection, io.now) } else { READ_BYTES_MAX };
+        let end = input.len().min(start + bytes_max);
+        if end > start {
+            gateway.on_input(connection, &input[start..end], io.now);
+        }
+        if end == input.len() && received_eof && bytes_max > 0 {
+            gateway.input_ended(connection, io.now);
+        }
+        let socket = self.socket_of(core, wire).expect("only outputs close it");
+        socket.read_offset = 0;
+        if end < input.len() {
+            (socket.input, socket.read_offset) = (input, end);
+            self.push_input(io.env, core, InboxItem::Readable(wire));
+        }
+    }
+
+    pub(super) fn set_paused(
+        &mut self,
+        core: CoreId,
+        env: &mut Environment,
+        wire: WireId,
+        is_paused: bool,
+    ) {
+        let Some(socket) = self.socket_of(core, wire) else { return };
+        socket.is_paused = is_paused;
+        if !is_paused && (!socket.input.is_empty() || socket.received_eof) {
+            self.push_input(env, core, InboxItem::Readable(wire));
+        }
+    }
+
+    /// Handles received bytes, and returns how many it consumed: all for a gateway's link, otherwise one whole frame or none.
     fn handle_bytes(
         &mut self,
         core: CoreId,
@@ -158,10 +209,7 @@ impl SimulatedProcess {
     ) -> Result<usize, PeerCloseReason> {
         let own = self.core(core);
         let body_max = match role {
-            SocketRole::Redis => {
-                own.transport().gateway.on_input(to_connection_id(wire), bytes, io.now);
-                return Ok(bytes.len());
-            }
+            SocketRole::Redis => unreachable!("it has no frames"),
             SocketRole::GatewayToNode(connection) => {
                 own.transport().on_remote_bytes(connection, bytes, io.now);
                 return Ok(bytes.len());

@@ -113,6 +113,7 @@ pub(crate) const ORDERS: &[(&str, &[&str])] = &[
     (
         "src/resp",
         &[
+            "pool",
             "protocol",
             "node",
             "plan",

@@ -1,16 +1,21 @@
 //! Tests the memory limit: writes beyond it are rejected, while reads continue and deletes free memory.
-//! Connection buffers are limited too, and the largest consumer is disconnected.
+//! Connection buffers are limited too: a crowd waits, and who takes no replies is disconnected.
+
+use std::io::Write;
 
 use sunstar::base::GroupId;
 use sunstar::client::blocking::Client;
 use sunstar::client::{ClientError, Rejection};
-use sunstar::wire::client::Outcome;
-use sunstar::wire::frame::{FrameKind, append_frame};
+use sunstar::wire::client::{Outcome, RequestBuilder};
+use sunstar_testbed::resp::Connection;
 use sunstar_testbed::wait_until;
 
 use crate::support::{
     ONE, ONE_SMP2, RawConnection, THREE, connect, encoded, key_of, read_frame, start_native,
+    testbed,
 };
+
+const MIB: usize = 1 << 20;
 
 /// A value so large that about a hundred copies fill a test node's memory.
 static VALUE: [u8; 300 << 10] = [b'v'; 300 << 10];
@@ -65,12 +70,10 @@ fn one_slot_gets_the_memory_of_all_cores_and_gives_it_back() {
     }
 }
 
-/// Many connections send incomplete frames or leave replies unread, in total about ten times the node's limit
-/// for connection buffers.
+/// Many connections leave replies unread, in total about ten times the core's pool.
 #[test]
 fn many_connections_hold_no_more_than_one_bound() {
-    const GREEDY: usize = 96;
-    const MIB: usize = 1 << 20;
+    const GREEDY: usize = 64;
     static LARGE: [u8; MIB] = [b'v'; MIB];
     let (mut cluster, mut client) = start_native(ONE, &["--memory=32MiB"]);
     let address = cluster.node(0).config().client;
@@ -79,30 +82,26 @@ fn many_connections_hold_no_more_than_one_bound() {
     client.put(&key, &LARGE).expect("there is memory for it");
     let before = cluster.node(0).process().resident_bytes();
 
-    let frame = encoded(|out| append_frame(FrameKind::Write, &vec![0; 4 * MIB - 1], out));
     let mut greedy = Vec::new();
-    for number in 0..GREEDY {
+    for _ in 0..GREEDY {
         let (mut connection, _) = RawConnection::greet(address, GroupId(1));
-        // The node may close the connection during the send.
-        if number % 2 == 0 {
-            let _ = connection.send(&frame[..3 * MIB]);
-        } else {
-            for request in 0..8 {
-                let _ = connection.send(&read_frame(request, GroupId(1), &key));
-            }
+        for request in 0..8 {
+            // The node may close the connection during the send.
+            let _ = connection.send(&read_frame(request, GroupId(1), &key));
         }
         greedy.push(connection);
         let core = &cluster.node(0).status().expect("it runs").cores[0];
         assert!(core.client_buffers_bytes <= core.client_buffers_max, "{core:?}");
+        assert!(core.pool_bytes <= core.pool_max, "{core:?}");
     }
     let core = &cluster.node(0).status().expect("it runs").cores[0];
-    assert_eq!(core.client_buffers_max, 32 << 20);
+    assert_eq!(core.pool_max, 68 << 20);
     assert!(core.client_buffers_bytes > core.client_buffers_max / 4, "it was not tried: {core:?}");
     cluster.node(0).await_log("more than any other");
     let grown = cluster.node(0).process().resident_bytes().saturating_sub(before);
-    // The bound allows for buffers that grow by doubling, one event-loop turn's replies, and freed memory
-    // that the allocator retains (`io/system/allocator.rs`). Up to about 170 MiB was observed.
-    let tried = GREEDY / 2 * (3 + 8) * MIB;
+    // The bound allows for one event-loop turn's replies, and for freed memory that the allocator retains
+    // (`io/system/allocator.rs`).
+    let tried = GREEDY * 8 * MIB;
     assert!(grown < tried as u64 / 2, "{} MiB more than before", grown >> 20);
 
     let read = asking.read(1, GroupId(1), &key);
@@ -111,6 +110,48 @@ fn many_connections_hold_no_more_than_one_bound() {
     drop(greedy);
     let held_bytes = || cluster.all()[0].status().expect("it runs").cores[0].client_buffers_bytes;
     wait_until("nothing is held any more", || held_bytes() == 0);
+}
+
+/// Native and Redis clients each send half of a large request, in total more than the core's pool. Then they all finish.
+#[test]
+fn half_sent_requests_wait_and_are_all_answered() {
+    const CLIENTS: usize = 80;
+    let (mut cluster, gateways) = testbed().start_resp(ONE, &["--memory=32MiB"]);
+    let (address, group) = (cluster.node(0).config().client, GroupId(1));
+    let tag = key_of(&RawConnection::greet(address, group).0.map(), group);
+    let (key, mut builder) =
+        ([b"{", &tag[..], b"}", &[b'k'; 1_000]].concat(), RequestBuilder::new());
+    (0..1_000).for_each(|_| builder.push_get(&key));
+    let frame = encoded(|out| builder.encode_read(1, group, out));
+    let set = [b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1000000\r\n", &vec![b'v'; 1_000_000][..], b"\r\n"];
+    let set = set.concat();
+    let (frame, set) = (frame.split_at(frame.len() / 2), set.split_at(set.len() / 2));
+    let mut natives = [(); CLIENTS].map(|()| RawConnection::greet(address, group).0);
+    let mut others = [(); CLIENTS].map(|()| Connection::connect(gateways[0]));
+    for (native, other) in natives.iter_mut().zip(&mut others) {
+        native.send(frame.0).expect("the kernel takes it");
+        other.stream().write_all(set.0).expect("the kernel takes it");
+    }
+    let mut bystander = Connection::connect(gateways[0]);
+    assert_eq!(bystander.ask("INCR n"), ":1");
+    let core = &cluster.node(0).status().expect("it runs").cores[0];
+    assert!(
+        (core.pool_max / 4..=core.client_buffers_max).contains(&core.client_buffers_bytes),
+        "{core:?}"
+    );
+
+    std::thread::scope(|scope| {
+        for (native, other) in natives.iter_mut().zip(&mut others) {
+            scope.spawn(|| {
+                native.send(frame.1).expect("it is not closed");
+                assert_eq!(native.receive_reply().request, 1);
+            });
+            scope.spawn(|| {
+                other.stream().write_all(set.1).expect("it is not closed");
+                assert_eq!(other.receive_raw().expect("a reply"), b"+OK\r\n");
+            });
+        }
+    });
 }
 
 fn key(number: usize) -> String {

@@ -417,7 +417,6 @@ impl Gateways {
                 }
                 Output::PauseReading { .. }
                 | Output::ResumeReading { .. }
-                | Output::ReportClientMemory { .. }
                 | Output::PurgeMemory => {}
                 Output::PauseKeyRemoval { until } => {
                     self.cluster.step(at, Input::ClientsPaused { until });

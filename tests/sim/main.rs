@@ -2,6 +2,7 @@
 
 mod calm;
 mod catching_up;
+mod crowds;
 mod distance;
 mod large;
 mod lives;

@@ -14,6 +14,7 @@ use sunstar_metrics::{
 };
 use sunstar_placement::ShardMap;
 use sunstar_reactor::{AdminAnswer, CoreUsage, Input, MasterRequest};
+use sunstar_resp::Part;
 
 use super::admin_state::AdminState;
 use super::authentication::UserEditOrigin;
@@ -148,14 +149,17 @@ impl Core {
             StatusDetail::SlotUsage => self.reactor.take_keyspace_usage(),
             StatusDetail::None | StatusDetail::StateHashes => CoreUsage::default(),
         };
+        let pool = self.pooling.pool.clone();
         CoreReport {
             status: self.reactor.status(detail == StatusDetail::StateHashes),
             io_backend: self.ring.backend(),
             system_calls: syscall_count::syscall_total(),
             connections: self.sockets.len(),
-            client_buffers_bytes: self.sockets.buffer_totals.client_bytes(),
-            client_buffers_max: self.client_bytes_max,
-            link_buffers_bytes: self.sockets.buffer_totals.peer_bytes(),
+            pool_bytes: pool.total_used(),
+            pool_max: pool.size(),
+            client_buffers_bytes: pool.used(Part::Short),
+            client_buffers_max: pool.short_bytes_max(),
+            link_buffers_bytes: self.pooling.link_bytes(),
             stalls: self.tick_timer.stall_count(),
             stall_max_ms: self.tick_timer.longest_gap_ms(),
             meters: CoreMetrics { slot_usage, ..self.collect_metrics() },

@@ -9,13 +9,13 @@ use sunstar_base::{AlignedBuf, CoreId, Time, UserTable};
 use sunstar_peering::{HandshakeDeadlines, PeerIncarnationTable, Peering, Settings};
 use sunstar_reactor::map_bytes::encode_map;
 use sunstar_reactor::{Effects, Input, Reactor, ShardMapWrite};
+use sunstar_resp::Pool;
 
 use super::abandoned_txns::AbandonedTxnDetector;
 use super::admin_state::AdminState;
 use super::authentication::AuthState;
 use super::balancer::ConnectionBalancer;
 use super::batcher::RequestBatcher;
-use super::buffers::client_bytes_max;
 use super::contention::CpuContention;
 use super::defrag_state::DefragState;
 use super::descriptors::{ClusterSize, FdBudget, UnidentifiedSockets};
@@ -24,6 +24,7 @@ use super::keeper::BackgroundWriter;
 use super::listeners::{Acceptor, Listeners};
 use super::mesh::CoreMesh;
 use super::metric_counters::MetricCounters;
+use super::pooling::PoolState;
 use super::purge_policy::MemoryPurgePolicy;
 use super::ram::RamState;
 use super::rdb_downloads::RdbDownload;
@@ -83,8 +84,7 @@ pub(crate) struct Core {
     pub(super) dialler: Dialler,
     pub(super) sockets: Sockets,
     pub(super) unidentified_sockets: UnidentifiedSockets<Token>,
-    /// The maximum total bytes buffered for client connections.
-    pub(super) client_bytes_max: usize,
+    pub(super) pooling: PoolState,
     /// The deadlines by which clients must finish their handshake or disconnect.
     pub(super) client_deadlines: HandshakeDeadlines<Token>,
     /// Persists the shard map. On core 0 only, like `users_writer`.
@@ -123,6 +123,7 @@ impl Core {
         let (config, notifier) = (&node.config, node.notifier(id));
         let map = Rc::new(config.shard_map.clone());
         let resp = config.resp.as_ref();
+        let pool = Pool::new(config.memory_bytes, config.core_count());
         let settings = Settings {
             cluster: config.cluster,
             founding_config: config.bootstrap_settings.filter(|_| config.initial_groups > 0),
@@ -156,7 +157,7 @@ impl Core {
             reactor,
             reactor_has_input: true,
             next_reactor_timer_at: Time(0),
-            gateway: resp.map(|it| Box::new(RespListener::new(&node, it, id.0, map, &auth))),
+            gateway: resp.map(|it| Box::new(RespListener::new(&node, it, id.0, map, &auth, &pool))),
             abandoned_txn_detector: AbandonedTxnDetector::default(),
             rdb_downloads: Vec::new(),
             memory_purge_policy: MemoryPurgePolicy::default(),
@@ -178,9 +179,9 @@ impl Core {
             disk,
             connection_balancer: ConnectionBalancer::new(id),
             dialler: Dialler::new(notifier),
-            sockets: Sockets::default(),
+            sockets: Sockets::new(pool.clone()),
             unidentified_sockets: UnidentifiedSockets::new(),
-            client_bytes_max: client_bytes_max(config.core_memory()),
+            pooling: PoolState::new(pool),
             client_deadlines: HandshakeDeadlines::default(),
             reactor_effects: None,
             completions: Vec::new(),

@@ -34,7 +34,9 @@ impl MetricCounters {
             self.request_tracker.record_close(ConnectionId(token.0));
         }
         match reason {
-            CloseReason::TooSlow(_) | CloseReason::BufferLimit(_) => self.dropped_clients += 1,
+            CloseReason::TooSlow(_)
+            | CloseReason::BufferLimit(_)
+            | CloseReason::UnfinishedFrame => self.dropped_clients += 1,
             CloseReason::ByGateway(cause) if cause.is_buffer_limit() => self.dropped_clients += 1,
             CloseReason::InvalidFrame(_)
             | CloseReason::ProtocolError(MalformedMessage(_) | UnexpectedFrame | Refused(_)) => {

@@ -16,6 +16,7 @@ use super::sockets::Token;
 impl Core {
     /// Reads a socket that the ring has reported as readable.
     pub(super) fn read_socket(&mut self, token: Token) {
+        let bytes_max = self.admit_input(token).min(self.read_buffer.len());
         let Some(socket) = self.sockets.get_mut(token) else { return };
         if matches!(socket.role, Role::Arriving(_)) {
             self.auth.handshakes.tls_reads_this_turn += 1;
@@ -24,7 +25,7 @@ impl Core {
             }
         }
         let mut buffer = std::mem::take(&mut self.read_buffer);
-        let bytes = socket.read(buffer.as_mut_slice());
+        let bytes = socket.read(&mut buffer.as_mut_slice()[..bytes_max]);
         // Refresh the time, because a follower must count its leader's lease from when it reads the message.
         self.now = self.node.clock.now();
         if !bytes.is_empty() {
@@ -154,6 +155,7 @@ impl Core {
             };
             match scan_frame(rest, body_max)? {
                 FrameScan::Incomplete { total_needed } => {
+                    socket.frame_began_at = self.now;
                     socket.buffer_partial_frame(std::mem::take(&mut rest), total_needed);
                 }
                 FrameScan::Frame(frame) => {
@@ -176,6 +178,9 @@ impl Core {
         match role {
             Role::Client => {
                 check_client_frame_kind(frame)?;
+                if self.pooling.line.is_in_use() {
+                    self.pooling.line.leave(ConnectionId(token.0));
+                }
                 self.metrics.request_tracker.record_request(self.now, ConnectionId(token.0), frame);
                 self.authorize_frame(token, frame)?;
             }

@@ -92,11 +92,6 @@ impl Core {
             Output::Disconnect { connection, reason } => {
                 self.close(Token(connection.0), &CloseReason::ByGateway(reason));
             }
-            Output::ReportClientMemory { connection, bytes } => {
-                if let Some(socket) = self.sockets.get_mut(Token(connection.0)) {
-                    socket.set_gateway_buffer_bytes(bytes);
-                }
-            }
             Output::ToCore { core, message } => {
                 self.mesh.send(CoreId(core), MeshMessage::ToGateway(Box::new(message)));
             }

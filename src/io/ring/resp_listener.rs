@@ -8,7 +8,7 @@ use sunstar_base::{ClusterVersion, GroupId, Micros, NodeId, Time};
 use sunstar_peering::Peering;
 use sunstar_placement::ShardMap;
 use sunstar_reactor::Reactor;
-use sunstar_resp::{Gateway, NodeStats, NodeView, Settings, TopologyView, Transport};
+use sunstar_resp::{Gateway, NodeStats, NodeView, Pool, Settings, TopologyView, Transport};
 use tracing::level_filters::LevelFilter;
 
 use super::authentication::AuthState;
@@ -53,6 +53,7 @@ impl RespListener {
         core: u16,
         map: Rc<ShardMap>,
         auth: &AuthState,
+        pool: &Pool,
     ) -> Self {
         let config = &node.config;
         let own_info = config.own_info();
@@ -82,7 +83,7 @@ impl RespListener {
             nodes: BTreeMap::new(),
             stats: NodeStats::default(),
         };
-        let mut transport = Transport::new(Gateway::new(settings, view));
+        let mut transport = Transport::new(Gateway::with_pool(settings, view, pool.clone()));
         for listener in &resp.proxy_listeners {
             transport.gateway.add_plain_listener(listener.addr);
         }

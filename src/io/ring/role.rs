@@ -95,10 +95,12 @@ pub(super) enum CloseReason {
     #[error("{0} bytes of replies were not taken")]
     TooSlow(usize),
     #[error(
-        "it held {0} bytes, more than any other, when clients' connections held more than they may \
-         together: take replies sooner, or raise --memory"
+        "it left {0} bytes of replies untaken, more than any other, and the core's pool is full: take \
+         replies sooner, or raise --memory"
     )]
     BufferLimit(usize),
+    #[error("it has left a frame unfinished for 10 seconds, and other clients need the memory")]
+    UnfinishedFrame,
     #[error("{0}")]
     ExportFailed(&'static str),
     #[error("{}", .0.text())]

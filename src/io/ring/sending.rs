@@ -21,7 +21,6 @@ const GATEWAY_CORES_MIN: usize = 4;
 impl Core {
     pub(super) fn send(&mut self, token: Token, bytes: Vec<u8>) {
         self.update_socket_output(token, |socket| socket.send(bytes));
-        self.enforce_buffer_limit();
     }
 
     pub(super) fn reply(&mut self, connection: ConnectionId, mut bytes: Vec<u8>) {
@@ -44,7 +43,6 @@ impl Core {
         self.stop_progress.record_activity(socket.role, self.now);
         self.batcher.record_reply(self.now, &mut socket.request_timing);
         self.update_socket_output(token, |socket| socket.send_tracked(bytes));
-        self.enforce_buffer_limit();
     }
 
     /// Handles a completed send, in which the ring has sent some or all of `bytes`.
@@ -115,15 +113,6 @@ impl Core {
         }
     }
 
-    /// Closes the clients with the largest buffers until the total is within the limit.
-    pub(super) fn enforce_buffer_limit(&mut self) {
-        while self.sockets.buffer_totals.client_bytes() > self.client_bytes_max
-            && let Some((token, bytes)) = self.sockets.most_buffered_client()
-        {
-            self.close(token, &CloseReason::BufferLimit(bytes));
-        }
-    }
-
     pub(super) fn close_when_sent(&mut self, token: Token, reason: String) {
         self.update_socket_output(token, |socket| {
             socket.pending_close = Some(reason);
@@ -161,6 +150,7 @@ impl Core {
         }
         self.auth.handshakes.remove(token);
         self.auth.client_logins.remove(&token);
+        self.pooling.line.leave(ConnectionId(token.0));
         self.metrics.record_close(token, role, reason);
         // Health checks connect to any port and disconnect at once, which deserves no warning.
         let is_unidentified =

@@ -8,11 +8,11 @@ use std::io::{self, IoSlice, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
-use sunstar_base::AlignedBuf;
+use sunstar_base::{AlignedBuf, Time};
+use sunstar_resp::MemoryCharge;
 use sunstar_tls::Tunnel;
 
 use super::batcher::ClientRequestTiming;
-use super::buffers::BufferUsage;
 use super::descriptors::FdReservation;
 use super::role::{CloseReason, Role};
 use crate::system::{Interest, Ring, syscall_count};
@@ -69,6 +69,8 @@ pub(super) struct Socket {
     input: AlignedBuf,
     /// The length that `input` must reach before parsing is retried.
     needed_bytes: usize,
+    /// When the partial frame in `input` began, or was last let go on by the pool.
+    pub(super) frame_began_at: Time,
     /// Why the input stream ended, until that is reported to the consumer.
     pending_eof: Option<CloseReason>,
     /// Why the peer's input ended, set once that has been reported. The socket is no longer read, but stays open for
@@ -88,6 +90,8 @@ pub(super) struct Socket {
     output_offset: usize,
     /// The number of bytes that are queued in `output` or submitted to the I/O ring.
     unsent_bytes: usize,
+    /// The capacity of those buffers. A buffer is freed only when its last byte is sent.
+    output_capacity: usize,
     write_state: WriteState,
     /// The total bytes sent, and the stream offsets at which the sends that need a confirmation end.
     total_sent: u64,
@@ -97,8 +101,8 @@ pub(super) struct Socket {
     /// The reason for closing the socket, if it is to be closed once all is sent.
     pub(super) pending_close: Option<String>,
 
-    gateway_buffer_bytes: usize,
-    buffer_usage: BufferUsage,
+    /// The pool's charge for `input` and `output_capacity`.
+    charge: MemoryCharge,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,7 +128,7 @@ impl Socket {
     pub(super) fn new(
         DetachedSocket { stream, address, buffered_input, tls, fd_reservation }: DetachedSocket,
         role: Role,
-        buffer_usage: BufferUsage,
+        charge: MemoryCharge,
     ) -> io::Result<Self> {
         stream.set_nonblocking(true)?;
         stream.set_nodelay(true)?;
@@ -138,6 +142,7 @@ impl Socket {
             tls,
             input: buffered_input,
             needed_bytes: 1,
+            frame_began_at: Time(0),
             pending_eof,
             reported_eof: None,
             pending_replies: 0,
@@ -147,18 +152,18 @@ impl Socket {
             output: VecDeque::new(),
             output_offset: 0,
             unsent_bytes: 0,
+            output_capacity: 0,
             write_state: if role.is_outbound() { WriteState::Blocked } else { WriteState::Ready },
             total_sent: 0,
             tracked_send_ends: VecDeque::new(),
             discards_output: false,
             pending_close: None,
-            gateway_buffer_bytes: 0,
-            buffer_usage,
+            charge,
         })
     }
 
     /// Queues the sends, receives and readiness polls that this socket needs now with the I/O backend.
-    pub(super) fn submit_io(&mut self, tag: u64, ring: &mut Ring) {
+    pub(super) fn submit_io(&mut self, tag: u64, ring: &mut Ring, may_stream: bool) {
         match self.write_state {
             WriteState::Ready if let Some(bytes) = self.output.pop_front() => {
                 let is_one_buffer = self.output.is_empty() && self.output_offset == 0;
@@ -177,6 +182,7 @@ impl Socket {
                 // Avoid multishot receive if the socket may move: bytes received by this ring cannot follow it to
                 // another core.
                 let streams = ring.features().multishot
+                    && may_stream
                     && !self.role.may_change_core()
                     && self.reads_until_unthrottled == 0;
                 let interest =
@@ -248,10 +254,10 @@ impl Socket {
             && self.accepts_input()
     }
 
-    /// Handles `Completion::Readable` by reading the available bytes, unless input is paused or ended.
+    /// Handles `Completion::Readable` by reading as many bytes as fit `buffer`, unless input is paused or ended.
     pub(super) fn read<'a>(&mut self, buffer: &'a mut [u8]) -> &'a [u8] {
         self.read_state = ReadState::Unwatched;
-        if self.accepts_input() && !self.has_input_ended() {
+        if self.accepts_input() && !self.has_input_ended() && !buffer.is_empty() {
             syscall_count::count_syscall();
             let wanted =
                 if self.reads_until_unthrottled > 0 { THROTTLED_READ_BYTES } else { usize::MAX }
@@ -300,7 +306,7 @@ impl Socket {
     pub(super) fn append_input(&mut self, bytes: &[u8]) {
         self.input.extend_from_slice(bytes);
         self.throttle_if_flooding(self.input.len() >= THROTTLE_AT_BYTES);
-        self.update_buffer_usage();
+        self.update_charge();
     }
 
     fn throttle_if_flooding(&mut self, floods: bool) {
@@ -319,9 +325,14 @@ impl Socket {
         self.append_input(rest);
     }
 
+    /// Returns the size of the buffered partial frame once it is whole, or 0 if there is none.
+    pub(super) fn frame_bytes(&self) -> usize {
+        if self.has_input() { self.needed_bytes } else { 0 }
+    }
+
     /// Returns the bytes missing from the buffered partial frame, or 0 if there is none.
     pub(super) fn missing_frame_bytes(&self) -> usize {
-        if self.has_input() { self.needed_bytes.saturating_sub(self.input.len()) } else { 0 }
+        self.frame_bytes().saturating_sub(self.input.len())
     }
 
     /// Takes the buffered input once `is_input_ready`. Returns the close reason instead if the stream has ended and no
@@ -364,11 +375,16 @@ impl Socket {
         self.unsent_bytes += bytes.len();
         match self.output.back_mut() {
             Some(last) if last.len() + bytes.len() <= RING_SEND_BYTES_MAX => {
+                self.output_capacity -= last.capacity();
                 last.extend_from_slice(&bytes);
+                self.output_capacity += last.capacity();
             }
-            _ => self.output.push_back(bytes),
+            _ => {
+                self.output_capacity += bytes.capacity();
+                self.output.push_back(bytes);
+            }
         }
-        self.update_buffer_usage();
+        self.update_charge();
         if self.unsent_bytes > RING_SEND_BYTES_MAX { self.flush() } else { Ok(()) }
     }
 
@@ -390,7 +406,8 @@ impl Socket {
     pub(super) fn discard_output(&mut self) {
         (self.output, self.output_offset, self.unsent_bytes) = (VecDeque::new(), 0, 0);
         (self.write_state, self.discards_output) = (WriteState::Ready, true);
-        self.update_buffer_usage();
+        self.output_capacity = 0;
+        self.update_charge();
     }
 
     /// Handles `Completion::Sent`. Returns the buffer for reuse if it was sent completely.
@@ -406,7 +423,9 @@ impl Socket {
         self.unsent_bytes -= taken;
         self.total_sent += taken as u64;
         let is_whole = taken == bytes.len();
-        if !is_whole {
+        if is_whole {
+            self.output_capacity -= bytes.capacity();
+        } else {
             self.output_offset = taken;
             self.output.push_front(std::mem::take(&mut bytes));
         }
@@ -438,7 +457,7 @@ impl Socket {
                 }
             }
         }
-        self.update_buffer_usage();
+        self.update_charge();
         Ok(())
     }
 
@@ -460,14 +479,9 @@ impl Socket {
         }
     }
 
-    /// Returns the bytes of memory used by the connection's buffers, both in this socket and in the gateway.
-    pub(super) fn memory_bytes(&self) -> usize {
-        self.buffer_usage.bytes()
-    }
-
-    pub(super) fn set_gateway_buffer_bytes(&mut self, bytes: usize) {
-        self.gateway_buffer_bytes = bytes;
-        self.update_buffer_usage();
+    /// Whether this is a native client's connection, and not that of another node's gateway.
+    pub(super) fn is_native_client(&self) -> bool {
+        self.role == Role::Client && self.fd_reservation.is_some()
     }
 
     pub(super) fn local_address(&self) -> io::Result<SocketAddr> {
@@ -514,12 +528,13 @@ impl Socket {
             }
             taken -= remaining;
             self.output_offset = 0;
+            self.output_capacity -= first.capacity();
             self.output.pop_front();
         }
     }
 
-    fn update_buffer_usage(&mut self) {
-        self.buffer_usage.set(self.input.len() + self.unsent_bytes + self.gateway_buffer_bytes);
+    fn update_charge(&mut self) {
+        self.charge.set(self.input.capacity() + self.output_capacity);
     }
 }
 

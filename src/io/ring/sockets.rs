@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with};
+use sunstar_resp::{Part, Pool};
 use sunstar_tls::Tunnel;
 
-use super::buffers::BufferTotals;
 use super::role::Role;
 use super::socket::{DetachedSocket, Socket};
 use crate::system::{Ring, WaitParams};
@@ -28,7 +28,6 @@ impl Token {
     }
 }
 
-#[derive(Default)]
 pub(super) struct Sockets {
     entries: Vec<TableEntry>,
     free_indexes: Vec<usize>,
@@ -37,7 +36,9 @@ pub(super) struct Sockets {
     clients_with_io_to_submit: Vec<Token>,
     /// Sockets that may have buffered input ready to process.
     with_input_ready: Vec<Token>,
-    pub(super) buffer_totals: BufferTotals,
+    pool: Pool,
+    /// Whether the kernel has buffers to receive into. Otherwise sockets are only watched.
+    pub(super) may_stream: bool,
 }
 
 struct TableEntry {
@@ -48,6 +49,18 @@ struct TableEntry {
 }
 
 impl Sockets {
+    pub(super) const fn new(pool: Pool) -> Self {
+        Self {
+            entries: Vec::new(),
+            free_indexes: Vec::new(),
+            peers_with_io_to_submit: Vec::new(),
+            clients_with_io_to_submit: Vec::new(),
+            with_input_ready: Vec::new(),
+            pool,
+            may_stream: true,
+        }
+    }
+
     /// Adds a connection to the table. Logs the error and returns `None` on failure.
     pub(super) fn insert(&mut self, detached: DetachedSocket, role: Role) -> Option<Token> {
         let address = detached.address;
@@ -113,12 +126,24 @@ impl Sockets {
 
     pub(super) fn submit_peer_io(&mut self, ring: &mut Ring) {
         let tokens = &mut self.peers_with_io_to_submit;
-        submit_socket_io(tokens, &mut self.entries, &mut self.with_input_ready, ring);
+        submit_socket_io(
+            tokens,
+            &mut self.entries,
+            &mut self.with_input_ready,
+            ring,
+            self.may_stream,
+        );
     }
 
     pub(super) fn submit_client_io(&mut self, ring: &mut Ring) {
         let tokens = &mut self.clients_with_io_to_submit;
-        submit_socket_io(tokens, &mut self.entries, &mut self.with_input_ready, ring);
+        submit_socket_io(
+            tokens,
+            &mut self.entries,
+            &mut self.with_input_ready,
+            ring,
+            self.may_stream,
+        );
     }
 
     /// Buffers received bytes that cannot be consumed yet.
@@ -143,12 +168,6 @@ impl Sockets {
         self.clients().all(|(_, socket)| socket.unsent_bytes() == 0)
     }
 
-    /// Returns the client socket with the most buffered bytes, and that byte count.
-    pub(super) fn most_buffered_client(&self) -> Option<(Token, usize)> {
-        let usage = self.clients().map(|(token, socket)| (token, socket.memory_bytes()));
-        usage.max_by_key(|&(_, bytes)| bytes)
-    }
-
     pub(super) fn matching_tokens(&self, wanted: impl Fn(&Socket) -> bool) -> Vec<Token> {
         self.all().filter(|(_, socket)| wanted(socket)).map(|(token, _)| token).collect()
     }
@@ -169,7 +188,7 @@ impl Sockets {
         ring.wait_blocking(WaitParams::NON_BLOCKING);
     }
 
-    fn clients(&self) -> impl Iterator<Item = (Token, &Socket)> {
+    pub(super) fn clients(&self) -> impl Iterator<Item = (Token, &Socket)> {
         self.all().filter(|(_, socket)| socket.role.is_client())
     }
 
@@ -182,7 +201,9 @@ impl Sockets {
         if self.len() >= max {
             return Err(io::Error::other(format!("{max} connections on this core")));
         }
-        let socket = Some(Socket::new(detached, role, self.buffer_totals.track_connection(role))?);
+        // A socket's role may change, but never from client to peer.
+        let part = if role.is_client() { Part::Short } else { Part::Raft };
+        let socket = Some(Socket::new(detached, role, self.pool.charge(part, 0))?);
         let number = self.free_indexes.pop().unwrap_or_else(|| {
             let token = Token(self.entries.len() as u64);
             self.entries.push(TableEntry { token, has_io_to_submit: false, socket: None });
@@ -201,12 +222,13 @@ fn submit_socket_io(
     entries: &mut [TableEntry],
     unread: &mut Vec<Token>,
     ring: &mut Ring,
+    may_stream: bool,
 ) {
     for token in changed.drain(..) {
         let entry = &mut entries[token.index()];
         if let Some(socket) = entry.socket.as_mut().filter(|_| entry.token == token) {
             entry.has_io_to_submit = false;
-            socket.submit_io(token.0, ring);
+            socket.submit_io(token.0, ring, may_stream);
             if socket.is_input_ready() {
                 unread.push(token);
             }

@@ -58,6 +58,7 @@ impl Core {
         }
         // Run the gateway again, because replies may have unblocked commands for the next event-loop iteration.
         self.drain_gateway_output();
+        self.settle_pool();
         self.now = self.node.clock.now();
         self.warn_if_slow_turn(started_at);
         did_work
@@ -73,14 +74,13 @@ impl Core {
         while let Some(token) = self.sockets.pop_input_ready() {
             self.process_input(token);
         }
-        self.enforce_buffer_limit();
     }
 
     fn handle_completion(&mut self, completion: Completion) {
         match completion {
             Completion::Received(tag, buffer) => {
                 self.on_received(Token(tag), &buffer, buffer.is_full());
-                self.ring.recycle_buffer(buffer);
+                self.return_receive_buffer(buffer);
             }
             Completion::Sent(tag, bytes, result) => self.on_sent(Token(tag), bytes, result),
             Completion::FileIoDone(transfer, result) => {
@@ -147,6 +147,7 @@ impl Core {
         let mut effects = self.reactor_effects.take().unwrap_or_default();
         self.reactor.finish_turn(self.now, &mut effects);
         self.next_reactor_timer_at = self.reactor.deadline();
+        self.charge_reactor();
         self.apply_effects(&mut effects);
         self.reactor_effects = Some(effects);
         true
@@ -255,6 +256,7 @@ impl Core {
         }
         self.check_wall_clock();
         self.watch_ram();
+        self.tick_pool();
         self.close_expired_clients();
         if self.id == CoreId(0) {
             self.poll_reload();
@@ -287,8 +289,9 @@ impl Core {
         {
             tracing::info!(core = %self.id, "a gateway without a port starts, to finish abandoned transactions");
             let map = self.peering.map().clone();
-            self.gateway =
-                Some(Box::new(RespListener::new(&self.node, &resp, self.id.0, map, &self.auth)));
+            let (core, pool) = (self.id.0, &self.pooling.pool);
+            let listener = RespListener::new(&self.node, &resp, core, map, &self.auth, pool);
+            self.gateway = Some(Box::new(listener));
         }
     }
 

@@ -32,6 +32,7 @@ pub(super) use failure::{die, exit, is_disk_full};
 pub use message_log::MessageLog;
 pub(super) use notifier::{EventFdNotifier, WakingSender};
 pub(super) use operations::{Completion, FileIo, Interest, WaitParams};
+pub(super) use receive_buffers::ReceivedBuffer;
 pub(super) use ring::Ring;
 pub(super) use uring::{Features, probe_io_uring};
 pub(super) use worker::{CancelFlag, Worker};

@@ -320,6 +320,11 @@ impl Machine {
         *read_reply_bytes_max = tables.memory().saturating_add(reply_bytes);
     }
 
+    /// Buffers no further long reply to a read while those that wait to be fetched exceed `bytes`.
+    pub fn limit_buffered_replies(&mut self, bytes: u64) {
+        self.state_mut().long_replies_room_bytes = bytes;
+    }
+
     /// Gives this group 1/`groups` of the node's memory for unpacking stream entries during reads. `groups` is the
     /// number of non-empty groups on the node.
     pub fn split_read_budget_by_groups(&mut self, groups: usize) {

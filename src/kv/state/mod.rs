@@ -54,6 +54,8 @@ pub(crate) struct State {
     pub(crate) groups_sharing_read_memory: usize,
     /// The most bytes that a read-only command may copy into its reply.
     pub(crate) read_reply_bytes_max: u64,
+    /// What the core's pool leaves for `long_replies`. Beyond it, no further reply is buffered.
+    pub(crate) long_replies_room_bytes: u64,
     /// The read replies that exceed a frame, buffered until their clients fetch them.
     pub(crate) long_replies: RefCell<LongReplies>,
     /// The scratch copies of keys on which gateways' rehearsals execute commands.
@@ -97,6 +99,7 @@ impl State {
             read_memory_budget: MemoryBudget::UNLIMITED,
             groups_sharing_read_memory: 1,
             read_reply_bytes_max: u64::MAX,
+            long_replies_room_bytes: u64::MAX,
             long_replies: RefCell::default(),
             scratch_copies: RefCell::default(),
             pending_txn_removals: PendingRemovals::default(),

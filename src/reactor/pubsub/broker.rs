@@ -81,6 +81,11 @@ impl Broker {
         self.events_config = self.events_config.max(stored.unwrap_or_default());
     }
 
+    /// Returns the bytes of the longest queue. The others share its messages.
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.send_queues.values().map(SendQueue::queued_bytes).max().unwrap_or(0)
+    }
+
     /// Returns a number that no batch so far exceeds, and that every later batch does.
     pub(crate) const fn last_batch(&self) -> u64 {
         self.last_job_or_batch_id

@@ -272,6 +272,10 @@ impl SendQueue {
         self.queue.is_empty() && self.newest_dropped_at.is_none()
     }
 
+    pub(super) const fn queued_bytes(&self) -> usize {
+        self.bytes + self.long_message_bytes
+    }
+
     fn queued_bytes_counter_for(&mut self, queued: &QueuedBatch) -> &mut usize {
         if queued.has_long_message() { &mut self.long_message_bytes } else { &mut self.bytes }
     }

@@ -5,6 +5,7 @@
 
 mod cluster;
 mod incoming;
+mod pooling;
 mod queries;
 mod raft_output;
 pub(crate) mod relocating;

@@ -86,7 +86,7 @@ fn deliver_popped(
         cx.stats.statistics.socket_writes += 1;
         cx.outbox.emit(Output::SendAndReportWritten { connection: state.id, bytes });
     } else {
-        state.replies.chunked_output.push_bytes(SharedBytes::charged_to_budget(bytes, &cx.budget));
+        state.replies.chunked_output.push_bytes(SharedBytes::charged_as_long(bytes, &cx.pool));
         state.replies.chunked_output.notify_when_written();
     }
     state.blocking.undelivered_pops.push_back((popped, pending));

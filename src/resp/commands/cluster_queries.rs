@@ -3,29 +3,44 @@
 //! Releases before cluster version 6 parse every such request as a `CLIENT` subcommand. So other commands are given
 //! names that `CLIENT` rejects, which keeps old nodes from misreading them.
 
-use sunstar_wire::pubsub::{Batch, PubSubReply, Request};
+use sunstar_wire::pubsub::{Batch, PubSubReply, Request, ToBroker};
 use sunstar_wire::resp::RequestParser;
 
 use super::client_list::serve_client_query;
 use super::script_kill::serve_script_kill;
-use crate::context::Context;
+use crate::context::{Context, Output};
 use crate::gateway::Gateway;
 use crate::node::NodeStats;
 use crate::protocol::{Args, IN_PLACE_PARSER_LIMITS, encode_request};
-use crate::pubsub::FanoutBudget;
+use crate::pubsub::ServedBatch;
 
-/// Answers each request of a batch from the broker. `stats` returns this core's current statistics.
-pub(crate) fn answer_pubsub_broker_batch(
-    gateway: &mut Gateway,
-    batch: &Batch,
-    stats: &dyn Fn() -> NodeStats,
-) -> Vec<PubSubReply> {
-    let mut left = FanoutBudget::new(&gateway.cx);
-    let answers = batch.requests().map(|request| match request {
-        Request::Command(caller, command) => execute_forwarded(gateway, caller, command, stats),
-        _ => gateway.pubsub.serve_broker_request(&mut gateway.cx, request, &mut left),
-    });
-    answers.collect()
+/// Serves the broker's batch, or as much of it as fits this turn. `stats` returns this core's current statistics.
+pub(crate) fn serve_broker_batch(gateway: &mut Gateway, stats: &dyn Fn() -> NodeStats) {
+    let mut served = gateway.pubsub.served_batch.take().expect("the caller has looked");
+    let ServedBatch { batch, answers, left, .. } = &mut served;
+    let mut requests = batch.requests().skip(answers.len()).peekable();
+    while left.remaining_deliveries > 0
+        && let Some(request) = requests.next()
+    {
+        let Gateway { pubsub, cx, .. } = gateway;
+        match request {
+            Request::Command(caller, command) => {
+                answers.push(execute_forwarded(gateway, caller, command, stats));
+            }
+            Request::Publish(kind, channel, message) => {
+                let count = pubsub.publish(cx, (kind, channel, message), &mut requests, left);
+                answers.extend(count);
+            }
+            _ => answers.push(pubsub.serve_broker_request(cx, request, left)),
+        }
+    }
+    let is_done = requests.peek().is_none();
+    drop(requests);
+    if is_done {
+        gateway.cx.outbox.emit(Output::PubSub(ToBroker::BatchReplies(served.id, served.answers)));
+    } else {
+        gateway.pubsub.served_batch = Some(served);
+    }
 }
 
 /// Executes a forwarded command on this core. The node of the client `caller` has authorized it.

@@ -46,7 +46,7 @@ fn resume(cx: &Context, state: &mut Connection, reader: &FeedReader, args: Args<
         state.is_closing |= state.input.has_ended && reader.has_blocked.get();
         return Verdict::Wait;
     };
-    reply.write(&mut state.replies);
+    reply.write(&mut state.replies, &cx.pool);
     Verdict::Done
 }
 

@@ -171,6 +171,8 @@ fn memory_section(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut Info
         text.put(format!("{name}_bytes"), i128::from(bytes) - i128::from(base));
     }
     text.put("mem_clients_normal", report.client_bytes);
+    let [pooled, size, waiting] = report.pool;
+    text.put("mem_pool", format!("used={pooled},size={size},waiting_clients={waiting}"));
     let [scripts, libraries, functions] = report.script_and_function_counts;
     text.put("number_of_cached_scripts", scripts);
     text.put("number_of_functions", functions);

@@ -27,7 +27,7 @@ const CURSOR_SLOT_BITS: u32 = SLOT_COUNT.trailing_zeros();
 
 const _: () = assert!(SLOT_COUNT.is_power_of_two(), "slots fill their bits");
 
-/// The maximum bytes of keys that `KEYS` collects while the memory budget is exhausted.
+/// The maximum bytes of keys that `KEYS` collects while the pool's long part is exhausted.
 const LOW_MEMORY_KEYS_BYTES_MAX: usize = 1 << 20;
 
 /// The maximum number of calls to groups that one `SCAN` makes if keys are sparse.

@@ -37,7 +37,7 @@ mod transaction;
 mod watch;
 
 pub(crate) use client_list::handle_client_request;
-pub(crate) use cluster_queries::answer_pubsub_broker_batch;
+pub(crate) use cluster_queries::serve_broker_batch;
 pub(crate) use config::apply_settings;
 pub use config_table::{invalid_settings, validate_setting};
 pub use defrag_settings::DefragSettings;

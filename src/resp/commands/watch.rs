@@ -21,7 +21,7 @@ use crate::protocol::{
 };
 use crate::routing::MultiStepJob;
 
-/// The maximum bytes of watched keys that are exempt from the memory budget.
+/// The maximum bytes of watched keys that are exempt from the pool's long part.
 const UNCHARGED_WATCHED_KEY_BYTES: usize = 192 << 10;
 
 /// The tags of the two requests of `WATCH`: reading the keys' signs, and storing placeholders for missing keys.
@@ -69,10 +69,10 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
         new.entry(Slot::of_key(key)).or_default().push((key.to_vec(), None));
     }
     if watched.bytes + bytes > UNCHARGED_WATCHED_KEY_BYTES {
-        if !gateway.cx.budget.can_fit(2 * bytes) {
+        if !gateway.cx.pool.can_fit(2 * bytes) {
             return gateway.cx.reject(state, command, OOM_ERROR);
         }
-        watched.charge_memory(bytes, &gateway.cx.budget);
+        watched.charge_memory(bytes, &gateway.cx.pool);
     }
     if new.is_empty() {
         return state.reply_ok();

@@ -7,8 +7,11 @@ use sunstar_wire::resp::ReadError;
 use super::long_reply::LongReply;
 use crate::protocol::SharedBytes;
 
-/// The approximate size of each chunk of output.
+/// The approximate size of a chunk of output, unless many clients get some at once.
 pub(crate) const CHUNK_BYTES: usize = 512 << 10;
+
+/// The smallest chunk that is worth a write to a socket.
+pub(crate) const CHUNK_BYTES_MIN: usize = 4 << 10;
 
 /// A connection's queue of long replies, which are sent in chunks before the rest of its output.
 #[derive(Debug, Default)]
@@ -33,9 +36,22 @@ impl ChunkedOutput {
     }
 
     pub(crate) fn push_bytes(&mut self, bytes: SharedBytes) {
-        if !bytes.is_empty() {
-            self.push(LongReply::from_encoded([bytes]));
+        if bytes.is_empty() {
+            return;
         }
+        // A subscriber may have thousands of messages waiting, which then share their chunks.
+        self.bytes += bytes.len();
+        let refused = match self.replies.back_mut() {
+            Some((last, false)) => last.try_append(bytes).err(),
+            _ => Some(bytes),
+        };
+        self.replies.extend(refused.map(|it| (LongReply::from_encoded([it]), false)));
+    }
+
+    /// The memory of the references in the last reply, which is the one that grows.
+    #[inline]
+    pub(crate) fn overhead_bytes(&self) -> usize {
+        self.replies.back().map_or(0, |(last, _)| last.overhead_bytes())
     }
 
     /// Asks the driver to report when the last byte queued so far has been written.
@@ -43,19 +59,16 @@ impl ChunkedOutput {
         self.replies.back_mut().expect("something is withheld").1 = true;
     }
 
-    /// The approximate size of the next chunk.
-    pub(crate) fn chunk_bytes(&self) -> usize {
-        self.replies.front().and_then(|(reply, _)| reply.chunk_bytes).unwrap_or(CHUNK_BYTES)
-    }
-
-    /// Removes and returns the next chunk, and whether the driver must report when it has been written.
-    pub(crate) fn next_chunk(&mut self) -> Result<(Vec<u8>, bool), ReadError> {
-        let size = self.chunk_bytes();
+    /// Removes and returns about `size` bytes, and whether the driver must report when they have been written.
+    pub(crate) fn next_chunk(&mut self, size: usize) -> Result<(Vec<u8>, bool), ReadError> {
         let (reply, _) = self.replies.front_mut().expect("something is withheld");
         let before = reply.remaining_bytes();
         let part = reply.next_chunk(size)?;
         self.bytes -= before - reply.remaining_bytes();
         let ended = self.replies.pop_front_if(|(reply, _)| reply.remaining_bytes() == 0);
+        if self.replies.is_empty() {
+            self.replies = VecDeque::new();
+        }
         Ok((part, ended.is_some_and(|(_, wants_receipt)| wants_receipt)))
     }
 }

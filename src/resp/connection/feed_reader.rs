@@ -7,17 +7,11 @@ use sunstar_base::{ConnectionId, Time};
 use sunstar_wire::resp::{Protocol, Writer};
 
 use super::blocked::CancelReason;
-use super::chunked_output::CHUNK_BYTES;
+use super::chunked_output::CHUNK_BYTES_MIN;
 use super::long_reply::{LongReply, SHORT_REPLY_BYTES_MAX};
 use super::replies::Replies;
+use crate::pool::Pool;
 use crate::protocol::{CallResult, SharedBytes, write_encoded};
-
-/// The bytes of a reply that are copied at once for all its readers together. One write wakes thousands of them, and a
-/// whole copy for each could exceed the node's memory.
-const COPIED_BYTES_MAX: usize = 16 << 20;
-
-/// The smallest chunk that is worth a write to a socket.
-const CHUNK_BYTES_MIN: usize = 4 << 10;
 
 #[derive(Debug)]
 pub(crate) struct FeedReader {
@@ -34,7 +28,6 @@ pub(crate) struct FeedReader {
 pub(crate) struct SharedReply {
     outcome: CallResult,
     resp2: OnceCell<SharedBytes>,
-    chunk_bytes: usize,
 }
 
 impl FeedReader {
@@ -48,37 +41,40 @@ impl FeedReader {
 }
 
 impl SharedReply {
-    pub(crate) fn new(outcome: CallResult, reader_count: usize) -> Rc<Self> {
-        let chunk_bytes =
-            (COPIED_BYTES_MAX / reader_count.max(1)).clamp(CHUNK_BYTES_MIN, CHUNK_BYTES);
-        Rc::new(Self { outcome, resp2: OnceCell::new(), chunk_bytes })
+    pub(crate) fn new(outcome: CallResult) -> Rc<Self> {
+        Rc::new(Self { outcome, resp2: OnceCell::new() })
+    }
+
+    pub(crate) fn is_page(&self, page: &[u8]) -> bool {
+        self.outcome.as_deref().is_ok_and(|own| own == page)
     }
 
     /// Answers one reader's command.
-    pub(crate) fn write(&self, replies: &mut Replies) {
+    pub(crate) fn write(self: &Rc<Self>, replies: &mut Replies, pool: &Pool) {
         let mut long = match &self.outcome {
             Err(failure) => return replies.error(&failure.to_string()),
             Ok(page) if page.len() > SHORT_REPLY_BYTES_MAX => {
                 LongReply::from_resp3(page.clone().into(), replies.protocol)
             }
             Ok(page) => {
-                let page =
-                    if replies.protocol == Protocol::Resp3 { page } else { self.in_resp2(page) };
-                if page.len() <= self.chunk_bytes {
+                let is_resp3 = replies.protocol == Protocol::Resp3;
+                let page = if is_resp3 { page } else { self.in_resp2(page, pool) };
+                if page.len() <= CHUNK_BYTES_MIN {
                     return replies.write(|writer| writer.encoded(page));
                 }
                 LongReply::from_encoded([page.clone()])
             }
         };
-        long.chunk_bytes = Some(self.chunk_bytes);
+        long.source = Some(self.clone());
         replies.write_long_reply(long);
     }
 
-    fn in_resp2(&self, page: &[u8]) -> &SharedBytes {
+    fn in_resp2(&self, page: &[u8], pool: &Pool) -> &SharedBytes {
         self.resp2.get_or_init(|| {
-            let mut converted = Vec::new();
+            // RESP2's null is two bytes longer, and an event has more than twenty.
+            let mut converted = Vec::with_capacity(page.len() + page.len() / 10);
             write_encoded(page, &mut Writer::new(&mut converted, Protocol::Resp2));
-            converted.into()
+            SharedBytes::charged_as_long(converted, pool)
         })
     }
 }

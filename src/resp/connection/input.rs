@@ -6,7 +6,7 @@ use sunstar_base::Slot;
 use sunstar_wire::resp::RequestParser;
 
 use super::long_command::LongCommand;
-use crate::protocol::{MemoryBudget, MemoryCharge};
+use crate::pool::{MemoryCharge, Part, Pool};
 
 /// The maximum bytes of a command that is parsed in place: the largest value that fits a frame, plus overhead.
 pub(crate) const SHORT_COMMAND_MAX: usize = (1 << 20) + (128 << 10);
@@ -15,6 +15,9 @@ pub(crate) const SHORT_COMMAND_MAX: usize = (1 << 20) + (128 << 10);
 pub const READ_AHEAD_MAX: usize = 64 << 10;
 
 const CHUNK_BYTES_MAX: usize = 256 << 10;
+
+/// A buffer is replaced once it is this many times as large as its content. Growth only doubles it, so the cost is linear.
+const SPARE_CAPACITY_FACTOR: usize = 4;
 
 /// The input that a client has sent and the gateway has not executed yet.
 #[derive(Debug, Default)]
@@ -51,15 +54,31 @@ impl Input {
         self.buffer.len() - self.offset + self.backlog.buffered_bytes
     }
 
+    /// The least number of bytes that the command at the end of `buffer` still lacks, if its parsing has begun.
+    pub(crate) fn missing_bytes(&self) -> usize {
+        let Some((parsed, rest)) = self.parser.switch_to_streaming() else { return 0 };
+        let argument = rest.argument_bytes_left().map_or(0, |bytes| bytes + b"\r\n".len());
+        let later = rest.arguments_left().saturating_mul(b"$0\r\n\r\n".len());
+        let total = (parsed + argument).saturating_add(later).min(SHORT_COMMAND_MAX);
+        total.saturating_sub(self.unexecuted_bytes())
+    }
+
+    /// Frees the buffer's spare capacity if that is most of it, so that a client that waits or idles does not keep it.
+    pub(crate) fn shrink(&mut self) {
+        if self.buffer.capacity() > SPARE_CAPACITY_FACTOR * (self.buffer.len() - self.offset) {
+            self.buffer = self.buffer[std::mem::take(&mut self.offset)..].to_vec();
+        }
+    }
+
     pub(crate) const fn is_empty(&self) -> bool {
         self.unexecuted_bytes() == 0 && self.long_command.is_none()
     }
 
-    pub(crate) fn push(&mut self, bytes: &[u8], budget: &MemoryBudget) {
+    pub(crate) fn push(&mut self, bytes: &[u8], pool: &Pool) {
         if self.backlog.is_empty() && self.unexecuted_bytes() <= SHORT_COMMAND_MAX {
             self.extend(bytes);
         } else if !bytes.is_empty() {
-            self.backlog.push(bytes, budget);
+            self.backlog.push(bytes, pool);
         }
     }
 
@@ -70,10 +89,10 @@ impl Input {
     }
 
     /// Moves the backlog's first chunk to `buffer`, and returns its length.
-    pub(crate) fn refill(&mut self, budget: &MemoryBudget) -> usize {
+    pub(crate) fn refill(&mut self, pool: &Pool) -> usize {
         let chunk = self.backlog.chunks.pop_front().unwrap_or_default();
         self.backlog.buffered_bytes -= chunk.len();
-        self.backlog.memory_charge = budget.charge(self.backlog.buffered_bytes);
+        self.backlog.memory_charge = pool.charge(Part::Long, self.backlog.buffered_bytes);
         self.extend(&chunk);
         chunk.len()
     }
@@ -97,9 +116,9 @@ impl InputBacklog {
         self.buffered_bytes == 0
     }
 
-    fn push(&mut self, mut bytes: &[u8], budget: &MemoryBudget) {
+    fn push(&mut self, mut bytes: &[u8], pool: &Pool) {
         self.buffered_bytes += bytes.len();
-        self.memory_charge = budget.charge(self.buffered_bytes);
+        self.memory_charge = pool.charge(Part::Long, self.buffered_bytes);
         while !bytes.is_empty() {
             if self.chunks.back().is_none_or(|last| last.len() == CHUNK_BYTES_MAX) {
                 self.chunks.push_back(Vec::with_capacity(CHUNK_BYTES_MAX));

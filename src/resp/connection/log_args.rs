@@ -53,7 +53,7 @@ pub(crate) struct InFlightArgs {
 
 impl InFlightArgs {
     /// Discards the recorded arguments, once their commands have completed.
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         let previous_batch_size = (self.offsets_by_position.len(), self.bytes.len());
         if self.bytes.capacity() > REUSED_BUFFER_BYTES_MAX {
             *self = Self { previous_batch_size, ..Self::default() };

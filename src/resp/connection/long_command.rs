@@ -9,7 +9,8 @@ use std::ops::Range;
 use sunstar_commands::Id;
 use sunstar_wire::resp::{Chunk, ProtocolError, StreamingParser};
 
-use crate::protocol::{Args, MemoryBudget, MemoryCharge, OOM_ERROR, SharedBytes, VALUE_TOO_LARGE};
+use crate::pool::{MemoryCharge, Part, Pool};
+use crate::protocol::{Args, OOM_ERROR, SharedBytes, VALUE_TOO_LARGE};
 
 pub(crate) const COMMAND_TOO_LARGE: &str =
     "ERR command exceeds maximum allowed size (client-query-buffer-limit)";
@@ -25,7 +26,7 @@ const BUFFER_DOUBLING_BYTES_MAX: usize = 8 << 20;
 pub(crate) struct SizeLimits<'a> {
     pub(crate) argument_max: usize,
     pub(crate) command_max: usize,
-    pub(crate) memory_budget: &'a MemoryBudget,
+    pub(crate) pool: &'a Pool,
 }
 
 /// A long command, from its first bytes until it is executed.
@@ -41,7 +42,7 @@ pub(crate) struct PartialArgs {
     buffer: Vec<u8>,
     /// The range of each argument in `buffer`. The last one may reach beyond what has arrived.
     ranges: Vec<Range<usize>>,
-    /// The memory budget's charge for the bytes received. Lengths that are merely announced are not charged.
+    /// The pool's charge for the bytes received. Lengths that are merely announced are not charged.
     memory_charge: MemoryCharge,
 }
 
@@ -78,7 +79,7 @@ impl LongCommand {
                 }
                 if stream.is_finished() {
                     let PartialArgs { buffer, ranges, .. } = std::mem::take(collected);
-                    let bytes = SharedBytes::charged_to_budget(buffer, limits.memory_budget);
+                    let bytes = SharedBytes::charged_as_long(buffer, limits.pool);
                     *self = Self::Complete(ranges, bytes);
                 }
             }
@@ -86,6 +87,12 @@ impl LongCommand {
             Self::Complete(..) => {}
         }
         Ok(None)
+    }
+
+    /// The size of a command that is being received, up to the end of its current argument.
+    pub(crate) fn announced_bytes(&self) -> usize {
+        let Self::Receiving(_, collected) = self else { return 0 };
+        collected.ranges.last().map_or(0, |last| last.end)
     }
 
     pub(crate) fn memory_usage(&self) -> usize {
@@ -122,7 +129,7 @@ impl PartialArgs {
         if end > limits.command_max {
             return Err(COMMAND_TOO_LARGE);
         }
-        if !limits.memory_budget.can_fit(end - self.buffer.len()) {
+        if !limits.pool.can_fit(end - self.buffer.len()) {
             return Err(OOM_ERROR);
         }
         let length = self.buffer.len() + bytes.len();
@@ -131,12 +138,12 @@ impl PartialArgs {
                 _ if is_last => end,
                 ..=BUFFER_DOUBLING_BYTES_MAX => 2 * end,
                 // Reserving extra capacity is cheap, because pages that are never written use no physical memory.
-                _ => limits.command_max.min(limits.memory_budget.limit).max(end),
+                _ => limits.command_max.min(limits.pool.long_bytes_max()).max(end),
             };
             self.buffer.try_reserve_exact(max - self.buffer.len()).map_err(|_| OOM_ERROR)?;
         }
         self.buffer.extend_from_slice(bytes);
-        self.memory_charge = limits.memory_budget.charge(length + size_of_val(&self.ranges[..]));
+        self.memory_charge = limits.pool.charge(Part::Long, length + size_of_val(&self.ranges[..]));
         Ok(())
     }
 

@@ -1,6 +1,8 @@
 //! A reply that is converted to the connection's protocol in chunks, as its client reads them.
 
 use std::collections::VecDeque;
+use std::fmt::Debug;
+use std::rc::Rc;
 
 use sunstar_wire::resp::{Protocol, ReadError, Reader, Token, Writer};
 
@@ -22,8 +24,8 @@ pub(crate) struct LongReply {
     remaining_bytes: usize,
     /// How many of the reply's first bytes were sent ahead, to test whether a half-closed client is still connected.
     pub(crate) bytes_already_sent: usize,
-    /// The size of the reply's chunks, if that is less than usual.
-    pub(super) chunk_bytes: Option<usize>,
+    /// Whatever made the reply for several clients. Later ones can share it for as long as it lives.
+    pub(super) source: Option<Rc<dyn Debug>>,
 }
 
 /// How an aggregate's elements are converted to RESP2 (`sunstar_base::resp`).
@@ -57,6 +59,21 @@ impl LongReply {
     pub(crate) fn from_encoded<const N: usize>(pieces: [SharedBytes; N]) -> Self {
         let remaining_bytes = pieces.iter().map(|piece| piece.len()).sum();
         Self { ready_chunks: pieces.into(), remaining_bytes, ..Self::default() }
+    }
+
+    /// Appends bytes in the connection's protocol. Returns them if the reply has a rest to convert, which comes first.
+    pub(super) fn try_append(&mut self, bytes: SharedBytes) -> Result<(), SharedBytes> {
+        if !self.unconverted.is_empty() {
+            return Err(bytes);
+        }
+        self.remaining_bytes += bytes.len();
+        self.ready_chunks.push_back(bytes);
+        Ok(())
+    }
+
+    /// The memory of the references to the bytes that need no conversion.
+    pub(super) fn overhead_bytes(&self) -> usize {
+        self.ready_chunks.capacity() * size_of::<SharedBytes>()
     }
 
     /// Roughly how many bytes are left to send; zero exactly at the reply's end.

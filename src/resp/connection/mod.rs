@@ -4,6 +4,7 @@
 
 mod attempts;
 mod blocked;
+mod charges;
 mod chunked_output;
 mod client;
 mod cross_group_wait;
@@ -19,6 +20,7 @@ mod own_writes;
 mod pacing;
 mod pending;
 mod pipeline_batch;
+mod pool_share;
 mod pop_reply;
 mod prefetch;
 mod pushes;
@@ -35,7 +37,7 @@ pub(crate) use attempts::TIMEOUT_REPLY;
 pub(crate) use blocked::{
     BlockedCommand, CancelReason, OUTAGE_WAIT_MAX, SingleGroupWait, WaitOutcome,
 };
-pub(crate) use chunked_output::CHUNK_BYTES;
+pub(crate) use chunked_output::{CHUNK_BYTES, CHUNK_BYTES_MIN};
 pub(crate) use client::Client;
 pub(crate) use cross_group_wait::{CrossGroupWait, KeyWatcher, WaitPhase};
 pub(crate) use feed_reader::{FeedReader, SharedReply};
@@ -48,6 +50,7 @@ pub(crate) use long_reply::{LongReply, SHORT_REPLY_BYTES_MAX};
 pub(crate) use pacing::ClientPhase;
 pub(crate) use pending::{DeferredPublish, DeferredReply, Pending, ReplyShape, SequencerRequest};
 pub(crate) use pipeline_batch::UnsentWorkKind;
+pub(crate) use pool_share::COMMAND_OVERHEAD_BYTES;
 pub(crate) use pop_reply::PopReply;
 pub(crate) use queue::{
     CommandQueue, IN_FLIGHT_COMMANDS_MAX, QueueReason, QueuedCommand, WINDOW_MIN, is_outage,

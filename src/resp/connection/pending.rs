@@ -23,7 +23,7 @@ pub(crate) struct Pending {
     /// The command's database. The connection may have selected another since.
     pub(crate) database: u8,
     pub(crate) command_input_offset: usize,
-    /// Whether the command is a read that may be abandoned and executed again (`speculation.rs`).
+    /// Whether the command is a read that is sent only once, and else abandoned (`speculation.rs`).
     pub(crate) is_speculative: bool,
     pub(crate) start: Time,
 }

@@ -35,6 +35,9 @@ const SPECULATION_GROUPS_MAX: usize = 32;
 
 const PREALLOCATED_BYTES_MAX: usize = 16 << 10;
 
+/// The largest buffer for `raw_reads` that an idle connection keeps.
+const KEPT_RAW_BYTES_MAX: usize = 256;
+
 /// The commands of a connection that are in flight together.
 #[derive(Debug)]
 pub(crate) struct PipelineBatch {
@@ -67,6 +70,13 @@ pub(crate) struct PipelineBatch {
     /// The current limit on reads in one pipelined batch; `writes_max` is the limit on writes.
     reads_max: usize,
     writes_max: usize,
+    /// The mean size of the last batch's replies.
+    pub(super) last_reply_bytes: usize,
+    /// The commands of a batch of nothing but reads, as far as they are not abandoned. Otherwise empty.
+    /// `Pending::command_input_offset` points into them.
+    pub(super) raw_reads: Vec<u8>,
+    /// Commands before this reply position may not be in `raw_reads`: they were long, or part of a transaction.
+    pub(crate) first_raw_position: u64,
     /// The batch's speculative reads. Once this is set, no other command is added.
     pub(crate) speculation: Option<Box<Speculation>>,
     /// The mean size of the last reads' replies. Its first value leaves no room for speculative reads.
@@ -100,6 +110,9 @@ impl Default for PipelineBatch {
             reply_capacity: 0,
             reads_max: FIRST_BATCH_READS_MAX,
             writes_max: FIRST_BATCH_WRITES_MAX,
+            last_reply_bytes: 0,
+            raw_reads: Vec::new(),
+            first_raw_position: 0,
             speculation: None,
             mean_reply_bytes: REPLY_BYTES_TARGET / FIRST_BATCH_READS_MAX,
             mean_weight: 0,
@@ -223,8 +236,27 @@ impl PipelineBatch {
 
     /// Whether the batch's replies are still near their target size. The margin spares reads whose sizes merely vary.
     pub(super) fn has_room_for_speculative_reply(&self, replies: &Replies) -> bool {
-        let bytes = self.reply_bytes + replies.queued_bytes;
+        let bytes = self.arrived_reply_bytes(replies);
         self.speculation.as_ref().is_some_and(|it| bytes < 2 * it.target_bytes)
+    }
+
+    /// The bytes of the batch's replies so far.
+    pub(crate) const fn arrived_reply_bytes(&self, replies: &Replies) -> usize {
+        self.reply_bytes + replies.queued_bytes
+    }
+
+    /// Returns the bytes of a command and the rest of its batch, if they were saved.
+    pub(crate) fn raw_reads_from(&self, read: &Pending) -> Option<&[u8]> {
+        let rest = self.raw_reads.get(read.command_input_offset..)?;
+        (read.reply_position >= self.first_raw_position && !rest.is_empty()).then_some(rest)
+    }
+
+    /// Takes the bytes of the batch's last `count` commands, which begin at `offset`.
+    pub(super) fn abandon_reads(&mut self, offset: usize, count: usize) -> Vec<u8> {
+        if let Some(speculation) = &mut self.speculation {
+            speculation.abandoned_count = count;
+        }
+        self.raw_reads.split_off(offset)
     }
 
     /// If a command must wait because those in flight went to another group, assumes that the connection's next batch
@@ -391,6 +423,10 @@ impl PipelineBatch {
     /// mean is all reply bytes divided by the number of reads.
     fn end(&mut self) {
         self.queue = None;
+        self.raw_reads.clear();
+        if self.raw_reads.capacity() > KEPT_RAW_BYTES_MAX {
+            self.raw_reads = Vec::new();
+        }
         self.reply_capacity = self.reply_bytes.min(PREALLOCATED_BYTES_MAX);
         let mut reads = self.used_slots.read_count();
         let mut earlier_reads = 0;
@@ -411,6 +447,7 @@ impl PipelineBatch {
         let count =
             if reads == 0 { self.used_slots.command_count(AccessMode::Write) } else { reads };
         let mean = self.reply_bytes / count.max(1);
+        self.last_reply_bytes = mean;
         let fits = REPLY_BYTES_TARGET / mean.max(1);
         if reads > 0 {
             self.reads_max = (self.reads_max * 2).min(fits).clamp(1, BATCH_READS_MAX);

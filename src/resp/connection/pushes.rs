@@ -4,9 +4,12 @@ use std::collections::BTreeSet;
 
 use sunstar_wire::resp::{Protocol, Writer};
 
+use super::chunked_output::CHUNK_BYTES_MIN;
 use super::replies::Replies;
 use super::state::Connection;
 use super::tracking::{Redirect, StaleKeys, write_invalidation};
+use crate::pool::MemoryCharge;
+use crate::protocol::SharedBytes;
 
 impl Connection {
     /// Whether the client tracks keys with `BCAST`, and so gets invalidations of keys that it has not read.
@@ -52,7 +55,8 @@ impl Connection {
             redirection.unsent_invalidations.push(stale);
         } else if self.replies.protocol == Protocol::Resp3 {
             let Replies { out, push_messages, .. } = &mut self.replies;
-            let out = if self.multi.running_exec.is_some() { push_messages } else { out };
+            let out =
+                if self.multi.running_exec.is_some() { push_messages.tail_buffer() } else { out };
             write_invalidation(&stale, &mut Writer::new(out, Protocol::Resp3));
         }
     }
@@ -71,7 +75,10 @@ impl Connection {
     pub(crate) fn push(&mut self, write: impl FnOnce(&mut Writer<'_>)) {
         let may_send = self.maybe_release_pushes();
         let Replies { out, push_messages, protocol, .. } = &mut self.replies;
-        write(&mut Writer::new(if may_send { out } else { push_messages }, *protocol));
+        write(&mut Writer::new(
+            if may_send { out } else { push_messages.tail_buffer() },
+            *protocol,
+        ));
     }
 
     /// Sends a message of Pub/Sub: the words in `head`, which say where it was published, and then its `payload`.
@@ -82,18 +89,52 @@ impl Connection {
         });
     }
 
+    /// Like [`Self::push`], for encoded messages that other clients get too.
+    pub(crate) fn push_shared(&mut self, pieces: &[SharedBytes]) {
+        if self.maybe_release_pushes() {
+            self.send_shared(pieces.iter().cloned());
+        } else {
+            pieces.iter().for_each(|piece| self.replies.push_messages.push(piece.clone()));
+        }
+    }
+
+    /// Appends encoded bytes to the output without copying them.
+    pub(crate) fn send_shared(&mut self, pieces: impl IntoIterator<Item = SharedBytes>) {
+        self.move_output_to_chunks(self.pool_share.pushed.new_charge(0));
+        pieces.into_iter().for_each(|piece| self.replies.chunked_output.push_bytes(piece));
+    }
+
+    /// Moves the output that is ready for the socket behind the chunked output, under `charge`.
+    pub(crate) fn move_output_to_chunks(&mut self, charge: MemoryCharge) {
+        let mut bytes = std::mem::take(&mut self.replies.out);
+        if !bytes.is_empty() {
+            bytes.shrink_to_fit();
+            self.replies.chunked_output.push_bytes(SharedBytes::charged(bytes, charge));
+        }
+    }
+
     /// Sends the buffered push messages if that is allowed now, and returns whether it is.
     #[inline]
     pub(crate) fn maybe_release_pushes(&mut self) -> bool {
         let may = self.multi.running_exec.is_none()
             && (self.batch.in_flight == 0 || self.blocking.single_group.is_some());
         if may && !self.replies.push_messages.is_empty() {
-            self.replies.out.extend(std::mem::take(&mut self.replies.push_messages));
+            self.release_pushes();
         }
         may
     }
 
-    pub(crate) const fn unread_bytes(&self) -> u64 {
+    #[cold]
+    fn release_pushes(&mut self) {
+        let held = std::mem::take(&mut self.replies.push_messages);
+        if held.len() <= CHUNK_BYTES_MIN {
+            held.write_to(&mut self.replies.out);
+        } else {
+            self.send_shared(held.into_pieces());
+        }
+    }
+
+    pub(crate) fn unread_bytes(&self) -> u64 {
         (self.replies.push_messages.len() + self.replies.unread_bytes()) as u64
     }
 

@@ -86,6 +86,12 @@ impl Connections {
         self.ids.iter().filter_map(|&id| self.get(id))
     }
 
+    /// Whether any client has yet to take a long reply, which will then free room in the pool.
+    #[cold]
+    pub(crate) fn have_long_replies(&self) -> bool {
+        self.iter().any(|it| !it.replies.chunked_output.is_empty() && !it.receives_pushes())
+    }
+
     /// Takes a connection out, so that a command can borrow it and the whole gateway at once.
     pub(crate) fn take_out(&mut self, id: ConnectionId) -> Option<Box<Connection>> {
         self.by_id.get_mut(&id)?.take()

@@ -1,13 +1,14 @@
 //! Keeps replies in the order of their commands, whichever command completes first.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 use sunstar_base::{NodeId, Time};
 use sunstar_wire::resp::{Protocol, Writer};
 
 use super::chunked_output::ChunkedOutput;
 use super::long_reply::LongReply;
-use crate::protocol::MEMORY_FULL;
+use crate::protocol::{MEMORY_FULL, Rope};
 
 /// The most bytes of replies that a client may leave unread before its commands wait, unless a higher limit is set.
 pub const UNREAD_MAX: usize = 1 << 20;
@@ -34,6 +35,8 @@ pub(crate) struct Replies {
     /// The position of the queue's first reply among all of the connection's replies, counted from 0.
     first_reply_position: u64,
     pub(super) queued_bytes: usize,
+    /// The positions of the last reads that were abandoned. Their replies are not sent.
+    dropped: Range<u64>,
     /// Long replies by position. Their entries in `queue` are empty.
     long_replies_by_position: BTreeMap<u64, LongReply>,
     /// The output that is sent in chunks, ahead of the bytes in `out`.
@@ -41,7 +44,7 @@ pub(crate) struct Replies {
     /// The output that is ready for the socket, and is sent after `chunked_output`.
     pub(crate) out: Vec<u8>,
     /// Push messages that are buffered until the commands in flight complete.
-    pub(super) push_messages: Vec<u8>,
+    pub(super) push_messages: Rope,
     /// The bytes that were handed to the driver and that the socket has not accepted yet.
     pub(crate) unsent_bytes: usize,
     /// When the client last read any output, or had none left to read.
@@ -62,8 +65,14 @@ impl Replies {
     }
 
     /// The bytes of replies and push messages that are buffered behind a pending reply.
-    pub(super) const fn held_back_bytes(&self) -> usize {
+    pub(super) fn held_back_bytes(&self) -> usize {
         self.queued_bytes + self.push_messages.len()
+    }
+
+    /// The memory that waiting output takes beside its shared bytes.
+    #[inline]
+    pub(super) fn push_overhead_bytes(&self) -> usize {
+        self.push_messages.overhead_bytes() + self.chunked_output.overhead_bytes()
     }
 
     /// The bytes of output that are ready, but that the client has not read.
@@ -111,7 +120,15 @@ impl Replies {
     }
 
     pub(super) fn last_position(&self) -> u64 {
-        self.first_reply_position + self.queue.len() as u64 - 1
+        self.next_position() - 1
+    }
+
+    pub(crate) fn next_position(&self) -> u64 {
+        self.first_reply_position + self.queue.len() as u64
+    }
+
+    pub(super) fn is_dropped(&self, position: u64) -> bool {
+        self.dropped.contains(&position)
     }
 
     /// Writes the reply for a reserved position, or nothing if `silent`. Returns how many bytes became ready to send.
@@ -124,7 +141,7 @@ impl Replies {
         let at =
             usize::try_from(position - self.first_reply_position).expect("places are in memory");
         let (before, unread, mut bytes) = (self.out.len(), self.unread_bytes(), Vec::new());
-        if !silent {
+        if !silent && !self.is_dropped(position) {
             let (out, start) = if at == 0 { (&mut self.out, before) } else { (&mut bytes, 0) };
             write(&mut Writer::new(out, self.protocol));
             self.last_error_code = out[start..].strip_prefix(b"-").map(error_code_of);
@@ -149,7 +166,9 @@ impl Replies {
 
     /// Stores a long reply at a reserved position. Returns how many bytes became ready to send.
     pub(super) fn store_long_reply(&mut self, position: u64, reply: LongReply) -> usize {
-        self.long_replies_by_position.insert(position, reply);
+        if !self.is_dropped(position) {
+            self.long_replies_by_position.insert(position, reply);
+        }
         self.fill_reserved(position, true, |_| {})
     }
 
@@ -173,6 +192,7 @@ impl Replies {
             self.queued_bytes -= std::mem::take(reply).len();
         }
         self.long_replies_by_position.retain(|&other, _| other < position);
+        self.dropped = position..self.next_position();
         self.queue.len() - at
     }
 

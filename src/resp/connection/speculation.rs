@@ -3,8 +3,7 @@
 //! A batch has few ordinary reads, because all their replies are in memory at once and each may be large. More reads follow
 //! them *speculatively*: as many as fit the connection's window (`read_window.rs`), judging by recent replies. Such a read
 //! is sent only once. If it gets no result, or the batch's replies have grown too large, it is *abandoned* with all later
-//! ones: their replies are dropped, and their bytes go back into the connection's input. A read has no effect, so the
-//! client cannot tell.
+//! ones (`dispatch/abandoning.rs`).
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -30,8 +29,6 @@ const FRAME_REPLY_BYTES: usize = REPLY_VALUES_MAX / 2;
 /// The speculative reads at the end of a full batch.
 #[derive(Debug)]
 pub(crate) struct Speculation {
-    /// The bytes of the reads that are not abandoned. `Pending::command_input_offset` points into them.
-    pub(crate) raw_commands: Vec<u8>,
     /// The number of reads that were begun, and how many of them are abandoned.
     pub(super) count: usize,
     pub(super) abandoned_count: usize,
@@ -59,7 +56,6 @@ impl Speculation {
     ) -> Self {
         let room = READ_WINDOW_BYTES_MAX.saturating_sub(core_load.expected_bytes.get());
         Self {
-            raw_commands: Vec::new(),
             count: 0,
             abandoned_count: 0,
             target_bytes: window_bytes.min(room).max(REPLY_BYTES_TARGET),
@@ -94,8 +90,7 @@ impl Speculation {
     }
 
     /// Records, once, the `count` reads that were begun. With them the batch has `batch_count`.
-    pub(crate) fn record_reads(&mut self, count: usize, raw_commands: &[u8], batch_count: usize) {
-        self.raw_commands.extend_from_slice(raw_commands);
+    pub(crate) fn record_reads(&mut self, count: usize, batch_count: usize) {
         (self.count, self.expected_bytes) = (count, batch_count * self.mean_reply_bytes);
         self.core_load.count.update(|it| it + self.count);
         self.core_load.expected_bytes.update(|it| it + self.expected_bytes);

@@ -8,11 +8,12 @@ use sunstar_wire::pubsub::{Batch, Recipients};
 use sunstar_wire::resp::{Protocol, Writer};
 
 use super::client::{Auth, Client, ClientModes};
-use super::input::{Input, SHORT_COMMAND_MAX};
+use super::input::Input;
 use super::logged_reads::PipelineRetry;
 use super::long_reply::{LongReply, SHORT_REPLY_BYTES_MAX};
 use super::pending::{DeferredPublish, DeferredReply, Pending, ReplyShape};
 use super::pipeline_batch::PipelineBatch;
+use super::pool_share::PoolShare;
 use super::pop_reply::BlockingState;
 use super::prefetch::Prefetch;
 use super::replies::{Replies, ReplyMode};
@@ -23,14 +24,12 @@ use crate::plan::{
     ABORTED_REPLY, AccessMode, BatchRouting, ExecCallState, ExecReply, MultiState, Plan,
     SlotAccess, Traits,
 };
+use crate::pool::{Part, Pool};
 use crate::protocol::{
     Args, CallResult, EarlyExit, Failure, Rope, Verdict, split_exec_reply, write_encoded,
     write_failure,
 };
 use crate::scripts::LibrarySnapshot;
-
-/// The smallest change, in bytes, of a connection's memory that is reported to the driver.
-const MEMORY_REPORT_STEP: usize = 16 << 10;
 
 #[derive(Debug)]
 pub(crate) struct Connection {
@@ -60,12 +59,11 @@ pub(crate) struct Connection {
     pub(crate) is_disconnected: bool,
     /// How many bytes of buffered input and of large replies were copied for this connection in this event-loop turn.
     pub(crate) bytes_copied_this_turn: usize,
-    /// The connection's memory in bytes, as it was last reported to the driver.
-    reported_memory: usize,
+    pub(crate) pool_share: PoolShare,
 }
 
 impl Connection {
-    pub(crate) fn new(id: ConnectionId, client: Client, login: Option<Login>) -> Self {
+    pub(crate) fn new(id: ConnectionId, client: Client, login: Option<Login>, pool: &Pool) -> Self {
         Self {
             id,
             auth: Auth { login, login_wait_start: client.connected_at, awaiting_acl_since: None },
@@ -85,7 +83,7 @@ impl Connection {
             is_closing: false,
             is_disconnected: false,
             bytes_copied_this_turn: 0,
-            reported_memory: 0,
+            pool_share: PoolShare::new(pool),
         }
     }
 
@@ -123,27 +121,9 @@ impl Connection {
         let long = self.input.long_command.as_ref().map_or(0, |long| long.memory_usage());
         let replies = &self.replies;
         let output = replies.out.capacity() + replies.unsent_bytes + replies.chunked_output.len();
-        let input = (queued + self.input.unexecuted_bytes()).saturating_sub(SHORT_COMMAND_MAX);
-        output + self.bytes_outside_memory_budget() + input + long
-    }
-
-    /// The bytes of buffered commands, replies and subscriptions that the memory budget does not count.
-    fn bytes_outside_memory_budget(&self) -> usize {
-        let queued = self.multi.queued.as_ref().map_or(0, |it| it.size().min(SHORT_COMMAND_MAX));
-        let subscriptions = self.subscriber.as_ref().map_or(0, |own| own.memory_bytes);
-        let commands =
-            self.input.buffer.capacity() + queued + self.batch.reads_via_log.memory_usage();
-        commands + self.replies.held_back_bytes() + subscriptions
-    }
-
-    /// Returns the buffered bytes that the memory budget does not count, once they change by `MEMORY_REPORT_STEP`.
-    pub(crate) fn take_memory_report(&mut self) -> Option<usize> {
-        let held = self.bytes_outside_memory_budget();
-        if held.abs_diff(self.reported_memory) < MEMORY_REPORT_STEP {
-            return None;
-        }
-        self.reported_memory = held;
-        Some(held)
+        let input = self.input.buffer.capacity().max(self.input.unexecuted_bytes());
+        let held_back = replies.held_back_bytes() + self.batch.reads_via_log.memory_usage();
+        output + held_back + queued + input + long + self.subscription_bytes()
     }
 
     /// Marks the client as disconnected. Its commands in flight continue, and their replies are dropped.
@@ -173,7 +153,14 @@ impl Connection {
             || self.blocking.feed_reader.is_some()
             || self.is_next_command_postponed
             || self.replies.is_full
+            || matches!(self.pool_share.awaited_part, Some(Part::Short))
             || self.awaits_invalidations()
+    }
+
+    /// Whether a blocking command has begun, whether or not it has found nothing yet.
+    pub(crate) const fn may_block(&self) -> bool {
+        let BlockingState { single_group, cross_group, feed_reader, .. } = &self.blocking;
+        single_group.is_some() || cross_group.is_some() || feed_reader.is_some()
     }
 
     /// Whether the client waits for an element, or its next command is postponed.
@@ -330,19 +317,19 @@ impl Connection {
         batch.answer_command(replies, |replies| replies.fill_reserved(position, silent, write));
     }
 
-    /// Abandons a speculative read and all later ones, unless its reply can be used. Returns whether the read has ended so.
-    pub(crate) fn maybe_abandon_read(&mut self, read: &Pending, has_result: bool) -> bool {
-        let is_wanted = has_result && self.batch.has_room_for_speculative_reply(&self.replies);
-        let speculation = self.batch.speculation.as_mut().expect("it lasts as long as its batch");
-        if read.command_input_offset < speculation.raw_commands.len() {
-            if is_wanted {
-                return false;
-            }
-            speculation.abandoned_count = self.replies.drop_from(read.reply_position);
-            self.input.put_back(&speculation.raw_commands.split_off(read.command_input_offset));
+    /// Whether a speculative read's reply can be used: the read is not abandoned, and its batch is not too large.
+    pub(crate) fn wants_speculative_reply(&self, read: &Pending) -> bool {
+        !self.replies.is_dropped(read.reply_position)
+            && self.batch.has_room_for_speculative_reply(&self.replies)
+    }
+
+    /// Ends a read without a reply. It goes back into the input with all later ones, unless it is there already.
+    pub(crate) fn abandon_reads_from(&mut self, read: &Pending) {
+        if !self.replies.is_dropped(read.reply_position) {
+            let count = self.replies.drop_from(read.reply_position);
+            self.input.put_back(&self.batch.abandon_reads(read.command_input_offset, count));
         }
         self.complete(read.reply_position, true, |_| {});
-        true
     }
 
     pub(crate) fn complete_with_long_reply(
@@ -374,10 +361,13 @@ impl Connection {
         }
     }
 
-    /// Saves a new batch's raw commands if its reads go through the Raft log, so that it can be retried without that.
+    /// Saves a new batch's raw commands if it has only reads, so that they can be abandoned, or if its reads go through
+    /// the Raft log, so that it can be retried without that.
     pub(crate) fn save_batch_for_retry(&mut self, raw_commands: &[u8]) {
         let PipelineBatch { in_flight, ref used_slots, .. } = self.batch;
-        if in_flight > 0 && used_slots.command_count(AccessMode::ReadViaLog) > 0 {
+        if in_flight > 0 && used_slots.command_count(AccessMode::Read) == in_flight {
+            self.batch.raw_reads.extend_from_slice(raw_commands);
+        } else if in_flight > 0 && used_slots.command_count(AccessMode::ReadViaLog) > 0 {
             let raw_commands = raw_commands.to_vec();
             let maybe_executed = Vec::with_capacity(in_flight);
             let retry = PipelineRetry { raw_commands, maybe_executed, ..PipelineRetry::default() };

@@ -7,7 +7,7 @@ use sunstar_client::core::{Core, Parked};
 use super::long_calls::LongCalls;
 use crate::connection::Pending;
 use crate::node::Settings;
-use crate::protocol::{MemoryBudget, MemoryCharge};
+use crate::pool::{MemoryCharge, Pool};
 
 /// The gateway's embedded native client (*client core*), and the command that waits for each of its requests.
 #[derive(Debug)]
@@ -17,14 +17,14 @@ pub(crate) struct EmbeddedClient {
     pub(crate) pending_by_ticket: Vec<Option<Pending>>,
     pub(crate) free_tickets: Vec<usize>,
     pub(crate) long_calls: LongCalls,
-    /// The memory budget's charge for the long replies that the client core is fetching.
+    /// The pool's charge for the long replies that the client core is fetching.
     pub(crate) long_reply_memory: MemoryCharge,
     /// A reused buffer for encoding the part of a request that precedes the command's arguments.
     pub(crate) head_buffer: Vec<u8>,
 }
 
 impl EmbeddedClient {
-    pub(super) fn new(settings: &Settings, budget: &MemoryBudget) -> Self {
+    pub(super) fn new(settings: &Settings, pool: &Pool) -> Self {
         let options = Options {
             operation_timeout: settings.command_timeout,
             request_timeout: Micros(settings.command_timeout.0 / 2),
@@ -36,7 +36,7 @@ impl EmbeddedClient {
         let mut client = Core::new(std::slice::from_ref(&settings.native_address), options);
         client.outwait_long_calls();
         client.share_stream(false);
-        client.limit_long_replies(budget.limit);
+        client.limit_long_replies(pool.long_bytes_max());
         let (pending_by_ticket, free_tickets, long_calls, long_reply_memory, head_buffer) =
             Default::default();
         Self { client, pending_by_ticket, free_tickets, long_calls, long_reply_memory, head_buffer }

@@ -8,11 +8,11 @@ pub enum DropReason {
     OutputLimit,
     /// The client reads no replies, and its pipeline exceeds `client-query-buffer-limit`.
     PipelineTooLong,
-    /// The client reads no replies, and the memory budget is used up.
+    /// The client reads no replies, and the core's pool is used up.
     OverMemoryBudget,
-    /// The commands behind a blocked one exceed `client-query-buffer-limit` or the memory budget.
+    /// The commands behind a blocked one exceed `client-query-buffer-limit` or the core's pool.
     BlockedPipelineTooLong,
-    /// The client is idle, and holds budgeted memory that other clients need.
+    /// The client is idle, and holds room in the pool that other clients need.
     IdleHoldingMemory,
     /// A reason that has nothing to do with the client's own buffers. The text is only for the log.
     Other(&'static str),
@@ -33,15 +33,15 @@ impl DropReason {
                  read while writing"
             }
             Self::OverMemoryBudget => {
-                "it takes no replies, and what is held for such clients has reached half of --memory: send shorter \
-                 pipelines, read while writing, or raise --memory"
+                "it does not take its replies or messages, and the core's pool is full: send shorter pipelines, \
+                 read while writing, or raise --memory"
             }
             Self::BlockedPipelineTooLong => {
-                "the commands behind its blocked command exceed client-query-buffer-limit, or what is left of half of \
-                 --memory: await the reply of a blocking command before sending more"
+                "the commands behind its blocked command exceed client-query-buffer-limit, or what is left of the \
+                 core's pool: await the reply of a blocking command before sending more"
             }
             Self::IdleHoldingMemory => {
-                "it has left a long command unfinished, long replies untaken or a long pipeline blocked for 10 seconds, \
+                "it has left a command unfinished, replies untaken or a pipeline blocked for 10 seconds, \
                  and other clients need the memory"
             }
             Self::Other(text) => text,

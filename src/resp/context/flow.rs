@@ -5,17 +5,20 @@
 //! client: one that has read nothing for a moment. Its commands are buffered, or executed if their replies take less
 //! memory. At the limit reading stops, and the client is closed if it stays stuck.
 //!
-//! A client that holds budgeted memory and has been idle for ten seconds is closed when others need that memory.
+//! A client that holds much of the pool (`pooling`) and has been idle for ten seconds is closed when others need that memory.
 
 use sunstar_base::Micros;
 
 use super::drop_reason::DropReason;
 use super::output::Output;
 use super::state::Context;
-use crate::connection::{Connection, LongCommand, READ_AHEAD_MAX, SHORT_COMMAND_MAX, UNREAD_MAX};
+use crate::connection::{
+    CHUNK_BYTES, CHUNK_BYTES_MIN, Connection, LongCommand, READ_AHEAD_MAX, SHORT_COMMAND_MAX,
+    UNREAD_MAX,
+};
 use crate::node::Parameter;
 use crate::plan::Transaction;
-use crate::protocol::MemoryCharge;
+use crate::pool::{MemoryCharge, Part};
 
 /// A client that has read no output for this long counts as stuck.
 const CLIENT_STUCK_AFTER: Micros = Micros::from_millis(100);
@@ -23,11 +26,17 @@ const CLIENT_STUCK_AFTER: Micros = Micros::from_millis(100);
 /// How long a client may leave its replies unread once the server can buffer no more of its pipelined commands.
 const STUCK_CLIENT_TIMEOUT: Micros = Micros::from_secs(10);
 
-/// How long a shortage of the memory budget is remembered. Every core checks its clients within that time.
+/// How long a shortage in the pool's long part is remembered. Every core checks its clients within that time.
 const MEMORY_SHORTAGE_TTL: Micros = Micros::from_secs(2);
 
 /// A blocked client's socket is still read, to detect a disconnect. This much is buffered whatever the limits.
 const BLOCKED_INPUT_ALLOWANCE: usize = 4 << 20;
+
+/// The bytes that one turn copies into the chunks of all its clients together.
+const CHUNK_BYTES_PER_TURN: usize = 8 << 20;
+
+/// A chunk takes at most 1/N of the room that the pool has for it.
+const CHUNK_ROOM_DIVISOR: usize = 32;
 
 impl Context {
     /// Tells the gateway's internal client how much memory it may use to fetch long replies, and records any shortage.
@@ -35,13 +44,24 @@ impl Context {
     pub(crate) fn update_long_reply_budget(&mut self) {
         let calls = &mut self.calls;
         calls.long_reply_memory = MemoryCharge::default();
-        calls.client.offer_room(self.budget.available_bytes());
+        calls.client.offer_room(self.pool.long_room());
+        if calls.client.lacks_room() && !self.connections.have_long_replies() {
+            // No room will become free by waiting, so the next reply borrows.
+            calls.client.offer_room(self.pool.long_bytes_left());
+        }
         if calls.client.fetching() > 0 {
-            calls.long_reply_memory = self.budget.charge(calls.client.fetching());
+            calls.long_reply_memory = self.pool.charge(Part::Long, calls.client.fetching());
         }
-        if self.budget.was_exhausted.take() || calls.client.lacks_room() {
-            self.flow_control.memory_short_until = self.now + MEMORY_SHORTAGE_TTL;
+        if self.pool.take_was_exhausted()
+            || calls.client.lacks_room()
+            || self.lines.long.is_stalled(self.now)
+        {
+            self.record_memory_shortage();
         }
+    }
+
+    pub(crate) fn record_memory_shortage(&mut self) {
+        self.flow_control.memory_short_until = self.now + MEMORY_SHORTAGE_TTL;
     }
 
     pub(crate) fn has_memory_shortage(&self) -> bool {
@@ -59,8 +79,13 @@ impl Context {
                 || multi.queued.as_deref().is_some_and(is_long));
         let is_blocked =
             state.awaits_element() && input.unexecuted_bytes() >= BLOCKED_INPUT_ALLOWANCE;
-        (self.has_memory_shortage() || self.flow_control.other_core_lacks_memory)
-            && (is_unread || is_unfinished || is_blocked)
+        let is_read = state.pool_share.awaited_part.is_none();
+        let hoards_long = (self.has_memory_shortage() || self.flow_control.other_core_lacks_memory)
+            && (is_unread || is_unfinished && is_read || is_blocked);
+        let begun = if is_read && !state.is_waiting() { state.short_need() } else { 0 };
+        let hoards_short = self.lines.short.is_stalled(self.now)
+            && begun.max(state.untaken_bytes(Part::Short)) > self.pool.allowance(Part::Short);
+        (hoards_long || hoards_short)
             && self.now.since(state.client.last_active.max(replies.client_last_read_output_at))
                 >= STUCK_CLIENT_TIMEOUT
     }
@@ -79,7 +104,7 @@ impl Context {
 
     #[cold]
     fn exceeds_reply_limit(&self, state: &Connection, replies_max: usize) -> bool {
-        if !state.replies.chunked_output.is_empty() && self.budget.available_bytes() == 0 {
+        if !state.replies.chunked_output.is_empty() && self.pool.long_room() == 0 {
             return true;
         }
         // A client that writes its whole pipeline before reading would deadlock at the limit on unread replies. So
@@ -97,8 +122,9 @@ impl Context {
     #[inline]
     pub(crate) fn throttle_input(&mut self, state: &mut Connection) {
         use Output::{PauseReading, ResumeReading};
-        let pauses =
-            state.input.unexecuted_bytes() >= READ_AHEAD_MAX && self.should_pause_input(state);
+        let pauses = state.input.unexecuted_bytes() >= READ_AHEAD_MAX
+            && self.should_pause_input(state)
+            || state.pool_share.awaited_part.is_some() && !state.may_block();
         if pauses != std::mem::replace(&mut state.input.is_paused, pauses) {
             let connection = state.id;
             let output =
@@ -114,8 +140,8 @@ impl Context {
         // To notice that a blocked client has left, the gateway must read all that it has sent. A client that cannot be read
         // is closed, or an element might be popped for nobody.
         if state.awaits_element() {
-            let is_over = ahead >= BLOCKED_INPUT_ALLOWANCE
-                && (is_too_long || self.budget.available_bytes() == 0);
+            let is_over =
+                ahead >= BLOCKED_INPUT_ALLOWANCE && (is_too_long || self.pool.long_room() == 0);
             if is_over {
                 let reason = DropReason::BlockedPipelineTooLong;
                 self.outbox.emit(Output::Disconnect { connection: state.id, reason });
@@ -132,14 +158,14 @@ impl Context {
         if !state.replies.is_full || state.auth.login.is_none() {
             return state.is_waiting() || !state.input.backlog.is_empty();
         }
-        if self.is_client_stuck(state) && !is_too_long && self.budget.available_bytes() > 0 {
+        if self.is_client_stuck(state) && !is_too_long && self.pool.long_room() > 0 {
             return false;
         }
         let is_overdue = self.is_client_stuck(state)
             && self.now.since(state.replies.client_last_read_output_at) >= STUCK_CLIENT_TIMEOUT;
-        let holds_budget =
+        let holds_long =
             !state.input.backlog.is_empty() || !state.replies.chunked_output.is_empty();
-        if is_overdue && (is_too_long || holds_budget) {
+        if is_overdue && (is_too_long || holds_long) {
             let reason = if is_too_long { PipelineTooLong } else { OverMemoryBudget };
             self.outbox.emit(Output::Disconnect { connection: state.id, reason });
         }
@@ -156,10 +182,24 @@ impl Context {
         }
     }
 
+    /// The size of the next chunk of a long reply or of shared messages. A socket may not take it, and then holds a copy.
+    pub(crate) fn chunk_bytes(&self) -> usize {
+        let clients = self.outbox.connections_to_flush.len()
+            + self.flow_control.connections_to_resume_copy.len();
+        let share = CHUNK_BYTES_PER_TURN / clients.max(1);
+        // Sending frees memory, so it may use the room between the part's limit and its overdraft.
+        let room = self.pool.short_bytes_max().saturating_sub(self.pool.used(Part::Short));
+        share.min(room / CHUNK_ROOM_DIVISOR).clamp(CHUNK_BYTES_MIN, CHUNK_BYTES)
+    }
+
+    /// Whether sockets are taking long replies or shared messages as fast as they are given them.
+    pub(crate) fn is_sending_chunks(&self) -> bool {
+        !self.flow_control.connections_to_resume_copy.is_empty()
+    }
+
     /// Whether a long command, call or reply is still being copied, and needs another event-loop turn.
     pub(crate) fn is_copying_large_payload(&self) -> bool {
-        !self.flow_control.connections_to_resume_copy.is_empty()
-            || self.calls.long_calls.has_fragmented_calls()
+        self.is_sending_chunks() || self.calls.long_calls.has_fragmented_calls()
     }
 
     /// Continues copying the long commands, calls and replies that take several event-loop turns.
@@ -170,6 +210,6 @@ impl Context {
                 self.outbox.runnable.push_back(connection);
             }
         }
-        self.calls.long_calls.concatenate_fragments(&mut self.calls.client, &self.budget, self.now);
+        self.calls.long_calls.concatenate_fragments(&mut self.calls.client, &self.pool, self.now);
     }
 }

@@ -9,8 +9,9 @@ use sunstar_base::{ConnectionId, Micros, Time};
 use super::drop_reason::DropReason;
 use super::output::Output;
 use super::state::Context;
-use crate::connection::{CHUNK_BYTES, Connection, UNREAD_MAX};
+use crate::connection::{CHUNK_BYTES_MIN, Connection, UNREAD_MAX};
 use crate::node::{ClientClass, Parameter, WITHOUT_PASSWORD_SETTING};
+use crate::pool::Part;
 
 /// How often clients are checked against their timeouts and limits.
 const CLIENT_CHECK_INTERVAL: Micros = Micros::from_secs(1);
@@ -24,7 +25,7 @@ const UNAUTHENTICATED_OUTPUT_MAX: usize = 16 << 10;
 const LOGIN_TIMED_OUT: DropReason = DropReason::Other("it did not authenticate in time");
 const IDLE_TIMED_OUT: DropReason = DropReason::Other("it said nothing for too long (timeout)");
 
-/// Windows of reads narrow as a core's use of the memory budget nears this, as when clients leave their replies unread.
+/// Windows of reads narrow as a core's use of the pool's long part nears this, as when clients leave their replies unread.
 const READ_WINDOW_MEMORY_MAX: usize = 96 << 20;
 
 impl Context {
@@ -55,8 +56,8 @@ impl Context {
     /// Returns the widest window of reads that memory allows a client, whose replies may all stay unread.
     pub(crate) fn read_window_bytes_max(&self, state: &Connection) -> usize {
         let [hard, ..] = output_limit_parameters(state);
-        let share = self.budget.available_bytes() / usize::from(self.settings.core_count);
-        let free = share.min(READ_WINDOW_MEMORY_MAX.saturating_sub(self.budget.used()));
+        let share = self.pool.long_room() / usize::from(self.settings.core_count);
+        let free = share.min(READ_WINDOW_MEMORY_MAX.saturating_sub(self.pool.used(Part::Long)));
         let limit = match self.stats.node_parameters.get_usize(hard) {
             0 => free,
             hard => free.min(hard),
@@ -79,10 +80,11 @@ impl Context {
                 (self.now, 0);
         }
         state.replies.unsent_bytes = bytes;
-        if withheld > 0 && bytes < CHUNK_BYTES {
+        if withheld > 0 && bytes < CHUNK_BYTES_MIN {
             self.outbox.connections_to_flush.push(connection);
         }
-        let resumes = state.replies.is_full && bytes + withheld < replies_max;
+        let resumes = state.replies.is_full && bytes + withheld < replies_max
+            || state.pool_share.awaited_part == Some(Part::Short);
         if self.check_output_limit(connection) && resumes {
             self.outbox.runnable.push_back(connection);
         }
@@ -127,7 +129,8 @@ impl Context {
             let active_at = state.client.last_active.max(state.replies.client_last_read_output_at);
             let is_silent = idle.0 > 0 && self.now.since(active_at) > idle;
             let is_listening = state.client_modes.is_monitor || state.subscriber.is_some();
-            let is_idle = is_silent && !state.is_waiting() && !is_listening;
+            let is_waiting = state.is_waiting() || state.pool_share.awaited_part.is_some();
+            let is_idle = is_silent && !is_waiting && !is_listening;
             let uses_sentinel =
                 state.client.sentinel_usage.sent_sentinel_command || state.subscriber.is_some();
             let is_late = state.auth.login.is_none()

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use sunstar_base::{Slot, Time};
 use sunstar_client::core::{Core, LongCall};
 
-use crate::protocol::{BYTES_AROUND_PAYLOAD_MAX, MemoryBudget, MemoryCharge, Rope, SharedBytes};
+use crate::pool::{MemoryCharge, Part, Pool};
+use crate::protocol::{BYTES_AROUND_PAYLOAD_MAX, Rope, SharedBytes};
 
 /// The maximum bytes copied per event-loop turn when the fragments of long commands are joined into one buffer.
 const COPY_BYTES_PER_TURN: usize = 4 << 20;
@@ -59,7 +60,7 @@ impl LongCalls {
     /// Submits each new large request whose bytes are nearly all in one buffer. The other requests are queued, so that
     /// `concatenate_fragments` first copies their pieces together.
     #[cold]
-    pub(crate) fn submit_new_calls(&mut self, core: &mut Core, budget: &MemoryBudget, now: Time) {
+    pub(crate) fn submit_new_calls(&mut self, core: &mut Core, pool: &Pool, now: Time) {
         for mut call in std::mem::take(&mut self.new) {
             let is_body = |it: &SharedBytes| {
                 call.length - it.len() <= BYTES_AROUND_PAYLOAD_MAX && it.is_unique()
@@ -76,18 +77,13 @@ impl LongCalls {
             let after = join(&fragments.split_off(at + 1));
             let body = fragments.pop_back().and_then(SharedBytes::into_buffer);
             let ((buffer, body), before) = (body.expect("it is unique"), join(fragments));
-            self.memory_charges.insert(call.ticket, budget.charge(call.length));
+            self.memory_charges.insert(call.ticket, pool.charge(Part::Long, call.length));
             call.submit(core, now, LongCall { before, buffer, body, after, ..LongCall::default() });
         }
     }
 
     /// Joins the fragments of long requests, up to `COPY_BYTES_PER_TURN` bytes, and submits each one that is complete.
-    pub(crate) fn concatenate_fragments(
-        &mut self,
-        core: &mut Core,
-        budget: &MemoryBudget,
-        now: Time,
-    ) {
+    pub(crate) fn concatenate_fragments(&mut self, core: &mut Core, pool: &Pool, now: Time) {
         let mut left = COPY_BYTES_PER_TURN;
         while left > 0
             && let Some(call) = self.fragmented_calls.front_mut()
@@ -103,7 +99,8 @@ impl LongCalls {
                     call.payload_fragments.push_front(piece.slice(count..piece.len()));
                 }
             }
-            self.memory_charges.insert(call.ticket, budget.charge(self.concatenation_buffer.len()));
+            self.memory_charges
+                .insert(call.ticket, pool.charge(Part::Long, self.concatenation_buffer.len()));
             let calls = &mut self.fragmented_calls;
             if let Some(call) = calls.pop_front_if(|call| call.payload_fragments.is_empty()) {
                 let (buffer, body) =

@@ -77,13 +77,6 @@ pub enum Output {
         /// Why the connection is closed.
         reason: DropReason,
     },
-    /// Reports how much memory the gateway holds for a client, beside the bytes that its socket was given.
-    ReportClientMemory {
-        /// The client's connection.
-        connection: ConnectionId,
-        /// The approximate number of bytes.
-        bytes: usize,
-    },
     /// Pass a message to `on_message` of the gateway on another core of this node.
     ToCore {
         /// The receiving core.

@@ -4,7 +4,6 @@ use sunstar_base::ConnectionId;
 use sunstar_client::core::Parked;
 use sunstar_wire::resp::Writer;
 
-use super::output::Output;
 use super::state::Context;
 use crate::connection::{ClientPhase, DeferredReply, QueueReason, UnsentWorkKind};
 use crate::stats::Timing;
@@ -72,7 +71,9 @@ impl Context {
             state.batch.adapt_read_window(self.now, self.settings.command_timeout);
             state.maybe_release_pushes();
             state.invalidate_stale_keys();
+            state.batch.slow_log_args.clear();
         }
+        state.update_charges();
         self.outbox.connections_to_flush.push(connection);
         let has_more =
             state.input.is_paused || !state.input.is_empty() || state.multi.running_exec.is_some();
@@ -84,8 +85,6 @@ impl Context {
         }
         if is_idle && (has_more || state.input.has_ended && !state.is_closing) {
             self.outbox.runnable.push_back(connection);
-        } else if is_idle && let Some(bytes) = state.take_memory_report() {
-            self.outbox.emit(Output::ReportClientMemory { connection, bytes });
         }
     }
 }

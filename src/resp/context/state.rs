@@ -10,12 +10,14 @@ use sunstar_commands::{Command, Id};
 
 use super::availability::NodeAvailability;
 use super::calls::EmbeddedClient;
+use super::lines::Lines;
 use super::messages::{Message, MessageBody, Pause};
 use super::output::{Outbox, Output};
 use crate::connection::{CHUNK_BYTES, Connection, Connections, SpeculationLoad};
 use crate::node::{Listeners, Outages, Parameter, RedisMode, Settings, TopologyView};
 use crate::plan::Steps;
-use crate::protocol::{MemoryBudget, Verdict};
+use crate::pool::Pool;
+use crate::protocol::Verdict;
 use crate::stats::Stats;
 
 /// The bits of a client's ID that number it within its node.
@@ -43,7 +45,8 @@ pub(crate) struct Context {
     pub(crate) outbox: Outbox,
     pub(crate) postponed_clients: PostponedClients,
     pub(crate) flow_control: FlowControl,
-    pub(crate) budget: MemoryBudget,
+    pub(crate) pool: Pool,
+    pub(crate) lines: Lines,
     pub(crate) availability: NodeAvailability,
     /// When clients were last checked for being silent or slow.
     pub(super) clients_checked_at: Time,
@@ -68,9 +71,9 @@ pub(crate) struct FlowControl {
     /// The connections whose input is paused because of unread replies. They are rechecked at `recheck_paused_clients_at`.
     pub(super) paused_connections: BTreeSet<ConnectionId>,
     pub(crate) recheck_paused_clients_at: Option<Time>,
-    /// Until this time, this core keeps reporting that the gateway's memory budget is running out.
+    /// Until this time, this core keeps reporting that the pool's long part is running out.
     pub(crate) memory_short_until: Time,
-    /// Whether another core reports a shortage of the memory budget.
+    /// Whether another core reports that shortage.
     pub(crate) other_core_lacks_memory: bool,
     pub(crate) speculation_load: Rc<SpeculationLoad>,
 }
@@ -90,8 +93,7 @@ impl FlowControl {
 }
 
 impl Context {
-    pub(crate) fn new(settings: Settings, topology: TopologyView) -> Self {
-        let budget = MemoryBudget::new(settings.memory_max);
+    pub(crate) fn new(settings: Settings, topology: TopologyView, pool: Pool) -> Self {
         Self {
             listeners: Listeners::new(&settings),
             is_single_group: topology.is_single_group(),
@@ -103,12 +105,13 @@ impl Context {
             now: Time(0),
             random: fastrand::Rng::with_seed(settings.seed),
             connections: Connections::default(),
-            calls: EmbeddedClient::new(&settings, &budget),
+            calls: EmbeddedClient::new(&settings, &pool),
             stats: Stats::new(settings.core, settings.core_count),
             outbox: Outbox::default(),
             postponed_clients: PostponedClients::default(),
             flow_control: FlowControl::default(),
-            budget,
+            lines: Lines::new(&pool),
+            pool,
             availability: NodeAvailability::default(),
             clients_checked_at: Time(0),
             is_stopping: false,
@@ -218,7 +221,7 @@ impl Context {
             wall_time: self.wall_time(),
             listener_mode,
             database,
-            free_memory_bytes: self.budget.available_bytes(),
+            free_memory_bytes: self.pool.long_bytes_left(),
             bulk_len_max: self.stats.node_parameters.get_usize(Parameter::ArgumentBytesMax),
             has_next_command_started: false,
             is_exclusive: false,

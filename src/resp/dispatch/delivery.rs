@@ -4,14 +4,18 @@ use sunstar_base::ConnectionId;
 use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_client::{Applied, Outcome, Rejection};
 
+use super::abandoning::ReplyGate;
 use crate::connection::{
-    ClientPhase, CommandTrackingInfo, Connection, LongReply, Pending, ReplyShape, UNREAD_MAX,
-    WaitOutcome,
+    CHUNK_BYTES_MIN, ClientPhase, CommandTrackingInfo, Connection, LongReply, Pending, ReplyShape,
+    UNREAD_MAX, WaitOutcome,
 };
 use crate::context::{DropReason, Output};
 use crate::gateway::Gateway;
 use crate::plan::AccessMode;
-use crate::protocol::{CallResult, Refusal, SharedBytes, reply_or_failure, split_exec_reply};
+use crate::pool::Part;
+use crate::protocol::{
+    CallResult, Failure, Refusal, SharedBytes, reply_or_failure, split_exec_reply,
+};
 use crate::routing::handle_watcher_outcome;
 use crate::stats::Timing;
 use crate::tracking::{record_command_executed, record_write};
@@ -99,6 +103,19 @@ impl Gateway {
                     continue;
                 }
             }
+            if let Outcome::Rejected(cause @ (Rejection::MemoryFull | Rejection::Overloaded)) =
+                completion.outcome
+                && pending.access.mode == AccessMode::Read
+                && matches!(pending.reply_shape, ReplyShape::ValueOrNull | ReplyShape::Raw)
+            {
+                current = None;
+                let failure = refusal_of_long_reply(&pending, &completion.outcome)
+                    .map_or(Failure::Rejected(cause), Failure::from);
+                if !self.maybe_wait_longer(&pending) {
+                    self.dispatch_reply(pending, Err(failure));
+                }
+                continue;
+            }
             if let Some(refusal) = refusal_of_long_reply(&pending, &completion.outcome) {
                 current = None;
                 self.dispatch_reply(pending, Err(refusal.into()));
@@ -107,7 +124,7 @@ impl Gateway {
             self.router.maybe_end_script(&mut pending, &mut completion.outcome);
             if pending.reply_shape.needs_owned_reply() {
                 let outcome = reply_or_failure(&completion.outcome)
-                    .map(|it| SharedBytes::charged_to_budget(it.to_vec(), &self.cx.budget));
+                    .map(|it| SharedBytes::charged_as_long(it.to_vec(), &self.cx.pool));
                 current = None;
                 record_command_executed(&mut self.cx, pending.connection, executed);
                 self.dispatch_reply(pending, outcome);
@@ -124,8 +141,9 @@ impl Gateway {
                 self.cx.outbox.answered_connections.push(pending.connection);
             }
             let Some(state) = &mut current else { continue };
-            if pending.is_speculative
-                && state.maybe_abandon_read(&pending, has_result(&completion.outcome))
+            let (pool, line, monitors) = (&self.cx.pool, &self.cx.lines.short, &self.monitors);
+            let gate = ReplyGate { pool, line, monitors };
+            if gate.maybe_abandon(state, &pending, result_bytes(&completion.outcome))
                 || state.batch.requeue_if_retryable(&pending, &completion)
             {
                 continue;
@@ -157,14 +175,14 @@ impl Gateway {
         executed: Option<CommandTrackingInfo>,
     ) {
         let (buffer, range) = self.cx.calls.client.take_long_value().expect("no frame holds it");
-        // If the reply exceeds the memory budget, only a read may fail. A write has taken effect, so it needs its reply.
+        // If the reply exceeds what the pool lends, only a read may fail. A write has taken effect, so it needs its reply.
         let is_read = matches!(pending.access.mode, AccessMode::Read | AccessMode::ReadViaLog);
         let fetching = self.cx.calls.client.fetching();
-        self.cx.calls.long_reply_memory = self.cx.budget.charge(fetching);
-        let reply = if is_read && !self.cx.budget.can_fit(buffer.len()) {
+        self.cx.calls.long_reply_memory = self.cx.pool.charge(Part::Long, fetching);
+        let reply = if is_read && !self.cx.pool.can_fit(buffer.len()) {
             Err(Refusal::OverMemoryBudget.into())
         } else {
-            Ok(SharedBytes::charged_to_budget(buffer, &self.cx.budget).slice(range))
+            Ok(SharedBytes::charged_as_long(buffer, &self.cx.pool).slice(range))
         };
         if pending.is_blocking() {
             let (reply, is_stored_in_group) =
@@ -174,6 +192,20 @@ impl Gateway {
         }
         record_command_executed(&mut self.cx, pending.connection, executed);
         self.dispatch_reply(pending, reply);
+    }
+
+    /// Repeats a read that has waited in vain behind other long replies, here or at its group. Returns whether it did.
+    #[cold]
+    fn maybe_wait_longer(&mut self, pending: &Pending) -> bool {
+        let has_waited = self.cx.now.since(pending.start).0
+            >= self.cx.settings.command_timeout.0 / 2
+            && (self.cx.calls.client.fetching() > 0 || self.cx.connections.have_long_replies());
+        let (pool, line, monitors) = (&self.cx.pool, &self.cx.lines.short, &self.monitors);
+        let state = self.cx.connections.get_mut(pending.connection).filter(|_| has_waited);
+        let waits =
+            state.is_some_and(|it| ReplyGate { pool, line, monitors }.maybe_repeat(it, pending));
+        self.cx.outbox.answered_connections.extend(waits.then_some(pending.connection));
+        waits
     }
 
     /// Advances the cross-group pipelines, which lock their keys to run in order, and delivers any finished replies.
@@ -205,7 +237,13 @@ impl Gateway {
         let timing = Timing { end: self.cx.wall_time(), elapsed: self.cx.now.since(pending.start) };
         let Some(state) = self.cx.connections.get_mut(pending.connection) else { return };
         self.cx.outbox.answered_connections.push(pending.connection);
-        if pending.is_speculative && state.maybe_abandon_read(&pending, reply.is_ok()) {
+        let (pool, line, monitors) = (&self.cx.pool, &self.cx.lines.short, &self.monitors);
+        // A longer reply has got its room before it was fetched.
+        let short_bytes = |reply: &SharedBytes| {
+            Some(reply.len()).filter(|&it| it <= CLIENT_FRAME_BODY_MAX).unwrap_or(0)
+        };
+        let bytes = reply.as_ref().ok().map(short_bytes);
+        if (ReplyGate { pool, line, monitors }).maybe_abandon(state, &pending, bytes) {
             return;
         }
         let Pending { reply_position, no_reply, .. } = pending;
@@ -246,7 +284,8 @@ impl Gateway {
         }
         let replies = &state.replies;
         let is_large = replies.out.len() > SEND_BYTES_MAX || replies.unsent_bytes >= UNREAD_MAX;
-        if is_large || !replies.chunked_output.is_empty() {
+        let lags = replies.unsent_bytes > 0 && state.receives_pushes();
+        if is_large || lags || !replies.chunked_output.is_empty() {
             if self.needs_chunking(connection) {
                 return self.next_chunk(connection);
             }
@@ -256,11 +295,13 @@ impl Gateway {
             self.cx.outbox.emit(Output::Close { connection });
         }
         let is_kept = state.batch.closed_loop.phase_while_awaited == Some(ClientPhase::Running)
-            && state.replies.out.len() < FLUSH_THRESHOLD;
+            && state.replies.out.len() < FLUSH_THRESHOLD
+            && !state.replies.is_full;
         if state.replies.out.is_empty() || is_kept {
             return None;
         }
         let bytes = std::mem::take(&mut state.replies.out);
+        state.update_charges();
         self.cx.stats.statistics.bytes_out += bytes.len() as u64;
         self.cx.stats.statistics.socket_writes += 1;
         if state.replies.is_full {
@@ -269,44 +310,46 @@ impl Gateway {
         Some(Output::Send { connection, bytes })
     }
 
-    /// Whether a connection's replies go to its socket in chunks. The unsent rest counts against the memory budget.
+    /// Whether a connection's replies go to its socket in chunks. The unsent rest counts against the pool's long part.
     #[cold]
     fn needs_chunking(&self, connection: ConnectionId) -> bool {
         let state = self.cx.connections.get(connection).expect("the caller found it");
         let bytes = state.replies.out.len();
         let is_wide = state.batch.speculation.as_ref().is_some_and(|it| it.is_wide());
-        let is_ahead = (is_wide || self.cx.is_client_stuck(state)) && !state.receives_pushes();
+        let is_ahead = is_wide || self.cx.is_client_stuck(state);
         !state.replies.chunked_output.is_empty()
+            || bytes > 0 && state.receives_pushes()
             || (bytes > SEND_BYTES_MAX || is_ahead && bytes > 0)
-                && bytes <= self.cx.budget.available_bytes()
+                && bytes <= self.cx.pool.long_room()
     }
 
     /// Appends a connection's new output to its chunked output, and returns the next chunk if the socket can take it.
     #[cold]
     fn next_chunk(&mut self, connection: ConnectionId) -> Option<Output> {
+        let chunk_bytes = self.cx.chunk_bytes();
         let state = self.cx.connections.get_mut(connection)?;
-        let mut bytes = std::mem::take(&mut state.replies.out);
-        // Check the memory budget only for very large output and push messages. Backpressure already limits the rest.
-        let may_grow = bytes.len() > SEND_BYTES_MAX || state.receives_pushes();
-        if may_grow && !self.cx.budget.can_fit(bytes.len()) {
+        // Backpressure limits smaller output, and messages are limited together (`close_overdrawing_clients`).
+        let bytes = state.replies.out.len();
+        if bytes > SEND_BYTES_MAX && !self.cx.pool.can_fit(bytes) {
             return Some(Output::Disconnect { connection, reason: DropReason::OverMemoryBudget });
         }
-        bytes.shrink_to_fit();
-        let bytes = SharedBytes::charged_to_budget(bytes, &self.cx.budget);
-        state.replies.chunked_output.push_bytes(bytes);
-        let chunk_bytes = state.replies.chunked_output.chunk_bytes();
-        if state.replies.unsent_bytes >= chunk_bytes {
+        let part = if state.receives_pushes() { Part::Pushed } else { Part::Long };
+        state.move_output_to_chunks(self.cx.pool.charge(part, 0));
+        state.update_charges();
+        if state.replies.unsent_bytes >= CHUNK_BYTES_MIN {
             self.cx.check_output_limit(connection);
             return None;
         }
         if state.bytes_copied_this_turn >= chunk_bytes {
             return None;
         }
-        let Ok((bytes, wants_receipt)) = state.replies.chunked_output.next_chunk() else {
+        let Ok((bytes, wants_receipt)) = state.replies.chunked_output.next_chunk(chunk_bytes)
+        else {
             let reason = DropReason::Other("a long reply cannot be read");
             return Some(Output::Disconnect { connection, reason });
         };
         self.cx.flow_control.record_copied_bytes(state, bytes.len());
+        state.update_charges();
         self.cx.stats.statistics.bytes_out += bytes.len() as u64;
         self.cx.stats.statistics.socket_writes += 1;
         self.cx.outbox.connections_to_flush.push(connection);
@@ -332,9 +375,13 @@ fn refusal_of_long_reply(pending: &Pending, outcome: &Outcome<'_>) -> Option<Ref
     (pending.access.mode == AccessMode::Read).then_some(refusal)
 }
 
-/// Whether a group has executed a read. A key of the wrong type is reported as `UnknownCommand`.
-const fn has_result(outcome: &Outcome<'_>) -> bool {
-    matches!(outcome, Outcome::Applied(_) | Outcome::Rejected(Rejection::UnknownCommand))
+/// Returns the size of a command's result, if a group has executed it. A key of the wrong type is `UnknownCommand`.
+const fn result_bytes(outcome: &Outcome<'_>) -> Option<usize> {
+    match outcome {
+        Outcome::Applied(applied) => Some(applied.value.len()),
+        Outcome::Rejected(Rejection::UnknownCommand) => Some(0),
+        _ => None,
+    }
 }
 
 /// Fills a command's place among its connection's replies.

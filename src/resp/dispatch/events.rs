@@ -8,17 +8,21 @@ use sunstar_base::{
 };
 use sunstar_txn::Unfinished;
 use sunstar_wire::client::ReplyHead;
-use sunstar_wire::pubsub::{ToBroker, ToGateway};
+use sunstar_wire::pubsub::ToGateway;
 
 use crate::blocking::{release_stored_pop_reply, unblock_clients};
-use crate::commands::{announce_node_changes, answer_pubsub_broker_batch};
+use crate::commands::{announce_node_changes, serve_broker_batch};
 use crate::connection::{CancelReason, Client, Connection};
 use crate::context::{LoadingProgress, Output};
 use crate::gateway::Gateway;
 use crate::node::{ChangeTime, NodeStats, Parameter, ParameterChange, RedisMode, TopologyView};
 use crate::plan::{CrossGroupPolicy, PipelineOrderScope};
+use crate::pool::Part;
 use crate::routing::end_cross_group_wait;
 use crate::stats::{CrossGroupTotals, GatewayTotals};
+
+/// How soon a gateway looks for room again while clients wait for it, if nothing else happens.
+const POOL_CHECK_INTERVAL: Micros = Micros::from_millis(10);
 
 impl Gateway {
     /// Replaces the gateway's view of the cluster.
@@ -84,8 +88,8 @@ impl Gateway {
 
     /// Sets the bytes of long commands and replies that the other cores hold, and returns this core's.
     pub fn sync_memory_usage(&mut self, elsewhere: usize) -> usize {
-        self.cx.budget.used_by_other_cores = elsewhere;
-        self.cx.budget.used()
+        self.cx.pool.set_long_bytes_elsewhere(elsewhere);
+        self.cx.pool.used(Part::Long)
     }
 
     /// Records whether another core lacks memory for large commands and replies. Returns whether this core does.
@@ -96,14 +100,19 @@ impl Gateway {
 
     /// Whether [`begin_turn`](Self::begin_turn) has work to continue.
     pub fn is_copying_large_payload(&self) -> bool {
-        self.cx.is_copying_large_payload()
+        self.cx.is_copying_large_payload() || self.pubsub.has_unfinished_batch()
     }
 
     /// Starts an event-loop turn: continues copying long commands and replies. Optional, as `tick` does this too.
     pub fn begin_turn(&mut self, now: Time) {
         self.cx.advance_time(now);
-        self.cx.continue_payload_copies();
+        self.continue_copies();
         self.router.sequencer.tick(self.cx.now);
+    }
+
+    fn continue_copies(&mut self) {
+        self.pubsub.allow_more_deliveries(&self.cx);
+        self.cx.continue_payload_copies();
     }
 
     /// Returns when to stop waiting for more pipelined commands to batch. That may be before the next tick, so
@@ -157,8 +166,15 @@ impl Gateway {
         self.cx.stats.statistics.accepted_connections += 1;
         let client = Client::new(self.cx.next_client_id(), from, to, listener, self.cx.now);
         let login = self.acl.acl().anonymous_login();
-        self.cx.connections.insert(Connection::new(connection, client, login));
+        self.cx.connections.insert(Connection::new(connection, client, login, &self.cx.pool));
         self.pubsub.resume_listening(&mut self.cx);
+    }
+
+    /// Returns how many bytes may be read from a client's socket. Ask before each read while [`Part::Short`] of the pool
+    /// is tight. After 0, [`Output::PauseReading`] follows.
+    pub fn admit_input(&mut self, connection: ConnectionId, now: Time) -> usize {
+        self.cx.advance_time(now);
+        self.cx.admit_input(connection)
     }
 
     /// Handles bytes received from a client.
@@ -181,6 +197,7 @@ impl Gateway {
 
     /// Handles a closed client connection. Its commands in flight continue.
     pub fn on_close(&mut self, connection: ConnectionId) {
+        self.cx.lines.leave(connection);
         self.pop_delivery.close_blocked_connection(&mut self.cx, connection);
         self.pop_delivery.push_back_undelivered(&mut self.cx, connection);
         self.monitors.end_monitor(&mut self.cx, connection);
@@ -220,8 +237,10 @@ impl Gateway {
         self.invalidation_barriers.tick(self.cx.now);
         announce_node_changes(self);
         self.cx.resume_postponed_if_due();
-        self.cx.continue_payload_copies();
+        self.continue_copies();
         self.cx.check_paused_clients();
+        self.cx.close_overdrawing_clients();
+        self.cx.lines.may_wake = true;
         self.pop_delivery.finish_half_close_probes(&mut self.cx);
         self.pop_delivery.retry_push_backs(&mut self.cx);
         if self.scripts.loader.resume() {
@@ -244,7 +263,8 @@ impl Gateway {
             self.cx.next_client_check_at(),
             self.cx.disconnect_deadline(),
             self.cx.flow_control.recheck_paused_clients_at,
-            self.cx.is_copying_large_payload().then_some(self.cx.now),
+            self.is_copying_large_payload().then_some(self.cx.now),
+            (self.cx.lines.waiter_count() > 0).then(|| self.cx.now + POOL_CHECK_INTERVAL),
             self.pop_delivery.deadline(),
             self.router.deadline(),
             self.feed_readers.deadline(),
@@ -269,7 +289,9 @@ impl Gateway {
 
     /// Whether commands are in flight, or held back.
     pub fn is_busy(&self) -> bool {
-        self.has_work() || !self.cx.postponed_clients.connections.is_empty()
+        self.has_work()
+            || !self.cx.postponed_clients.connections.is_empty()
+            || self.cx.lines.waiter_count() > 0
     }
 
     /// Whether any subsystem has work in flight or scheduled.
@@ -281,7 +303,7 @@ impl Gateway {
             || self.feed_readers.is_busy()
             || self.pop_delivery.deadline().is_some()
             || self.router.deadline().is_some()
-            || self.cx.is_copying_large_payload()
+            || self.is_copying_large_payload()
     }
 
     /// Begins a shutdown, after the node has transferred the leaderships that it could. Cluster clients get `MOVED`;
@@ -344,7 +366,7 @@ impl Gateway {
         loop {
             if self.cx.calls.long_calls.has_new_calls() {
                 let cx = &mut self.cx;
-                cx.calls.long_calls.submit_new_calls(&mut cx.calls.client, &cx.budget, cx.now);
+                cx.calls.long_calls.submit_new_calls(&mut cx.calls.client, &cx.pool, cx.now);
             }
             if let Some(action) = self.cx.calls.client.poll_action() {
                 return Some(Output::EmbeddedClientIo(action));
@@ -367,6 +389,10 @@ impl Gateway {
             if let Some((popped, pending)) = self.router.blocking_pop_replies.pop() {
                 let Self { pop_delivery, cx, tracker, .. } = self;
                 pop_delivery.handle_popped(cx, tracker, popped, pending);
+                continue;
+            }
+            if self.pubsub.may_serve_batch() {
+                serve_broker_batch(self, stats);
                 continue;
             }
             if self.broadcasts.has_work() {
@@ -404,6 +430,10 @@ impl Gateway {
             let Some(connection) = self.cx.outbox.connections_to_flush.pop() else {
                 if self.feed_readers.has_unsent_reads() {
                     self.feed_readers.send_reads(&mut self.cx);
+                    continue;
+                }
+                if self.cx.lines.are_in_use() && std::mem::take(&mut self.cx.lines.may_wake) {
+                    self.cx.wake_pool_waiters();
                     continue;
                 }
                 // The output that was just sent may have freed memory for the client core to fetch long replies.
@@ -514,6 +544,7 @@ impl Gateway {
 
     /// Signals that this event-loop turn's replies are all passed on, so that cache invalidations may now follow them.
     pub fn end_turn(&mut self) {
+        self.cx.lines.may_wake = true;
         self.tracker.end_turn();
         self.invalidation_barriers.finish_caught_up_barriers();
     }
@@ -559,8 +590,10 @@ impl Gateway {
         self.cx.advance_time(now);
         match message {
             ToGateway::RequestBatch(id, batch) => {
-                let answers = answer_pubsub_broker_batch(self, &batch, stats);
-                self.cx.outbox.emit(Output::PubSub(ToBroker::BatchReplies(id, answers)));
+                self.pubsub.begin_batch(&self.cx, id, batch);
+                if self.pubsub.may_serve_batch() {
+                    serve_broker_batch(self, stats);
+                }
             }
             ToGateway::BatchDone(ticket, answers) => {
                 let Self { pubsub, cx, broadcasts, .. } = self;

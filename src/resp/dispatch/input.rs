@@ -7,10 +7,11 @@ use sunstar_wire::resp::{Limits, ParseStep, ProtocolError, RequestParser};
 use crate::connection::{
     COMMAND_TOO_LARGE, Connection, LongCommand, READ_AHEAD_MAX, SHORT_COMMAND_MAX, SizeLimits,
 };
-use crate::context::{FlowControl, Output};
+use crate::context::FlowControl;
 use crate::gateway::Gateway;
 use crate::node::Parameter;
 use crate::plan::BatchRouting;
+use crate::pool::Part;
 use crate::protocol::{Args, IN_PLACE_PARSER_LIMITS, Verdict};
 
 const UNAUTHENTICATED_LIMITS: Limits =
@@ -33,20 +34,17 @@ impl Gateway {
         if state.input.unexecuted_bytes() == 0 {
             // Parse directly from the receive buffer, and copy only the unparsed rest, which is usually empty.
             let taken = self.execute_batch(state, bytes);
-            state.input.push(&bytes[taken..], &self.cx.budget);
+            state.input.push(&bytes[taken..], &self.cx.pool);
         } else {
-            state.input.push(bytes, &self.cx.budget);
+            state.input.push(bytes, &self.cx.pool);
             self.execute_buffered(state);
         }
+        state.input.shrink();
         if state.is_closing {
             state.input.clear();
-        } else if state.input.unexecuted_bytes() == 0 {
-            // An idle connection holds no buffer.
-            (state.input.buffer, state.input.offset) = (Vec::new(), 0);
-            if state.input.long_command.is_none() {
-                state.input.moved_error_by_slot.clear();
-                state.batch.reads_via_log.stop_reads_via_log();
-            }
+        } else if state.input.is_empty() {
+            state.input.moved_error_by_slot.clear();
+            state.batch.reads_via_log.stop_reads_via_log();
         }
     }
 
@@ -57,7 +55,7 @@ impl Gateway {
             let is_low = is_dry || state.input.buffer.len() - state.input.offset < READ_AHEAD_MAX;
             if is_low && !state.input.backlog.is_empty() && FlowControl::may_copy_more_bytes(state)
             {
-                let bytes = state.input.refill(&self.cx.budget);
+                let bytes = state.input.refill(&self.cx.pool);
                 self.cx.flow_control.record_copied_bytes(state, bytes);
             } else if is_dry {
                 return;
@@ -80,7 +78,7 @@ impl Gateway {
         SizeLimits {
             argument_max: if self.cx.rules.has_long_values() { bulk_len_max } else { VALUE_MAX },
             command_max: parameters.get_usize(Parameter::QueryBufferMax),
-            memory_budget: &self.cx.budget,
+            pool: &self.cx.pool,
         }
     }
 
@@ -172,6 +170,7 @@ impl Gateway {
         let map = (!self.cx.is_single_group).then_some(&self.cx.topology.map);
         state.batch.start_accepting(self.router.pipeline_order_scope(&self.cx, state.mode()), map);
         self.cx.calls.client.share_stream(true);
+        let (is_tight, queued) = (self.cx.pool.is_tight(Part::Short), state.queued_short_bytes());
         while !state.is_closing {
             self.cx.calls.client.chain(state.batch.must_chain_next());
             if state.input.long_command.is_some() {
@@ -187,7 +186,9 @@ impl Gateway {
                 break;
             }
             if state.input.long_command.is_some() {
-                if self.execute_long_command(state) {
+                let goes_on = self.execute_long_command(state);
+                state.batch.first_raw_position = state.replies.next_position();
+                if goes_on {
                     continue;
                 }
                 break;
@@ -196,6 +197,7 @@ impl Gateway {
                 state.multi.is_in_exec = true;
                 let status = self.resume_exec(state);
                 state.multi.is_in_exec = false;
+                state.batch.first_raw_position = state.replies.next_position();
                 state.maybe_release_pushes();
                 match status {
                     Verdict::Wait => break,
@@ -223,6 +225,12 @@ impl Gateway {
                     state.close_if_input_ended();
                     break;
                 }
+                Ok(ParseStep::Command(length))
+                    if is_tight && !self.cx.admit_command(state, taken, length) =>
+                {
+                    parser = RequestParser::default();
+                    break;
+                }
                 Ok(ParseStep::Command(length)) => {
                     state.input.command_offset = taken;
                     let args = Args::new(&parser, rest);
@@ -233,7 +241,9 @@ impl Gateway {
                     } else if !parser.is_empty() && self.execute(state, args) == Verdict::Wait {
                         // The command will be parsed again from its beginning.
                         parser = RequestParser::default();
-                        taken += self.begin_speculative_reads(state, rest);
+                        if !is_tight {
+                            taken += self.begin_speculative_reads(state, bytes, taken);
+                        }
                         break;
                     }
                     taken += length;
@@ -250,6 +260,7 @@ impl Gateway {
         }
         state.input.parser = parser;
         state.save_batch_for_retry(&bytes[..taken]);
+        state.record_consumed((taken + queued).saturating_sub(state.queued_short_bytes()));
         state.batch.stop_accepting();
         if state.batch.routing() == BatchRouting::LockKeysFirst {
             self.router.sequencer.add_pipeline(state.id);
@@ -260,11 +271,11 @@ impl Gateway {
     /// Executes a client's buffered input and then `bytes`, as far as is possible now.
     pub(super) fn serve_client(&mut self, connection: ConnectionId, bytes: &[u8]) {
         let Some(mut state) = self.cx.connections.take_out(connection) else { return };
+        self.cx.reset_pool_wait(&mut state);
         self.execute_input(&mut state, bytes);
+        self.cx.admit_long_input(&mut state);
         self.cx.throttle_input(&mut state);
-        if let Some(bytes) = state.take_memory_report() {
-            self.cx.outbox.emit(Output::ReportClientMemory { connection, bytes });
-        }
+        state.update_charges();
         if state.replies.has_output() || state.is_closing {
             self.cx.outbox.connections_to_flush.push(connection);
         }

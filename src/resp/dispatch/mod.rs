@@ -1,5 +1,6 @@
 //! The gateway's entry points: turns events into commands, calls their handlers, and turns outcomes into outputs.
 
+mod abandoning;
 mod cores;
 mod delivery;
 mod events;

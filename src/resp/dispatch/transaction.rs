@@ -11,6 +11,7 @@ use crate::context::write_scope_and_name;
 use crate::gateway::Gateway;
 use crate::node::Parameter;
 use crate::plan::{AccessMode, ExecCallState, ExecProgress};
+use crate::pool::Part;
 use crate::protocol::{
     Args, ErrorClass, Failure, IN_PLACE_PARSER_LIMITS, OOM_ERROR, Verdict, declared_script_keys,
     keys, needs_version_error,
@@ -114,8 +115,8 @@ impl Gateway {
         }
         let copied = transaction.size() - transaction.long_command_bytes;
         if copied > SHORT_COMMAND_MAX {
-            transaction.key_commands.memory_charge = self.cx.budget.charge(copied);
-            if !self.cx.budget.can_fit(1) {
+            transaction.key_commands.memory_charge = self.cx.pool.charge(Part::Long, copied);
+            if !self.cx.pool.can_fit(1) {
                 return self.cx.reject(state, command, OOM_ERROR);
             }
         }

@@ -10,7 +10,7 @@ use sunstar_client::collections::Cursor;
 use super::page::empty_page;
 use crate::connection::{FeedReader, SharedReply};
 use crate::context::Context;
-use crate::protocol::CallResult;
+use crate::protocol::{CallResult, Failure};
 
 /// A prefix of the keys in one database.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,8 +62,11 @@ impl FeedQuery {
 }
 
 impl Cohort {
-    pub(super) fn answer(self, cx: &mut Context, outcome: CallResult) {
-        let reply = SharedReply::new(outcome, self.readers.len());
+    pub(super) fn fail(self, cx: &mut Context, failure: Failure) {
+        self.answer(cx, &SharedReply::new(Err(failure)));
+    }
+
+    pub(super) fn answer(self, cx: &mut Context, reply: &Rc<SharedReply>) {
         for reader in self.readers.iter().filter_map(Weak::upgrade) {
             wake(cx, &reader, reply.clone());
         }
@@ -85,7 +88,7 @@ impl Cohort {
         self.readers.retain(|reader| {
             let Some(reader) = reader.upgrade() else { return false };
             if reader.deadline <= cx.now {
-                wake(cx, &reader, SharedReply::new(outcome(), 1));
+                wake(cx, &reader, SharedReply::new(outcome()));
                 return false;
             }
             // A blocked client is closed if its input has ended, and its socket is read to notice that.

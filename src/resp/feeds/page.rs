@@ -28,6 +28,10 @@ impl<'a> Page<'a> {
         std::iter::once(self.start).chain(cursors).position(|it| it == cursor)
     }
 
+    pub(super) fn revision_count(&self) -> usize {
+        self.revisions.len()
+    }
+
     /// Encodes the reply with up to `count` revisions from `position` on. `None` if no event is under `prefix`.
     pub(super) fn select(&self, position: usize, prefix: &[u8], count: usize) -> Option<Vec<u8>> {
         let revisions = self.revisions[position..].iter().filter_map(|(cursor, events)| {
@@ -82,5 +86,6 @@ fn encode(next: Cursor, revisions: &[(Cursor, Vec<&Event<'_>>)]) -> Vec<u8> {
             writer.encoded(event.encoded);
         }
     }
+    reply.shrink_to_fit();
     reply
 }

@@ -1,21 +1,26 @@
 //! Moves a gateway's blocked readers between their reads and the waits of their feeds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::{Rc, Weak};
 
-use sunstar_base::Time;
+use sunstar_base::{Micros, Time};
 use sunstar_client::Reply;
 use sunstar_txn::locks::WaitNotice;
 
 use super::cohort::{Cohort, FeedQuery, Prefix};
 use super::page::{Page, cursor_if_empty};
 use super::wait::{FeedWait, LINGER, Phase, RETRY_DELAY, submit};
-use crate::connection::FeedReader;
+use crate::connection::{CHUNK_BYTES_MIN, FeedReader, SharedReply};
 use crate::context::Context;
 use crate::plan::AccessMode;
-use crate::protocol::{BAD_REPLY, CallResult, Failure};
+use crate::pool::Part;
+use crate::protocol::{BAD_REPLY, CallResult, Failure, SharedBytes};
 
-/// The blocked readers of one gateway. Until it has its reply, each is in exactly one of `unsent`, `calls` and `waits`.
+/// How often readers whose reply did not fit the pool look for room.
+const POSTPONED_RETRY_DELAY: Micros = Micros::from_millis(10);
+
+/// The blocked readers of one gateway. Until it has its reply, each is in exactly one of `unsent`, `calls`, `waits` and
+/// `postponed`.
 #[derive(Debug, Default)]
 pub(crate) struct FeedReaders {
     /// The reads of this turn. Nobody joins a read that was sent, because it could miss a write that has completed since.
@@ -24,6 +29,10 @@ pub(crate) struct FeedReaders {
     calls: BTreeMap<usize, Call>,
     /// The waits, by the prefix of their feed.
     waits: BTreeMap<Prefix, FeedWait>,
+    /// The readers whose reply did not fit the pool, with its size. They read again when there is room.
+    postponed: VecDeque<(Cohort, usize)>,
+    /// The large replies that some reader has yet to take, by their size. A later read with an equal reply shares it.
+    untaken_replies: BTreeMap<usize, Weak<SharedReply>>,
     /// No parked reader times out, and no wait's phase ends, before this time.
     due_at: Option<Time>,
 }
@@ -48,7 +57,9 @@ impl FeedReaders {
 
     /// Whether a reader without a call in flight still needs its reply.
     pub(crate) fn is_busy(&self) -> bool {
-        self.has_unsent_reads() || self.waits.values().any(|wait| !wait.parked.is_empty())
+        self.has_unsent_reads()
+            || !self.postponed.is_empty()
+            || self.waits.values().any(|wait| !wait.parked.is_empty())
     }
 
     #[inline(never)]
@@ -67,18 +78,18 @@ impl FeedReaders {
                     cohort.query.cursor = cursor;
                     self.find_feed(cx, cohort);
                 }
-                None => cohort.answer(cx, Ok(reply)),
+                None => self.answer_read(cx, cohort, reply),
             },
             (Call::Info(cohort), Ok(reply)) => match prefix_in_info(&reply) {
                 Some(bytes) => {
                     let feed = Prefix { database: cohort.query.prefix.database, bytes };
                     self.park(cx, &feed, cohort);
                 }
-                None => cohort.answer(cx, Err(BAD_REPLY)),
+                None => cohort.fail(cx, BAD_REPLY),
             },
             (Call::Read(mut cohort) | Call::Info(mut cohort), Err(failure)) => {
                 if !matches!(failure, Failure::Rejected(it) if it.is_outage()) {
-                    cohort.answer(cx, Err(failure));
+                    cohort.fail(cx, failure);
                 } else if cohort.expire_with(cx, &|| Err(failure.clone())).is_some() {
                     self.read_again(cohort);
                 }
@@ -103,6 +114,7 @@ impl FeedReaders {
         if self.due_at.take_if(|at| *at <= cx.now).is_none() {
             return;
         }
+        self.resume_postponed(cx);
         for (feed, mut wait) in std::mem::take(&mut self.waits) {
             wait.parked.retain_mut(|it| it.expire(cx).inspect(|&at| self.schedule(at)).is_some());
             if let Phase::Idle(until) | Phase::Failed(until) = wait.phase {
@@ -121,6 +133,47 @@ impl FeedReaders {
     pub(crate) fn begin_shutdown(&self, cx: &mut Context) {
         for (&ticket, _) in self.calls.iter().filter(|(_, call)| matches!(call, Call::Wait(_))) {
             cx.calls.client.hurry(ticket as u64, true);
+        }
+    }
+
+    /// Hands out the revisions that a read has brought, or drops them if the pool has no room.
+    fn answer_read(&mut self, cx: &mut Context, cohort: Cohort, page: SharedBytes) {
+        let bytes = page.len();
+        let untaken = self.untaken_replies.get(&bytes).and_then(Weak::upgrade);
+        if let Some(equal) = untaken.filter(|it| it.is_page(&page)) {
+            return cohort.answer(cx, &equal);
+        }
+        // The page is charged already. It borrows if no room would become free by waiting.
+        if bytes > CHUNK_BYTES_MIN && cx.pool.long_room() == 0 && cx.connections.have_long_replies()
+        {
+            self.postponed.push_back((cohort, bytes));
+            return self.schedule(cx.now);
+        }
+        cohort.answer(cx, &self.share(page));
+    }
+
+    fn share(&mut self, page: SharedBytes) -> Rc<SharedReply> {
+        let (bytes, reply) = (page.len(), SharedReply::new(Ok(page)));
+        if bytes > CHUNK_BYTES_MIN {
+            self.untaken_replies.retain(|_, it| it.strong_count() > 0);
+            self.untaken_replies.insert(bytes, Rc::downgrade(&reply));
+        }
+        reply
+    }
+
+    /// Lets as many postponed readers read again as fill the pool's long part by half, or one if waiting frees nothing.
+    fn resume_postponed(&mut self, cx: &mut Context) {
+        let mut room = (cx.pool.limit(Part::Long) / 2).saturating_sub(cx.pool.used(Part::Long));
+        if room == 0 && !self.postponed.is_empty() && !cx.connections.have_long_replies() {
+            room = 1;
+        }
+        while let Some((cohort, bytes)) = self.postponed.pop_front_if(|_| room > 0) {
+            room = room.saturating_sub(bytes);
+            self.read_again(cohort);
+        }
+        if !self.postponed.is_empty() {
+            cx.record_memory_shortage();
+            self.schedule(cx.now + POSTPONED_RETRY_DELAY);
         }
     }
 
@@ -179,14 +232,22 @@ impl FeedReaders {
             return self.schedule(cx.now + RETRY_DELAY);
         };
         (wait.cursor, wait.phase) = (page.next, Phase::Idle(cx.now + LINGER));
+        // Readers that began to wait in different turns are in different cohorts, and still get the same reply.
+        let mut replies = BTreeMap::new();
         for mut cohort in std::mem::take(&mut wait.parked) {
             let FeedQuery { ref prefix, cursor, count } = cohort.query;
             let Some(position) = page.position_after(cursor) else {
                 self.read_again(cohort);
                 continue;
             };
-            if let Some(own) = page.select(position, &prefix.bytes, count.unwrap_or(usize::MAX)) {
-                cohort.answer(cx, Ok(own.into()));
+            let count = count.filter(|&it| it <= page.revision_count()).unwrap_or(usize::MAX);
+            let reply =
+                replies.entry((position, count, prefix.bytes.clone())).or_insert_with(|| {
+                    let own = page.select(position, &prefix.bytes, count)?;
+                    Some(self.share(SharedBytes::charged_as_long(own, &cx.pool)))
+                });
+            if let Some(reply) = reply {
+                cohort.answer(cx, reply);
             } else {
                 cohort.query.cursor = page.next;
                 self.park(cx, feed, cohort);

@@ -12,7 +12,8 @@ use sunstar_commands::{Command, Flags, Id};
 
 use crate::connection::{Connection, is_secret};
 use crate::context::{Context, MessageBody};
-use crate::protocol::Args;
+use crate::pool::Part;
+use crate::protocol::{Args, SharedBytes};
 
 /// The maximum bytes of one command's arguments that `MONITOR` shows. The line says how much is omitted.
 const SHOWN_BYTES_MAX: usize = (1 << 20) + (64 << 10);
@@ -127,9 +128,14 @@ impl Monitors {
     }
 
     pub(crate) fn deliver_lines(&mut self, cx: &mut Context, lines: &[u8]) {
+        let shared = (self.local_clients.len() > 1)
+            .then(|| SharedBytes::charged(lines.to_vec(), cx.pool.charge(Part::Pushed, 0)));
         for &connection in &self.local_clients {
             if let Some(state) = cx.connections.get_mut(connection) {
-                state.replies.out.extend_from_slice(lines);
+                match &shared {
+                    Some(shared) => state.send_shared([shared.clone()]),
+                    None => state.replies.out.extend_from_slice(lines),
+                }
                 cx.outbox.connections_to_flush.push(connection);
             }
         }

@@ -11,7 +11,7 @@ use super::sources::{ScriptSource, ScriptSources};
 use crate::node::{Outages, RedisMode, TopologyView};
 use crate::protocol::{CallResult, Refusal, Rope, SharedBytes};
 
-/// The maximum bytes of replies that one command collects while the memory budget is exhausted.
+/// The maximum bytes of replies that one command collects while the pool's long part is exhausted.
 const LOW_MEMORY_REPLY_BYTES_MAX: usize = 4 << 20;
 
 /// Identifies one call of a multi-step command.
@@ -33,7 +33,7 @@ pub(crate) struct Steps<'a> {
     pub(crate) listener_mode: RedisMode,
     /// The database that `queue_read` and `queue_write` use; at first the connection's.
     pub(crate) database: u8,
-    /// The bytes left in the memory budget. At 0, no more long replies may be collected.
+    /// The bytes left in the pool's long part. At 0, no more long replies may be collected.
     pub(crate) free_memory_bytes: usize,
     /// The node's `proto-max-bulk-len`.
     pub(crate) bulk_len_max: usize,
@@ -80,7 +80,7 @@ pub(crate) struct CommitBatchingInfo {
 }
 
 impl Steps<'_> {
-    /// Adds a reply's size to `total`. Fails if that is large and the memory budget is exhausted.
+    /// Adds a reply's size to `total`. Fails if that is large and the pool's long part is exhausted.
     pub(crate) fn charge_reply_bytes(&self, reply: SharedBytes, total: &mut usize) -> CallResult {
         *total += reply.len();
         let is_over_budget = self.free_memory_bytes == 0 && *total > LOW_MEMORY_REPLY_BYTES_MAX;

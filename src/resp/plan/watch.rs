@@ -5,7 +5,7 @@ use std::ops::Deref;
 
 use sunstar_base::call::exec_head;
 
-use crate::protocol::{MemoryBudget, MemoryCharge};
+use crate::pool::{MemoryCharge, Part, Pool};
 
 /// The most bytes of keys that one client may watch, with their signs.
 pub(crate) const WATCHED_BYTES_MAX: usize = 64 << 20;
@@ -52,9 +52,9 @@ impl Watchlist {
         self.keys.push(watched);
     }
 
-    /// Charges the budget for the keys, which are stored twice, and for `more` bytes of keys that are about to be added.
-    pub(crate) fn charge_memory(&mut self, more: usize, budget: &MemoryBudget) {
-        self.memory_charge = budget.charge(2 * (self.bytes + more));
+    /// Charges the pool for the keys, which are stored twice, and for `more` bytes of keys that are about to be added.
+    pub(crate) fn charge_memory(&mut self, more: usize, pool: &Pool) {
+        self.memory_charge = pool.charge(Part::Long, 2 * (self.bytes + more));
     }
 
     pub(crate) fn clear(&mut self) {

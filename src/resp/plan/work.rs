@@ -9,7 +9,8 @@ use sunstar_txn::coordinator::Method;
 use super::sources::{ScriptSource, ScriptSources};
 use super::summary::{CommandSummary, Traits, is_one_slot};
 use super::watch::{WatchedKey, encode_exec_header};
-use crate::protocol::{MemoryCharge, Rope};
+use crate::pool::MemoryCharge;
+use crate::protocol::Rope;
 
 #[derive(Debug, Default)]
 pub(crate) struct OwnedCommand {
@@ -27,7 +28,7 @@ pub(crate) struct OwnedCommand {
     pub(crate) waiting_since: Option<WallTime>,
     /// The slot in whose Raft log a cross-group transaction's commit decision must be written; `None` for any slot.
     pub(crate) home_slot: Option<Slot>,
-    /// Counts this copy of a large transaction's commands against the gateway's memory budget.
+    /// Counts this copy of a large transaction's commands against the pool's long part.
     pub(crate) memory_charge: MemoryCharge,
 }
 

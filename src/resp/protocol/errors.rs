@@ -21,7 +21,7 @@ pub(crate) const SHUTDOWN_ERROR: &str =
 pub(crate) const VALUE_TOO_LARGE: &str =
     "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
 
-/// The error when the [budget](super::MemoryBudget) is used up.
+/// The error when long commands and replies have used up what the pool lends them.
 pub(crate) const OOM_ERROR: &str =
     "OOM long commands and replies may take half of --memory together: try again, or raise it";
 

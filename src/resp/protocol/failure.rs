@@ -45,7 +45,7 @@ pub(crate) enum Failure {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// The [budget](super::MemoryBudget) for long commands and replies is used up.
+    /// Long commands and replies have used up what the pool lends them.
     OverMemoryBudget,
     /// The command turned out to need several groups, but later commands of its pipeline have already started.
     LaterCommandsAlreadyStarted,

@@ -1,7 +1,6 @@
 //! Command arguments, error texts, and buffers for long calls and replies. Nothing here depends on connections.
 
 mod args;
-mod budget;
 mod errors;
 mod failure;
 mod fields;
@@ -14,7 +13,6 @@ mod run_status;
 pub(crate) use args::{
     Args, BYTES_AROUND_PAYLOAD_MAX, IN_PLACE_PARSER_LIMITS, ONCE_COMMAND_ARG_INDEX,
 };
-pub(crate) use budget::{MemoryBudget, MemoryCharge};
 pub(crate) use errors::{
     CLUSTER_DISABLED, ECHOED_BYTES_MAX, MEMORY_FULL, NO_MAJORITY, NOT_AN_INTEGER, OOM_ERROR,
     SHUTDOWN_ERROR, SYNTAX_ERROR, VALUE_TOO_LARGE, arity_text, printable_prefix, unknown_command,

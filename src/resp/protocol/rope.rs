@@ -4,7 +4,7 @@
 use std::ops::{Deref, Range};
 use std::rc::Rc;
 
-use super::budget::{MemoryBudget, MemoryCharge};
+use crate::pool::{MemoryCharge, Part, Pool};
 
 /// Up to this size in bytes, a piece costs less to copy than to share.
 const COPIED_PIECE_BYTES_MAX: usize = 64;
@@ -29,9 +29,15 @@ pub(crate) struct Rope {
 }
 
 impl SharedBytes {
-    /// Bytes that count against the budget for as long as any part of them is held.
-    pub(crate) fn charged_to_budget(bytes: Vec<u8>, budget: &MemoryBudget) -> Self {
-        let charge = budget.charge(bytes.len());
+    /// Bytes that count against the pool's long part for as long as any of them is held.
+    pub(crate) fn charged_as_long(bytes: Vec<u8>, pool: &Pool) -> Self {
+        Self::charged(bytes, pool.charge(Part::Long, 0))
+    }
+
+    /// Bytes that count against the part of `charge` for as long as any of them is held.
+    pub(crate) fn charged(bytes: Vec<u8>, mut charge: MemoryCharge) -> Self {
+        // Spare capacity is given back by the caller, or was never written and so takes no RAM.
+        charge.set(bytes.len());
         Self { range: 0..bytes.len(), buffer: Rc::new((bytes, charge)) }
     }
 
@@ -127,6 +133,11 @@ impl Rope {
             let end = self.len();
             self.pieces.push((std::mem::take(&mut self.tail_buffer).into(), end));
         }
+    }
+
+    /// The memory that the rope takes beside the bytes of its shared pieces.
+    pub(crate) fn overhead_bytes(&self) -> usize {
+        self.pieces.capacity() * size_of::<(SharedBytes, usize)>() + self.tail_buffer.capacity()
     }
 
     pub(crate) fn chunks(&self) -> impl Iterator<Item = &[u8]> {
@@ -227,12 +238,12 @@ mod tests {
 
     #[test]
     fn a_buffer_is_charged_until_its_last_part_is_dropped() {
-        let budget = MemoryBudget::new(0);
-        let whole = SharedBytes::charged_to_budget(vec![0; 1_000], &budget);
+        let pool = Pool::new(0, 1);
+        let whole = SharedBytes::charged_as_long(vec![0; 1_000], &pool);
         let part = whole.slice(10..20);
         drop(whole);
-        assert_eq!((budget.used(), part.is_unique()), (1_000, true));
+        assert_eq!((pool.total_used(), part.is_unique()), (1_000, true));
         assert_eq!(part.into_buffer().map(|(_, range)| range), Some(10..20));
-        assert_eq!(budget.used(), 0);
+        assert_eq!(pool.total_used(), 0);
     }
 }

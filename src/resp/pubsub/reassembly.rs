@@ -7,15 +7,17 @@ use sunstar_base::glob::Budget;
 use sunstar_wire::pubsub::{BatchId, Kind};
 use sunstar_wire::retries::Timeout;
 
-use super::fanout::{
-    FANOUT_TOO_LARGE, FanoutBudget, GLOB_STEPS_MIN, MISSED_MESSAGES_REASON, fanout_bytes_max,
-};
-use super::state::{PartialMessage, PubSub};
+use super::fanout::{GLOB_STEPS_MIN, MISSED_MESSAGES_REASON};
+use super::state::{FanoutBudget, PartialMessage, PubSub};
 use crate::context::{Context, DropReason};
 use crate::node::Parameter;
+use crate::pool::Part;
 
 /// The gap between two pieces after which a message is dropped. Senders time out much sooner, so its sender has stopped.
 const PIECE_TIMEOUT: Micros = Micros::from_secs(30);
+
+const MESSAGE_TOO_LARGE: DropReason =
+    DropReason::Other("a long message for it does not fit the core's pool: raise --memory");
 
 impl PubSub {
     /// Begins to collect a long message. Returns whether it may have a receiver on this core, and so is collected.
@@ -37,16 +39,22 @@ impl PubSub {
         if !(has_subscribers || kind == Kind::Channel && patterns.any(may_match)) {
             return false;
         }
-        let held: usize =
-            self.partial_messages.values().flat_map(|it| &it.bytes).map(Vec::capacity).sum();
         let bytes = match cx.stats.node_parameters.get_u64(Parameter::PubSubHardLimit) {
             limit if (1..length as u64).contains(&limit) => Err(DropReason::OutputLimit),
-            _ if (held + length) as u64 > fanout_bytes_max(cx) => Err(FANOUT_TOO_LARGE),
+            _ if !cx.pool.can_fit(length) => Err(MESSAGE_TOO_LARGE),
             _ => Ok(Vec::with_capacity(length)),
         };
         let (channel, last_piece_at) = (channel.to_vec(), cx.now);
-        let message =
-            PartialMessage { kind, channel, length, received_bytes: 0, bytes, last_piece_at };
+        let _charge = cx.pool.charge(Part::Long, bytes.as_ref().map_or(0, Vec::capacity));
+        let message = PartialMessage {
+            kind,
+            channel,
+            length,
+            received_bytes: 0,
+            bytes,
+            _charge,
+            last_piece_at,
+        };
         self.partial_messages.insert(id, message);
         true
     }
@@ -82,7 +90,7 @@ impl PubSub {
             |_: &BatchId, it: &mut PartialMessage| cx.now.since(it.last_piece_at) >= PIECE_TIMEOUT;
         for (_, arrival) in self.partial_messages.extract_if(.., is_over).collect::<Vec<_>>() {
             Timeout::Publish.count();
-            let budget = &mut FanoutBudget::new(cx);
+            let budget = &mut FanoutBudget::default();
             self.deliver(cx, arrival.kind, &arrival.channel, Err(MISSED_MESSAGES_REASON), budget);
         }
     }

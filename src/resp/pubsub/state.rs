@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sunstar_base::glob::Budget;
 use sunstar_base::{ConnectionId, Time};
-use sunstar_wire::pubsub::{BatchId, KeyspaceEventsConfig, Kind};
+use sunstar_wire::pubsub::{Batch, BatchId, KeyspaceEventsConfig, Kind, PubSubReply};
 
 use super::held_replies::HeldReplies;
 use super::waiter::ResponseWaiter;
 use crate::context::DropReason;
+use crate::pool::MemoryCharge;
 use crate::stats::PubSubCounts;
 
 #[derive(Debug, Default)]
@@ -20,6 +22,8 @@ pub(crate) struct PubSub {
     /// The sums of those sizes: of the short requests, and of the long messages, which the short ones need not wait for.
     pub(super) in_flight_bytes: [usize; 2],
     pub(super) partial_messages: BTreeMap<BatchId, PartialMessage>,
+    /// The broker's batch, while it takes several turns. The broker sends the next one when this is answered.
+    pub(crate) served_batch: Option<ServedBatch>,
     pub(super) last_request_id: u64,
     pub(crate) keyspace_events_config: KeyspaceEventsConfig,
     pub(super) listening: Listening,
@@ -39,6 +43,24 @@ pub(super) struct Listening {
     pub(super) unmatched_count: usize,
 }
 
+/// A batch of the broker's, with the answers to its first requests.
+#[derive(Debug)]
+pub(crate) struct ServedBatch {
+    pub(crate) id: BatchId,
+    pub(crate) batch: Batch,
+    pub(crate) answers: Vec<PubSubReply>,
+    pub(crate) left: FanoutBudget,
+}
+
+/// The work that is left for a batch of published messages.
+#[derive(Debug, Default)]
+pub(crate) struct FanoutBudget {
+    /// How often messages may still be handed to a subscriber in this turn.
+    pub(crate) remaining_deliveries: usize,
+    /// The steps that are left for matching patterns.
+    pub(super) remaining_glob_steps: Budget,
+}
+
 #[derive(Debug)]
 pub(super) struct PartialMessage {
     pub(super) kind: Kind,
@@ -47,6 +69,7 @@ pub(super) struct PartialMessage {
     pub(super) received_bytes: usize,
     /// The message's bytes so far, or why its subscribers will be disconnected instead.
     pub(super) bytes: Result<Vec<u8>, DropReason>,
+    pub(super) _charge: MemoryCharge,
     pub(super) last_piece_at: Time,
 }
 

@@ -16,6 +16,7 @@ use crate::node::RedisMode;
 use crate::plan::{
     CrossGroupPolicy, ExecReply, PipelineOrderScope, RoutingPolicy, StepId, StepRequest, Steps,
 };
+use crate::pool::Part;
 use crate::protocol::{CallResult, Failure, StepResult};
 
 /// Sends each command on its planned route, and holds the commands in flight that take several calls.
@@ -51,7 +52,8 @@ pub(super) struct UnfinishedTxn {
 
 impl Router {
     pub(crate) fn new(cx: &Context) -> Self {
-        let txn_context = TxnContext::new(&cx.settings, &cx.topology, cx.budget.charge(0));
+        let txn_context =
+            TxnContext::new(&cx.settings, &cx.topology, cx.pool.charge(Part::Long, 0));
         let cross_group = CrossGroupPolicy::SplitBySlot;
         Self {
             multi_step_jobs: BTreeMap::new(),

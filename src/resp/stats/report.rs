@@ -34,6 +34,8 @@ pub(crate) struct StatsReport {
     pub(crate) blocked_clients: usize,
     /// Bytes that connections hold.
     pub(crate) client_bytes: usize,
+    /// The bytes in the pool, its size, and the clients that wait for it.
+    pub(crate) pool: [usize; 3],
     /// The largest input buffer and the largest unread output of any client, in bytes.
     pub(crate) largest_client_buffers: (usize, usize),
     /// Clients that watch keys, and how many keys these are.
@@ -55,6 +57,7 @@ impl StatsReport {
         self.clients += other.clients;
         self.blocked_clients += other.blocked_clients;
         self.client_bytes += other.client_bytes;
+        self.pool = std::array::from_fn(|at| self.pool[at] + other.pool[at]);
         let (own, theirs) = (self.largest_client_buffers, other.largest_client_buffers);
         self.largest_client_buffers = (own.0.max(theirs.0), own.1.max(theirs.1));
         self.watch_counts.0 += other.watch_counts.0;

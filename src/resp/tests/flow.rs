@@ -52,10 +52,10 @@ fn padded_get(bytes: usize) -> String {
 fn reads_wait_until_the_client_consumes_replies() {
     let (mut env, client, reply) = harness_with_stuck_client();
     assert!(env.try_write(client, &padded_get(1_000).repeat(4_000), 1));
-    assert!(env.unread_bytes[&client] < 2 * MIB && env.gateway.cx.budget.used() < 5 * MIB);
+    assert!(env.unread_bytes[&client] < 2 * MIB && env.gateway.cx.pool.used(Part::Long) < 5 * MIB);
     env.gateway.input_ended(client, env.now);
     assert!(env.read_all(client) == reply.repeat(4_000));
-    assert_eq!((env.closed.len(), env.gateway.cx.budget.used()), (1, 0));
+    assert_eq!((env.closed.len(), env.gateway.cx.pool.used(Part::Long)), (1, 0));
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn writes_still_execute_for_a_client_that_reads_no_replies() {
     env.send(client, "CONFIG SET client-query-buffer-limit 4mb\r\n");
     let sets = encode(&["SET", "other", &"x".repeat(50_000)]).repeat(400);
     assert!(env.try_write(client, &("GET k\r\n".repeat(300) + &sets), 1));
-    assert!(env.gateway.cx.budget.used() < MIB, "they are executed, not kept");
+    assert!(env.gateway.cx.pool.used(Part::Long) < MIB, "they are executed, not kept");
     assert!(env.read_all(client) == reply.repeat(300) + &"+OK\r\n".repeat(400));
 }
 
@@ -78,9 +78,9 @@ fn at_either_limit_a_client_that_reads_nothing_is_closed() {
             env.send(client, "CONFIG SET client-query-buffer-limit 2mb\r\n");
         }
         assert!(!env.try_write(client, &padded_get(1_000).repeat(6_000), 5));
-        assert!(env.closed.is_empty() && env.gateway.cx.budget.used() < 3 * MIB);
+        assert!(env.closed.is_empty() && env.gateway.cx.pool.used(Part::Long) < 3 * MIB);
         env.advance_millis(6_000);
-        assert_eq!((env.closed.len(), env.gateway.cx.budget.used()), (1, 0));
+        assert_eq!((env.closed.len(), env.gateway.cx.pool.used(Part::Long)), (1, 0));
     }
 }
 
@@ -109,7 +109,7 @@ fn a_client_that_reads_is_slowed_down_and_never_closed() {
 fn large_values_behind_many_small_ones_wait_for_the_client() {
     let (mut env, client, reply) = harness_with_stuck_client();
     assert!(env.try_write(client, &("GET no\r\n".repeat(200) + &"GET k\r\n".repeat(4_000)), 1));
-    assert!(env.unread_bytes[&client] + env.gateway.cx.budget.used() < 4 * MIB);
+    assert!(env.unread_bytes[&client] + env.gateway.cx.pool.used(Part::Long) < 4 * MIB);
     env.gateway.input_ended(client, env.now);
     assert!(env.read_all(client) == "$-1\r\n".repeat(200) + &reply.repeat(4_000));
     let other = env.connect(2);
@@ -174,5 +174,5 @@ fn unread_replies_narrow_the_windows_of_reads() {
         assert!(env.unread_bytes[&client] < 3 * MIB);
     }
     assert!(counts[0] == 30 && counts[13] <= 4, "{counts:?}");
-    assert!(env.closed.is_empty() && env.gateway.cx.budget.used() < 96 * MIB);
+    assert!(env.closed.is_empty() && env.gateway.cx.pool.used(Part::Long) < 96 * MIB);
 }

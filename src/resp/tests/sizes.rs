@@ -1,4 +1,4 @@
-//! Tests of long commands and replies: size limits, the memory budget, and the bytes copied per event-loop turn.
+//! Tests of long commands and replies: size limits, the pool's long part, and the bytes copied per event-loop turn.
 
 use sunstar_base::ClusterVersion;
 
@@ -15,9 +15,9 @@ impl Harness {
         pieces.map(|piece| self.send(client, str::from_utf8(piece).expect("text"))).collect()
     }
 
-    /// Leaves this core only `bytes` of the memory budget.
+    /// Leaves this core only `bytes` of the pool's long part.
     pub(super) fn set_free_budget(&mut self, bytes: usize) {
-        self.gateway.sync_memory_usage(self.gateway.cx.budget.limit - bytes);
+        self.gateway.sync_memory_usage(self.gateway.cx.pool.long_bytes_max() - bytes);
     }
 }
 
@@ -45,7 +45,7 @@ fn a_length_is_refused_before_its_bytes_come() {
     assert_eq!(env.send(client, "*2\r\n$4\r\nECHO\r\n$536870913\r\n"), VALUE_REFUSED);
     let other = env.connect(2);
     assert_eq!(env.send(other, "*2\r\n$4\r\nECHO\r\n$500000000\r\nabc"), "");
-    assert!(env.gateway.cx.budget.used() < 100, "only what has arrived counts");
+    assert!(env.gateway.cx.pool.used(Part::Long) < 100, "only what has arrived counts");
     env.set_free_budget(100 * MIB);
     let third = env.connect(3);
     assert_eq!(env.send(third, "*2\r\n$4\r\nECHO\r\n$200000000\r\n"), format!("-{OOM_ERROR}\r\n"));
@@ -66,23 +66,26 @@ fn a_command_or_transaction_above_the_limit_is_refused() {
     let replies = env.send_in_chunks(client, &format!("MULTI\r\n{sets}EXEC\r\n"));
     let refused = "-ERR the transaction is too large (client-query-buffer-limit)\r\n";
     assert_eq!(replies, format!("+OK\r\n+QUEUED\r\n+QUEUED\r\n{refused}{EXECABORT_REPLY}"));
-    assert_eq!(env.gateway.cx.budget.used(), 0);
+    assert_eq!(env.gateway.cx.pool.used(Part::Long), 0);
 }
 
+/// One of them is asked to wait, but what was received before its socket is paused still arrives.
 #[test]
 fn of_two_commands_that_outgrow_the_budget_one_is_refused() {
     let (mut env, [one, other]) = Harness::with_clients();
     env.set_free_budget(5 * MIB);
     let text = "x".repeat(3 * MIB);
-    let (echo, mut replies) = (encode(&["ECHO", &text]), [String::new(), String::new()]);
-    for piece in echo.as_bytes().chunks(100_000) {
-        for (client, replies) in [one, other].into_iter().zip(&mut replies) {
-            *replies += &env.send(client, str::from_utf8(piece).expect("text"));
+    for piece in encode(&["ECHO", &text]).as_bytes().chunks(100_000) {
+        for client in [one, other] {
+            env.gateway.on_input(client, piece, env.now);
+            env.drain_outputs();
         }
     }
+    env.run_until_idle();
+    let mut replies = [one, other].map(|client| env.take_replies(client));
     replies.sort();
     assert!(replies == [bulk(&text), format!("-{OOM_ERROR}\r\n")]);
-    assert_eq!(env.gateway.cx.budget.used(), 0);
+    assert_eq!(env.gateway.cx.pool.used(Part::Long), 0);
 }
 
 #[test]
@@ -152,7 +155,7 @@ fn a_long_reply_is_sent_in_chunks_as_the_client_reads() {
     replies += &env.take_replies(client);
     assert!(replies.len() <= 2 * MIB && env.closed.is_empty(), "{} bytes", replies.len());
     assert!(replies + &env.read_all(client) == bulk(&text) + "+PONG\r\n+OK\r\n");
-    assert_eq!((env.closed.len(), env.gateway.cx.budget.used()), (1, 0));
+    assert_eq!((env.closed.len(), env.gateway.cx.pool.used(Part::Long)), (1, 0));
 }
 
 #[test]

@@ -55,6 +55,12 @@ pub struct CoreStatus {
     pub log_reads: u64,
     /// Bytes of log entries in memory.
     pub entries_in_memory_bytes: u64,
+    /// Bytes in the core's pool. Earlier releases have none.
+    #[serde(default)]
+    pub pool_bytes: u64,
+    /// The size of that pool, in bytes.
+    #[serde(default)]
+    pub pool_max: u64,
     /// Bytes that connections hold.
     pub client_buffers_bytes: u64,
     /// The limit on connection buffers, in bytes.

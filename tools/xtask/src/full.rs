@@ -316,7 +316,8 @@ fn memory(context: &Context) -> Result<()> {
     programs::need_root("a cgroup")?;
     let server = server_for_scripts(context)?;
     cmd!(context.shell, "python3 tests/system/limits/memory.py {server}").run()?;
-    Ok(cmd!(context.shell, "python3 tests/system/limits/ram.py {server}").run()?)
+    cmd!(context.shell, "python3 tests/system/limits/ram.py {server}").run()?;
+    Ok(cmd!(context.shell, "python3 tests/system/limits/crowds.py {server}").run()?)
 }
 
 /// The script names the programs that it lacks.

@@ -26,7 +26,7 @@ fn on_every_backend(test: impl Fn(Harness)) {
     for ring in features.into_iter().map_while(open).chain(others) {
         println!("{} {:?}", ring.backend(), ring.features());
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        test(Harness { ring, sockets: Sockets::default(), listener });
+        test(Harness { ring, sockets: Sockets::new(Pool::new(0, 1)), listener });
     }
 }
 
@@ -110,7 +110,7 @@ fn all_sockets_are_read_when_they_outnumber_entries_and_buffers() {
                 assert_eq!(table.wait_for_input(*token).unwrap(), (token.0 + round).to_le_bytes());
             }
         }
-        let buffered = table.sockets.buffer_totals.client_bytes();
+        let buffered = table.sockets.pool.total_used();
         assert_eq!(buffered, 0, "an idle connection holds nothing");
     });
 }
@@ -178,11 +178,8 @@ fn unsent_output_is_buffered_and_pauses_reading() {
             other.write_all(b"more").unwrap();
             table.turn();
             let unsent = table.socket(token).unsent_bytes();
-            assert_eq!(
-                table.sockets.most_buffered_client(),
-                Some((token, unsent)),
-                "nothing was read"
-            );
+            assert!(!table.socket(token).has_input(), "nothing was read");
+            assert!((unsent..unsent + chunk_size).contains(&table.sockets.pool.total_used()));
 
             let mut received = vec![0; sent.len()];
             std::thread::scope(|scope| {
@@ -202,7 +199,7 @@ fn declared_frame_length_allocates_nothing_and_eof_is_reported() {
     on_every_backend(|mut table| {
         let (token, _) = table.accept(Role::Client);
         table.socket(token).buffer_partial_frame(b"header", 4 << 20);
-        assert_eq!(table.sockets.buffer_totals.client_bytes(), 6);
+        assert!((6..=64).contains(&table.sockets.pool.total_used()));
         assert!(matches!(table.wait_for_input(token), Err(CloseReason::TruncatedFrame(6))));
     });
 }

@@ -212,6 +212,7 @@ pub(super) fn buffer_read_reply(space: &Keyspace<'_>, reply: &mut Reply) {
     let (tables, parts) = (space.tables(), reply.take_buffers());
     let (handle, bytes_max) =
         (reply_handle(owner, &parts), READ_REPLY_BUDGET_MIN.max(tables.memory() / 2));
+    let bytes_max = bytes_max.min(space.state().long_replies_room_bytes);
     let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
     if space.state().long_replies.borrow_mut().add(parts, handle, bytes_max, tables.read_time_ms())
     {

@@ -9,7 +9,7 @@ use sunstar_kv::KeyCopyCache;
 use super::home::DistantNodes;
 use super::script_killer::ScriptKiller;
 use crate::node::{Settings, TopologyView};
-use crate::protocol::MemoryCharge;
+use crate::pool::MemoryCharge;
 use crate::stats::CrossGroupTotals;
 
 #[derive(Debug)]
@@ -25,8 +25,8 @@ pub(crate) struct TxnContext {
     /// The slots in which a commit of this core is decided, while its `RUN` is unanswered. A read would overtake that, meet
     /// the lock, and take two more rounds. Each `CommitDriver` adds and removes its own. Only speed depends on it.
     pub(crate) unlocking_slots: RefCell<SlotSet>,
-    /// An empty reservation, through which transactions that run at the gateway charge key copies to the memory budget.
-    pub(crate) memory_budget_handle: MemoryCharge,
+    /// An empty reservation, through which transactions that run at the gateway charge key copies to the pool's long part.
+    pub(crate) long_part: MemoryCharge,
     /// The last non-zero fencing number of each slot. A slot raises it to keep aborted transactions from committing.
     pub(crate) last_fencing_token_by_slot: RefCell<BTreeMap<Slot, u64>>,
     /// The offset in microseconds from this core's monotonic clock to the groups' wall clock; `None` until reported.
@@ -49,11 +49,7 @@ pub(crate) struct TxnContext {
 }
 
 impl TxnContext {
-    pub(crate) fn new(
-        settings: &Settings,
-        view: &TopologyView,
-        memory_budget_handle: MemoryCharge,
-    ) -> Self {
+    pub(crate) fn new(settings: &Settings, view: &TopologyView, long_part: MemoryCharge) -> Self {
         let random = fastrand::Rng::with_seed(settings.seed ^ view.node.0.rotate_left(48)).into();
         Self {
             lock_timeout: settings.command_timeout,
@@ -61,7 +57,7 @@ impl TxnContext {
             conflicts_by_slot: RefCell::default(),
             distant_nodes: RefCell::default(),
             unlocking_slots: RefCell::default(),
-            memory_budget_handle,
+            long_part,
             last_fencing_token_by_slot: RefCell::default(),
             clock_offset: Cell::default(),
             median_clock_ahead_us: Cell::default(),
@@ -77,7 +73,7 @@ impl TxnContext {
 
     pub(crate) fn charge_key_cache_memory(&self) {
         self.key_cache_memory
-            .replace(self.memory_budget_handle.new_charge(self.key_copy_cache.memory_bytes()));
+            .replace(self.long_part.new_charge(self.key_copy_cache.memory_bytes()));
     }
 
     pub(crate) fn nonce(&self, now: WallTime) -> u64 {

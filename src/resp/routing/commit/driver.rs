@@ -12,8 +12,9 @@ use sunstar_txn::{Answer, Keepers, SlotRanges, Transaction, Unfinished};
 use super::coordination::TxnContext;
 use super::size_probes::WriteSizeChecks;
 use crate::plan::{StepId, Steps};
+use crate::pool::MemoryCharge;
 use crate::protocol::{
-    BAD_REPLY, CallResult, ErrorClass, Failure, MemoryCharge, Refusal, Rope, SharedBytes,
+    BAD_REPLY, CallResult, ErrorClass, Failure, Refusal, Rope, SharedBytes,
     UNANSWERED_WRITE_FAILURE,
 };
 
@@ -135,7 +136,7 @@ impl CommitDriver {
             Some(Answer::Committed(slots, _)) => (false, slots),
             answer => (matches!(answer, Some(Answer::Receipt(_))), Vec::new()),
         };
-        // Prepare responses are kept, so charge them to the memory budget. The exception is a transaction that the
+        // Prepare responses are kept, so charge them to the pool's long part. The exception is a transaction that the
         // gateway runs itself on copies of the keys: it keeps no responses, and counts its own memory.
         if is_receipt && self.rehearsal.is_none() {
             outcome = outcome.and_then(|it| steps.charge_reply_bytes(it, &mut self.reply_bytes));
@@ -321,7 +322,7 @@ impl Host<Rope> for CoordinatorEnv<'_, '_> {
         }
         let next =
             rehearsal.resume(receipts, ResumeContext { now, txn_holds_locks, free_memory_bytes });
-        *charge = self.txn_context.memory_budget_handle.new_charge(rehearsal.memory_bytes());
+        *charge = self.txn_context.long_part.new_charge(rehearsal.memory_bytes());
         self.txn_context.charge_key_cache_memory();
         if matches!(next, Cue::Done) {
             self.txn_context.update_cross_group_totals(|it| it.lock_free_reads += 1);

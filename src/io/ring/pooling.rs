@@ -1,0 +1,145 @@
+//! Keeps a core's sockets and its reactor within its [`Pool`]. The gateway does so for its own buffers.
+//!
+//! | buffer | cap within the pool | when the pool has no room |
+//! |---|---|---|
+//! | native clients: partial frames | 4 MiB each | the socket is not read |
+//! | native clients: unsent replies | 16 MiB each; not read past 1 MiB | the clients that hold most are closed |
+//! | Redis clients | `client-query-buffer-limit`, `client-output-buffer-limit` | the gateway pauses or closes them |
+//! | links to other nodes' cores: unsent data | 64 MiB each; 1 MiB or one frame while it connects | what is over a link's share is dropped: Raft sends it again |
+//! | links from other nodes' cores: partial frames | 16 MiB each | they are always read |
+//!
+//! The connections of other nodes' gateways are always read too: they carry commands that have had their turn there.
+//! Closing a native client costs it time and nothing else, because its sessions record which commands were executed.
+//!
+//! The reactor's own bounds are at the top of `reactor/host/memory_usage.rs`, and those of the queues between cores in
+//! `mesh.rs`.
+
+use sunstar_base::{ConnectionId, Micros};
+use sunstar_reactor::RamLevel;
+use sunstar_resp::{Line, MemoryCharge, Part, Pool};
+
+use super::core::Core;
+use super::role::{CloseReason, Role};
+use super::socket::Socket;
+use super::sockets::Token;
+use crate::system::ReceivedBuffer;
+
+/// How long a native client may leave a frame unfinished while others wait for the pool.
+const FRAME_TIMEOUT: Micros = Micros::from_secs(10);
+
+pub(super) struct PoolState {
+    pub(super) pool: Pool,
+    /// The reactor's entries, as of its last turn.
+    reactor_charge: MemoryCharge,
+    /// The native clients that wait for room for a frame.
+    pub(super) line: Line,
+    /// The receive buffers that the kernel does not get back while the pool is tight. Once it has none, it reports sockets
+    /// as readable instead of reading them, and the core decides how much to read.
+    pub(super) withheld_buffers: Vec<ReceivedBuffer>,
+}
+
+impl PoolState {
+    pub(super) fn new(pool: Pool) -> Self {
+        let (reactor_charge, line) = (pool.charge(Part::Raft, 0), Line::new(&pool, Part::Short));
+        Self { pool, reactor_charge, line, withheld_buffers: Vec::new() }
+    }
+
+    /// The bytes in the buffers of connections to and from other nodes.
+    pub(super) fn link_bytes(&self) -> usize {
+        self.pool.used(Part::Raft) - self.reactor_charge.bytes()
+    }
+
+    /// Whether a link with `waiting` unsent bytes is over its share, if the core has `links` links.
+    pub(super) fn is_link_over_share(&self, waiting: usize, links: usize) -> bool {
+        let bytes_max = self.pool.size() / 2;
+        self.link_bytes() > bytes_max && waiting > bytes_max / links.max(1)
+    }
+}
+
+impl Core {
+    /// Returns how many bytes of a readable socket may be read. With 0 the socket is paused.
+    pub(super) fn admit_input(&mut self, token: Token) -> usize {
+        let PoolState { pool, line, .. } = &mut self.pooling;
+        let socket = self.sockets.get_mut(token).filter(|_| pool.is_tight(Part::Short));
+        let Some(socket) = socket.filter(|it| it.accepts_input()) else { return usize::MAX };
+        let connection = ConnectionId(token.0);
+        match (socket.role, &mut self.gateway) {
+            (Role::Resp, Some(listener)) => {
+                listener.transport.gateway.admit_input(connection, self.now)
+            }
+            _ if socket.is_native_client() => {
+                socket.is_paused = !line.admit(connection, socket.frame_bytes(), self.now);
+                let bytes = socket.missing_frame_bytes() + pool.first_read_bytes();
+                if socket.is_paused { 0 } else { bytes }
+            }
+            (Role::Arriving(_) | Role::ClientGreeting, _) if socket.role.is_client() => {
+                pool.first_read_bytes()
+            }
+            _ => usize::MAX,
+        }
+    }
+
+    /// Gives a receive buffer back to the kernel, unless it would fill it with more than the pool can take.
+    pub(super) fn return_receive_buffer(&mut self, buffer: ReceivedBuffer) {
+        if self.pooling.pool.is_tight(Part::Short) {
+            self.pooling.withheld_buffers.push(buffer);
+        } else {
+            self.ring.recycle_buffer(buffer);
+        }
+    }
+
+    pub(super) fn charge_reactor(&mut self) {
+        self.pooling.reactor_charge.set(self.reactor.pooled_bytes());
+    }
+
+    /// Acts on what a turn has taken from the pool and given back.
+    pub(super) fn settle_pool(&mut self) {
+        let PoolState { pool, line, withheld_buffers, .. } = &mut self.pooling;
+        if !withheld_buffers.is_empty() && !pool.is_tight(Part::Short) {
+            withheld_buffers.drain(..).for_each(|buffer| self.ring.recycle_buffer(buffer));
+        }
+        if line.is_in_use() {
+            for connection in line.wake() {
+                if let Some(socket) = self.sockets.get_mut(Token(connection.0)) {
+                    (socket.is_paused, socket.frame_began_at) = (false, self.now);
+                }
+            }
+        }
+        if pool.overdraft(Part::Short) > 0 {
+            self.close_overdrawing_native_clients();
+        }
+    }
+
+    /// Adapts the pool to the memory that the node has to spare, and closes the native clients that stall it.
+    pub(super) fn tick_pool(&mut self) {
+        let PoolState { pool, line, .. } = &self.pooling;
+        let free_ram = self.node.ram_watcher.usage().map(|it| it.free_bytes);
+        let is_short = self.reactor.ram_level() > RamLevel::Ample;
+        pool.set_spare_memory(self.reactor.unused_memory_bytes(), free_ram, is_short);
+        self.reactor
+            .set_pool_room(pool.limit(Part::Raft).saturating_sub(self.pooling.link_bytes()));
+        if line.is_stalled(self.now) {
+            let allowance = pool.allowance(Part::Short);
+            let is_in_the_way = |it: &Socket| {
+                it.is_native_client()
+                    && !it.is_paused
+                    && it.frame_bytes() > allowance
+                    && self.now.since(it.frame_began_at) >= FRAME_TIMEOUT
+            };
+            for token in self.sockets.matching_tokens(is_in_the_way) {
+                self.close(token, &CloseReason::UnfinishedFrame);
+            }
+        }
+    }
+
+    #[cold]
+    fn close_overdrawing_native_clients(&mut self) {
+        let native = self.sockets.clients().filter(|(_, socket)| socket.is_native_client());
+        let untaken =
+            native.map(|(token, it)| (it.unsent_bytes_if_blocked(), ConnectionId(token.0)));
+        for (bytes, connection) in self.pooling.pool.choose_to_close(Part::Short, untaken.collect())
+        {
+            self.close(Token(connection.0), &CloseReason::BufferLimit(bytes));
+        }
+    }
+}

@@ -1,0 +1,24 @@
+//! Lets the driver fit the reactor's entries into the core's pool, beside the buffers of clients and links.
+
+use super::Reactor;
+
+impl Reactor {
+    /// Returns the bytes of the entries in flight, of the reads that wait, of the recent entries in memory, and of the
+    /// Pub/Sub messages on their way to gateways.
+    pub fn pooled_bytes(&self) -> usize {
+        let cached = self.host.core.log_retention.cached_entries.bytes();
+        let entries = usize::try_from(self.host.in_flight_bytes() + cached).expect("in memory");
+        entries + self.host.core.broker.queued_bytes()
+    }
+
+    /// Tells the reactor to what size [`Self::pooled_bytes`] may grow. It keeps a floor for Raft whatever this says, and
+    /// without this call only its own caps apply. It is heeded from the next turn on.
+    pub fn set_pool_room(&mut self, bytes: usize) {
+        self.host.core.pool_room_bytes = bytes as u64;
+    }
+
+    /// Returns the part of `--memory` that the node's data and working memory do not use.
+    pub const fn unused_memory_bytes(&self) -> u64 {
+        self.host.core.config.memory_max.saturating_sub(self.host.core.node_bytes())
+    }
+}

@@ -1,0 +1,50 @@
+//! The lines in which a core's Redis clients wait for its pool.
+
+use sunstar_base::ConnectionId;
+
+use crate::connection::Connection;
+use crate::pool::{Line, Part, Pool};
+
+/// The connections that wait for the pool.
+#[derive(Debug)]
+pub(crate) struct Lines {
+    pub(crate) short: Line,
+    pub(crate) long: Line,
+    /// Whether a turn has passed since waiters were last woken. They take their room only in the next one.
+    pub(crate) may_wake: bool,
+}
+
+impl Lines {
+    pub(super) fn new(pool: &Pool) -> Self {
+        let [short, long] = [Part::Short, Part::Long].map(|part| Line::new(pool, part));
+        Self { short, long, may_wake: false }
+    }
+
+    #[inline]
+    pub(crate) fn are_in_use(&self) -> bool {
+        self.short.is_in_use() || self.long.is_in_use()
+    }
+
+    pub(crate) fn waiter_count(&self) -> usize {
+        self.short.waiter_count() + self.long.waiter_count()
+    }
+
+    pub(crate) fn leave(&mut self, connection: ConnectionId) {
+        self.short.leave(connection);
+        self.long.leave(connection);
+    }
+
+    /// Ends the loans and waits that a connection no longer needs.
+    pub(super) fn leave_if_done(&mut self, state: &Connection, own_bytes: usize) {
+        if state.awaits_element() {
+            return self.leave(state.id);
+        }
+        if state.batch.in_flight == 0 && state.short_need() + state.replies.out.len() <= own_bytes {
+            self.short.leave(state.id);
+        }
+        let has_long_reply = !state.replies.chunked_output.is_empty() && !state.receives_pushes();
+        if state.batch.in_flight == 0 && state.long_need() == 0 && !has_long_reply {
+            self.long.leave(state.id);
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! Makes Redis clients wait for room in the core's pool (`crate::pool`), and closes those that keep it from others.
+//!
+//! A client is asked at three points, and only while the pool is tight: before its socket is read, before a command is
+//! executed, and when a read's reply arrives. A reply that does not fit is dropped, and its read runs again later.
+
+use sunstar_base::ConnectionId;
+
+use super::drop_reason::DropReason;
+use super::output::Output;
+use super::state::Context;
+use crate::connection::{CHUNK_BYTES, COMMAND_OVERHEAD_BYTES, Connection};
+use crate::pool::Part;
+
+impl Context {
+    /// Returns how many bytes of a client's socket may be read while the pool is tight. With 0 the socket is paused.
+    pub(crate) fn admit_input(&mut self, connection: ConnectionId) -> usize {
+        let first = self.pool.first_read_bytes();
+        let Some(mut state) = self.connections.take_out(connection) else { return first };
+        let bytes = if state.may_block() {
+            // Only reading reveals that a blocked client has left.
+            first
+        } else if state.input.long_command.is_some() && state.pool_share.awaited_part.is_none() {
+            CHUNK_BYTES
+        } else if state.batch.in_flight > 0 {
+            let allowance = self.pool.allowance(Part::Short);
+            allowance.saturating_sub(state.input.unexecuted_bytes()).min(first)
+        } else if self.lines.short.admit(connection, state.short_need(), self.now) {
+            state.input.missing_bytes() + first
+        } else {
+            0
+        };
+        if bytes == 0 {
+            state.pool_share.awaited_part.get_or_insert(Part::Short);
+            self.throttle_input(&mut state);
+        }
+        self.connections.put_back(state);
+        bytes
+    }
+
+    /// Whether the command of `length` bytes may run while the pool is tight. `taken` bytes of commands precede it.
+    #[cold]
+    pub(crate) fn admit_command(
+        &mut self,
+        state: &mut Connection,
+        taken: usize,
+        length: usize,
+    ) -> bool {
+        if state.prefetched_data.is_some() {
+            // The command has begun, and is only executed again to go on.
+            return true;
+        }
+        let (allowance, reply) = (self.pool.allowance(Part::Short), state.expected_reply_bytes());
+        if state.batch.in_flight > 0 {
+            let replies = (state.batch.in_flight + 1) * (reply + COMMAND_OVERHEAD_BYTES);
+            return state.retained_bytes() + taken + length + replies <= allowance;
+        }
+        if state.replies.out.len() > allowance {
+            // The socket shows first whether the client takes its replies.
+            state.replies.is_full = true;
+            return false;
+        }
+        let need = state.retained_bytes() + length.max(reply);
+        let is_admitted = self.lines.short.admit(state.id, need, self.now);
+        if !is_admitted {
+            state.pool_share.awaited_part.get_or_insert(Part::Short);
+            state.pool_share.awaited_reply_bytes = reply;
+        }
+        is_admitted
+    }
+
+    /// Lets a client that is about to be served ask the pool anew.
+    #[inline]
+    pub(crate) fn reset_pool_wait(&mut self, state: &mut Connection) {
+        state.pool_share.awaited_part.take_if(|part| *part == Part::Short);
+        if self.lines.are_in_use() {
+            self.lines.leave_if_done(state, self.pool.own_bytes());
+        }
+    }
+
+    /// Decides whether more of a long command or transaction may be read.
+    #[inline]
+    pub(crate) fn admit_long_input(&mut self, state: &mut Connection) {
+        let need = state.long_need();
+        if need > 0 && !self.lines.long.admit(state.id, need, self.now) {
+            state.pool_share.awaited_part = Some(Part::Long);
+        } else {
+            state.pool_share.awaited_part.take_if(|part| *part == Part::Long);
+        }
+    }
+
+    /// Ends the loans that are repaid, and serves the waiters for which there is room.
+    #[cold]
+    pub(crate) fn wake_pool_waiters(&mut self) {
+        for borrower in [self.lines.short.borrower(), self.lines.long.borrower()] {
+            if let Some(state) = borrower.and_then(|it| self.connections.get(it)) {
+                self.lines.leave_if_done(state, self.pool.own_bytes());
+            }
+        }
+        for connection in [self.lines.short.wake(), self.lines.long.wake()].concat() {
+            if let Some(state) = self.connections.get_mut(connection) {
+                // The client was not idle: it was not read.
+                state.client.last_active = self.now;
+                self.outbox.runnable.push_back(connection);
+            }
+        }
+    }
+
+    /// Closes the clients whose untaken output overdraws the pool.
+    pub(crate) fn close_overdrawing_clients(&mut self) {
+        for part in [Part::Short, Part::Pushed] {
+            if self.pool.overdraft(part) == 0 {
+                continue;
+            }
+            let untaken = self.connections.iter().map(|it| (it.untaken_bytes(part), it.id));
+            for (_, connection) in self.pool.choose_to_close(part, untaken.collect()) {
+                let reason = DropReason::OverMemoryBudget;
+                self.outbox.emit(Output::Disconnect { connection, reason });
+            }
+        }
+    }
+}

@@ -1,0 +1,294 @@
+//! Counts what each part of a pool holds, and derives from that what it may still take.
+
+use std::cell::Cell;
+use std::cmp::Reverse;
+use std::rc::Rc;
+
+use sunstar_base::ConnectionId;
+use sunstar_base::collections::ColdSort;
+
+/// The pool of a core that has no share of `--memory`, or whose node is short of RAM.
+const POOL_BYTES_MIN: usize = 64 << 20;
+
+/// A pool grows by 1/N of its core's share of `--memory`.
+const POOL_MEMORY_DIVISOR: usize = 8;
+
+/// The request or reply that any connection may have, however full the pool is. The planned RAM has room for it.
+const OWN_BYTES: usize = 1 << 10;
+
+/// In a tight part, a connection may take 1/N of what is free.
+const ALLOWANCE_DIVISOR: usize = 8;
+
+/// How much of a connection is read in a tight pool before the size of its command is known, unless little is free.
+const FIRST_READ_BYTES: usize = 64 << 10;
+
+/// The least that long commands and replies may take together, however little memory the node has.
+const LONG_BYTES_MIN: usize = 32 << 20;
+
+/// What bytes of a pool are used for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Part {
+    /// Entries in flight or being replayed, recent entries, and the links to other nodes.
+    Raft,
+    /// Clients' sockets, and their commands and replies of up to about 1 MiB.
+    Short,
+    /// Longer commands, replies and pipelines. The cores of a node share this part.
+    Long,
+    /// Subscriptions, and messages that wait for their subscribers. They count as [`Part::Long`] too.
+    Pushed,
+}
+
+/// A handle to a core's pool.
+#[derive(Clone, Debug)]
+pub struct Pool(Rc<Accounts>);
+
+#[derive(Debug)]
+struct Accounts {
+    /// The size of the pool while RAM is ample.
+    planned_bytes: usize,
+    own_bytes: usize,
+    core_count: usize,
+    /// The most that the node's long commands and replies may take even if RAM is free.
+    long_bytes_max: usize,
+    /// The charged bytes, by [`Part`].
+    used: [Rc<Cell<usize>>; 4],
+    /// The bytes of [`Part::Long`] that the other cores held when the driver last looked.
+    long_bytes_elsewhere: Cell<usize>,
+    spare: Cell<SpareMemory>,
+    /// Whether `can_fit` has returned false since this flag was last taken.
+    was_exhausted: Cell<bool>,
+}
+
+/// What a node has to spare beside its data.
+#[derive(Clone, Copy, Debug)]
+struct SpareMemory {
+    /// The part of `--memory` that the data does not use.
+    unused_bytes: usize,
+    free_ram_bytes: usize,
+    is_ram_short: bool,
+}
+
+/// Bytes that count against a pool until this value is dropped.
+#[derive(Debug, Default)]
+pub struct MemoryCharge {
+    part_used: Option<Rc<Cell<usize>>>,
+    bytes: usize,
+}
+
+impl Pool {
+    /// Creates the pool of one core of a node that has `memory_max` for its data.
+    pub fn new(memory_max: u64, core_count: u16) -> Self {
+        let share = saturate(memory_max / u64::from(core_count));
+        let bytes = POOL_BYTES_MIN + share / POOL_MEMORY_DIVISOR;
+        Self::with_sizes(memory_max, core_count, (bytes, OWN_BYTES))
+    }
+
+    /// For tests: creates a pool of any size, in which any connection may have `own_bytes`.
+    pub fn with_sizes(memory_max: u64, core_count: u16, sizes: (usize, usize)) -> Self {
+        let ((planned_bytes, own_bytes), unused_bytes) = (sizes, saturate(memory_max));
+        let spare = SpareMemory { unused_bytes, free_ram_bytes: usize::MAX, is_ram_short: false };
+        Self(Rc::new(Accounts {
+            planned_bytes,
+            own_bytes,
+            core_count: core_count.into(),
+            long_bytes_max: (unused_bytes / 2).max(LONG_BYTES_MIN),
+            used: Default::default(),
+            long_bytes_elsewhere: Cell::new(0),
+            spare: Cell::new(spare),
+            was_exhausted: Cell::new(false),
+        }))
+    }
+
+    /// Records how much of `--memory` the node's data leaves unused, and how much RAM is free, if that is known.
+    pub fn set_spare_memory(&self, unused: u64, free_ram: Option<u64>, is_ram_short: bool) {
+        let free_ram_bytes = free_ram.map_or(usize::MAX, saturate);
+        let unused_bytes = saturate(unused).min(free_ram_bytes);
+        self.0.spare.set(SpareMemory { unused_bytes, free_ram_bytes, is_ram_short });
+    }
+
+    /// Counts bytes against a part, even if that exceeds it.
+    pub fn charge(&self, part: Part, bytes: usize) -> MemoryCharge {
+        let used = &self.0.used[part as usize];
+        used.set(used.get() + bytes);
+        MemoryCharge { part_used: Some(used.clone()), bytes }
+    }
+
+    /// The size of the pool at present.
+    pub fn size(&self) -> usize {
+        let planned = self.0.planned_bytes;
+        if self.0.spare.get().is_ram_short { planned.min(POOL_BYTES_MIN) } else { planned }
+    }
+
+    /// The bytes that this core holds in all parts. They exceed the size while long things borrow.
+    pub fn total_used(&self) -> usize {
+        self.0.used.iter().map(|used| used.get()).sum()
+    }
+
+    /// The bytes that this core holds in a part.
+    #[inline]
+    pub fn used(&self, part: Part) -> usize {
+        let pushed = if part == Part::Long { self.0.used[Part::Pushed as usize].get() } else { 0 };
+        self.0.used[part as usize].get() + pushed
+    }
+
+    /// The size to which a part may grow, given what the others hold. That of [`Part::Long`] is for the whole node.
+    pub fn limit(&self, part: Part) -> usize {
+        let (size, unused) = (self.size(), self.0.spare.get().unused_bytes);
+        let long = self.used(Part::Long).saturating_sub(unused / self.0.core_count);
+        let left_by = |others: [usize; 2]| {
+            let claimed: usize = others.map(|it| it.clamp(size / 4, size / 2)).iter().sum();
+            size.saturating_sub(claimed).max(size / 4)
+        };
+        let (raft, short) = (self.used(Part::Raft), self.used(Part::Short));
+        let for_long = || {
+            let own = left_by([raft, short]).saturating_mul(self.0.core_count);
+            own.saturating_add(unused).min(self.0.long_bytes_max)
+        };
+        match part {
+            Part::Raft => left_by([short, long]),
+            Part::Short => left_by([raft, long]),
+            Part::Long => for_long(),
+            Part::Pushed => {
+                let others = self.node_used(Part::Long) - self.used(Part::Pushed);
+                for_long().saturating_sub(others).max(size / 2)
+            }
+        }
+    }
+
+    /// Whether a part is more than half full, so that connections must ask before they take more.
+    #[inline]
+    pub fn is_tight(&self, part: Part) -> bool {
+        // The short part's limit is never below a quarter of the pool, so most calls end at the first comparison.
+        let used = self.node_used(part);
+        (part != Part::Short || used > self.size() / 8) && used > self.limit(part) / 2
+    }
+
+    /// The most bytes of a part that one connection may take now.
+    pub fn allowance(&self, part: Part) -> usize {
+        self.allowance_after(part, 0)
+    }
+
+    /// How much of a connection may be read while the pool is tight and the size of its next request is unknown.
+    pub fn first_read_bytes(&self) -> usize {
+        let has_room = self.allowance(Part::Short) / ALLOWANCE_DIVISOR >= FIRST_READ_BYTES;
+        if has_room { FIRST_READ_BYTES } else { self.0.own_bytes }
+    }
+
+    /// The bytes of [`Part::Short`] above which clients that do not take their replies are closed.
+    pub fn short_bytes_max(&self) -> usize {
+        self.size() / 8 * 5
+    }
+
+    /// By how many bytes a part is beyond what waiting can cure.
+    #[inline]
+    pub fn overdraft(&self, part: Part) -> usize {
+        let max = if part == Part::Short { self.short_bytes_max() } else { self.limit(part) };
+        self.used(part).saturating_sub(max)
+    }
+
+    /// Chooses whom to close for an overdraft, given the bytes that each client has left untaken. The largest go first.
+    pub fn choose_to_close(
+        &self,
+        part: Part,
+        mut untaken: Vec<(usize, ConnectionId)>,
+    ) -> impl Iterator<Item = (usize, ConnectionId)> + use<> {
+        untaken.cold_sort_by_key(|&it| Reverse(it));
+        let total: usize = untaken.iter().map(|&(bytes, _)| bytes).sum();
+        // Within a quarter of the pool these clients are not the cause.
+        let mut excess = self.overdraft(part).min(total.saturating_sub(self.size() / 4));
+        // A message is freed only with its last subscriber, so those that lag about as far go together.
+        let largest = untaken.first().filter(|_| part == Part::Pushed && excess > 0);
+        let companions_above = largest.map_or(usize::MAX, |&(bytes, _)| bytes / 2);
+        untaken.into_iter().take_while(move |&(bytes, _)| {
+            let is_needed = excess > 0;
+            excess = excess.saturating_sub(bytes);
+            is_needed || bytes > companions_above
+        })
+    }
+
+    pub(crate) fn own_bytes(&self) -> usize {
+        self.0.own_bytes
+    }
+
+    pub(crate) fn long_bytes_max(&self) -> usize {
+        self.0.long_bytes_max
+    }
+
+    pub(crate) fn set_long_bytes_elsewhere(&self, bytes: usize) {
+        self.0.long_bytes_elsewhere.set(bytes);
+    }
+
+    /// The bytes that long things may take before the next ones wait. One that finds the part half empty may borrow.
+    pub(crate) fn long_room(&self) -> usize {
+        if self.is_tight(Part::Long) { self.free(Part::Long) } else { self.long_bytes_left() }
+    }
+
+    /// The bytes that long things may take before they are refused. Beyond the pool they borrow RAM that is free.
+    pub(crate) fn long_bytes_left(&self) -> usize {
+        let by_setting = self.0.long_bytes_max.saturating_sub(self.node_used(Part::Long));
+        by_setting.min(self.free(Part::Long).max(self.0.spare.get().free_ram_bytes))
+    }
+
+    /// Whether `bytes` more fit [`Self::long_bytes_left`]. If not, idle clients that hold some of it are closed soon.
+    pub(crate) fn can_fit(&self, bytes: usize) -> bool {
+        let fits = bytes <= self.long_bytes_left();
+        self.0.was_exhausted.update(|was| was || !fits);
+        fits
+    }
+
+    pub(crate) fn take_was_exhausted(&self) -> bool {
+        self.0.was_exhausted.take()
+    }
+
+    /// Returns the allowance once `promised` bytes more are taken.
+    pub(super) fn allowance_after(&self, part: Part, promised: usize) -> usize {
+        let (used, limit) = (self.node_used(part).saturating_add(promised), self.limit(part));
+        if used <= limit / 2 {
+            return usize::MAX;
+        }
+        (limit.saturating_sub(used) / ALLOWANCE_DIVISOR).max(self.0.own_bytes)
+    }
+
+    fn free(&self, part: Part) -> usize {
+        self.limit(part).saturating_sub(self.node_used(part))
+    }
+
+    #[inline]
+    fn node_used(&self, part: Part) -> usize {
+        self.used(part) + if part == Part::Long { self.0.long_bytes_elsewhere.get() } else { 0 }
+    }
+}
+
+impl MemoryCharge {
+    /// The bytes that are charged.
+    pub const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Changes the bytes that are charged.
+    #[inline]
+    pub fn set(&mut self, bytes: usize) {
+        if let Some(used) = self.part_used.as_ref().filter(|_| bytes != self.bytes) {
+            used.set(used.get() - self.bytes + bytes);
+        }
+        self.bytes = bytes;
+    }
+
+    /// Charges another `bytes` to the same part as `self`.
+    pub(crate) fn new_charge(&self, bytes: usize) -> Self {
+        let mut charge = Self { part_used: self.part_used.clone(), bytes: 0 };
+        charge.set(bytes);
+        charge
+    }
+}
+
+impl Drop for MemoryCharge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+fn saturate(bytes: u64) -> usize {
+    usize::try_from(bytes).unwrap_or(usize::MAX)
+}

@@ -1,0 +1,246 @@
+//! Many clients at once, each within its own limits, on a gateway whose pool they would overflow together.
+
+use sunstar_wire::pubsub::{Batch, BatchId, Kind, Request, ToGateway};
+
+use super::*;
+use crate::Pool;
+
+const POOL_BYTES: usize = 4 * MIB;
+
+/// What a client has written, and how much of it the gateway has read.
+struct Socket {
+    client: ConnectionId,
+    written: String,
+    read_bytes: usize,
+}
+
+impl Harness {
+    /// Returns a gateway of a full node with a small pool, and `count` clients. The first has opened the groups' sessions.
+    fn with_crowd(count: u64) -> (Self, Vec<ConnectionId>) {
+        let mut env = Self::new(Faults::default());
+        let pool = Pool::with_sizes(1 << 30, 1, (POOL_BYTES, 1 << 10));
+        pool.set_spare_memory(0, None, false);
+        let (settings, view) = (env.gateway.cx.settings.clone(), env.gateway.topology().clone());
+        env.gateway = Gateway::with_pool(settings, view, pool);
+        let clients: Vec<_> = (1..=count).map(|id| env.connect(id)).collect();
+        assert_eq!(env.send(clients[0], "SET k v\r\n"), "+OK\r\n");
+        (env, clients)
+    }
+
+    /// Runs one turn as the server does: reads each socket that is not paused. Returns the most that the pool has held.
+    fn read_sockets(&mut self, sockets: &mut [Socket]) -> usize {
+        let pool = self.gateway.cx.pool.clone();
+        for Socket { client, written, read_bytes } in sockets {
+            if *read_bytes == written.len() || self.paused_connections.contains(client) {
+                continue;
+            }
+            let is_tight = pool.is_tight(Part::Short);
+            let max = if is_tight { self.gateway.admit_input(*client, self.now) } else { MIB / 4 };
+            let bytes = &written.as_bytes()[*read_bytes..written.len().min(*read_bytes + max)];
+            if !bytes.is_empty() {
+                self.gateway.on_input(*client, bytes, self.now);
+            }
+            *read_bytes += bytes.len();
+        }
+        let held = pool.total_used();
+        self.tick_after(Micros::from_millis(1));
+        self.drain_outputs();
+        held.max(pool.total_used())
+    }
+
+    /// Runs turns until the gateway has read and answered everything. Returns the most that the pool has held.
+    fn serve_sockets(&mut self, sockets: &mut [Socket]) -> usize {
+        let mut peak = 0;
+        for _ in 0..5_000 {
+            peak = peak.max(self.read_sockets(sockets));
+            if !self.gateway.is_busy() && sockets.iter().all(|it| it.read_bytes == it.written.len())
+            {
+                return peak;
+            }
+        }
+        panic!("the crowd is not served");
+    }
+
+    fn publish_batch(&mut self, requests: impl Iterator<Item = Request<'static>>) {
+        let id = BatchId { run_id: 0, number: 0 };
+        self.gateway
+            .on_broker_message(ToGateway::RequestBatch(id, requests.collect::<Batch>()), self.now);
+    }
+}
+
+fn sockets_with(clients: &[ConnectionId], text: &str) -> Vec<Socket> {
+    clients
+        .iter()
+        .map(|&client| Socket { client, written: text.to_owned(), read_bytes: 0 })
+        .collect()
+}
+
+#[test]
+fn a_crowd_of_writers_waits_and_every_one_is_answered() {
+    let set = encode(&["SET", "k", &"v".repeat(30_000)]);
+    for (text, reply) in [
+        (set.clone(), "+OK\r\n".to_owned()),
+        (set.repeat(4), "+OK\r\n".repeat(4)),
+        (
+            format!("MULTI\r\n{set}{set}DISCARD\r\n"),
+            "+OK\r\n+QUEUED\r\n+QUEUED\r\n+OK\r\n".to_owned(),
+        ),
+    ] {
+        let (mut env, clients) = Harness::with_crowd(400);
+        let peak = env.serve_sockets(&mut sockets_with(&clients, &text));
+        assert!(peak <= POOL_BYTES, "{peak} bytes");
+        assert!(clients.iter().all(|&it| env.take_replies(it) == reply) && env.closed.is_empty());
+        assert_eq!(env.gateway.cx.pool.total_used(), 0);
+    }
+}
+
+#[test]
+fn a_crowd_of_long_commands_takes_turns() {
+    let (mut env, clients) = Harness::with_crowd(12);
+    let text = "v".repeat(2 * MIB);
+    let peak = env.serve_sockets(&mut sockets_with(&clients, &encode(&["ECHO", &text])));
+    assert!(peak <= POOL_BYTES + 2 * text.len(), "{peak} bytes");
+    assert!(clients.iter().all(|&it| env.take_replies(it) == bulk(&text)));
+}
+
+#[test]
+fn half_read_commands_neither_deadlock_nor_delay_a_small_one() {
+    let (mut env, clients) = Harness::with_crowd(301);
+    let (bystander, crowd) = clients.split_first().expect("there are some");
+    let set = encode(&["SET", "other", &"v".repeat(60_000)]);
+    let mut sockets = sockets_with(crowd, &set[..30_000]);
+    for _ in 0..10 {
+        assert!(env.read_sockets(&mut sockets) <= POOL_BYTES);
+    }
+    assert!(env.paused_connections.len() > 200);
+    env.read_sockets(&mut sockets_with(&[*bystander], "GET k\r\n"));
+    assert_eq!(env.take_replies(*bystander), bulk("v"));
+
+    sockets.iter_mut().for_each(|socket| socket.written.clone_from(&set));
+    assert!(env.serve_sockets(&mut sockets) <= POOL_BYTES);
+    assert!(crowd.iter().all(|&it| env.take_replies(it) == "+OK\r\n"));
+}
+
+#[test]
+fn who_stalls_in_a_command_is_closed_but_not_who_waits_for_it() {
+    let (mut env, clients) = Harness::with_crowd(100);
+    let set = encode(&["SET", "other", &"v".repeat(60_000)]);
+    let mut sockets = sockets_with(&clients, &set[..50_000]);
+    env.read_sockets(&mut sockets);
+    env.read_sockets(&mut sockets);
+    let stalled = sockets.iter().filter(|it| it.read_bytes == 50_000).map(|it| it.client);
+    let stalled: Vec<_> = stalled.collect();
+    assert!((10..50).contains(&stalled.len()), "{}", stalled.len());
+    env.tick_after(Micros::from_secs(11));
+    env.drain_outputs();
+    assert_eq!(env.closed, stalled);
+}
+
+#[test]
+fn replies_that_do_not_fit_are_read_again_when_there_is_room() {
+    let (mut env, clients) = Harness::with_crowd(101);
+    let (bystander, crowd) = clients.split_first().expect("there are some");
+    let value = "v".repeat(100_000);
+    env.send(*bystander, &encode(&["SET", "{k}large", &value]));
+    env.unread_bytes.extend(crowd.iter().map(|&it| (it, 0)));
+    env.socket_charge = env.gateway.cx.pool.charge(Part::Short, 0);
+    let mut sockets = sockets_with(crowd, "GET k\r\nGET {k}large\r\nGET k\r\n");
+    for _ in 0..10 {
+        env.read_sockets(&mut sockets);
+        let unsent = env.socket_charge.bytes();
+        assert!((POOL_BYTES / 4..POOL_BYTES).contains(&unsent), "{unsent} bytes");
+    }
+    env.read_sockets(&mut sockets_with(&[*bystander], "GET k\r\n"));
+    assert_eq!(env.take_replies(*bystander), bulk("v"));
+
+    env.unread_bytes.clear();
+    env.socket_charge.set(0);
+    crowd.iter().for_each(|&it| env.gateway.set_unsent_bytes(it, 0, env.now));
+    env.serve_sockets(&mut sockets);
+    let replies = bulk("v") + &bulk(&value) + &bulk("v");
+    assert!(crowd.iter().all(|&it| env.take_replies(it) == replies) && env.closed.is_empty());
+}
+
+#[test]
+fn a_read_that_a_change_of_state_follows_is_never_repeated() {
+    let (mut env, clients) = Harness::with_crowd(2);
+    let value = "v".repeat(100_000);
+    env.send(clients[0], &encode(&["SET", "k", &value]));
+    env.gateway.on_input(clients[1], b"GET k\r\nCLIENT REPLY SKIP\r\nPING\r\nECHO a\r\n", env.now);
+    let _full = env.gateway.cx.pool.charge(Part::Short, POOL_BYTES / 2);
+    env.run_until_idle();
+    assert!(env.take_replies(clients[1]) == bulk(&value) + &bulk("a"));
+    env.check_contains(clients[0], "INFO commandstats\r\n", "cmdstat_ping:calls=1,");
+}
+
+#[test]
+fn messages_are_stored_once_however_their_subscribers_match() {
+    static MESSAGE: [u8; 5_000] = [b'm'; 5_000];
+    let subscribe_alike = |_| "SUBSCRIBE news\r\n".to_owned();
+    let own_pattern = |id| format!("PSUBSCRIBE [n{id}]ews\r\n");
+    let twice = |_| "SUBSCRIBE news\r\nPSUBSCRIBE n*\r\n".to_owned();
+    for (subscribe, copies) in
+        [(&subscribe_alike as &dyn Fn(u64) -> String, 1), (&own_pattern, 1), (&twice, 2)]
+    {
+        let (mut env, clients) = Harness::with_crowd(100);
+        for &client in &clients {
+            env.send(client, &subscribe(client.0));
+            env.unread_bytes.insert(client, 0);
+        }
+        env.publish_batch(std::iter::repeat_n(
+            Request::Publish(Kind::Channel, b"news", &MESSAGE),
+            50,
+        ));
+        env.run_until_idle();
+        let held = env.gateway.cx.pool.used(Part::Pushed);
+        assert!((50 * 5_000..2 * MIB).contains(&held), "{held} bytes");
+        for &client in &clients {
+            let messages = env.read_all(client);
+            assert_eq!(messages.matches(&bulk(&"m".repeat(5_000))).count(), copies * 50);
+            assert_eq!(
+                messages.split("message\r\n").nth(2).is_some_and(|it| it.starts_with("$2\r\nn*")),
+                copies == 2
+            );
+        }
+        assert!(env.closed.is_empty());
+    }
+}
+
+#[test]
+fn a_batch_for_many_subscribers_takes_several_turns() {
+    let (mut env, clients) = Harness::with_crowd(100);
+    for &client in &clients {
+        env.send(client, "SUBSCRIBE a b\r\n");
+    }
+    let publish = |channel| Request::Publish(Kind::Channel, channel, b"m");
+    env.publish_batch([publish(b"a"), publish(b"b")].into_iter().cycle().take(800));
+    env.drain_outputs();
+    let first = env.take_replies(clients[0]);
+    env.run_until_idle();
+    let both = encode(&["message", "a", "m"]) + &encode(&["message", "b", "m"]);
+    assert!(!first.is_empty() && first.len() < both.len() * 200);
+    assert!(first + &env.take_replies(clients[0]) == both.repeat(400));
+}
+
+#[test]
+fn subscribers_that_take_nothing_are_closed_when_they_overdraw_the_pool() {
+    static MESSAGE: [u8; 100_000] = [b'm'; 100_000];
+    let (mut env, clients) = Harness::with_crowd(4);
+    for &client in &clients {
+        env.send(client, "SUBSCRIBE news\r\n");
+    }
+    env.unread_bytes.extend(clients[1..].iter().map(|&it| (it, 0)));
+    for _ in 0..40 {
+        env.publish_batch(std::iter::once(Request::Publish(Kind::Channel, b"news", &MESSAGE)));
+        env.advance_millis(10);
+        assert!(env.gateway.cx.pool.total_used() <= POOL_BYTES);
+    }
+    env.closed.sort();
+    assert_eq!(env.closed, clients[1..]);
+    assert!(env.take_replies(clients[0]).len() > 40 * MESSAGE.len());
+    env.check_contains(
+        clients[0],
+        "RESET\r\nINFO memory\r\n",
+        ",size=4194304,waiting_clients=0\r\n",
+    );
+}

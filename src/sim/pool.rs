@@ -1,0 +1,71 @@
+//! A simulated core's pool, which is driven as `io` drives it, and checked after every step.
+
+use sunstar_reactor::{Reactor, ReactorConfig};
+use sunstar_resp::{MemoryCharge, Part, Pool};
+
+use super::process::SimulatedProcess;
+use super::world::World;
+
+/// The size of a pool, and of each connection's own request, in runs where a few clients are to be a crowd.
+const TINY_SIZES: (usize, usize) = (4 << 10, 48);
+
+/// What short requests may hold beyond their limit: a read that found the pool half empty, and the borrower's command.
+const OVERSHOOT_BYTES_MAX: usize = 8 << 20;
+
+#[derive(Debug)]
+pub(super) struct SimulatedPool {
+    pub(super) pool: Pool,
+    reactor_charge: MemoryCharge,
+    /// The most that long commands, long replies and messages have taken after any step.
+    peak_of_long_bytes: usize,
+}
+
+impl SimulatedPool {
+    pub(super) fn new(config: &ReactorConfig, is_tiny: bool) -> Self {
+        let pool = if is_tiny {
+            Pool::with_sizes(config.memory_max, config.core_count, TINY_SIZES)
+        } else {
+            Pool::new(config.memory_max, config.core_count)
+        };
+        Self { reactor_charge: pool.charge(Part::Raft, 0), pool, peak_of_long_bytes: 0 }
+    }
+
+    pub(super) fn is_tight(&self) -> bool {
+        self.pool.is_tight(Part::Short)
+    }
+
+    pub(super) fn charge_reactor(&mut self, reactor: &Reactor) {
+        self.reactor_charge.set(reactor.pooled_bytes());
+    }
+
+    pub(super) fn tick(&self, reactor: &mut Reactor) {
+        self.pool.set_spare_memory(reactor.unused_memory_bytes(), None, false);
+        reactor.set_pool_room(self.pool.limit(Part::Raft));
+    }
+
+    /// # Panics
+    /// If clients hold more than the pool gives them. Simulated sockets take all output, so nothing may overdraw it.
+    pub(super) fn check(&mut self) {
+        self.peak_of_long_bytes = self.peak_of_long_bytes.max(self.pool.used(Part::Long));
+        for part in [Part::Short, Part::Pushed] {
+            let (used, size) = (self.pool.used(part), self.pool.size());
+            let max = if part == Part::Short { size / 2 } else { self.pool.limit(part) };
+            assert!(
+                used <= max + OVERSHOOT_BYTES_MAX,
+                "{part:?} has {used} bytes of a pool of {size}"
+            );
+        }
+    }
+}
+
+impl World {
+    /// Returns the most bytes that long commands, long replies and messages have taken on any running core.
+    pub fn peak_of_long_bytes(&self) -> usize {
+        let processes = self.nodes.values().filter_map(|node| node.process.as_ref());
+        processes
+            .flat_map(SimulatedProcess::cores)
+            .map(|it| it.pool.peak_of_long_bytes)
+            .max()
+            .unwrap_or(0)
+    }
+}
