@@ -21,7 +21,8 @@ use crate::tracking::{InvalidationBarriers, KeyTracker};
 /// One core's gateway for Redis clients.
 ///
 /// Call order:
-/// - **Events**: `on_connect`, `admit_input`, `on_input`, `input_ended`, `set_unsent_bytes`, `on_reply_written`, `on_close` for
+/// - **Events**: `on_connect`, `admit_input`, `on_input`, `input_ended`, `output_ended`,
+///   `set_unsent_bytes`, `on_reply_written`, `on_close` for
 ///   clients; `on_native_*` for the connections that the gateway asked for; `on_message` for the node's other cores;
 ///   `tick`; `begin_turn`; `update_topology` when the view of the cluster changed; `on_keys_changed` after the replies of a
 ///   reactor turn, and `end_turn` after every core has done so.

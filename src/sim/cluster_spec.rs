@@ -15,6 +15,7 @@ const AMPLE_MEMORY: u64 = 1 << 30;
 
 /// The configuration of a simulated cluster. All other settings are as in production.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub struct ClusterSpec {
     /// The core count of each node, in order of node ID from 1.
     pub core_counts: Vec<u16>,

@@ -30,10 +30,6 @@ impl SimulatedPool {
         Self { reactor_charge: pool.charge(Part::Raft, 0), pool, peak_of_long_bytes: 0 }
     }
 
-    pub(super) fn is_tight(&self) -> bool {
-        self.pool.is_tight(Part::Short)
-    }
-
     pub(super) fn charge_reactor(&mut self, reactor: &Reactor) {
         self.reactor_charge.set(reactor.pooled_bytes());
     }

@@ -32,7 +32,7 @@ const FIRST: NodeId = NodeId(1);
 
 /// A cluster with a gateway on its first node.
 pub(crate) struct Gateways {
-    pub(crate) cluster: Cluster,
+    pub(crate) cluster: Box<Cluster>,
     pub(crate) first: Gateway,
     settings: Settings,
     /// The gateways of other nodes, and the node of each client that has chosen one.
@@ -134,7 +134,7 @@ impl Gateways {
         gateway.enable_invalidation_barriers();
         cluster.gateways = [(FIRST, Vec::new())].into();
         Self {
-            cluster,
+            cluster: Box::new(cluster),
             first: gateway,
             settings,
             others: BTreeMap::new(),

@@ -60,7 +60,7 @@ impl Core {
     /// Returns how many bytes of a readable socket may be read. With 0 the socket is paused.
     pub(super) fn admit_input(&mut self, token: Token) -> usize {
         let PoolState { pool, line, .. } = &mut self.pooling;
-        let socket = self.sockets.get_mut(token).filter(|_| pool.is_tight(Part::Short));
+        let socket = self.sockets.get_mut(token).filter(|_| pool.limits_reading());
         let Some(socket) = socket.filter(|it| it.accepts_input()) else { return usize::MAX };
         let connection = ConnectionId(token.0);
         match (socket.role, &mut self.gateway) {
@@ -81,7 +81,7 @@ impl Core {
 
     /// Gives a receive buffer back to the kernel, unless it would fill it with more than the pool can take.
     pub(super) fn return_receive_buffer(&mut self, buffer: ReceivedBuffer) {
-        if self.pooling.pool.is_tight(Part::Short) {
+        if self.pooling.pool.limits_reading() {
             self.pooling.withheld_buffers.push(buffer);
         } else {
             self.ring.recycle_buffer(buffer);
@@ -95,7 +95,7 @@ impl Core {
     /// Acts on what a turn has taken from the pool and given back.
     pub(super) fn settle_pool(&mut self) {
         let PoolState { pool, line, withheld_buffers, .. } = &mut self.pooling;
-        if !withheld_buffers.is_empty() && !pool.is_tight(Part::Short) {
+        if !withheld_buffers.is_empty() && !pool.limits_reading() {
             withheld_buffers.drain(..).for_each(|buffer| self.ring.recycle_buffer(buffer));
         }
         if line.is_in_use() {
@@ -119,11 +119,11 @@ impl Core {
         self.reactor
             .set_pool_room(pool.limit(Part::Raft).saturating_sub(self.pooling.link_bytes()));
         if line.is_stalled(self.now) {
-            let allowance = pool.allowance(Part::Short);
+            let threshold = pool.threshold(Part::Short);
             let is_in_the_way = |it: &Socket| {
                 it.is_native_client()
                     && !it.is_paused
-                    && it.frame_bytes() > allowance
+                    && it.frame_bytes() > threshold
                     && self.now.since(it.frame_began_at) >= FRAME_TIMEOUT
             };
             for token in self.sockets.matching_tokens(is_in_the_way) {

@@ -72,6 +72,9 @@ impl Core {
                 if is_hang_up(&error) && matches!(socket.role, Role::Resp | Role::Client) =>
             {
                 socket.discard_output();
+                if let (Role::Resp, Some(listener)) = (socket.role, &mut self.gateway) {
+                    listener.transport.gateway.output_ended(ConnectionId(token.0));
+                }
             }
             Err(error) => return self.close(token, &error.into()),
         }

@@ -145,6 +145,7 @@ impl PoppedElementDelivery {
             }
             cx.put_in_flight(blocked.request_ticket, pending);
             state.blocking.single_group = Some(blocked);
+            state.update_charges();
             // The end of the client's input is noticed only if its socket is read.
             cx.outbox.runnable.extend(state.input.is_paused.then_some(state.id));
             return cx.connections.put_back(state);

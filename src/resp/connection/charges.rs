@@ -15,9 +15,13 @@ impl Connection {
         let commands =
             self.input.buffer.capacity() + self.queued_short_bytes() + self.parked_long_bytes();
         let replies = self.replies.out.capacity() + self.replies.queued_bytes;
-        self.pool_share.short.set((batch + commands + replies).saturating_sub(uncharged_bytes));
+        let held = (batch + commands + replies).saturating_sub(uncharged_bytes);
+        // A blocked client is always read, and may keep its bytes for hours. They must not stop the others' commands.
+        let (short, lasting) =
+            if held > 0 && self.awaits_element() { (0, held) } else { (held, 0) };
+        self.pool_share.short.set(short);
         let pushed = self.subscription_bytes() + self.replies.push_overhead_bytes();
-        self.pool_share.pushed.set(pushed);
+        self.pool_share.pushed.set(pushed + lasting);
     }
 
     /// Records that commands of `bytes` were consumed. Those that are in flight now are the new batch.
@@ -66,10 +70,11 @@ impl Connection {
         if part == Part::Pushed {
             let lags = self.receives_pushes() && self.replies.unsent_bytes > 0;
             let unread = if lags { self.replies.unread_bytes() } else { 0 };
-            return unread + self.replies.push_messages.len() + self.pool_share.pushed.bytes();
+            let own = self.pool_share.pushed.bytes().saturating_sub(self.subscription_bytes());
+            return unread + self.replies.push_messages.len() + own;
         }
-        let is_held = self.replies.unsent_bytes > 0 || self.awaits_element();
-        if is_held { self.replies.unsent_bytes + self.pool_share.short.bytes() } else { 0 }
+        let unsent = self.replies.unsent_bytes;
+        if unsent > 0 { unsent + self.pool_share.short.bytes() } else { 0 }
     }
 
     /// The bytes of an open transaction that count as short. The rest is charged as long.

@@ -71,7 +71,7 @@ pub(crate) struct PipelineBatch {
     reads_max: usize,
     writes_max: usize,
     /// The mean size of the last batch's replies.
-    pub(super) last_reply_bytes: usize,
+    pub(crate) last_reply_bytes: usize,
     /// The commands of a batch of nothing but reads, as far as they are not abandoned. Otherwise empty.
     /// `Pending::command_input_offset` points into them.
     pub(super) raw_reads: Vec<u8>,

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use sunstar_base::Change;
 use sunstar_wire::resp::{Protocol, Writer};
 
 use super::chunked_output::CHUNK_BYTES_MIN;
 use super::replies::Replies;
 use super::state::Connection;
-use super::tracking::{Redirect, StaleKeys, write_invalidation};
+use super::tracking::{Redirect, StaleKeys, TrackingMode, write_invalidation};
 use crate::pool::MemoryCharge;
 use crate::protocol::SharedBytes;
 
@@ -20,6 +21,20 @@ impl Connection {
     /// Whether the client gets output that other clients cause, which cannot be slowed down.
     pub(crate) fn receives_pushes(&self) -> bool {
         self.client_modes.is_monitor || self.has_bcast_tracking() || self.subscriber.is_some()
+    }
+
+    /// Returns a `BCAST` client's prefixes, if nothing else decides what it is sent for these changes, and when.
+    pub(crate) fn prefixes_if_alike(&self, changes: &[Change]) -> Option<&BTreeSet<Vec<u8>>> {
+        let tracking = self.tracking.as_ref()?;
+        let TrackingMode::Broadcast(prefixes) = &tracking.mode else { return None };
+        let is_own =
+            |it: &Change| matches!(*it, Change::Key { by, .. } if tracking.is_own_write(by));
+        let is_alike = self.replies.protocol == Protocol::Resp3
+            && tracking.redirect.is_none()
+            && tracking.in_flight_read_keys.is_empty()
+            && self.multi.running_exec.is_none()
+            && !(tracking.no_loop && changes.iter().any(is_own));
+        is_alike.then_some(prefixes)
     }
 
     /// Invalidates these keys for the client, or all if `None`. Keys that it is reading are invalidated after the replies.
@@ -94,7 +109,9 @@ impl Connection {
         if self.maybe_release_pushes() {
             self.send_shared(pieces.iter().cloned());
         } else {
-            pieces.iter().for_each(|piece| self.replies.push_messages.push(piece.clone()));
+            for piece in pieces {
+                self.replies.push_messages.push(piece.clone());
+            }
         }
     }
 

@@ -51,6 +51,8 @@ pub(crate) struct Replies {
     pub(crate) client_last_read_output_at: Time,
     /// When the unread output first exceeded the soft `client-output-buffer-limit`.
     pub(crate) over_soft_limit_since: Option<Time>,
+    /// Whether the client has gone, so that its socket discards all output. Its commands are still read.
+    pub(crate) are_discarded: bool,
     /// Whether the next command must wait until the client has read some replies.
     pub(crate) is_full: bool,
     /// The error code of the reply that was just written, if it was an error.

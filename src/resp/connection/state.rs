@@ -157,6 +157,11 @@ impl Connection {
             || self.awaits_invalidations()
     }
 
+    /// When the client last sent or read anything.
+    pub(crate) fn last_progress_at(&self) -> Time {
+        self.client.last_active.max(self.replies.client_last_read_output_at)
+    }
+
     /// Whether a blocking command has begun, whether or not it has found nothing yet.
     pub(crate) const fn may_block(&self) -> bool {
         let BlockingState { single_group, cross_group, feed_reader, .. } = &self.blocking;

@@ -21,7 +21,7 @@ use crate::plan::Transaction;
 use crate::pool::{MemoryCharge, Part};
 
 /// A client that has read no output for this long counts as stuck.
-const CLIENT_STUCK_AFTER: Micros = Micros::from_millis(100);
+pub(super) const CLIENT_STUCK_AFTER: Micros = Micros::from_millis(100);
 
 /// How long a client may leave its replies unread once the server can buffer no more of its pipelined commands.
 const STUCK_CLIENT_TIMEOUT: Micros = Micros::from_secs(10);
@@ -44,10 +44,13 @@ impl Context {
     pub(crate) fn update_long_reply_budget(&mut self) {
         let calls = &mut self.calls;
         calls.long_reply_memory = MemoryCharge::default();
-        calls.client.offer_room(self.pool.long_room());
-        if calls.client.lacks_room() && !self.connections.have_long_replies() {
-            // No room will become free by waiting, so the next reply borrows.
-            calls.client.offer_room(self.pool.long_bytes_left());
+        let (client, free) = (&mut calls.client, self.pool.free(Part::Long));
+        client.offer_room(free);
+        if client.lacks_room() && !client.has_completions() && !self.connections.have_long_replies()
+        {
+            // No room will become free by waiting, so the next reply borrows, but not those after it.
+            client.offer_room(self.pool.long_bytes_left());
+            client.offer_room(free);
         }
         if calls.client.fetching() > 0 {
             calls.long_reply_memory = self.pool.charge(Part::Long, calls.client.fetching());
@@ -84,10 +87,9 @@ impl Context {
             && (is_unread || is_unfinished && is_read || is_blocked);
         let begun = if is_read && !state.is_waiting() { state.short_need() } else { 0 };
         let hoards_short = self.lines.short.is_stalled(self.now)
-            && begun.max(state.untaken_bytes(Part::Short)) > self.pool.allowance(Part::Short);
+            && begun.max(state.untaken_bytes(Part::Short)) > self.pool.threshold(Part::Short);
         (hoards_long || hoards_short)
-            && self.now.since(state.client.last_active.max(replies.client_last_read_output_at))
-                >= STUCK_CLIENT_TIMEOUT
+            && self.now.since(state.last_progress_at()) >= STUCK_CLIENT_TIMEOUT
     }
 
     pub(crate) fn is_client_stuck(&self, state: &Connection) -> bool {
@@ -104,7 +106,7 @@ impl Context {
 
     #[cold]
     fn exceeds_reply_limit(&self, state: &Connection, replies_max: usize) -> bool {
-        if !state.replies.chunked_output.is_empty() && self.pool.long_room() == 0 {
+        if !state.replies.chunked_output.is_empty() && self.long_room_for(state) == 0 {
             return true;
         }
         // A client that writes its whole pipeline before reading would deadlock at the limit on unread replies. So
@@ -158,8 +160,14 @@ impl Context {
         if !state.replies.is_full || state.auth.login.is_none() {
             return state.is_waiting() || !state.input.backlog.is_empty();
         }
-        if self.is_client_stuck(state) && !is_too_long && self.pool.long_room() > 0 {
-            return false;
+        if self.is_client_stuck(state) && !is_too_long {
+            if self.pool.long_room() == 0 {
+                // The pipeline may be larger than the pool, so its client needs the loan.
+                self.lines.long.admit(state.id, self.pool.long_bytes_max(), self.now);
+            }
+            if self.long_room_for(state) > 0 {
+                return false;
+            }
         }
         let is_overdue = self.is_client_stuck(state)
             && self.now.since(state.replies.client_last_read_output_at) >= STUCK_CLIENT_TIMEOUT;

@@ -126,8 +126,7 @@ impl Context {
                 output_limit_parameters(state).map(|limit| parameters.get_u64(limit));
             let is_long_ago = |since| self.now.since(since) >= Micros::from_secs(seconds);
             let is_slow = state.replies.over_soft_limit_since.is_some_and(is_long_ago);
-            let active_at = state.client.last_active.max(state.replies.client_last_read_output_at);
-            let is_silent = idle.0 > 0 && self.now.since(active_at) > idle;
+            let is_silent = idle.0 > 0 && self.now.since(state.last_progress_at()) > idle;
             let is_listening = state.client_modes.is_monitor || state.subscriber.is_some();
             let is_waiting = state.is_waiting() || state.pool_share.awaited_part.is_some();
             let is_idle = is_silent && !is_waiting && !is_listening;

@@ -25,6 +25,11 @@ impl Lines {
         self.short.is_in_use() || self.long.is_in_use()
     }
 
+    /// Whether a connection has the loan of the long part. It then needs no other, or two borrowers could wait for each other.
+    pub(crate) fn lends_long_to(&self, connection: ConnectionId) -> bool {
+        self.long.borrower() == Some(connection)
+    }
+
     pub(crate) fn waiter_count(&self) -> usize {
         self.short.waiter_count() + self.long.waiter_count()
     }
@@ -43,7 +48,9 @@ impl Lines {
             self.short.leave(state.id);
         }
         let has_long_reply = !state.replies.chunked_output.is_empty() && !state.receives_pushes();
-        if state.batch.in_flight == 0 && state.long_need() == 0 && !has_long_reply {
+        let is_read_ahead = state.replies.is_full || !state.input.backlog.is_empty();
+        if state.batch.in_flight == 0 && state.long_need() == 0 && !has_long_reply && !is_read_ahead
+        {
             self.long.leave(state.id);
         }
     }

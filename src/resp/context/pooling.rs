@@ -6,6 +6,7 @@
 use sunstar_base::ConnectionId;
 
 use super::drop_reason::DropReason;
+use super::flow::CLIENT_STUCK_AFTER;
 use super::output::Output;
 use super::state::Context;
 use crate::connection::{CHUNK_BYTES, COMMAND_OVERHEAD_BYTES, Connection};
@@ -16,16 +17,21 @@ impl Context {
     pub(crate) fn admit_input(&mut self, connection: ConnectionId) -> usize {
         let first = self.pool.first_read_bytes();
         let Some(mut state) = self.connections.take_out(connection) else { return first };
+        self.admit_long_input(&mut state);
         let bytes = if state.may_block() {
             // Only reading reveals that a blocked client has left.
             first
-        } else if state.input.long_command.is_some() && state.pool_share.awaited_part.is_none() {
+        } else if state.pool_share.awaited_part == Some(Part::Long) {
+            0
+        } else if state.input.long_command.is_some() || self.lines.lends_long_to(connection) {
             CHUNK_BYTES
         } else if state.batch.in_flight > 0 {
-            let allowance = self.pool.allowance(Part::Short);
-            allowance.saturating_sub(state.input.unexecuted_bytes()).min(first)
+            let threshold = self.pool.threshold(Part::Short);
+            threshold.saturating_sub(state.input.unexecuted_bytes()).min(first)
         } else if self.lines.short.admit(connection, state.short_need(), self.now) {
-            state.input.missing_bytes() + first
+            let reads_ahead =
+                state.replies.is_full && self.lines.short.borrower() == Some(connection);
+            if reads_ahead { CHUNK_BYTES } else { state.input.missing_bytes() + first }
         } else {
             0
         };
@@ -49,18 +55,19 @@ impl Context {
             // The command has begun, and is only executed again to go on.
             return true;
         }
-        let (allowance, reply) = (self.pool.allowance(Part::Short), state.expected_reply_bytes());
+        let (threshold, reply) = (self.pool.threshold(Part::Short), state.expected_reply_bytes());
         if state.batch.in_flight > 0 {
             let replies = (state.batch.in_flight + 1) * (reply + COMMAND_OVERHEAD_BYTES);
-            return state.retained_bytes() + taken + length + replies <= allowance;
+            return state.retained_bytes() + taken + length + replies <= threshold;
         }
-        if state.replies.out.len() > allowance {
+        if state.replies.out.len() > threshold {
             // The socket shows first whether the client takes its replies.
             state.replies.is_full = true;
             return false;
         }
         let need = state.retained_bytes() + length.max(reply);
-        let is_admitted = self.lines.short.admit(state.id, need, self.now);
+        let is_admitted =
+            self.lines.lends_long_to(state.id) || self.lines.short.admit(state.id, need, self.now);
         if !is_admitted {
             state.pool_share.awaited_part.get_or_insert(Part::Short);
             state.pool_share.awaited_reply_bytes = reply;
@@ -96,12 +103,34 @@ impl Context {
                 self.lines.leave_if_done(state, self.pool.own_bytes());
             }
         }
+        self.end_idle_loan();
         for connection in [self.lines.short.wake(), self.lines.long.wake()].concat() {
             if let Some(state) = self.connections.get_mut(connection) {
                 // The client was not idle: it was not read.
                 state.client.last_active = self.now;
                 self.outbox.runnable.push_back(connection);
             }
+        }
+    }
+
+    /// Passes the short part's loan on if its client does nothing, as long as that brings no overdraft near.
+    fn end_idle_loan(&mut self) {
+        let borrower = self.lines.short.borrower().and_then(|it| self.connections.get(it));
+        let Some(state) = borrower.filter(|_| self.lines.short.waiter_count() > 0) else { return };
+        let is_idle = state.batch.in_flight == 0
+            && state.pool_share.awaited_part.is_none()
+            && self.now.since(state.last_progress_at()) >= CLIENT_STUCK_AFTER;
+        if is_idle && self.pool.used(Part::Short) < self.pool.short_bytes_max() / 8 * 7 {
+            self.lines.short.leave(state.id);
+        }
+    }
+
+    /// The bytes by which a client's buffered pipeline and replies may still grow.
+    pub(crate) fn long_room_for(&self, state: &Connection) -> usize {
+        if self.lines.lends_long_to(state.id) {
+            self.pool.long_bytes_left()
+        } else {
+            self.pool.long_room()
         }
     }
 
@@ -113,7 +142,13 @@ impl Context {
             }
             let untaken = self.connections.iter().map(|it| (it.untaken_bytes(part), it.id));
             for (_, connection) in self.pool.choose_to_close(part, untaken.collect()) {
-                let reason = DropReason::OverMemoryBudget;
+                let is_blocked =
+                    self.connections.get(connection).is_some_and(Connection::awaits_element);
+                let reason = if is_blocked {
+                    DropReason::BlockedPipelineTooLong
+                } else {
+                    DropReason::OverMemoryBudget
+                };
                 self.outbox.emit(Output::Disconnect { connection, reason });
             }
         }

@@ -66,14 +66,15 @@ impl ReplyGate<'_> {
         !self.pool.is_tight(Part::Short)
             || arrived + bytes <= state.pool_share.reserved_reply_bytes
             || arrived == 0 && self.line.borrower() == Some(state.id)
-            || state.retained_bytes() + arrived + bytes <= self.pool.allowance(Part::Short)
+            || state.retained_bytes() + arrived + bytes <= self.pool.threshold(Part::Short)
     }
 }
 
-/// Whether executing a client's read again changes nothing, and shows on no monitor.
+/// Whether executing a client's read again changes nothing, shows on no monitor, and is of use.
 pub(super) fn is_repeatable(state: &Connection, monitors: &Monitors) -> bool {
     state.tracking.is_none()
         && state.multi.queued.is_none()
+        && !state.replies.are_discarded
         && state.replies.client_reply_mode == ReplyMode::On
         && !monitors.is_active()
 }

@@ -44,7 +44,6 @@ impl Gateway {
 
     /// Turns every outcome that has arrived into its reply.
     pub(super) fn process_completions(&mut self) {
-        use ReplyShape::ToPipelineSequencer;
         let end = self.cx.wall_time();
         // Consecutive completions usually belong to one connection, so cache its lookup.
         let mut current: Option<&mut Connection> = None;
@@ -75,7 +74,7 @@ impl Gateway {
                 current = None;
                 self.cx.connections.record_failure(&pending, &completion.outcome, self.cx.now);
             }
-            if let ToPipelineSequencer(call) = pending.reply_shape {
+            if let ReplyShape::ToPipelineSequencer(call) = pending.reply_shape {
                 current = None;
                 let (connections, outcome) = (&mut self.cx.connections, &completion.outcome);
                 let sequencer = &mut self.router.sequencer;
@@ -103,22 +102,12 @@ impl Gateway {
                     continue;
                 }
             }
-            if let Outcome::Rejected(cause @ (Rejection::MemoryFull | Rejection::Overloaded)) =
-                completion.outcome
-                && pending.access.mode == AccessMode::Read
-                && matches!(pending.reply_shape, ReplyShape::ValueOrNull | ReplyShape::Raw)
+            if let Some((failure, may_wait)) = failure_of_long_reply(&pending, &completion.outcome)
             {
                 current = None;
-                let failure = refusal_of_long_reply(&pending, &completion.outcome)
-                    .map_or(Failure::Rejected(cause), Failure::from);
-                if !self.maybe_wait_longer(&pending) {
+                if !(may_wait && self.maybe_wait_longer(&pending)) {
                     self.dispatch_reply(pending, Err(failure));
                 }
-                continue;
-            }
-            if let Some(refusal) = refusal_of_long_reply(&pending, &completion.outcome) {
-                current = None;
-                self.dispatch_reply(pending, Err(refusal.into()));
                 continue;
             }
             self.router.maybe_end_script(&mut pending, &mut completion.outcome);
@@ -320,7 +309,7 @@ impl Gateway {
         !state.replies.chunked_output.is_empty()
             || bytes > 0 && state.receives_pushes()
             || (bytes > SEND_BYTES_MAX || is_ahead && bytes > 0)
-                && bytes <= self.cx.pool.long_room()
+                && bytes <= self.cx.long_room_for(state)
     }
 
     /// Appends a connection's new output to its chunked output, and returns the next chunk if the socket can take it.
@@ -364,15 +353,18 @@ impl Gateway {
     }
 }
 
-/// Returns why a read has failed, if that was in fetching its reply. A group never rejects a read for these reasons.
+/// Returns why a read has failed, if that was in fetching its reply, and whether it may wait for room and start again.
 #[inline]
-fn refusal_of_long_reply(pending: &Pending, outcome: &Outcome<'_>) -> Option<Refusal> {
-    let refusal = match outcome {
-        Outcome::Rejected(Rejection::MemoryFull) => Refusal::OverMemoryBudget,
-        Outcome::Rejected(Rejection::Aborted) if !pending.is_speculative => Refusal::LongReplyLost,
+fn failure_of_long_reply(pending: &Pending, outcome: &Outcome<'_>) -> Option<(Failure, bool)> {
+    let &Outcome::Rejected(cause) = outcome else { return None };
+    let may_wait = matches!(pending.reply_shape, ReplyShape::ValueOrNull | ReplyShape::Raw);
+    let failure = match cause {
+        Rejection::MemoryFull => (Refusal::OverMemoryBudget.into(), may_wait),
+        Rejection::Overloaded if may_wait => (Failure::Rejected(cause), true),
+        Rejection::Aborted if !pending.is_speculative => (Refusal::LongReplyLost.into(), false),
         _ => return None,
     };
-    (pending.access.mode == AccessMode::Read).then_some(refusal)
+    (pending.access.mode == AccessMode::Read).then_some(failure)
 }
 
 /// Returns the size of a command's result, if a group has executed it. A key of the wrong type is `UnknownCommand`.

@@ -170,8 +170,8 @@ impl Gateway {
         self.pubsub.resume_listening(&mut self.cx);
     }
 
-    /// Returns how many bytes may be read from a client's socket. Ask before each read while [`Part::Short`] of the pool
-    /// is tight. After 0, [`Output::PauseReading`] follows.
+    /// Returns how many bytes may be read from a client's socket. Ask before each read while the pool
+    /// [limits reading](crate::Pool::limits_reading). After 0, [`Output::PauseReading`] follows.
     pub fn admit_input(&mut self, connection: ConnectionId, now: Time) -> usize {
         self.cx.advance_time(now);
         self.cx.admit_input(connection)
@@ -193,6 +193,16 @@ impl Gateway {
         state.input.has_ended = true;
         self.pop_delivery.end_wait_on_eof(&mut self.cx, connection);
         self.cx.outbox.runnable.push_back(connection);
+    }
+
+    /// Reports that a client's socket discards its output from now on, because the client has gone. The writes that it has
+    /// sent are still executed, but not its reads.
+    pub fn output_ended(&mut self, connection: ConnectionId) {
+        if let Some(state) = self.cx.connections.get_mut(connection) {
+            state.replies.are_discarded = true;
+            (state.pool_share.awaited_reply_bytes, state.batch.last_reply_bytes) = (0, 0);
+            self.cx.outbox.runnable.push_back(connection);
+        }
     }
 
     /// Handles a closed client connection. Its commands in flight continue.

@@ -4,6 +4,7 @@ use sunstar_base::ConnectionId;
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_wire::resp::{Limits, ParseStep, ProtocolError, RequestParser};
 
+use super::abandoning::is_keyed_read;
 use crate::connection::{
     COMMAND_TOO_LARGE, Connection, LongCommand, READ_AHEAD_MAX, SHORT_COMMAND_MAX, SizeLimits,
 };
@@ -194,12 +195,7 @@ impl Gateway {
                 break;
             }
             if state.multi.running_exec.is_some() {
-                state.multi.is_in_exec = true;
-                let status = self.resume_exec(state);
-                state.multi.is_in_exec = false;
-                state.batch.first_raw_position = state.replies.next_position();
-                state.maybe_release_pushes();
-                match status {
+                match self.continue_exec(state) {
                     Verdict::Wait => break,
                     _ => continue,
                 }
@@ -224,6 +220,11 @@ impl Gateway {
                 Ok(ParseStep::Incomplete) => {
                     state.close_if_input_ended();
                     break;
+                }
+                Ok(ParseStep::Command(length))
+                    if state.replies.are_discarded && is_read_for_nobody(state, &parser, rest) =>
+                {
+                    taken += length;
                 }
                 Ok(ParseStep::Command(length))
                     if is_tight && !self.cx.admit_command(state, taken, length) =>
@@ -251,21 +252,37 @@ impl Gateway {
                 Err(error) => self.close_on_protocol_error(state, error),
             }
         }
-        self.cx.calls.client.chain(false);
-        self.cx.calls.client.share_stream(false);
-        state.input.executed_since_reply_read += taken;
-        self.cx.stats.cross_slot_ordered_commands += state.batch.cross_slot_ordered_count() as u64;
         if taken == bytes.len() {
             parser.shrink_buffers();
         }
         state.input.parser = parser;
-        state.save_batch_for_retry(&bytes[..taken]);
-        state.record_consumed((taken + queued).saturating_sub(state.queued_short_bytes()));
+        self.end_batch(state, &bytes[..taken], queued);
+        taken
+    }
+
+    /// Goes on with an `EXEC` that had to wait.
+    fn continue_exec(&mut self, state: &mut Connection) -> Verdict {
+        state.multi.is_in_exec = true;
+        let verdict = self.resume_exec(state);
+        state.multi.is_in_exec = false;
+        state.batch.first_raw_position = state.replies.next_position();
+        state.maybe_release_pushes();
+        verdict
+    }
+
+    /// Closes the batch that took the input `executed`. Before it, a transaction had queued `queued` bytes.
+    #[inline]
+    fn end_batch(&mut self, state: &mut Connection, executed: &[u8], queued: usize) {
+        self.cx.calls.client.chain(false);
+        self.cx.calls.client.share_stream(false);
+        state.input.executed_since_reply_read += executed.len();
+        self.cx.stats.cross_slot_ordered_commands += state.batch.cross_slot_ordered_count() as u64;
+        state.save_batch_for_retry(executed);
+        state.record_consumed((executed.len() + queued).saturating_sub(state.queued_short_bytes()));
         state.batch.stop_accepting();
         if state.batch.routing() == BatchRouting::LockKeysFirst {
             self.router.sequencer.add_pipeline(state.id);
         }
-        taken
     }
 
     /// Executes a client's buffered input and then `bytes`, as far as is possible now.
@@ -281,4 +298,13 @@ impl Gateway {
         }
         self.cx.connections.put_back(state);
     }
+}
+
+/// Whether the parsed command of a client that has gone is a read that has not begun, and is no part of a transaction.
+#[cold]
+fn is_read_for_nobody(state: &Connection, parser: &RequestParser, bytes: &[u8]) -> bool {
+    state.multi.queued.is_none()
+        && state.prefetched_data.is_none()
+        && !parser.is_empty()
+        && is_keyed_read(state, parser.argument(bytes, 0))
 }

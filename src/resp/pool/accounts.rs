@@ -17,7 +17,7 @@ const POOL_MEMORY_DIVISOR: usize = 8;
 const OWN_BYTES: usize = 1 << 10;
 
 /// In a tight part, a connection may take 1/N of what is free.
-const ALLOWANCE_DIVISOR: usize = 8;
+const THRESHOLD_DIVISOR: usize = 8;
 
 /// How much of a connection is read in a tight pool before the size of its command is known, unless little is free.
 const FIRST_READ_BYTES: usize = 64 << 10;
@@ -35,7 +35,7 @@ pub enum Part {
     Short,
     /// Longer commands, replies and pipelines. The cores of a node share this part.
     Long,
-    /// Subscriptions, and messages that wait for their subscribers. They count as [`Part::Long`] too.
+    /// Subscriptions, messages for subscribers, and blocked clients' commands, none of which can wait. They count as [`Part::Long`] too.
     Pushed,
 }
 
@@ -164,14 +164,21 @@ impl Pool {
         (part != Part::Short || used > self.size() / 8) && used > self.limit(part) / 2
     }
 
+    /// Whether clients' sockets must be asked for before they are read. A long command begins like any other.
+    #[inline]
+    pub fn limits_reading(&self) -> bool {
+        self.is_tight(Part::Short)
+            || self.node_used(Part::Long) > self.size() / 8 && self.is_tight(Part::Long)
+    }
+
     /// The most bytes of a part that one connection may take now.
-    pub fn allowance(&self, part: Part) -> usize {
-        self.allowance_after(part, 0)
+    pub fn threshold(&self, part: Part) -> usize {
+        self.threshold_after(part, 0)
     }
 
     /// How much of a connection may be read while the pool is tight and the size of its next request is unknown.
     pub fn first_read_bytes(&self) -> usize {
-        let has_room = self.allowance(Part::Short) / ALLOWANCE_DIVISOR >= FIRST_READ_BYTES;
+        let has_room = self.threshold(Part::Short) / THRESHOLD_DIVISOR >= FIRST_READ_BYTES;
         if has_room { FIRST_READ_BYTES } else { self.0.own_bytes }
     }
 
@@ -241,16 +248,20 @@ impl Pool {
         self.0.was_exhausted.take()
     }
 
-    /// Returns the allowance once `promised` bytes more are taken.
-    pub(super) fn allowance_after(&self, part: Part, promised: usize) -> usize {
-        let (used, limit) = (self.node_used(part).saturating_add(promised), self.limit(part));
+    /// Returns the threshold once `promised` bytes more are taken.
+    pub(super) fn threshold_after(&self, part: Part, promised: usize) -> usize {
+        let (used, mut limit) = (self.node_used(part).saturating_add(promised), self.limit(part));
+        if part == Part::Long {
+            // A long command also needs working memory in its group, which refuses what does not fit.
+            limit = limit.min(self.0.spare.get().unused_bytes);
+        }
         if used <= limit / 2 {
             return usize::MAX;
         }
-        (limit.saturating_sub(used) / ALLOWANCE_DIVISOR).max(self.0.own_bytes)
+        (limit.saturating_sub(used) / THRESHOLD_DIVISOR).max(self.0.own_bytes)
     }
 
-    fn free(&self, part: Part) -> usize {
+    pub(crate) fn free(&self, part: Part) -> usize {
         self.limit(part).saturating_sub(self.node_used(part))
     }
 

@@ -1,8 +1,8 @@
 //! The connections that wait for room in one part of a pool.
 //!
 //! Room goes to the smallest requests first. That alone would starve large ones, and would deadlock once half-read
-//! commands fill the part. So one connection at a time, the one that has waited longest, *borrows* what its next command
-//! needs, however full the part is.
+//! commands fill the part. So one connection at a time, *borrows* what its next command needs, however full the part is.
+//! The loan goes in turn to the oldest waiter, so that none starves, and to the newest, which need not belong to the crowd.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,19 +25,29 @@ pub struct Line {
     by_size: BTreeSet<(usize, Time, ConnectionId)>,
     by_age: BTreeSet<(Time, ConnectionId)>,
     borrower: Option<ConnectionId>,
+    /// Whether the next loan goes to the newest waiter.
+    lends_to_newest: bool,
 }
 
 impl Line {
     /// Creates an empty line.
     pub fn new(pool: &Pool, part: Part) -> Self {
         let (requests, by_size, by_age) = Default::default();
-        Self { pool: pool.clone(), part, requests, by_size, by_age, borrower: None }
+        Self {
+            pool: pool.clone(),
+            part,
+            requests,
+            by_size,
+            by_age,
+            borrower: None,
+            lends_to_newest: false,
+        }
     }
 
     /// Whether a connection may hold `bytes` now. If not, it waits until [`Self::wake`] names it, and then asks again.
     pub fn admit(&mut self, connection: ConnectionId, bytes: usize, now: Time) -> bool {
         let since = self.remove_request(connection).unwrap_or(now);
-        if self.borrower == Some(connection) || bytes <= self.pool.allowance(self.part) {
+        if self.borrower == Some(connection) || bytes <= self.pool.threshold(self.part) {
             return true;
         }
         if self.borrower.is_none() && self.by_age.is_empty() {
@@ -64,17 +74,18 @@ impl Line {
         }
         let (mut woken, mut promised) = (Vec::new(), 0);
         while let Some(&(bytes, since, connection)) = self.by_size.first()
-            && bytes <= self.pool.allowance_after(self.part, promised)
+            && bytes <= self.pool.threshold_after(self.part, promised)
         {
             self.by_size.pop_first();
             self.by_age.remove(&(since, connection));
             promised += bytes;
             woken.push(connection);
         }
-        if let Some(&(_, oldest)) = self.by_age.first().filter(|_| self.borrower.is_none()) {
-            self.remove_request(oldest);
-            self.borrower = Some(oldest);
-            woken.push(oldest);
+        let next = if self.lends_to_newest { self.by_age.last() } else { self.by_age.first() };
+        if let Some(&(_, connection)) = next.filter(|_| self.borrower.is_none()) {
+            self.remove_request(connection);
+            (self.borrower, self.lends_to_newest) = (Some(connection), !self.lends_to_newest);
+            woken.push(connection);
         }
         woken
     }

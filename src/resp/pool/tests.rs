@@ -28,8 +28,8 @@ fn parts_that_heed_their_limits_stay_within_the_pool_in_any_order() {
 fn a_crowd_leaves_room_for_smaller_requests() {
     let (pool, mut charges) = (pool_of_full_node(), Vec::new());
     for bytes in [MIB, 30_000] {
-        assert!(pool.allowance(Part::Short) >= bytes);
-        while pool.allowance(Part::Short) >= bytes {
+        assert!(pool.threshold(Part::Short) >= bytes);
+        while pool.threshold(Part::Short) >= bytes {
             charges.push(pool.charge(Part::Short, bytes));
         }
         assert!(pool.used(Part::Short) < pool.limit(Part::Short));
@@ -66,6 +66,9 @@ fn the_smallest_are_woken_first_and_the_oldest_borrows() {
     line.leave(ids[0]);
     assert_eq!(line.wake(), [ids[1]]);
     assert!(line.admit(ids[1], MIB, Time(6)) && !line.admit(ids[2], MIB, Time(6)));
+    assert!(!line.admit(ConnectionId(6), MIB, Time(7)));
+    line.leave(ids[1]);
+    assert_eq!(line.wake(), [ConnectionId(6)], "every other loan goes to the newest");
 }
 
 #[test]

@@ -148,7 +148,9 @@ fn deliver(
             let taken = messages.and_then(|messages| {
                 let protocol = state.replies.protocol;
                 if encoder.copies {
-                    messages.iter().for_each(|it| state.push_message(&subscription.head, it));
+                    for message in messages {
+                        state.push_message(&subscription.head, message);
+                    }
                 } else {
                     let pieces = by_protocol[usize::from(protocol == Protocol::Resp3)]
                         .get_or_insert_with(|| encoder.encode(subscription, protocol, &cx.pool));
@@ -180,11 +182,11 @@ struct Encoder<'a> {
 impl<'a> Encoder<'a> {
     fn new(subscriptions: &[Subscription<'_>], messages: &'a [&'a [u8]]) -> Self {
         let payload_bytes: usize = messages.iter().map(|it| it.len() + FRAMING_BYTES).sum();
-        let copied = subscriptions.iter().map(|it| {
+        let sizes = subscriptions.iter().map(|it| {
             let head_bytes: usize = it.head.iter().map(|word| word.len()).sum();
             it.connections.len() * (payload_bytes + messages.len() * head_bytes)
         });
-        let copies = copied.sum::<usize>() <= COPIED_BYTES_MAX;
+        let copies = sizes.sum::<usize>() <= COPIED_BYTES_MAX;
         Self {
             messages,
             copies,
@@ -210,7 +212,9 @@ impl<'a> Encoder<'a> {
         for (message, payload) in self.messages.iter().zip(&mut self.payloads) {
             let mut writer = Writer::new(&mut bytes, protocol);
             writer.push(head.len() + 1);
-            head.iter().for_each(|word| writer.bulk(word));
+            for word in head {
+                writer.bulk(word);
+            }
             if !self.has_several_subscriptions || message.len() <= reference_bytes + FRAMING_BYTES {
                 writer.bulk(message);
                 continue;

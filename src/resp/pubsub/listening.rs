@@ -12,7 +12,11 @@ use super::subscriptions::SUBSCRIBE_NAMES;
 use super::waiter::{ResponseWaiter, SubscribeAck};
 use crate::connection::{Connection, DeferredReply};
 use crate::context::Context;
+use crate::pool::Part;
 use crate::protocol::Verdict;
+
+const NO_ROOM_ERROR: &str =
+    "OOM subscriptions and their messages fill the core's pool: use fewer, or raise --memory";
 
 /// How many messages a core without clients receives before it opts out, so that short connections cost few announcements.
 const UNMATCHED_MESSAGES_MAX: usize = 16;
@@ -26,6 +30,9 @@ impl PubSub {
         kind: Kind,
         names: impl Iterator<Item = &'a [u8]>,
     ) -> Verdict {
+        if cx.pool.overdraft(Part::Pushed) > 0 {
+            return state.fail(NO_ROOM_ERROR);
+        }
         let start = state.replies.out.len();
         for name in names {
             self.add_subscription(state, kind, name, cx.now);

@@ -45,14 +45,14 @@ impl PubSub {
             _ => Ok(Vec::with_capacity(length)),
         };
         let (channel, last_piece_at) = (channel.to_vec(), cx.now);
-        let _charge = cx.pool.charge(Part::Long, bytes.as_ref().map_or(0, Vec::capacity));
+        let charge = cx.pool.charge(Part::Long, bytes.as_ref().map_or(0, Vec::capacity));
         let message = PartialMessage {
             kind,
             channel,
             length,
             received_bytes: 0,
             bytes,
-            _charge,
+            _charge: charge,
             last_piece_at,
         };
         self.partial_messages.insert(id, message);

@@ -1,5 +1,6 @@
 //! Many clients at once, each within its own limits, on a gateway whose pool they would overflow together.
 
+use sunstar_base::Change;
 use sunstar_wire::pubsub::{Batch, BatchId, Kind, Request, ToGateway};
 
 use super::*;
@@ -17,8 +18,12 @@ struct Socket {
 impl Harness {
     /// Returns a gateway of a full node with a small pool, and `count` clients. The first has opened the groups' sessions.
     fn with_crowd(count: u64) -> (Self, Vec<ConnectionId>) {
+        Self::with_pool_and_crowd(POOL_BYTES, count)
+    }
+
+    fn with_pool_and_crowd(pool_bytes: usize, count: u64) -> (Self, Vec<ConnectionId>) {
         let mut env = Self::new(Faults::default());
-        let pool = Pool::with_sizes(1 << 30, 1, (POOL_BYTES, 1 << 10));
+        let pool = Pool::with_sizes(1 << 30, 1, (pool_bytes, 1 << 10));
         pool.set_spare_memory(0, None, false);
         let (settings, view) = (env.gateway.cx.settings.clone(), env.gateway.topology().clone());
         env.gateway = Gateway::with_pool(settings, view, pool);
@@ -34,7 +39,7 @@ impl Harness {
             if *read_bytes == written.len() || self.paused_connections.contains(client) {
                 continue;
             }
-            let is_tight = pool.is_tight(Part::Short);
+            let is_tight = pool.limits_reading();
             let max = if is_tight { self.gateway.admit_input(*client, self.now) } else { MIB / 4 };
             let bytes = &written.as_bytes()[*read_bytes..written.len().min(*read_bytes + max)];
             if !bytes.is_empty() {
@@ -103,6 +108,44 @@ fn a_crowd_of_long_commands_takes_turns() {
     assert!(clients.iter().all(|&it| env.take_replies(it) == bulk(&text)));
 }
 
+/// Each outgrows the short part, so one borrows that while another has the loan of the long part.
+#[test]
+fn a_crowd_of_long_transactions_takes_turns() {
+    let (mut env, clients) = Harness::with_crowd(8);
+    let sets = encode(&["SET", "k", &"v".repeat(100_000)]).repeat(25);
+    let peak =
+        env.serve_sockets(&mut sockets_with(&clients, &format!("MULTI\r\n{sets}DISCARD\r\n")));
+    assert!(peak <= POOL_BYTES + 2 * sets.len(), "{peak} bytes");
+    let replies = format!("+OK\r\n{}+OK\r\n", "+QUEUED\r\n".repeat(25));
+    assert!(clients.iter().all(|&it| env.take_replies(it) == replies) && env.closed.is_empty());
+}
+
+#[test]
+fn a_lone_pipeline_that_is_written_before_it_is_read_may_exceed_the_pool() {
+    let (mut env, clients) = Harness::with_pool_and_crowd(12 * MIB, 1);
+    let value = "v".repeat(50_000);
+    env.unread_bytes.insert(clients[0], 0);
+    env.socket_charge = env.gateway.cx.pool.charge(Part::Short, 0);
+    let pair = encode(&["SET", "k", &value]) + "GET k\r\n";
+    assert!(env.serve_sockets(&mut sockets_with(&clients, &pair.repeat(500))) > 18 * MIB);
+    env.socket_charge.set(0);
+    assert!(env.read_all(clients[0]) == ("+OK\r\n".to_owned() + &bulk(&value)).repeat(500));
+}
+
+#[test]
+fn a_newcomer_passes_a_crowd_that_has_stalled_with_the_loan() {
+    let (mut env, clients) = Harness::with_crowd(201);
+    let (newcomer, crowd) = clients.split_first().expect("there are some");
+    let mut stalled = sockets_with(crowd, &encode(&["SET", "k", &"v".repeat(10_000)])[..9_000]);
+    (0..3).for_each(|_| _ = env.read_sockets(&mut stalled));
+    let mut large = sockets_with(&[*newcomer], &encode(&["SET", "k", &"v".repeat(500_000)]));
+    for _ in 0..500 {
+        env.read_sockets(&mut stalled);
+        env.read_sockets(&mut large);
+    }
+    assert!(env.take_replies(*newcomer) == "+OK\r\n" && env.closed.is_empty());
+}
+
 #[test]
 fn half_read_commands_neither_deadlock_nor_delay_a_small_one() {
     let (mut env, clients) = Harness::with_crowd(301);
@@ -116,7 +159,9 @@ fn half_read_commands_neither_deadlock_nor_delay_a_small_one() {
     env.read_sockets(&mut sockets_with(&[*bystander], "GET k\r\n"));
     assert_eq!(env.take_replies(*bystander), bulk("v"));
 
-    sockets.iter_mut().for_each(|socket| socket.written.clone_from(&set));
+    for socket in &mut sockets {
+        socket.written.clone_from(&set);
+    }
     assert!(env.serve_sockets(&mut sockets) <= POOL_BYTES);
     assert!(crowd.iter().all(|&it| env.take_replies(it) == "+OK\r\n"));
 }
@@ -155,10 +200,21 @@ fn replies_that_do_not_fit_are_read_again_when_there_is_room() {
 
     env.unread_bytes.clear();
     env.socket_charge.set(0);
-    crowd.iter().for_each(|&it| env.gateway.set_unsent_bytes(it, 0, env.now));
+    for &it in crowd {
+        env.gateway.set_unsent_bytes(it, 0, env.now);
+    }
     env.serve_sockets(&mut sockets);
     let replies = bulk("v") + &bulk(&value) + &bulk("v");
     assert!(crowd.iter().all(|&it| env.take_replies(it) == replies) && env.closed.is_empty());
+}
+
+#[test]
+fn a_client_that_has_gone_costs_no_reads_and_its_writes_still_run() {
+    let (mut env, clients) = Harness::with_crowd(2);
+    env.gateway.output_ended(clients[1]);
+    env.send(clients[1], &"GET k\r\nINCR n\r\n".repeat(100));
+    let stats = env.send(clients[0], "INFO commandstats\r\n");
+    assert!(stats.contains("cmdstat_incr:calls=100,") && !stats.contains("cmdstat_get"), "{stats}");
 }
 
 #[test]
@@ -204,6 +260,37 @@ fn messages_are_stored_once_however_their_subscribers_match() {
         }
         assert!(env.closed.is_empty());
     }
+}
+
+#[test]
+fn an_invalidation_is_stored_once_for_all_clients_with_its_prefix() {
+    let (mut env, clients) = Harness::with_crowd(100);
+    for &client in &clients {
+        env.send(client, "HELLO 3\r\nCLIENT TRACKING ON BCAST PREFIX k\r\n");
+        env.unread_bytes.insert(client, 0);
+    }
+    let keys: Vec<_> = (100..400).map(|number| format!("k{number}").repeat(250)).collect();
+    let changed = keys.iter().map(String::as_str).chain(["other"]);
+    env.gateway.on_keys_changed(
+        changed.map(|key| Change::Key { key: key.as_bytes().into(), by: None }).collect(),
+    );
+    env.gateway.end_turn();
+    env.run_until_idle();
+    let held = env.gateway.cx.pool.used(Part::Pushed);
+    assert!((300_000..MIB).contains(&held), "{held} bytes");
+    let keys: Vec<_> = keys.iter().map(String::as_str).collect();
+    let message = format!(">2\r\n{}{}", bulk("invalidate"), encode(&keys));
+    assert!(clients.iter().all(|&it| env.read_all(it) == message));
+}
+
+#[test]
+fn subscriptions_that_fill_the_pool_are_refused_and_nobody_is_closed() {
+    let (mut env, clients) = Harness::with_crowd(40);
+    let subscribe = encode(&["SUBSCRIBE", &"c".repeat(50_000)]);
+    let replies: Vec<_> = clients.iter().map(|&it| env.send(it, &subscribe)).collect();
+    env.advance_millis(20_000);
+    assert!(replies[0].ends_with(":1\r\n") && replies[39].starts_with("-OOM subscriptions"));
+    assert!(env.closed.is_empty() && env.gateway.cx.pool.total_used() < POOL_BYTES);
 }
 
 #[test]

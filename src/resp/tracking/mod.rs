@@ -1,6 +1,7 @@
 //! Client tracking: records which clients have read which keys, and sends invalidations when those may have changed.
 
 mod barriers;
+mod broadcast;
 mod readers;
 mod redirect;
 mod tracker;

@@ -22,6 +22,7 @@ use sunstar_base::{Change, ConnectionId, GroupId, Index};
 use sunstar_client::{Outcome, Place};
 use sunstar_commands::{Command, Flags, Id};
 
+use super::broadcast::invalidate_together;
 use super::readers::KeyReaders;
 use crate::connection::{
     CommandTrackingInfo, Connection, Pending, ReplyShape, Tracking, WaitPhase,
@@ -243,10 +244,12 @@ impl KeyTracker {
     #[inline(never)]
     fn send_invalidations(&mut self, cx: &mut Context) {
         let mut is_any = false;
-        for change in std::mem::take(&mut self.key_changes_to_invalidate) {
+        let changes = std::mem::take(&mut self.key_changes_to_invalidate);
+        let broadcast_clients = invalidate_together(cx, &self.broadcast_clients, &changes);
+        for change in changes {
             let reporting = &mut self.groups_reporting_key_changes;
             match change {
-                Change::Key { key, by } => self.invalidate_key(cx, &key, by),
+                Change::Key { key, by } => self.invalidate_key(cx, &key, by, &broadcast_clients),
                 Change::Any => is_any = true,
                 Change::Group { group, is_told: true } => _ = reporting.insert(group),
                 Change::Group { group, is_told: false } => is_any |= reporting.remove(&group),
@@ -264,8 +267,14 @@ impl KeyTracker {
         }
     }
 
-    /// Queues the invalidation of a changed key for each client that tracks it.
-    fn invalidate_key(&mut self, cx: &mut Context, key: &[u8], by: Option<(GroupId, Index, u32)>) {
+    /// Queues the invalidation of a changed key for each client that has read it, and for `broadcast_clients`.
+    fn invalidate_key(
+        &mut self,
+        cx: &mut Context,
+        key: &[u8],
+        by: Option<(GroupId, Index, u32)>,
+        broadcast_clients: &[ConnectionId],
+    ) {
         for &client in &self.script_clients {
             let tracking = cx.connections.get_mut(client).and_then(|it| it.tracking.as_mut());
             if let Some(tracking) = tracking.filter(|it| !it.is_own_write(by)) {
@@ -280,7 +289,7 @@ impl KeyTracker {
                 None => {}
             }
         }
-        for client in self.broadcast_clients.clone() {
+        for &client in broadcast_clients {
             let tracking = tracking_of(&client);
             if tracking.is_some_and(|it| it.would_track(key) && !it.is_own_write(by)) {
                 self.queue_invalidation(client, key);

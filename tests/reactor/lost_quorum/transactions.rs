@@ -24,7 +24,7 @@ fn committed() -> Past {
     let (mut gateways, client) = gateways_before(cluster).with_client();
     gateways.lost = Some(b"\x03\0\0\0RUN");
     assert_eq!(gateways.say_within(client, "MSET a 1 b 1", 300), "+OK");
-    let mut past = Past { cluster: gateways.cluster, images };
+    let mut past = Past { cluster: *gateways.cluster, images };
     past.rest();
     past
 }
@@ -70,7 +70,7 @@ fn a_transaction_that_may_be_left_in_part_is_named_and_resolved() {
     assert_outcome(past.recovered(&[(B, BEFORE)], 0), Some(discarded), "*2 $-1 $1 0");
     assert_outcome(past.recovered(&[(B, COMMITTED)], 0), None, "*2 $1 1 $1 1");
 
-    let mut past = Past { cluster: resolved(past.cluster).cluster, images: past.images };
+    let mut past = Past { cluster: *resolved(past.cluster).cluster, images: past.images };
     past.rest();
     assert_outcome(past.recovered(&[(A, COMMITTED)], 0), Some(discarded), "*2 $1 1 $1 0");
     assert_outcome(past.recovered(&[(A, ENDED)], 0), None, "*2 $1 1 $1 1");

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Crowds meet three nodes that are 90 % full, each in a cgroup of the planned RAM.
 
-No node may be killed, no leader may change, and every client that reads must get its replies. Prints each crowd's peak of
-resident memory, and the p99 of a bystander. Needs root.
+No node may be killed, no leader may change, and every client that reads must get its replies. Prints each crowd's peak
+of resident memory, and the p99 of a bystander. Needs root.
 """
 
 import argparse
@@ -16,6 +16,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import dataclass
+from functools import partial
 from multiprocessing.connection import Connection
 from pathlib import Path
 
@@ -161,10 +162,11 @@ def beside_bystander(host: str, action: Callable[[], object]) -> float:
 
 def fill(leader: Node, memory_mib: int) -> None:
     client, batch = Client(leader.host), 0
+    script = "for i = 1, 1000 do redis.call('SET', KEYS[1] .. i, ARGV[1]) end"
     client("FEED", "CREATE", "{config}/")
     client.pipeline([["SET", "page", PAGE], ["SET", "long", LONG_VALUE], ["RPUSH", "list", *[PAGE[:1_000]] * 5_000]])
     while sum(core["state_bytes"] for core in leader.json("/status")["cores"]) < FULL * (memory_mib << 20):
-        client("EVAL", "for i = 1, 1000 do redis.call('SET', KEYS[1] .. i, ARGV[1]) end", 1, f"{{{batch}}}", "v" * 2_000)
+        client("EVAL", script, 1, f"{{{batch}}}", "v" * 2_000)
         batch += 1
 
 
@@ -199,7 +201,7 @@ def measure(cluster: Cluster, node: Node, only: str) -> None:
         if parts is every:
             crowds.connect(CONNECTIONS - len(crowds.clients))
         began = time.monotonic()
-        p99 = beside_bystander(node.host, lambda tasks=tasks: run(tasks))
+        p99 = beside_bystander(node.host, partial(run, tasks))
         peak = max(mebibytes(it, "VmHWM") for it in cluster.nodes)
         print(f"| {name} | {time.monotonic() - began:.1f} | {peak} | {p99:.1f} |", flush=True)
         crowds.close()
@@ -215,6 +217,7 @@ def main() -> None:
     parser.add_argument("--only", default="", metavar="TEXT", help="run the crowds with this in their name")
     options = parser.parse_args()
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    # Without the share of the connections, which the planned RAM has too.
     limit = math.ceil(RAM_FACTOR * options.memory) + MIB_PER_CORE
     print(f"`--memory {options.memory}MiB` in cgroups of {limit} MiB\n")
     with ExitStack() as stack:
