@@ -35,7 +35,8 @@ pub enum Part {
     Short,
     /// Longer commands, replies and pipelines. The cores of a node share this part.
     Long,
-    /// Subscriptions, messages for subscribers, and blocked clients' commands, none of which can wait. They count as [`Part::Long`] too.
+    /// Subscriptions, messages for subscribers, and blocked clients' commands, none of which can wait.
+    /// They count as [`Part::Long`] too.
     Pushed,
 }
 

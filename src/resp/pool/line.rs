@@ -1,7 +1,7 @@
 //! The connections that wait for room in one part of a pool.
 //!
 //! Room goes to the smallest requests first. That alone would starve large ones, and would deadlock once half-read
-//! commands fill the part. So one connection at a time, *borrows* what its next command needs, however full the part is.
+//! commands fill the part. So one connection at a time *borrows* what its next command needs, however full the part is.
 //! The loan goes in turn to the oldest waiter, so that none starves, and to the newest, which need not belong to the crowd.
 
 use std::collections::{BTreeMap, BTreeSet};
