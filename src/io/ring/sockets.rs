@@ -37,8 +37,6 @@ pub(super) struct Sockets {
     /// Sockets that may have buffered input ready to process.
     with_input_ready: Vec<Token>,
     pool: Pool,
-    /// Whether the kernel has buffers to receive into. Otherwise sockets are only watched.
-    pub(super) may_stream: bool,
 }
 
 struct TableEntry {
@@ -57,7 +55,6 @@ impl Sockets {
             clients_with_io_to_submit: Vec::new(),
             with_input_ready: Vec::new(),
             pool,
-            may_stream: true,
         }
     }
 
@@ -124,26 +121,15 @@ impl Sockets {
         self.remove(token)?.detach(rest)
     }
 
-    pub(super) fn submit_peer_io(&mut self, ring: &mut Ring) {
+    /// Unless `may_stream`, the kernel has no buffers to receive into, and sockets are only watched.
+    pub(super) fn submit_peer_io(&mut self, ring: &mut Ring, may_stream: bool) {
         let tokens = &mut self.peers_with_io_to_submit;
-        submit_socket_io(
-            tokens,
-            &mut self.entries,
-            &mut self.with_input_ready,
-            ring,
-            self.may_stream,
-        );
+        submit_socket_io(tokens, &mut self.entries, &mut self.with_input_ready, ring, may_stream);
     }
 
-    pub(super) fn submit_client_io(&mut self, ring: &mut Ring) {
+    pub(super) fn submit_client_io(&mut self, ring: &mut Ring, may_stream: bool) {
         let tokens = &mut self.clients_with_io_to_submit;
-        submit_socket_io(
-            tokens,
-            &mut self.entries,
-            &mut self.with_input_ready,
-            ring,
-            self.may_stream,
-        );
+        submit_socket_io(tokens, &mut self.entries, &mut self.with_input_ready, ring, may_stream);
     }
 
     /// Buffers received bytes that cannot be consumed yet.

@@ -10,11 +10,11 @@ impl Core {
     pub(super) async fn submit_io_and_wait(&mut self, did_work: bool) {
         // The kernel processes submissions in order. Peers come first, so that their disk writes overlap with the local
         // one.
-        self.sockets.may_stream = self.pooling.withheld_buffers.is_empty();
-        self.sockets.submit_peer_io(&mut self.ring);
+        let may_stream = self.pooling.withheld_buffers.is_empty();
+        self.sockets.submit_peer_io(&mut self.ring, may_stream);
         self.disk.submit(&mut self.ring);
         self.mesh.flush(&mut self.ring);
-        self.sockets.submit_client_io(&mut self.ring);
+        self.sockets.submit_client_io(&mut self.ring, may_stream);
 
         let tick_at = self.tick_timer.next_tick_at();
         let wake_at = self.defrag.next_step_at.map_or(tick_at, |step_at| step_at.min(tick_at));

@@ -65,6 +65,11 @@ impl Connection {
         queued.filter(|&size| size > SHORT_COMMAND_MAX).unwrap_or(0) + command
     }
 
+    /// Whether the client has yet to take a long reply. A subscriber's chunks are messages, and do not count.
+    pub(crate) fn has_long_reply(&self) -> bool {
+        !self.replies.chunked_output.is_empty() && !self.receives_pushes()
+    }
+
     /// The bytes of a part that the connection holds only because its client does not take them, or stays blocked.
     pub(crate) fn untaken_bytes(&self, part: Part) -> usize {
         if part == Part::Pushed {

@@ -89,7 +89,7 @@ impl Connections {
     /// Whether any client has yet to take a long reply, which will then free room in the pool.
     #[cold]
     pub(crate) fn have_long_replies(&self) -> bool {
-        self.iter().any(|it| !it.replies.chunked_output.is_empty() && !it.receives_pushes())
+        self.iter().any(Connection::has_long_reply)
     }
 
     /// Takes a connection out, so that a command can borrow it and the whole gateway at once.

@@ -47,9 +47,11 @@ impl Lines {
         if state.batch.in_flight == 0 && state.short_need() + state.replies.out.len() <= own_bytes {
             self.short.leave(state.id);
         }
-        let has_long_reply = !state.replies.chunked_output.is_empty() && !state.receives_pushes();
         let is_read_ahead = state.replies.is_full || !state.input.backlog.is_empty();
-        if state.batch.in_flight == 0 && state.long_need() == 0 && !has_long_reply && !is_read_ahead
+        if state.batch.in_flight == 0
+            && state.long_need() == 0
+            && !state.has_long_reply()
+            && !is_read_ahead
         {
             self.long.leave(state.id);
         }

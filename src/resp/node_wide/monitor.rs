@@ -12,7 +12,6 @@ use sunstar_commands::{Command, Flags, Id};
 
 use crate::connection::{Connection, is_secret};
 use crate::context::{Context, MessageBody};
-use crate::pool::Part;
 use crate::protocol::{Args, SharedBytes};
 
 /// The maximum bytes of one command's arguments that `MONITOR` shows. The line says how much is omitted.
@@ -129,7 +128,7 @@ impl Monitors {
 
     pub(crate) fn deliver_lines(&mut self, cx: &mut Context, lines: &[u8]) {
         let shared = (self.local_clients.len() > 1)
-            .then(|| SharedBytes::charged(lines.to_vec(), cx.pool.charge(Part::Pushed, 0)));
+            .then(|| SharedBytes::charged_as_pushed(lines.to_vec(), &cx.pool));
         for &connection in &self.local_clients {
             if let Some(state) = cx.connections.get_mut(connection) {
                 match &shared {

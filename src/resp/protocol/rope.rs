@@ -34,6 +34,11 @@ impl SharedBytes {
         Self::charged(bytes, pool.charge(Part::Long, 0))
     }
 
+    /// Messages that count against the pool for as long as any client holds them.
+    pub(crate) fn charged_as_pushed(bytes: Vec<u8>, pool: &Pool) -> Self {
+        Self::charged(bytes, pool.charge(Part::Pushed, 0))
+    }
+
     /// Bytes that count against the part of `charge` for as long as any of them is held.
     pub(crate) fn charged(bytes: Vec<u8>, mut charge: MemoryCharge) -> Self {
         // Spare capacity is given back by the caller, or was never written and so takes no RAM.

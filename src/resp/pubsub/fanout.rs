@@ -15,7 +15,7 @@ use super::notifications::is_other_node_event;
 use super::state::{FanoutBudget, PubSub};
 use crate::context::{Context, DropReason, Output};
 use crate::node::Parameter;
-use crate::pool::{Part, Pool};
+use crate::pool::Pool;
 use crate::protocol::SharedBytes;
 
 /// The glob matching steps that each subscribed pattern gets, even if others have spent the message batch's budget.
@@ -203,7 +203,7 @@ impl<'a> Encoder<'a> {
     ) -> Vec<SharedBytes> {
         let share = |mut bytes: Vec<u8>| {
             bytes.shrink_to_fit();
-            SharedBytes::charged(bytes, pool.charge(Part::Pushed, 0))
+            SharedBytes::charged_as_pushed(bytes, pool)
         };
         // A payload of its own costs each subscriber two more references.
         let reference_bytes = 2 * size_of::<SharedBytes>() * connections.len();

@@ -7,7 +7,6 @@ use sunstar_wire::resp::{Protocol, Writer};
 
 use crate::connection::{matching_prefix, write_invalidation};
 use crate::context::Context;
-use crate::pool::Part;
 use crate::protocol::SharedBytes;
 
 /// Invalidates the changed keys for those of `clients` that can share the message. Returns the others.
@@ -25,18 +24,19 @@ pub(super) fn invalidate_together(
     }
     let mut messages = Vec::new();
     for (prefixes, clients) in by_prefixes {
+        if clients.len() == 1 {
+            others.extend(clients);
+            continue;
+        }
         let keys = changes.iter().filter_map(|change| match change {
             Change::Key { key, .. } => matching_prefix(prefixes, key).map(|_| key.clone()),
             _ => None,
         });
-        if clients.len() == 1 {
-            others.extend(clients);
-        } else if let stale @ Some(_) =
-            Some(keys.collect::<BTreeSet<_>>()).filter(|it| !it.is_empty())
-        {
+        let stale: BTreeSet<_> = keys.collect();
+        if !stale.is_empty() {
             let mut bytes = Vec::new();
-            write_invalidation(&stale, &mut Writer::new(&mut bytes, Protocol::Resp3));
-            messages.push((SharedBytes::charged(bytes, cx.pool.charge(Part::Pushed, 0)), clients));
+            write_invalidation(&Some(stale), &mut Writer::new(&mut bytes, Protocol::Resp3));
+            messages.push((SharedBytes::charged_as_pushed(bytes, &cx.pool), clients));
         }
     }
     for (message, clients) in messages {

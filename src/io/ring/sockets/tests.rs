@@ -43,8 +43,8 @@ impl Harness {
     }
 
     fn turn(&mut self) {
-        self.sockets.submit_peer_io(&mut self.ring);
-        self.sockets.submit_client_io(&mut self.ring);
+        self.sockets.submit_peer_io(&mut self.ring, true);
+        self.sockets.submit_client_io(&mut self.ring, true);
         for completion in self.ring.wait_for_completions(Micros(100)) {
             match completion {
                 Completion::Received(tag, buffer) => {
