@@ -90,11 +90,9 @@ fn many_connections_hold_no_more_than_one_bound() {
             let _ = connection.send(&read_frame(request, GroupId(1), &key));
         }
         greedy.push(connection);
-        // A client is closed only once its socket has refused the replies, which the next turn shows.
-        wait_until("the pool is within its bounds", || {
-            let core = &cluster.all()[0].status().expect("it runs").cores[0];
-            core.client_buffers_bytes <= core.client_buffers_max && core.pool_bytes <= core.pool_max
-        });
+        let core = &cluster.node(0).status().expect("it runs").cores[0];
+        assert!(core.client_buffers_bytes <= core.client_buffers_max, "{core:?}");
+        assert!(core.pool_bytes <= core.pool_max, "{core:?}");
     }
     let core = &cluster.node(0).status().expect("it runs").cores[0];
     assert_eq!(core.pool_max, 68 << 20);

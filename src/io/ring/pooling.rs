@@ -135,8 +135,7 @@ impl Core {
     #[cold]
     fn close_overdrawing_native_clients(&mut self) {
         let native = self.sockets.clients().filter(|(_, socket)| socket.is_native_client());
-        let untaken =
-            native.map(|(token, it)| (it.unsent_bytes_if_blocked(), ConnectionId(token.0)));
+        let untaken = native.map(|(token, it)| (it.untaken_memory_bytes(), ConnectionId(token.0)));
         for (bytes, connection) in self.pooling.pool.choose_to_close(Part::Short, untaken.collect())
         {
             self.close(Token(connection.0), &CloseReason::BufferLimit(bytes));

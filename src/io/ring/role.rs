@@ -95,7 +95,7 @@ pub(super) enum CloseReason {
     #[error("{0} bytes of replies were not taken")]
     TooSlow(usize),
     #[error(
-        "it left {0} bytes of replies untaken, more than any other, and the core's pool is full: take \
+        "its untaken replies hold {0} bytes, more than any other, and the core's pool is full: take \
          replies sooner, or raise --memory"
     )]
     BufferLimit(usize),

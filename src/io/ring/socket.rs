@@ -360,6 +360,11 @@ impl Socket {
         }
     }
 
+    /// Returns the memory that output holds only because the socket is not writable. It can be far more than is unsent.
+    pub(super) const fn untaken_memory_bytes(&self) -> usize {
+        if self.unsent_bytes_if_blocked() > 0 { self.output_capacity } else { 0 }
+    }
+
     pub(super) fn send(&mut self, mut bytes: Vec<u8>) -> io::Result<()> {
         if self.discards_output {
             return Ok(());
