@@ -219,6 +219,11 @@ impl Core {
         self.usage.state_bytes + self.memory.share.other_cores_usage().state_bytes
     }
 
+    /// The part of `--memory` that the node's data and working memory do not use.
+    pub(crate) const fn unused_memory_bytes(&self) -> u64 {
+        self.config.memory_max.saturating_sub(self.node_bytes())
+    }
+
     pub(crate) const fn other_cores_snapshot_bytes(&self) -> u64 {
         self.memory.share.other_cores_usage().incoming_snapshot_bytes
     }

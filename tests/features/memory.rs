@@ -97,7 +97,7 @@ fn many_connections_hold_no_more_than_one_bound() {
     let core = &cluster.node(0).status().expect("it runs").cores[0];
     assert_eq!(core.pool_max, 68 << 20);
     assert!(core.client_buffers_bytes > core.client_buffers_max / 4, "it was not tried: {core:?}");
-    cluster.node(0).await_log("more than any other");
+    cluster.node(0).await_log("the core's pool is full");
     let grown = cluster.node(0).process().resident_bytes().saturating_sub(before);
     // The bound allows for one event-loop turn's replies, and for freed memory that the allocator retains
     // (`io/system/allocator.rs`).
@@ -110,6 +110,41 @@ fn many_connections_hold_no_more_than_one_bound() {
     drop(greedy);
     let held_bytes = || cluster.all()[0].status().expect("it runs").cores[0].client_buffers_bytes;
     wait_until("nothing is held any more", || held_bytes() == 0);
+}
+
+/// Native clients ask for several times the pool at once, and begin to read only when the node has answered.
+#[test]
+fn native_readers_wait_for_the_pool_and_are_not_closed() {
+    const READERS: usize = 12;
+    const READS: u64 = 12;
+    let (cluster, mut client) = start_native(ONE, &["--memory=32MiB"]);
+    let (address, group) = (cluster.all()[0].config().client, GroupId(1));
+    let key = key_of(&RawConnection::greet(address, group).0.map(), group);
+    client.put(&key, &vec![b'v'; MIB]).expect("there is memory for it");
+    let frames: Vec<u8> = (0..READS).flat_map(|request| read_frame(request, group, &key)).collect();
+    let mut readers = [(); READERS].map(|()| RawConnection::greet(address, group).0);
+
+    for reader in &mut readers {
+        reader.send(&frames).expect("the kernel takes it");
+    }
+    // Reads are answered in order, so those of the readers have been by now.
+    client.get(b"absent").expect("a small read does not wait");
+    std::thread::scope(|scope| {
+        for reader in &mut readers {
+            scope.spawn(|| {
+                let mut unanswered = READS;
+                while unanswered > 0 {
+                    let reply = reader.receive_reply();
+                    if reply.outcome == Outcome::Overloaded {
+                        reader.send(&read_frame(reply.request, group, &key)).expect("still open");
+                    } else {
+                        assert_eq!((reply.outcome, reply.value.len()), (Outcome::Ok, MIB));
+                        unanswered -= 1;
+                    }
+                }
+            });
+        }
+    });
 }
 
 /// Native and Redis clients each send half of a large request, in total more than the core's pool. Then they all finish.

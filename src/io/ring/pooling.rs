@@ -3,7 +3,7 @@
 //! | buffer | cap within the pool | when the pool has no room |
 //! |---|---|---|
 //! | native clients: partial frames | 4 MiB each | the socket is not read |
-//! | native clients: unsent replies | 16 MiB each; not read past 1 MiB | the clients that hold most are closed |
+//! | native clients: unsent replies | 16 MiB each; not read past 1 MiB | reads are answered `Overloaded`, and clients that take no replies are closed |
 //! | Redis clients | `client-query-buffer-limit`, `client-output-buffer-limit` | the gateway pauses or closes them |
 //! | links to other nodes' cores: unsent data | 64 MiB each; 1 MiB or one frame while it connects | what is over a link's share is dropped: Raft sends it again |
 //! | links from other nodes' cores: partial frames | 16 MiB each | they are always read |
@@ -26,6 +26,9 @@ use crate::system::ReceivedBuffer;
 
 /// How long a native client may leave a frame unfinished while others wait for the pool.
 const FRAME_TIMEOUT: Micros = Micros::from_secs(10);
+
+/// How long a native client may take no reply while others' reads find no room. It is short, because closing loses nothing.
+const REPLY_TIMEOUT: Micros = Micros::from_secs(1);
 
 pub(super) struct PoolState {
     pub(super) pool: Pool,
@@ -105,9 +108,8 @@ impl Core {
                 }
             }
         }
-        if pool.overdraft(Part::Short) > 0 {
-            self.close_overdrawing_native_clients();
-        }
+        let room = pool.is_tight(Part::Short).then(|| self.make_room_for_replies());
+        self.reactor.set_socket_room(room);
     }
 
     /// Adapts the pool to the memory that the node has to spare, and closes the native clients that stall it.
@@ -132,13 +134,27 @@ impl Core {
         }
     }
 
+    /// Returns the bytes of replies that native clients may still get, and closes those that keep others from theirs.
     #[cold]
-    fn close_overdrawing_native_clients(&mut self) {
+    fn make_room_for_replies(&mut self) -> usize {
+        let pool = &self.pooling.pool;
         let native = self.sockets.clients().filter(|(_, socket)| socket.is_native_client());
         let untaken = native.map(|(token, it)| (it.untaken_memory_bytes(), ConnectionId(token.0)));
-        for (bytes, connection) in self.pooling.pool.choose_to_close(Part::Short, untaken.collect())
-        {
+        let mut untaken: Vec<_> = untaken.filter(|&(bytes, _)| bytes > 0).collect();
+        let held: usize = untaken.iter().map(|&(bytes, _)| bytes).sum();
+        // Native clients may always hold an eighth, because they cannot close the Redis clients that hold the rest.
+        let room = pool.free(Part::Short).max((pool.size() / 8).saturating_sub(held));
+        let mut to_close: Vec<_> = pool.choose_to_close(Part::Short, untaken.clone()).collect();
+        if room == 0 {
+            untaken.retain(|&(_, connection)| {
+                let socket = self.sockets.get(Token(connection.0));
+                socket.is_some_and(|it| self.now.since(it.output_moved_at) >= REPLY_TIMEOUT)
+            });
+            to_close.append(&mut untaken);
+        }
+        for (bytes, connection) in to_close {
             self.close(Token(connection.0), &CloseReason::BufferLimit(bytes));
         }
+        room
     }
 }

@@ -95,8 +95,8 @@ pub(super) enum CloseReason {
     #[error("{0} bytes of replies were not taken")]
     TooSlow(usize),
     #[error(
-        "its untaken replies hold {0} bytes, more than any other, and the core's pool is full: take \
-         replies sooner, or raise --memory"
+        "its untaken replies hold {0} bytes, and the core's pool is full: take replies sooner, or \
+         raise --memory"
     )]
     BufferLimit(usize),
     #[error("it has left a frame unfinished for 10 seconds, and other clients need the memory")]

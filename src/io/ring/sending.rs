@@ -79,6 +79,9 @@ impl Core {
             Err(error) => return self.close(token, &error.into()),
         }
         let backlog = socket.unsent_bytes_if_blocked();
+        if before == 0 || backlog < before {
+            socket.output_moved_at = self.now;
+        }
         match (socket.role, &mut self.gateway) {
             (Role::Resp, Some(listener)) => {
                 let (gateway, connection) =

@@ -96,6 +96,8 @@ pub(super) struct Socket {
     /// The total bytes sent, and the stream offsets at which the sends that need a confirmation end.
     total_sent: u64,
     tracked_send_ends: VecDeque<u64>,
+    /// When the socket last took output, or had none left to take.
+    pub(super) output_moved_at: Time,
     /// Whether output is discarded because the remote end has closed. Its input is still read.
     discards_output: bool,
     /// The reason for closing the socket, if it is to be closed once all is sent.
@@ -156,6 +158,7 @@ impl Socket {
             write_state: if role.is_outbound() { WriteState::Blocked } else { WriteState::Ready },
             total_sent: 0,
             tracked_send_ends: VecDeque::new(),
+            output_moved_at: Time(0),
             discards_output: false,
             pending_close: None,
             charge,

@@ -18,6 +18,7 @@
 //! | states being sent, as far as they were written over since | 1/32 of `--memory` divided by the number of cores | spooled to the disk, if it has room |
 //! | Pub/Sub messages that are not acknowledged | 32 MiB, shared by their destinations | the oldest are dropped, and subscribers there disconnected |
 //! | values read, in one turn | 16 MiB and one reply | answered in the next turn |
+//! | values read for sockets | what the pool has free | `Overloaded` |
 //!
 //! Several of these limits shrink while the node is short of RAM (`memory::ram`).
 //!
@@ -47,6 +48,11 @@ impl Host {
     /// Whether a frame of `length` bytes would exceed the core's limit of bytes in flight.
     pub(crate) fn exceeds_in_flight_limit(&self, length: usize) -> bool {
         self.in_flight_bytes() + length as u64 > self.core.in_flight_bytes_max()
+    }
+
+    /// Returns what the core holds of its pool, apart from the applied entries, which it can read back from the disk.
+    pub(crate) fn unevictable_pooled_bytes(&self) -> u64 {
+        self.in_flight_bytes() + self.core.broker.queued_bytes() as u64
     }
 
     /// Returns the bytes of queued commands, reads and slot migration messages, plus those of unapplied entries.

@@ -323,7 +323,7 @@ impl Replica {
         if let Some(bytes_max) = limited.filter(is_binding) {
             return reserver.encode_limit(bytes_max, true, None);
         }
-        let free = core.config.memory_max.saturating_sub(core.node_bytes());
+        let free = core.unused_memory_bytes();
         let needs = reserver.oom_size.map(|(min_size, _)| min_size.saturating_sub(size));
         let evicts =
             needs.is_some_and(|it| core.can_evict_enough(now, it, it.saturating_sub(free)));

@@ -130,7 +130,7 @@ impl Replica {
         rest: Option<SuspendedRead>,
     ) -> bool {
         if rest.is_none() {
-            let unused = core.config.memory_max.saturating_sub(core.node_bytes());
+            let unused = core.unused_memory_bytes();
             let available = unused.saturating_add(core.borrowable_read_bytes());
             let available =
                 available.saturating_sub(core.read_buffers.other_groups_bytes(self.group));

@@ -38,10 +38,7 @@ pub(crate) fn run_actions_after_log_write(host: &mut Host, now: Time, ready: Vec
 /// Drops the oldest applied entries from memory while they exceed their cap, or what those in flight leave of the pool.
 pub(crate) fn evict_old_entries(host: &mut Host, now: Time) {
     let usual = host.core.config.entry_cache_bytes_max;
-    let left = host
-        .core
-        .pool_room_bytes
-        .saturating_sub(host.in_flight_bytes() + host.core.broker.queued_bytes() as u64);
+    let left = host.core.pool_room_bytes.saturating_sub(host.unevictable_pooled_bytes());
     let room = if host.core.memory.ram.is_short() { 0 } else { left };
     let bytes_max = room.clamp(usual / SHORT_RAM_CACHE_DIVISOR, usual);
     while let Some(oldest) = host.core.log_retention.cached_entries.range_to_evict(bytes_max) {

@@ -7,8 +7,7 @@ impl Reactor {
     /// Pub/Sub messages on their way to gateways.
     pub fn pooled_bytes(&self) -> usize {
         let cached = self.host.core.log_retention.cached_entries.bytes();
-        let entries = usize::try_from(self.host.in_flight_bytes() + cached).expect("in memory");
-        entries + self.host.core.broker.queued_bytes()
+        usize::try_from(self.host.unevictable_pooled_bytes() + cached).expect("in memory")
     }
 
     /// Tells the reactor to what size [`Self::pooled_bytes`] may grow. It keeps a floor for Raft whatever this says, and
@@ -17,8 +16,13 @@ impl Reactor {
         self.host.core.pool_room_bytes = bytes as u64;
     }
 
+    /// Limits the bytes of replies to reads that a turn gives to sockets. Further reads are answered `Overloaded`.
+    pub fn set_socket_room(&mut self, bytes: Option<usize>) {
+        self.host.core.outbox.replies.socket_room_bytes = bytes;
+    }
+
     /// Returns the part of `--memory` that the node's data and working memory do not use.
     pub const fn unused_memory_bytes(&self) -> u64 {
-        self.host.core.config.memory_max.saturating_sub(self.host.core.node_bytes())
+        self.host.core.unused_memory_bytes()
     }
 }

@@ -262,7 +262,8 @@ impl Pool {
         (limit.saturating_sub(used) / THRESHOLD_DIVISOR).max(self.0.own_bytes)
     }
 
-    pub(crate) fn free(&self, part: Part) -> usize {
+    /// The bytes that a part may still take.
+    pub fn free(&self, part: Part) -> usize {
         self.limit(part).saturating_sub(self.node_used(part))
     }
 

@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 
 use sunstar_base::{ConnectionId, GroupId, Micros, Time};
-use sunstar_wire::client::{LocalReply, ReplyBuilder, ReplyHead, Voucher, is_local_connection};
+use sunstar_wire::client::{
+    LocalReply, Outcome, ReplyBuilder, ReplyHead, Voucher, is_local_connection,
+};
 use sunstar_wire::map::ClusterView;
 use sunstar_wire::retries::Timeout;
 
@@ -13,6 +15,9 @@ use crate::messages::requests::{ClientOrigin, Waiter};
 
 /// The approximate limit on the bytes of values returned to readers in one event-loop turn.
 const READ_BYTES_PER_TURN_MAX: usize = 16 << 20;
+
+/// A read's reply of this size is sent however full the sockets are.
+const SMALL_REPLY_BYTES: usize = 1 << 10;
 
 /// The longest [`Hold`]. It is shorter than a gateway's own wait, because many clients may share the connection.
 const HOLD_TIME_MAX: Micros = Micros::from_millis(500);
@@ -26,6 +31,8 @@ pub(crate) struct Replies {
     connections_to_close: Vec<CloseConnection>,
     /// The bytes of read replies in the current event-loop turn.
     value_bytes: usize,
+    /// The bytes of read replies that sockets may get in a turn, while the core's pool is tight.
+    pub(crate) socket_room_bytes: Option<usize>,
 }
 
 /// The replies to one connection in one event-loop turn. Only one field is used: `frames` for a socket, or
@@ -75,13 +82,25 @@ impl Replies {
     }
 
     /// Like `send`, for replies to reads. Also counts their size against the limit per event-loop turn.
+    /// A reply for which the sockets have no room is dropped, and its client asks again.
     pub(super) fn send_read_reply(
         &mut self,
         origin: ClientOrigin,
         head: &ReplyHead,
         builder: &mut ReplyBuilder,
     ) {
+        let has_no_room = self.socket_room_bytes.is_some_and(|room| self.value_bytes >= room)
+            && builder.size() > SMALL_REPLY_BYTES
+            && !is_local_connection(origin.connection);
         self.value_bytes += builder.size();
+        if has_no_room {
+            builder.clear();
+            return self.send(
+                origin,
+                &ReplyHead { outcome: Outcome::Overloaded, ..*head },
+                builder,
+            );
+        }
         self.send(origin, head, builder);
     }
 
