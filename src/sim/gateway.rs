@@ -136,6 +136,9 @@ impl SimulatedProcess {
     }
 
     fn perform_gateway_output(&mut self, core: CoreId, io: &mut IoContext<'_>, output: Output) {
+        if let Output::Send { bytes, .. } | Output::SendAndReportWritten { bytes, .. } = &output {
+            self.core(core).pool.record_transfer(bytes.len());
+        }
         let mut step = |input| self.core(core).step(io.now, input);
         match output {
             Output::Send { connection, bytes } => {

@@ -9,8 +9,12 @@ use super::world::World;
 /// The size of a pool, and of each connection's own request, in runs where a few clients are to be a crowd.
 const TINY_SIZES: (usize, usize) = (4 << 10, 48);
 
-/// What short requests may hold beyond their limit: a read that found the pool half empty, and the borrower's command.
+/// What short requests may hold beyond their limit: a read that found the pool half empty, and the borrower's commands.
 const OVERSHOOT_BYTES_MAX: usize = 8 << 20;
+
+/// The same, as a multiple of what one client sends or gets at once. Each of the two is held as four copies, and the
+/// shortest commands take a dozen times their size to keep track of.
+const OVERSHOOT_TRANSFERS_MAX: usize = 2 * (4 + 12);
 
 #[derive(Debug)]
 pub(super) struct SimulatedPool {
@@ -18,6 +22,8 @@ pub(super) struct SimulatedPool {
     reactor_charge: MemoryCharge,
     /// The most that long commands, long replies and messages have taken after any step.
     peak_of_long_bytes: usize,
+    /// The most bytes that a client has sent or got at once.
+    largest_transfer_bytes: usize,
 }
 
 impl SimulatedPool {
@@ -27,7 +33,12 @@ impl SimulatedPool {
         } else {
             Pool::new(config.memory_max, config.core_count)
         };
-        Self { reactor_charge: pool.charge(Part::Raft, 0), pool, peak_of_long_bytes: 0 }
+        let reactor_charge = pool.charge(Part::Raft, 0);
+        Self { pool, reactor_charge, peak_of_long_bytes: 0, largest_transfer_bytes: 0 }
+    }
+
+    pub(super) fn record_transfer(&mut self, bytes: usize) {
+        self.largest_transfer_bytes = self.largest_transfer_bytes.max(bytes);
     }
 
     pub(super) fn charge_reactor(&mut self, reactor: &Reactor) {
@@ -43,13 +54,12 @@ impl SimulatedPool {
     /// If clients hold more than the pool gives them. Simulated sockets take all output, so nothing may overdraw it.
     pub(super) fn check(&mut self) {
         self.peak_of_long_bytes = self.peak_of_long_bytes.max(self.pool.used(Part::Long));
+        let overshoot =
+            OVERSHOOT_BYTES_MAX.min(OVERSHOOT_TRANSFERS_MAX * self.largest_transfer_bytes);
         for part in [Part::Short, Part::Pushed] {
             let (used, size) = (self.pool.used(part), self.pool.size());
             let max = if part == Part::Short { size / 2 } else { self.pool.limit(part) };
-            assert!(
-                used <= max + OVERSHOOT_BYTES_MAX,
-                "{part:?} has {used} bytes of a pool of {size}"
-            );
+            assert!(used <= max + overshoot, "{part:?} has {used} bytes of a pool of {size}");
         }
     }
 }

@@ -166,6 +166,7 @@ impl SimulatedProcess {
         let (input, received_eof) = (std::mem::take(&mut socket.input), socket.received_eof);
         let (start, connection) = (socket.read_offset, to_connection_id(wire));
         let own = self.core(core);
+        own.pool.record_transfer(input.len());
         let (is_tight, gateway) = (own.pool.pool.limits_reading(), &mut own.transport().gateway);
         let bytes_max =
             if is_tight { gateway.admit_input(connection, io.now) } else { READ_BYTES_MAX };
