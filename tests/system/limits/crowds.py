@@ -213,12 +213,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("sunstar")
     parser.add_argument("--memory", type=int, default=512, metavar="MiB")
+    parser.add_argument("--connection-kib", type=int, default=12, metavar="KiB", help="to try another rule")
     parser.add_argument("--follower", action="store_true", help="connect to a follower, which forwards")
     parser.add_argument("--only", default="", metavar="TEXT", help="run the crowds with this in their name")
     options = parser.parse_args()
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    # Without the share of the connections, which the planned RAM has too.
-    limit = math.ceil(RAM_FACTOR * options.memory) + MIB_PER_CORE
+    limit = math.ceil(RAM_FACTOR * options.memory + CONNECTIONS * options.connection_kib / 1024) + MIB_PER_CORE
     print(f"`--memory {options.memory}MiB` in cgroups of {limit} MiB\n")
     with ExitStack() as stack:
         cgroups = [stack.enter_context(limited(limit)) for _ in range(3)]
