@@ -7,6 +7,7 @@
 //! That size stands for `--memory`, and bounds data and working memory together. A [`DataLimit`] stands for `maxmemory`,
 //! and bounds only data.
 
+use sunstar_base::Rules;
 use sunstar_store::allocation::ONE_BYTE_GROWTH_MAX;
 use sunstar_store::slots::{Evictable, SlotTables};
 
@@ -216,12 +217,12 @@ impl MemoryBudget {
     }
 
     /// Returns the size to which the histories of feeds may grow the tables. They leave half of the reserve to commands.
-    pub(crate) const fn feed_bytes_max(&self) -> u64 {
-        // Some allowances say nothing about free memory. An entry that was proposed without one has 0, and a new leader
-        // derives one from a state that lacks the entries which it has yet to apply.
+    pub(crate) const fn feed_bytes_max(&self, rules: Rules) -> u64 {
+        // Earlier versions took an allowance far below the state for a new leader's, which says nothing about free memory.
         let used = self.bytes_used_at_command_start + self.overhead_bytes;
         let is_outdated = used > self.bytes_max.saturating_add(self.bookkeeping_reserve_bytes);
-        if self.bytes_max == 0 || is_outdated && !self.is_last_attempt {
+        let is_ignored = self.bytes_max == 0 || is_outdated && !self.is_last_attempt;
+        if is_ignored && !rules.bounds_histories_always() {
             return u64::MAX;
         }
         let with_reserve = self.bytes_max.saturating_add(self.bookkeeping_reserve_bytes / 2);
@@ -297,19 +298,23 @@ impl MemoryBudget {
 
 #[cfg(test)]
 mod tests {
+    use sunstar_base::ClusterVersion;
+
     use super::*;
 
     #[test]
-    fn an_outdated_allowance_trims_no_feed() {
-        let feed_bytes_max = |used, is_hard| {
+    fn feeds_heed_an_outgrown_allowance_from_version_9_on() {
+        let feed_bytes_max = |version: ClusterVersion, used, is_hard| {
             let allowance = Allowance { bytes_max: 64 << 20, is_hard };
             let budget = MemoryBudget::new(allowance, &Limits::default(), used, 0);
-            MemoryBudget { is_last_attempt: is_hard, ..budget }.feed_bytes_max()
+            MemoryBudget { is_last_attempt: is_hard, ..budget }.feed_bytes_max(version.rules())
         };
-        let bound = feed_bytes_max(0, false);
+        let [old, new] = [ClusterVersion::EIGHTH, ClusterVersion::NINTH];
+        let bound = feed_bytes_max(old, 0, false);
         assert!(bound < 128 << 20, "{bound}");
-        assert_eq!(feed_bytes_max(bound + 1, false), bound);
-        assert_eq!(feed_bytes_max(128 << 20, true), bound);
-        assert_eq!(feed_bytes_max(128 << 20, false), u64::MAX);
+        assert_eq!(feed_bytes_max(old, bound + 1, false), bound);
+        assert_eq!(feed_bytes_max(old, 128 << 20, true), bound);
+        assert_eq!(feed_bytes_max(old, 128 << 20, false), u64::MAX);
+        assert_eq!(feed_bytes_max(new, 128 << 20, false), bound);
     }
 }

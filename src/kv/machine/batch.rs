@@ -326,7 +326,7 @@ impl<'a> Batch<'a> {
     #[inline]
     pub(super) fn append_feed_revisions(&mut self) {
         if self.state.tables.has_feed_changes() {
-            let memory_max = self.memory_budget().feed_bytes_max();
+            let memory_max = self.memory_budget().feed_bytes_max(self.rules);
             self.state.tables.append_feed_revisions(memory_max);
         }
     }

@@ -73,7 +73,10 @@ impl Replica {
         if !self.requests.has_queued_commands() || !self.entries_need_allowance(core) {
             return true;
         }
-        if self.memory.eviction.commands_await_eviction {
+        // A new leader would derive the allowance from a state that lacks some entries, and histories would be trimmed for it.
+        self.memory.commands_await_own_term =
+            self.machine.has_feeds() && self.is_leader() && !self.has_applied_own_term();
+        if self.memory.eviction.commands_await_eviction || self.memory.commands_await_own_term {
             return false;
         }
         // Estimate the memory needed: most commands add less than twice their own size, and each entry not yet applied

@@ -3,7 +3,7 @@
 use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
 
 use super::eviction::{configure, each, fill, left};
-use super::rivals::{Repeater, begin_move, cluster, owner, repeat, serves, warmed};
+use super::rivals::{QUIET, Repeater, begin_move, cluster, owner, repeat, serves, warmed};
 use crate::cluster::Cluster;
 use crate::gateways::Gateways;
 
@@ -91,6 +91,26 @@ fn a_follower_with_less_memory_has_the_leaders_trim() {
     fill_with_history(&mut gateways, client);
     assert!(store(&mut gateways, client, "b", MEMORY / 2));
     assert_ne!(gateways.cluster.leader(owner(&gateways, "a")), Some(NodeId(3)));
+}
+
+/// The writes need no memory themselves, so none of them is ever deferred or refused.
+#[test]
+fn busy_feeds_of_several_groups_keep_within_the_nodes_memory() {
+    let (mut gateways, client) = connect(small_cluster(3, 3), "noeviction");
+    let prefixes = ["{a}/", "{b}/", "{c}/"];
+    for prefix in prefixes {
+        create_feed(&mut gateways, client, prefix);
+    }
+    assert!(store(&mut gateways, client, "{a}large", MEMORY / 2));
+    let writers = prefixes.map(|_| gateways.connect_to(1));
+    for _ in 0..20 {
+        for (writer, prefix) in writers.into_iter().zip(prefixes) {
+            gateways.ask(writer, &vec![format!("SETRANGE {prefix}key 0 x"); 20].join("\r\n"));
+        }
+        gateways.pass(QUIET);
+        assert!(working_bytes(&gateways) < MEMORY * 3 / 4, "{}", working_bytes(&gateways));
+    }
+    assert!(working_bytes(&gateways) > MEMORY / 4, "it was not tried");
 }
 
 #[test]
