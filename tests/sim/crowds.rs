@@ -81,3 +81,34 @@ fn readers_that_began_to_wait_one_after_another_share_a_revision() {
     let peak = bench.world.peak_of_long_bytes();
     assert!(peak < 20 * 600_000, "{peak} bytes");
 }
+
+/// Each command collects 800 KB from two groups, and all together several times the pool.
+#[test]
+fn commands_across_groups_wait_for_room_and_run_once() {
+    let spec = ClusterSpec { memory_max: 128 << 20, ..ClusterSpec::for_measuring(2) };
+    let mut bench = Testbench::new(1, spec);
+    let clients: Vec<_> = (0..250).map(|_| bench.connect(NodeId(1))).collect();
+    let keys = [1, 2].map(|group| bench.tag_in(GroupId(group)));
+    let value = Reply::Bulk(vec![b'v'; 400_000]);
+    for key in &keys {
+        bench.call(clients[0], &["SET", key, &"v".repeat(400_000)]);
+    }
+    for &client in &clients {
+        bench.send(client, &[&["MGET", &keys[0], &keys[1]]]);
+    }
+    for &client in &clients {
+        assert!(bench.await_reply(client).0 == Reply::Array(vec![value.clone(); 2]));
+    }
+    for (at, &client) in clients.iter().enumerate() {
+        let count = ["INCR", &format!("{}{at}", keys[0])];
+        bench
+            .send(client, &[&["MULTI"], &["GET", &keys[0]], &["GET", &keys[1]], &count, &["EXEC"]]);
+    }
+    let replies = Reply::Array(vec![value.clone(), value, Reply::Integer(1)]);
+    for &client in &clients {
+        let last = (0..5).map(|_| bench.await_reply(client).0).last().expect("there are five");
+        assert!(last == replies, "{:.200}", format!("{last:?}"));
+    }
+    let peak = bench.world.peak_of_long_bytes();
+    assert!(peak < 40 << 20, "{peak}");
+}

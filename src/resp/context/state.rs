@@ -222,6 +222,8 @@ impl Context {
             listener_mode,
             database,
             free_memory_bytes: self.pool.long_bytes_left(),
+            reply_room_bytes: None,
+            reply_bytes: 0,
             bulk_len_max: self.stats.node_parameters.get_usize(Parameter::ArgumentBytesMax),
             has_next_command_started: false,
             is_exclusive: false,

@@ -222,6 +222,7 @@ impl Gateway {
             Some(state) if state.batch.in_flight > 0 => {
                 state.mark_disconnected();
                 self.cx.connections.clientless_count += 1;
+                self.router.restart_jobs_with_room(&mut self.cx, connection);
             }
             _ => self.cx.remove_connection(connection),
         }

@@ -287,6 +287,9 @@ impl Gateway {
 
     /// Executes a client's buffered input and then `bytes`, as far as is possible now.
     pub(super) fn serve_client(&mut self, connection: ConnectionId, bytes: &[u8]) {
+        if !self.router.jobs_awaiting_room.is_empty() {
+            self.router.restart_jobs_with_room(&mut self.cx, connection);
+        }
         let Some(mut state) = self.cx.connections.take_out(connection) else { return };
         self.cx.reset_pool_wait(&mut state);
         self.execute_input(&mut state, bytes);

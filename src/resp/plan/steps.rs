@@ -35,6 +35,10 @@ pub(crate) struct Steps<'a> {
     pub(crate) database: u8,
     /// The bytes left in the pool's long part. At 0, no more long replies may be collected.
     pub(crate) free_memory_bytes: usize,
+    /// The most bytes of replies that the command may keep, if it is to wait for the pool otherwise.
+    pub(crate) reply_room_bytes: Option<usize>,
+    /// The bytes of replies that the command has collected, if this step has added to them.
+    pub(crate) reply_bytes: usize,
     /// The node's `proto-max-bulk-len`.
     pub(crate) bulk_len_max: usize,
     /// A later command of the same connection has begun.
@@ -80,9 +84,17 @@ pub(crate) struct CommitBatchingInfo {
 }
 
 impl Steps<'_> {
-    /// Adds a reply's size to `total`. Fails if that is large and the pool's long part is exhausted.
-    pub(crate) fn charge_reply_bytes(&self, reply: SharedBytes, total: &mut usize) -> CallResult {
+    /// Adds a reply's size to `total`. Fails if that has no room, or is large and the pool's long part is exhausted.
+    pub(crate) fn charge_reply_bytes(
+        &mut self,
+        reply: SharedBytes,
+        total: &mut usize,
+    ) -> CallResult {
         *total += reply.len();
+        self.reply_bytes = *total;
+        if self.reply_room_bytes.is_some_and(|room| *total > room) {
+            return Err(Refusal::NoRoom.into());
+        }
         let is_over_budget = self.free_memory_bytes == 0 && *total > LOW_MEMORY_REPLY_BYTES_MAX;
         if is_over_budget { Err(Refusal::OverMemoryBudget.into()) } else { Ok(reply) }
     }

@@ -59,6 +59,8 @@ pub(crate) enum Refusal {
     TooManyTxnRetries,
     /// A commit shared by several transactions has failed, perhaps due to another one. The gateway retries each alone.
     BatchFailed,
+    /// The replies of a command across groups do not fit the pool. The gateway runs it again when they do.
+    NoRoom,
     /// The step was only a timer, and sent no call.
     TimerOnly,
     NoScript,
@@ -242,7 +244,7 @@ impl Refusal {
                 "ERR too many steps wait for keys of other slots: do less in one call, or give the keys the same {tag}. \
                  Nothing was executed"
             }
-            Self::BatchFailed | Self::TimerOnly => "TRYAGAIN nothing was executed",
+            Self::BatchFailed | Self::NoRoom | Self::TimerOnly => "TRYAGAIN nothing was executed",
             Self::NoScript => "NOSCRIPT No matching script. Please use EVAL.",
             Self::NoScriptRegistry => {
                 "ERR scripts need cluster version 3: finish the upgrade of all nodes"
@@ -276,7 +278,7 @@ mod tests {
         let refusals = [OverMemoryBudget, LaterCommandsAlreadyStarted, QueueTimeout, LockTimeout]
             .into_iter()
             .chain([TooManyTxnRetries, BatchFailed, TimerOnly, NoScript, NoScriptRegistry])
-            .chain([NoTxnSupport, TooLargeToCommit, LongReplyLost]);
+            .chain([NoRoom, NoTxnSupport, TooLargeToCommit, LongReplyLost]);
         let partial =
             Failure::partly_executed(PartialExecution::SomeKeys, Failure::Rejected(TimedOut));
         let others = [UNANSWERED_WRITE_FAILURE, BAD_REPLY, partial, Failure::SlotInOtherGroup];

@@ -17,7 +17,7 @@ use sunstar_txn::{Answer, ReadKeys, Step as Kind, TRACK_READS_PREFIX};
 use super::commit::{CommitClients, CommitDriver, CommitRequest, TxnContext};
 use super::stamped_read::{ReadOutcome, VersionCheckedRead};
 use super::state::MultiStepJob;
-use crate::connection::{Connection, ReplyShape};
+use crate::connection::{Connection, ReplyShape, SHORT_COMMAND_MAX};
 use crate::plan::{
     CALL_OVERHEAD_MAX, CommitBatchingInfo, CommitSharing, ExecReply, OneGroupCallKind,
     OwnedCommand, Plan, Route, StepId, Steps, Traits, encode_script_hashes, is_one_slot,
@@ -41,6 +41,8 @@ pub(super) struct AtomicCommandJob {
     read_reply: Option<ExecReply>,
     /// Whether the command was sent to one group but needed another, and so delayed the commands pipelined after it.
     was_misrouted: bool,
+    /// Whether the current phase has ended without effect, because its replies had no room.
+    awaits_room: bool,
 }
 
 #[derive(Debug)]
@@ -62,11 +64,7 @@ impl AtomicCommandJob {
         let mut atomic = Self::from_sent_call(shared, plan, shape, work);
         match plan.route {
             Route::OneGroup(_) => atomic.try_in_single_group(steps),
-            Route::CheckedMultiGroupRead(_)
-                if let Some(read) = VersionCheckedRead::begin(&atomic.command, steps) =>
-            {
-                atomic.phase = AtomicCommandPhase::Reading(Box::new(read));
-            }
+            Route::CheckedMultiGroupRead(_) => atomic.begin_read(steps),
             _ => atomic.begin_cross_group_commit(plan.commit_sharing, steps),
         }
         atomic
@@ -88,6 +86,7 @@ impl AtomicCommandJob {
             outcome: None,
             read_reply: None,
             was_misrouted: false,
+            awaits_room: false,
         }
     }
 
@@ -120,6 +119,13 @@ impl AtomicCommandJob {
         steps.last_queued_request().expect("sent just now").script_sources = by_hash;
     }
 
+    fn begin_read(&mut self, steps: &mut Steps<'_>) {
+        match VersionCheckedRead::begin(&self.command, steps) {
+            Some(read) => self.phase = AtomicCommandPhase::Reading(Box::new(read)),
+            None => self.begin_cross_group_commit(self.plan.commit_sharing, steps),
+        }
+    }
+
     fn begin_cross_group_commit(&mut self, sharing: CommitSharing, steps: &mut Steps<'_>) {
         use CommitClients::{BlockedClientRetry, OneClient};
         let (encoded_txn, work) =
@@ -141,7 +147,10 @@ impl AtomicCommandJob {
             self.phase = AtomicCommandPhase::SharedCommit;
             return;
         }
-        work.calls = Rope::default();
+        // A short command is kept, in case it has to start over.
+        if work.calls.len() > SHORT_COMMAND_MAX {
+            work.calls = Rope::default();
+        }
         // A command such as `FLUSHALL` locks ranges of slots, which only the slot that decides the commit can arrange.
         // So choose that home slot now.
         let is_keyspace = work.has_any_trait(Traits::KEYSPACE);
@@ -231,6 +240,7 @@ impl MultiStepJob for AtomicCommandJob {
             Committing(commit) => commit.handle_outcome(step.slot, outcome, steps),
         };
         match outcome {
+            Some(Err(Failure::Refused(Refusal::NoRoom))) => self.awaits_room = true,
             // A read has no effect, so its failure is never reported as an unknown outcome.
             Some(Err(failure)) if self.command.is_read() && failure == UNANSWERED_WRITE_FAILURE => {
                 self.outcome = Some(Err(Failure::Rejected(Rejection::TimedOut)));
@@ -255,6 +265,30 @@ impl MultiStepJob for AtomicCommandJob {
 
     fn has_reply(&self) -> bool {
         self.outcome.is_some() || self.read_reply.is_some()
+    }
+
+    fn restartable_count(&self, steps: &Steps<'_>) -> usize {
+        let keeps_order = match self.phase {
+            AtomicCommandPhase::Reading(_) => true,
+            AtomicCommandPhase::Committing(_) => !steps.has_next_command_started,
+            AtomicCommandPhase::TryingSingleGroup | AtomicCommandPhase::SharedCommit => false,
+        };
+        // A blocked client has no place in the pool's line.
+        let may_wait = !self.command.has_any_trait(Traits::TRY);
+        usize::from(keeps_order && may_wait && !self.command.calls.is_empty())
+    }
+
+    fn awaits_room(&self) -> bool {
+        self.awaits_room
+    }
+
+    fn start_over(&mut self, steps: &mut Steps<'_>) {
+        self.awaits_room = false;
+        if matches!(self.phase, AtomicCommandPhase::Reading(_)) {
+            self.begin_read(steps);
+        } else {
+            self.begin_cross_group_commit(CommitSharing::Never, steps);
+        }
     }
 
     fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {

@@ -150,6 +150,10 @@ impl MultiStepJob for BatchCommit {
         Ok(())
     }
 
+    fn restartable_count(&self, _: &Steps<'_>) -> usize {
+        self.batch.borrow().restartable_count()
+    }
+
     fn check_invariants(&self) {
         self.driver.check_invariants();
     }

@@ -93,30 +93,48 @@ impl Router {
         in_flight.pending_steps -= 1;
         let mut steps = cx.new_steps(in_flight.listener_mode, in_flight.database);
         let state = cx.connections.get(pending.connection);
-        let is_tracking = state.is_some_and(|state| state.tracking.is_some());
         let batch = state.map(|state| &state.batch.used_slots);
         steps.has_next_command_started =
             batch.is_some_and(|batch| batch.len() > in_flight.commands_in_flight_at_start);
         steps.in_flight_count = in_flight.pending_steps;
+        let short_bytes_max = in_flight.offer_room(cx, &mut steps);
         in_flight.handle_step(step, outcome, &mut steps);
+        let reply_bytes = steps.reply_bytes.min(short_bytes_max);
+        in_flight.charge_replies(cx, reply_bytes, steps.reply_room_bytes);
         let Steps { script_events, is_exclusive, requests, .. } = steps;
         cx.script_events.extend(script_events);
         if let Some(state) = cx.connections.get_mut(pending.connection).filter(|_| is_exclusive) {
             state.make_batch_exclusive();
         }
         self.submit_steps(cx, &mut in_flight, number, requests, pending);
-        if !in_flight.is_answered && (in_flight.pending_steps == 0 || in_flight.job.has_reply()) {
-            in_flight.is_answered = true;
-            let popped = answer_client(cx, &mut in_flight, &pending);
-            self.blocking_pop_replies.extend(popped.map(|it| (it, pending)));
-        }
-        if is_tracking && in_flight.is_answered {
-            track_remaining_steps(cx, &pending, number, in_flight.pending_steps);
-        }
-        self.multi_step_jobs.extend((in_flight.pending_steps > 0).then_some((number, in_flight)));
+        self.settle_job(cx, number, in_flight, &pending);
         if !self.steps_awaiting_unlock.is_empty() {
             self.send_unlocked_steps(cx);
         }
+    }
+
+    /// Answers a job's client if it has a reply, and keeps the job if it is not over.
+    pub(super) fn settle_job(
+        &mut self,
+        cx: &mut Context,
+        number: u64,
+        mut in_flight: RunningJob,
+        pending: &Pending,
+    ) {
+        if in_flight.pending_steps == 0 && in_flight.job.awaits_room() {
+            return self.wait_for_room(cx, number, in_flight);
+        }
+        let state = cx.connections.get(pending.connection);
+        let is_tracking = state.is_some_and(|state| state.tracking.is_some());
+        if !in_flight.is_answered && (in_flight.pending_steps == 0 || in_flight.job.has_reply()) {
+            in_flight.is_answered = true;
+            let popped = answer_client(cx, &mut in_flight, pending);
+            self.blocking_pop_replies.extend(popped.map(|it| (it, *pending)));
+        }
+        if is_tracking && in_flight.is_answered {
+            track_remaining_steps(cx, pending, number, in_flight.pending_steps);
+        }
+        self.multi_step_jobs.extend((in_flight.pending_steps > 0).then_some((number, in_flight)));
     }
 
     /// Makes transactions release their locks if they wait for a group that seems down, or delay unrelated transactions.
@@ -164,7 +182,7 @@ impl Router {
     }
 
     /// Puts `requests` in flight. A call that cannot be submitted fails at once, which may lead to further requests.
-    fn submit_steps(
+    pub(super) fn submit_steps(
         &mut self,
         cx: &mut Context,
         in_flight: &mut RunningJob,

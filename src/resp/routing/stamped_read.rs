@@ -87,6 +87,7 @@ impl VersionCheckedRead {
             return None;
         }
         if let Some(failure) = self.error.take() {
+            self.per_group_reads = SplitCommand::default();
             return Some(ReadOutcome::Replied(Err(failure)));
         }
         if self.slot_has_moved || self.keys_changed || self.has_expiry_clock_skew() {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::rc::Rc;
 
-use sunstar_base::{Slot, Time};
+use sunstar_base::{ConnectionId, Slot, Time};
 
 use super::commit::{TxnCommitBatcher, TxnContext};
 use super::local_scripts::SingleGroupScripts;
@@ -16,7 +16,7 @@ use crate::node::RedisMode;
 use crate::plan::{
     CrossGroupPolicy, ExecReply, PipelineOrderScope, RoutingPolicy, StepId, StepRequest, Steps,
 };
-use crate::pool::Part;
+use crate::pool::{MemoryCharge, Part};
 use crate::protocol::{CallResult, Failure, StepResult};
 
 /// Sends each command on its planned route, and holds the commands in flight that take several calls.
@@ -24,6 +24,8 @@ use crate::protocol::{CallResult, Failure, StepResult};
 pub(crate) struct Router {
     /// The multi-step commands in flight, by ID.
     pub(super) multi_step_jobs: BTreeMap<u64, RunningJob>,
+    /// Each connection's jobs that wait for room in the pool, by ID. They have no step in flight.
+    pub(crate) jobs_awaiting_room: BTreeMap<ConnectionId, BTreeMap<u64, RunningJob>>,
     pub(super) single_group_scripts: SingleGroupScripts,
     pub(super) next_job_id: u64,
     /// The delayed requests to groups, by due time, each with the ID of its job.
@@ -57,6 +59,7 @@ impl Router {
         let cross_group = CrossGroupPolicy::SplitBySlot;
         Self {
             multi_step_jobs: BTreeMap::new(),
+            jobs_awaiting_room: BTreeMap::new(),
             single_group_scripts: SingleGroupScripts::default(),
             next_job_id: 0,
             delayed_steps: BTreeMap::new(),
@@ -74,6 +77,7 @@ impl Router {
     /// Whether no multi-step command, script or pipeline still has requests to send to a group.
     pub(crate) fn is_idle(&self) -> bool {
         self.multi_step_jobs.is_empty()
+            && self.jobs_awaiting_room.is_empty()
             && self.single_group_scripts.is_empty()
             && self.sequencer.is_idle()
     }
@@ -117,6 +121,18 @@ pub(crate) trait MultiStepJob: fmt::Debug {
     fn has_reply(&self) -> bool {
         false
     }
+
+    /// How many commands the job runs, if they could all drop their replies now and run again later. Otherwise 0.
+    fn restartable_count(&self, _: &Steps<'_>) -> usize {
+        0
+    }
+
+    /// Whether the job has dropped its replies for lack of room, and is to [start over](Self::start_over).
+    fn awaits_room(&self) -> bool {
+        false
+    }
+
+    fn start_over(&mut self, _: &mut Steps<'_>) {}
 }
 
 #[derive(Debug)]
@@ -133,6 +149,9 @@ pub(crate) struct RunningJob {
     /// The connection's number of commands in flight just after this one started. If it is higher now, later ones have
     /// started.
     pub(super) commands_in_flight_at_start: usize,
+    /// The pool's short part that the job's replies hold or have reserved, and the most that they have needed.
+    pub(super) reply_charge: MemoryCharge,
+    pub(super) needed_bytes: usize,
 }
 
 impl RunningJob {
@@ -147,6 +166,8 @@ impl RunningJob {
             last_failure: None,
             is_answered: true,
             commands_in_flight_at_start: 0,
+            reply_charge: MemoryCharge::default(),
+            needed_bytes: 0,
         }
     }
 

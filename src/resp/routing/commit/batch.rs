@@ -44,8 +44,8 @@ pub(crate) struct BatchMember {
     pub(super) groups: Option<Vec<GroupId>>,
     /// Whether another transaction on this core has needed one of this transaction's keys at the same time.
     pub(super) has_key_conflict: bool,
-    /// The size limit, in transactions, of any batch that this transaction joins. It is lowered for the retry after a
-    /// batch fails, if later pipelined commands wait for this one.
+    /// The size limit, in transactions, of any batch that this transaction joins. It is lowered behind a batch with
+    /// large replies. It is 1 only for the retry after a batch fails, if later pipelined commands wait for this one.
     pub(super) batch_len_max: usize,
 }
 
@@ -154,6 +154,11 @@ impl TxnBatch {
 
     pub(crate) const fn has_multiple_txns(&self) -> bool {
         self.members.len() > 1
+    }
+
+    /// How many transactions the batch has, unless it is the last try of one that others of its pipeline wait for.
+    pub(crate) fn restartable_count(&self) -> usize {
+        self.members.iter().filter(|member| member.batch_len_max > 1).count()
     }
 
     pub(crate) fn clients_sharing_commit(&self) -> CommitClients {

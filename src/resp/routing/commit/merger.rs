@@ -34,6 +34,9 @@ use crate::protocol::{CallResult, Failure, Refusal, UNANSWERED_WRITE_FAILURE};
 /// stack, and may have a Lua interpreter.
 const REHEARSALS_MAX: usize = 256;
 
+/// The bytes that the replies of one batch should have together.
+const BATCH_REPLY_BYTES: usize = 8 << 20;
+
 #[derive(Debug, Default)]
 pub(crate) struct TxnCommitBatcher {
     /// The cross-group transactions that are not batched into a commit yet, oldest first.
@@ -170,7 +173,7 @@ impl TxnCommitBatcher {
         &mut self,
         cx: &Context,
         batch: TxnBatch,
-        outcome: CallResult,
+        mut outcome: CallResult,
     ) -> Vec<(BatchMember, CallResult)> {
         self.batch_pool.adapt_to_commit_duration(cx.now, &batch);
         let suspended = batch.is_suspended.then(|| batch.members[0].pending_command.connection);
@@ -189,7 +192,13 @@ impl TxnCommitBatcher {
             *decided = DecidedBatches { count: decided.count + 1, only_client };
         }
         let mut timed_out = Vec::new();
-        if outcome.as_ref().is_err_and(|it| it.is_outage() || *it == UNANSWERED_WRITE_FAILURE) {
+        if matches!(outcome, Err(Failure::Refused(Refusal::NoRoom | Refusal::BatchFailed))) {
+            // This is no timeout: each transaction runs by itself now, and can then wait for room.
+            outcome = Err(Refusal::BatchFailed.into());
+        } else if outcome
+            .as_ref()
+            .is_err_and(|it| it.is_outage() || *it == UNANSWERED_WRITE_FAILURE)
+        {
             let stuck: Set<_> = batch.used_keys_and_pipelines().collect();
             let has_timed_out = |it: &mut BatchMember| {
                 let is_behind = suspended == Some(it.pending_command.connection)
@@ -199,6 +208,9 @@ impl TxnCommitBatcher {
             let expired = self.unbatched_txns.extract_if(.., has_timed_out);
             timed_out.extend(expired.map(|it| (it, Err(Refusal::QueueTimeout.into()))));
         }
+        if let Ok(replies) = &outcome {
+            self.limit_next_batches(&batch, replies.len());
+        }
         let outcomes = batch.split_outcome(outcome);
         let mut members: Vec<_> = batch.members.into_iter().zip(outcomes).collect();
         if matches!(members[0].1, Err(Failure::Refused(Refusal::BatchFailed))) {
@@ -206,6 +218,19 @@ impl TxnCommitBatcher {
         }
         members.extend(timed_out);
         members
+    }
+
+    /// Keeps the batches that follow on the same keys short if this one's replies were large, since all are held at once.
+    fn limit_next_batches(&mut self, batch: &TxnBatch, reply_bytes: usize) {
+        let len_max = BATCH_REPLY_BYTES * batch.members.len() / reply_bytes.max(1);
+        if len_max < self.unbatched_txns.len() {
+            let keys: Set<_> = batch.used_keys_and_pipelines().collect();
+            for next in &mut self.unbatched_txns {
+                if next.used_keys_and_pipelines.iter().any(|it| keys.contains(it)) {
+                    next.batch_len_max = next.batch_len_max.min(len_max.max(2));
+                }
+            }
+        }
     }
 
     /// After a shared commit fails, requeues the transactions that must stay in pipeline order. They retry in batches
