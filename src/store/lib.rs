@@ -32,6 +32,7 @@
 //! Release builds have no link-time optimisation, so the small functions on the path of every command are `#[inline]`.
 
 pub mod allocation;
+mod cache;
 pub mod collection;
 pub mod effects;
 pub mod encoding;

@@ -7,7 +7,7 @@ use sunstar_base::stage::Owner;
 use sunstar_base::{GroupId, Index, Rules, Sequence, SessionId, Slot, sources};
 use sunstar_store::allocation::ONE_BYTE_GROWTH_MAX;
 use sunstar_store::indexes::LockMode;
-use sunstar_store::slots::{AccessKind, PREFETCH_BATCH, prefetch_keys_of_calls};
+use sunstar_store::slots::{AccessKind, Lookahead};
 use sunstar_store::table::Location;
 use sunstar_txn::{FOREIGN_KEY_ANSWER, Step};
 
@@ -157,32 +157,18 @@ impl<'a> Batch<'a> {
         commands: impl Iterator<Item = Option<Command<'c>>>,
         mut on_answer: impl FnMut(Option<Command<'c>>, Answer),
     ) {
-        let (mut commands, mut position) = (commands.fuse(), first);
-        let (mut next, mut located) =
-            ([None; PREFETCH_BATCH], [Location::default(); PREFETCH_BATCH]);
-        loop {
-            // Track how much of the prefetch arrays is used, to skip the rest: with many groups, frames have few commands.
-            let mut count = 0;
-            for ((next, at), command) in next.iter_mut().zip(&mut located).zip(&mut commands) {
-                *next = command;
-                *at = command.map_or_else(Location::default, |it| it.operation.locate_key());
-                count += 1;
-            }
-            if count > 1 {
-                let call_at = |at: usize| match next[at] {
-                    Some(Command { operation: Operation::Call { args, .. }, .. }) => args,
-                    _ => &[],
-                };
-                let tables = &self.state.tables;
-                prefetch_keys_of_calls(tables, &located[..count], AccessKind::Write, &call_at);
-            }
-            for (command, at) in next[..count].iter().zip(&located) {
-                on_answer(*command, self.apply_at_location(position, *command, *at));
-                position.within_entry += 1;
-            }
-            if count < PREFETCH_BATCH {
-                return;
-            }
+        let locate = |it: Option<Command<'c>>| {
+            (it, it.map_or_else(Location::default, |it| it.operation.locate_key()))
+        };
+        let call_of = |command| match command {
+            Some(Command { operation: Operation::Call { args, .. }, .. }) => args,
+            _ => &[],
+        };
+        let (mut ahead, mut position) =
+            (Lookahead::new(commands.map(locate), AccessKind::Write), first);
+        while let Some((command, at)) = ahead.next(&self.state.tables, call_of) {
+            on_answer(command, self.apply_at_location(position, command, at));
+            position.within_entry += 1;
         }
     }
 

@@ -24,7 +24,7 @@ use sunstar_commands::rights::RESTORE_MARKER;
 use sunstar_store::encoding::content_hash;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::slots::{
-    AccessKind, HasSlotTables, Ownership, PREFETCH_BATCH, SlotTables, prefetch_keys,
+    AccessKind, HasSlotTables, Lookahead, Ownership, PREFETCH_BATCH, SlotTables,
     prefetch_keys_of_calls,
 };
 use sunstar_store::table::{Entry, Location, Name};
@@ -387,28 +387,17 @@ impl Machine {
         keys: impl Iterator<Item = &'k [u8]>,
         mut on_result: impl FnMut(Result<&[u8], Status>),
     ) {
-        let (mut keys, mut next) = (keys.fuse(), [&[][..]; PREFETCH_BATCH]);
-        let mut located = [Location::default(); PREFETCH_BATCH];
-        loop {
-            let places = next.iter_mut().zip(&mut located).zip(&mut keys);
-            let count =
-                places.map(|((next, at), key)| (*next, *at) = (key, Location::of_key(key))).count();
-            if count > 1 {
-                prefetch_keys(self.tables(), &located[..count], AccessKind::Read);
-            }
-            for (key, at) in next[..count].iter().zip(&located) {
-                on_result(match self.get_at_location(*at, key) {
-                    Ok(Some(entry)) => entry
-                        .as_string()
-                        .ok_or(Status::WrongType)
-                        .and_then(|text| text.as_short().ok_or(Status::ValueTooLarge)),
-                    Ok(None) => Err(Status::NotFound),
-                    Err(WrongSlot) => Err(Status::WrongSlot),
-                });
-            }
-            if count < PREFETCH_BATCH {
-                return;
-            }
+        let located = keys.map(|key| (key, Location::of_key(key)));
+        let mut ahead = Lookahead::new(located, AccessKind::Read);
+        while let Some((key, at)) = ahead.next(self.tables(), |_| &[]) {
+            on_result(match self.get_at_location(at, key) {
+                Ok(Some(entry)) => entry
+                    .as_string()
+                    .ok_or(Status::WrongType)
+                    .and_then(|text| text.as_short().ok_or(Status::ValueTooLarge)),
+                Ok(None) => Err(Status::NotFound),
+                Err(WrongSlot) => Err(Status::WrongSlot),
+            });
         }
     }
 

@@ -134,7 +134,8 @@ impl Snapshot {
     /// If the written data does not match the machine's hash. Memory is then corrupt, and must not replace the state on
     /// disk.
     pub fn next_chunk(&mut self, about_bytes: usize) -> Option<Vec<u8>> {
-        let mut chunk = Vec::with_capacity(about_bytes);
+        // Without room for the last record, that would have the whole chunk copied.
+        let mut chunk = Vec::with_capacity(about_bytes + about_bytes / 4);
         while !matches!(self.next_record, NextRecord::Done)
             && (chunk.is_empty() || chunk.len() < about_bytes)
         {
@@ -289,6 +290,9 @@ impl Snapshot {
     fn write_slot(&mut self, out: &mut Vec<u8>, slot: usize, from: usize) -> NextRecord {
         let (number, offset) = (slot / PAGE_SLOTS, slot % PAGE_SLOTS);
         let Some(page) = self.table_pages.get_mut(number) else { return NextRecord::ScriptSource };
+        if let Some(table) = page.as_deref().and_then(|page| page.table(offset)) {
+            table.prefetch_for_walk(from);
+        }
         match page.as_deref().and_then(|page| page.entry(offset, from)) {
             Some(entry) => {
                 if from == 0 && self.large_value_cursor == ValueDiffCursor::default() {

@@ -2,6 +2,8 @@
 
 use sunstar_base::{SLOT_COUNT, Slot};
 
+use crate::cache::prefetch;
+
 const SLOTS_PER_BLOCK: usize = 64;
 
 /// One value per slot. Unwritten slots have the default value.
@@ -17,6 +19,13 @@ impl<T: Copy + Default> SlotArray<T> {
         let block =
             self.value_blocks.get(slot.position() / SLOTS_PER_BLOCK).and_then(Option::as_ref);
         block.map_or_else(T::default, |block| block[slot.position() % SLOTS_PER_BLOCK])
+    }
+
+    #[inline]
+    pub(crate) fn prefetch(&self, slot: Slot) {
+        if let Some(Some(block)) = self.value_blocks.get(slot.position() / SLOTS_PER_BLOCK) {
+            prefetch(&block[slot.position() % SLOTS_PER_BLOCK]);
+        }
     }
 
     #[inline]

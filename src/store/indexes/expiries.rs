@@ -111,6 +111,11 @@ impl ExpiryIndex {
     }
 
     #[inline]
+    pub(crate) fn prefetch_slot(&self, slot: Slot) {
+        self.slots.prefetch(slot);
+    }
+
+    #[inline]
     pub(crate) fn has_deadline_in(&self, slot: Slot) -> bool {
         self.slots.get(slot).earliest != 0
     }

@@ -74,6 +74,11 @@ impl MemoryBreakdown {
         self.total.replace(old, new);
     }
 
+    #[inline]
+    pub(super) fn prefetch_slot(&self, slot: Slot) {
+        self.slots.prefetch(slot);
+    }
+
     /// Resets a slot's byte counts, and returns their previous values.
     pub(super) fn clear(&mut self, slot: Slot) -> BytesByCategory {
         let parts = self.of_slot(slot);

@@ -246,7 +246,7 @@ impl KeyCursor<'_> {
         if is_new {
             self.insert(&[], KeyMeta::default());
         }
-        self.record_undo(|entry| UndoOp::Replaced(entry.clone()));
+        self.record_undo(|entry| UndoOp::Replaced(entry.clone_for_undo()));
         let mut was_stream = false;
         self.edit_and_update_content_hash(|entry| {
             was_stream = is_stream(entry);

@@ -16,6 +16,7 @@ mod journal;
 mod key_protection;
 mod locks;
 mod log_context;
+mod lookahead;
 mod ownership;
 mod page;
 mod prefetch;
@@ -35,6 +36,7 @@ pub use self::data_size::{Evictable, UserDataSize};
 pub use self::eviction::{EVICTION_RANK_MIN, EvictionGoal, Victim};
 pub use self::feed_history::{FeedCursor, FeedEvent, FeedHistory, FeedRevision};
 pub use self::log_context::LogEntryContext;
+pub use self::lookahead::Lookahead;
 pub use self::ownership::{
     ImportProgress, Ownership, SlotCountsByState, SlotState, hash_slot_state,
 };

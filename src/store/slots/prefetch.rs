@@ -1,30 +1,42 @@
-//! Prefetches the keys of several commands before the first of them is executed.
+//! Prefetches the keys of several commands before they are executed.
 //!
 //! In a large state most of what a command costs is waiting for memory: for its slot's table, then for the table's
 //! index, then for the entry and its value. Each of these waits needs the one before. But those of different keys do
-//! not need each other, and a processor overlaps many loads that are issued back to back. So the keys are looked up
-//! level by level, some commands at a time.
+//! not need each other. So a lookup is split into *steps*, each of which reads what the last one has prefetched, and
+//! prefetches the next thing. A batch of keys takes each step together; `lookahead.rs` takes them between commands.
 //!
-//! Only the slot and hash are kept, because a command may move the next one's entry. The second lookup hits the cache.
+//! What a step finds is only a guess, because a command may move the next one's entry. The real lookup hits the cache.
 
 use std::array;
-use std::hint::black_box;
-use std::rc::Rc;
 
 use sunstar_base::Slot;
 
 use super::page::PAGE_SLOTS;
 use super::tables::SlotTables;
+use crate::cache::{prefetch, prefetch_count, prefetch_up_to};
 use crate::collection::{Kind, LargeCollection};
-use crate::table::{Entry, Location, leading_arguments};
+use crate::table::{Entry, Location, PREFETCHED_VALUE_BYTES, leading_arguments};
 use crate::tree::TreeSearch;
 
 /// The number of keys prefetched together: about as many loads as a CPU keeps in flight.
 pub const PREFETCH_BATCH: usize = 16;
 
-/// The cache line size, and the number of lines prefetched per value. The CPU prefetches later lines by itself.
-const CACHE_LINE_BYTES: usize = 64;
-const PREFETCH_LINES: usize = 3;
+pub(super) const STEP_COUNT: usize = 8;
+
+/// Repeats a block for each step in order. A loop would choose the step's code anew for each key.
+macro_rules! for_each_step {
+    (|$step:ident| $body:block) => {
+        for_each_step!($step $body 0 1 2 3 4 5 6 7)
+    };
+    ($step:ident $body:block $($number:literal)+) => {{
+        const { assert!([$($number),+].len() == STEP_COUNT) };
+        $({
+            let $step: usize = $number;
+            $body
+        })+
+    }};
+}
+pub(super) use for_each_step;
 
 /// A collection of up to this many elements stays in the CPU cache while in use, so it needs no prefetching.
 const UNPREFETCHED_ELEMENTS_MAX: usize = 8 << 10;
@@ -41,9 +53,48 @@ pub enum AccessKind {
     Write,
 }
 
+/// A key that is being prefetched, and the position at which its table probably has it.
+#[derive(Clone, Copy, Default)]
+pub(super) struct KeyProbe {
+    pub(super) key: Location,
+    position: usize,
+}
+
+impl KeyProbe {
+    #[inline]
+    pub(super) const fn new(key: Location) -> Self {
+        Self { key, position: 0 }
+    }
+
+    /// Takes step number `step`. Returns whether that has found a large value, which takes [`prefetch_large_values`] too.
+    #[expect(clippy::inline_always, reason = "`step` is a constant in each call")]
+    #[inline(always)]
+    pub(super) fn take_step(
+        &mut self,
+        step: usize,
+        tables: &SlotTables,
+        access: AccessKind,
+    ) -> bool {
+        let Location { slot, hash } = self.key;
+        if step == 0 {
+            tables.prefetch_slot(slot, access);
+            return false;
+        }
+        let Some(table) = tables.table(slot) else { return false };
+        match step {
+            1 => table.prefetch_header(),
+            2 => table.prefetch_index_header(),
+            3 => table.prefetch_bucket(hash),
+            4 => self.position = table.prefetch_block_address(hash),
+            5 => table.prefetch_entry(self.position, access == AccessKind::Write),
+            6 => table.entry(self.position).into_iter().for_each(Entry::prefetch_value),
+            _ => return table.entry(self.position).is_some_and(Entry::prefetch_boxed_value),
+        }
+        false
+    }
+}
+
 /// Prefetches the entries of up to [`PREFETCH_BATCH`] keys into the CPU cache.
-///
-/// Each level is read in its own tight loop, so that all its loads fit in the CPU's out-of-order window.
 #[inline]
 pub fn prefetch_keys(tables: &SlotTables, keys: &[Location], access: AccessKind) {
     prefetch_keys_of_calls(tables, keys, access, &|_| &[]);
@@ -51,40 +102,39 @@ pub fn prefetch_keys(tables: &SlotTables, keys: &[Location], access: AccessKind)
 
 /// Prefetches the keys of the calls that `call_at` returns by position. For a very large collection, also prefetches
 /// the element that the call probably accesses.
-#[inline]
 pub fn prefetch_keys_of_calls<'c>(
     tables: &SlotTables,
     keys: &[Location],
     access: AccessKind,
     call_at: &dyn Fn(usize) -> &'c [u8],
 ) {
-    let mut found = [None; PREFETCH_BATCH];
-    for (found, at) in found.iter_mut().zip(keys) {
-        *found = tables.table(at.slot).map(|table| (table, at.hash));
-    }
-    prefetch_each(&found, |(table, _)| {
-        table.len() ^ usize::from(table.totals().transient_record_count > 0)
+    let mut probes = [KeyProbe::default(); PREFETCH_BATCH];
+    let count = probes.iter_mut().zip(keys).map(|(it, &key)| *it = KeyProbe::new(key)).count();
+    let mut has_large_value = false;
+    for_each_step!(|step| {
+        for probe in &mut probes[..count] {
+            has_large_value |= probe.take_step(step, tables, access);
+        }
     });
-    if access == AccessKind::Write {
-        black_box(keys.iter().fold(0, |sum, at| sum ^ tables.prefetch_slot_meta(at.slot)));
+    if has_large_value {
+        prefetch_large_values(tables, &probes[..count], access, call_at);
     }
-    prefetch_each(&found, |(table, _)| table.prefetch_headers());
-    prefetch_each(&found, |(table, hash)| table.prefetch_bucket(hash));
-    let positions =
-        found.map(|it| it.and_then(|(table, hash)| Some((table, table.likely_position(hash)?))));
-    let entries = positions.map(|it| it.and_then(|(table, position)| table.entry(position)));
-    prefetch_each(&entries, Entry::prefetch);
-    if access == AccessKind::Write {
-        prefetch_each(&positions, |(table, position)| table.prefetch_block_meta(position));
-    }
-    load_cache_lines(&entries.map(|it| it.map(Entry::key_and_value)));
+}
 
-    let large = entries.map(|it| it?.as_large_collection());
-    if large.iter().any(Option::is_some) {
-        prefetch_each(&large, LargeCollection::len);
-        load_cache_lines(&large.map(|it| it?.contents_if_single_block()));
-        prefetch_elements(&entries, access, call_at);
+/// Prefetches from the large collections among up to [`PREFETCH_BATCH`] keys what their calls probably use.
+pub(super) fn prefetch_large_values<'c>(
+    tables: &SlotTables,
+    probes: &[KeyProbe],
+    access: AccessKind,
+    call_at: &dyn Fn(usize) -> &'c [u8],
+) {
+    let entry_of = |probe: &KeyProbe| tables.table(probe.key.slot)?.entry(probe.position);
+    let entries = array::from_fn(|at| probes.get(at).and_then(entry_of));
+    let large = entries.iter().filter_map(|it| it.and_then(Entry::as_large_collection));
+    for block in large.filter_map(LargeCollection::contents_if_single_block) {
+        prefetch_up_to(block, PREFETCHED_VALUE_BYTES);
     }
+    prefetch_elements(&entries, access, call_at);
 }
 
 #[inline(never)]
@@ -152,25 +202,15 @@ impl<'a> ElementToPrefetch<'a> {
 }
 
 impl SlotTables {
-    /// Prefetches the metadata that a write to `slot` uses into the CPU cache. The returned number is meaningless.
+    /// Prefetches the address of the slot's table, and for a write what else it updates for each slot.
     #[inline]
-    fn prefetch_slot_meta(&self, slot: Slot) -> usize {
-        let page = self.slot_table_pages[slot.position() / PAGE_SLOTS].as_ref();
-        page.map_or(0, Rc::strong_count) ^ usize::from(self.expiries.has_deadline_in(slot))
+    fn prefetch_slot(&self, slot: Slot, access: AccessKind) {
+        let Some(page) = &self.slot_table_pages[slot.position() / PAGE_SLOTS] else { return };
+        prefetch(&page.tables[slot.position() % PAGE_SLOTS]);
+        if access == AccessKind::Write {
+            prefetch_count(&**page);
+            self.expiries.prefetch_slot(slot);
+            self.memory_breakdown.prefetch_slot(slot);
+        }
     }
-}
-
-/// Reads one word of each item to pull it into the CPU cache. It never branches on the data, so the loads overlap.
-#[inline]
-fn prefetch_each<T: Copy>(all: &[Option<T>; PREFETCH_BATCH], word: impl Fn(T) -> usize) {
-    black_box(all.iter().flatten().fold(0, |sum, &it| sum ^ word(it)));
-}
-
-#[inline]
-fn load_cache_lines(all: &[Option<&[u8]>; PREFETCH_BATCH]) {
-    prefetch_each(all, |bytes| {
-        let Some(last) = bytes.len().checked_sub(1) else { return 0 };
-        let lines = (0..PREFETCH_LINES).map(|line| bytes[last.min(line * CACHE_LINE_BYTES)]);
-        lines.fold(bytes[last], |sum, byte| sum ^ byte).into()
-    });
 }

@@ -13,6 +13,7 @@
 use std::rc::Rc;
 use std::{array, mem};
 
+use crate::cache::{prefetch, prefetch_count};
 use crate::relocation::Relocation;
 use crate::tree::LazyFreeHandle;
 
@@ -54,12 +55,14 @@ impl<T: Clone + Default> ChunkedVec<T> {
         Some(&chunk[position % CHUNK_LEN])
     }
 
-    /// Returns the references to the chunk of `position`, or to its section if those are more: 1 if no clone shares it.
     #[inline]
-    pub(crate) fn ref_count(&self, position: usize) -> usize {
-        let section = self.sections.get(position / SECTION_LEN).and_then(Option::as_ref);
-        let chunk = self.chunk_ref(position / CHUNK_LEN);
-        chunk.map_or(0, Rc::strong_count).max(section.map_or(0, Rc::strong_count))
+    pub(crate) fn prefetch_chunk_address(&self, position: usize) {
+        self.chunk_place(position / CHUNK_LEN).into_iter().for_each(prefetch);
+    }
+
+    #[inline]
+    pub(crate) fn prefetch_chunk_count(&self, position: usize) {
+        self.chunk_ref(position / CHUNK_LEN).into_iter().for_each(|it| prefetch_count(&**it));
     }
 
     /// Returns a mutable reference to the item at `position`.
@@ -146,10 +149,16 @@ impl<T: Clone + Default> ChunkedVec<T> {
 
     #[inline]
     fn chunk_ref(&self, number: usize) -> Option<&Rc<[T; CHUNK_LEN]>> {
+        self.chunk_place(number)?.as_ref()
+    }
+
+    #[inline]
+    fn chunk_place(&self, number: usize) -> Option<&Chunk<T>> {
         match number.checked_sub(self.tail_start()) {
-            Some(in_tail) => self.tail.get(in_tail)?.as_ref(),
-            None => self.sections.get(number / SECTION_CHUNKS)?.as_ref()?[number % SECTION_CHUNKS]
-                .as_ref(),
+            Some(in_tail) => self.tail.get(in_tail),
+            None => Some(
+                &self.sections.get(number / SECTION_CHUNKS)?.as_ref()?[number % SECTION_CHUNKS],
+            ),
         }
     }
 

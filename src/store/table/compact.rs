@@ -21,6 +21,7 @@ use std::rc::Rc;
 use triomphe::Arc;
 
 use crate::allocation::allocated_size;
+use crate::cache::{prefetch, prefetch_up_to};
 use crate::collection::{Kind, LargeCollection};
 use crate::relocation::Relocation;
 use crate::string::LongString;
@@ -35,6 +36,12 @@ const ALLOC_GRANULARITY: usize = 16;
 
 /// The minimum size of storage whose reference count gets an allocation of its own: a tenth of the entry's memory.
 const SHARED_BOX_BYTES_MIN: usize = 256;
+
+/// The most storage that costs less to copy than to replace by a new allocation in cold memory.
+const COPIED_BYTES_MAX: usize = 1 << 10;
+
+/// How much of a value is prefetched. The CPU prefetches later lines by itself.
+pub(crate) const PREFETCHED_VALUE_BYTES: usize = 192;
 
 const COUNT_BYTES: usize = size_of::<usize>();
 
@@ -198,18 +205,6 @@ impl CompactEntry {
             Self::Inline { bytes, .. } => &mut bytes[content],
             Self::BigValue { .. } => &mut [],
             _ => &mut self.storage_mut().expect("no clone shares it")[content],
-        }
-    }
-
-    /// Returns the key followed by the content.
-    #[inline]
-    pub(crate) fn key_and_content(&self) -> &[u8] {
-        match self {
-            Self::Inline { end, bytes, .. } => &bytes[..usize::from(*end)],
-            Self::Heap { end, storage, .. } => &storage[..*end as usize],
-            Self::Shared { end, storage, .. } => &storage[..*end as usize],
-            Self::SharedBox { end, storage, .. } => &storage[..*end as usize],
-            Self::BigValue { key, .. } => key,
         }
     }
 
@@ -401,6 +396,34 @@ impl CompactEntry {
             Self::Shared { storage, .. } => !storage.is_unique(),
             Self::SharedBox { storage, .. } => Rc::strong_count(storage) > 1,
             _ => false,
+        }
+    }
+
+    #[inline]
+    pub(super) fn prefetch_storage(&self) {
+        match self {
+            Self::Inline { .. } => {}
+            Self::Heap { storage, .. } => prefetch_up_to(&**storage, PREFETCHED_VALUE_BYTES),
+            Self::Shared { storage, .. } => prefetch_up_to(&**storage, PREFETCHED_VALUE_BYTES),
+            Self::SharedBox { storage, .. } => prefetch(&**storage),
+            Self::BigValue { key, value, .. } => {
+                prefetch(&**key);
+                prefetch(&**value);
+            }
+        }
+    }
+
+    #[inline]
+    pub(super) fn prefetch_boxed_storage(&self) {
+        if let Self::SharedBox { storage, .. } = self {
+            prefetch_up_to(&***storage, PREFETCHED_VALUE_BYTES);
+        }
+    }
+
+    /// Gives the entry storage of its own, if it shares some that is short.
+    pub(super) fn unshare_if_short(&mut self) {
+        if self.len() <= COPIED_BYTES_MAX && self.is_storage_shared() {
+            self.reallocate();
         }
     }
 

@@ -12,6 +12,7 @@
 //! the content alone, and nothing piles up that a later entry of the log would have to sort out.
 
 use super::entry::Entry;
+use crate::cache::prefetch;
 use crate::relocation::Relocation;
 
 /// The sort key that orders an entry's expiry within its slot.
@@ -76,6 +77,11 @@ impl ExpiryTree {
 
     pub(super) fn earliest(&self) -> Option<ExpirySortKey> {
         self.nodes.get(1)?.none_if_never()
+    }
+
+    #[inline]
+    pub(super) fn prefetch_block(&self, block: usize) {
+        self.nodes.get(self.leaf_count() + block).into_iter().for_each(prefetch);
     }
 
     /// Returns the earliest expiry in `block`, or `NEVER` if it has none.

@@ -182,10 +182,25 @@ impl Entry {
         self.bytes.len()
     }
 
-    /// Loads both cache lines that the entry may span into the CPU cache. The returned number has no meaning.
+    /// Prefetches the start of the value, or else the box that leads to it.
     #[inline]
-    pub(crate) fn prefetch(&self) -> usize {
-        usize::from(self.is_internal_record()) ^ usize::from(self.bytes.is_inline())
+    pub(crate) fn prefetch_value(&self) {
+        self.bytes.prefetch_storage();
+    }
+
+    /// Prefetches what the box of [`Self::prefetch_value`] leads to, if there is one. Returns whether the value is large.
+    #[inline]
+    pub(crate) fn prefetch_boxed_value(&self) -> bool {
+        self.bytes.prefetch_boxed_storage();
+        self.is_large()
+    }
+
+    /// Returns a clone for the undo journal. A short value is copied, so that this entry can be overwritten in place:
+    /// a new allocation for each write would scatter the values over half-empty pages.
+    pub(crate) fn clone_for_undo(&self) -> Self {
+        let mut clone = self.clone();
+        clone.bytes.unshare_if_short();
+        clone
     }
 
     /// Returns whether the value is a large collection or a long string.
@@ -197,12 +212,6 @@ impl Entry {
     /// Returns the bytes of key and value on the heap that the clone `other` does not share, without a large value.
     pub(crate) fn unshared_bytes(&self, other: Option<&Self>) -> u64 {
         self.bytes.unshared_bytes(other.map(|it| &it.bytes))
-    }
-
-    /// Returns the key followed by the value.
-    #[inline]
-    pub(crate) fn key_and_value(&self) -> &[u8] {
-        self.bytes.key_and_content()
     }
 
     /// Replaces the value, version and expiry.

@@ -13,6 +13,7 @@
 use std::convert::identity;
 use std::mem;
 
+use crate::cache::prefetch;
 use crate::relocation::Relocation;
 
 /// The bucket limit when hashes have 16 bits: 13 bits select the bucket, which leaves 3 to tell keys apart.
@@ -51,11 +52,12 @@ impl HashIndex {
         }
     }
 
-    /// Loads the bucket at which probing for `hash` starts, to bring it into the cache.
+    /// Prefetches the bucket at which probing for `hash` starts.
     #[inline]
-    pub(crate) fn prefetch_bucket(&self, hash: u32) -> usize {
-        let Some(mask) = self.bucket_count().checked_sub(1) else { return 0 };
-        self.get(hash as usize & mask).entry as usize
+    pub(crate) fn prefetch_bucket(&self, hash: u32) {
+        let at = hash as usize & self.bucket_count().wrapping_sub(1);
+        let word = if self.has_16_bit_hashes() { at } else { at.wrapping_mul(2) };
+        self.bucket_words.get(word).into_iter().for_each(prefetch);
     }
 
     /// Inserts the next position under `hash`. `hash_at` returns the hashes of earlier positions, for resizing.

@@ -27,12 +27,14 @@ use self::chunks::ChunkedVec;
 use self::deadlines::ExpiryTree;
 use self::hash_index::HashIndex;
 use crate::allocation::MemoryCost;
+use crate::cache::{prefetch, prefetch_count};
 use crate::collection::ValueDiffCursor;
 use crate::relocation::{Relocation, RelocationCursor};
 use crate::tree::LazyFreeHandle;
 
 pub use self::chunks::CHUNK_LEN;
 pub(crate) use self::chunks::SECTION_LEN;
+pub(crate) use self::compact::PREFETCHED_VALUE_BYTES;
 pub(crate) use self::deadlines::ExpirySortKey;
 pub(crate) use self::entry::Deadlines;
 pub use self::entry::{Entry, KEY_VERSION_END, KeyMeta, Name};
@@ -325,48 +327,75 @@ impl Table {
     }
 }
 
-/// Lookup stages for [`prefetch_keys`](crate::slots::prefetch_keys), which load data only to warm the CPU cache.
+/// The steps of a lookup, for `slots::prefetch`. Each reads only what the one before has prefetched.
 impl Table {
-    /// Loads the headers of the hash index and of the block list into the cache.
     #[inline]
-    pub(crate) fn prefetch_headers(&self) -> usize {
-        match self {
-            Self::Small(_) => 0,
-            Self::Indexed(indexed) => {
-                indexed.index.bucket_count() ^ indexed.entries.chunk(0).as_ptr().addr()
-            }
-        }
-    }
-
-    /// Loads the bucket at which the search for `hash` begins into the cache.
-    #[inline]
-    pub(crate) fn prefetch_bucket(&self, hash: u64) -> usize {
-        match self {
-            Self::Small(small) => usize::from(small.key_hash_fingerprints[0]),
-            Self::Indexed(indexed) => indexed.index.prefetch_bucket(lookup_hash(hash)),
-        }
-    }
-
-    /// Guesses the position of the key with `hash` without reading entries. Defaults to the last position.
-    #[inline]
-    pub(crate) fn likely_position(&self, hash: u64) -> Option<usize> {
-        let hash = lookup_hash(hash);
+    pub(crate) fn prefetch_header(&self) {
         match self {
             Self::Small(small) => {
-                Some(small.first_fingerprint_match(hash).min(self.len().checked_sub(1)?))
+                prefetch_count(&**small);
+                prefetch(&small.totals);
             }
             Self::Indexed(indexed) => {
-                indexed.index.find(hash, |_| true).or(self.len().checked_sub(1))
+                prefetch_count(&**indexed);
+                prefetch(&**indexed);
             }
         }
     }
 
-    /// Warms the CPU cache for a write to the entry at `position`, by reading its block's refcount and earliest expiry.
     #[inline]
-    pub(crate) fn prefetch_block_meta(&self, position: usize) -> usize {
-        let Self::Indexed(indexed) = self else { return 0 };
-        let first = indexed.deadlines.earliest_in_block(position / CHUNK_LEN);
-        indexed.entries.ref_count(position) ^ usize::from(first.name_hash & 1 == 1)
+    pub(crate) fn prefetch_index_header(&self) {
+        if let Self::Indexed(indexed) = self {
+            prefetch(&*indexed.index);
+        }
+    }
+
+    /// Prefetches the bucket at which the search for `hash` begins.
+    #[inline]
+    pub(crate) fn prefetch_bucket(&self, hash: u64) {
+        if let Self::Indexed(indexed) = self {
+            indexed.index.prefetch_bucket(lookup_hash(hash));
+        }
+    }
+
+    /// Guesses the position of the key with `hash` without reading entries, and prefetches the address of its block. For
+    /// an absent key that is the last position, behind which it would be added.
+    #[inline]
+    pub(crate) fn prefetch_block_address(&self, hash: u64) -> usize {
+        let (hash, last) = (lookup_hash(hash), self.len().saturating_sub(1));
+        match self {
+            Self::Small(small) => small.first_fingerprint_match(hash).min(last),
+            Self::Indexed(indexed) => {
+                let position = indexed.index.find(hash, |_| true).unwrap_or(last);
+                indexed.entries.prefetch_chunk_address(position);
+                position
+            }
+        }
+    }
+
+    /// Prefetches an entry, and for a write also its block's reference count and earliest expiry.
+    #[inline]
+    pub(crate) fn prefetch_entry(&self, position: usize, is_write: bool) {
+        self.entry(position).into_iter().for_each(prefetch);
+        if let Self::Indexed(indexed) = self
+            && is_write
+        {
+            indexed.entries.prefetch_chunk_count(position);
+            indexed.deadlines.prefetch_block(position / CHUNK_LEN);
+        }
+    }
+
+    /// Prefetches what a walk through all entries reads some steps after `position`.
+    #[inline]
+    pub fn prefetch_for_walk(&self, position: usize) {
+        const VALUES_AHEAD: usize = 4;
+        const ENTRIES_AHEAD: usize = 3 * VALUES_AHEAD;
+        let due = |ahead| {
+            let first = if position == 0 { 0 } else { position + ahead };
+            (first..=position + ahead).map_while(|at| self.entry(at))
+        };
+        due(ENTRIES_AHEAD).for_each(prefetch);
+        due(VALUES_AHEAD).for_each(Entry::prefetch_value);
     }
 }
 

@@ -11,13 +11,14 @@
 //! A block fills one of the allocator's size classes, and moves to the next class when it is full.
 
 use std::cmp::Ordering;
-use std::hint::{black_box, select_unpredictable};
+use std::hint::select_unpredictable;
 use std::iter;
 use std::ops::Range;
 use std::rc::Rc;
 
 use super::item::{Item, Key, compare_names};
 use crate::allocation::allocated_size;
+use crate::cache::{CACHE_LINE_BYTES, prefetch_up_to};
 use crate::relocation::Relocation;
 
 /// The allocation overhead of a block: the two [`Rc`] counts and a possible alignment word. Ignoring that word would
@@ -26,7 +27,6 @@ const ALLOCATION_OVERHEAD: usize = 24;
 const HEADER_BYTES: usize = 12;
 const ITEM_SPAN_BYTES: usize = 4;
 const WORD_BYTES: usize = 8;
-const CACHE_LINE_BYTES: usize = 64;
 
 /// The maximum size of a block in bytes, and the maximum item count that its header can store.
 const BLOCK_BYTES_MAX: usize = (2 << 10) - ALLOCATION_OVERHEAD;
@@ -118,10 +118,7 @@ impl SortedItemBlock {
     /// Prefetches the whole block. Blocks are rarely cached, and a search would otherwise miss on one line after another.
     #[inline]
     pub(super) fn prefetch(&self) {
-        for line in self.0.as_chunks::<CACHE_LINE_BYTES>().0 {
-            black_box(line[0]);
-        }
-        black_box(self.0[self.0.len() - 1]);
+        prefetch_up_to(&*self.0, usize::MAX);
     }
 
     /// Returns `Ok` with the key's position, or `Err` with its insertion point.

@@ -4,13 +4,13 @@
 //! contiguous array of four cache lines.
 
 use std::cell::Cell;
-use std::hint::black_box;
 use std::rc::Rc;
 
 use super::block::SortedItemBlock;
 use super::item::{Item, Key, compare_names};
 use super::leaf::Leaf;
 use super::short_bytes::ShortBytes;
+use crate::cache::prefetch_up_to;
 use crate::relocation::Relocation;
 
 /// The number of children at which a branch node is split.
@@ -152,8 +152,7 @@ impl Branch {
     /// Prefetches the cache lines that [`Self::child_for`] reads.
     #[inline]
     pub(super) fn prefetch(&self) {
-        let one_per_line = self.sort_keys.iter().step_by(KEYS_PER_CACHE_LINE);
-        black_box(one_per_line.fold(self.len() as u64, |sum, it| sum ^ it));
+        prefetch_up_to(&self.sort_keys, usize::MAX);
     }
 
     /// Returns the number of items in the subtrees of the children before `at`.
