@@ -55,6 +55,11 @@ pub(crate) struct CowImageLimiter {
     apply_paused_groups: VecSet<GroupId>,
 }
 
+#[inline]
+pub(crate) fn has_images(host: &Host, movement: &SlotMover, backups: &Backups) -> bool {
+    host.core.snapshots.holds_cow_images() || backups.holds_cow_images() || movement.has_exports()
+}
+
 impl CowImageLimiter {
     /// After entries are applied, drops copy-on-write snapshots or pauses writes if the snapshots hold too much memory.
     #[inline]
@@ -65,9 +70,7 @@ impl CowImageLimiter {
         backups: &mut Backups,
         now: Time,
     ) {
-        let has_images = host.core.snapshots.holds_cow_images()
-            || backups.holds_cow_images()
-            || movement.has_exports();
+        let has_images = has_images(host, movement, backups);
         if has_images || self.next_step_at.is_some() || host.core.memory.cow_image_bytes > 0 {
             self.measure_and_enforce(host, movement, backups, now);
         }

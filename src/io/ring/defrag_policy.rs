@@ -19,8 +19,7 @@ const WASTE_PER_MOVED_BYTE_MAX: u64 = 16;
 /// A pass without progress is followed by a pause of so many times its work, in case the waste merely fluctuates.
 const PAUSE_PER_WORK: u64 = 8;
 
-/// The first delay until a pass is repeated for blocks that were shared. It grows, since they may stay so for ever,
-/// but only by a quarter, so that a pass soon follows the end of a long snapshot.
+/// The first delay until a pass is repeated for blocks that were shared. It grows, since they may stay so for ever.
 const RETRY_DELAY_MIN: Micros = Micros::from_millis(10);
 
 /// A page with less waste is never emptied. This is also the threshold for a pass while RAM is short.
@@ -83,9 +82,20 @@ impl DefragPolicy {
     }
 
     /// Takes new measurements of the waste among small blocks, and of the resident memory that nothing explains.
-    pub(super) fn observe(&mut self, now: Time, small: Waste, unexplained: Waste) {
-        self.small.observe(now, small);
-        self.large.observe(now, unexplained);
+    /// While the core `has_images`, which share blocks, no pass is repeated for those.
+    pub(super) fn observe(
+        &mut self,
+        now: Time,
+        [small, unexplained]: [Waste; 2],
+        has_images: bool,
+    ) {
+        self.small.observe(now, small, has_images);
+        self.large.observe(now, unexplained, has_images);
+    }
+
+    /// Returns the least waste at which a pass begins, if `used_bytes` are in use.
+    pub(super) fn threshold_bytes(&self, now: Time, used_bytes: u64) -> u64 {
+        (used_bytes / 100 * self.threshold_percent(now)).max(self.settings.ignored_bytes)
     }
 
     /// Lowers the threshold and raises the effort for a while, because RAM is short.
@@ -172,8 +182,8 @@ impl DefragPolicy {
 }
 
 impl WasteGauge {
-    fn observe(&mut self, now: Time, waste: Waste) {
-        let has_lapsed = self.retry_at.take_if(|at| *at <= now).is_some();
+    fn observe(&mut self, now: Time, waste: Waste, has_images: bool) {
+        let has_lapsed = self.retry_at.take_if(|at| *at <= now && !has_images).is_some();
         self.accepted_bytes = if has_lapsed { 0 } else { self.accepted_bytes.min(waste.bytes) };
         self.waste = waste;
     }
@@ -222,7 +232,7 @@ mod tests {
     fn effort(policy: &mut DefragPolicy, now: Time, percents: [u64; 2]) -> Option<u64> {
         let [small, unexplained] =
             percents.map(|it| Waste { bytes: (10 * it) << 20, used_bytes: 1_000 << 20 });
-        policy.observe(now, small, unexplained);
+        policy.observe(now, [small, unexplained], false);
         policy.maybe_begin_pass(now);
         policy.effort_percent(now)
     }
@@ -268,6 +278,20 @@ mod tests {
             }
         }
         assert_eq!(passes_ms, [0, 10, 23, 39, 59, 84]);
+    }
+
+    #[test]
+    fn blocks_that_an_image_shares_are_tried_again_when_it_has_ended() {
+        let mut policy = default_policy();
+        effort(&mut policy, NOW, [40, 0]);
+        policy.record_step(StepOutcome { has_skipped: true, ..StepOutcome::default() });
+        policy.end_pass(NOW);
+        let (later, waste) =
+            (NOW + Micros::from_secs(60), [policy.small.waste, policy.large.waste]);
+        for has_images in [true, false] {
+            policy.observe(later, waste, has_images);
+            assert_eq!(policy.maybe_begin_pass(later), !has_images);
+        }
     }
 
     #[test]

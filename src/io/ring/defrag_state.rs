@@ -11,12 +11,14 @@ use super::defrag_policy::DefragPolicy;
 const STEP_TIME_MIN: Micros = Micros(250);
 const STEP_TIME_MAX: Micros = Micros::from_millis(5);
 
-/// The interval between measurements. It grows with the heap, as do their cost and the time to waste a share of it.
-const MEASURE_INTERVAL_MIN: Micros = Micros::from_millis(20);
+/// The interval between looks at the resident memory. It grows with the heap, as does the time to waste a share of it.
+const LOOK_INTERVAL_MIN: Micros = Micros::from_millis(20);
 const HEAP_BYTES_PER_INTERVAL_MICRO: u64 = 8 << 10;
 
-/// The factor of that interval while nothing is written. Deleted values and snapshots may still be freed then.
-const IDLE_INTERVAL_FACTOR: u64 = 50;
+/// A measurement visits the allocator's pages. It is made after so many intervals, or as soon as the resident memory has
+/// outgrown the state by 1/N of the waste at which a pass begins.
+const INTERVALS_PER_MEASUREMENT_MAX: u64 = 50;
+const GROWTH_DIVISOR: u64 = 4;
 
 pub(super) struct DefragState {
     pub(super) policy: DefragPolicy,
@@ -25,9 +27,12 @@ pub(super) struct DefragState {
     pub(super) next_step_at: Option<Time>,
     /// When the last step ended, or else when the pass began.
     pub(super) stepped_at: Time,
-    /// The last measurement: its time, the bytes that the reactor held, and those of the free blocks between them.
-    pub(super) measured_at: Time,
+    /// The last look: its time, and the bytes that the reactor held.
+    pub(super) looked_at: Time,
     pub(super) held_bytes: u64,
+    /// The last measurement: its time, the resident bytes beyond the node's state, and those of the core's free blocks.
+    pub(super) measured_at: Time,
+    pub(super) excess_bytes: u64,
     pub(super) free_bytes: u64,
 }
 
@@ -38,16 +43,30 @@ impl DefragState {
             cursor: DefragCursor::default(),
             next_step_at: None,
             stepped_at: Time(0),
-            measured_at: Time(0),
+            looked_at: Time(0),
             held_bytes: 0,
+            measured_at: Time(0),
+            excess_bytes: 0,
             free_bytes: 0,
         }
     }
 
-    pub(super) fn is_measurement_due(&self, now: Time, held_bytes: u64) -> bool {
-        let interval = (held_bytes + self.free_bytes) / HEAP_BYTES_PER_INTERVAL_MICRO;
-        let factor = if held_bytes == self.held_bytes { IDLE_INTERVAL_FACTOR } else { 1 };
-        now.since(self.measured_at).0 >= factor * interval.max(MEASURE_INTERVAL_MIN.0)
+    /// While nothing is written, only deleted values and snapshots may be freed, so looks are as rare as measurements.
+    pub(super) fn is_look_due(&self, now: Time, held_bytes: u64) -> bool {
+        let factor = if held_bytes == self.held_bytes { INTERVALS_PER_MEASUREMENT_MAX } else { 1 };
+        now.since(self.looked_at).0 >= factor * self.interval_micros()
+    }
+
+    pub(super) fn is_measurement_due(&self, now: Time, excess_bytes: u64) -> bool {
+        let growth_max = self.policy.threshold_bytes(now, self.held_bytes) / GROWTH_DIVISOR;
+        excess_bytes.saturating_sub(self.excess_bytes) >= growth_max
+            || now.since(self.measured_at).0
+                >= INTERVALS_PER_MEASUREMENT_MAX * self.interval_micros()
+    }
+
+    fn interval_micros(&self) -> u64 {
+        ((self.held_bytes + self.free_bytes) / HEAP_BYTES_PER_INTERVAL_MICRO)
+            .max(LOOK_INTERVAL_MIN.0)
     }
 
     /// Begins a pass if one is due, and sets the time of the next step.

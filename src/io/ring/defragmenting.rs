@@ -23,8 +23,11 @@ impl Core {
         {
             allocator::release_free_pages();
         }
-        if self.defrag.is_measurement_due(self.now, held_bytes) {
-            self.measure_waste();
+        if self.defrag.is_look_due(self.now, held_bytes) {
+            let excess_bytes = self.look_at_resident_memory();
+            if self.defrag.is_measurement_due(self.now, excess_bytes) {
+                self.measure_waste(excess_bytes);
+            }
             self.schedule_defrag_step();
         }
     }
@@ -79,7 +82,8 @@ impl Core {
     }
 
     fn end_defrag_pass(&mut self) {
-        self.measure_waste();
+        let excess_bytes = self.look_at_resident_memory();
+        self.measure_waste(excess_bytes);
         if self.defrag.policy.is_defragmenting() {
             self.memory_purge_policy.request_when_idle();
         }
@@ -88,25 +92,32 @@ impl Core {
         }
     }
 
-    fn measure_waste(&mut self) {
+    /// Returns the resident bytes beyond the node's state, after a purge if the process has grown too much.
+    fn look_at_resident_memory(&mut self) -> u64 {
         let mut resident_bytes = process::resident_bytes();
         if self.memory_purge_policy.has_grown(resident_bytes, self.node.config.memory_bytes) {
             allocator::skip_purge_delay();
             resident_bytes = process::resident_bytes();
         }
-        let (held_bytes, free_bytes) = (self.reactor.memory_held_bytes(), free_small_block_bytes());
+        let held_bytes = self.reactor.memory_held_bytes();
+        (self.defrag.looked_at, self.defrag.held_bytes) = (self.now, held_bytes);
+        resident_bytes.saturating_sub(held_bytes + self.reactor.other_cores_state_bytes())
+    }
+
+    fn measure_waste(&mut self, excess_bytes: u64) {
+        let (held_bytes, free_bytes) = (self.defrag.held_bytes, free_small_block_bytes());
         let node_bytes = held_bytes + self.reactor.other_cores_state_bytes();
         // Resident memory is the whole node's, and the thresholds are for one core.
         let cores = u64::from(self.node.config.core_count());
         let unexplained = Waste {
-            bytes: resident_bytes.saturating_sub(node_bytes + free_bytes) / cores,
+            bytes: excess_bytes.saturating_sub(free_bytes) / cores,
             used_bytes: node_bytes / cores,
         };
         let small = Waste { bytes: free_bytes, used_bytes: held_bytes };
         let defrag = &mut self.defrag;
-        (defrag.measured_at, defrag.held_bytes, defrag.free_bytes) =
-            (self.now, held_bytes, free_bytes);
-        defrag.policy.observe(self.now, small, unexplained);
+        (defrag.measured_at, defrag.excess_bytes, defrag.free_bytes) =
+            (self.now, excess_bytes, free_bytes);
+        defrag.policy.observe(self.now, [small, unexplained], self.reactor.has_images());
     }
 
     fn schedule_defrag_step(&mut self) {

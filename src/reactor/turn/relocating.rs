@@ -3,6 +3,7 @@
 use sunstar_kv::{Relocation, RelocationCursor};
 
 use super::Reactor;
+use crate::images::has_images;
 
 /// Where a walk over all replicas of a core continues.
 #[derive(Clone, Copy, Debug, Default)]
@@ -25,6 +26,11 @@ impl Reactor {
         }
         *cursor = DefragCursor::default();
         true
+    }
+
+    /// Whether a snapshot, a backup or a slot move shares blocks with the state, so that they cannot be moved.
+    pub fn has_images(&self) -> bool {
+        has_images(&self.host, &self.slot_mover, &self.backups)
     }
 
     /// Returns the bytes of state that the node's other cores last reported.
