@@ -11,11 +11,15 @@ use std::{cmp, fs, io};
 use sunstar_reactor::RamUsage;
 
 use crate::system::cgroup::{CgroupMounts, ReadFile, stat_field};
-use crate::system::threads;
+use crate::system::{process, threads};
 
 /// The next reading is due when the free RAM could be gone at this rate, within the bounds below.
 const ALLOCATED_BYTES_PER_MS: u64 = 4 << 20;
 const INTERVAL_MS_RANGE: (u64, u64) = (10, 250);
+
+/// The longest interval while the process does not grow by `GROWTH_BYTES`. It then matters little if a limit has changed.
+const RESTING_INTERVAL_MS_MAX: u64 = 1_000;
+const GROWTH_BYTES: u64 = 1 << 20;
 
 /// The handle of the thread, which runs until this is dropped.
 pub(crate) struct RamWatcher {
@@ -41,10 +45,13 @@ impl RamWatcher {
         threads::spawn("ram", move || {
             let read = |path: &str| fs::read_to_string(path).ok();
             let mounts = CgroupMounts::detect(&read);
+            let mut resident_bytes = 0;
             loop {
                 let usage = measure(&mounts, &read);
                 published.store(usage);
-                if stopped.recv_timeout(interval_after(usage)) != Err(RecvTimeoutError::Timeout) {
+                let before = std::mem::replace(&mut resident_bytes, process::resident_bytes());
+                let interval = interval_after(usage, resident_bytes >= before + GROWTH_BYTES);
+                if stopped.recv_timeout(interval) != Err(RecvTimeoutError::Timeout) {
                     return;
                 }
             }
@@ -79,9 +86,10 @@ impl LatestReading {
     }
 }
 
-fn interval_after(usage: Option<RamUsage>) -> Duration {
+fn interval_after(usage: Option<RamUsage>, is_growing: bool) -> Duration {
     let millis = usage.map_or(u64::MAX, |it| it.free_bytes / ALLOCATED_BYTES_PER_MS);
-    Duration::from_millis(millis.clamp(INTERVAL_MS_RANGE.0, INTERVAL_MS_RANGE.1))
+    let longest = if is_growing { INTERVAL_MS_RANGE.1 } else { RESTING_INTERVAL_MS_MAX };
+    Duration::from_millis(millis.clamp(INTERVAL_MS_RANGE.0, longest))
 }
 
 /// Returns the usage of the machine or of one of the process's cgroups, whichever has the least free.

@@ -198,7 +198,12 @@ impl<S: Copy + Ord> Peering<S> {
         self.outputs.pop_front()
     }
 
-    /// Runs the timeouts and the failure detector. Call this at least every 100 ms.
+    /// Whether this core watches other nodes for failures.
+    pub fn has_detectors(&self) -> bool {
+        !self.detectors.is_empty()
+    }
+
+    /// Runs the timeouts and the failure detectors. While there are detectors, call this at least every 100 ms.
     pub fn tick(&mut self, now: Time) {
         while let Some(socket) = self.handshake_deadlines.pop_due(now) {
             let role = self.socket_roles.get(&socket);
