@@ -3,7 +3,9 @@ FROM rust:1.95-bookworm AS build
 ARG SUNSTAR_COMMIT
 WORKDIR /source
 COPY . .
-RUN cargo build --locked --release -p sunstar --bin sunstar
+RUN rustup component add llvm-tools \
+    && server=$(tools/packaging/build-optimised) \
+    && install -D "$server" target/release/sunstar
 
 FROM debian:bookworm-slim
 RUN groupadd --gid 7400 sunstar \
