@@ -7,7 +7,7 @@ use sunstar_reactor::{
 };
 use sunstar_resp::{Gateway, Transport};
 use sunstar_wal::SegmentId;
-use sunstar_wire::client::is_local_connection;
+use sunstar_wire::client::{LocalReply, is_local_connection};
 use sunstar_wire::pubsub::ToGateway;
 
 use super::disk::Disk;
@@ -221,6 +221,7 @@ impl SimulatedProcess {
                 self.send_bytes(io.env, to_wire_id(connection), &bytes);
             }
             Effect::RepliesForGateway(RepliesForGateway { connection, replies }) => {
+                self.core(core).pool.record_transfer(replies.iter().map(LocalReply::size).sum());
                 self.core(core).transport().on_local_replies(connection, replies, io.now);
             }
             Effect::KeyChanges(changes) => {

@@ -22,7 +22,7 @@ pub(super) struct SimulatedPool {
     reactor_charge: MemoryCharge,
     /// The most that long commands, long replies and messages have taken after any step.
     peak_of_long_bytes: usize,
-    /// The most bytes that a client has sent or got at once.
+    /// The most bytes that a client has sent at once, or that have come for clients. A reply reserves room before it is sent.
     largest_transfer_bytes: usize,
 }
 

@@ -212,6 +212,7 @@ impl SimulatedProcess {
         let body_max = match role {
             SocketRole::Redis => unreachable!("it has no frames"),
             SocketRole::GatewayToNode(connection) => {
+                own.pool.record_transfer(bytes.len());
                 own.transport().on_remote_bytes(connection, bytes, io.now);
                 return Ok(bytes.len());
             }
