@@ -94,7 +94,7 @@ fn commands_across_groups_wait_for_room_and_run_once() {
         bench.call(clients[0], &["SET", key, &"v".repeat(400_000)]);
     }
     // The gateway's node leads only the first group, whose replies now come long before the other's.
-    bench.set_all_round_trips(Micros::from_millis(40));
+    bench.set_round_trip(NodeId(1), NodeId(2), Micros::from_millis(40));
     bench.run_for(Micros::from_secs(2));
     for &client in &clients {
         bench.send(client, &[&["MGET", &keys[0], &keys[1]]]);
