@@ -97,7 +97,7 @@ fn many_connections_hold_no_more_than_one_bound() {
     let core = &cluster.node(0).status().expect("it runs").cores[0];
     assert_eq!(core.pool_max, 68 << 20);
     assert!(core.client_buffers_bytes > core.client_buffers_max / 4, "it was not tried: {core:?}");
-    cluster.node(0).await_log("the core's pool is full");
+    cluster.node(0).await_log("its untaken replies hold");
     let grown = cluster.node(0).process().resident_bytes().saturating_sub(before);
     // The bound allows for one event-loop turn's replies, and for freed memory that the allocator retains
     // (`io/system/allocator.rs`).

@@ -213,7 +213,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("sunstar")
     parser.add_argument("--memory", type=int, default=512, metavar="MiB")
-    parser.add_argument("--connection-kib", type=int, default=12, metavar="KiB", help="to try another rule")
+    parser.add_argument("--connection-kib", type=int, default=0, metavar="KiB", help="their share; 12 is planned")
     parser.add_argument("--follower", action="store_true", help="connect to a follower, which forwards")
     parser.add_argument("--only", default="", metavar="TEXT", help="run the crowds with this in their name")
     options = parser.parse_args()
