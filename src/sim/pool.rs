@@ -12,8 +12,8 @@ const TINY_SIZES: (usize, usize) = (4 << 10, 48);
 /// What short requests may hold beyond their limit: a read that found the pool half empty, and the borrower's commands.
 const OVERSHOOT_BYTES_MAX: usize = 8 << 20;
 
-/// The same, as a multiple of what one client sends or gets at once. Each of the two is held as four copies, and the
-/// shortest commands take a dozen times their size to keep track of.
+/// What short requests may hold beyond their limit, as a multiple of the largest transfer. One socket read and the borrower's
+/// commands are each held as four copies, and the shortest commands take a dozen times their size to keep track of.
 const OVERSHOOT_TRANSFERS_MAX: usize = 2 * (4 + 12);
 
 #[derive(Debug)]

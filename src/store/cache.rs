@@ -1,4 +1,4 @@
-//! Asks the processor to bring memory into its cache. Unlike a load, that holds up no later instruction.
+//! Asks the processor to bring memory into its cache. Unlike a load, a prefetch does not wait for the bytes.
 
 use std::ptr;
 

@@ -134,7 +134,7 @@ impl Snapshot {
     /// If the written data does not match the machine's hash. Memory is then corrupt, and must not replace the state on
     /// disk.
     pub fn next_chunk(&mut self, about_bytes: usize) -> Option<Vec<u8>> {
-        // Without room for the last record, that would have the whole chunk copied.
+        // The last record ends beyond `about_bytes`, and growing for it would copy the whole chunk.
         let mut chunk = Vec::with_capacity(about_bytes + about_bytes / 4);
         while !matches!(self.next_record, NextRecord::Done)
             && (chunk.is_empty() || chunk.len() < about_bytes)

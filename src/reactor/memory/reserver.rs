@@ -73,7 +73,7 @@ impl Replica {
         if !self.requests.has_queued_commands() || !self.entries_need_allowance(core) {
             return true;
         }
-        // A new leader would derive the allowance from a state that lacks some entries, and histories would be trimmed for it.
+        // Until a new leader has applied its log, its allowance may be too small, and would trim the histories of feeds.
         self.memory.commands_await_own_term =
             self.machine.has_feeds() && self.is_leader() && !self.has_applied_own_term();
         if self.memory.eviction.commands_await_eviction || self.memory.commands_await_own_term {
