@@ -247,6 +247,10 @@ impl Harness {
                 Output::Close { connection } | Output::Disconnect { connection, .. } => {
                     self.closed.push(connection);
                     self.gateway.on_close(connection);
+                    if self.socket_charge.bytes() > 0 {
+                        self.unread_bytes.remove(&connection);
+                        self.socket_charge.set(self.unread_bytes.values().sum());
+                    }
                 }
                 Output::EditUsers { request_id, request } => {
                     let answer = self.edit_users(&request.1);

@@ -1,5 +1,7 @@
 //! A connection's share of its core's pool (`crate::pool`).
 
+use sunstar_base::Time;
+
 use crate::pool::{MemoryCharge, Part, Pool};
 
 /// A command in flight is held this many times: in its frame, in the log's buffer, and on its way to other nodes.
@@ -23,6 +25,8 @@ pub(crate) struct PoolShare {
     pub(crate) awaited_reply_bytes: usize,
     /// The part for which the connection waits. Meanwhile its socket is not read, unless the client is blocked.
     pub(crate) awaited_part: Option<Part>,
+    /// When the client's socket was last read. The buffered commands have waited at least since then.
+    pub(crate) last_input_at: Time,
 }
 
 impl PoolShare {
@@ -35,6 +39,7 @@ impl PoolShare {
             reserved_reply_bytes: 0,
             awaited_reply_bytes: 0,
             awaited_part: None,
+            last_input_at: Time(0),
         }
     }
 

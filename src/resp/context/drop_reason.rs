@@ -41,7 +41,7 @@ impl DropReason {
                  core's pool: await the reply of a blocking command before sending more"
             }
             Self::IdleHoldingMemory => {
-                "it has left a command unfinished, replies untaken or a pipeline blocked for 10 seconds, \
+                "it has left a command unfinished, replies untaken or a pipeline blocked for too long, \
                  and other clients need the memory"
             }
             Self::Other(text) => text,

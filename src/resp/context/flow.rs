@@ -6,6 +6,7 @@
 //! memory. At the limit reading stops, and the client is closed if it stays stuck.
 //!
 //! A client that holds much of the pool (`pooling`) and has been idle for ten seconds is closed when others need that memory.
+//! Untaken replies get only one second once they have brought the pool's line to a halt.
 
 use sunstar_base::Micros;
 
@@ -25,6 +26,9 @@ pub(super) const CLIENT_STUCK_AFTER: Micros = Micros::from_millis(100);
 
 /// How long a client may leave its replies unread once the server can buffer no more of its pipelined commands.
 const STUCK_CLIENT_TIMEOUT: Micros = Micros::from_secs(10);
+
+/// How long untaken replies may halt the line. Each round of a crowd that does not read stops all others for this long.
+const HALTED_LINE_TIMEOUT: Micros = Micros::from_secs(1);
 
 /// How long a shortage in the pool's long part is remembered. Every core checks its clients within that time.
 const MEMORY_SHORTAGE_TTL: Micros = Micros::from_secs(2);
@@ -55,6 +59,8 @@ impl Context {
         if calls.client.fetching() > 0 {
             calls.long_reply_memory = self.pool.charge(Part::Long, calls.client.fetching());
         }
+        let halted_at = &mut self.flow_control.fetching_halted_at;
+        *halted_at = calls.client.lacks_room().then(|| halted_at.unwrap_or(self.now));
         if self.pool.take_was_exhausted()
             || calls.client.lacks_room()
             || self.lines.long.is_stalled(self.now)
@@ -71,7 +77,7 @@ impl Context {
         self.now < self.flow_control.memory_short_until
     }
 
-    /// Whether a client has idly held memory for [`STUCK_CLIENT_TIMEOUT`] while other clients need it.
+    /// Whether a client has idly held memory for too long while other clients need it.
     pub(super) fn is_hoarding_memory(&self, state: &Connection) -> bool {
         let Connection { input, replies, multi, .. } = state;
         let is_unread = replies.unsent_bytes > 0
@@ -88,8 +94,16 @@ impl Context {
         let begun = if is_read && !state.is_waiting() { state.short_need() } else { 0 };
         let hoards_short = self.lines.short.is_stalled(self.now)
             && begun.max(state.untaken_bytes(Part::Short)) > self.pool.threshold(Part::Short);
-        (hoards_long || hoards_short)
-            && self.now.since(state.last_progress_at()) >= STUCK_CLIENT_TIMEOUT
+        let halts_line = replies.unsent_bytes > 0
+            && (hoards_short && self.idle_borrower(HALTED_LINE_TIMEOUT).is_some()
+                || state.has_long_reply() && self.is_fetching_halted());
+        let timeout = if halts_line { HALTED_LINE_TIMEOUT } else { STUCK_CLIENT_TIMEOUT };
+        (hoards_long || hoards_short) && self.now.since(state.last_progress_at()) >= timeout
+    }
+
+    fn is_fetching_halted(&self) -> bool {
+        let halted_at = self.flow_control.fetching_halted_at;
+        halted_at.is_some_and(|at| self.now.since(at) >= HALTED_LINE_TIMEOUT)
     }
 
     pub(crate) fn is_client_stuck(&self, state: &Connection) -> bool {

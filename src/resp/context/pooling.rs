@@ -3,7 +3,7 @@
 //! A client is asked at three points, and only while the pool is tight: before its socket is read, before a command is
 //! executed, and when a read's reply arrives. A reply that does not fit is dropped, and its read runs again later.
 
-use sunstar_base::ConnectionId;
+use sunstar_base::{ConnectionId, Micros};
 
 use super::drop_reason::DropReason;
 use super::flow::CLIENT_STUCK_AFTER;
@@ -66,8 +66,10 @@ impl Context {
             return false;
         }
         let need = state.retained_bytes() + length.max(reply);
+        // The later commands of a pipeline are no newcomers, or a crowd's would keep passing the real ones.
+        let since = state.pool_share.last_input_at;
         let is_admitted =
-            self.lines.lends_long_to(state.id) || self.lines.short.admit(state.id, need, self.now);
+            self.lines.lends_long_to(state.id) || self.lines.short.admit(state.id, need, since);
         if !is_admitted {
             state.pool_share.awaited_part.get_or_insert(Part::Short);
             state.pool_share.awaited_reply_bytes = reply;
@@ -115,14 +117,20 @@ impl Context {
 
     /// Passes the short part's loan on if its client does nothing, as long as that brings no overdraft near.
     fn end_idle_loan(&mut self) {
-        let borrower = self.lines.short.borrower().and_then(|it| self.connections.get(it));
-        let Some(state) = borrower.filter(|_| self.lines.short.waiter_count() > 0) else { return };
+        if let Some(borrower) = self.idle_borrower(CLIENT_STUCK_AFTER)
+            && self.pool.used(Part::Short) < self.pool.short_bytes_max() / 8 * 7
+        {
+            self.lines.short.leave(borrower);
+        }
+    }
+
+    /// Returns the client that has the short part's loan, if others wait for that and it has done nothing for `span`.
+    pub(super) fn idle_borrower(&self, span: Micros) -> Option<ConnectionId> {
+        let state = self.connections.get(self.lines.short.borrower()?)?;
         let is_idle = state.batch.in_flight == 0
             && state.pool_share.awaited_part.is_none()
-            && self.now.since(state.last_progress_at()) >= CLIENT_STUCK_AFTER;
-        if is_idle && self.pool.used(Part::Short) < self.pool.short_bytes_max() / 8 * 7 {
-            self.lines.short.leave(state.id);
-        }
+            && self.now.since(state.last_progress_at()) >= span;
+        (is_idle && self.lines.short.waiter_count() > 0).then_some(state.id)
     }
 
     /// The bytes by which a client's buffered pipeline and replies may still grow.

@@ -24,7 +24,7 @@ impl Gateway {
         // Ignore further input from a client that is being disconnected, or it could keep its connection open.
         let bytes = if state.input.has_ended { &[] } else { bytes };
         if !bytes.is_empty() {
-            state.client.last_active = self.cx.now;
+            (state.client.last_active, state.pool_share.last_input_at) = (self.cx.now, self.cx.now);
             if state.batch.closed_loop.record_input(self.cx.now) {
                 self.router.sequencer.on_client_input(state.id);
             }

@@ -45,8 +45,9 @@ impl Line {
     }
 
     /// Whether a connection may hold `bytes` now. If not, it waits until [`Self::wake`] names it, and then asks again.
-    pub fn admit(&mut self, connection: ConnectionId, bytes: usize, now: Time) -> bool {
-        let since = self.remove_request(connection).unwrap_or(now);
+    /// Its wait counts from `since`, unless it has asked before.
+    pub fn admit(&mut self, connection: ConnectionId, bytes: usize, since: Time) -> bool {
+        let since = self.remove_request(connection).unwrap_or(since);
         if self.borrower == Some(connection) || bytes <= self.pool.threshold(self.part) {
             return true;
         }

@@ -209,6 +209,22 @@ fn replies_that_do_not_fit_are_read_again_when_there_is_room() {
 }
 
 #[test]
+fn a_newcomer_waits_seconds_at_most_behind_a_crowd_that_does_not_read() {
+    let (mut env, clients) = Harness::with_crowd(301);
+    let (newcomer, crowd) = clients.split_first().expect("there are some");
+    let value = "v".repeat(80_000);
+    env.send(*newcomer, &encode(&["SET", "k", &value]));
+    env.unread_bytes.extend(crowd.iter().map(|&it| (it, 0)));
+    env.socket_charge = env.gateway.cx.pool.charge(Part::Short, 0);
+    let mut sockets = sockets_with(crowd, &"GET k\r\n".repeat(3));
+    (0..1_500).for_each(|_| _ = env.read_sockets(&mut sockets));
+
+    let mut late = sockets_with(&[*newcomer], "GET k\r\n");
+    (0..3_000).for_each(|_| _ = env.read_sockets(&mut late));
+    assert!(env.take_replies(*newcomer) == bulk(&value) && !env.closed.contains(newcomer));
+}
+
+#[test]
 fn a_client_that_has_gone_costs_no_reads_and_its_writes_still_run() {
     let (mut env, clients) = Harness::with_crowd(2);
     env.gateway.output_ended(clients[1]);
