@@ -32,8 +32,9 @@ use crate::system::{
     is_disk_full,
 };
 
-/// The bytes per write when zero-filling a new segment. It is small, since a concurrent log write waits for it.
-pub(super) const ZERO_CHUNK_BYTES: usize = 64 << 10;
+/// The bytes per write when zero-filling a new segment. A concurrent log write waits for it, but each write also costs CPU
+/// time whatever its size. Cloud disks count up to this size as one operation.
+pub(super) const ZERO_CHUNK_BYTES: usize = 256 << 10;
 
 /// The pause after each write that zero-fills a new log segment, as a multiple of that write's duration.
 const ZEROING_PAUSE_FACTOR: u64 = 16;
