@@ -10,6 +10,9 @@ use crate::state::storage::persistence::DeferredAction;
 /// While RAM is short, 1/N of the cache of entries stays, so that followers which keep up cause no reads of the disk.
 const SHORT_RAM_CACHE_DIVISOR: u64 = 8;
 
+/// 1/N of the cache stays even if no follower is known to lack it, because a follower may become the leader.
+const UNNEEDED_CACHE_DIVISOR: u64 = 32;
+
 /// Performs the actions that waited for batches which are now durable.
 pub(crate) fn run_actions_after_log_write(host: &mut Host, now: Time, ready: Vec<DeferredAction>) {
     for release in ready {
@@ -35,14 +38,16 @@ pub(crate) fn run_actions_after_log_write(host: &mut Host, now: Time, ready: Vec
     }
 }
 
-/// Drops the oldest applied entries from memory while they exceed their cap, or what those in flight leave of the pool.
+/// Drops the oldest applied entries from memory. Those that a follower lacks stay while they fit their cap and what the
+/// entries in flight leave of the pool. The others go early, so that new entries reuse memory that the CPU still caches.
 pub(crate) fn evict_old_entries(host: &mut Host, now: Time) {
     let usual = host.core.config.entry_cache_bytes_max;
-    let left = host.core.pool_room_bytes.saturating_sub(host.unevictable_pooled_bytes());
-    let room = if host.core.memory.ram.is_short() { 0 } else { left };
-    let bytes_max = room.clamp(usual / SHORT_RAM_CACHE_DIVISOR, usual);
-    while let Some(oldest) = host.core.log_retention.cached_entries.range_to_evict(bytes_max) {
+    let unneeded_max = usual / UNNEEDED_CACHE_DIVISOR;
+    while let Some(oldest) = host.core.log_retention.cached_entries.range_to_evict(unneeded_max) {
         if let Some(i) = host.index_of(oldest.group) {
+            if host.replicas[i].has_follower_behind(oldest.last_index) && has_cache_room(host) {
+                return;
+            }
             let stored_from = host.core.persistence.log().first_stored_index(oldest.group);
             if !host.replicas[i].evict_entries(now, oldest.last_index, stored_from) {
                 return;
@@ -54,7 +59,22 @@ pub(crate) fn evict_old_entries(host: &mut Host, now: Time) {
     }
 }
 
+fn has_cache_room(host: &Host) -> bool {
+    let usual = host.core.config.entry_cache_bytes_max;
+    let left = host.core.pool_room_bytes.saturating_sub(host.unevictable_pooled_bytes());
+    let room = if host.core.memory.ram.is_short() { 0 } else { left };
+    let bytes_max = room.clamp(usual / SHORT_RAM_CACHE_DIVISOR, usual);
+    host.core.log_retention.cached_entries.bytes() <= bytes_max
+}
+
 impl Replica {
+    /// Whether this replica leads, and a member lacks the entry at `index`.
+    fn has_follower_behind(&self, index: Index) -> bool {
+        let raft::Configuration { voters, outgoing, learners, .. } = self.raft.configuration();
+        let members = voters.iter().chain(outgoing).chain(learners);
+        members.filter_map(|&node| self.raft.match_index(node)).any(|matched| matched < index)
+    }
+
     /// Tells Raft that the entry at `index` of `term`, and all before it, are durable here.
     fn report_durable(&mut self, now: Time, term: Term, index: Index) {
         if self.raft.term_at(index) == Some(term) {
