@@ -80,19 +80,34 @@ impl SnapshotWriter {
     /// # Panics
     /// If there are [`u32::MAX`] bytes or more, or the footer was made.
     pub fn encode_chunk(&mut self, bytes: &[u8]) -> Vec<u8> {
+        let mut part =
+            Vec::with_capacity(CHUNK_HEADER_BYTES + bytes.len().next_multiple_of(ALIGNMENT));
+        part.extend_from_slice(&[0; CHUNK_HEADER_BYTES]);
+        part.extend_from_slice(bytes);
+        self.seal_chunk(part)
+    }
+
+    /// Encodes what `write` appends as the next chunk, without copying it. If that is nothing, there is no chunk.
+    ///
+    /// # Panics
+    /// As [`Self::encode_chunk`].
+    pub fn encode_chunk_with(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> Option<Vec<u8>> {
+        let mut part = vec![0; CHUNK_HEADER_BYTES];
+        write(&mut part);
+        (part.len() > CHUNK_HEADER_BYTES).then(|| self.seal_chunk(part))
+    }
+
+    /// Fills in the blank header at the start of `part`, and pads it.
+    fn seal_chunk(&mut self, mut part: Vec<u8>) -> Vec<u8> {
         assert!(!self.is_footer_written, "a chunk behind the footer");
+        let (header, bytes) = part.split_at_mut(CHUNK_HEADER_BYTES);
         let length = u32::try_from(bytes.len()).ok().filter(|&length| length != FOOTER_TAG);
         let length = length.expect("a chunk is of moderate size").to_le_bytes();
         let crc = crc32c_append(crc32c(&length), bytes).to_le_bytes();
+        header.copy_from_slice([length, crc].as_flattened());
         self.chunk_count += 1;
         self.content_bytes += bytes.len() as u64;
         self.sections_crc = crc32c_append(self.sections_crc, &crc);
-
-        let mut part =
-            Vec::with_capacity(CHUNK_HEADER_BYTES + bytes.len().next_multiple_of(ALIGNMENT));
-        part.extend_from_slice(&length);
-        part.extend_from_slice(&crc);
-        part.extend_from_slice(bytes);
         part.resize(part.len().next_multiple_of(ALIGNMENT), 0);
         part
     }

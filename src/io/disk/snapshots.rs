@@ -39,7 +39,7 @@ struct PartialSnapshotFile {
     write_buffer: AlignedBuffer,
     /// The bytes written so far; a multiple of the block size.
     written_bytes: u64,
-    /// The bytes not yet written. Between chunks, this is less than a block.
+    /// The bytes not yet written: less than a block.
     buffered_tail: Vec<u8>,
 }
 
@@ -138,19 +138,24 @@ impl PartialSnapshotFile {
     fn append(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let end = self.written_bytes + self.buffered_tail.len() as u64;
         assert!(offset == end, "a chunk for {offset} of a snapshot of {end} bytes");
-        self.buffered_tail.extend_from_slice(bytes);
-        self.write(self.buffered_tail.len() / BLOCK * BLOCK)
+        let joining = ((self.buffered_tail.len() + bytes.len()) / BLOCK * BLOCK)
+            .saturating_sub(self.buffered_tail.len());
+        if joining > 0 {
+            self.write_with_tail(&bytes[..joining])?;
+        }
+        self.buffered_tail.extend_from_slice(&bytes[joining..]);
+        Ok(())
     }
 
-    /// Writes the first `length` buffered bytes, which must be a multiple of the block size.
-    fn write(&mut self, length: usize) -> io::Result<()> {
-        if length == 0 {
-            return Ok(());
-        }
+    /// Writes the buffered bytes and then `bytes`. Together they must be whole blocks.
+    fn write_with_tail(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let length = self.buffered_tail.len() + bytes.len();
         self.write_buffer.ensure_len(length);
-        self.write_buffer[..length].copy_from_slice(&self.buffered_tail[..length]);
+        let (first, second) = self.write_buffer[..length].split_at_mut(self.buffered_tail.len());
+        first.copy_from_slice(&self.buffered_tail);
+        second.copy_from_slice(bytes);
         write_blocks(&self.file, &self.write_buffer[..length], self.written_bytes)?;
-        self.buffered_tail.drain(..length);
+        self.buffered_tail.clear();
         self.written_bytes += length as u64;
         Ok(())
     }
@@ -158,8 +163,9 @@ impl PartialSnapshotFile {
     /// Writes the last bytes, and makes the whole file durable.
     fn finish(&mut self) -> io::Result<()> {
         let length = self.written_bytes + self.buffered_tail.len() as u64;
-        self.buffered_tail.resize(self.buffered_tail.len().next_multiple_of(BLOCK), 0);
-        self.write(self.buffered_tail.len())?;
+        if !self.buffered_tail.is_empty() {
+            self.write_with_tail(&[0; BLOCK][self.buffered_tail.len()..])?;
+        }
         self.file.set_len(length)?;
         self.file.sync_data()
     }

@@ -134,15 +134,20 @@ impl Snapshot {
     /// If the written data does not match the machine's hash. Memory is then corrupt, and must not replace the state on
     /// disk.
     pub fn next_chunk(&mut self, about_bytes: usize) -> Option<Vec<u8>> {
+        let mut chunk = Vec::new();
+        self.append_next_chunk(about_bytes, &mut chunk);
+        (!chunk.is_empty()).then_some(chunk)
+    }
+
+    /// Appends what [`Self::next_chunk`] would return to `out`, and nothing at the end.
+    pub fn append_next_chunk(&mut self, about_bytes: usize, out: &mut Vec<u8>) {
         // The last record ends beyond `about_bytes`, and growing for it would copy the whole chunk.
-        let mut chunk = Vec::with_capacity(about_bytes + about_bytes / 4);
-        while !matches!(self.next_record, NextRecord::Done)
-            && (chunk.is_empty() || chunk.len() < about_bytes)
-        {
-            self.next_record = self.write_next(&mut chunk);
+        out.reserve(about_bytes + about_bytes / 4);
+        let end = out.len() + about_bytes.max(1);
+        while !matches!(self.next_record, NextRecord::Done) && out.len() < end {
+            self.next_record = self.write_next(out);
         }
         self.release_written_keys();
-        (!chunk.is_empty()).then_some(chunk)
     }
 
     /// Lets go of the written part of the current page, which may hold the whole state. So each chunk frees about as

@@ -96,8 +96,9 @@ impl SnapshotStream {
             self.is_header_sent = true;
             return (self.writer.encoded_header(), false);
         }
-        match self.contents.next_chunk(CHUNK_BYTES) {
-            Some(chunk) => (self.writer.encode_chunk(&chunk), false),
+        match self.writer.encode_chunk_with(|out| self.contents.append_next_chunk(CHUNK_BYTES, out))
+        {
+            Some(chunk) => (chunk, false),
             None => (self.writer.encode_footer(), true),
         }
     }
