@@ -178,6 +178,10 @@ pub(super) fn append_flat_frame<const FIELDS: usize>(
     out: &mut Vec<u8>,
 ) {
     const { assert!(FIELDS <= FIELDS_MAX) };
+    // A vector also has its count, padding and a final zero.
+    let vectors: usize =
+        fields.iter().map(|it| it.vector_data_bytes() + 2 * size_of::<u64>()).sum();
+    out.reserve(HEADER_LEN + BYTES_BEFORE_VECTORS_MAX + vectors);
     append_frame_with(kind, out, |out| write_flat_body(fields, out));
 }
 

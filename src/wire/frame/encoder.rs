@@ -23,8 +23,10 @@ pub(crate) fn append_frame_with(
 ) {
     let start = out.len();
     assert!(start.is_multiple_of(ALIGNMENT), "{start} bytes are not whole frames");
-    // Most buffers hold a single small frame, so one allocation is usually enough.
-    out.reserve(512);
+    if out.capacity() == 0 {
+        // Most buffers hold a single small frame, so one allocation is usually enough.
+        out.reserve(512);
+    }
     out.extend_from_slice(&[0; HEADER_LEN]);
     write(out);
     finish_frame(kind, out, start);
