@@ -67,6 +67,8 @@ pub(crate) fn of_value_suffix(key: u64, value: &[u8], position: usize) -> u64 {
     for &word in words {
         sum = sum.wrapping_add(fold_mul(salt ^ u64::from_le_bytes(word), WORD_MIX));
         salt = salt.wrapping_add(POSITION_STEP);
+        // Vectors cannot multiply like this, so a vectorised loop would move every word there and back.
+        std::hint::black_box(());
     }
     if !tail.is_empty() {
         sum = sum.wrapping_add(fold_mul(salt ^ load_partial_word(tail), WORD_MIX));
