@@ -1,7 +1,9 @@
 //! The process's use of CPU and memory, and the system's source of secret random bytes.
 
 use std::fs::{File, read_to_string};
-use std::io::Read;
+use std::io::{self, Read};
+use std::os::unix::fs::FileExt;
+use std::sync::LazyLock;
 
 use sunstar_base::Micros;
 
@@ -21,7 +23,11 @@ pub(crate) fn resource_usage() -> ProcessUsage {
 
 /// Returns the resident memory, or 0. Unlike [`resource_usage`], this does not make the kernel visit every thread.
 pub(crate) fn resident_bytes() -> u64 {
-    let text = read_to_string("/proc/self/statm").unwrap_or_default();
+    // The file stays open, because opening it costs several times as much as reading it.
+    static STATM: LazyLock<io::Result<File>> = LazyLock::new(|| File::open("/proc/self/statm"));
+    let mut bytes = [0; 64];
+    let length = STATM.as_ref().map_or(0, |file| file.read_at(&mut bytes, 0).unwrap_or(0));
+    let text = str::from_utf8(&bytes[..length]).unwrap_or_default();
     let pages = text.split(' ').nth(1).and_then(|it| it.parse::<u64>().ok());
     pages.unwrap_or(0) * rustix::param::page_size() as u64
 }
