@@ -7,11 +7,20 @@ pub type SlotRange = (u16, u16, GroupId);
 
 /// Compresses the per-slot `owners` into ranges with one owner each.
 pub(super) fn owner_ranges(owners: &[GroupId]) -> Vec<SlotRange> {
+    const BLOCK_SLOTS: u16 = 128;
     let mut ranges: Vec<SlotRange> = Vec::new();
-    for (slot, &owner) in (0..SLOT_COUNT).zip(owners) {
-        match ranges.last_mut() {
-            Some(range) if range.2 == owner => range.1 = slot,
-            _ => ranges.push((slot, slot, owner)),
+    let mut add = |first, last, owner| match ranges.last_mut() {
+        Some(range) if range.2 == owner => range.1 = last,
+        _ => ranges.push((first, last, owner)),
+    };
+    let firsts = (0..SLOT_COUNT).step_by(BLOCK_SLOTS.into());
+    for (first, block) in firsts.zip(owners.chunks(BLOCK_SLOTS.into())) {
+        // Reports call this often, and most blocks have one owner. Without an early exit the test compiles to vectors.
+        let is_uniform = block.iter().fold(true, |all, &owner| all & (owner == block[0]));
+        if is_uniform && block.len() == usize::from(BLOCK_SLOTS) {
+            add(first, first + BLOCK_SLOTS - 1, block[0]);
+        } else {
+            (first..).zip(block).for_each(|(slot, &owner)| add(slot, slot, owner));
         }
     }
     ranges
