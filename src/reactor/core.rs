@@ -131,13 +131,12 @@ impl Core {
         self.last_unique_id
     }
 
-    /// Returns the earliest timer of batched requests, the log, snapshots and memory reclamation.
+    /// Returns the earliest timer of batched requests, the log and memory reclamation.
     pub(crate) fn deadline(&self) -> Option<Time> {
         let deadlines = [
             self.batch_timer.hold_requests_until(),
             self.persistence.deadline(),
             self.disk_stall.deadline(),
-            self.snapshots.deadline(),
             self.free_states_at,
             self.read_buffers.next_expiry_check_at,
         ];

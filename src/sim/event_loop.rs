@@ -165,6 +165,7 @@ impl SimulatedProcess {
         let mut effects = Effects::default();
         own.reactor.finish_turn(now, &mut effects);
         own.reactor.check_invariants();
+        own.reactor.check_agenda(now);
         own.pool.charge_reactor(&own.reactor);
         own.turn_count += 1;
         let meter = own.traffic_meter.as_mut();

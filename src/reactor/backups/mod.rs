@@ -193,9 +193,13 @@ impl Backups {
 
     /// Takes a copy-on-write state image for each waiting backup request that is ready. Runs after entries are applied.
     pub(crate) fn take_requested_images(&mut self, host: &mut Host) {
-        if self.pending_image_requests.is_empty() {
-            return;
+        if !self.pending_image_requests.is_empty() {
+            self.serve_image_requests(host);
         }
+    }
+
+    #[cold]
+    fn serve_image_requests(&mut self, host: &mut Host) {
         for (key @ (group, _), waiting) in std::mem::take(&mut self.pending_image_requests) {
             let Some(i) = host.index_of(group) else {
                 reply_to_backup_request(host, waiting, group, Err(NO_REPLICA_REFUSAL));

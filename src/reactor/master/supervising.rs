@@ -80,6 +80,15 @@ impl MasterLeader {
     }
 }
 
+/// Whether this core hosts a shard master that lacks its first map, its first layout or its first settings.
+#[inline]
+pub(crate) fn is_founding(host: &Host) -> bool {
+    host.index_of(META).is_some_and(|i| {
+        let state = &host.replicas[i].shard_master;
+        state.master.is_none() || state.should_gather_slots || state.initial_policy.is_some()
+    })
+}
+
 /// Proposes a new cluster's initial repair and balancing settings, once its cluster version supports them.
 pub(crate) fn supervise_new_cluster(host: &mut Host, now: Time) {
     if let Some(i) = host.index_of(META)

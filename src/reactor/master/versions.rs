@@ -188,10 +188,8 @@ pub(crate) fn set_version_in_force(host: &mut Host, cluster_version: ClusterVers
 }
 
 /// Confirms this core's cluster version once no later one can be in force, or a replica shows that none is.
+#[cold]
 pub(crate) fn try_confirm_cluster_version(host: &mut Host) {
-    if host.core.peers.is_version_confirmed {
-        return;
-    }
     let current = host.replicas.iter().filter(|it| shows_version_in_force(&host.core, it));
     if let Some(version) = current.map(|it| it.machine.cluster_version()).max() {
         // The replica may have applied its upgrade in this very turn.

@@ -120,9 +120,13 @@ impl MembershipChecks {
 
     /// Retires the removed replicas whose grace period is over.
     pub(crate) fn retire_removed_replicas(&mut self, host: &mut Host, now: Time) {
-        if self.next_retirement_at.take_if(|at| *at <= now).is_none() {
-            return;
+        if self.next_retirement_at.take_if(|at| *at <= now).is_some() {
+            self.retire_overdue_replicas(host, now);
         }
+    }
+
+    #[cold]
+    fn retire_overdue_replicas(&mut self, host: &mut Host, now: Time) {
         for i in 0..host.replicas.len() {
             let presence = host.replicas[i].membership.presence;
             let Presence::NonMember { last_contact_at } = presence else { continue };

@@ -55,6 +55,7 @@ pub(crate) fn handle_lane_message(host: &mut Host, now: Time, lane: GroupId, bod
 
 /// For each multi-leader group, merges the new entries of its Raft logs into one order and applies them. Returns
 /// whether any replica now has output to process.
+#[inline(never)]
 pub(crate) fn merge_lanes(host: &mut Host, now: Time) -> bool {
     let mut touched = false;
     for _ in 0..MESSAGE_ROUNDS_PER_TURN {

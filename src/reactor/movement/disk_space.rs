@@ -9,6 +9,7 @@ use sunstar_placement::META;
 use sunstar_wire::movement::Message;
 
 use super::SlotMover;
+use crate::core::Core;
 use crate::host::Host;
 use crate::replica::Replica;
 
@@ -19,6 +20,11 @@ const DISK_FULL_REPORT_INTERVAL: Micros = Micros::from_millis(300);
 const DISK_FULL_REPORT_TTL: Micros = Micros::from_millis(1_000);
 
 impl SlotMover {
+    /// Whether the disk has filled up or got room since the last report.
+    pub(crate) fn has_disk_news(&self, core: &Core) -> bool {
+        core.persistence.is_full() != self.full_disk_report_at.is_some()
+    }
+
     /// Periodically reports a full disk to the other voters of every local group, and reports once when space is free
     /// again.
     pub(crate) fn report_disk_full(&mut self, host: &mut Host, now: Time) {

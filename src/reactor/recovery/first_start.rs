@@ -28,9 +28,13 @@ impl AwaitedNodesLogger {
         Self { next_log_message_at: Some(now + LOG_WAIT_FOR_NODES_AFTER) }
     }
 
+    pub(crate) fn is_due(&self, now: Time) -> bool {
+        self.next_log_message_at.is_some_and(|at| at <= now)
+    }
+
     /// Logs the nodes that new groups still wait for. Raft wakes the core every election timeout, so no timer is needed.
     pub(crate) fn log_awaited_nodes(&mut self, host: &Host, now: Time) {
-        if self.next_log_message_at.is_none_or(|at| now < at) {
+        if !self.is_due(now) {
             return;
         }
         let blank = || host.replicas.iter().filter(|replica| replica.has_blank_disk());

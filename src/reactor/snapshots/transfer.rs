@@ -282,6 +282,7 @@ pub(crate) fn spool_done(host: &mut Host, now: Time, spool: SpoolId, result: Spo
 }
 
 /// Restores received snapshot chunks round-robin across groups, up to `RESTORE_BYTES_PER_TURN`.
+#[cold]
 pub(crate) fn restore_received(host: &mut Host, now: Time) {
     let mut left = RESTORE_BYTES_PER_TURN;
     while left > 0 {

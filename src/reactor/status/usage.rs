@@ -128,9 +128,13 @@ impl KeyspaceUsageTracker {
     /// Measures the slot sizes of groups that the periodic measurement skipped because a long command was running. This
     /// is done between two commands, as a busy group would otherwise be skipped nearly every time.
     pub(crate) fn measure_missed_groups(&mut self, host: &Host) {
-        if self.unmeasured_groups.is_empty() {
-            return;
+        if !self.unmeasured_groups.is_empty() {
+            self.measure_free_groups(host);
         }
+    }
+
+    #[cold]
+    fn measure_free_groups(&mut self, host: &Host) {
         let machine = |group| host.index_of(group).map(|i| &host.replicas[i].machine);
         let is_free = |group: &mut GroupId| !machine(*group).is_some_and(Machine::is_suspended);
         for group in self.unmeasured_groups.extract_if(.., is_free).collect::<Vec<_>>() {

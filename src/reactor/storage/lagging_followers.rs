@@ -9,6 +9,7 @@ use sunstar_base::{GroupId, Index, NodeId};
 use crate::host::Host;
 
 /// Drops the followers that no longer need old entries, and makes the log retain those that the rest need.
+#[cold]
 pub(super) fn update_lagging_followers(host: &mut Host) {
     let mut laggards = std::mem::take(&mut host.core.log_retention.lagging_followers);
     laggards.retain(|&follower, next| {

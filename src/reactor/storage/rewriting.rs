@@ -90,6 +90,7 @@ fn continue_snapshot_write(host: &mut Host, now: Time, effects: &mut Effects) {
     }
 }
 
+#[cold]
 fn free_oldest_segment(host: &mut Host, now: Time, segment: SegmentId, effects: &mut Effects) {
     let mut holders = Vec::new();
     host.core.persistence.log().groups_pinning_oldest(&mut holders);
@@ -176,6 +177,7 @@ fn compaction_awaits_snapshot(host: &mut Host, now: Time, group: GroupId) -> boo
 }
 
 /// Continues freeing the oldest segment: appends the entries read from it to the log again, or reads more of them.
+#[cold]
 fn continue_segment_rewrite(host: &mut Host) {
     // Stop copying when the log's reserve is low, because the rest of it is kept for terms and votes.
     let low = host.core.persistence.is_disk_reserve_low();

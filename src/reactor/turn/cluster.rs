@@ -129,11 +129,9 @@ impl Reactor {
         }
     }
 
-    /// Recomputes which nodes this core does not monitor, if that set is stale.
+    /// Recomputes which nodes this core does not monitor.
+    #[cold]
     pub(super) fn recompute_monitored_set(&mut self, effects: &mut Effects) {
-        if !self.host.core.peers.is_monitored_set_stale() {
-            return;
-        }
         let hubs: Vec<NodeId> = self.host.core.shard_master_nodes().collect();
         let here =
             self.host.replicas.iter().filter(|it| it.is_hosted()).map(|it| (it.group, &it.raft));

@@ -1,8 +1,9 @@
 //! The reactor's event loop: it owns all state, and calls each subsystem in order.
 //!
-//! Only this folder depends on [`Reactor`]. `incoming` dispatches messages, `cluster` handles changes of nodes and of
-//! the map, and `queries` answers the reactor's driver.
+//! Only this folder depends on [`Reactor`]. `incoming` dispatches messages, `agenda` runs the chores, `cluster` handles changes
+//! of nodes and of the map, and `queries` answers the reactor's driver.
 
+mod agenda;
 mod cluster;
 mod incoming;
 mod pooling;
@@ -31,15 +32,11 @@ use crate::input::Input;
 use crate::leadership::LeaderTransferScheduler;
 use crate::master::ShardMasterService;
 use crate::master::own_address::AddressCorrection;
-use crate::master::supervising::supervise_new_cluster;
 use crate::master::versions::{cap_version, try_confirm_cluster_version};
 use crate::members::MembershipChecks;
 use crate::members::locations::locate_group_if_leaderless;
 use crate::members::presence::handle_snapshots_removed;
-use crate::memory::eviction::evict_if_needed;
-use crate::memory::turn::{
-    report_usage_wake_waiters, resume_memory_waiters, update_replica_memory,
-};
+use crate::memory::turn::{report_usage_wake_waiters, update_replica_memory};
 use crate::merging::turn::{forward_to_lanes, merge_lanes, next_entry_timestamp, schedule_merge};
 use crate::messages::master::MasterRequest;
 use crate::movement::SlotMover;
@@ -165,69 +162,16 @@ impl Reactor {
         self.turn_count += 1;
         self.host.core.long_commands.current_turn += 1;
         send_busy_notices(&mut self.host);
-        self.tick(now);
-        self.backups.expire_sessions(&mut self.host.core, now);
-        resume_memory_waiters(&mut self.host, now);
-        evict_if_needed(&mut self.host, now, self.backups.pauses_writes());
-        self.clock_timers.propose_key_expiry(&mut self.host, now, self.backups.pauses_writes());
-        self.advance_slot_migrations(now);
-        self.hash_checks.compare_states(&mut self.host, now);
-        self.shard_master.bootstrap_master(&mut self.host, now);
-        self.shard_master.reconcile_slot_owners(&mut self.host, &mut self.slot_mover, now);
-        self.shard_master.propose_version_upgrades(&mut self.host, now);
-        self.shard_master.gather_initial_slots(&mut self.host, now);
-        supervise_new_cluster(&mut self.host, now);
-        self.request_address_correction(now);
-        self.shard_master.admit_waiting(&mut self.host, &mut self.admin, now);
-        self.shard_master.check_idle_groups(&mut self.host, now);
-        self.shard_master.plan_repair_or_rebalance(&mut self.host, now);
-        self.clock_timers.correct_wall_clock_offsets(&mut self.host, now);
+        // Timers and chores come first: they may depose a leader, free memory or end a pause, and they propose too.
+        self.tick_replicas(now);
+        self.do_chores(now);
         self.propose(now);
-        restore_received(&mut self.host, now);
-        self.process_replicas(now);
-        if merge_lanes(&mut self.host, now) {
-            self.process_replicas(now);
-        }
-        self.members.retire_removed_replicas(&mut self.host, now);
-        compact_log(&mut self.host, now, effects);
-        self.host.core.persistence.issue_writes(now, effects);
-        // Some actions wait for the log to be durable without adding to it. With no write in flight, they can run now.
-        let ready = self.host.core.persistence.take_ready_actions();
-        if !ready.is_empty() {
-            run_actions_after_log_write(&mut self.host, now, ready);
-            self.process_replicas(now);
-            self.host.core.persistence.issue_writes(now, effects);
-        }
-        self.leader_transfers.check_for_disk_stall(&mut self.host.core, now);
-        self.backups.take_requested_images(&mut self.host);
-        self.usage_tracker.measure_missed_groups(&self.host);
-        let Self { host, slot_mover, backups, .. } = self;
-        self.cow_image_limiter.enforce_budget(host, slot_mover, backups, now);
-        self.slot_mover.reclaim_memory(&mut self.host, now);
-        expire_read_buffers_if_due(&mut self.host, now);
-        report_usage_wake_waiters(&mut self.host.core, now);
-        evict_old_entries(&mut self.host, now);
-        read_old_entries(&mut self.host, now, effects);
-        try_confirm_cluster_version(&mut self.host);
-        self.recompute_monitored_set(effects);
-        self.users.sync_table(&mut self.host, &mut self.admin, now, effects);
-        let core = &mut self.host.core;
-        core.broker.flush_if_due(&mut core.peers, &core.map, now, effects);
-        core.snapshots.outgoing.send(now, &mut core.peers);
-        core.snapshots.outgoing.serve_spools(&mut core.snapshots.spool_tasks);
-        core.peers.drain_into_effects(effects);
-        for send in &effects.peer_sends {
-            let bytes = send.bytes.len() as u64;
-            core.peers.large_batches.record_sent_batch(now, bytes, core.config.election_timeout);
-        }
-        core.outbox.executor.report_deliveries(now, &core.broker, &mut core.outbox.replies);
-        core.outbox.replies.drain(effects);
-        effects.core_sends.append(&mut core.cross_core_sends);
-        core.snapshots.drain_into_effects(effects);
-        self.handle_address_answers(now);
-        self.admin.drain_into_effects(effects);
-        self.shard_master.drain_into_effects(effects);
-        self.invalidations.drain_into_effects(effects);
+        self.replicate_and_apply(now);
+        // All groups have staged their records by now, so they share one write.
+        self.write_log(now, effects);
+        self.settle(now, effects);
+        // Last, so that each peer and each client gets one frame for all that the turn has made.
+        self.send(now, effects);
     }
 
     /// When the next turn is needed even if nothing arrives: at once while entries wait to be
@@ -240,20 +184,13 @@ impl Reactor {
             self.host.timers.earliest(),
             self.host.read_timers.earliest(),
             self.host.core.deadline(),
-            self.clock_timers.deadline(),
-            self.members.deadline(),
-            self.shard_master.deadline(),
-            self.address_correction.as_ref().map(AddressCorrection::deadline),
+            self.chores_deadline(),
             self.users.deadline(),
-            self.hash_checks.deadline(),
-            self.slot_mover.deadline(),
-            self.backups.deadline(),
-            self.host.core.memory.deadline(),
             self.cow_image_limiter.deadline(),
             self.host.core.broker.deadline(),
             self.host.core.outbox.replies.deadline(),
         ];
-        deadlines.into_iter().flatten().fold(self.leader_transfers.deadline(), Time::min)
+        deadlines.into_iter().flatten().fold(Time(u64::MAX), Time::min)
     }
 
     /// Recovers a core as it was when its process ended.
@@ -299,7 +236,8 @@ impl Reactor {
         Ok(reactor)
     }
 
-    fn tick(&mut self, now: Time) {
+    /// Fires the Raft timers that have expired.
+    fn tick_replicas(&mut self, now: Time) {
         // Just discard expired read timers: their only job is to wake the core punctually. The next loop ticks Raft for
         // them, since `timers` has the same deadlines.
         while let Some(i) = self.host.read_timers.pop_expired(now) {
@@ -322,15 +260,6 @@ impl Reactor {
             }
             self.host.rearm_timer(i);
         }
-        for (group, to) in self.host.core.snapshots.outgoing.check_timeouts(now) {
-            Timeout::Snapshot.count();
-            let Some(i) = self.host.index_of(group) else { continue };
-            self.host.step_raft(now, i, raft::Input::SnapshotFailed { to });
-        }
-        self.leader_transfers.transfer_leaderships_if_due(&mut self.host, now);
-        self.members.reconcile(&mut self.host, &mut self.slot_mover, now);
-        self.shard_master.resend_map(&mut self.host, &mut self.slot_mover, now);
-        self.awaited_nodes_logger.log_awaited_nodes(&self.host, now);
     }
 
     /// Proposes the queued client and internal commands to Raft, if the log can be written. While the core is waiting
@@ -363,6 +292,79 @@ impl Reactor {
             assert!(self.host.replicas_to_propose.is_empty(), "proposing queues no other replica");
             self.host.replicas_to_propose = queued;
         }
+    }
+
+    /// Stages and sends the replicas' new entries, applies their committed ones, and answers their reads.
+    fn replicate_and_apply(&mut self, now: Time) {
+        if !self.host.core.snapshots.restore_queue.is_empty() {
+            restore_received(&mut self.host, now);
+        }
+        self.process_replicas(now);
+        if self.host.merge_queues.has_pending_work() && merge_lanes(&mut self.host, now) {
+            self.process_replicas(now);
+        }
+        // A replica is retired only after its output, so that the record of its removal is its last.
+        self.members.retire_removed_replicas(&mut self.host, now);
+    }
+
+    fn write_log(&mut self, now: Time, effects: &mut Effects) {
+        compact_log(&mut self.host, now, effects);
+        self.host.core.persistence.issue_writes(now, effects);
+        // Some actions wait for the log to be durable without adding to it. With no write in flight, they can run now.
+        let ready = self.host.core.persistence.take_ready_actions();
+        if !ready.is_empty() {
+            run_actions_after_log_write(&mut self.host, now, ready);
+            self.process_replicas(now);
+            self.host.core.persistence.issue_writes(now, effects);
+        }
+        self.leader_transfers.check_for_disk_stall(&mut self.host.core, now);
+    }
+
+    /// Does what the applied entries call for: takes and limits images, frees memory, and adopts versions and users.
+    /// Each step begins with an inlined test of its mark.
+    fn settle(&mut self, now: Time, effects: &mut Effects) {
+        let Self { host, slot_mover, backups, .. } = self;
+        backups.take_requested_images(host);
+        self.usage_tracker.measure_missed_groups(host);
+        self.cow_image_limiter.enforce_budget(host, slot_mover, backups, now);
+        slot_mover.reclaim_memory(host, now);
+        expire_read_buffers_if_due(host, now);
+        report_usage_wake_waiters(&mut host.core, now);
+        evict_old_entries(&mut self.host, now);
+        read_old_entries(&mut self.host, now, effects);
+        if !self.host.core.peers.is_version_confirmed {
+            try_confirm_cluster_version(&mut self.host);
+        }
+        if self.host.core.peers.is_monitored_set_stale() {
+            self.recompute_monitored_set(effects);
+        }
+        self.users.sync_table(&mut self.host, &mut self.admin, now, effects);
+    }
+
+    fn send(&mut self, now: Time, effects: &mut Effects) {
+        let core = &mut self.host.core;
+        core.broker.flush_if_due(&mut core.peers, &core.map, now, effects);
+        core.snapshots.outgoing.send(now, &mut core.peers);
+        core.snapshots.outgoing.serve_spools(&mut core.snapshots.spool_tasks);
+        core.outbox.executor.report_deliveries(now, &core.broker, &mut core.outbox.replies);
+        self.handle_address_answers(now);
+        self.drain_into_effects(effects);
+        let core = &mut self.host.core;
+        for send in &effects.peer_sends {
+            let bytes = send.bytes.len() as u64;
+            core.peers.large_batches.record_sent_batch(now, bytes, core.config.election_timeout);
+        }
+    }
+
+    fn drain_into_effects(&mut self, effects: &mut Effects) {
+        let core = &mut self.host.core;
+        core.peers.drain_into_effects(effects);
+        core.outbox.replies.drain(effects);
+        effects.core_sends.append(&mut core.cross_core_sends);
+        core.snapshots.drain_into_effects(effects);
+        self.admin.drain_into_effects(effects);
+        self.shard_master.drain_into_effects(effects);
+        self.invalidations.drain_into_effects(effects);
     }
 
     /// Processes the Raft output of each replica in `Host::replicas_to_process`.
