@@ -40,7 +40,10 @@ impl Core {
     /// Handles bytes received on a socket. `continues` means that more probably follow in this turn; a pipeline is
     /// cheaper to process as a whole.
     pub(super) fn on_received(&mut self, token: Token, bytes: &[u8], continues: bool) {
-        let Some(socket) = self.sockets.get(token) else { return };
+        let Some(socket) = self.sockets.get_mut(token) else { return };
+        if matches!(socket.role, Role::LinkIn(_)) {
+            socket.delay_acks(self.now);
+        }
         match socket.role {
             _ if socket.tls.is_some() => {
                 self.decrypt(token, bytes, continues);

@@ -8,7 +8,7 @@ use std::io::{self, IoSlice, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
-use sunstar_base::{AlignedBuf, Time};
+use sunstar_base::{AlignedBuf, Micros, Time};
 use sunstar_resp::MemoryCharge;
 use sunstar_tls::Tunnel;
 
@@ -35,6 +35,9 @@ const IO_SLICES_MAX: usize = 16;
 
 /// The maximum memory preallocated for an incomplete frame on a peer link.
 const PREALLOC_BYTES_MAX: usize = 2 << 20;
+
+/// After a silence of 40 ms Linux acknowledges each segment of a connection again. This is safely shorter.
+const DELAYED_ACKS_LAPSE_AFTER: Micros = Micros::from_millis(20);
 
 /// A connection that is not registered with any ring, so it can move between cores.
 pub(super) struct DetachedSocket {
@@ -71,6 +74,8 @@ pub(super) struct Socket {
     needed_bytes: usize,
     /// When the partial frame in `input` began, or was last let go on by the pool.
     pub(super) frame_began_at: Time,
+    /// When a peer link last had input.
+    link_input_at: Time,
     /// Why the input stream ended, until that is reported to the consumer.
     pending_eof: Option<CloseReason>,
     /// Why the peer's input ended, set once that has been reported. The socket is no longer read, but stays open for
@@ -145,6 +150,7 @@ impl Socket {
             input: buffered_input,
             needed_bytes: 1,
             frame_began_at: Time(0),
+            link_input_at: Time(0),
             pending_eof,
             reported_eof: None,
             pending_replies: 0,
@@ -494,6 +500,15 @@ impl Socket {
 
     pub(super) fn local_address(&self) -> io::Result<SocketAddr> {
         self.stream.local_addr()
+    }
+
+    /// Has TCP acknowledge only every other segment of a peer link, which has just had input. A link is one-way, so Linux
+    /// expects no reply to carry the acknowledgement, and would answer each message with a packet of its own.
+    pub(super) fn delay_acks(&mut self, now: Time) {
+        if now.since(std::mem::replace(&mut self.link_input_at, now)) >= DELAYED_ACKS_LAPSE_AFTER {
+            // A failure only costs those packets.
+            let _ = rustix::net::sockopt::set_tcp_quickack(&self.stream, false);
+        }
     }
 
     /// Turns on TCP keepalive after `seconds` of silence, unless that is 0.
