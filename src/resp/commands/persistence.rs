@@ -1,5 +1,10 @@
 //! `SAVE`, `WAIT` and related commands, which are no-ops because acknowledged writes are durable on a majority. Also
 //! `SYNC`, for tools that fetch an RDB file.
+//!
+//! Keys are streamed into that file, so making it takes about 35 MiB of memory, plus the longest element of a collection
+//! and about 70 bytes for each pending entry of one stream. A slot is in memory as a whole only if the copy was resumed
+//! after the slot changed, or caught a transaction across groups. In the data directory, the file must leave free 1.5
+//! times the node's data plus four log segments per core. A crash leaves no file behind.
 
 use sunstar_acl::{CommandRequest, Login};
 use sunstar_commands::Id;

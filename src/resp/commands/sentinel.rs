@@ -1,4 +1,7 @@
 //! `SENTINEL`. Every master name refers to this cluster.
+//!
+//! `INFO` says `redis_mode:sentinel` on a connection that has sent `SENTINEL`, and nothing else but `AUTH`, `HELLO`, `PING`,
+//! `INFO`, `ROLE` and subscriptions. One .NET library requires that; its data connections send `CLIENT` or `CONFIG`.
 
 use std::collections::BTreeSet;
 

@@ -5,6 +5,10 @@
 //!
 //! A Sentinel remembers what it has announced of each node. Once the view has settled after a change, it announces the
 //! difference. So an outage that ends sooner, or that the node has spent in a minority, is not announced at all.
+//!
+//! A lost node is announced by `+switch-master` and `+sdown`, its return by `-sdown`, and a new node by `+slave`.
+//! `PSUBSCRIBE *` receives these only once some client has used `SENTINEL`. With `sentinel-replica-role`, every change of
+//! master is announced, and the other nodes call themselves replicas in `ROLE`, `INFO` and `HELLO`.
 
 use std::collections::BTreeSet;
 
