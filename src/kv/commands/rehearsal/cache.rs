@@ -6,6 +6,8 @@
 //!
 //! A key is fetched once its commands' round trips, summed over runs, have cost as much as fetching it. If other
 //! clients write the key too, the copy is wasted. Each such *miss* halves the weight of earlier runs' round trips.
+//!
+//! A core keeps up to 8 MiB of copies, each until two seconds after its last use.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -2,6 +2,8 @@
 //!
 //! The limits exist to stop infinite loops. A script that reads much data needs memory for it, and one that keeps
 //! removing data is not in an endless loop. Both amounts are bounded by what the group held when the script began.
+//!
+//! Each command that shrinks the data below its smallest size so far in the script earns up to 8,000 instructions.
 
 use sunstar_lua::ScriptLimitIncrease;
 use sunstar_meter as meter;
