@@ -274,7 +274,7 @@ pub static SETTINGS: &[Setting] = &[
         .with_default("sunstar")
         .help(
             "Part of the cluster's identity: nodes with different cluster names refuse each \
-             other. Ignored with --join",
+             other, and an empty name is a name too. Ignored with --join",
         ),
     setting("cluster.groups", "groups", "COUNT")
         .field(&SettingField(Optional(IntRange(1, SLOT_COUNT as u64)), |it| &mut it.group_count))
@@ -322,7 +322,8 @@ pub static SETTINGS: &[Setting] = &[
     setting("cluster.leader_zone", "leader-zone", "NAME")
         .field(&SettingField(Optional(ZONE_OR_ANY), |it| &mut it.node.policy_overrides.leader_zone))
         .help(
-            "The zone that is to have the leaders, or any. It takes effect once all nodes have it",
+            "The zone that is to have the leaders, or any. It takes effect once all nodes have it. \
+             Default: what `sunstar ctl policy` has set, at first any",
         ),
     setting("cluster.version_max", "cluster-version-max", "VERSION")
         .field(&SettingField(CLUSTER_VERSION, |it| &mut it.node.cluster_version_max))
@@ -349,13 +350,13 @@ pub static SETTINGS: &[Setting] = &[
         .field(&SettingField(OrDefault(CPU_LIST), |it| &mut it.node.cpuset))
         .help(
             "CPUs to use, such as 0-3,8: one for each core, or with --overprovisioned all of them \
-             for all threads. Default: all that this process may run on",
+             for all threads. No thread runs elsewhere. Default: all that this process may run on",
         ),
     setting("reactor.memory", "memory", "SIZE")
         .field(&SettingField(OrDefault(MEMORY_SIZE), |it| &mut it.node.memory_bytes))
         .help(
             "Memory limit for keys, values and sessions, such as 2GiB; above it writes are \
-             refused. Default: half of the memory available to this process",
+             refused. Default: half of the RAM, or of the cgroup's limit",
         ),
     setting("reactor.overprovisioned", "overprovisioned", "BOOL")
         .field(&SettingField(BOOLEAN, |it| &mut it.node.overprovisioned))
@@ -372,11 +373,17 @@ pub static SETTINGS: &[Setting] = &[
     setting("reactor.io_backend", "io-backend", "NAME")
         .field(&SettingField(IO_BACKEND, |it| &mut it.node.io_backend))
         .with_default("auto")
-        .help("io_uring, io_uring-basic, glommio or epoll; auto is io_uring, or else epoll"),
+        .help(
+            "io_uring, io_uring-basic (only the features of Linux 5.11), glommio or epoll; auto is \
+             io_uring, or else epoll",
+        ),
     setting("reactor.backend", "reactor-backend", "NAME")
         .field(&SettingField(REACTOR_BACKEND, |it| &mut it.preferred_backend))
         .with_default("io_uring")
-        .help("What --io-backend auto tries first: io_uring, io_uring-basic or glommio"),
+        .help(
+            "What --io-backend auto tries first: io_uring, io_uring-basic or glommio. A node that \
+             cannot have it logs the cause and falls back",
+        ),
     setting("reactor.task_quota_ms", "task-quota-ms", "MS")
         .field(&SettingField(IntRange(10, 1_000), |it| &mut it.node.task_quota_ms))
         .with_default("10")
@@ -425,7 +432,8 @@ pub static SETTINGS: &[Setting] = &[
         .with_default("true")
         .help(
             "Fill new log segments with zeros, which makes their first writes faster. That gains \
-             nothing on a file system that never overwrites, such as ZFS",
+             nothing on short-lived nodes, or on a file system that never overwrites, such as \
+             ZFS. Durability is the same",
         ),
     setting("storage.backup_rate", "backup-rate", "SIZE")
         .field(&SettingField(Optional(BYTE_SIZE), |it| &mut it.node.backup_rate))
