@@ -2,6 +2,8 @@
 //!
 //! One core writes, sends and loads a group's whole state. So the largest group decides how long a restart or a repair
 //! takes, however many cores a node has.
+//!
+//! The parts go to idle groups on the emptiest cores, or else to new groups.
 
 use sunstar_base::collections::{ColdSort, VecMap};
 use sunstar_base::{CoreId, GroupId, NodeId};

@@ -1,6 +1,9 @@
 //! Rebuilds the replicas of nodes that stay down, and reinstates nodes that return.
 //!
 //! Machines fail one by one. Several that fail together are more likely partitioned, and will return with their data.
+//!
+//! The wait for such nodes starts again when one of them returns. Nodes receive replicas in parallel, but each only one
+//! large group (4 MiB or more) at a time.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;

@@ -2,6 +2,9 @@
 //!
 //! A request that may move data must be checked against the exact shard map that it will change, and with fresh data
 //! sizes. So it is queued until the whole log is applied and the nodes have reported their sizes again.
+//!
+//! A node deletes a replica a few seconds after it has left the group. A request that fits only without such replicas waits
+//! up to seven seconds for their deletion, and is then refused with the advice to try again.
 
 use std::collections::BTreeSet;
 

@@ -11,6 +11,9 @@
 //! ID.
 //!
 //! Nothing here is durable: a new leader finds the same groups from the map and the nodes' liveness.
+//!
+//! A group that holds up a drain is replaced even if it is pinned or the plan is paused. Any other is replaced once a node
+//! has come back with an empty disk, once no node is down, or after `--replace-after` unless all missing nodes are away.
 
 use std::collections::BTreeSet;
 
