@@ -20,6 +20,17 @@
 //! | [`sessions`] | a wrapper by which a retried command runs once |
 //! | [`parts`] | the traits that a host runs on, for custom implementations |
 //!
+//! # glommio and epoll
+//! A host raises a soft limit of lockable memory that is too low for glommio. If glommio still cannot start, as in most
+//! containers, the host logs a warning and runs on epoll. There the hosts of a process share one poller.
+//!
+//! You can open a host in a glommio executor of your own. Use this crate's re-export of glommio, so that the versions
+//! agree. Two faults of glommio can affect your program:
+//!
+//! - An executor can hang if its thread is paused before the host opens. `IoBackend::run` prevents that.
+//! - The first time that your code has 256 glommio timers pending, the executor stalls for about two seconds per day of
+//!   its uptime. Keep fewer timers than that on a host's thread.
+//!
 //! # Code map
 //! `a ← b` means that b may import a.
 //!

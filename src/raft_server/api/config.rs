@@ -32,6 +32,9 @@ pub struct HostConfig {
     pub lease: Option<Lease>,
     /// How long voters wait for a leader's [`lease`](Self::lease) to end before they elect another, at most an election
     /// timeout. The leader uses half of it. By default a lease lasts an election timeout.
+    ///
+    /// With a length, the margin for the clocks' rates is at least 50 %. If a leader falls silent without closing its
+    /// connections, as after a power loss, the others wait an election timeout in any case.
     pub lease_length: Option<Duration>,
     /// The log size that triggers snapshots, divided evenly among the host's groups; 64 MiB by default. A group also
     /// waits until its log is as large as its last snapshot.
@@ -120,6 +123,9 @@ impl GroupConfig {
 
     /// As [`new`](Self::new), but with `lanes` logs, which have a leader each and are merged into one order. The number
     /// cannot be changed later.
+    ///
+    /// Members that lead no lane spread their commands by choosing different leaders. While two voters do not reach
+    /// each other, their lanes move to the best-connected voter.
     pub fn with_lanes(group: GroupId, members: Members, lanes: u16) -> Self {
         Self { group, bootstrap: Bootstrap::Create(InitialConfig { members, lanes }) }
     }

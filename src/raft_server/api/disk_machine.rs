@@ -13,6 +13,12 @@ use super::machine::{BoxError, MemberChange, Position, Replicated, Sealed};
 ///
 /// Snapshots only carry the state to another member or into an export. None has to survive a restart, so remove what is
 /// left of them when you open the machine.
+///
+/// The server syncs after each `log_bytes` of log, or three election timeouts without a command. It takes a snapshot only
+/// for an export, or for a member that the trailing log cannot serve.
+/// 
+/// A machine with more commands than its group stops once it reaches a majority. Until then, only `read_stale` and a
+/// salvage export see its data.
 pub trait DiskStateMachine: Sized + 'static {
     /// What a command returns to the caller that submitted it.
     type Output: 'static;

@@ -32,12 +32,17 @@ pub trait StateMachine: 'static {
     /// Adds one record of a snapshot. The server passes all of them, in order, to a new and empty machine, which
     /// replaces the old one only once it is complete.
     ///
+    /// So a member needs memory for two states, and for a log that grows to the size of a snapshot, or further while
+    /// a follower fetches one.
+    ///
     /// # Errors
     /// If the record cannot be understood. The server then stops with [`Reason::Restore`](crate::Reason::Restore).
     fn restore(&mut self, record: &[u8]) -> Result<(), BoxError>;
 
     /// Can veto a change of the members, also the admission of a joiner. The leader asks before it logs the change, and
     /// after it has applied all earlier ones. Only the leader asks, so the answer need not be deterministic.
+    ///
+    /// A vetoed joiner keeps asking. Its calls fail with that reason after `request_timeout`, and `ready` goes on waiting.
     ///
     /// # Errors
     /// Why the change must not happen. Its caller gets [`Reason::Vetoed`](crate::Reason::Vetoed).
@@ -92,5 +97,8 @@ pub struct Position {
     pub index: u64,
     /// The group's time when the command was logged. It follows the median of the voters' wall clocks, and never goes
     /// back or stops, so a machine can use it as its clock.
+    ///
+    /// It counts microseconds since 1970. If most wall clocks were once far ahead, it stays ahead, and runs up to
+    /// 0.5 % slow.
     pub time: WallTime,
 }

@@ -92,6 +92,8 @@ impl<M: Replicated> Server<M> {
     /// Reads linearizably: `query` sees every command that was answered, on any member, before this call. Nothing is
     /// written to the log.
     ///
+    /// A query that panics fails alone, with `Reason::Panicked`, unless the program aborts on panics.
+    ///
     /// # Errors
     /// If no majority confirms the leader in time, or `query` panics. A read can always be repeated.
     pub fn read<R, F: FnOnce(&M) -> R>(
@@ -241,6 +243,8 @@ impl<M: Replicated> Server<M> {
     }
 
     /// Subscribes to changes of the leaders, the members and this server's phase.
+    ///
+    /// The current ones come first. A reader that falls behind misses events, but never the latest of each kind.
     pub fn events(&self) -> Events {
         let (sender, events) = Events::new();
         self.call(GroupRequest::Subscribe(sender));

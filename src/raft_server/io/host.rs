@@ -28,6 +28,8 @@ pub struct IoConfig {
     /// The `host:port` to listen on, if that is not the host's address: `0.0.0.0:7000` in a container, for example.
     pub listen: Option<String>,
     /// The CPU to which [`HostHandle::spawn`] pins its thread. [`Host::open`] leaves the caller's thread as it is.
+    ///
+    /// The threads for snapshot files, new log files and `unblock` use the main thread's other CPUs, if it has any.
     pub cpu: Option<usize>,
     /// The I/O backend of the thread that [`HostHandle::spawn`] starts. [`Host::open`] uses the caller's executor.
     pub backend: IoBackend,

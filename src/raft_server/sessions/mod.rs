@@ -5,6 +5,13 @@
 //! `docs/raft-sessions.md` is the manual.
 //!
 //! Source: Ongaro's thesis, section 6.3.
+//!
+//! # Limits
+//! All sessions of a group use at most 64 MiB, which includes 128 bytes for each session and each output. Beyond that, a
+//! session that holds half of that memory expires. If there is none, those that have been idle longest expire. A session
+//! takes 41 bytes of a command's 8 MiB.
+//!
+//! A client on another machine can carry its session as text or as a `u128`.
 
 mod calls;
 mod command;

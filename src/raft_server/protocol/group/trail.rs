@@ -5,6 +5,13 @@
 //! heard nothing keeps everything, up to `catch_up_bytes_max`.
 //!
 //! No promise rests on a trailing log: whatever is lost of it costs a snapshot.
+//!
+//! Each of a host's lanes may use what the others leave of that limit, and at least an even share. For a machine in
+//! memory, a trailing log grows no larger than the snapshot, which is then the shorter transfer. While a member fetches a
+//! snapshot, its group alone may use the limit, or four times the snapshot of a machine in memory if that is more.
+//!
+//! With less than 256 MiB free, or a `Storage` without `write_trail`, the trailing log stays in memory, within `log_bytes`.
+//! During a fetch it then grows to the limit, in memory or through `Storage::spill`. A full disk or a damaged part drops it.
 
 use sunstar_base::{Index, Micros, Time};
 use sunstar_raft::{EntriesRequest, Entry, Input};

@@ -7,6 +7,16 @@
 //! sets the pace within that room. A lost frame or a cut costs only a repeated fetch. Raft repeats the offer until the
 //! member has caught up, so either side may abandon a transfer. A side with a slow link or state machine sends
 //! keep-alive messages.
+//!
+//! A host's transfers share 32 MiB of buffers in each direction, and have up to 16 MiB in flight on a link.
+//!
+//! | during a transfer | what follows |
+//! |---|---|
+//! | the link is down | it resumes, after up to 120 election timeouts |
+//! | also, the member reaches another leader, or the sender runs eight transfers | it waits at most ten |
+//! | the leader changes | the former leader finishes it, and the new one sends the commands since |
+//! | the sender cannot take or read its snapshot | the member asks the other members in turn |
+//! | either end restarts | it begins again |
 
 use std::ops::Range;
 
