@@ -1,13 +1,13 @@
 //! The tokio client: single commands, a transaction, concurrent tasks, and the three outcomes.
 //!
-//! Start a node with `sunstar start`, then:
-//! `cargo run --example client -- 127.0.0.1:7400`
+//! Start a node with `sunstar start`, and pass its client address, as `docs/client.md` shows.
+//! In a checkout of Sunstar: `cargo run --example client -- 127.0.0.1:7400`
 
 use std::error::Error;
 use std::time::Duration;
 
-use sunstar::client::tokio::Client;
-use sunstar::client::{ClientError, Multi, MultiAnswer, Options};
+use sunstar_client::tokio::Client;
+use sunstar_client::{ClientError, Multi, MultiAnswer, Options};
 use tokio::task::JoinSet;
 
 #[tokio::main]

@@ -38,6 +38,17 @@
 //! Commands outstanding at the same time are unordered, even on the same key: a later one may be answered while an
 //! earlier one is retried or forwarded. Wait for one before submitting another that must come later.
 //!
+//! The client does not wait a whole `request_timeout` for a silent leader. After 100 ms plus twice the group's usual
+//! latency, it asks the other members who leads, and resends the frame as soon as they name a new leader.
+//!
+//! In a transaction, a failed read ends the attempt even if the closure ignores it, unless it is an error of the command
+//! itself, such as `WrongType`. A pop does not wait there. `RENAME` and commands that combine values copy whole values if
+//! their keys are in different slots. A commit across slots can lock any key, so its user needs all commands and keys.
+//!
+//! If a write has run and its long reply cannot be fetched, its outcome is `Unknown`. The `Reply` of `call` and `query`
+//! has a score as `Bulk` and a set as `Array`. To pipeline typed requests, submit their `command()`, and pass each answer
+//! to their `result`.
+//!
 //! [`core`] sees no socket, clock or thread: the same calls give the same actions.
 
 // Imports point one way: `api ← core ← drivers`.
