@@ -16,7 +16,7 @@ use super::machine::{BoxError, MemberChange, Position, Replicated, Sealed};
 ///
 /// The server syncs after each `log_bytes` of log, or three election timeouts without a command. It takes a snapshot only
 /// for an export, or for a member that the trailing log cannot serve.
-/// 
+///
 /// A machine with more commands than its group stops once it reaches a majority. Until then, only `read_stale` and a
 /// salvage export see its data.
 pub trait DiskStateMachine: Sized + 'static {
