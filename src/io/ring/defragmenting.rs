@@ -1,6 +1,10 @@
 //! Measures the memory that a core wastes, defragments it between turns, and returns free pages to the OS.
 //!
 //! `defrag_policy` and `purge_policy` decide when. The reactor notices none of it.
+//!
+//! A core returns freed memory once it has been nearly idle for two seconds. A busy core does so after a second, and
+//! sooner if the process is growing beyond `--memory`. A node takes no new transparent huge pages once it has
+//! defragmented or its RAM has run short, because the kernel would make the freed pages resident again.
 
 use sunstar_base::Micros;
 use sunstar_reactor::Relocation;

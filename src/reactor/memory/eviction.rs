@@ -9,6 +9,11 @@
 //! Writes do not wait for eviction, unless they outrun it. So a node exceeds `maxmemory` by the writes of some milliseconds.
 //! What cannot be evicted is bounded in each entry instead, by its [`MaxmemoryLimit`]. A command beyond
 //! that is refused, unless slots are about to leave the node (`deferral`).
+//!
+//! No key is evicted for a command until the required amount is known, and none if even evicting all keys would not make
+//! enough room. So a value that is transferred in pieces or changes groups announces its size first. A key that the
+//! command has looked up is never evicted for it. While a node cannot reach a group's leader, it evicts nothing for that
+//! group's data.
 
 use sunstar_base::eviction::{Eviction, maxmemory};
 use sunstar_base::settings::ClusterSettings;

@@ -33,6 +33,14 @@
 //! share. Nothing here is durable, and only the allowance is replicated. An idle group costs no message and no timer.
 //!
 //! The accounts are in `state::memory`, with the `balancer` and the members' `offers`.
+//!
+//! # What a full node still allows
+//! - Commands that add no data may use a reserve of a sixteenth of `--memory` plus 256 KiB per group. `XREADGROUP`
+//!   without `COUNT` returns as many entries as fit, outside transactions across groups.
+//! - The part of a read's reply that exceeds its group's data must fit in the memory for reads, divided by the number of
+//!   replicas on the node. For replies from streams, only the replicas that own slots are counted.
+//! - A delete across groups briefly exceeds the limit, by its key names and about 200 bytes per slot.
+//! - Memory that one group has freed on all its members is available to other groups within about 50 ms.
 
 pub(crate) mod applying;
 mod deferral;

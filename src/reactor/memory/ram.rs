@@ -16,6 +16,9 @@
 //!
 //! Another process may take RAM for a moment, so free RAM decides nothing that lasts. Eviction and placement
 //! go by `--memory`, and what was reserved is always applied.
+//!
+//! A node also keeps RAM free for zeros in long strings and copies of large values, which take it only once they are
+//! overwritten. Under one margin it still takes data if it holds less than is free, or under 4 MiB per core.
 
 use sunstar_base::Time;
 use sunstar_wire::peer::{RamStanding, ReservationStatus, ReserveRequest};

@@ -15,6 +15,9 @@
 //! pool, the clients that do not take them are closed.
 //!
 //! Source: Choudhury and Hahne, "Dynamic Queue Length Thresholds for Shared-Memory Packet Switches", 1998.
+//!
+//! A node that runs a script or command across groups keeps the values that it has fetched in the pool, plus three times
+//! the size of the writes. A message, or a revision of a feed, is stored once on each core, however many clients get it.
 
 mod accounts;
 mod line;
