@@ -5,6 +5,10 @@
 //! log does. Source: Ongaro's thesis, section 5.1.2.
 //!
 //! Only a snapshot can free the log, so a long log must never take the room that snapshots need.
+//!
+//! A core takes snapshots once its log has more than four segments and is as large as its data. They are throttled to
+//! twice the log's write rate, but never below 32 MB/s, so the log reaches about 1.5 times the data. A snapshot runs at
+//! full speed if the disk is short of space, or once it keeps 5 % of its group's data as old values.
 
 use super::lagging_followers::update_lagging_followers;
 use crate::core::Core;

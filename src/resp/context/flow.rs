@@ -7,6 +7,11 @@
 //!
 //! A client that holds much of the pool (`pooling`) and has been idle for ten seconds is closed when others need that memory.
 //! Untaken replies get only one second once they have brought the pool's line to a halt.
+//!
+//! A pipeline's reads run in batches (`connection/speculation.rs`). The first has 16 reads, and that number doubles up to
+//! 128, plus up to 4,096 speculative ones. While full batches take 10 ms or more, they widen up to 15 MiB and 15,360
+//! reads, which a core's connections share. They stay narrower while the pool is over half full, and within a third of
+//! the client's hard output limit. They also stay narrower if the commands are longer than a sixteenth of their replies.
 
 use sunstar_base::Micros;
 

@@ -2,6 +2,9 @@
 //!
 //! A call that is mostly one long buffer is handed over without copying, once its command has released that buffer. Any
 //! other call is first copied together, a few MiB per event-loop turn.
+//!
+//! The number of pieces in flight starts at one and adapts to the link, up to 10 MiB in each direction. The group keeps
+//! the pieces of a client that has disconnected for about a minute.
 
 use std::collections::{BTreeMap, VecDeque};
 
