@@ -3,6 +3,9 @@
 //! A piece passes the same cores, links and disks as the commands of both groups' clients. So the time by which its
 //! acknowledgement is later than the fastest one is what those clients wait too. All exports of a group share one
 //! [`Window`], which yields to that delay.
+//!
+//! The window doubles with each round trip until a queue forms. At a round trip of 32 ms or more it first grows
+//! eightfold. It keeps 64 KiB even if clients are delayed, or up to 192 KiB for many slots.
 
 use std::ops::RangeInclusive;
 
