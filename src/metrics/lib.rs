@@ -10,6 +10,9 @@
 //!
 //! Only [`RequestTracker`], [`DialTracker`] and [`Histogram`] run on a core's thread. Tests generate `docs/metrics.md` and the alert rules
 //! from the tables in `families` and `rules`.
+//!
+//! A node fetches the other nodes' figures over the peer connections, and only while the page is open or `ctl status`
+//! asks. With 256 nodes they are about 15 seconds old. Each node keeps its own history and its last 50 events in memory.
 
 pub mod causes;
 mod dial_tracker;
