@@ -1,4 +1,7 @@
 //! The HTTP header that names a request's intended cluster, and a response's actual cluster.
+//!
+//! `sunstar ctl` stays with the cluster at the first address that answers. Before a change, backup, restore or export it
+//! looks at all addresses in `--admin-addr`, and refuses if different clusters answer.
 
 use hyper::StatusCode;
 use hyper::header::{HeaderMap, HeaderValue};

@@ -5,6 +5,9 @@
 //!
 //! No client needs a group without slots, so such a group may lack a leader. Otherwise the loss of
 //! two empty spares would take every node out of service.
+//!
+//! A running node that is given a further replica stays ready, as long as that group has three voters without it. A node
+//! without replicas must reach a member of `g0`.
 
 use std::cell::LazyCell;
 
