@@ -12,6 +12,8 @@
 //!
 //! The mark is only a lower bound. One that is old, missing or damaged therefore never fails an intact log, and a
 //! program that knows nothing of it may write the log in between. The byte table is in `schema/log.md`.
+//!
+//! It is written every 400 ms while the log grows, and when the node stops.
 
 use sunstar_base::checksum::crc32c;
 use sunstar_base::{Micros, Time};

@@ -9,6 +9,11 @@
 //!
 //! After the new voters the log says `Recovered`, so that the group serves nothing before it is
 //! reconciled with the others (`master::reconciling`).
+//!
+//! There each slot stays with the group that has its newest copy, and older copies are deleted. It then moves to the
+//! owner in the newest map that any node has. A recovered `g0` waits five seconds for such maps, and as long for an
+//! abandoned group to answer. A group's lanes are recovered with it. The shard master and groups without slots get
+//! their replicas back by themselves.
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, NodeId, SlotSet, Term, Time, WallTime};

@@ -2,6 +2,11 @@
 //!
 //! Each request advances the replacement as far as possible and returns the remaining steps, so the command polls until
 //! none remain. It can safely be interrupted, and repeated through another node.
+//!
+//! Each group first removes the old incarnation, which needs a majority without that node. The new one then catches up
+//! and becomes a voter. If the node that leads a replacement fails, the next leader of `g0` continues it. If the
+//! replaced node starts with yet another empty directory, the replacement begins again. Nodes that are down learn of it
+//! when they return.
 
 use std::fmt::Write as _;
 use std::process::ExitCode;
