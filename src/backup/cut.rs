@@ -13,6 +13,8 @@
 //!
 //! A node pauses for a second at most, and a group may need longer for the scripts in its log. So after pauses have
 //! expired too early, one attempt has the host renew them.
+//! That attempt is the third, if the groups took over a second to answer. It holds the pause for up to 8 s, and counts
+//! as two of the four backups that may run at once.
 //!
 //! This is the "double collect" of atomic snapshot algorithms.
 

@@ -3,6 +3,10 @@
 //! Concurrent commands are unordered. So a piece waits for the replies to those that it builds on, while other pieces
 //! keep the link full. The parts of one long value fill it too: each is sent right behind the last, and the group refuses
 //! one that has overtaken it. That one is sent again in its turn.
+//!
+//! Up to 13 MiB are in flight. A long value cannot fill that window if the group cannot check the order of its parts:
+//! below cluster version 8, in a cluster that must evict keys, and if the value or some of its fields have expired. It
+//! then gets 2 MiB for each round trip.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;

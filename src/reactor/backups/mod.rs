@@ -3,6 +3,11 @@
 //! Owns [`Backups`]. Nothing here is logged or replicated, and nothing is trusted for consistency: the backup program
 //! verifies each cut (a set of images of one instant) with linearizable reads (`src/backup/cut.rs`). The pause only
 //! lets that check succeed under load. Without a backup, the only cost is checking an empty map.
+//!
+//! Once overwritten keys exceed 5 % of a group's data and 1 MiB, the replica frees the slots that it has sent. It keeps
+//! them if the backup follows, retries or continues, because it needs them to find the next changes. At its limit of
+//! memory it frees earlier images. Changed slots are then sent in full, as they are after a restart, a change of
+//! leader, or two minutes without a request.
 
 mod images;
 

@@ -1,6 +1,8 @@
 //! Loads a backup into state machines in this process, slot by slot, before the cluster is changed.
 //!
 //! Each runs at the cluster's version, so it rejects the same data and counts memory the same way.
+//!
+//! Up to eight threads each keep one slot in memory. There are fewer if their slots could exceed 128 MiB together.
 
 use sunstar_backup::{Load, RestorePoint, loads_of};
 use sunstar_base::{ClusterVersion, GroupId, Index, Sequence, Slot, SlotSet, Term, WallTime};

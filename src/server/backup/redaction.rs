@@ -1,5 +1,8 @@
 //! Makes an error of `object_store` fit to show. It quotes settings, key files, URLs and whole responses, while the cause
 //! of a failed backup goes to the log, to other nodes, and to users who may only monitor.
+//!
+//! Only the status, code and message of a response are shown, and URLs lose their password and query. `$NAME` replaces
+//! the value of any of the store's variables, except for endpoints and values under six bytes.
 
 use std::cmp::Reverse;
 use std::fmt::Display;

@@ -8,6 +8,18 @@
 //! node, so a child process does everything that involves the store. The node only fetches the snapshot, as it does for
 //! `SYNC`. The child therefore needs neither the nodes' key nor a certificate. It reads the key file for backups
 //! itself, so those keys are in no message.
+//!
+//! The child runs the node's own program from `/proc`, even after an upgrade has replaced the file, and ends with the
+//! node. It gets the node's environment without the `SUNSTAR_*` variables.
+//!
+//! The node that took the last backup takes the next, and another takes over if it fails. After each backup it compares
+//! the size of every listed one with the store. One that is missing or incomplete leaves the list. Its remaining parts
+//! are deleted only if reading it confirms the loss, and never under `--keep all`. One for which the store returns an
+//! error stays listed, does not count as kept, and causes a warning. In a directory that is not shared, each node keeps
+//! its newest backup.
+//!
+//! A node cannot check the key of a backup whose first part is damaged or refused by the store, as in an archive tier,
+//! and then goes ahead. Expired backups are deleted even without their key.
 
 mod child;
 mod messages;

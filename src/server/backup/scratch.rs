@@ -2,6 +2,9 @@
 //!
 //! A backup that fits is copied to a temporary file (the spool) while it is verified, and not read again. For a larger
 //! backup, each pass over the slots rereads them into the spool, one batch at a time.
+//!
+//! One pass checks the slots and another loads them. A cluster that evicts keys can take two more. Every batch may need
+//! all parts that `--follow` has added.
 
 use std::thread;
 

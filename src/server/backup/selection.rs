@@ -1,4 +1,9 @@
 //! Resolves a location to a backup: the one stored there, or the newest valid scheduled backup below it.
+//!
+//! The commands name the backup that they use, and each newer one that is unfinished or damaged (`location` and
+//! `passed_over` in JSON). They never fall back from one cluster's backups to another's. If several clusters have
+//! written to the location, a restore refuses, unless the newest backup is the target's own and has keys. Then it
+//! warns, as the other commands always do.
 
 use clap::ArgMatches;
 use serde_json::{Value, json};

@@ -2,6 +2,10 @@
 //!
 //! A new cluster keeps all slots in one group. It would spread them as it fills, but then the restore could not check
 //! in advance whether the backup fits. The keys would also be copied twice.
+//!
+//! Slots are spread if the backup would fill their nodes to over three quarters, and other nodes have room. If that is
+//! not enough, groups are added for nodes that have joined, or the slots are placed by their sizes. No replica is
+//! moved.
 
 use std::time::Duration;
 

@@ -3,6 +3,9 @@
 //!
 //! Timeouts count from the last progress of any request to the store, because concurrent requests share a link, and not
 //! always fairly. Parts are used in order, so a request that hangs soon stops the others, and then times out.
+//!
+//! The timeout is at least three seconds. A slow transfer or a long listing may take any time, but a directory must
+//! store each part within the timeout.
 
 use std::pin::pin;
 use std::sync::Arc;

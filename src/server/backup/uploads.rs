@@ -1,4 +1,7 @@
 //! Compresses, encrypts and stores a backup's parts in several threads, while the next ones are fetched.
+//!
+//! Up to 16 threads compress parts of 4 MiB. A schedule also stores up to 16 parts at once. `ctl backup` stores one at
+//! a time, so that it can continue after an interruption.
 
 use std::collections::VecDeque;
 use std::sync::mpsc::{self, Receiver};
