@@ -1,5 +1,9 @@
 //! Packed encodings (listpack, ziplist, …). Each decoder passes the elements to a callback, and returns `None` on
 //! corruption.
+//!
+//! Redis 8.8 encodes a listpack string of exactly 16,378, 2,097,146 or 268,435,450 bytes differently from earlier
+//! versions and Valkey. Both encodings are read. `DUMP` of a stream has the earlier one, unless the stream has entries
+//! that `XNACK` has released.
 
 use sunstar_base::decimal::Decimal;
 

@@ -1,4 +1,6 @@
 //! Writes a snapshot, key by key.
+//!
+//! A file has version 9, or 10 with function libraries, 11 with consumer groups, and 12 with fields that expire.
 
 use std::io::{self, Read, Seek, Write};
 

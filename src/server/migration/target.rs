@@ -1,4 +1,8 @@
 //! Writes to the target cluster in batches, through the native client, whose retries have exactly-once semantics.
+//!
+//! The target's cluster version is detected by running `LLEN`, `EXISTS` and `HTTL` on keys that begin with `k`. If the
+//! user may not do that, the import warns and assumes the newest version. An older cluster may then refuse data only
+//! after `--flush` has emptied it.
 
 use std::fmt::Display;
 use std::iter;

@@ -1,4 +1,8 @@
 //! Determines which files hold the data of one Redis instance, and where their commands start.
+//!
+//! Naming the directory, its manifest or any listed file imports the whole log. A base or increment without its
+//! manifest is refused, and so is a log with an empty RDB base or a later increment that is not listed. An RDB file
+//! beside a newer log gives a warning.
 
 use std::ops::Range;
 use std::path::Path;

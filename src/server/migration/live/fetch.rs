@@ -2,6 +2,8 @@
 //!
 //! The reads of one key are not atomic and need not be: a write between them comes later in the stream, and causes the
 //! key to be copied again.
+//!
+//! A key takes up to four pipelined commands in each batch. A batch has about 4 MiB, plus the largest single command.
 
 use sunstar_base::limits::LONG_VALUE_MAX;
 use sunstar_client::Reply;

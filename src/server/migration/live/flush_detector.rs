@@ -3,6 +3,8 @@
 //!
 //! So the import regularly samples each database's keys. A key that is in two samples in a row, with no event since
 //! the first, is a *witness* that there was no flush: only a write, which emits an event, could have brought it back.
+//!
+//! A sample has about 1,000 keys, and is taken before the copy and every few seconds after it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,6 +4,14 @@
 //! unless an event of it is still in flight. Whenever events may have been lost, everything is copied again: after a
 //! broken connection, and when the [`MissedEventDetector`] changes. If events are not known to be complete, everything is copied
 //! again at the switchover. So is any single database, unless `FlushDetector` proves that it was not flushed.
+//!
+//! Events are not known to be complete if Redis hides `notify-keyspace-events` or `INFO commandstats`, is a replica, or
+//! has its statistics reset. The same holds after a command that the import does not know, after `DEBUG` or
+//! `REPLICAOF`, and when a consumer group delivers, claims or acknowledges. Two `CONFIG SET` during a copy or in quick
+//! succession may have turned events off and on. Before Redis 7, any `CONFIG` of another client counts.
+//!
+//! Function libraries are read every few seconds and at the switchover. With `--flush` all keys are read twice, first
+//! to check them. The count of keys includes those that `SCAN` returns twice.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
