@@ -1,5 +1,8 @@
 //! Reloads settings and certificates. A single dedicated thread does so, which allows blocking and delivers results to
 //! core 0 in order.
+//!
+//! Certificate, key and CA files are polled every two seconds, and used once they have been stable for one more poll.
+//! That works with Kubernetes secrets too. Files that fail the check are logged once, and the old ones stay in use.
 
 use std::time::Duration;
 use std::{fmt, io};

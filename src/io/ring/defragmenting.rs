@@ -5,6 +5,7 @@
 //! A core returns freed memory once it has been nearly idle for two seconds. A busy core does so after a second, and
 //! sooner if the process is growing beyond `--memory`. A node takes no new transparent huge pages once it has
 //! defragmented or its RAM has run short, because the kernel would make the freed pages resident again.
+//! It also takes none if `--memory` is below 512 MiB per core.
 
 use sunstar_base::Micros;
 use sunstar_reactor::Relocation;

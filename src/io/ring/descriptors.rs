@@ -9,6 +9,9 @@
 //! The system gives out the lowest free number. A socket is closed at once if its number reaches the *ceiling* of its port,
 //! so the numbers above are always left to more important uses. Clients are also counted, by [`FdReservation`]s, because they
 //! must leave room below their ceiling for the connections that will forward their commands.
+//!
+//! Under a low limit the reserves shrink to leave room for clients. If too many connections to the peer port stay silent,
+//! the oldest is closed.
 
 use std::collections::VecDeque;
 use std::os::fd::AsRawFd;

@@ -6,6 +6,9 @@
 //! ```
 //!
 //! No arrow leads back. So a node that wakes from a pause cannot list what another has begun to delete.
+//!
+//! A span keeps the backups that began within it before the newest one, and at least one for each of its periods. So an
+//! outage or a wrong clock deletes no more than usual.
 
 use super::location::BackupName;
 use super::{BackupCatalogue, BackupEntry, CatalogueChange, Schedule};

@@ -23,6 +23,9 @@
 //! Quarantine is not durable. A replica that restarts has the state that its snapshot and its log
 //! give. If that is right, the damage was in memory only; if not, it is found again, since every
 //! node that comes up is compared.
+//!
+//! A quarantined replica stands in after two election timeouts without a leader. A repair that fails is retried with
+//! backoff, and logged at rising severity.
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{Index, Micros, NodeId, Term, Time};

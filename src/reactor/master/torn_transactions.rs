@@ -10,6 +10,8 @@
 //! | A decision | Each of its slots that may have lost writes: even a prepare there may be that of an earlier try |
 //! | A decision in a home slot that may have lost writes | Also each slot that is not prepared: the others may have aborted it, while a deposed leader logged the commit |
 //! | Prepared slots alone, where they or their home slot may have lost writes | The prepared slots: the decision may be lost, or was forgotten after a `RUN` that is lost |
+//!
+//! For each slot in which a transaction still had locks, its warning lists the first eight writes with their keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -5,6 +5,10 @@
 //!
 //! A missing file stops the start, unlike a damaged one: it usually exists elsewhere, and a repair would discard the
 //! entries that follow it, perhaps on all nodes at once.
+//!
+//! A missing or older snapshot stops the start, unless the log still has all that it had. An older shard map stops it if
+//! the node has had a group that was added after that map. A single node cannot notice an older `users`, which applies
+//! until `g0` has applied its log.
 
 use std::num::NonZeroU32;
 

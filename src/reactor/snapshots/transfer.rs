@@ -15,6 +15,10 @@
 //! window allows. A repeated chunk, or one after a gap, is answered with the bytes that have
 //! arrived, and the sender goes on from there (`outgoing`). The last chunk is acknowledged when the
 //! state is installed, so that the snapshot is not sent again meanwhile.
+//!
+//! A core has one window for each receiving node. It keeps 1 MiB even if clients are delayed, or less on a slow link. For
+//! missed entries there is one window for each group and follower, which keeps one message. A core's windows of one kind
+//! share an eighth of its part of `--memory`, but at least 4 MiB and at most 32 MiB.
 
 use sunstar_base::{GroupId, NodeId, Term, Time};
 use sunstar_raft as raft;

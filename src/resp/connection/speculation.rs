@@ -4,6 +4,13 @@
 //! them *speculatively*: as many as fit the connection's window (`read_window.rs`), judging by recent replies. Such a read
 //! is sent only once. If it gets no result, or the batch's replies have grown too large, it is *abandoned* with all later
 //! ones (`dispatch/abandoning.rs`).
+//!
+//! A read is not speculative if it is a script, may block, or has keys in several groups. Nor is it on a connection with
+//! client-side caching, or during `MONITOR`. With over 32 groups, its batch must be ordered and keep to one group.
+//!
+//! The link is idle for one round trip between two batches, so a long pipeline gets a little over half of 1 Gbit/s at 80
+//! ms. Replies above 2 MiB from another node take one more round trip. Batches start again at 1 MiB after a pause of a
+//! second.
 
 use std::cell::Cell;
 use std::rc::Rc;

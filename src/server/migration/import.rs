@@ -1,4 +1,7 @@
 //! `sunstar import`: chooses the kind of source, and prints the report however the import ends.
+//!
+//! Function libraries are stored before the keys. If the target refuses one, as when together they exceed 1 MiB, no key
+//! is changed, but other libraries may have been replaced. A dry run does not detect that.
 
 use std::fs;
 use std::process::ExitCode;

@@ -1,6 +1,8 @@
 //! Notices that a group is busy with long-running commands, so that waiting clients do not assume that it has failed.
 //!
 //! A notice is a reply to request 0 with the outcome `Overloaded`. Clients of earlier releases ignore it.
+//!
+//! A busy group sends one twice a second. A slow call yields to the core's other groups every two milliseconds.
 
 use sunstar_base::{Micros, Time};
 
