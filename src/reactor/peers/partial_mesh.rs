@@ -9,6 +9,8 @@
 //! A stranger still counts as up, and anything may be sent to it: the peering then connects, and reports it down if
 //! that fails. Only broadcasts leave strangers out. The hubs make up for that: maps and versions come from them anyway,
 //! and they relay where groups are. A core that reaches no hub has no strangers.
+//!
+//! Strangers disconnect after 3 to 9 idle seconds.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,8 @@
 //! Measures the bytes and commands per slot of the groups led here, and finds the hottest and largest keys.
 //!
 //! Every replica applies a write, so only the leader's count is reported. A read counts wherever it is served.
+//!
+//! At most one command in sixteen is sampled. A group that is busy with scripts is measured between two scripts.
 
 use std::cmp::Reverse;
 use std::mem::take;

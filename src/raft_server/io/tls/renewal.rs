@@ -1,4 +1,7 @@
 //! Reloads a transport's certificates when their files change. A thread does the reading, as the mount may be slow.
+//!
+//! Changing a symbolic link to a file works too. Open connections are replaced without losing a frame. If the new files
+//! cannot be used, the old certificates stay, and a warning is logged every minute.
 
 use std::cell::RefCell;
 use std::fs;

@@ -2,6 +2,8 @@
 //!
 //! While it applies entries, a host neither receives nor sends heartbeats. So a turn ends after some bytes of entries,
 //! or after some time, which may be in the middle of an entry. Reads and snapshots wait for the end of that entry.
+//!
+//! Once the state machine is 32 MiB behind, a leader slows its callers down. A follower falls behind, and catches up later.
 
 use sunstar_merge::{Content, Merged};
 use sunstar_raft::Configuration;
