@@ -8,7 +8,7 @@ use sunstar::client::blocking::Client;
 use sunstar::client::{ClientError, Rejection};
 use sunstar::wire::client::{Outcome, RequestBuilder};
 use sunstar_testbed::resp::Connection;
-use sunstar_testbed::wait_until;
+use sunstar_testbed::{wait_for, wait_until};
 
 use crate::support::{
     ONE, ONE_SMP2, RawConnection, THREE, connect, encoded, key_of, read_frame, start_native,
@@ -97,14 +97,22 @@ fn many_connections_hold_no_more_than_one_bound() {
     let core = &cluster.node(0).status().expect("it runs").cores[0];
     assert_eq!(core.pool_max, 68 << 20);
     assert!(core.client_buffers_bytes > core.client_buffers_max / 4, "it was not tried: {core:?}");
-    cluster.node(0).await_log("its untaken replies hold");
+    // The kernel may have taken so many replies that there is still room. Then nobody is closed until they ask for more.
+    wait_until("a client is closed", || {
+        for connection in &mut greedy {
+            let _ = connection.send(&read_frame(8, GroupId(1), &key));
+        }
+        cluster.node(0).log().contains("its untaken replies hold")
+    });
     let grown = cluster.node(0).process().resident_bytes().saturating_sub(before);
     // The bound allows for one event-loop turn's replies, and for freed memory that the allocator retains
     // (`io/system/allocator.rs`).
     let tried = GREEDY * 8 * MIB;
     assert!(grown < tried as u64 / 2, "{} MiB more than before", grown >> 20);
 
-    let read = asking.read(1, GroupId(1), &key);
+    let read = wait_for("the pool has room", || {
+        Some(asking.read(1, GroupId(1), &key)).filter(|it| it.outcome != Outcome::Overloaded)
+    });
     assert_eq!((read.outcome, read.value.len()), (Outcome::Ok, MIB), "who holds little is served");
     client.put(&key, b"and so is a write").expect("it serves");
     drop(greedy);
