@@ -238,13 +238,19 @@ fn a_returning_member_stalls_for_its_limit_and_for_a_neighbour() {
 
 #[test]
 fn low_ram_shrinks_the_cache_of_entries_and_further_readings_cause_no_turn() {
-    let mut cluster = started(1, 1, 4 * MIB);
+    let mut cluster = started(3, 1, 4 * MIB);
     cluster.restart_with_entry_cache(4 * MIB);
+    cluster.run_until(ROUNDS, |it| it.leader(G1) == Some(N1));
     let mut writer = Writer::new(&mut cluster, G1);
-    for _ in 0..200 {
-        writer.client.put(&mut cluster, "key", &[7; 10_000]);
-    }
-    assert!(cluster.brief_status(N1).entries_in_memory_bytes > MIB);
+    let mut cached_after_writes = |cluster: &mut Cluster| {
+        for _ in 0..200 {
+            writer.client.put(cluster, "key", &[7; 10_000]);
+        }
+        cluster.brief_status(N1).entries_in_memory_bytes
+    };
+    assert!(cached_after_writes(&mut cluster) < MIB, "no follower lacks them");
+    cluster.crash(N3);
+    assert!(cached_after_writes(&mut cluster) > MIB);
     report(&mut cluster, N1, LIMIT - 2 * MARGIN);
     cluster.run_rounds(50);
     assert_eq!(cluster.reactor(N1).ram_level(), RamLevel::Low);
