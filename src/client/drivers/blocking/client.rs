@@ -12,7 +12,7 @@ use crate::api::{
 };
 use crate::core::{Core, Counters};
 use crate::drivers::clock::Clock;
-use crate::drivers::lifecycle::{CLOSE_TIMEOUT, ConnectError};
+use crate::drivers::lifecycle::{CLOSE_TIMEOUT, ConnectError, seed_addresses};
 
 /// A client whose calls wait for their outcomes.
 #[derive(Debug)]
@@ -49,10 +49,7 @@ impl Client {
         options: Options,
         access: &Access,
     ) -> Result<Self, ConnectError> {
-        let addresses: Vec<String> = addresses.iter().map(|text| text.as_ref().into()).collect();
-        if addresses.is_empty() {
-            return Err(ConnectError::NoAddress);
-        }
+        let addresses = seed_addresses(addresses)?;
         let mut client = Self {
             core: Core::new(&addresses, ensure_seed(options)),
             sockets: Sockets::with_access(access.clone())?,

@@ -13,7 +13,7 @@ use crate::api::{
     ensure_seed,
 };
 use crate::core::{Counters, OwnedWireFields, check_batch};
-use crate::drivers::lifecycle::ConnectError;
+use crate::drivers::lifecycle::{ConnectError, seed_addresses};
 use crate::drivers::operations::operations;
 
 /// A client of a cluster: cheap to clone, and usable from any task or thread.
@@ -62,10 +62,7 @@ impl Client {
         options: Options,
         access: &Access,
     ) -> Result<Self, ConnectError> {
-        let addresses: Vec<String> = addresses.iter().map(|text| text.as_ref().into()).collect();
-        if addresses.is_empty() {
-            return Err(ConnectError::NoAddress);
-        }
+        let addresses = seed_addresses(addresses)?;
         let (requests, mut status) = Driver::spawn(&addresses, ensure_seed(options), access);
         let ready = status.wait_for(|status| status.connect_result.is_some());
         let timeout = options.operation_timeout.into();
