@@ -16,6 +16,7 @@ use signal_hook::iterator::Signals;
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::slot_runs;
 use sunstar_cli::access::AccessFlags;
+use sunstar_cli::ports::describe_closed_ports;
 use sunstar_cli::seconds::parse_duration;
 use sunstar_cli::{byte_size, errln, outln, ports};
 use sunstar_client::{Access, Options};
@@ -95,8 +96,8 @@ struct Arguments {
     /// Format of the final report.
     #[arg(long, value_enum, default_value = "text")]
     output: OutputFormat,
-    /// Record every command and its outcome in this file, for `sunstar inspect history`. The keys of
-    /// an earlier load would fail that check. Ctrl-C ends the load early, and completes the file.
+    /// Record every command and its outcome in this file, for `sunstar inspect history`. A load that
+    /// reads or appends then always writes its keys first. Ctrl-C ends the load early, and completes the file.
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
     /// Also write the latencies to this file, as a percentile distribution (.hgrm).
@@ -142,9 +143,11 @@ impl Arguments {
         let (workload, data_type) = self.workload().to_workload_and_data_type();
         let only_reads = workload == Workload::Get || self.read_percent == Some(100);
         let has_no_values = matches!(data_type, Some(DataType::Set | DataType::SortedSet));
+        let is_recorded = self.history.is_some();
         let options = [
             ("elements", matches!(data_type, None | Some(DataType::Script))),
-            ("value_size", has_no_values || only_reads && self.no_preload),
+            ("value_size", has_no_values || only_reads && self.no_preload && !is_recorded),
+            ("no_preload", is_recorded),
         ];
         options.into_iter().filter_map(|(id, is_unused)| is_unused.then_some(id)).collect()
     }
@@ -251,7 +254,7 @@ pub fn run(program: &str, matches: &ArgMatches) -> ExitCode {
     let arguments = Arguments::from_arg_matches(matches).expect("parsed by `command`");
     let cause = format!("the workload {} does not use it here", arguments.workload().name());
     warn_of_ignored_flags(program, matches, &arguments.unused_options(), &cause);
-    match run_benchmark(&arguments) {
+    match run_benchmark(program, &arguments) {
         Ok(true) => sunstar_cli::output::exit_code(ExitCode::SUCCESS),
         Ok(false) => ExitCode::from(1),
         Err(message) => {
@@ -269,9 +272,17 @@ pub fn warn_of_ignored_flags(program: &str, matches: &ArgMatches, ids: &[&str], 
 }
 
 /// Runs the benchmark and prints its report. Returns whether every command succeeded.
-fn run_benchmark(arguments: &Arguments) -> Result<bool, String> {
+fn run_benchmark(program: &str, arguments: &Arguments) -> Result<bool, String> {
     arguments.check()?;
     let options = build_options(arguments, arguments.access.load_access()?);
+    options.check().map_err(|error| error.to_string())?;
+    // The load waits all the same, because a script may have started its nodes only a moment ago.
+    if let Some(closed) = describe_closed_ports(&options.targets) {
+        errln!(
+            "{program}: no node listens at {closed}; waiting up to {} s. Run `sunstar dev`, or name a node with --target",
+            arguments.timeout.as_secs()
+        );
+    }
     let (_, data_type) = arguments.workload().to_workload_and_data_type();
     let type_workload = data_type
         .map(|data_type| DataTypeWorkload { data_type, elements_per_key: arguments.elements });

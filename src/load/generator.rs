@@ -96,7 +96,9 @@ impl CommandGenerator {
         let value_offset =
             self.random.usize(0..DISTINCT_VALUES) & !usize::from(self.data_type_workload.is_some());
         let element_index = element_index.try_into().expect("below `elements_per_key`");
-        CommandPlan { key_index, kind: CommandKind::Put, value_offset, element_index }
+        let appends = self.workload == Workload::Append;
+        let kind = if appends { CommandKind::ShrinkValue } else { CommandKind::Put };
+        CommandPlan { key_index, kind, value_offset, element_index }
     }
 
     fn random_element(&mut self) -> u32 {

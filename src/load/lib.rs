@@ -37,7 +37,7 @@ use engine::BenchmarkRunner;
 use resp::RespClient;
 
 pub use keys::Distribution;
-pub use options::{LoadError, LoadOptions, Protocol, Workload};
+pub use options::{CONNECTIONS_MAX, IN_FLIGHT_MAX, LoadError, LoadOptions, Protocol, Workload};
 pub use report::{Progress, Report};
 pub use sunstar_cli::{access, byte_size, ports};
 
@@ -84,7 +84,7 @@ fn run_with_client<C: Client>(
     keep_running: &mut dyn FnMut(Progress) -> bool,
 ) -> Result<Report, LoadError> {
     let mut engine = BenchmarkRunner::<C>::connect(options, type_workload)?;
-    if options.preload && options.has_reads() {
+    if options.writes_keys_first() {
         engine.preload();
     }
     engine.run_benchmark(keep_running)

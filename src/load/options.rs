@@ -42,7 +42,8 @@ pub struct LoadOptions {
     pub preload: bool,
     /// The random seed. The same seed generates the same commands.
     pub seed: u64,
-    /// Where to write a record of every command, for `sunstar-check`; the keys must not exist before.
+    /// Where to write a record of every command, for `sunstar-check`. Unless the load only puts, it first writes
+    /// every key, so that no reply depends on what was there before.
     pub history_path: Option<PathBuf>,
     /// The clients' options, such as timeouts.
     pub client_options: Options,
@@ -52,6 +53,12 @@ pub struct LoadOptions {
 
 /// The maximum number of keys with `--slots`, because matching keys are precomputed and kept in memory.
 const FILTERED_KEYS_MAX: usize = 10_000_000;
+
+/// The most clients of a load.
+pub const CONNECTIONS_MAX: usize = 10_000;
+
+/// The most commands that a load keeps in flight.
+pub const IN_FLIGHT_MAX: usize = 10_000_000;
 
 /// The wire protocol that the benchmark's clients use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -195,10 +202,10 @@ impl LoadOptions {
         };
         let percent = self.read_percent as usize;
         within("--read-percent", percent, 0, 100, "it is 0 to 100")?;
-        within("--connections", self.connections, 1, 10_000, "it is 1 to 10000")?;
+        within("--connections", self.connections, 1, CONNECTIONS_MAX, "it is 1 to 10000")?;
         let least = self.connections;
         let remedy = "each connection needs one command at least, and 10 million are the most";
-        within("--in-flight", self.in_flight, least, 10_000_000, remedy)?;
+        within("--in-flight", self.in_flight, least, IN_FLIGHT_MAX, remedy)?;
         within("--value-size", self.value_size, 0, VALUE_MAX, "a value has at most 1 MiB")?;
         let rate = self.rate.unwrap_or(1);
         let remedy = "it is 1 to 100000000 a second";
@@ -212,7 +219,14 @@ impl LoadOptions {
         within("--duration", duration, 1, usize::MAX, "nothing can be measured in no time")
     }
 
-    pub(super) const fn has_reads(&self) -> bool {
+    /// Whether every key is written before the load begins.
+    pub(super) const fn writes_keys_first(&self) -> bool {
+        // The check of a history knows no value from before it, and reads and appends would show those.
+        let shows_values = self.has_reads() || matches!(self.workload, Workload::Append);
+        self.preload && self.has_reads() || self.history_path.is_some() && shows_values
+    }
+
+    const fn has_reads(&self) -> bool {
         match self.workload {
             Workload::Get => true,
             Workload::Mixed => self.read_percent > 0,

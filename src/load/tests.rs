@@ -107,6 +107,27 @@ fn history_records_every_command_and_passes_the_check() {
     assert!(error.to_string().starts_with("cannot write the history "), "{error}");
 }
 
+#[test]
+fn values_of_an_earlier_load_do_not_fail_the_check() {
+    let servers = Served::start(1, Faults::default());
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let (path, earlier) = (
+        folder.path().join("history"),
+        LoadOptions { key_count: 50, ..options(&servers.addresses) },
+    );
+    run_without_errors(&earlier);
+    for workload in [Workload::Append, Workload::Get] {
+        let history_path = Some(path.clone());
+        run_without_errors(&LoadOptions {
+            workload,
+            history_path,
+            preload: false,
+            ..earlier.clone()
+        });
+        check_history(&path);
+    }
+}
+
 fn resp_options(servers: &redis::RunningServers, protocol: Protocol) -> LoadOptions {
     LoadOptions { protocol, ..options(&servers.addresses) }
 }

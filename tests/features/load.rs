@@ -75,6 +75,16 @@ fn an_interrupted_load_leaves_a_history_whose_check_can_fail() {
 }
 
 #[test]
+fn a_load_without_a_node_says_so_before_it_waits() {
+    let directory = testbed().new_directory();
+    let (log, mut command) = (directory.path().join("load.log"), testbed().command());
+    let target = sunstar_testbed::free_address().to_string();
+    command.args(["bench", "--timeout", "1h", "--target", &target]);
+    let _load = Process::spawn_logged(&mut command, &log).unwrap();
+    wait_until("it says so", || read(&log).contains(&format!("no node listens at {target}")));
+}
+
+#[test]
 fn a_sweep_reports_each_rate_and_draws_them() {
     let (cluster, _) = start(ONE, true);
     let (target, chart) = (&cluster.targets()[0], cluster.directory().join("sweep.svg"));
