@@ -56,7 +56,8 @@ pub fn main() -> ExitCode {
     let file = config::sources::config_path(&all);
     let (name, matches) = all.subcommand().expect("a command is required");
     if all.contains_id("config")
-        && !["start", "check", "config", "recover-password", "recover-quorum"].contains(&name)
+        && !["start", "dev", "check", "config", "recover-password", "recover-quorum"]
+            .contains(&name)
     {
         let cause = format!("--config is for settings of a node, and `{name}` has none: drop it");
         return Failure::usage(cause).report();
@@ -77,7 +78,8 @@ pub fn main() -> ExitCode {
     let export_rdb = backup::export_rdb_for_sync_command;
     let done = match (name, matches.subcommand()) {
         ("start", _) => Ok(node::start::run(file, matches, export_rdb, backup::BACKEND_FACTORY)),
-        ("dev", _) => dev::run(matches),
+        // `SUNSTAR_CONFIG` names the file of a real node, which is none of `dev`'s business.
+        ("dev", _) => dev::run(all.get_one("config"), matches),
         ("put" | "append" | "get" | "delete", _) => Ok(keys::run(name, matches)),
         ("session", _) => Ok(keys::open_session(matches)),
         ("watch", _) => Ok(keys::watch::run(matches)),

@@ -155,9 +155,13 @@ impl Layers {
 
     /// Adds a command-line flag. Flags have the highest precedence, so add them after the file and the environment.
     pub(crate) fn add_command_line_flag(&mut self, setting: &'static Setting, text: &str) {
-        let found = setting_index(setting.name).expect("a setting of the table");
         let origin = SettingOrigin::Flag(setting.flag);
-        self.values[found] = Some(RawValue { text: text.to_owned(), origin });
+        self.add_value(setting, RawValue { text: text.to_owned(), origin });
+    }
+
+    /// Replaces a setting's value, whatever its origin was.
+    pub(crate) fn add_value(&mut self, setting: &Setting, value: RawValue) {
+        self.values[setting_index(setting.name).expect("a setting of the table")] = Some(value);
     }
 
     /// Returns the value supplied for the setting `name`, or else its default, which may be empty.

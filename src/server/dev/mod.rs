@@ -15,6 +15,7 @@ mod options;
 mod plan;
 mod ports;
 mod signals;
+mod tuning;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -28,16 +29,18 @@ use super::config::cpu_list;
 use super::config::machine::MachineResources;
 use folder::ClusterDir;
 use node::{Node, NodeSetup};
-use options::Options;
 pub(super) use options::command;
+use options::{Options, shell_word};
 use signals::SignalListener;
 
-/// Runs the development cluster. Exits with 0 only if the benchmark had no errors.
+/// Runs the development cluster. `file` is a `--config` before the subcommand. Exits with 0 only if the benchmark had no errors.
 ///
 /// # Errors
 /// If the nodes do not become ready, or the benchmark cannot run.
-pub(crate) fn run(matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    let options = &Options::from_args(matches);
+pub(crate) fn run(file: Option<&String>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
+    let mut options = Options::from_args(matches);
+    options.config = options.config.or_else(|| file.cloned());
+    let options = &options;
     if let Some(cpus) = &options.cpuset {
         apply_cpuset(cpus).map_err(|cause| Failure::usage(format!("--cpuset {cpus}: {cause}")))?;
     }
@@ -51,8 +54,8 @@ pub(crate) fn run(matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let done = run_cluster(&folder, options, &mut nodes, &mut interrupt);
     node::stop_nodes(&mut nodes, &mut interrupt);
     if !folder.is_temporary() && done.is_ok() {
-        let path = folder.path().display();
-        errln!("The data is kept in {path}; restart the cluster with `sunstar dev --dir {path}`.");
+        let (path, command) = (folder.path().display(), options.restart_command(folder.path()));
+        errln!("The data is kept in {path}; restart the cluster with `{command}`.");
     } else if !folder.is_temporary() && !nodes.is_empty() {
         errln!("The nodes' files are kept in {}.", folder.path().display());
     }
@@ -73,7 +76,7 @@ fn run_cluster(
     interrupt: &mut SignalListener,
 ) -> Result<ExitCode, Failure> {
     for plan in plan::plan_nodes(folder.path(), options)? {
-        nodes.push(Node::start(plan, options.io_backend.as_deref()).map_err(Failure::general)?);
+        nodes.push(Node::start(plan).map_err(Failure::general)?);
     }
     await_ready(nodes, interrupt)?;
     nodes.iter_mut().try_for_each(Node::write_pid_file).map_err(|error| {
@@ -176,8 +179,9 @@ fn print_suggestions(nodes: &[Node]) {
     if let Some((node, pid)) = running {
         errln!("Kill a node under that load, and bring it back:");
         errln!("  kill -9 {pid}");
-        let backend = node.backend_flag.as_ref().map(|it| format!(" {it}")).unwrap_or_default();
-        errln!("  {program} start --config {}{backend}", node.setup.config_path.display());
+        let file = node.setup.config_path.display().to_string();
+        let words = std::iter::once(&file).chain(&node.setup.flags).map(|it| shell_word(it));
+        errln!("  {program} start --config {}", words.collect::<Vec<_>>().join(" "));
     }
 }
 

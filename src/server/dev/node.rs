@@ -24,8 +24,6 @@ pub(crate) struct Node {
     child: Option<Child>,
     /// The file with the process ID. It is removed when the node exits, because another process may then get that ID.
     pid_file: Option<TempPath>,
-    /// The flag that this run adds to the configuration file, which later runs may reuse.
-    pub(crate) backend_flag: Option<String>,
 }
 
 /// A node's files and addresses.
@@ -38,6 +36,8 @@ pub(crate) struct NodeSetup {
     /// The address for Redis clients in cluster mode, if configured.
     pub(crate) resp_cluster_addr: Option<SocketAddr>,
     pub(crate) config_path: PathBuf,
+    /// The flags that this run adds to the configuration file, which later runs may reuse.
+    pub(crate) flags: Vec<String>,
 }
 
 impl Node {
@@ -45,16 +45,15 @@ impl Node {
     ///
     /// # Errors
     /// If the current executable cannot be spawned, or the log cannot be written.
-    pub(crate) fn start(setup: NodeSetup, io_backend: Option<&str>) -> io::Result<Self> {
+    pub(crate) fn start(setup: NodeSetup) -> io::Result<Self> {
         let log_path = setup.config_path.with_extension("log");
         let log = OpenOptions::new().create(true).append(true).open(&log_path)?;
-        let backend_flag = io_backend.map(|name| format!("--io-backend={name}"));
         let mut command = Command::new(std::env::current_exe()?);
         command
             .args(["start", "--initial-cluster-state=new", "--config"])
             .arg(&setup.config_path)
             .arg(format!("--{EXIT_WITH_PARENT_FLAG}={}", std::process::id()))
-            .args(&backend_flag)
+            .args(&setup.flags)
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
@@ -65,7 +64,7 @@ impl Node {
         for setting in SETTINGS.iter().filter(|setting| setting.section() != "logging") {
             command.env_remove(setting.env_variable());
         }
-        Ok(Self { setup, log_path, child: Some(command.spawn()?), pid_file: None, backend_flag })
+        Ok(Self { setup, log_path, child: Some(command.spawn()?), pid_file: None })
     }
 
     /// Writes the process ID to a file beside the log, for scripts that kill the node.

@@ -1,9 +1,14 @@
 //! The command line of `sunstar dev`.
 
+use std::path::Path;
+
+use clap::builder::RangedU64ValueParser;
 use clap::{ArgMatches, Args, Command, FromArgMatches, value_parser};
 use sunstar_cli::{output_flag, parse_whole_seconds, wants_json};
 
+use crate::base::limits::CORES_MAX;
 use crate::load::command_line::{parse_value_size, warn_of_ignored_flags};
+use crate::load::{CONNECTIONS_MAX, IN_FLIGHT_MAX};
 
 #[derive(Args, Clone, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent flags of the command line")]
@@ -25,9 +30,16 @@ pub(crate) struct Options {
     /// First of those three other ports for Redis clients [default: 7379, or free ports]
     #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..=65_533))]
     pub(crate) other_resp_port: Option<u16>,
-    /// Cores per node
-    #[arg(long, value_name = "CORES", default_value = "1")]
-    pub(crate) smp: u64,
+    /// Cores per node [default: 1, or what the directory was made with]
+    #[arg(long, value_name = "CORES", value_parser = value_parser!(u64).range(1..=CORES_MAX as u64))]
+    pub(crate) smp: Option<u64>,
+    /// Memory for the data of each node, such as 512MiB [default: a sixth of the machine's]
+    #[arg(long, value_name = "SIZE")]
+    pub(crate) memory: Option<String>,
+    /// Give all three nodes the settings of this TOML file. Their names, addresses, directories, passwords and TLS are
+    /// not taken from it
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<String>,
     /// The CPUs that the nodes and the benchmark share, such as 0-3,8 [default: all]
     #[arg(long, value_name = "CPUS")]
     pub(crate) cpuset: Option<String>,
@@ -51,10 +63,10 @@ pub(crate) struct Options {
     #[arg(long = "duration", value_name = "SECONDS", default_value = "5", value_parser = parse_whole_seconds)]
     pub(crate) duration_s: u64,
     /// Number of outstanding commands in the benchmark
-    #[arg(long, value_name = "COUNT", default_value = "256")]
+    #[arg(long, value_name = "COUNT", default_value = "256", value_parser = count_up_to(IN_FLIGHT_MAX))]
     pub(crate) in_flight: usize,
     /// Number of clients in the benchmark
-    #[arg(long, value_name = "COUNT", default_value = "4")]
+    #[arg(long, value_name = "COUNT", default_value = "4", value_parser = count_up_to(CONNECTIONS_MAX))]
     pub(crate) connections: usize,
     /// Commands of the benchmark; mixed is half puts, half gets
     #[arg(long, value_name = "workload", default_value = "mixed")]
@@ -73,6 +85,10 @@ pub(crate) fn command() -> Command {
         .arg(output_flag())
 }
 
+fn count_up_to(max: usize) -> RangedU64ValueParser<usize> {
+    RangedU64ValueParser::new().range(1..=max as u64)
+}
+
 impl Options {
     pub(crate) fn from_args(matches: &ArgMatches) -> Self {
         let options = Self::from_arg_matches(matches).expect("it has these flags");
@@ -82,4 +98,26 @@ impl Options {
         }
         Self { json: wants_json(matches), ..options }
     }
+
+    /// Returns the command that starts the cluster in `folder` again as it runs now. Its files have the other options.
+    pub(crate) fn restart_command(&self, folder: &Path) -> String {
+        let flags = [
+            ("--dir", Some(&folder.display().to_string())),
+            ("--config", self.config.as_ref()),
+            ("--memory", self.memory.as_ref()),
+            ("--cpuset", self.cpuset.as_ref()),
+            ("--io-backend", self.io_backend.as_ref()),
+        ]
+        .map(|(flag, value)| value.map(|it| format!(" {flag} {}", shell_word(it))));
+        flags.into_iter().flatten().fold("sunstar dev".to_owned(), |line, flag| line + &flag)
+    }
+}
+
+/// Quotes `text` for a shell, if it needs that.
+pub(crate) fn shell_word(text: &str) -> String {
+    let is_plain = |it: char| it.is_alphanumeric() || "-_./:=,+@%".contains(it);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
 }

@@ -11,6 +11,7 @@ use sunstar_cli::{byte_size, errln};
 use super::node::NodeSetup;
 use super::options::Options;
 use super::ports;
+use super::tuning::Tuning;
 use crate::base::NodeId;
 use crate::placement::NodeInfo;
 use crate::server::config::layers::Layers;
@@ -37,28 +38,35 @@ const PORTS_PER_NODE: u16 = 3;
 /// # Errors
 /// If the files cannot be read or written, or conflict with the options.
 pub(crate) fn plan_nodes(folder: &Path, options: &Options) -> Result<Vec<NodeSetup>, Failure> {
+    let tuning = Tuning::collect(options)?;
     let ids: Vec<NodeId> = (1..=u64::from(NODE_COUNT)).map(NodeId).collect();
     let is_new = ids.iter().all(|&id| !config_path(folder, id).exists());
     if is_new {
         write_config_files(folder, &ids, options)?;
     }
-    ids.iter().map(|&id| read_node_setup(folder, id, options)).collect()
+    ids.iter().map(|&id| read_node_setup(folder, id, options, &tuning)).collect()
 }
 
 fn config_path(folder: &Path, id: NodeId) -> PathBuf {
     folder.join(format!("{id}.toml"))
 }
 
-fn read_node_setup(folder: &Path, id: NodeId, options: &Options) -> Result<NodeSetup, Failure> {
+fn read_node_setup(
+    folder: &Path,
+    id: NodeId,
+    options: &Options,
+    tuning: &Tuning,
+) -> Result<NodeSetup, Failure> {
     let path = config_path(folder, id);
     let mut layers = Layers::new();
     add_file(&mut layers, &path)?;
+    tuning.add_to(&mut layers);
     let settings = Config::from_layers(&layers, &MachineResources::detect())?.settings;
     let mismatch = |flag: &str, value: &dyn Display| {
         let path = path.display();
         Failure::usage(format!("{path} was made for {flag} {value}: give that, or another --dir"))
     };
-    if settings.node.smp as u64 != options.smp {
+    if options.smp.is_some_and(|wanted| wanted != settings.node.smp as u64) {
         return Err(mismatch("--smp", &settings.node.smp));
     }
     let groups = &layers.get("cluster.groups").text;
@@ -91,6 +99,7 @@ fn read_node_setup(folder: &Path, id: NodeId, options: &Options) -> Result<NodeS
         resp_plain_addr,
         resp_cluster_addr,
         config_path: path,
+        flags: tuning.flags(),
     })
 }
 
@@ -190,7 +199,7 @@ fn config_text(
     &Options { smp, groups, lanes, .. }: &Options,
     memory: u64,
 ) -> String {
-    let auto_placement = groups.is_none();
+    let (smp, auto_placement) = (smp.unwrap_or(1), groups.is_none());
     // Always write the group count to the file, so that the nodes need not query each other for it.
     let groups = groups.unwrap_or(smp * nodes.len() as u64);
     let lanes = lanes.map(|lanes| format!("lanes = {lanes}\n")).unwrap_or_default();
@@ -218,7 +227,7 @@ mod tests {
 
     fn test_options(smp: u64) -> Options {
         let (base_port, resp_port) = (Some(20_000), Some(20_100));
-        Options { base_port, resp_port, smp, ..Options::default() }
+        Options { base_port, resp_port, smp: Some(smp), ..Options::default() }
     }
 
     #[test]
@@ -286,5 +295,37 @@ mod tests {
         plan_nodes(folder.path(), &test_options(1)).expect("planned");
         let error = plan_nodes(folder.path(), &test_options(2)).err().expect("refused");
         assert!(error.text.contains("was made for --smp 1"), "{}", error.text);
+    }
+
+    #[test]
+    fn the_printed_command_restarts_a_cluster_of_several_cores() {
+        let folder = tempfile::Builder::new().prefix("it's here").tempdir().expect("made");
+        let options = Options { memory: Some("600MiB".to_owned()), ..test_options(2) };
+        plan_nodes(folder.path(), &options).expect("planned");
+        let line = options.restart_command(folder.path());
+        let script = format!("sunstar() {{ printf '%s\\n' sunstar \"$@\"; }}; {line}");
+        let words = std::process::Command::new("/bin/sh").args(["-c", &script]).output();
+        let words = String::from_utf8(words.expect("a shell").stdout).expect("text");
+        let matches = crate::server::dev::command().get_matches_from(words.lines().skip(1));
+        let again = Options::from_args(&matches);
+        assert_eq!(again.dir.as_deref().map(Path::new), Some(folder.path()), "{line}");
+        assert_eq!(plan_nodes(folder.path(), &again).expect("read")[0].flags, ["--memory=600MiB"]);
+    }
+
+    #[test]
+    fn a_file_tunes_all_nodes_and_its_errors_name_it() {
+        let folder = tempfile::tempdir().expect("made");
+        let file = folder.path().join("mine.toml");
+        let plan_with = |text: &str, memory: Option<&str>| {
+            fs::write(&file, text).expect("writable");
+            let (config, memory) = (Some(file.display().to_string()), memory.map(str::to_owned));
+            plan_nodes(folder.path(), &Options { config, memory, ..test_options(1) })
+        };
+        let text = "node.id = 'n9'\nreactor.memory = '1GiB'\nreactor.smp = 4\nraft.election_timeout_ms = 2000";
+        let nodes = plan_with(text, Some("600MiB")).expect("planned");
+        assert_eq!(nodes[2].flags, ["--memory=600MiB", "--election-timeout-ms=2000"]);
+        let error = |text, memory| plan_with(text, memory).err().expect("refused").text;
+        assert!(error("reactor.memory = 'much'", None).contains("mine.toml"));
+        assert!(error("", Some("much")).contains("flag --memory"));
     }
 }
