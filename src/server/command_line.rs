@@ -35,7 +35,7 @@ static LONG_VERSION: LazyLock<String> = LazyLock::new(|| {
 /// Parses this process's arguments. If they are invalid or ask for help, prints the answer and returns the exit code.
 pub(crate) fn parse_args() -> Result<ArgMatches, ExitCode> {
     command().try_get_matches().map_err(|error| {
-        let error = with_flag_suggestion(error, std::env::args_os());
+        let error = with_subcommand_suggestion(with_flag_suggestion(error, std::env::args_os()));
         match error.print() {
             _ if error.use_stderr() => ExitCode::from(2),
             Err(cause) if cause.kind() != std::io::ErrorKind::BrokenPipe => {
@@ -65,6 +65,22 @@ fn with_flag_suggestion(
         error.insert(ContextKind::SuggestedArg, flag);
         // Drop the usage line, because it shows clap's own guess, the flag with the closest spelling.
         error.remove(ContextKind::Usage);
+    }
+    error
+}
+
+/// Makes an unknown-subcommand error suggest the subcommand of `ctl` that was meant, not the one that is spelled alike.
+fn with_subcommand_suggestion(mut error: clap::Error) -> clap::Error {
+    let Some(ContextValue::String(unknown)) = error.get(ContextKind::InvalidSubcommand) else {
+        return error;
+    };
+    let meant = match unknown.as_str() {
+        "leader" | "leaders" | "members" => Some("groups"),
+        name => ctl::command().find_subcommand(name).map(|_| name),
+    };
+    if let Some(meant) = meant {
+        let suggestion = ContextValue::Strings(vec![format!("sunstar ctl {meant}")]);
+        error.insert(ContextKind::SuggestedSubcommand, suggestion);
     }
     error
 }
@@ -182,6 +198,19 @@ mod tests {
             let error = command().try_get_matches_from(line.split(' ')).expect_err(line);
             let text = with_flag_suggestion(error, line.split(' ').map(OsString::from)).to_string();
             assert_eq!(text.contains("--smp"), is_suggested, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_misplaced_subcommand_points_to_the_one_that_was_meant() {
+        for (line, meant, not) in [
+            ("sunstar status", "'sunstar ctl status'", "'start'"),
+            ("sunstar ctl leader", "'sunstar ctl groups'", "'leave'"),
+            ("sunstar strat", "'start'", "ctl"),
+        ] {
+            let error = command().try_get_matches_from(line.split(' ')).expect_err(line);
+            let text = with_subcommand_suggestion(error).to_string();
+            assert!(text.contains(meant) && !text.contains(not), "{text}");
         }
     }
 

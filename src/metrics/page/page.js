@@ -201,7 +201,7 @@ function loadCells({ load: { cores, volume, uptime_s, version, redis_listeners }
   const sum = (field) => cores.reduce((total, core) => total + core[field], 0);
   const box = (core, index) => {
     const title = `core ${index}: leads ${core.leads} of ${core.replicas}, ${bytes(core.state_bytes)} of ${bytes(core.memory_max)}`;
-    return html("span", { title, style: `--busy: ${core.busy_percent}%` }, core.busy_percent);
+    return html("span", { title, style: `--busy: ${core.busy_percent}%` }, `${core.busy_percent}%`);
   };
   return [
     html("td", {}, html("div", { class: "cores" }, ...cores.map(box))),

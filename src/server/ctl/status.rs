@@ -72,6 +72,8 @@ const GROUP_COLUMNS: [&str; 10] =
 const LANE_COLUMNS: [&str; 6] =
     ["LANE", "AS SEEN BY", "LEADER", "FRONTIER", "BEHIND BY MS", "ENTRIES THAT WAIT"];
 
+const LANES_NOTE: &str = "In a group with lanes, COMMIT counts the entries of its first lane, and APPLIED those of all.\n";
+
 fn render_tables(
     answers: &[(&String, Result<NodeStatus, String>)],
     cluster: Option<&ClusterOverview>,
@@ -98,6 +100,9 @@ fn render_tables(
             Err(cause) => errors.extend([cause.as_str(), "\n"]),
         }
     }
+    if nodes.len() == 1 {
+        return errors;
+    }
     let mut all_groups = String::new();
     if let Some(cluster) = cluster {
         refused.extend(add_other_nodes(&mut nodes, cluster));
@@ -105,7 +110,8 @@ fn render_tables(
     }
     groups[1..].sort_by_key(group_sort_key);
     lanes[1..].sort_by_key(group_sort_key);
-    let lanes = if lanes.len() > 1 { format!("\n{}", render(&lanes)) } else { String::new() };
+    let lanes =
+        if lanes.len() > 1 { format!("{LANES_NOTE}\n{}", render(&lanes)) } else { String::new() };
     let keys = key_placement_note(answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()))
         .unwrap_or_default();
     format!("{}{refused}{keys}\n{all_groups}{}{lanes}{errors}", render(&nodes), render(&groups))
@@ -266,12 +272,19 @@ pub(crate) mod tests {
         status.json["cores"][0]["groups"][1]["lanes"] = json!([lane(0, 2, 0), lane(1, 1, 12_000)]);
         let here = "a:1".to_owned();
         let text = render_tables(&[(&here, Ok(status))], None);
+        assert!(text.contains(LANES_NOTE), "{text}");
         let lanes: Vec<&str> = text.lines().skip_while(|line| !line.starts_with("LANE")).collect();
         expect![[r#"
             LANE  AS SEEN BY  LEADER  FRONTIER           BEHIND BY MS  ENTRIES THAT WAIT
             g2    n1          n2      1700000000.000007  0             3
             g2.1  n1          n1      1699999999.988007  12            3"#]]
         .assert_eq(&lanes.join("\n"));
+    }
+
+    #[test]
+    fn without_an_answer_there_are_no_tables() {
+        let answers = [(&"b:1".to_owned(), Err("b:1: refused".to_owned()))];
+        assert_eq!(render_tables(&answers, None), "b:1: refused\n");
     }
 
     #[test]
