@@ -18,7 +18,7 @@ pub(super) fn list(matches: &ArgMatches) -> Result<Summary, Failure> {
         return Err(Failure::general(if listing.expected_file_count > 0 {
             format!("{store} is a single backup; `sunstar inspect backup` shows it")
         } else {
-            format!("{store} holds no backups of a schedule; check the location")
+            format!("{store} holds no backups of a schedule; {}", reading::LOCATION_ADVICE)
         }));
     }
     let mut rows = vec![["BEGUN", "SIZE", "LOCATION"].map(str::to_owned).to_vec()];

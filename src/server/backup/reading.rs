@@ -253,12 +253,16 @@ impl VerifiedBackup {
             (None, _, Some(time)) => {
                 format!("begins at {}; use an earlier backup", format_time(time))
             }
-            _ if bytes_read == 0 => "holds no backup; check the location".to_owned(),
+            _ if bytes_read == 0 => format!("holds no backup; {LOCATION_ADVICE}"),
             _ => "is incomplete: it has no cut; run `sunstar ctl backup` on it again".to_owned(),
         };
         Err(Failure::general(format!("{store} {problem}")))
     }
 }
+
+/// Only a schedule's backups are found from the location above them.
+pub(super) const LOCATION_ADVICE: &str =
+    "check the location, and name a backup taken by hand by its own directory";
 
 /// Returns a warning if the backup does not cover the requested time. `next` is the next restore point's time.
 fn time_not_in_backup_warning(
