@@ -65,8 +65,8 @@ fn other_output_is_noticed() {
 /// The subcommands of `ctl` that change nothing.
 const VIEWS: [&str; 4] = ["status", "nodes", "query", "group members"];
 
-/// The page uses this many ports from 7400: three for each of four nodes.
-const PAGE_PORTS: u16 = 12;
+/// The page uses this many ports from 7400: three for each of four nodes, and two for the last one's Redis clients.
+const PAGE_PORTS: u16 = 14;
 
 /// Returns each command of the page with the lines shown below it.
 fn steps(page: &str) -> Vec<(&str, Vec<&str>)> {
