@@ -52,9 +52,10 @@ struct Line<'a> {
 }
 
 impl Results {
-    /// The subject's throughput over the reference's, if `load` was measured.
-    pub(crate) fn ratio(&self, load: &Load) -> Option<f64> {
-        self.ratio_of(&self.systems[SUBJECT].name, load)
+    /// The subject's figures, and its throughput over the reference's, if `load` was measured.
+    pub(crate) fn of_subject(&self, load: &Load) -> Option<(RunSummary, f64)> {
+        let row = self.rows.iter().find(|it| it.load == *load)?;
+        Some((summary(&row.samples[SUBJECT]), row.ratio(SUBJECT, REFERENCE).throughput.median))
     }
 
     /// The throughput of the system called `name` over the reference's, if it ran `load`.
@@ -291,7 +292,7 @@ mod tests {
     #[test]
     fn what_was_not_measured_is_left_out() {
         let results = results(false);
-        assert_eq!(results.ratio(&Load::get()), None);
+        assert!(results.of_subject(&Load::get()).is_none());
         assert_eq!(results.ratio_of("Tuned", &Load::set()), None);
         assert!(!results.throughput_table().contains("Tuned"));
         assert!(!results.json(&results.rows[0], Shape::forwarding()).to_string().contains("Tuned"));

@@ -1,15 +1,16 @@
 //! The sections that show the results of `compare`.
 
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 use super::page::Findings;
 use crate::compare::groups::{self, Layout};
 use crate::compare::valkey::{self, Workload};
-use crate::compare::{self, Operation, Summary};
+use crate::compare::{self, Summary};
 use crate::error::BenchError;
-use crate::figures::to_f64;
+use crate::figures::{RunSummary, to_f64};
 use crate::markdown::{figure, range, table};
-use crate::rig::{Load, Rig};
+use crate::rig::Rig;
 
 pub(super) fn beside_valkey(rig: &Rig, options: &valkey::Options) -> Result<Findings, BenchError> {
     let results = valkey::measure(rig, options)?;
@@ -20,24 +21,17 @@ pub(super) fn beside_valkey(rig: &Rig, options: &valkey::Options) -> Result<Find
     ];
     tables.extend(results.baseline_table().map(|table| format!("{BASELINE}\n\n{table}")));
 
-    let cell = |workload: Workload| results.ratio(&workload.load()).map(times).unwrap_or_default();
-    let leased = results.ratio_of(valkey::LEASES, &Workload::OneGet.load());
-    let leased = leased.map(|ratio| format!(", with leases {}", times(ratio))).unwrap_or_default();
-    let Load { clients, pipeline, .. } = Workload::PipelinedSet.load();
-    let both = |writes, reads| format!("{} | {}", cell(writes), cell(reads));
-    let headlines = vec![
-        format!(
-            "Valkey, two replicas, `appendfsync always`, {clients} clients | {}",
-            both(Workload::Set, Workload::Get)
-        ),
-        format!(
-            "the same with pipelines of {pipeline} | {}",
-            both(Workload::PipelinedSet, Workload::PipelinedGet)
-        ),
-        format!("the same with pipelined scripts | {} |", cell(Workload::Eval)),
-        format!("the same with BullMQ jobs | {} |", cell(Workload::Bullmq)),
-        format!("the same with one client | {}{leased}", both(Workload::OneSet, Workload::OneGet)),
-    ];
+    let row = |(workload, name): (Workload, &str)| {
+        let load = workload.load();
+        let (run, ratio) = results.of_subject(&load)?;
+        // A pipeline's latency is mostly the wait behind its own commands.
+        let latency = if load.pipeline == 1 { run.latency() } else { String::new() };
+        let leased = results.ratio_of(valkey::LEASES, &load);
+        let leased = leased.map(|it| format!("; with leases {}", compared(it, "Valkey")));
+        let (rate, ratio) = (rate(&run), compared(ratio, "Valkey"));
+        Some(format!("{name} | {rate} | {latency} | {ratio}{}", leased.unwrap_or_default()))
+    };
+    let headlines = HEADLINES.into_iter().filter_map(row).collect();
     Ok(Findings { tables: tables.join("\n"), headlines, probes_us: results.probes_us })
 }
 
@@ -62,17 +56,18 @@ pub(super) fn beside_etcd(rig: &Rig, etcd: &Path) -> Result<Findings, BenchError
             format!("{:?} | {} | {latencies}", work.operation, work.outstanding)
         }),
     );
-    let ratios = [Operation::Write, Operation::Read].map(|operation| {
-        let mut rows = summaries.iter().filter(|row| row.work.outstanding == HEADLINE_IN_FLIGHT);
-        let row = rows.find(|row| row.work.operation == operation).expect("both are measured");
-        row.ratio.throughput.median
+    let headlines = summaries.iter().filter(|row| row.work.outstanding == HEADLINE_IN_FLIGHT);
+    let headlines = headlines.map(|Summary { work, sunstar, ratio, .. }| {
+        let name =
+            format!("{:?}s of the Rust client, {HEADLINE_IN_FLIGHT} at once", work.operation);
+        let ratio = compared(ratio.throughput.median, "etcd");
+        format!("{name} | {} | {} | {ratio}", rate(sunstar), sunstar.latency())
     });
-    let name = format!("three etcd nodes, {HEADLINE_IN_FLIGHT} requests in flight");
     let probes = summaries.iter().map(|summary| summary.probe_us);
     let warning = if cfg!(debug_assertions) { UNOPTIMISED } else { "" };
     Ok(Findings {
         tables: format!("{warning}{}\n\n{throughput}\n{LATENCY}\n\n{latency}", legend(rig, keys)),
-        headlines: vec![format!("{name} | {}", ratios.map(times).join(" | "))],
+        headlines: headlines.collect(),
         probes_us: probes.flat_map(|probe| [probe.min, probe.median, probe.max]).collect(),
     })
 }
@@ -91,10 +86,30 @@ fn legend(rig: &Rig, keys: u64) -> String {
     )
 }
 
-fn times(ratio: f64) -> String {
-    format!("{}×", figure(ratio))
+/// Commands a second, to the nearest hundred.
+fn rate(run: &RunSummary) -> String {
+    figure((run.ops_per_s.median / 100.0).round() * 100.0)
 }
 
+fn compared(ratio: f64, peer: &str) -> String {
+    if NOISE.contains(&ratio) {
+        return format!("level with {peer}");
+    }
+    format!("{}× {peer}", figure(ratio))
+}
+
+/// The median ratios that show no difference.
+const NOISE: RangeInclusive<f64> = 0.85..=1.15;
+/// The README's rows.
+const HEADLINES: [(Workload, &str); 7] = [
+    (Workload::Set, "`SET`, 50 clients"),
+    (Workload::Get, "`GET`, 50 clients"),
+    (Workload::PipelinedSet, "`SET`, 50 pipelines of 32"),
+    (Workload::PipelinedGet, "`GET`, likewise"),
+    (Workload::Eval, "Scripts, likewise"),
+    (Workload::OneSet, "`SET`, one client"),
+    (Workload::OneGet, "`GET`, one client"),
+];
 /// The load that comes closest to the 50 clients of the other headlines.
 const HEADLINE_IN_FLIGHT: usize = 64;
 const CPU: &str = "CPU µs per command in the same runs, of the busiest server / of all three. The ratio is of the busiest.";
@@ -102,3 +117,14 @@ const BASELINE: &str = "The leader's CPU µs per command in the same runs, besid
 const LATENCY: &str = "Latency of the same runs in ms, as p50 / p99.";
 const UNOPTIMISED: &str =
     "**etcd's client was a debug build, which slows etcd. Use `--release`.**\n\n";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ratio_within_the_noise_is_no_difference() {
+        let shown = [0.84, 0.85, 1.15, 1.16].map(|ratio| compared(ratio, "A"));
+        assert_eq!(shown, ["0.84× A", "level with A", "level with A", "1.2× A"]);
+    }
+}
