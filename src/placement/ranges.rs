@@ -16,6 +16,7 @@ pub(super) fn owner_ranges(owners: &[GroupId]) -> Vec<SlotRange> {
     let firsts = (0..SLOT_COUNT).step_by(BLOCK_SLOTS.into());
     for (first, block) in firsts.zip(owners.chunks(BLOCK_SLOTS.into())) {
         // Reports call this often, and most blocks have one owner. Without an early exit the test compiles to vectors.
+        #[expect(clippy::needless_bitwise_bool, reason = "a loop without a branch is vectorised")]
         let is_uniform = block.iter().fold(true, |all, &owner| all & (owner == block[0]));
         if is_uniform && block.len() == usize::from(BLOCK_SLOTS) {
             add(first, first + BLOCK_SLOTS - 1, block[0]);

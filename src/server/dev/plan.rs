@@ -319,7 +319,7 @@ mod tests {
         let plan_with = |text: &str, memory: Option<&str>| {
             fs::write(&file, text).expect("writable");
             let (config, memory) = (Some(file.display().to_string()), memory.map(str::to_owned));
-            plan_nodes(folder.path(), &Options { config, memory, ..test_options(1) })
+            plan_nodes(folder.path(), &Options { memory, config, ..test_options(1) })
         };
         let text = "node.id = 'n9'\nreactor.memory = '1GiB'\nreactor.smp = 4\nraft.election_timeout_ms = 2000";
         let nodes = plan_with(text, Some("600MiB")).expect("planned");

@@ -30,7 +30,9 @@ impl Tuning {
                 "io-backend" => options.io_backend.as_ref(),
                 _ => None,
             };
-            own_flag.into_iter().for_each(|text| layers.add_command_line_flag(setting, text));
+            if let Some(text) = own_flag {
+                layers.add_command_line_flag(setting, text);
+            }
             let value = layers.get(setting.name);
             let is_overridden = match setting.flag {
                 "smp" => options.smp.is_some(),

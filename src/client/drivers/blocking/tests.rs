@@ -103,7 +103,7 @@ fn connect_times_out_if_no_node_answers() {
 #[test]
 fn an_address_without_a_port_or_with_a_scheme_is_refused_at_once() {
     for address in ["localhost", "http://localhost:7400", "localhost:7400/"] {
-        let error = Client::connect(&[address], seeded_options()).err().expect(address);
+        let error = Client::connect(&[address], seeded_options()).expect_err(address);
         assert!(error.to_string().contains(&format!("`{address}` is not host:port")), "{error}");
     }
     let served = Served::start(1, Faults::default());
