@@ -101,12 +101,13 @@ fn compared(ratio: f64, peer: &str) -> String {
 /// The median ratios that show no difference.
 const NOISE: RangeInclusive<f64> = 0.85..=1.15;
 /// The README's rows.
-const HEADLINES: [(Workload, &str); 7] = [
+const HEADLINES: [(Workload, &str); 8] = [
     (Workload::Set, "`SET`, 50 clients"),
     (Workload::Get, "`GET`, 50 clients"),
     (Workload::PipelinedSet, "`SET`, 50 pipelines of 32"),
     (Workload::PipelinedGet, "`GET`, likewise"),
     (Workload::Eval, "Scripts, likewise"),
+    (Workload::Bullmq, "BullMQ jobs, 50 clients"),
     (Workload::OneSet, "`SET`, one client"),
     (Workload::OneGet, "`GET`, one client"),
 ];
