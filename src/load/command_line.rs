@@ -97,7 +97,7 @@ struct Arguments {
     #[arg(long, value_enum, default_value = "text")]
     output: OutputFormat,
     /// Record every command and its outcome in this file, for `sunstar inspect history`. A load that
-    /// reads or appends then always writes its keys first. Ctrl-C ends the load early, and completes the file.
+    /// reads or appends writes its keys first, unless --no-preload is given. Ctrl-C ends the load early, and completes the file.
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
     /// Also write the latencies to this file, as a percentile distribution (.hgrm).
@@ -143,11 +143,9 @@ impl Arguments {
         let (workload, data_type) = self.workload().to_workload_and_data_type();
         let only_reads = workload == Workload::Get || self.read_percent == Some(100);
         let has_no_values = matches!(data_type, Some(DataType::Set | DataType::SortedSet));
-        let is_recorded = self.history.is_some();
         let options = [
             ("elements", matches!(data_type, None | Some(DataType::Script))),
-            ("value_size", has_no_values || only_reads && self.no_preload && !is_recorded),
-            ("no_preload", is_recorded),
+            ("value_size", has_no_values || only_reads && self.no_preload),
         ];
         options.into_iter().filter_map(|(id, is_unused)| is_unused.then_some(id)).collect()
     }
@@ -276,6 +274,11 @@ fn run_benchmark(program: &str, arguments: &Arguments) -> Result<bool, String> {
     arguments.check()?;
     let options = build_options(arguments, arguments.access.load_access()?);
     options.check().map_err(|error| error.to_string())?;
+    if arguments.no_preload && arguments.history.is_some() {
+        errln!(
+            "{program}: warning: with --no-preload, values of an earlier load fail the history's check"
+        );
+    }
     // The load waits all the same, because a script may have started its nodes only a moment ago.
     if let Some(closed) = describe_closed_ports(&options.targets) {
         errln!(

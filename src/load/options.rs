@@ -42,8 +42,8 @@ pub struct LoadOptions {
     pub preload: bool,
     /// The random seed. The same seed generates the same commands.
     pub seed: u64,
-    /// Where to write a record of every command, for `sunstar-check`. Unless the load only puts, it first writes
-    /// every key, so that no reply depends on what was there before.
+    /// Where to write a record of every command, for `sunstar-check`. Without `preload`, the keys must not
+    /// exist before.
     pub history_path: Option<PathBuf>,
     /// The clients' options, such as timeouts.
     pub client_options: Options,
@@ -221,9 +221,10 @@ impl LoadOptions {
 
     /// Whether every key is written before the load begins.
     pub(super) const fn writes_keys_first(&self) -> bool {
-        // The check of a history knows no value from before it, and reads and appends would show those.
-        let shows_values = self.has_reads() || matches!(self.workload, Workload::Append);
-        self.preload && self.has_reads() || self.history_path.is_some() && shows_values
+        // The check of a history knows no value from before it, and the length that an append returns would show one.
+        let records_appends =
+            self.history_path.is_some() && matches!(self.workload, Workload::Append);
+        self.preload && (self.has_reads() || records_appends)
     }
 
     const fn has_reads(&self) -> bool {

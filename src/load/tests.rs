@@ -118,12 +118,7 @@ fn values_of_an_earlier_load_do_not_fail_the_check() {
     run_without_errors(&earlier);
     for workload in [Workload::Append, Workload::Get] {
         let history_path = Some(path.clone());
-        run_without_errors(&LoadOptions {
-            workload,
-            history_path,
-            preload: false,
-            ..earlier.clone()
-        });
+        run_without_errors(&LoadOptions { workload, history_path, ..earlier.clone() });
         check_history(&path);
     }
 }
