@@ -75,7 +75,8 @@ fn with_subcommand_suggestion(mut error: clap::Error) -> clap::Error {
         return error;
     };
     let meant = match unknown.as_str() {
-        "leader" | "leaders" | "members" => Some("groups"),
+        "leader" | "leaders" => Some("status"),
+        "members" => Some("groups"),
         name => ctl::command().find_subcommand(name).map(|_| name),
     };
     if let Some(meant) = meant {
@@ -205,7 +206,7 @@ mod tests {
     fn a_misplaced_subcommand_points_to_the_one_that_was_meant() {
         for (line, meant, not) in [
             ("sunstar status", "'sunstar ctl status'", "'start'"),
-            ("sunstar ctl leader", "'sunstar ctl groups'", "'leave'"),
+            ("sunstar ctl leader", "'sunstar ctl status'", "'leave'"),
             ("sunstar strat", "'start'", "ctl"),
         ] {
             let error = command().try_get_matches_from(line.split(' ')).expect_err(line);
