@@ -16,7 +16,6 @@ use signal_hook::iterator::Signals;
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::slot_runs;
 use sunstar_cli::access::AccessFlags;
-use sunstar_cli::ports::describe_closed_ports;
 use sunstar_cli::seconds::parse_duration;
 use sunstar_cli::{byte_size, errln, outln, ports};
 use sunstar_client::{Access, Options};
@@ -280,7 +279,7 @@ fn run_benchmark(program: &str, arguments: &Arguments) -> Result<bool, String> {
         );
     }
     // The load waits all the same, because a script may have started its nodes only a moment ago.
-    if let Some(closed) = describe_closed_ports(&options.targets) {
+    if let Some(closed) = ports::describe_closed_ports(&options.targets) {
         errln!(
             "{program}: no node listens at {closed}; waiting up to {} s. Run `sunstar dev`, or name a node with --target",
             arguments.timeout.as_secs()
