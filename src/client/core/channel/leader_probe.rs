@@ -46,8 +46,8 @@ impl Channel {
     }
 
     /// Adds a response time to the moving average, capped at the stall timeout so that outages do not skew it.
-    pub(super) fn record_latency(&mut self, taken: Micros) {
-        let (taken, before) = (taken.min(self.stall_timeout()).0, self.latency.0);
+    pub(super) fn record_latency(&mut self, taken: Micros, shared: &SharedState) {
+        let (taken, before) = (taken.min(self.stall_timeout(shared)).0, self.latency.0);
         let average = (before * (LATENCY_WINDOW_FRAMES - 1) + taken) / LATENCY_WINDOW_FRAMES;
         self.latency = Micros(if before == 0 { taken } else { average });
     }
@@ -58,9 +58,12 @@ impl Channel {
             .then_some(self.latency)
     }
 
-    /// Returns how long the channel waits for a reply before it probes for a new leader.
-    const fn stall_timeout(&self) -> Micros {
-        Micros(STALL_TIMEOUT_MIN.0 + 2 * self.latency.0)
+    /// Returns how long the channel waits for a reply before it probes for a new leader. Until the group has answered once,
+    /// the round trip to its farthest connected member stands for its latency.
+    fn stall_timeout(&self, shared: &SharedState) -> Micros {
+        let farthest = || self.members.iter().filter_map(|&it| shared.round_trip_time(it)).max();
+        let latency = if self.latency.0 > 0 { Some(self.latency) } else { farthest() };
+        Micros(STALL_TIMEOUT_MIN.0 + 2 * latency.unwrap_or_default().0)
     }
 
     /// Returns when the channel started waiting for a reply or searching for a leader.
@@ -70,7 +73,7 @@ impl Channel {
 
     pub(super) fn is_stalled(&self, shared: &SharedState) -> bool {
         self.oldest_wait_started_at()
-            .is_some_and(|since| since + self.stall_timeout() <= shared.now)
+            .is_some_and(|since| since + self.stall_timeout(shared) <= shared.now)
     }
 
     /// Returns whether this client runs inside a node that will tell it of a new leader, so that it need not search.
@@ -92,8 +95,8 @@ impl Channel {
         let Some(since) = is_needed.then(|| self.oldest_wait_started_at()).flatten() else {
             return self.stop_probing(shared);
         };
-        if shared.now < since + self.stall_timeout() {
-            shared.schedule_wakeup(since + self.stall_timeout());
+        if shared.now < since + self.stall_timeout(shared) {
+            shared.schedule_wakeup(since + self.stall_timeout(shared));
             return self.stop_probing(shared);
         }
         for &node in &self.members {
@@ -145,7 +148,7 @@ impl Channel {
         match head.outcome {
             Fate::Ok if self.has_lanes() => shared.request_map(link),
             Fate::Ok if head.leader == self.target_node => {
-                pause = pause.max(self.stall_timeout());
+                pause = pause.max(self.stall_timeout(shared));
                 self.resume_at = shared.now;
                 self.abandon_former_leaders(shared);
             }

@@ -97,7 +97,7 @@ impl Channel {
             let is_ordered_read = shared.options.in_order && batch.session_sequence.is_none();
             match batch.state {
                 BatchState::Sent { connection, sent_at } if connection == link => {
-                    self.record_latency(shared.now.since(sent_at));
+                    self.record_latency(shared.now.since(sent_at), shared);
                 }
                 // These reads were resent, so ignore the first node's late reply. Mixing the replies of two nodes could
                 // let a later read see older data than an earlier one.

@@ -89,3 +89,14 @@ fn ordered_reads_are_answered_by_one_node() {
     world.await_outcomes(3);
     assert_eq!([world.applied_result(1).2, world.applied_result(2).2], [b"x", b"x"]);
 }
+
+#[test]
+fn a_first_read_waits_for_a_distant_node_although_another_leads_by_then() {
+    let mut world = World::with_gateway(4, 0, Options::default());
+    world.address_delays.insert("node-1".to_owned(), Micros::from_millis(30));
+    world.submit(0, Command::Get { key: b"k" });
+    world.run_while(|it| it.core.counters().frames_sent == 0);
+    world.report_leader(2);
+    world.await_outcomes(1);
+    assert_eq!(world.core.counters().frames_repeated, 0);
+}
