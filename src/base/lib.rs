@@ -29,6 +29,7 @@ mod incarnation;
 pub mod limits;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod locked_key;
+mod majority;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod resp;
 mod rules;
@@ -60,6 +61,8 @@ pub use ids::{
     ClusterId, ConnectionId, CoreId, GroupId, Index, NodeId, PeerCore, Sequence, SessionId, Term,
 };
 pub use incarnation::{Incarnation, NotAnIncarnation};
+#[doc(hidden)]
+pub use majority::{is_majority, majority_size};
 #[doc(hidden)]
 pub use rules::Rules;
 #[doc(hidden)]

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use sunstar_base::{GroupId, NodeId, SLOT_COUNT};
+use sunstar_base::{GroupId, NodeId, SLOT_COUNT, is_majority};
 use sunstar_placement::{GroupInfo, ShardMap};
 
 use crate::digest::HealthDigest;
@@ -67,10 +67,10 @@ impl UnservedSlots {
 impl AllNodesHealth<'_> {
     /// Whether a group has lost its majority or is reported as leaderless. A missing report is not enough.
     fn is_unserved(&self, info: &GroupInfo) -> bool {
-        let down = info.members.iter().filter(|it| self.down_nodes.contains(it)).count();
+        let is_lost = !is_majority(&info.members, |it| !self.down_nodes.contains(&it));
         let mut led_groups = self.up_node_digests.iter().flat_map(|it| &it.groups);
         let is_leaderless = self.leaderless_key_counts(info.id).next().is_some();
-        2 * down >= info.members.len() || is_leaderless && !led_groups.any(|it| it.group == info.id)
+        is_lost || is_leaderless && !led_groups.any(|it| it.group == info.id)
     }
 
     fn key_count(&self, group: GroupId) -> Option<u64> {

@@ -1,7 +1,7 @@
 //! Rules about groups, their replicas and their slots.
 
 use sunstar_base::collections::ColdSort;
-use sunstar_base::{Incarnation, NodeId};
+use sunstar_base::{Incarnation, NodeId, is_majority};
 use sunstar_placement::{FIRST_EPOCH, GroupInfo, META};
 use sunstar_reactor::{GroupMembers, GroupStatus, MemberProgress};
 
@@ -180,7 +180,7 @@ pub const MAJORITY_DOWN: Rule = Rule {
     severity: Critical,
     grace_s: 4,
     alert_after: Some("30s"),
-    description: "No majority of a group's intended members is reachable",
+    description: "No majority of a group's intended members is reachable, and no leader",
     remedy: "Bring the nodes back. `sunstar ctl gather --force` takes back slots that the group has not \
              received yet. The last resort is `sunstar recover-quorum`.",
     check: Check::WholeCluster(lost_majorities),
@@ -246,7 +246,10 @@ fn lost_majorities(RuleInput { report, .. }: &RuleInput<'_>) -> Violations {
     };
     let check = |GroupInfo { id, members, .. }: &GroupInfo| {
         let down: Vec<_> = members.iter().copied().filter(is_down).collect();
-        let is_lost = 2 * down.len() >= members.len() && !down.iter().all(is_expected);
+        // A leader proves a majority of the actual voters, which a forced quorum has made fewer than the map's members.
+        let is_lost = report.replica(*id).is_none_or(|it| it.leader.is_none_or(|it| is_down(&it)))
+            && !is_majority(members, |it| !down.contains(&it))
+            && !down.iter().all(is_expected);
         let message = || format!("{id} has no majority without {}", join_truncated(&down));
         violation_for(id, is_lost.then(message))
     };

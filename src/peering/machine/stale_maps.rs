@@ -9,7 +9,7 @@
 
 use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::limits::NODES_MAX;
-use sunstar_base::{NodeId, Time};
+use sunstar_base::{NodeId, Time, is_majority};
 use sunstar_wire::frame::Frame;
 use sunstar_wire::handshake::{PeerHello, PeerHelloReply};
 
@@ -107,10 +107,7 @@ impl<S: Copy + Ord> Peering<S> {
     }
 
     fn reaches_shard_master(&self) -> bool {
-        let is_up = |node: &&NodeId| {
-            **node == self.settings.node || self.nodes.get(node).is_some_and(|peer| peer.up)
-        };
-        let members = &self.map.meta.members;
-        2 * members.iter().filter(is_up).count() > members.len()
+        let is_up = |it| it == self.settings.node || self.nodes.get(&it).is_some_and(|it| it.up);
+        is_majority(&self.map.meta.members, is_up)
     }
 }

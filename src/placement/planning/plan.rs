@@ -1,7 +1,7 @@
 //! Chooses the next automatic repair or balancing change by priority, and decides when no change is safe.
 
 use sunstar_base::collections::VecSet;
-use sunstar_base::{Micros, NodeId};
+use sunstar_base::{Micros, NodeId, is_majority};
 
 use super::admission::safety_checked_command;
 use super::capacity::MemoryUtilization;
@@ -76,13 +76,12 @@ impl PlacementPlan {
 
 /// Returns why the shard master's view of the cluster may be misleading, in which case no step is taken.
 fn reason_to_pause_planning(input: &PlanInput<'_>) -> Option<String> {
-    let expected = input.health.iter().filter(|(node, _)| !input.policy.lost.contains(node));
-    let down = expected.clone().filter(|(_, health)| matches!(health, NodeHealth::Down(_))).count();
+    let expected = input.health.keys().filter(|node| !input.policy.lost.contains(node));
     let states = input.health.values().copied().filter_map(NodeHealth::state);
     let programs: VecSet<_> = states.map(|state| &state.program).collect();
     if input.view.master.unreconciled_lost_groups().is_some() {
         Some("the groups are being reconciled".to_owned())
-    } else if 2 * down >= expected.count() {
+    } else if !is_majority(expected, |it| !matches!(input.health[&it], NodeHealth::Down(_))) {
         Some("half of the nodes are down".to_owned())
     } else {
         (programs.len() > 1)

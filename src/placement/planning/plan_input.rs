@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use sunstar_base::collections::VecMap;
-use sunstar_base::{GroupId, Micros, NodeId, WallTime};
+use sunstar_base::{GroupId, Micros, NodeId, WallTime, is_majority};
 
 use super::admission::MasterView;
 use super::capacity::{CapacityStats, MemoryUtilization};
@@ -132,8 +132,7 @@ impl<'a> PlanInput<'a> {
 
     /// Whether a majority of a group's members is not down.
     pub(super) fn has_majority(&self, group: &GroupInfo) -> bool {
-        let up = group.members.iter().filter(|&&it| self.downtime_s(it).is_none()).count();
-        2 * up > group.members.len()
+        is_majority(&group.members, |it| self.downtime_s(it).is_none())
     }
 
     pub(super) fn downtime_s(&self, node: NodeId) -> Option<u64> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use sunstar_base::collections::{ColdSort, VecMap, VecSet};
-use sunstar_base::{GroupId, Micros, NodeId, Slot, Time, WallTime};
+use sunstar_base::{GroupId, Micros, NodeId, Slot, Time, WallTime, is_majority};
 
 use super::admission::{MasterView, SafetyCheckedCommand, adjust_command, safety_checked_command};
 use super::capacity::{CapacityStats, MemoryCapacity};
@@ -227,9 +227,8 @@ impl Supervisor {
             return OperatorRequestVerdict::Deferred;
         }
         let will_load = |group| {
-            let all = group_members(map, group);
             stats.sizes.loading_groups.contains(&group)
-                && 2 * all.iter().filter(|it| !down.contains(it)).count() > all.len()
+                && is_majority(group_members(map, group), |it| !down.contains(&it))
         };
         match safety_check_result {
             Err(SafetyViolation::UnknownSize(group)) if !request.is_forced && will_load(group) => {
@@ -376,8 +375,8 @@ impl Supervisor {
             (*node, others.copied().collect())
         });
         let quorumless = map.groups.iter().filter(|it| {
-            let lost = it.members.iter().filter(|node| down_nodes.contains(node)).count();
-            2 * lost >= it.members.len() || self.quorumless_groups.contains(&it.id)
+            !is_majority(&it.members, |node| !down_nodes.contains(&node))
+                || self.quorumless_groups.contains(&it.id)
         });
         CapacityStats {
             quorumless_groups: quorumless.map(|it| it.id).collect(),

@@ -4,8 +4,8 @@
 //! the halves could decide independently (thesis, section 4.3). Elections, commitment, reads and check-quorum all
 //! count here, so none can omit a half. Learners never count.
 
-use sunstar_base::NodeId;
 use sunstar_base::limits::NODES_MAX;
+use sunstar_base::{NodeId, majority_size};
 
 use crate::types::Configuration;
 
@@ -49,10 +49,6 @@ pub(crate) fn tally_votes(configuration: &Configuration, votes: &[(NodeId, bool)
         (VoteResult::Lost, _) | (_, VoteResult::Lost) => VoteResult::Lost,
         _ => VoteResult::Pending,
     }
-}
-
-const fn majority_size(voters: usize) -> usize {
-    voters / 2 + 1
 }
 
 fn value_reached_by_majority<T: Copy + Ord + Default>(

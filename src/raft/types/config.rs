@@ -1,6 +1,6 @@
 //! A group's membership configuration, and a replica's settings.
 
-use sunstar_base::{GroupId, Incarnation, Micros, NodeId};
+use sunstar_base::{GroupId, Incarnation, Micros, NodeId, is_majority};
 
 /// The members of a group: the voters, and during a joint change the outgoing voters too.
 ///
@@ -159,6 +159,12 @@ impl Configuration {
     /// Whether this is a joint configuration, with both old and new voters.
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
+    }
+
+    /// Whether the voters that satisfy `counts` are a majority, of both halves in a joint configuration.
+    pub fn is_quorum(&self, counts: impl Fn(NodeId) -> bool) -> bool {
+        is_majority(&self.voters, &counts)
+            && (!self.is_joint() || is_majority(&self.outgoing, &counts))
     }
 
     /// Whether a membership change is waiting for its future voters to catch up.

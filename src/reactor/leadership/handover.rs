@@ -1,6 +1,6 @@
 //! When a replica campaigns early, and when and to whom a leader hands over.
 
-use sunstar_base::{Micros, NodeId, Time};
+use sunstar_base::{Micros, NodeId, Time, is_majority};
 use sunstar_raft as raft;
 
 use super::LeaderTransferScheduler;
@@ -109,8 +109,7 @@ impl LeaderTransferScheduler {
             let replica = &host.replicas[i];
             let Some(info) = host.core.map.group(replica.group) else { continue };
             let node = host.core.config.node;
-            let seen = |member: &&NodeId| **member == node || host.core.peers.is_up(**member);
-            let majority = info.members.iter().filter(seen).count() * 2 > info.members.len();
+            let majority = is_majority(&info.members, |it| it == node || host.core.peers.is_up(it));
             if info.preferred_leader == node && replica.raft.leader().is_none() && majority {
                 host.step_raft(now, i, raft::Input::Campaign);
             }
@@ -176,8 +175,7 @@ impl Replica {
         };
         // With its disk stalled, this replica cannot vote for a successor. If the others cannot elect one without it,
         // keep leading, so that at least reads are served. Nor would they go on without a replica that lacks RAM.
-        let voters = &self.raft.configuration().voters;
-        let can_elect = voters.iter().filter(|&&node| is_fit(node)).count() > voters.len() / 2;
+        let can_elect = self.raft.configuration().is_quorum(is_fit);
         self.raft.successor(|node| can_elect && is_fit(node) && !self.divergence.has_diverged(node))
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sunstar_base::{GroupId, Incarnation, NodeId, WallTime};
+use sunstar_base::{GroupId, Incarnation, NodeId, WallTime, is_majority, majority_size};
 use sunstar_placement::{CatalogueChange, Command, GroupInfo, META, Master, Refusal, ShardMap};
 
 use crate::core::Core;
@@ -217,8 +217,8 @@ impl PlacementChecks<'_> {
     fn check_new_group_quorum(&self, master: &Master) -> Result<(), GroupRefusal> {
         let hosts = master.policy().eligible_nodes(master.map()).into_iter();
         let others: Vec<NodeId> = hosts.filter(|node| *node != self.core.config.node).collect();
-        let mut tolerated =
-            usize::from(master.policy().replicas).min(others.len() + 1).saturating_sub(1) / 2;
+        let replicas = usize::from(master.policy().replicas).min(others.len() + 1);
+        let mut tolerated = replicas.saturating_sub(majority_size(replicas));
         for node in others.into_iter().filter(|node| !self.core.peers.is_up(*node)) {
             if tolerated == 0 || self.core.peers.last_incarnation(node).is_none() {
                 return Err(new_refusal(GroupError::NodeDown, format!("{node} cannot be reached")));
@@ -317,10 +317,8 @@ pub(super) fn may_be_group_member(
 
 /// Whether a group or one of its lanes lacks a reachable majority of its current or planned voters.
 pub(super) fn lacks_majority(core: &Core, map: &ShardMap, info: &GroupInfo) -> bool {
-    let lacks_quorum = |voters: &[NodeId]| {
-        let up = voters.iter().filter(|&&node| core.is_reachable(node)).count();
-        !voters.is_empty() && 2 * up <= voters.len()
-    };
+    let lacks_quorum =
+        |voters: &[NodeId]| !voters.is_empty() && !is_majority(voters, |it| core.is_reachable(it));
     let known = map.lanes_of(info.id).filter_map(|lane| core.group_directory.find(lane));
     let announced = known.filter(|it| it.has_had_leader()).map(|it| &it.configuration);
     let mut voter_sets = announced.flat_map(|it| [&it.voters, &it.outgoing, &it.voters_next]);

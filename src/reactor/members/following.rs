@@ -26,7 +26,7 @@
 //! Every step is decided from the log and the map, and repeated until it is done, so a new leader resumes where the
 //! last one stopped. A change waits for its new nodes, as any change of members does.
 
-use sunstar_base::{GroupId, Incarnation, Index, Micros, NodeId, Time};
+use sunstar_base::{GroupId, Incarnation, Index, Micros, NodeId, Time, is_majority};
 use sunstar_placement::{Command, GroupInfo, META};
 use sunstar_raft::Configuration;
 use sunstar_wire::movement::Order;
@@ -187,8 +187,8 @@ impl MembersView<'_> {
         };
         let stays = |&node: &NodeId| wanted.contains(&node) || core.is_reachable(node);
         let remaining: Vec<NodeId> = current.voters.iter().copied().filter(stays).collect();
-        let is_majority = 2 * remaining.len() > current.voters.len();
-        (remaining != current.voters && is_majority && current.learners.iter().any(waits))
+        let suffice = is_majority(&current.voters, |it| remaining.contains(&it));
+        (remaining != current.voters && suffice && current.learners.iter().any(waits))
             .then_some(remaining)
     }
 

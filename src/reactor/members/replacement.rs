@@ -9,7 +9,7 @@
 //! admits that incarnation ([`member_with_new_incarnation`]). That undoes a replacement whose old disk has returned, and finishes
 //! one that has missed a group.
 
-use sunstar_base::{Incarnation, NodeId, Time};
+use sunstar_base::{Incarnation, NodeId, Time, is_majority};
 use sunstar_raft::{Configuration, Message};
 
 use crate::core::Core;
@@ -93,9 +93,8 @@ fn check_majority_without(
     node: NodeId,
 ) -> Result<(), GroupRefusal> {
     let is_trusted = |it| core.peers.is_up(it) && core.peers.trusts_incarnation(members, it);
-    let answers = |&&it: &&NodeId| it == core.config.node || it != node && is_trusted(it);
-    let others = members.voters.iter().filter(answers).count();
-    if !members.voters.contains(&node) || 2 * others > members.voters.len() {
+    let answers = |it| it == core.config.node || it != node && is_trusted(it);
+    if !members.voters.contains(&node) || is_majority(&members.voters, answers) {
         return Ok(());
     }
     let message = format!("the voters that are up have no majority without {node}");

@@ -56,13 +56,10 @@ impl Replica {
 
     /// Whether every possible quorum includes a voter whose disk has been full for at least the duration `long`.
     pub(crate) fn full_disks_block_quorum(&self, long: Micros, now: Time) -> bool {
-        let is_full = |node: &&NodeId| {
-            self.disk_full_since(**node, now).is_some_and(|since| since + long <= now)
-        };
-        let configuration = self.raft.configuration();
-        let blocks_quorum =
-            |voters: &[NodeId]| voters.iter().filter(is_full).count() * 2 >= voters.len().max(1);
+        let has_space = |node| self.disk_full_since(node, now).is_none_or(|at| now < at + long);
+        let members = self.raft.configuration();
         !self.slot_migration.full_disks.is_empty()
-            && (blocks_quorum(&configuration.voters) || blocks_quorum(&configuration.outgoing))
+            && !members.voters.is_empty()
+            && !members.is_quorum(has_space)
     }
 }

@@ -11,7 +11,7 @@
 
 use std::cell::LazyCell;
 
-use sunstar_base::{GroupId, NodeId, SLOT_COUNT};
+use sunstar_base::{GroupId, NodeId, SLOT_COUNT, is_majority};
 use sunstar_placement::{GroupInfo, META, ShardMap};
 
 use super::GroupStatus;
@@ -83,9 +83,8 @@ pub fn readiness_replicas<'a>(
     }
     let owners = map.owning_groups();
     let is_owner = |group: GroupId| owners.binary_search(&group).is_ok();
-    let reaches_keys = owners.iter().filter_map(|&group| map.group(group)).any(|info| {
-        2 * info.members.iter().filter(|&&node| is_up(node)).count() > info.members.len()
-    });
+    let reaches_keys =
+        owners.iter().filter_map(|&it| map.group(it)).any(|it| is_majority(&it.members, is_up));
     // If no slot-owning group has a reachable majority, let all replicas decide readiness. A spare node hosts only
     // groups without slots, so ignoring those would hide that it is partitioned.
     if !reaches_keys {

@@ -61,9 +61,8 @@ impl Replica {
             return StagingRole::Follower(now);
         }
         let members = self.raft.configuration();
-        let others =
-            members.voters.iter().filter(|&&it| it != core.config.node && core.peers.is_up(it));
-        let is_spare = !members.is_joint() && others.count() > members.voters.len() / 2;
+        let is_other = |it| it != core.config.node && core.peers.is_up(it);
+        let is_spare = !members.is_joint() && members.is_quorum(is_other);
         if is_spare { StagingRole::LeaderWithFollowerQuorum } else { StagingRole::Other }
     }
 

@@ -6,7 +6,6 @@ use sunstar_base::{Micros, Time, UserTable};
 use sunstar_raft::Configuration;
 use sunstar_wire::movement::Order;
 
-use super::propagation::is_majority;
 use super::state::{AclUserReplicator, PendingChange};
 use crate::admin::{AdminCaller, AdminRequests};
 use crate::core::Core;
@@ -106,7 +105,7 @@ impl AclUserReplicator {
             |node| versions(node).is_some_and(|it| it.enforced.min(it.on_disk) >= table_version);
         let mut reached = core.peers.up_nodes().into_iter().chain([core.config.node]);
         (now >= applied_at + ALL_NODES_ACK_TIMEOUT || reached.all(enforces))
-            && self.required_quorums(core).all(|it| is_majority(it, has_stored))
+            && self.required_quorums(core).all(|it| it.is_quorum(has_stored))
     }
 
     /// Returns the groups' configurations. A change of ACL users is acknowledged once a majority of each has stored it.

@@ -143,7 +143,7 @@ impl AclUserReplicator {
 
     fn update_has_quorum(&mut self, host: &mut Host) {
         let has_reported = |node| self.table_versions_of(&host.core, node).is_some();
-        let has_quorum = user_table_quorums(&host.core).any(|it| is_majority(it, has_reported))
+        let has_quorum = user_table_quorums(&host.core).any(|it| it.is_quorum(has_reported))
             && !self.awaits_replay(host);
         let has_changed = std::mem::replace(&mut self.has_report_quorum, has_quorum) != has_quorum;
         if has_changed || self.highest_seen_version > self.user_table.version {
@@ -236,13 +236,4 @@ fn send_to_first_core(core: &mut Core, update: UsersUpdate) {
 
 fn broadcast_to_cores(core: &mut Core, update: &UsersUpdate) {
     core.broadcast_to_cores(|| CoreMessage::UsersUpdate(Box::new(update.clone())));
-}
-
-/// Whether the nodes that satisfy `counts` are a majority, of both halves in a joint configuration.
-pub(super) fn is_majority(configuration: &Configuration, counts: impl Fn(NodeId) -> bool) -> bool {
-    let carries = |voters: &[NodeId]| {
-        voters.iter().filter(|&&voter| counts(voter)).count() * 2 > voters.len()
-    };
-    carries(&configuration.voters)
-        && (configuration.outgoing.is_empty() || carries(&configuration.outgoing))
 }

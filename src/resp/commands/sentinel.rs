@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use sunstar_base::NodeId;
+use sunstar_base::{NodeId, majority_size};
 use sunstar_wire::resp::Writer;
 
 use super::cluster_queries::broadcast_master_names;
@@ -200,7 +200,7 @@ fn write_master(cx: &Context, listener: AcceptingListener, name: &str, writer: &
         ("config-epoch", &cx.topology.map.epoch.to_string()),
         ("num-slaves", &named.map_or(0, |_| other_nodes(cx, listener, node).count()).to_string()),
         ("num-other-sentinels", &other_nodes(cx, listener, own).count().to_string()),
-        ("quorum", &(cx.topology.map.nodes.len() / 2 + 1).to_string()),
+        ("quorum", &majority_size(cx.topology.map.nodes.len()).to_string()),
         ("parallel-syncs", "1"),
     ];
     write_instance(cx, name, node, address, flags, &more, writer);

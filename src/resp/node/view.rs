@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::limits::DATABASES;
-use sunstar_base::{ClusterId, GroupId, Micros, NodeId, Slot, Time};
+use sunstar_base::{ClusterId, GroupId, Micros, NodeId, Slot, Time, is_majority, majority_size};
 use sunstar_placement::ShardMap;
 
 /// A node's addresses and liveness, as this node sees them.
@@ -109,10 +109,9 @@ impl TopologyView {
 
     /// Whether a group seems down: it has no live majority, or it has a dead member and no known leader.
     pub(crate) fn lacks_quorum(&self, group: GroupId) -> bool {
-        let members = self.members(group);
-        let down = self.count_nodes_down(members);
         // An unknown leader alone is no outage: in a large cluster, a healthy group's leader may be unknown.
-        down > 0 && (self.leader(group).is_none() || 2 * down >= members.len())
+        self.members(group).iter().any(|&it| self.is_down(it))
+            && (self.leader(group).is_none() || !self.reaches_majority_of(group))
     }
 
     /// The members of a group; none if the map lacks the group.
@@ -129,13 +128,23 @@ impl TopologyView {
         self.nodes.values().any(|node| !node.is_up)
     }
 
-    fn count_nodes_down<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> usize {
-        nodes.into_iter().filter(|it| self.nodes.get(it).is_some_and(|node| !node.is_up)).count()
+    fn is_down(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|it| !it.is_up)
+    }
+
+    /// Whether this node reaches a majority of the members that the map gives a group.
+    fn reaches_majority_of(&self, group: GroupId) -> bool {
+        is_majority(self.members(group), |it| !self.is_down(it))
     }
 
     /// Returns the minimum number of followers that have a write before it is acknowledged.
     pub(crate) fn write_quorum_followers(&self) -> usize {
-        self.map.groups.iter().map(|group| group.members.len() / 2).min().unwrap_or(0)
+        self.map
+            .groups
+            .iter()
+            .map(|group| majority_size(group.members.len()) - 1)
+            .min()
+            .unwrap_or(0)
     }
 
     pub(crate) fn group_of(&self, slot: Slot) -> GroupId {
@@ -175,30 +184,28 @@ impl TopologyView {
 
     /// Whether this node reaches no majority of the nodes, and lacks a leader for some slots.
     pub(crate) fn is_in_minority(&self) -> bool {
-        let down = self.nodes.values().filter(|node| !node.is_up).count();
         let lacks_leader = |(_, _, group)| self.leader(group).is_none();
-        2 * down >= self.map.nodes.len() && self.map.ranges().into_iter().any(lacks_leader)
+        !is_majority(self.map.nodes.iter().map(|it| it.id), |it| !self.is_down(it))
+            && self.map.ranges().into_iter().any(lacks_leader)
     }
 
     /// Whether a majority of the nodes is unreachable, and may be serving slots for which this node knows no leader.
     pub(crate) fn is_majority_unreachable(&self) -> bool {
-        let down = self.nodes.values().filter(|node| !node.is_up).count();
-        2 * down > self.map.nodes.len() && self.is_in_minority()
+        is_majority(self.map.nodes.iter().map(|it| it.id), |it| self.is_down(it))
+            && self.is_in_minority()
     }
 
     /// Whether every group that owns slots has lost its quorum, as seen from this node. With `trusts_leaders`, a known
     /// leader proves a quorum, because the actual voters may differ from those in the shard map.
     pub(crate) fn reaches_no_quorum(&self, trusts_leaders: bool) -> bool {
-        let is_lost = |group| {
-            let members = self.members(group);
-            2 * self.count_nodes_down(members) >= members.len()
-                && !(trusts_leaders && self.leader(group).is_some())
+        let has_quorum = |group| {
+            self.reaches_majority_of(group) || trusts_leaders && self.leader(group).is_some()
         };
         // This runs on every tick, so the search stops at the first reachable group.
         let mut last = None;
         let begins_run = |&slot: &Slot| last.replace(self.group_of(slot)) != last;
         self.has_node_down()
-            && Slot::all().filter(begins_run).all(|slot| is_lost(self.group_of(slot)))
+            && !Slot::all().filter(begins_run).any(|slot| has_quorum(self.group_of(slot)))
     }
 
     /// Whether this node reaches a majority of one of `groups` but no leader, so that other nodes may serve what it cannot.
@@ -210,11 +217,10 @@ impl TopologyView {
         let reaches_no_leader =
             LazyCell::new(|| owners.iter().all(|&it| self.leader(it).is_none()));
         groups.iter().any(|&group| {
-            let members = self.members(group);
             self.leader(group).is_none()
-                && 2 * self.count_nodes_down(members) < members.len()
+                && self.reaches_majority_of(group)
                 && owners.contains(&group)
-                && (members.contains(&self.node) || *reaches_no_leader)
+                && (self.members(group).contains(&self.node) || *reaches_no_leader)
         })
     }
 

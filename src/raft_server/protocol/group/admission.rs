@@ -1,6 +1,6 @@
 //! Admission control, which bounds a replica's memory and its use of reserved disk space.
 
-use sunstar_base::NodeId;
+use sunstar_base::{NodeId, is_majority};
 use sunstar_raft::hosting::Fitness;
 
 use super::lane::Lane;
@@ -38,9 +38,8 @@ impl Replica {
     pub(super) fn lacks_disk_space(&self, context: &Context) -> bool {
         let voters = &self.lanes[0].raft.configuration().voters;
         let is_full = |node: NodeId| context.peers.health(node).is_some_and(|it| it.is_disk_full);
-        let with_space =
-            voters.iter().filter(|&&node| self.can_reach(context, node) && !is_full(node));
+        let has_space = |node| self.can_reach(context, node) && !is_full(node);
         context.write_queue.is_disk_full()
-            || voters.iter().copied().any(is_full) && 2 * with_space.count() <= voters.len()
+            || voters.iter().copied().any(is_full) && !is_majority(voters, has_space)
     }
 }

@@ -73,9 +73,7 @@ impl Replica {
         {
             // With its disk stalled, this server cannot vote for a successor. If the others cannot elect one without
             // it, keep leading, so that at least reads still work.
-            let voters = &lane.raft.configuration().voters;
-            let can_elect =
-                2 * voters.iter().filter(|&&node| may_lead(node)).count() > voters.len();
+            let can_elect = lane.raft.configuration().is_quorum(may_lead);
             let successor = lane.raft.successor(may_lead);
             return successor.filter(|_| can_elect || !context.write_queue.is_disk_slow());
         }

@@ -3,6 +3,7 @@
 //! All membership changes go through lane 0, one at a time. Its leader therefore knows the membership that each change
 //! applies to, and checks vetoes and preconditions before proposing. Replicas need not check them when applying.
 
+use sunstar_base::is_majority;
 use sunstar_raft::{Forwarded, WaitFor};
 
 use super::lane::{Lane, is_membership_change};
@@ -88,8 +89,8 @@ impl Replica {
         }
         let voters = &self.newest_roster().members.voters;
         let have_joined = |lane: &Lane| lane.raft.configuration().voters.iter().eq(voters.keys());
-        let reachable = voters.keys().filter(|&&node| self.can_reach(context, node)).count();
-        if self.lanes.iter().all(have_joined) || 2 * reachable <= voters.len() {
+        let can_reach = |node| self.can_reach(context, node);
+        if self.lanes.iter().all(have_joined) || !is_majority(voters.keys(), can_reach) {
             Reason::TimedOut
         } else {
             Reason::NotFound

@@ -30,7 +30,7 @@
 use std::fmt;
 
 use sunstar_base::collections::VecMap;
-use sunstar_base::{Index, NodeId, Term};
+use sunstar_base::{Index, NodeId, Term, majority_size};
 use sunstar_raft::Configuration;
 
 /// How often a leader sends a hash request that some member has not answered, before it asks about a newer entry.
@@ -245,7 +245,7 @@ fn compare_hashes(hashes: &VecMap<NodeId, u64>, configuration: &Configuration) -
         return HashComparison::Equal;
     }
     let voters = configuration.members().filter(|&node| configuration.is_voter(node)).count();
-    match support.into_iter().find(|(_, count)| count * 2 > voters) {
+    match support.into_iter().find(|(_, count)| *count >= majority_size(voters)) {
         Some((majority_hash, _)) => {
             let wrong = hashes.iter().filter(|(_, hash)| **hash != majority_hash);
             let diverged_members = wrong.map(|(node, _)| *node).collect();

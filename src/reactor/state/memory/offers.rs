@@ -100,13 +100,10 @@ impl MemberMemoryOffers {
     /// If the majority is nearly as short, going on would gain little room and cost a replica. A member that has
     /// stalled is lost already.
     pub(super) fn choose_left_behind(&mut self, proposer: NodeId, members: &Configuration) {
-        let is_ample = |node: &&NodeId| {
-            let member = self.non_excluded_members().find(|it| it.node == **node);
+        let has_ample_majority = members.is_quorum(|node| {
+            let member = self.non_excluded_members().find(|it| it.node == node);
             member.and_then(|it| it.offer).is_some_and(|it| it.ram == RamStanding::Ample)
-        };
-        let has_ample_majority = [&members.voters, &members.outgoing]
-            .iter()
-            .all(|it| it.is_empty() || it.iter().filter(is_ample).count() > it.len() / 2);
+        });
         for member in self.0.iter_mut().filter(|it| it.node != proposer) {
             member.is_left_behind = match member.offer.map(|it| it.ram) {
                 Some(RamStanding::Stalled) => true,
