@@ -144,7 +144,7 @@ impl Core {
         let held: usize = untaken.iter().map(|&(bytes, _)| bytes).sum();
         // Native clients may always hold an eighth, because they cannot close the Redis clients that hold the rest.
         let room = pool.free(Part::Short).max((pool.size() / 8).saturating_sub(held));
-        let mut to_close: Vec<_> = pool.choose_to_close(Part::Short, untaken.clone()).collect();
+        let mut to_close = pool.choose_to_close(Part::Short, untaken.clone(), |_| false);
         if room == 0 {
             untaken.retain(|&(_, connection)| {
                 let socket = self.sockets.get(Token(connection.0));

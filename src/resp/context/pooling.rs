@@ -149,7 +149,12 @@ impl Context {
                 continue;
             }
             let untaken = self.connections.iter().map(|it| (it.untaken_bytes(part), it.id));
-            for (_, connection) in self.pool.choose_to_close(part, untaken.collect()) {
+            let is_subscriber = |id| {
+                part == Part::Pushed
+                    && self.connections.get(id).is_some_and(Connection::receives_pushes)
+            };
+            for (_, connection) in self.pool.choose_to_close(part, untaken.collect(), is_subscriber)
+            {
                 let is_blocked =
                     self.connections.get(connection).is_some_and(Connection::awaits_element);
                 let reason = if is_blocked {

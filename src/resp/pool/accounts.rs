@@ -200,19 +200,21 @@ impl Pool {
         &self,
         part: Part,
         mut untaken: Vec<(usize, ConnectionId)>,
-    ) -> impl Iterator<Item = (usize, ConnectionId)> + use<> {
+        is_subscriber: impl Fn(ConnectionId) -> bool,
+    ) -> Vec<(usize, ConnectionId)> {
         untaken.cold_sort_by_key(|&it| Reverse(it));
         let total: usize = untaken.iter().map(|&(bytes, _)| bytes).sum();
         // Within a quarter of the pool these clients are not the cause.
         let mut excess = self.overdraft(part).min(total.saturating_sub(self.size() / 4));
         // A message is freed only with its last subscriber, so those that lag about as far go together.
-        let largest = untaken.first().filter(|_| part == Part::Pushed && excess > 0);
+        let largest = untaken.first().filter(|&&(_, id)| excess > 0 && is_subscriber(id));
         let companions_above = largest.map_or(usize::MAX, |&(bytes, _)| bytes / 2);
-        untaken.into_iter().take_while(move |&(bytes, _)| {
+        untaken.retain(|&(bytes, id)| {
             let is_needed = excess > 0;
             excess = excess.saturating_sub(bytes);
-            is_needed || bytes > companions_above
-        })
+            is_needed || bytes > companions_above && is_subscriber(id)
+        });
+        untaken
     }
 
     pub(crate) fn own_bytes(&self) -> usize {

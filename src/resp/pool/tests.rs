@@ -74,12 +74,14 @@ fn the_smallest_are_woken_first_and_the_oldest_borrows() {
 #[test]
 fn only_the_cause_of_an_overdraft_is_closed() {
     let pool = pool_of_full_node();
-    let close = |part, sizes: &[usize]| {
+    let close = |part, sizes: &[usize], subscribes: bool| {
         let untaken = sizes.iter().map(|&mib| (mib * MIB, ConnectionId(mib as u64))).collect();
-        pool.choose_to_close(part, untaken).map(|(_, it)| it.0).collect::<Vec<_>>()
+        let chosen = pool.choose_to_close(part, untaken, |_| subscribes);
+        chosen.iter().map(|(_, it)| it.0).collect::<Vec<_>>()
     };
     let _charges = [pool.charge(Part::Short, 90 * MIB), pool.charge(Part::Pushed, 65 * MIB)];
-    assert_eq!(close(Part::Short, &[1, 30, 29]), [30]);
-    assert!(close(Part::Short, &[1, 2]).is_empty());
-    assert_eq!(close(Part::Pushed, &[1, 65, 60]), [65, 60]);
+    assert_eq!(close(Part::Short, &[1, 30, 29], false), [30]);
+    assert!(close(Part::Short, &[1, 2], false).is_empty());
+    assert_eq!(close(Part::Pushed, &[1, 65, 60], true), [65, 60]);
+    assert_eq!(close(Part::Pushed, &[1, 65, 60], false), [65], "blocked clients share nothing");
 }
