@@ -13,9 +13,9 @@ use std::io;
 use std::ops::RangeInclusive;
 
 use sunstar_base::call::{call_of, push_argument};
-use sunstar_base::{Micros, Rules, Slot, SlotSet, Time};
+use sunstar_base::window::{DEFAULT_TIMEOUT, Sent, Window};
+use sunstar_base::{Rules, Slot, SlotSet, Time};
 use sunstar_kv::{RESTORE_MARKER, RestorePiece, StreamingSlotExport};
-use sunstar_raft::hosting::Window;
 
 use crate::files::RestorePoint;
 
@@ -27,9 +27,6 @@ const WINDOW_BYTES: RangeInclusive<u64> = 2 << 20..=13 << 20;
 
 /// The most bytes of unsent calls, among which to find some that wait for no other.
 const READ_AHEAD_BYTES: u64 = 32 << 20;
-
-/// The default election timeout, of which the window lets queues take a tenth.
-const ELECTION_TIMEOUT: Micros = Micros::from_secs(1);
 
 /// A `LOADSLOT` call.
 #[derive(Debug)]
@@ -70,7 +67,6 @@ pub struct LoadQueue {
     /// Whether each call is in flight, by its slot and sequence number.
     unfinished: BTreeMap<(Slot, u64), bool>,
     unsent_bytes: u64,
-    in_flight_bytes: u64,
     window: Window,
     uses_marks: bool,
     /// The slots in which keys or fields may expire between two pieces.
@@ -86,9 +82,7 @@ pub struct SentLoad {
     pub load: Load,
     /// The call's length without options.
     bytes: usize,
-    sent_at: Time,
-    /// The bytes that were in flight with this call as the last.
-    in_flight_bytes: u64,
+    sent: Sent,
 }
 
 impl LoadQueue {
@@ -98,8 +92,7 @@ impl LoadQueue {
             unsent: VecDeque::new(),
             unfinished: BTreeMap::new(),
             unsent_bytes: 0,
-            in_flight_bytes: 0,
-            window: Window::new(WINDOW_BYTES, ELECTION_TIMEOUT),
+            window: Window::new(WINDOW_BYTES, DEFAULT_TIMEOUT),
             uses_marks: rules.orders_loaded_pieces(),
             expiring_slots: SlotSet::new(),
             slots_that_lose_marks: SlotSet::new(),
@@ -125,7 +118,7 @@ impl LoadQueue {
 
     /// Takes a call that may be sent now.
     pub fn next_call(&mut self, now: Time) -> Option<SentLoad> {
-        if self.in_flight_bytes >= self.window.bytes() {
+        if self.window.in_flight_bytes() >= self.window.bytes() {
             return None;
         }
         let is_ready = |load: &Load| {
@@ -148,14 +141,12 @@ impl LoadQueue {
         }
         self.unfinished.insert((load.slot, load.piece.sequence), true);
         self.unsent_bytes -= bytes as u64;
-        self.in_flight_bytes += bytes as u64;
-        Some(SentLoad { load, bytes, sent_at: now, in_flight_bytes: self.in_flight_bytes })
+        Some(SentLoad { load, bytes, sent: self.window.on_sent(now, bytes as u64) })
     }
 
     /// Records a reply, which may let further calls go.
     pub fn on_reply(&mut self, now: Time, sent: &SentLoad) {
-        self.in_flight_bytes -= sent.bytes as u64;
-        self.window.acknowledged(now, sent.sent_at, sent.in_flight_bytes);
+        self.window.on_acked(now, &sent.sent);
         self.unfinished.remove(&(sent.load.slot, sent.load.piece.sequence));
     }
 
@@ -184,6 +175,8 @@ impl LoadQueue {
 
 #[cfg(test)]
 mod tests {
+    use sunstar_base::Micros;
+
     use std::collections::BTreeSet;
 
     use sunstar_base::ClusterVersion;
@@ -263,7 +256,7 @@ mod tests {
         while !queue.is_empty() {
             in_flight.extend(std::iter::from_fn(|| queue.next_call(now)));
             let sent = in_flight.pop_front().unwrap();
-            now = sent.sent_at + ROUND_TRIP;
+            now = sent.sent.at + ROUND_TRIP;
             if sent.load.call.ends_with(b"FOLLOW") {
                 refusals += 1;
                 queue.on_too_early(now, sent);

@@ -32,6 +32,7 @@ pub mod locked_key;
 mod majority;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod resp;
+mod round_trip;
 mod rules;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod runs;
@@ -53,6 +54,8 @@ pub mod stage;
 pub mod time;
 mod unreachable;
 mod user_table;
+#[cfg_attr(not(clippy), doc(hidden))]
+pub mod window;
 
 pub use bytes::{AlignedBuf, Bytes};
 pub use change::Change;
@@ -63,6 +66,8 @@ pub use ids::{
 pub use incarnation::{Incarnation, NotAnIncarnation};
 #[doc(hidden)]
 pub use majority::{is_majority, majority_size};
+#[doc(hidden)]
+pub use round_trip::RoundTrip;
 #[doc(hidden)]
 pub use rules::Rules;
 #[doc(hidden)]

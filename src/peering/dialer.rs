@@ -6,15 +6,19 @@
 //!     └────── ended, and not begun again before a pause ──────────┘
 //! ```
 
+use sunstar_base::backoff::Backoff;
 use sunstar_base::{Micros, Time};
 
 pub(crate) const RECONNECT_DELAY_MAX: Micros = Micros::from_secs(1);
+const RECONNECT_BACKOFF: Backoff =
+    Backoff { first: Micros::from_millis(50), longest: RECONNECT_DELAY_MAX };
 
 /// The state of an outgoing connection and its reconnect backoff. `S` identifies a socket.
 #[derive(Clone, Copy, Debug)]
 pub struct Dialer<S> {
     state: DialState<S>,
-    backoff: Backoff,
+    failures: u32,
+    next_attempt_at: Time,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,21 +31,14 @@ enum DialState<S> {
 
 impl<S> Default for Dialer<S> {
     fn default() -> Self {
-        Self { state: DialState::Down, backoff: Backoff::default() }
+        Self { state: DialState::Down, failures: 0, next_attempt_at: Time(0) }
     }
-}
-
-/// The reconnect backoff: 50 ms after the first failure, doubling up to 1 s.
-#[derive(Clone, Copy, Debug, Default)]
-struct Backoff {
-    failures: u32,
-    next_attempt_at: Time,
 }
 
 impl<S: Copy> Dialer<S> {
     /// Starts a connection attempt if the connection is down and its backoff is over. Returns whether it did.
     pub fn try_start(&mut self, now: Time) -> bool {
-        let should_start = self.is_down() && now >= self.backoff.next_attempt_at;
+        let should_start = self.is_down() && now >= self.next_attempt_at;
         if should_start {
             self.state = DialState::Resolving;
         }
@@ -61,20 +58,21 @@ impl<S: Copy> Dialer<S> {
     /// Records that the handshake on the socket `token` has completed, and resets the backoff.
     pub fn mark_up(&mut self, token: S) {
         self.state = DialState::Up(token);
-        self.backoff = Backoff::default();
+        self.reset_backoff();
     }
 
     /// Records that the connection failed or closed, and starts the backoff. Returns whether it was up.
     pub fn mark_down(&mut self, now: Time) -> bool {
         let was_up = self.ready_socket().is_some();
         self.state = DialState::Down;
-        self.backoff.record_failure(now);
+        self.next_attempt_at = now + RECONNECT_BACKOFF.after(self.failures);
+        self.failures += 1;
         was_up
     }
 
     /// Resets the backoff, so that a connection that is down is retried at once.
     pub fn reset_backoff(&mut self) {
-        self.backoff = Backoff::default();
+        (self.failures, self.next_attempt_at) = (0, Time(0));
     }
 
     /// Whether the connection is down, with no attempt in progress.
@@ -96,16 +94,6 @@ impl<S: Copy> Dialer<S> {
     }
 }
 
-impl Backoff {
-    const FIRST_DELAY: Micros = Micros::from_millis(50);
-
-    fn record_failure(&mut self, now: Time) {
-        let span = (Self::FIRST_DELAY.0 << self.failures.min(10)).min(RECONNECT_DELAY_MAX.0);
-        self.failures += 1;
-        self.next_attempt_at = now + Micros(span);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -118,9 +106,9 @@ mod tests {
         for _ in 0..7 {
             assert!(call.try_start(now) && !call.try_start(now));
             assert!(!call.mark_down(now), "it was never up");
-            spans.push(call.backoff.next_attempt_at.since(now).0 / 1_000);
+            spans.push(call.next_attempt_at.since(now).0 / 1_000);
             assert!(!call.try_start(now));
-            now = call.backoff.next_attempt_at;
+            now = call.next_attempt_at;
         }
         assert_eq!(spans, [50, 100, 200, 400, 800, 1_000, 1_000]);
         call.reset_backoff();

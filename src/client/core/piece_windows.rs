@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use sunstar_base::window::{DEFAULT_TIMEOUT, Sent, Window, timeout_of_clients};
 use sunstar_base::{GroupId, Micros, Time};
-use sunstar_raft::hosting::Window;
 
 /// The maximum piece size. It limits the delay for the group's other commands to a few milliseconds.
 pub(super) const PIECE_BYTES_MAX: usize = 512 << 10;
@@ -19,14 +19,6 @@ const IN_FLIGHT_BYTES_MAX: u64 = 10 << 20;
 /// The smallest window. One piece may always be sent. This is less, so that the time that a piece takes on a slow link is
 /// not mistaken for the round trip.
 const WINDOW_BYTES_MIN: u64 = 64 << 10;
-
-/// A window lets a queue form that is a fraction of its timeout. Other clients' commands wait in that queue, so the
-/// timeout is this many times the delay of a lone piece: a nearby group then has only a few pieces queued.
-const TIMEOUT_IN_DELAYS: u64 = 16;
-
-/// The longest timeout of a window: the default election timeout, because heartbeats wait behind uploads. A window that
-/// was idle for so long is forgotten.
-const TIMEOUT_MAX: Micros = Micros::from_secs(1);
 
 /// The transfers that share a window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,14 +32,13 @@ pub(super) struct Flow {
 #[derive(Debug, Default)]
 pub(super) struct PieceWindows {
     windows: Vec<FlowWindow>,
-    pieces_by_ticket: BTreeMap<u64, SentPiece>,
+    pieces_by_ticket: BTreeMap<u64, (Piece, Flow, Sent)>,
 }
 
 #[derive(Debug)]
 struct FlowWindow {
     flow: Flow,
     window: Window,
-    in_flight_bytes: u64,
     /// When a piece was last delivered, or the first of those in flight was sent.
     progressed_at: Time,
 }
@@ -63,38 +54,28 @@ pub(super) struct Piece {
     pub(super) round_trip: Micros,
 }
 
-#[derive(Debug)]
-struct SentPiece {
-    piece: Piece,
-    flow: Flow,
-    sent_at: Time,
-    /// The bytes in flight in the piece's window, up to and including the piece.
-    in_flight_bytes: u64,
-}
-
 impl PieceWindows {
     /// Returns `None` if `flow` may send another piece. Otherwise returns since when it has made no progress.
     pub(super) fn full_since(&self, flow: Flow) -> Option<Time> {
-        let own = self.windows.iter().find(|it| it.flow == flow && it.in_flight_bytes > 0)?;
+        let own = self.windows.iter().find(|it| it.flow == flow && it.is_busy())?;
         let same_direction = self.windows.iter().filter(|it| it.flow.is_upload == flow.is_upload);
-        let total: u64 = same_direction.map(|it| it.in_flight_bytes).sum();
-        (own.in_flight_bytes >= own.window.bytes() || total >= IN_FLIGHT_BYTES_MAX)
+        let total: u64 = same_direction.map(|it| it.window.in_flight_bytes()).sum();
+        (own.window.in_flight_bytes() >= own.window.bytes() || total >= IN_FLIGHT_BYTES_MAX)
             .then_some(own.progressed_at)
     }
 
     pub(super) fn record_sent(&mut self, now: Time, ticket: u64, flow: Flow, piece: Piece) {
-        self.windows.retain(|it| it.in_flight_bytes > 0 || now < it.progressed_at + TIMEOUT_MAX);
+        self.windows.retain(|it| it.is_busy() || now < it.progressed_at + DEFAULT_TIMEOUT);
         if self.windows.iter().all(|it| it.flow != flow) {
-            let window = smallest_window(TIMEOUT_MAX);
-            self.windows.push(FlowWindow { flow, window, in_flight_bytes: 0, progressed_at: now });
+            let window = Window::new(WINDOW_BYTES_MIN..=IN_FLIGHT_BYTES_MAX, DEFAULT_TIMEOUT);
+            self.windows.push(FlowWindow { flow, window, progressed_at: now });
         }
         let own = self.window_of(flow);
-        if own.in_flight_bytes == 0 {
+        if !own.is_busy() {
             own.progressed_at = now;
         }
-        own.in_flight_bytes += piece.range.len() as u64;
-        let sent = SentPiece { piece, flow, sent_at: now, in_flight_bytes: own.in_flight_bytes };
-        self.pieces_by_ticket.insert(ticket, sent);
+        let sent = own.window.on_sent(now, piece.range.len() as u64);
+        self.pieces_by_ticket.insert(ticket, (piece, flow, sent));
     }
 
     /// Removes the piece with this ticket, if it is one, and adapts its window.
@@ -105,19 +86,18 @@ impl PieceWindows {
         is_delivered: bool,
         request_timeout: Micros,
     ) -> Option<Piece> {
-        let SentPiece { piece, flow, sent_at, in_flight_bytes } =
-            self.pieces_by_ticket.remove(&ticket)?;
-        let own = self.window_of(flow);
-        own.in_flight_bytes -= piece.range.len() as u64;
+        let (piece, flow, sent) = self.pieces_by_ticket.remove(&ticket)?;
+        let FlowWindow { window, progressed_at, .. } = self.window_of(flow);
         // Start over whenever the window holds one piece, because the group's leader may now be at another distance.
-        if !is_delivered || own.window.bytes().max(in_flight_bytes) <= PIECE_BYTES_MAX as u64 {
-            let timeout = (TIMEOUT_IN_DELAYS * now.since(sent_at).0).min(request_timeout.0 / 2);
-            own.window = smallest_window(Micros(timeout.clamp(1, TIMEOUT_MAX.0)));
-            own.window.acknowledged(now, now - piece.round_trip, 0);
+        if !is_delivered || window.bytes().max(sent.in_flight_bytes) <= PIECE_BYTES_MAX as u64 {
+            let timeout = timeout_of_clients(now.since(sent.at), Micros(request_timeout.0 / 2));
+            window.start_over(piece.round_trip, timeout);
         }
         if is_delivered {
-            own.window.acknowledged(now, sent_at, in_flight_bytes);
-            own.progressed_at = now;
+            window.on_acked(now, &sent);
+            *progressed_at = now;
+        } else {
+            window.on_lost(&sent);
         }
         Some(piece)
     }
@@ -127,8 +107,10 @@ impl PieceWindows {
     }
 }
 
-fn smallest_window(timeout: Micros) -> Window {
-    Window::new(WINDOW_BYTES_MIN..=IN_FLIGHT_BYTES_MAX, timeout)
+impl FlowWindow {
+    const fn is_busy(&self) -> bool {
+        self.window.in_flight_bytes() > 0
+    }
 }
 
 #[cfg(test)]

@@ -3,9 +3,11 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use sunstar_base::backoff::Backoff;
 use sunstar_base::collections::VecMap;
 use sunstar_base::{
-    ConnectionId, GroupId, Micros, NodeId, PeerCore, Sequence, SessionId, SessionOwner, Time,
+    ConnectionId, GroupId, Micros, NodeId, PeerCore, RoundTrip, Sequence, SessionId, SessionOwner,
+    Time,
 };
 use sunstar_placement::ShardMap;
 use sunstar_wire::client::{SealedRequest, encode_map_request};
@@ -55,7 +57,7 @@ pub(super) struct SharedState {
     /// Each node's core count (at least 1), as reported by shard maps and by the nodes.
     core_count_by_node: VecMap<NodeId, u16>,
     /// The shortest round-trip time measured to each node since the latest connection to it was opened.
-    round_trip_times: VecMap<NodeId, Micros>,
+    round_trip_times: VecMap<NodeId, RoundTrip>,
     /// Connections that channels found unresponsive. The client core closes them immediately.
     pub(super) unresponsive_links: Vec<ConnectionId>,
     pub(super) actions: VecDeque<Action>,
@@ -177,7 +179,8 @@ impl SharedState {
     /// Estimates the round-trip time to `node` from the connection's setup, which takes two round trips.
     pub(super) fn record_handshake_rtt(&mut self, node: NodeId, connection: ConnectionId) {
         if let Some(link) = self.links.get(&connection) {
-            self.round_trip_times.insert(node, Micros(self.now.since(link.opened_at).0 / 2));
+            let took = Micros(self.now.since(link.opened_at).0 / 2);
+            self.round_trip_times.insert(node, RoundTrip::of(took));
         }
     }
 
@@ -199,7 +202,7 @@ impl SharedState {
         let distance =
             self.remote_node(connection).and_then(|node| self.round_trip_times.get_mut(&node));
         if let Some((distance, asked_at)) = distance.zip(asked_at) {
-            *distance = self.now.since(asked_at).min(*distance);
+            distance.record(self.now.since(asked_at));
         }
     }
 
@@ -217,7 +220,7 @@ impl SharedState {
     }
 
     pub(super) fn round_trip_time(&self, node: NodeId) -> Option<Micros> {
-        self.round_trip_times.get(&node).copied()
+        self.round_trip_times.get(&node).map(|it| it.least)
     }
 
     /// Returns the core of `node` that would host `group`.
@@ -330,8 +333,7 @@ impl SharedState {
     /// Returns a capped exponential back-off for `failures` consecutive failures, jittered between 50 and 100 %.
     pub(super) fn backoff(&mut self, failures: u32) -> Micros {
         let Options { backoff_min, backoff_max, .. } = self.options;
-        let doubled = backoff_min.0.saturating_mul(1 << failures.min(16));
-        let longest = doubled.min(backoff_max.0).max(2);
+        let longest = Backoff { first: backoff_min, longest: backoff_max }.after(failures).0.max(2);
         Micros(self.random.u64(longest / 2..=longest))
     }
 

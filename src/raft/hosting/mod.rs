@@ -1,15 +1,14 @@
 //! Policies that both of Sunstar's hosts of Raft need: the program's reactor, and the Raft server.
 //!
-//! The core uses only the window. They are not part of this crate's promised interface.
+//! They are not part of this crate's promised interface.
 
 mod fitness;
 mod log_clock;
 mod round_time;
 mod stall;
-mod window;
 
 pub use fitness::Fitness;
 pub use log_clock::{LogClock, lower_middle};
 pub use round_time::RoundTime;
 pub use stall::DiskStall;
-pub use window::Window;
+pub use sunstar_base::window::Window;

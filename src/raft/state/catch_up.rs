@@ -5,9 +5,9 @@
 
 use std::collections::VecDeque;
 
+use sunstar_base::window::Window;
 use sunstar_base::{Index, Time};
 
-use super::super::hosting::Window;
 use crate::types::RaftConfig;
 
 #[derive(Debug)]

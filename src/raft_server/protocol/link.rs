@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Bound, Range, RangeInclusive};
 use std::rc::{Rc, Weak};
 
-use sunstar_base::{GroupId, Index, Micros, Term, Time};
-use sunstar_raft::hosting::Window;
+use sunstar_base::window::{Sent, Window};
+use sunstar_base::{GroupId, Index, Micros, RoundTrip, Term, Time};
 
 use super::frame::Fragment;
 
@@ -53,22 +53,18 @@ pub(super) struct MessageByteRange(Rc<QueuedMessage>, Range<usize>);
 
 struct SentPing {
     sequence: u64,
-    sent_at: Time,
-    /// The link's total bytes sent at the time of this ping.
-    total_sent: u64,
-    bytes_in_flight: u64,
+    /// The bytes that were sent since the previous ping.
+    sent: Sent,
     attached_fragment: Option<MessageByteRange>,
 }
 
 pub(super) struct Link {
     send_window: Window,
     election_timeout: Micros,
-    /// How long the last answered ping took, up to an election timeout. Zero before the first.
-    pub round_trip: Micros,
-    /// The total bytes acknowledged. Invariant: `acked_bytes <= bytes_at_last_ping <= sent_bytes`.
-    acked_bytes: u64,
-    bytes_at_last_ping: u64,
-    sent_bytes: u64,
+    /// How long answered pings took, up to an election timeout each.
+    pub round_trip: RoundTrip,
+    /// The bytes sent since the last ping. The window counts the earlier ones.
+    unpinged_bytes: u64,
     /// The unanswered pings, oldest first.
     pending_pings: VecDeque<SentPing>,
     /// The messages waiting to be sent. Empty queues are removed.
@@ -86,10 +82,8 @@ impl Link {
         Self {
             send_window: Window::new(SEND_WINDOW_BYTES, election_timeout),
             election_timeout,
-            round_trip: Micros(0),
-            acked_bytes: 0,
-            bytes_at_last_ping: 0,
-            sent_bytes: 0,
+            round_trip: RoundTrip::default(),
+            unpinged_bytes: 0,
             pending_pings: VecDeque::new(),
             queues: BTreeMap::new(),
             queued_bytes: 0,
@@ -108,9 +102,19 @@ impl Link {
 
     /// Drops copies of a message that is being sent, until its response is due.
     pub(super) fn await_response(&mut self, now: Time, subject: DedupKey) {
-        let is_measured = self.round_trip.0 > 0;
-        let round_trip = if is_measured { self.round_trip.0 } else { self.election_timeout.0 / 10 };
-        self.sent_message_dedup.entry(subject).or_default().1 = now + Micros(round_trip * 3 / 2);
+        let RoundTrip { is_measured, latest, .. } = self.round_trip;
+        let due = if is_measured {
+            Micros(latest.0 * 3 / 2)
+        } else {
+            Micros(self.election_timeout.0 / 2)
+        };
+        self.sent_message_dedup.entry(subject).or_default().1 = now + due;
+    }
+
+    /// Returns how many more bytes the window takes.
+    const fn room(&self) -> u64 {
+        let in_flight = self.send_window.in_flight_bytes() + self.unpinged_bytes;
+        self.send_window.bytes().saturating_sub(in_flight)
     }
 
     /// Counts a message of this size as sent and returns true, if it may bypass the queues.
@@ -118,8 +122,8 @@ impl Link {
         let passes = self.queues.is_empty()
             && self.lost_fragments.is_empty()
             && bytes < LARGE_MESSAGE_BYTES
-            && self.sent_bytes - self.acked_bytes + bytes as u64 <= self.send_window.bytes();
-        self.sent_bytes += if passes { bytes as u64 } else { 0 };
+            && bytes as u64 <= self.room();
+        self.unpinged_bytes += if passes { bytes as u64 } else { 0 };
         passes
     }
 
@@ -127,8 +131,8 @@ impl Link {
     pub(super) fn is_running_dry(&self, queue: QueueId) -> bool {
         let queued: usize =
             self.queues.get(&queue).into_iter().flatten().map(|it| it.1.len()).sum();
-        let room = self.send_window.bytes().saturating_sub(self.sent_bytes - self.acked_bytes);
-        (queued as u64) < room + FRAGMENT_BYTES_MAX as u64 && self.queued_bytes < QUEUED_BYTES_MAX
+        (queued as u64) < self.room() + FRAGMENT_BYTES_MAX as u64
+            && self.queued_bytes < QUEUED_BYTES_MAX
     }
 
     pub(super) fn enqueue(&mut self, message: QueuedMessage) {
@@ -145,11 +149,11 @@ impl Link {
 
     /// Takes the next message or message fragment that the send window allows, and counts it as sent.
     pub(super) fn take_next_sendable_fragment(&mut self) -> Option<MessageByteRange> {
-        if self.sent_bytes - self.acked_bytes >= self.send_window.bytes() {
+        if self.room() == 0 {
             return None;
         }
         let part = self.lost_fragments.pop_front().or_else(|| self.take_queued())?;
-        self.sent_bytes += part.1.len() as u64;
+        self.unpinged_bytes += part.1.len() as u64;
         Some(part)
     }
 
@@ -172,7 +176,7 @@ impl Link {
 
     /// Whether an extra ping is needed, because the send window could fill before the next regular pong.
     pub(super) fn needs_ping(&self) -> bool {
-        self.sent_bytes - self.bytes_at_last_ping >= self.send_window.bytes() / 2
+        self.unpinged_bytes >= self.send_window.bytes() / 2
     }
 
     /// Records a sent ping, whose pong will acknowledge all bytes sent so far. `attached_fragment` is sent in the same frame.
@@ -186,27 +190,25 @@ impl Link {
             && let Some(oldest) =
                 self.pending_pings.iter().position(|ping| ping.attached_fragment.is_none())
         {
-            self.pending_pings.remove(oldest);
+            let dropped = self.pending_pings.remove(oldest).expect("found just now");
+            self.unpinged_bytes += self.send_window.on_lost(&dropped.sent);
         }
-        self.bytes_at_last_ping = self.sent_bytes;
-        let bytes_in_flight = self.sent_bytes - self.acked_bytes;
-        let total_sent = self.sent_bytes;
-        let ping =
-            SentPing { sequence, sent_at: now, total_sent, bytes_in_flight, attached_fragment };
-        self.pending_pings.push_back(ping);
+        let sent = self.send_window.on_sent(now, std::mem::take(&mut self.unpinged_bytes));
+        self.pending_pings.push_back(SentPing { sequence, sent, attached_fragment });
     }
 
     /// Handles the pong for ping `number`, which acknowledges all bytes sent before that ping.
     pub(super) fn acknowledge(&mut self, now: Time, number: u64) {
         let position = self.pending_pings.iter().position(|ping| ping.sequence == number);
         let Some(at) = position else { return };
-        self.lost_fragments
-            .extend(self.pending_pings.drain(..at).filter_map(|mark| mark.attached_fragment));
+        for unanswered in self.pending_pings.drain(..at) {
+            self.send_window.on_lost(&unanswered.sent);
+            self.lost_fragments.extend(unanswered.attached_fragment);
+        }
         let mark = self.pending_pings.pop_front().expect("found just now");
-        self.acked_bytes = mark.total_sent;
         // A pong that a pause has held up says nothing about the link, and must not delay retries for as long again.
-        self.round_trip = now.since(mark.sent_at).min(self.election_timeout);
-        self.send_window.acknowledged(now, mark.sent_at, mark.bytes_in_flight);
+        self.round_trip.record(now.since(mark.sent.at).min(self.election_timeout));
+        self.send_window.on_acked(now, &mark.sent);
         let large = mark.attached_fragment.filter(|part| part.0.bytes.len() >= LARGE_MESSAGE_BYTES);
         let recent = large.and_then(|part| self.sent_message_dedup.get_mut(&part.0.dedup_key?));
         if let Some((_, until)) = recent {

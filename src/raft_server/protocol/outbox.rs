@@ -90,7 +90,7 @@ impl Outbox {
     }
 
     pub(super) fn longest_round_trip(&self) -> Micros {
-        self.links_by_peer.values().map(|link| link.round_trip).max().unwrap_or_default()
+        self.links_by_peer.values().map(|link| link.round_trip.latest).max().unwrap_or_default()
     }
 
     pub(super) fn ping(&mut self, to: NodeId) {

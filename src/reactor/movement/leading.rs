@@ -25,7 +25,7 @@ impl Replica {
             || self.slots.epoch() < newest
             || self.slot_migration.exporter.has_early_requests()
             // A membership change may complete after the slot moves, and must be reported too.
-            || self.slots.members_epoch() < self.membership.assigned_in_epoch
+            || self.membership.was_assigned_after(self.slots.members_epoch())
             || self.slot_migration.reporter.repeats_left > 0
             // New migration progress must be sent to the shard master, even if the last report needs no more resending.
             || self.slot_migration.reporter.last_sent.is_some_and(|(reported, _)| reported != migration_progress(&self.slots))

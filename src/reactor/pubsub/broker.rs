@@ -7,7 +7,7 @@ use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, NodeId, PeerCore, Time};
 use sunstar_wire::pubsub::{Batch, BatchId, KeyspaceEventsConfig, Packet, PubSubReply, Request};
 
-use super::stream::{QueuedBatch, RESEND_AFTER, SendQueue};
+use super::stream::{QueuedBatch, RESEND_CHECK_INTERVAL, SendQueue};
 
 /// The approximate limit on Pub/Sub bytes in flight to another core of this node or to the gateway.
 const LOCAL_WINDOW_BYTES: usize = 1 << 20;
@@ -187,7 +187,7 @@ impl Broker {
         for job in released {
             self.add_fan_out_replies(job, std::iter::empty());
         }
-        self.flush_at = needs_timer.then(|| now + RESEND_AFTER);
+        self.flush_at = needs_timer.then(|| now + RESEND_CHECK_INTERVAL);
     }
 
     /// Returns whether a received Pub/Sub batch is new. A duplicate is acknowledged again.

@@ -9,9 +9,10 @@ use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
+use sunstar_base::backoff::Backoff;
 use sunstar_base::limits::LONG_VALUE_MAX;
-use sunstar_base::{Micros, Time};
-use sunstar_raft::hosting::Window;
+use sunstar_base::window::Window;
+use sunstar_base::{Micros, RoundTrip, Time};
 use sunstar_wire::pubsub::{Batch, BatchId, KeyspaceEventsConfig, PubSubReply, Request};
 use sunstar_wire::retries::{Repeat, Timeout};
 
@@ -25,11 +26,10 @@ const QUEUED_BATCH_OVERHEAD: usize = 128;
 /// The bounds of the approximate size of a full batch for another node.
 pub(super) const REMOTE_WINDOW_BYTES: RangeInclusive<u64> = 256 << 10..=2 << 20;
 
-/// The pause before a batch is first sent again. It then doubles, up to [`ACK_TIMEOUT`].
-pub(super) const RESEND_AFTER: Micros = Micros::from_millis(100);
-/// The time that a batch gets before those pauses begin. It may have to open a link in each direction, which takes four
-/// round trips.
-const LINK_SETUP_TIME: Micros = Micros::from_millis(400);
+/// How often unacknowledged batches are checked.
+pub(super) const RESEND_CHECK_INTERVAL: Micros = Micros::from_millis(100);
+/// The bounds of the time after which a batch is sent again.
+const RESEND_TIMEOUT: Backoff = Backoff::from_millis(300, 1_000);
 /// How long publishers wait for a node that is up but does not acknowledge.
 pub(super) const ACK_TIMEOUT: Micros = Micros::from_secs(2);
 /// How long requests are kept for a node that acknowledges nothing.
@@ -57,6 +57,7 @@ pub(super) struct SendQueue {
     in_flight: Option<InFlightBatch>,
     /// When the destination last acknowledged a batch of this queue.
     pub(super) acked_at: Time,
+    round_trip: RoundTrip,
     /// The size of the next batch for another node, once one has been full.
     window: Option<Window>,
     /// When the last dropped Pub/Sub request had been queued. Cleared once the destination acknowledges the loss.
@@ -161,7 +162,7 @@ impl SendQueue {
             partial_message_bytes_sent,
             newest_dropped_at: self.newest_dropped_at,
             started_at: now,
-            resend_at: now + LINK_SETUP_TIME + RESEND_AFTER,
+            resend_at: now + self.round_trip.timeout(RESEND_TIMEOUT),
         });
         Some((number, batch))
     }
@@ -170,8 +171,7 @@ impl SendQueue {
     pub(super) fn resend_if_due(&mut self, now: Time) -> Option<(u64, Batch)> {
         let in_flight = self.in_flight.as_mut().filter(|in_flight| in_flight.resend_at <= now)?;
         Repeat::Publish.count();
-        in_flight.resend_at = now
-            + now.since(in_flight.started_at + LINK_SETUP_TIME).clamp(RESEND_AFTER, ACK_TIMEOUT);
+        in_flight.resend_at = now + RESEND_TIMEOUT.after_failing(now.since(in_flight.started_at));
         Some((in_flight.number, in_flight.batch.clone()))
     }
 
@@ -185,9 +185,11 @@ impl SendQueue {
     ) -> Option<(Vec<QueuedBatch>, usize)> {
         let in_flight = self.in_flight.take_if(|in_flight| in_flight.number == number)?;
         let (bytes, full) = (in_flight.batch.size() as u64, *REMOTE_WINDOW_BYTES.start());
+        self.round_trip.record(now.since(in_flight.started_at).min(RESEND_TIMEOUT.longest));
         if bytes >= full {
             // The window keeps a round trip below its timeout, so growing causes no repeat.
-            let new = || Window::new(REMOTE_WINDOW_BYTES, LINK_SETUP_TIME).yielding_above(full);
+            let timeout = self.round_trip.timeout(RESEND_TIMEOUT);
+            let new = || Window::new(REMOTE_WINDOW_BYTES, timeout).yielding_above(full);
             self.window.get_or_insert_with(new).acknowledged(now, in_flight.started_at, bytes);
         }
         self.newest_dropped_at.take_if(|at| in_flight.newest_dropped_at == Some(*at));

@@ -4,21 +4,14 @@
 //! matters, and small batches delay other clients least. If a full batch takes long, a [`Window`] sizes the next ones.
 
 use sunstar_base::limits::READ_WINDOW_BYTES_MAX;
+use sunstar_base::window::{DEFAULT_TIMEOUT, Window, timeout_of_clients};
 use sunstar_base::{Micros, Time};
-use sunstar_raft::hosting::Window;
 
 /// The target size in bytes of a pipelined batch's replies, unless its window is wider.
 pub(super) const REPLY_BYTES_TARGET: usize = 1 << 20;
 
 /// Batches that are quicker than this need no window: they already return about 1 Gbit/s.
 const SLOW_BATCH: Micros = Micros::from_millis(10);
-
-/// A window lets a queue form that is a fraction of its timeout, which is this many times the delay of its first batch.
-const TIMEOUT_IN_DELAYS: u64 = 16;
-
-/// The longest timeout: the default election timeout, because heartbeats wait behind replies. A window that was idle for
-/// so long is forgotten.
-const TIMEOUT_MAX: Micros = Micros::from_secs(1);
 
 /// The window of a connection that has filled a batch with reads.
 #[derive(Debug, Default)]
@@ -35,7 +28,7 @@ impl ReadWindow {
     /// Starts to time a full batch, and returns the bytes that its replies may take.
     pub(super) fn begin_batch(&mut self, now: Time) -> usize {
         self.sent_at = Some(now);
-        self.window.take_if(|_| now >= self.ended_at + TIMEOUT_MAX);
+        self.window.take_if(|_| now >= self.ended_at + DEFAULT_TIMEOUT);
         let Some(window) = &self.window else { return REPLY_BYTES_TARGET };
         usize::try_from(window.bytes()).expect("within `READ_WINDOW_BYTES_MAX`")
     }
@@ -50,9 +43,9 @@ impl ReadWindow {
             return;
         }
         // A request is repeated after half of the command's timeout.
-        let timeout = (TIMEOUT_IN_DELAYS * took.0).min(command_timeout.0 / 4).min(TIMEOUT_MAX.0);
+        let timeout = timeout_of_clients(took, Micros(command_timeout.0 / 4));
         let bounds = REPLY_BYTES_TARGET as u64..=READ_WINDOW_BYTES_MAX as u64;
-        let window = self.window.get_or_insert_with(|| Window::new(bounds, Micros(timeout)));
+        let window = self.window.get_or_insert_with(|| Window::new(bounds, timeout));
         window.acknowledged(now, sent_at, reply_bytes as u64);
     }
 }

@@ -107,7 +107,7 @@ impl Channel {
         });
         let nearest = connected.clone().map(|(.., distance)| distance).min().unwrap_or(0);
         let limit =
-            nearest + NEGLIGIBLE_RTT_DIFFERENCE.0 + self.latency.0 / NEARBY_LEADER_RTT_DIVISOR;
+            nearest + NEGLIGIBLE_RTT_DIFFERENCE.0 + self.latency.mean.0 / NEARBY_LEADER_RTT_DIVISOR;
         connected.filter(move |&(.., distance)| distance <= limit).map(|(at, link, _)| (at, link))
     }
 

@@ -29,9 +29,6 @@ const PROBE_PAUSE_MAX: Micros = Micros::from_millis(500);
 /// The pause between leader probes grows by 1/N of the time without a reply, so a dead group is rarely probed.
 const PROBE_PAUSE_DIVISOR: u64 = 64;
 
-/// The approximate number of recent replies that the moving average of a group's latency covers.
-const LATENCY_WINDOW_FRAMES: u64 = 8;
-
 impl Channel {
     /// Returns the connection and send time of each request in flight.
     pub(super) fn in_flight_sends(&self) -> impl Iterator<Item = (ConnectionId, Time)> {
@@ -47,22 +44,20 @@ impl Channel {
 
     /// Adds a response time to the moving average, capped at the stall timeout so that outages do not skew it.
     pub(super) fn record_latency(&mut self, taken: Micros, shared: &SharedState) {
-        let (taken, before) = (taken.min(self.stall_timeout(shared)).0, self.latency.0);
-        let average = (before * (LATENCY_WINDOW_FRAMES - 1) + taken) / LATENCY_WINDOW_FRAMES;
-        self.latency = Micros(if before == 0 { taken } else { average });
+        self.latency.record(taken.min(self.stall_timeout(shared)));
     }
 
     /// Returns how long the group usually takes to answer, unless the next write must first open a session.
     pub(crate) fn usual_write_latency(&self) -> Option<Micros> {
-        (self.latency.0 > 0 && matches!(self.session, SessionState::Open(_)))
-            .then_some(self.latency)
+        (self.latency.is_measured && matches!(self.session, SessionState::Open(_)))
+            .then_some(self.latency.mean)
     }
 
     /// Returns how long the channel waits for a reply before it probes for a new leader. Until the group has answered once,
     /// the round trip to its farthest connected member stands for its latency.
     fn stall_timeout(&self, shared: &SharedState) -> Micros {
         let farthest = || self.members.iter().filter_map(|&it| shared.round_trip_time(it)).max();
-        let latency = if self.latency.0 > 0 { Some(self.latency) } else { farthest() };
+        let latency = if self.latency.is_measured { Some(self.latency.mean) } else { farthest() };
         Micros(STALL_TIMEOUT_MIN.0 + 2 * latency.unwrap_or_default().0)
     }
 

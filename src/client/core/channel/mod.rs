@@ -27,7 +27,7 @@ mod vouchers;
 use std::collections::VecDeque;
 
 use sunstar_base::limits::SESSION_WINDOW_MAX;
-use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, Sequence, SessionId, Time};
+use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, RoundTrip, Sequence, SessionId, Time};
 use sunstar_wire::client::{FLAG_ORDERED, encode_open_owned_session, encode_open_session};
 use sunstar_wire::map::GroupView;
 use sunstar_wire::retries::Repeat;
@@ -54,8 +54,8 @@ pub(super) struct Channel {
     lanes: Lanes,
     /// In a gateway, the group's leader according to the local node.
     local_leader_hint: Option<NodeId>,
-    /// The moving average of the group's response time. Zero before the first reply.
-    latency: Micros,
+    /// The group's response times.
+    latency: RoundTrip,
     /// When the channel started connecting or being redirected. Cleared once a node serves the group.
     leader_search_started_at: Option<Time>,
     /// The leader-discovery probe for each member. Empty unless the channel is stalled.
@@ -117,7 +117,7 @@ impl Channel {
             target_node: NodeId::default(),
             lanes: Lanes::default(),
             local_leader_hint: None,
-            latency: Micros(0),
+            latency: RoundTrip::default(),
             leader_search_started_at: None,
             leader_probes: Vec::new(),
             next_target: None,

@@ -7,12 +7,11 @@
 //! and the log's warnings become errors. The replica never gives up, because the obstacle may go
 //! away.
 
+use sunstar_base::backoff::Backoff;
 use sunstar_base::{Micros, Time};
 
-/// The backoff after the first repair attempt, in election timeouts.
-const FIRST_BACKOFF_IN_TIMEOUTS: u64 = 1;
-
-const BACKOFF_DOUBLINGS_MAX: u32 = 6;
+/// The longest backoff, in election timeouts. The first is one timeout.
+const BACKOFF_IN_TIMEOUTS_MAX: u64 = 64;
 
 /// The number of attempts that repairing a diverged replica may normally take. Further ones are logged as errors.
 const EXPECTED_ATTEMPTS_MAX: u32 = 3;
@@ -29,14 +28,14 @@ pub(crate) struct RepairBackoff {
 impl RepairBackoff {
     /// Records the start of a quarantine. Resets the backoff only if the last repair attempt was long ago.
     pub(crate) fn record_quarantine(&mut self, now: Time, timeout: Micros) {
-        if now.since(self.next_attempt_at) >= backoff(BACKOFF_DOUBLINGS_MAX, timeout) {
+        if now.since(self.next_attempt_at) >= backoff(timeout).longest {
             *self = Self::default();
         }
     }
 
     /// Restarts the backoff while a repair attempt is in flight, so that the delay counts from the attempt's end.
     pub(crate) fn postpone(&mut self, now: Time, timeout: Micros) {
-        self.next_attempt_at = now + backoff(self.attempts, timeout);
+        self.next_attempt_at = now + backoff(timeout).after(self.attempts.saturating_sub(1));
     }
 
     /// Returns whether to request a repair snapshot from the leader now, and counts the attempt if so.
@@ -60,10 +59,8 @@ impl RepairBackoff {
     }
 }
 
-/// The pause that follows attempt number `attempts`.
-fn backoff(attempts: u32, timeout: Micros) -> Micros {
-    let doublings = attempts.saturating_sub(1).min(BACKOFF_DOUBLINGS_MAX);
-    Micros(timeout.0.saturating_mul(FIRST_BACKOFF_IN_TIMEOUTS << doublings))
+const fn backoff(timeout: Micros) -> Backoff {
+    Backoff { first: timeout, longest: Micros(timeout.0.saturating_mul(BACKOFF_IN_TIMEOUTS_MAX)) }
 }
 
 #[cfg(test)]

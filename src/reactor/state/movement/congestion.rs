@@ -10,8 +10,8 @@
 use std::ops::RangeInclusive;
 
 use sunstar_base::collections::VecMap;
-use sunstar_base::{GroupId, Micros, Time};
-use sunstar_raft::hosting::Window;
+use sunstar_base::window::Window;
+use sunstar_base::{GroupId, Micros, RoundTrip, Time};
 
 use crate::config::WINDOW_BYTES_MAX;
 
@@ -34,8 +34,8 @@ const SMALL_PIECE_BYTES: usize = 4 << 10;
 #[derive(Debug)]
 pub(super) struct ExportWindow {
     pub window: Window,
-    /// The shortest round trip measured to each group that slots are being sent to.
-    pub round_trips: VecMap<GroupId, Micros>,
+    /// The round trips to each group that slots are being sent to.
+    pub round_trips: VecMap<GroupId, RoundTrip>,
 }
 
 impl ExportWindow {
@@ -59,12 +59,10 @@ impl ExportWindow {
         sent_at: Time,
         in_flight: u64,
     ) {
-        let took = now.since(sent_at);
-        let own = self.round_trips.get(&destination).map_or(took, |&known| known.min(took));
-        self.round_trips.insert(destination, own);
-        // Leave out how much farther this group is than the nearest, or the window would take that for a queue.
-        let nearest = self.round_trips.values().copied().fold(own, Micros::min);
-        self.window.acknowledged(now, sent_at + Micros(own.0 - nearest.0), in_flight);
+        self.round_trips.entry(destination).or_default().record(now.since(sent_at));
+        let own = self.round_trips[&destination].least;
+        let nearest = self.round_trips.values().map(|it| it.least).fold(own, Micros::min);
+        self.window.acknowledged_from_afar(now, sent_at, in_flight, Micros(own.0 - nearest.0));
     }
 }
 

@@ -107,7 +107,7 @@ impl SlotImporter {
         for slot in slots_of(slots) {
             if let Some(fetch) = self.fetches.get_mut(&slot) {
                 // The first offer of a distant group crosses the first requests.
-                fetch.reset_backoff(source.has_sent_pieces());
+                fetch.reset_backoff(source.round_trip.is_measured);
             }
         }
         if self.unresponsive_source_groups.contains(&holder) {
@@ -148,7 +148,7 @@ impl SlotImporter {
         source.record_message_received(now);
         // Later pieces may have left before the last request, so they do not tell how long an answer takes.
         if sequence == 0 || is_final {
-            source.record_latency(now.since(fetch.asked_at));
+            source.round_trip.record(now.since(fetch.asked_at));
         }
         if !fetch.is_overdue() {
             self.concurrency_limiter.record_piece_size(bytes.len());

@@ -7,7 +7,7 @@
 //! silent, only one of the pending requests is resent, as a probe, both directly and relayed through other nodes.
 
 use sunstar_base::backoff::Backoff;
-use sunstar_base::{Micros, Time};
+use sunstar_base::{Micros, RoundTrip, Time};
 
 /// The backoff between probes of an unresponsive group, and the minimum backoff between requests for one piece.
 const RETRY_BACKOFF: Backoff = Backoff::from_millis(100, 1_600);
@@ -23,22 +23,13 @@ pub(super) struct SourceGroup {
     /// The number of retries sent to the silent source group since `last_message_at`, and when the next may be sent.
     unanswered_probes: u32,
     next_probe_at: Time,
-    /// The longest response time of a recent piece request.
-    peak_latency: Micros,
+    /// The response times of piece requests. The group's distance is known once it has sent a piece.
+    pub(super) round_trip: RoundTrip,
 }
 
 impl SourceGroup {
     pub(super) const fn record_message_received(&mut self, now: Time) {
         (self.last_message_at, self.unanswered_probes, self.next_probe_at) = (now, 0, now);
-    }
-
-    pub(super) fn record_latency(&mut self, took: Micros) {
-        self.peak_latency = took.max(Micros(self.peak_latency.0 - self.peak_latency.0 / 8));
-    }
-
-    /// Whether the group has sent a piece, so that its distance is known.
-    pub(super) const fn has_sent_pieces(&self) -> bool {
-        self.peak_latency.0 > 0
     }
 
     /// Returns when a request of `asked_at` is overdue, if nothing suggests that a message was lost.
@@ -50,8 +41,8 @@ impl SourceGroup {
 
     /// Returns the timeout of a piece request that has been retried `repeats` times.
     pub(super) fn timeout(&self, repeats: u32) -> Micros {
-        Backoff { first: RETRY_BACKOFF.first.max(Micros(2 * self.peak_latency.0)), ..RETRY_BACKOFF }
-            .after(repeats)
+        let first = RETRY_BACKOFF.first.max(Micros(2 * self.round_trip.peak.0));
+        Backoff { first, ..RETRY_BACKOFF }.after(repeats)
     }
 
     /// Checks whether a request sent at `asked_at` may be retried. A silent source gets only one retry (a probe) at a

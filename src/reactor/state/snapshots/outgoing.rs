@@ -19,9 +19,9 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use sunstar_base::collections::{VecMap, VecSet};
+use sunstar_base::window::{Sent, Window};
 use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
 use sunstar_kv::Machine;
-use sunstar_raft::hosting::Window;
 use sunstar_wire::peer::{ChunkAck, PeerBody, SnapshotChunk};
 use sunstar_wire::retries::Repeat;
 
@@ -70,9 +70,8 @@ struct UnackedChunk {
     offset: u64,
     bytes: Vec<u8>,
     is_last: bool,
-    /// When the chunk was first sent. `in_flight_bytes_at_send` were then in flight to the same node, this chunk included.
-    sent_at: Time,
-    in_flight_bytes_at_send: u64,
+    /// The chunk's first sending.
+    sent: Sent,
 }
 
 impl UnackedChunk {
@@ -125,11 +124,6 @@ impl Transfer {
         self.unacked_chunks.front().map_or(self.next_chunk_offset, |chunk| chunk.offset)
     }
 
-    /// Returns the snapshot bytes that were read for sending, and that the follower has not acknowledged.
-    fn unacked_bytes(&self) -> u64 {
-        self.next_chunk_offset - self.acked_offset()
-    }
-
     fn has_chunk_to_send(&self, link: LinkWindow) -> bool {
         if let Some(lost) = self.unacked_chunks.get(self.in_flight_count) {
             return lost.offset - self.acked_offset() < link.window_bytes;
@@ -138,16 +132,19 @@ impl Transfer {
         !self.is_stream_done && may_send && self.source.is_ready()
     }
 
-    fn next_chunk(&mut self, now: Time, link: LinkWindow) -> Option<&UnackedChunk> {
+    fn next_chunk(
+        &mut self,
+        now: Time,
+        link: LinkWindow,
+        window: &mut Window,
+    ) -> Option<&UnackedChunk> {
         if !self.has_chunk_to_send(link) {
             return None;
         }
         if self.in_flight_count == self.unacked_chunks.len() {
             let (bytes, is_last) = self.source.next_chunk_within(link.chunk_bytes_max);
-            let in_flight_bytes_at_send = link.unacked_bytes + bytes.len() as u64;
-            let offset = self.next_chunk_offset;
-            let chunk =
-                UnackedChunk { offset, bytes, is_last, sent_at: now, in_flight_bytes_at_send };
+            let sent = window.on_sent(now, bytes.len() as u64);
+            let chunk = UnackedChunk { offset: self.next_chunk_offset, bytes, is_last, sent };
             self.next_chunk_offset = chunk.end();
             self.is_stream_done = is_last;
             self.unacked_chunks.push_back(chunk);
@@ -175,8 +172,10 @@ impl Transfer {
         while let Some(chunk) = self.unacked_chunks.pop_front_if(|chunk| chunk.end() <= next_offset)
         {
             // Ignore the last chunk's round trip, because its acknowledgement also waits for the follower's disk.
-            if !chunk.is_last {
-                window.acknowledged(now, chunk.sent_at, chunk.in_flight_bytes_at_send);
+            if chunk.is_last {
+                window.on_lost(&chunk.sent);
+            } else {
+                window.on_acked(now, &chunk.sent);
             }
             self.in_flight_count = self.in_flight_count.saturating_sub(1);
         }
@@ -361,16 +360,16 @@ impl OutgoingSnapshots {
 
     /// Returns the flow control state for `node`, which must have a snapshot transfer in flight.
     fn link_to(&self, node: NodeId) -> LinkWindow {
-        let transfers = || self.in_flight.iter().filter(|((_, to), _)| *to == node);
-        let unacked_bytes = transfers().map(|(_, transfer)| transfer.unacked_bytes()).sum();
+        let window = &self.link_windows[&node];
         let share = self.window_bytes_max / self.link_windows.len() as u64;
-        let window_bytes = self.link_windows[&node].bytes().min(share);
-        let chunk_count = transfers().count().max(WINDOW_CHUNKS_MIN);
+        let window_bytes = window.bytes().min(share);
+        let chunk_count =
+            self.in_flight.keys().filter(|it| it.1 == node).count().max(WINDOW_CHUNKS_MIN);
         // Split chunks to fit the send window, unless it is wide: on so fast a link, splitting only costs copies.
         let narrow =
             usize::try_from(window_bytes).ok().filter(|_| window_bytes < FIRM_WINDOW_BYTES);
         let chunk_bytes_max = narrow.map_or(usize::MAX, |bytes| bytes / chunk_count);
-        LinkWindow { unacked_bytes, window_bytes, chunk_bytes_max }
+        LinkWindow { unacked_bytes: window.in_flight_bytes(), window_bytes, chunk_bytes_max }
     }
 
     /// Sends the next chunk of a transfer. Returns how long it was.
@@ -380,7 +379,8 @@ impl OutgoingSnapshots {
         let (transfer, term) = (outgoing.id, outgoing.term);
         let (index, covered) =
             (outgoing.source.stream.meta.index, outgoing.source.stream.meta.term);
-        let Some(next) = outgoing.next_chunk(now, link) else { return 0 };
+        let window = self.link_windows.get_mut(&to).expect("a transfer has a window");
+        let Some(next) = outgoing.next_chunk(now, link, window) else { return 0 };
         let (offset, last, data) = (next.offset, next.is_last, &next.bytes[..]);
         let chunk = PeerBody::SnapshotChunk(SnapshotChunk {
             transfer_id: transfer,
@@ -437,9 +437,15 @@ impl OutgoingSnapshots {
 
     /// Ends the transfers that `ends` selects, and returns their groups and followers.
     fn end_matching(&mut self, ends: impl Fn(&TransferKey, &Transfer) -> bool) -> Vec<TransferKey> {
-        let ended = self.in_flight.take_if(|key, transfer| ends(key, transfer)).into_iter();
-        let (keys, sources): (_, Vec<_>) = ended.map(|(key, ended)| (key, ended.source)).unzip();
-        self.ended_sources.extend(sources);
+        let mut keys = Vec::new();
+        for (key, ended) in self.in_flight.take_if(|key, transfer| ends(key, transfer)) {
+            let window = self.link_windows.get_mut(&key.1).expect("a transfer has a window");
+            for chunk in &ended.unacked_chunks {
+                window.on_lost(&chunk.sent);
+            }
+            self.ended_sources.push(ended.source);
+            keys.push(key);
+        }
         self.link_windows.retain(|node, _| self.in_flight.keys().any(|(_, to)| to == node));
         keys
     }

@@ -12,8 +12,9 @@
 
 use std::collections::VecDeque;
 
+use sunstar_base::backoff::Backoff;
 use sunstar_base::collections::Map;
-use sunstar_base::{GroupId, Micros, Time};
+use sunstar_base::{GroupId, Micros, RoundTrip, Time};
 use sunstar_txn::coordinator::Method;
 
 use super::batch::{BatchMember, PooledBatchState, TxnBatch, TxnBatchHandle};
@@ -25,12 +26,8 @@ const POOLED_BATCH_WEIGHT_MAX: usize = 256;
 /// full or delayed do not count.
 const BATCHES_PER_GROUP_MAX: usize = 1;
 
-/// A batch is overdue after this time, plus `BATCH_OVERDUE_FACTOR` times the mean batch duration.
-const BATCH_OVERDUE_BASE_DELAY: Micros = Micros::from_millis(200);
-const BATCH_OVERDUE_FACTOR: u64 = 4;
-
-/// The mean batch duration that is assumed until one is measured. The groups may be in other regions.
-const BATCH_DURATION_ASSUMED: Micros = Micros::from_millis(200);
+/// The bounds of the time after which a batch is overdue.
+const BATCH_TIMEOUT: Backoff = Backoff::from_millis(200, 2_200);
 
 /// The cap on one batch's duration in the moving average, so that an outage cannot inflate the average.
 const BATCH_DURATION_SAMPLE_MAX: Micros = Micros::from_millis(500);
@@ -45,15 +42,15 @@ pub(super) struct TxnBatchPool {
     /// For each group, the number of its batches that count against `BATCHES_PER_GROUP_MAX`.
     in_flight_by_group: Map<GroupId, usize>,
     batch_weight_max: usize,
-    /// A moving average of the time from a batch's start to its decision.
-    mean_duration: Micros,
+    /// The times from a batch's start to its decision.
+    durations: RoundTrip,
 }
 
 impl Default for TxnBatchPool {
     fn default() -> Self {
-        let (batches, unstarted_by_group, in_flight_by_group, mean_duration) = Default::default();
+        let (batches, unstarted_by_group, in_flight_by_group, durations) = Default::default();
         let batch_weight_max = POOLED_BATCH_WEIGHT_MAX;
-        Self { batches, unstarted_by_group, in_flight_by_group, batch_weight_max, mean_duration }
+        Self { batches, unstarted_by_group, in_flight_by_group, batch_weight_max, durations }
     }
 }
 
@@ -113,7 +110,7 @@ impl TxnBatchPool {
         // Wait while the groups have too many commits in flight, but only for one mean commit duration. Otherwise
         // transactions on less busy groups, which keep starting, could starve this one.
         let is_busy = ahead > BATCHES_PER_GROUP_MAX * groups.len();
-        if !member.has_key_conflict && is_busy && now.since(member.queued_at) <= self.mean_duration
+        if !member.has_key_conflict && is_busy && now.since(member.queued_at) <= self.durations.mean
         {
             return None;
         }
@@ -143,10 +140,7 @@ impl TxnBatchPool {
     /// Updates the mean commit duration and the adaptive batch size limit, once a batch's commit is decided.
     pub(super) fn adapt_to_commit_duration(&mut self, now: Time, batch: &TxnBatch) {
         let Some(pool) = &batch.pool_state else { return };
-        let took = now.since(pool.started_at).min(BATCH_DURATION_SAMPLE_MAX);
-        // Begin at the first sample. From zero, the first commits between distant nodes would all seem overdue.
-        let before = if self.mean_duration.0 == 0 { took } else { self.mean_duration };
-        self.mean_duration = Micros((7 * before.0 + took.0) / 8);
+        self.durations.record(now.since(pool.started_at).min(BATCH_DURATION_SAMPLE_MAX));
         if pool.has_commit_restarted && pool.has_unrelated_txns {
             // Halve the limit that this batch started with, not the current one, so concurrent failures halve it only once.
             self.batch_weight_max = self.batch_weight_max.min(pool.weight_max / 2);
@@ -160,11 +154,7 @@ impl TxnBatchPool {
     pub(super) fn deadline(&self) -> Option<Time> {
         let started_at =
             |batch: &TxnBatchHandle| Some(batch.borrow().pool_state.as_ref()?.started_at);
-        let start = self.batches.iter().find_map(started_at)?;
-        let mean =
-            if self.mean_duration.0 == 0 { BATCH_DURATION_ASSUMED } else { self.mean_duration };
-        let delay = BATCH_OVERDUE_BASE_DELAY.0 + BATCH_OVERDUE_FACTOR * mean.0;
-        Some(start + Micros(delay))
+        Some(self.batches.iter().find_map(started_at)? + self.durations.timeout(BATCH_TIMEOUT))
     }
 
     /// Marks the batched commits that take much longer than average as overdue. Returns whether it marked any.

@@ -28,9 +28,6 @@ const COMMAND_BYTES_PER_LOCK_MAX: usize = 4 << 20;
 const LOCK_GRANT_BASE_TIMEOUT: Micros = Micros::from_millis(100);
 const LOCK_GRANT_LATENCY_FACTOR: u64 = 4;
 
-/// The latency assumed for a group that this gateway has not written to: it may be far away, and needs a session first.
-const UNKNOWN_GROUP_LATENCY: Micros = Micros::from_millis(150);
-
 /// The timeout for a group to grant a lock. After a longer wait, the lock might expire before the commands arrive.
 const LOCK_GRANT_TIMEOUT: Micros = Micros::from_secs(1);
 
@@ -148,7 +145,8 @@ impl PipelineLock {
             };
             let slot = part.lock_record_slot;
             let latency = cx.calls.client.usual_write_latency(slot);
-            self.usual_latency = self.usual_latency.max(latency.unwrap_or(UNKNOWN_GROUP_LATENCY));
+            // A group that this gateway has not written to may be far away, and gets the whole timeout.
+            self.usual_latency = self.usual_latency.max(latency.unwrap_or(LOCK_GRANT_TIMEOUT));
             let sent = cx.submit_short_call(slot, &call, false);
             let background = cx.pending_without_client(AccessMode::Write.on_slot(slot));
             let pending =

@@ -39,7 +39,8 @@ fn send_chunks(outgoing: &mut OutgoingSnapshots) -> Vec<(u64, u64, bool)> {
     let next = || {
         let link = outgoing.link_to(TRANSFER_KEY.1);
         let transfer = outgoing.in_flight.get_mut(&TRANSFER_KEY).expect("under way");
-        let chunk = transfer.next_chunk(Time(0), link)?;
+        let window = outgoing.link_windows.get_mut(&TRANSFER_KEY.1).expect("under way");
+        let chunk = transfer.next_chunk(Time(0), link, window)?;
         Some((chunk.offset, chunk.end(), chunk.is_last))
     };
     std::iter::from_fn(next).collect()
