@@ -1,8 +1,8 @@
-//! The system's clocks as `base::Time` and `base::WallTime`.
+//! The system's monotonic clock as `base::Time`.
 
-use std::time::{Instant, SystemTime};
+use std::time::Instant;
 
-use sunstar_base::{Micros, Time, WallTime};
+use sunstar_base::Time;
 
 /// A monotonic clock that counts microseconds since its creation.
 #[derive(Clone, Copy, Debug)]
@@ -23,11 +23,4 @@ impl Clock {
         let micros = self.origin.elapsed().as_micros();
         Time(u64::try_from(micros).expect("half a million years have not passed"))
     }
-}
-
-/// Returns the wall-clock time, which is only used to prioritize conflicting transactions.
-#[expect(clippy::disallowed_methods, reason = "a driver is where the core's time comes from")]
-pub(super) fn wall_time() -> WallTime {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    WallTime(Micros::from(since).0)
 }

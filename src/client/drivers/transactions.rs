@@ -39,8 +39,7 @@ macro_rules! transactions {
                     let returned = body(Transaction { client, attempt, giver: Some(giver) }).await;
                     let attempt = take().map(|mut ended| std::mem::take(&mut ended.1));
                     let attempt = attempt.ok_or(TransactionError::Unsupported("the closure has kept its argument"))?;
-                    let (now, wall) = (self.now(), wall_time());
-                    let commit = Commit::begin(attempt, returned.is_ok(), now, wall, retries.wait_timeout());
+                    let commit = Commit::begin(attempt, returned.is_ok(), self.now(), retries.wait_timeout());
                     let verdict = self.run_commit(commit).await;
                     let pause = match retries.finish_attempt(returned, verdict, self.now()) {
                         ControlFlow::Break(result) => return result,

@@ -154,6 +154,11 @@ pub struct Start {
     pub is_shared: bool,
 }
 
+impl Start {
+    /// The start time of a transaction that is younger than all others. It is the latest that a queue's ticket can hold.
+    pub const UNDATED: WallTime = WallTime(u64::MAX >> 12);
+}
+
 /// A buffer for an encoded call. A gateway's implementation shares large byte strings instead of copying them.
 pub trait Buffer: Debug + Default + From<Vec<u8>> {
     /// A handle to the bytes of a slot's response, or to a subslice of them.

@@ -32,9 +32,10 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use sunstar_base::backoff::Backoff;
 use sunstar_base::call::call_of;
 use sunstar_base::collections::VecSet;
-use sunstar_base::{Micros, Slot, Time};
+use sunstar_base::{Micros, Slot, Time, WallTime};
 
 use self::conflicts::LockConflicts;
 use crate::answer::Answer;
@@ -59,8 +60,8 @@ const LEASE_MAX: Micros = Micros::from_secs(3_600);
 /// The pause before retrying a locked slot that has no lock queue, as before cluster version 5.
 const RETRY_PAUSE: Micros = Micros::from_millis(5);
 
-/// The maximum number of times that the back-off between transaction attempts doubles.
-const BACKOFF_DOUBLINGS_MAX: u32 = 6;
+/// The back-off between transaction attempts. Each is shortened by the first, so the first restart does not wait.
+const RESTART_BACKOFF: Backoff = Backoff { first: RETRY_PAUSE, longest: Micros::from_millis(320) };
 
 /// The maximum number of prepare rounds per attempt. After `PREPARE_TIME_MAX`, the limit drops to `SLOW_PREPARE_ROUND_LIMIT`.
 const PREPARE_ROUNDS_MAX: u32 = 1_000;
@@ -227,6 +228,14 @@ impl<B: Buffer, E> Coordinator<B, E> {
         coordinator.propose_timestamp(host);
         coordinator.begin_round(Micros(0), host);
         coordinator
+    }
+
+    /// Sets the transaction's age by a group's clock, which shows `now`. A host that has no such clock begins with
+    /// [`Start::UNDATED`], and calls this before it passes on the first answer: until then nothing is locked or queued.
+    pub fn date(&mut self, now: WallTime, host: &impl Host<B>) {
+        let since = now.0.saturating_sub(host.now().since(self.started_at).0);
+        self.transaction.since = since;
+        self.params.lock_queue_ticket = lock_queue_ticket(since, self.transaction.nonce);
     }
 
     /// Recovers an unfinished transaction whose original coordinator may have failed.
@@ -628,7 +637,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             self.range_attempts += 1;
             self.params.yields_to_waiters = self.range_attempts <= YIELDING_ATTEMPTS_MAX;
         }
-        let longest = (RETRY_PAUSE.0 << self.restarts.min(BACKOFF_DOUBLINGS_MAX)) - RETRY_PAUSE.0;
+        let longest = RESTART_BACKOFF.after(self.restarts).0 - RESTART_BACKOFF.first.0;
         self.restarts += 1;
         let backs_off = self.conflicts.is_lock_holder_unconfirmed;
         let pause = if backs_off { host.pause(Micros(longest)) } else { Micros(0) };

@@ -40,7 +40,7 @@ type TestCoordinator = Coordinator<Vec<u8>, ()>;
 
 fn begin_two_slot_delete() -> (TestCoordinator, RecordingHost, [Slot; 2]) {
     let (mut host, slots) = (RecordingHost::default(), [b"a", b"b"].map(|key| Slot::of_key(key)));
-    let (since, method) = (sunstar_base::WallTime(1), Method::Tried);
+    let (since, method) = (WallTime(1), Method::Tried);
     let start = Start { since, method, is_woken: false, is_shared: false };
     let call = (Vec::new(), call_of(["DEL", "a", "b"]));
     (Coordinator::begin(call, (&slots, None), start, &mut host), host, slots)

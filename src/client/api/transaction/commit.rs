@@ -9,13 +9,18 @@
 //!
 //! Two-phase commit would keep keys locked in healthy groups while waiting for one that is down. So the slots that the
 //! attempt has not read are *probed* by a read, together with the first step, which locks nothing.
+//!
+//! The older transaction wins a conflict, and this machine's clock may be wrong. So the age comes from the answer to that
+//! first step, or from a read of its group's clock if the step has met a lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::call::{call_of, exec_head, push_argument};
 use sunstar_base::signal::Signal;
-use sunstar_base::{Micros, Slot, Time, WallTime};
+use sunstar_base::{Micros, Slot, Time, WallTime, decimal};
+use sunstar_txn::Answer as StepAnswer;
 use sunstar_txn::coordinator::{Coordinator, Failure, Host, Method, Start, Told};
+use sunstar_txn::dating::StepTimes;
 
 use super::attempt::{Attempt, sign_pairs, watches_absent_key};
 use super::exchange::{Call, Exchange, RequestRound, error_from_reply, reply_of};
@@ -52,7 +57,18 @@ struct TwoPhaseCommit {
     /// The slots whose availability probes are still in flight.
     slots_being_probed: BTreeSet<Slot>,
     has_result: bool,
+    dating: Dating,
 }
+
+#[derive(Debug)]
+enum Dating {
+    AwaitingFirstAnswer,
+    /// The first answer, which has no time, is held back until the group's clock is read.
+    ReadingClock(Vec<u8>),
+    Done,
+}
+
+type StepOutcome = Told<Vec<u8>, TransactionError>;
 
 #[derive(Debug)]
 struct CoordinatorHost {
@@ -69,7 +85,6 @@ impl Commit {
         mut attempt: Attempt,
         writes: bool,
         now: Time,
-        wall: WallTime,
         lock_timeout: Micros,
     ) -> Self {
         let unwatch_calls = attempt.unwatch_calls().map(|call| (call.slot, call)).collect();
@@ -78,7 +93,7 @@ impl Commit {
             CoordinatorHost { next_round: RequestRound::default(), now, lock_timeout, random };
         let result = attempt.failure.take().map_or(Ok(Vec::new()), Err);
         let phase = match (&result, writes && !attempt.queued_calls.is_empty()) {
-            (Ok(_), true) => start_exec(attempt, wall, &mut host),
+            (Ok(_), true) => start_exec(attempt, &mut host),
             // A single read is atomic by itself and needs no validation.
             (Ok(_), false) if attempt.read_count > 1 => {
                 start_read_set_validation(attempt, &mut host)
@@ -154,7 +169,8 @@ impl Exchange for Commit {
             }
             CommitPhase::TwoPhase(phases) => {
                 let host = &mut self.coordinator_host;
-                if let Some(result) = phases.coordinator.take(slot, step_outcome(outcome), host) {
+                let Some(outcome) = phases.date(slot, step_outcome(outcome), host) else { return };
+                if let Some(result) = phases.coordinator.take(slot, outcome, host) {
                     phases.has_result = true;
                     self.on_exec_reply(result.map_err(error_from_failure));
                 }
@@ -165,7 +181,46 @@ impl Exchange for Commit {
     }
 }
 
-fn start_exec(mut attempt: Attempt, wall: WallTime, host: &mut CoordinatorHost) -> CommitPhase {
+impl TwoPhaseCommit {
+    /// Gives the transaction its age. Returns the outcome that the coordinator may now handle, if any.
+    fn date(
+        &mut self,
+        slot: Slot,
+        outcome: StepOutcome,
+        host: &mut CoordinatorHost,
+    ) -> Option<StepOutcome> {
+        let (answer, millis) = match (std::mem::replace(&mut self.dating, Dating::Done), outcome) {
+            (Dating::ReadingClock(first), time) => (first, time.ok().and_then(|it| millis_of(&it))),
+            (Dating::AwaitingFirstAnswer, Ok(first)) => {
+                let millis = StepTimes::from_answer(&first).map(|it| it.now);
+                if millis.is_none()
+                    && !matches!(StepAnswer::read(&first), Some(StepAnswer::Committed(..)))
+                {
+                    // Only a script can ask a group for its time.
+                    let bytes = call_of(["EVAL_RO", "return redis.call('TIME')", "0"]);
+                    host.next_round.calls.push(Call { slot, bytes, read_only: true });
+                    self.dating = Dating::ReadingClock(first);
+                    return None;
+                }
+                (first, millis)
+            }
+            (_, outcome) => return Some(outcome),
+        };
+        if let Some(millis) = millis {
+            self.coordinator.date(WallTime(millis.saturating_mul(1_000)), host);
+        }
+        Some(Ok(answer))
+    }
+}
+
+/// Converts the reply to `TIME` into Unix milliseconds.
+fn millis_of(time: &[u8]) -> Option<u64> {
+    let Reply::Array(parts) = Reply::read(time)? else { return None };
+    let [Reply::Bulk(seconds), Reply::Bulk(micros)] = &parts[..] else { return None };
+    u64::try_from(decimal::read(seconds)?.checked_mul(1_000)? + decimal::read(micros)? / 1_000).ok()
+}
+
+fn start_exec(mut attempt: Attempt, host: &mut CoordinatorHost) -> CommitPhase {
     let mut call = exec_head(attempt.watched.values().flat_map(sign_pairs));
     for queued in &attempt.queued_calls {
         push_argument(&mut call, queued);
@@ -176,7 +231,8 @@ fn start_exec(mut attempt: Attempt, wall: WallTime, host: &mut CoordinatorHost) 
         host.send(Micros(0), slot, call);
         return CommitPhase::SingleSlot;
     }
-    let start = Start { since: wall, method: Method::Tried, is_woken: false, is_shared: false };
+    let start =
+        Start { since: Start::UNDATED, method: Method::Tried, is_woken: false, is_shared: false };
     let coordinator = Coordinator::begin((Vec::new(), call), (&slots, None), start, host);
     // With three or more slots, check that their groups are up, since one slot would stay locked while another is
     // awaited. With two slots, no lock is held while waiting for the second.
@@ -191,7 +247,12 @@ fn start_exec(mut attempt: Attempt, wall: WallTime, host: &mut CoordinatorHost) 
             host.next_round.calls.push(Call { slot, bytes, read_only: true });
         }
     }
-    let commit = TwoPhaseCommit { coordinator, slots_being_probed, has_result: false };
+    let commit = TwoPhaseCommit {
+        coordinator,
+        slots_being_probed,
+        has_result: false,
+        dating: Dating::AwaitingFirstAnswer,
+    };
     CommitPhase::TwoPhase(Box::new(commit))
 }
 
@@ -218,7 +279,7 @@ fn start_read_set_validation(attempt: Attempt, host: &mut CoordinatorHost) -> Co
     CommitPhase::ValidatingReads(unchanged)
 }
 
-fn step_outcome(outcome: Result<Answer, ClientError>) -> Told<Vec<u8>, TransactionError> {
+fn step_outcome(outcome: Result<Answer, ClientError>) -> StepOutcome {
     match outcome {
         Ok(answer) => match &answer.value[..] {
             // A piecewise command's permissions are checked by the group, so the denial arrives as a reply.

@@ -2,15 +2,15 @@
 
 use std::ops::ControlFlow;
 
+use sunstar_base::backoff::Backoff;
 use sunstar_base::{Micros, Time};
 
 use super::commit::TxnResult;
 use super::result::{Committed, TransactionError};
 use crate::api::seed::random_u64;
 
-/// The maximum back-off after the first attempt. It doubles up to `BACKOFF_DOUBLINGS_MAX` times.
-const INITIAL_BACKOFF: Micros = Micros::from_millis(2);
-const BACKOFF_DOUBLINGS_MAX: u32 = 7;
+/// The upper bound of the random pause after an attempt.
+const BACKOFF: Backoff = Backoff::from_millis(2, 256);
 
 /// The timeout for waiting on a locked slot, and for waiting on a group to adopt the cluster version.
 const LOCK_WAIT_TIMEOUT: Micros = Micros::from_secs(4);
@@ -40,8 +40,7 @@ impl RetryState {
         commit_result: TxnResult,
         now: Time,
     ) -> ControlFlow<Result<Committed<T>, E>, Micros> {
-        let pause =
-            Micros(random_u64() % (INITIAL_BACKOFF.0 << self.attempts.min(BACKOFF_DOUBLINGS_MAX)));
+        let pause = Micros(random_u64() % BACKOFF.after(self.attempts).0);
         self.attempts = self.attempts.saturating_add(1);
         let (attempts, next) = (self.attempts, (now + pause).since(self.started_at));
         ControlFlow::Break(match commit_result {

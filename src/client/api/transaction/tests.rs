@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use sunstar_base::call::{arguments_of, call_of};
-use sunstar_base::{Micros, Time, WallTime};
+use sunstar_base::{Micros, Time};
 
 use super::{Attempt, Commit, Exchange, RetryState, TransactionError, TxnResult, WatchedRead};
 use crate::{Answer, ClientError, Doubt, Effect, Place, Rejection};
@@ -37,7 +37,7 @@ fn read_and_commit(key: &str, wants_writes: bool, script: &[(&str, CannedReply)]
     let mut read = WatchedRead::begin(&mut attempt, call_of(["GET", "a"])).unwrap();
     expect_calls(&mut read, &[("VERSION", absent), ("WATCH", mark), ("GET", Ok("_\r\n"))]);
     attempt.queue(call_of(["SET", key, "1"]));
-    let mut commit = Commit::begin(attempt, wants_writes, Time(0), WallTime(0), LOCK_TIMEOUT);
+    let mut commit = Commit::begin(attempt, wants_writes, Time(0), LOCK_TIMEOUT);
     expect_calls(&mut commit, script);
     commit.into_result()
 }
@@ -64,7 +64,7 @@ fn no_slot_is_locked_while_a_write_only_group_is_down() {
     for key in ["a", "b", "c"] {
         attempt.queue(call_of(["SET", key, "1"]));
     }
-    let mut commit = Commit::begin(attempt, true, Time(0), WallTime(0), LOCK_TIMEOUT);
+    let mut commit = Commit::begin(attempt, true, Time(0), LOCK_TIMEOUT);
     let calls = commit.round().unwrap().calls;
     let [home, healthy, down] = [0, 1, 2].map(|at| calls[at].slot);
     let answer =
@@ -112,4 +112,23 @@ fn no_script_gets_into_a_transaction() {
         assert!(matches!(attempt.failure, Some(TransactionError::Unsupported(_))), "{line}");
         assert!(attempt.queued_calls.is_empty(), "{line}");
     }
+}
+
+#[test]
+fn a_transaction_that_meets_a_lock_queues_with_the_age_that_the_group_tells() {
+    let mut attempt = Attempt::default();
+    for key in ["a", "b"] {
+        attempt.queue(call_of(["SET", key, "1"]));
+    }
+    let mut commit = Commit::begin(attempt, true, Time(0), LOCK_TIMEOUT);
+    let busy = [&[5, 1][..], &[7; 16]].concat();
+    for value in [busy, b"*2\r\n$1\r\n9\r\n$4\r\n5000\r\n".to_vec()] {
+        let slot = commit.round().expect("a call").calls[0].slot;
+        let answer = Answer { effect: Effect::Done, number: 0, value, place: Place::default() };
+        commit.take(slot, Ok(answer), Time(1_000));
+    }
+    let queueing = &commit.round().expect("it queues").calls[0].bytes;
+    let words = arguments_of(queueing).unwrap();
+    let ticket = u64::from_le_bytes(words[words.len() - 2].try_into().unwrap());
+    assert_eq!(ticket >> 11, 9_004_000, "the group's time, less the time that has passed");
 }

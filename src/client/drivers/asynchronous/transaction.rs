@@ -14,7 +14,6 @@ use crate::api::transaction::{
     writes,
 };
 use crate::api::{Answer, Reply};
-use crate::drivers::clock::wall_time;
 use crate::drivers::transactions::transactions;
 
 transactions!(R: Runtime);

@@ -11,7 +11,6 @@ use crate::api::transaction::{
     Attempt, Commit, Committed, Exchange, RetryState, TransactionError, WatchedRead, writes,
 };
 use crate::api::{Answer, Reply};
-use crate::drivers::clock::wall_time;
 
 /// One attempt at a [transaction](Client::transaction). Reads happen at once, and writes are queued.
 #[derive(Debug)]
@@ -38,9 +37,8 @@ impl Client {
             let mut transaction = Transaction { client: self, attempt: Attempt::default() };
             let returned = body(&mut transaction);
             let attempt = transaction.attempt;
-            let (now, wall) = (self.clock.now(), wall_time());
-            let mut commit =
-                Commit::begin(attempt, returned.is_ok(), now, wall, retries.wait_timeout());
+            let now = self.clock.now();
+            let mut commit = Commit::begin(attempt, returned.is_ok(), now, retries.wait_timeout());
             // Run the commit to completion, not only to its reply, because no background task would release the locks.
             self.run_exchange(&mut commit);
             match retries.finish_attempt(returned, commit.into_result(), self.clock.now()) {

@@ -13,7 +13,6 @@ use crate::api::transaction::{
     writes,
 };
 use crate::api::{Answer, ClientError, Doubt, Reply};
-use crate::drivers::clock::wall_time;
 use crate::drivers::transactions::transactions;
 
 transactions!();
