@@ -6,6 +6,7 @@ use hyper::StatusCode;
 use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 use serde::Serialize;
 use sunstar_base::Micros;
+use sunstar_metrics::rules::Finding;
 use sunstar_metrics::{ClusterHealth, NodeReport, STATUS_PAGE_HTML, Sample, Scrape};
 
 use super::context::Context;
@@ -71,8 +72,15 @@ pub(super) async fn handle_metrics(context: &Context<'_>) -> HttpResponse {
 }
 
 pub(super) async fn handle_status(context: &Context<'_>) -> HttpResponse {
+    #[derive(Serialize)]
+    struct Status {
+        #[serde(flatten)]
+        report: NodeReport,
+        unready: Vec<Finding>,
+    }
     let report = node_report(context.inbox, context.has_query_param("hash=1")).await;
-    json(StatusCode::OK, report.as_ref())
+    let status = report.map(|report| Status { unready: report.unready_findings(), report });
+    json(StatusCode::OK, status.as_ref())
 }
 
 /// Returns the node's status, or `None` if a core does not respond.

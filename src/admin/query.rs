@@ -140,7 +140,7 @@ pub enum StatusDetail {
 }
 
 /// The result of one run of the metrics sampler.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct SamplerOutput {
     /// The node's health and recent history.
     pub health_digest: Arc<HealthDigest>,

@@ -8,11 +8,9 @@ use std::collections::BTreeSet;
 use sunstar_base::NodeId;
 use sunstar_base::collections::ColdSort;
 
+pub use crate::problem::SYMPTOM_RULE;
 use crate::problem::{Problem, join_truncated};
 use crate::rules;
-
-/// The rule name shown for problems found by `ctl health` itself, such as an unready node or silent shard master.
-pub const SYMPTOM_RULE: &str = "symptom";
 
 /// A health rule that is a root cause, and the rules whose problems it explains.
 struct RootCause {

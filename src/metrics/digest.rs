@@ -48,6 +48,9 @@ pub(crate) struct NodeStats {
     pub uptime_s: u64,
     /// Whether `/readyz` passes; `None` for nodes of older releases.
     pub ready: Option<bool>,
+    /// The first reason that `/readyz` gives.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unready_reason: Option<String>,
     pub volume: Option<DiskSpace>,
     pub cores: Vec<CoreLoad>,
     /// Cross-group transaction statistics; `None` until the node has taken part in one.
@@ -99,6 +102,8 @@ pub(crate) struct LeaderReport {
     /// Each member's replication lag in entries; `None` if the member is down.
     pub lags: Vec<(NodeId, Option<u64>)>,
     pub learners: Vec<NodeId>,
+    /// Whether the group has handed over all slots that the map takes from it; `None` for nodes of older releases.
+    pub has_given_all: Option<bool>,
 }
 
 /// One history point, as an array for compactness: commands per second, errors per second, median and p99 command
@@ -121,6 +126,14 @@ impl HealthDigest {
     /// Encodes the digest as JSON for other nodes.
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("a digest is plain data")
+    }
+
+    /// Returns a copy for a node that is now unready for this `reason`, or else ready; `None` if that is no change.
+    pub fn with_readiness(&self, reason: Option<&str>) -> Option<Self> {
+        let mut digest = (self.load.ready == Some(reason.is_some())).then(|| self.clone())?;
+        (digest.load.ready, digest.load.unready_reason) =
+            (Some(reason.is_none()), reason.map(str::to_owned));
+        Some(digest)
     }
 
     /// The problems that need attention but do not affect readiness.
@@ -148,13 +161,16 @@ impl HealthDigest {
             stalls: Some(core.stalls),
         };
         let in_transit = report.cores.iter().flat_map(|core| &core.meters.migrating_slots);
-        let leader_report = |(members, status)| LeaderReport::from_status(members, status, &usage);
+        let leader_report =
+            |(members, status)| LeaderReport::from_status(members, status, &usage, report.epoch);
+        let unready_reason = report.unready_reasons().into_iter().next();
         let leaderless = report.replicas().filter(|it| it.leader.is_none());
         Self {
             load: NodeStats {
                 version: report.version.to_owned(),
                 uptime_s: report.uptime_s,
-                ready: Some(report.unready_reasons().is_empty()),
+                ready: Some(unready_reason.is_none()),
+                unready_reason,
                 volume: span.to.host.disk_space,
                 cores: report.cores.iter().map(core).collect(),
                 cross_group: CrossGroupTxnStats::from_sample_interval(span),
@@ -199,7 +215,12 @@ impl CrossGroupTxnStats {
 }
 
 impl LeaderReport {
-    fn from_status(members: &GroupMembers, replica: &GroupStatus, usage: &KeyspaceUsage) -> Self {
+    fn from_status(
+        members: &GroupMembers,
+        replica: &GroupStatus,
+        usage: &KeyspaceUsage,
+        epoch: u64,
+    ) -> Self {
         let (bytes, commands_per_s) =
             usage.find_group(members.group).map_or((0, 0), GroupSlotUsage::totals);
         Self {
@@ -213,6 +234,7 @@ impl LeaderReport {
             commands_per_s,
             lags: members.replicas.iter().map(|it| (it.node, it.up.then_some(it.lag))).collect(),
             learners: members.learners.clone(),
+            has_given_all: Some(replica.epoch >= epoch && replica.leaving == 0),
         }
     }
 }

@@ -8,6 +8,9 @@ use sunstar_base::NodeId;
 /// The maximum number of problems or groups listed individually, as thousands may be alike.
 pub(crate) const LISTED_ITEMS_MAX: usize = 8;
 
+/// The rule name of a problem that no rule has found, such as an unready node or silent shard master.
+pub const SYMPTOM_RULE: &str = "symptom";
+
 /// A health rule violation that has outlasted the rule's grace period.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]

@@ -266,10 +266,10 @@ impl NodeReport {
         self.cores.iter().flat_map(|core| &core.status.groups)
     }
 
-    /// Returns this node's replicas, except leaderless ones of groups without slots.
+    /// Returns this node's replicas, except those that await deletion, and leaderless ones of groups without slots.
     pub(crate) fn replicas_for_readiness(&self) -> impl Iterator<Item = &GroupStatus> {
         let is_up = |node| node == self.node || self.peer(node).is_some_and(|it| it.up);
-        readiness_replicas(&self.map, self.replicas().collect(), &is_up).into_iter()
+        readiness_replicas(&self.map, self.node, self.replicas().collect(), &is_up).into_iter()
     }
 
     /// The groups that this node leads, each with its replica here.

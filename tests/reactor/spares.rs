@@ -1,7 +1,9 @@
 //! Tests the loss of two spare nodes that were the majority of an idle group, while three other nodes hold all keys.
 
 use sunstar::base::{ClusterVersion, Freshness, GroupId, NodeId};
-use sunstar::reactor::{GroupError, GroupOperation, Input, PlacementOperation, Reactor};
+use sunstar::reactor::{
+    GroupError, GroupOperation, GroupStatus, Input, PlacementOperation, readiness_replicas,
+};
 
 use super::cluster::{Cluster, G1, G2, N1};
 use super::governance::{add_node, view};
@@ -54,7 +56,12 @@ fn drain_spares(cluster: &mut Cluster) {
 }
 
 fn unready(cluster: &Cluster) -> Vec<String> {
-    Reactor::unready_reasons(&[cluster.reactor(N1)])
+    let reactor = cluster.reactor(N1);
+    let (replicas, is_up) = (reactor.status(false).groups, |it| reactor.up_since(it).is_some());
+    let is_reached = |node| node == N1 || is_up(node);
+    let needed =
+        readiness_replicas(&cluster.map_of(N1), N1, replicas.iter().collect(), &is_reached);
+    needed.into_iter().filter_map(GroupStatus::unready_reason).collect()
 }
 
 fn groups(cluster: &Cluster) -> Vec<u32> {

@@ -226,7 +226,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "No majority of a group's intended members is reachable"
+          summary: "No majority of a group's intended members is reachable, and no leader"
           description: "Bring the nodes back. `sunstar ctl gather --force` takes back slots that the group has not received yet. The last resort is `sunstar recover-quorum`. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarAwaitingMembers
         expr: sunstar_health_problems{rule="awaiting_members"} > 0

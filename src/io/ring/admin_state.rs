@@ -27,6 +27,8 @@ pub(super) struct AdminState {
     /// Pending status queries to all cores, with the reports received so far.
     pub(super) pending_reports: PendingQueries<(Responder<NodeReport>, Vec<CoreReport>)>,
     pub(super) last_sample: Arc<SamplerOutput>,
+    /// The first reason why the node was not ready when its cores last reported. That may be after the last sample.
+    pub(super) unready_reason: Option<String>,
     /// A copy of the shard map for other threads, renewed only when the map changes.
     shard_map: Arc<ShardMap>,
     _sampler: MetricsSamplerHandle,
@@ -55,6 +57,7 @@ impl AdminState {
             pending_operations: PendingQueries::new(),
             pending_reports: PendingQueries::new(),
             last_sample: Arc::default(),
+            unready_reason: None,
             shard_map: Arc::new(node.config.shard_map.clone()),
         })
     }

@@ -93,6 +93,7 @@ impl Core {
                 }
                 self.admin_state().last_sample = sampler_output;
                 self.peering.publish_digest(encoded_digest);
+                self.publish_readiness();
             }
             Query::LatestSample(reply) => reply.answer(self.admin_state().last_sample.clone()),
             Query::ClusterHealth { refresh_stale, responder } => {
@@ -140,7 +141,20 @@ impl Core {
             pending.insert(request_id, (responder, reports));
         } else {
             reports.cold_sort_by_key(|report| report.status.core);
-            responder.answer(self.node_report(reports));
+            let report = self.node_report(reports);
+            self.admin_state().unready_reason = report.unready_reasons().into_iter().next();
+            self.publish_readiness();
+            responder.answer(report);
+        }
+    }
+
+    /// Corrects the last sample's digest, so that other nodes do not contradict what this one has told its probes since.
+    fn publish_readiness(&mut self) {
+        let AdminState { last_sample, unready_reason, .. } = self.admin_state();
+        if let Some(digest) = last_sample.health_digest.with_readiness(unready_reason.as_deref()) {
+            let encoded = digest.encode();
+            Arc::make_mut(last_sample).health_digest = Arc::new(digest);
+            self.peering.publish_digest(encoded);
         }
     }
 

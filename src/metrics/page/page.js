@@ -190,10 +190,11 @@ function nodeRow(node) {
   return row(`n${node.node}`, html("td", { class: colour }, state), zone, ...figures, html("td", {}, node.address));
 }
 
-function stateOf({ up, draining, away, replaced }) {
+function stateOf({ up, draining, away, replaced, load }) {
   if (up === null) return ["muted", "unknown"];
   if (away || replaced) return ["notice", `${up ? "up" : "down"}, ${away ? "away" : "replaced"}`];
   if (!up) return ["critical", "down"];
+  if (load?.ready === false) return ["warning", `not ready${load.unready_reason ? `: ${load.unready_reason}` : ""}`];
   return draining ? ["notice", "draining"] : ["healthy", "up"];
 }
 
@@ -319,7 +320,7 @@ function memberLabels(lane) {
 }
 
 function whyNoSlots({ group, leaving, led }) {
-  if (leaving) return led?.keys === 0 ? "left" : "leaving";
+  if (leaving) return (led?.has_given_all ?? led?.keys === 0) ? "left" : "leaving";
   return group ? "none" : "shard master";
 }
 

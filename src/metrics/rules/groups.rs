@@ -285,7 +285,7 @@ fn missing_leaders(report: &NodeReport) -> Violations {
     let node = report.node;
     let was_hosted =
         |group: &GroupInfo| group.founders.contains(&node) && group.members.contains(&node);
-    let message = if report.replicas().next().is_some() {
+    let message = if report.replicas().any(|it| it.is_assigned_to(node, &report.map)) {
         return leaderless_replicas(report, false);
     } else if report.map.all_groups().any(was_hosted) {
         format!(
@@ -302,7 +302,9 @@ fn missing_leaders(report: &NodeReport) -> Violations {
 /// Reports replicas that are still applying their log, or else those that do not vote. Leaderless ones are covered by
 /// other rules.
 fn check_catching_up(report: &NodeReport) -> Violations {
-    let behind = report.replicas().filter(|it| it.catching_up > 0 && it.unready_reason().is_none());
+    let behind = report
+        .replicas_for_readiness()
+        .filter(|it| it.catching_up > 0 && it.unready_reason().is_none());
     let (groups, entries): (Vec<_>, Vec<_>) = behind.map(|it| (it.group, it.catching_up)).unzip();
     let (node, entries) = (report.node, entries.iter().sum::<u64>());
     let message = || {

@@ -23,8 +23,8 @@ pub use self::nodes::{
 use self::rule::Check;
 pub(crate) use self::rule::RuleInput;
 pub use self::rule::{Finding, LedGroup, ReplicaHealthFields, Rule};
-use crate::problem::Problem;
 pub use crate::problem::Severity;
+use crate::problem::{Problem, SYMPTOM_RULE};
 use crate::report::NodeReport;
 
 /// Iterates over all health rules, with those for root causes before those for their symptoms.
@@ -81,18 +81,26 @@ pub(crate) fn decides_readiness(name: &str) -> bool {
 }
 
 impl NodeReport {
-    /// Returns the reasons why the node is not ready; empty if it is ready. A node that fails the health checks of Redis
-    /// clients is never ready, but the rules name the cause better.
-    pub fn unready_reasons(&self) -> Vec<String> {
+    /// Returns why the node is not ready; nothing if it is. Probes, `ctl`, `dev` and the status page all show this verdict.
+    ///
+    /// A node that fails the health checks of Redis clients is never ready, but the rules name the cause better.
+    pub fn unready_findings(&self) -> Vec<Finding> {
         let apply = |rule: &Rule| match rule.check {
-            Check::Readiness(check) => check(self),
+            Check::Readiness(check) => rule.to_findings(check(self)),
             _ => Vec::new(),
         };
-        let mut reasons: Vec<_> = all_rules().flat_map(apply).map(|(_, message)| message).collect();
-        if reasons.is_empty() {
-            reasons.extend(self.cores.iter().find_map(|core| core.meters.gateway_outage.clone()));
+        let mut findings: Vec<_> = all_rules().flat_map(apply).collect();
+        if findings.is_empty() {
+            let outage = self.cores.iter().find_map(|core| core.meters.gateway_outage.clone());
+            let subject = self.node.to_string();
+            findings.extend(outage.map(|message| Finding { rule: SYMPTOM_RULE, subject, message }));
         }
-        reasons
+        findings
+    }
+
+    /// Returns the messages of [`Self::unready_findings`].
+    pub fn unready_reasons(&self) -> Vec<String> {
+        self.unready_findings().into_iter().map(|it| it.message).collect()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use sunstar_base::{ClusterVersion, GroupId, NodeId, WallTime};
 use sunstar_placement::DEFAULT_REPLICAS;
 use sunstar_reactor::{GroupMembers, GroupStatus};
@@ -30,7 +30,7 @@ pub struct Rule {
 }
 
 /// A current violation of a health rule.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Finding {
     /// The name of the rule.
     pub rule: &'static str,

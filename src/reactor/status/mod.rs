@@ -9,6 +9,7 @@ pub(crate) mod usage;
 
 use serde::Serialize;
 use sunstar_base::{ClusterVersion, CoreId, GroupId, Index, NodeId, Term};
+use sunstar_placement::ShardMap;
 
 use crate::messages::lanes::LaneStatus;
 use crate::state::agreement::hashes::HashMismatch;
@@ -230,6 +231,11 @@ pub struct ReplicaView {
 }
 
 impl GroupStatus {
+    /// Whether `map` still gives this replica to `node`. It does not say that of a group that it lacks.
+    pub fn is_assigned_to(&self, node: NodeId, map: &ShardMap) -> bool {
+        map.group(self.group).is_none_or(|it| it.members.contains(&node))
+    }
+
     /// Why the group cannot be used here, if it cannot.
     pub fn unready_reason(&self) -> Option<String> {
         let names: Vec<String> = self.awaits.iter().map(NodeId::to_string).collect();

@@ -4,7 +4,8 @@
 //! ([`groups_lacking_vote`]), or while one of its replicas has no leader.
 //!
 //! No client needs a group without slots, so such a group may lack a leader. Otherwise the loss of
-//! two empty spares would take every node out of service.
+//! two empty spares would take every node out of service. Nor does a replica count that only awaits its deletion: leaders
+//! no longer contact it.
 //!
 //! A running node that is given a further replica stays ready, as long as that group has three voters without it. A node
 //! without replicas must reach a member of `g0`.
@@ -70,14 +71,16 @@ impl Replica {
     }
 }
 
-/// Filters a node's `replicas` down to those that affect readiness, dropping leaderless ones that no client needs.
+/// Filters the `replicas` of `node` down to those that affect readiness, dropping leaderless ones that no client needs.
 ///
 /// `is_up` returns whether a node is reachable or is this node.
 pub fn readiness_replicas<'a>(
     map: &ShardMap,
+    node: NodeId,
     mut replicas: Vec<&'a GroupStatus>,
     is_up: &dyn Fn(NodeId) -> bool,
 ) -> Vec<&'a GroupStatus> {
+    replicas.retain(|it| it.is_assigned_to(node, map));
     if replicas.iter().all(|it| it.leader.is_some()) {
         return replicas;
     }

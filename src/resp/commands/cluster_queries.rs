@@ -94,7 +94,7 @@ pub(super) fn request_cluster_key_counts(gateway: &mut Gateway, caller: u64) {
     if view.map.nodes.len() > 1
         && cx.rules.lists_all_clients()
         && cx.has_majority()
-        && cx.availability.loading.is_none()
+        && cx.availability.facts.loading.is_none()
         && !view.map.ranges().into_iter().all(|(_, _, group)| is_here(group))
     {
         let batch = Request::Command(caller, &encode_request(["INFO", "KEYSPACE"])).into();

@@ -210,8 +210,8 @@ fn human_bytes(bytes: u64) -> String {
 
 /// The section `Persistence`. It shows the AOF as on, since every acknowledged write is durable on most replicas.
 fn persistence_section(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut InfoSectionText) {
-    text.put("loading", u8::from(cx.availability.loading.is_some()));
-    if let Some(loading) = cx.availability.loading {
+    text.put("loading", u8::from(cx.availability.facts.loading.is_some()));
+    if let Some(loading) = cx.availability.facts.loading {
         text.put("loading_loaded_perc", loading.percent);
     }
     text.put("async_loading", 0);
@@ -289,7 +289,7 @@ fn stats_section(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut InfoSecti
 /// The section `Replication`. Groups replicate, not nodes, so the details are in the section `Raft`.
 fn replication_section(inputs: InfoInputs<'_>, text: &mut InfoSectionText) {
     let InfoInputs { cx, listener, .. } = inputs;
-    if cx.is_unavailable(listener.redis_mode) {
+    if cx.health_check_error(listener.redis_mode).is_some() {
         // The role is not `slave`, because libraries that see that role reject writes until their next refresh.
         text.put("role", "unavailable");
     } else if let Some((host, port)) = master_address_if_replica(cx, listener) {

@@ -103,9 +103,7 @@ pub(super) fn replicas(gateway: &mut Gateway, state: &mut Connection, args: Args
             return writer.array(0);
         };
         writer.list(other_nodes(cx, listener, master), |(node, address @ (host, port)), writer| {
-            let is_unavailable =
-                node == cx.topology.node && (cx.availability.loading.is_some() || cx.is_stopping);
-            let is_up = cx.topology.nodes[&node].is_up && !is_unavailable;
+            let is_up = cx.takes_clients(node);
             let flags = if is_up { "slave" } else { "s_down,slave,disconnected" };
             let more = [
                 ("role-reported", "slave"),

@@ -1,13 +1,13 @@
-//! Tracks whether the node can serve clients, which load balancers and start scripts check with `PING` and `INFO`.
-//! `ROLE`, Sentinel's answers and `/readyz` follow the same verdict.
+//! Acts on the node's outages (`availability.rs`), by how long they have lasted.
 //!
 //! Sentinel clients make no such checks, and switch nodes only when their connection ends. So a partitioned node closes
 //! its non-cluster connections. The other nodes might be dead rather than cut off, though, so it rejects the commands
 //! of new connections only if it can serve no slot.
 
-use sunstar_base::{ConnectionId, Freshness, Micros, Time};
+use sunstar_base::{ConnectionId, Freshness, Micros, NodeId, Time};
 use sunstar_commands::{Command, Flags, Id};
 
+use super::availability::{Facts, Outage, Reach, STARTING_ERROR};
 use super::state::Context;
 use crate::connection::{Connection, OUTAGE_WAIT_MAX};
 use crate::node::RedisMode;
@@ -23,41 +23,47 @@ const ELECTION_GRACE: Micros = Micros::from_secs(3);
 /// messages, so brief network faults must not trigger it.
 const PARTITION_CLOSE_DELAY: Micros = Micros::from_secs(3);
 
-const NODE_REMOVED_ERROR: &str =
-    "LOADING this node was removed from the cluster: connect to another node";
-
-const NO_LEADER_ERROR: &str = "LOADING this node reaches no leader for some keys: connect to another node, or try again later";
-
-const STARTING_ERROR: &str = "LOADING the cluster is starting: try again later";
-
 impl Context {
     pub(crate) fn update_availability(&mut self, freshness: Freshness) {
-        let loading = self.availability.loading;
         let since = |known: Option<Time>, holds: bool| known.or(Some(self.now)).filter(|_| holds);
-        let is_starting =
-            self.availability.awaits_version && !self.availability.was_available_since_cut_off;
-        let is_out = freshness == Freshness::Unconfirmed || loading.is_some() || is_starting;
-        // Non-cluster clients need every slot, so a majority in only some groups is not enough.
         let has_plain = self.listeners.has_plain_listener();
-        let trusts_leaders = freshness != Freshness::Unconfirmed;
-        let lacks_all = has_plain
-            && (self.is_node_removed() || self.topology.reaches_no_quorum(trusts_leaders));
         self.availability.leaderless_since =
             since(self.availability.leaderless_since, has_plain && self.group_outages.lacks_leader);
-        let is_cut_off = lacks_all
-            || self.is_lastingly_leaderless()
-            || has_plain && self.topology.is_majority_unreachable();
-        let lacks_slots = is_cut_off || has_plain && self.topology.is_in_minority();
-        let blocks_commands = loading.is_some_and(|it| it.blocks_commands);
+        let is_unconfirmed = freshness == Freshness::Unconfirmed;
+        let reach = self.reach(!is_unconfirmed);
         let health = &mut self.availability;
-        health.unavailable_since = since(health.unavailable_since, is_out);
-        health.plain_listener_down_since =
-            since(health.plain_listener_down_since, is_out || lacks_slots);
+        let is_starting = health.awaits_version && !health.was_available_since_cut_off;
+        let facts = Facts { is_starting, is_unconfirmed, reach, ..health.facts };
+        for mode in [RedisMode::Cluster, RedisMode::Plain] {
+            let began = &mut health.outage_since[mode as usize];
+            *began = since(*began, facts.outage(mode).is_some());
+        }
+        let blocks_commands = facts.loading.is_some_and(|it| it.blocks_commands);
         health.waiting_for_replay_since = since(health.waiting_for_replay_since, blocks_commands);
-        health.partitioned_since = since(health.partitioned_since, is_cut_off);
-        health.was_available_since_cut_off |=
-            freshness == Freshness::Current && !is_out && !is_cut_off;
-        self.availability.refuses_data_commands = lacks_all && self.is_lastingly_cut_off();
+        health.partitioned_since = since(health.partitioned_since, has_plain && reach.is_cut_off());
+        health.was_available_since_cut_off |= freshness == Freshness::Current
+            && facts.outage(RedisMode::Cluster).is_none()
+            && health.partitioned_since.is_none();
+        health.facts = facts;
+        self.availability.refuses_data_commands =
+            reach.serves_no_slot() && self.is_lastingly_cut_off();
+    }
+
+    fn reach(&self, trusts_leaders: bool) -> Reach {
+        let (view, leaderless_since) = (&self.topology, self.availability.leaderless_since);
+        if view.map.node(view.node).is_none() {
+            Reach::Removed
+        } else if view.reaches_no_quorum(trusts_leaders) {
+            Reach::NoQuorum
+        } else if leaderless_since.is_some_and(|it| self.now.since(it) >= ELECTION_GRACE) {
+            Reach::NoLeader
+        } else if !view.is_in_minority() {
+            Reach::Enough
+        } else if view.is_majority_unreachable() {
+            Reach::MinorityOfNodes
+        } else {
+            Reach::HalfOfNodes
+        }
     }
 
     /// Returns when the node next decides whether to close its non-cluster connections, unless its outage ends first.
@@ -135,45 +141,30 @@ impl Context {
     }
 
     /// Returns the error for commands that need a majority or a leader, which this node does not reach.
-    pub(crate) fn no_majority_error(&self) -> &'static str {
-        if self.is_node_removed() {
-            NODE_REMOVED_ERROR
-        } else if self.is_lastingly_leaderless() {
-            NO_LEADER_ERROR
-        } else {
-            NO_MAJORITY
-        }
+    pub(crate) const fn no_majority_error(&self) -> &'static str {
+        self.availability.facts.reach.error()
     }
 
     /// Whether the node reaches a majority, and so knows the cluster's state, as of the last `update_availability`.
     pub(crate) fn has_majority(&self) -> bool {
-        let is_cut_off =
-            self.availability.unavailable_since.is_some() && self.availability.loading.is_none();
-        !is_cut_off
-            && self.availability.partitioned_since.is_none()
-            && !self.topology.is_in_minority()
+        let facts = self.availability.facts;
+        facts.reach == Reach::Enough
+            && matches!(facts.outage(RedisMode::Plain), None | Some(Outage::Loading(_)))
     }
 
-    /// Whether health checks on a listener in this `mode` do not succeed. Only a node that has served gets a grace period:
-    /// a start script acts on the first `PONG`.
-    pub(crate) fn is_unavailable(&self, mode: RedisMode) -> bool {
+    /// Whether Sentinel may send clients to `node`, as far as this node knows.
+    pub(crate) fn takes_clients(&self, node: NodeId) -> bool {
+        let is_busy = self.availability.facts.loading.is_some() || self.is_stopping;
+        self.topology.is_up(node) && !(node == self.topology.node && is_busy)
+    }
+
+    /// Returns the error of health checks on a listener in this `mode`, if they do not succeed. Only a node that has served
+    /// gets a grace period: a start script acts on the first `PONG`.
+    pub(crate) fn health_check_error(&self, mode: RedisMode) -> Option<String> {
+        let outage = self.availability.facts.outage(mode)?;
         let has_served =
-            self.availability.was_available_since_cut_off && self.availability.loading.is_none();
-        self.has_lasting_outage(mode) || self.outage_start(mode).is_some() && !has_served
-    }
-
-    /// Returns the error for a health check that fails.
-    pub(crate) fn outage_cause(&self) -> String {
-        match self.availability.loading {
-            Some(loading) => loading.error(),
-            None if self.availability.awaits_version
-                && !self.is_node_removed()
-                && !self.topology.is_in_minority() =>
-            {
-                STARTING_ERROR.to_owned()
-            }
-            None => self.no_majority_error().to_owned(),
-        }
+            self.availability.was_available_since_cut_off && !matches!(outage, Outage::Loading(_));
+        (!has_served || self.has_lasting_outage(mode)).then(|| outage.error())
     }
 
     /// Rejects or delays a command that the node cannot serve now: a health check during an outage, or a command that
@@ -192,13 +183,13 @@ impl Context {
             && !state.is_resp2_subscriber();
         let would_wait = (command.id == Id::EXEC || !command.has(Flags::LOADING))
             && !command.is_container()
-            && self.availability.blocks_commands();
+            && self.availability.waiting_for_replay_since.is_some();
         let is_held = would_wait
             && self.is_past_outage_grace_period(self.availability.waiting_for_replay_since);
-        if (is_check || is_held) && self.has_lasting_outage(state.mode()) {
-            let error = self.outage_cause();
-            Err(self.reject_or_abort(state, command, &error))
-        } else if would_wait || is_check && self.is_unavailable(state.mode()) {
+        let error = (is_check || is_held).then(|| self.health_check_error(state.mode())).flatten();
+        if let Some(error) = error.as_ref().filter(|_| self.has_lasting_outage(state.mode())) {
+            Err(self.reject_or_abort(state, command, error))
+        } else if would_wait || error.is_some() {
             // The node may serve in a moment. A command for a group that is still loading could time out if sent now.
             Err(self.postpone_command_briefly(state))
         } else if self.availability.awaits_version && depends_on_version(command) {
@@ -208,23 +199,10 @@ impl Context {
         }
     }
 
-    const fn outage_start(&self, mode: RedisMode) -> Option<Time> {
-        match mode {
-            RedisMode::Plain => self.availability.plain_listener_down_since,
-            RedisMode::Cluster => self.availability.unavailable_since,
-        }
-    }
-
     /// Whether an outage has exceeded the grace period, or is permanent.
     fn has_lasting_outage(&self, mode: RedisMode) -> bool {
-        let since = self.outage_start(mode);
-        let is_for_good =
-            since.is_some() && self.availability.loading.is_none() && self.is_node_removed();
-        is_for_good || self.is_past_outage_grace_period(since)
-    }
-
-    fn is_lastingly_leaderless(&self) -> bool {
-        self.availability.leaderless_since.is_some_and(|it| self.now.since(it) >= ELECTION_GRACE)
+        self.availability.facts.outage(mode) == Some(Outage::OutOfReach(Reach::Removed))
+            || self.is_past_outage_grace_period(self.availability.outage_since[mode as usize])
     }
 
     fn is_past_outage_grace_period(&self, since: Option<Time>) -> bool {
@@ -239,7 +217,7 @@ impl Context {
 
     /// Whether the node was removed from the cluster, so that waiting cannot help.
     fn is_node_removed(&self) -> bool {
-        self.topology.map.node(self.topology.node).is_none()
+        self.availability.facts.reach == Reach::Removed
     }
 }
 

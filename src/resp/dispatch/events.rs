@@ -125,14 +125,15 @@ impl Gateway {
     /// Sets how far the node is in applying its log after a start; `None` once it serves.
     pub fn set_loading(&mut self, loading: Option<LoadingProgress>, now: Time) {
         self.cx.advance_time(now);
-        self.cx.availability.loading = loading;
+        self.cx.availability.facts.loading = loading;
         self.cx.update_availability(self.acl.users_freshness());
     }
 
     /// Returns why the health checks of some listener do not succeed, as of the last tick.
     pub fn outage(&self) -> Option<String> {
-        let error = self.cx.is_unavailable(RedisMode::Plain).then(|| self.cx.outage_cause())?;
-        Some(error.trim_start_matches("LOADING ").to_owned())
+        let has_plain = self.cx.listeners.has_plain_listener();
+        let mode = if has_plain { RedisMode::Plain } else { RedisMode::Cluster };
+        Some(self.cx.health_check_error(mode)?.trim_start_matches("LOADING ").to_owned())
     }
 
     /// Returns the current view of the cluster.

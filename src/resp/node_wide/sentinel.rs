@@ -70,8 +70,7 @@ pub(crate) struct Announcement {
 pub(crate) fn choose_master(cx: &Context) -> Option<NodeId> {
     let view = &cx.topology;
     let can_serve = |&node: &NodeId| {
-        live_plain_listener_nodes(view).any(|it| it.0 == node)
-            && (node != view.node || cx.availability.loading.is_none() && !cx.is_stopping)
+        live_plain_listener_nodes(view).any(|it| it.0 == node) && cx.takes_clients(node)
     };
     // If no leader is known, name this node as master, because any other may be the one that has just failed.
     let first = view.largest_group_leader().unwrap_or(view.node);

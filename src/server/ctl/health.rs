@@ -270,7 +270,12 @@ impl HealthReport {
             return true;
         }
         if rule == rules::MAJORITY_DOWN.name {
-            return self.master_responded && self.findings.is_empty();
+            // A leader has answered.
+            return self
+                .membership
+                .members_by_group
+                .keys()
+                .any(|it| it.to_string() == problem.subject);
         }
         if rule == rules::NO_LEADER.name
             && let Ok(group) = problem.subject.parse()
@@ -460,28 +465,13 @@ fn check_node_status(
     if membership.is_removed(node, status) {
         return vec![rules::NODE_REMOVED.new_finding(node, format!("{node} {REMOVED_MESSAGE}"))];
     }
-    let replicas =
-        status.replicas().filter_map(|it| Some((it, ReplicaHealthFields::deserialize(it).ok()?)));
-    let (left, hosted): (Vec<_>, Vec<_>) = replicas.partition(|(group, replica)| {
-        group["leader"].is_null() && membership.has_left_group(node, replica.group)
-    });
-    let mut problems = Vec::new();
-    if status.is_catching_up() {
-        problems.push(rules::CATCHING_UP.new_finding(node, status.reason.clone()));
-    } else if !left.is_empty() {
-        let message = format!(
-            "{node} still has replicas of groups that it has left. Wait until it has deleted them."
-        );
-        problems.push(symptom_finding(address, message));
-    } else if !status.is_ready {
+    let unready = status.json["unready"].as_array().into_iter().flatten();
+    let mut problems: Vec<_> = unready.map(|it| unready_finding(node, it)).collect();
+    if problems.is_empty() && !status.is_ready {
+        // Nodes of older releases do not name the rule.
         problems.push(symptom_finding(address, format!("{node} is not ready: {}", status.reason)));
     }
-    for (group, replica) in hosted {
-        if group["leader"].is_null() {
-            let message = format!("{node}: its replica of {} knows no leader", replica.group);
-            problems.push(rules::NO_LEADER.new_finding(replica.group, message));
-            problems.extend(check_awaited_members(replica.group, group));
-        }
+    for replica in status.replicas().filter_map(|it| ReplicaHealthFields::deserialize(it).ok()) {
         problems.extend(rules::check_replica(node, &replica));
     }
     for refused in status.rejected_peers() {
@@ -492,12 +482,12 @@ fn check_node_status(
     problems
 }
 
-/// Returns a finding if an empty replica is waiting for other members at its first start.
-fn check_awaited_members(group: GroupId, status: &Value) -> Option<Finding> {
-    let nodes = status["awaits"].as_array().filter(|_| status["doubt"] == "everything")?;
-    let names: Vec<String> = nodes.iter().map(|node| format!("n{node}")).collect();
-    let message = format!("{group} waits for {} at its first start", names.join(","));
-    Some(rules::AWAITING_MEMBERS.new_finding(group, message))
+/// Reads one of the reasons why `node` is not ready.
+fn unready_finding(node: NodeId, finding: &Value) -> Finding {
+    let text = |field: &str| finding[field].as_str().unwrap_or_default().to_owned();
+    let rule = rules::all_rules().map(|it| it.name).find(|name| finding["rule"] == *name);
+    let message = format!("{node} is not ready: {}", text("message"));
+    Finding { rule: rule.unwrap_or(SYMPTOM_RULE), subject: text("subject"), message }
 }
 
 /// Creates a health finding for a symptom of unknown cause, which a problem reported by a node may explain.
@@ -552,8 +542,13 @@ mod tests {
     #[test]
     fn a_replica_that_knows_no_leader_is_named() {
         let lost = Ok(sample_status(false));
-        let problems = finding_messages(&check_node_status("a:1", &lost, &Membership::default()));
-        assert_eq!(problems[1..], ["n1: its replica of g2 knows no leader"]);
+        let problems = check_node_status("a:1", &lost, &Membership::default());
+        let expected = "n1 is not ready: group g2 has no leader".to_owned();
+        assert_eq!(problems, [rules::NO_LEADER.new_finding("g2", expected.clone())]);
+        let mut old = sample_status(false);
+        old.json["unready"] = Value::Null;
+        let problems = check_node_status("a:1", &Ok(old), &Membership::default());
+        assert_eq!(problems, [symptom_finding("a:1", expected)]);
         assert_eq!(check_node_status("a:1", &Ok(sample_status(true)), &Membership::default()), []);
     }
 
@@ -571,13 +566,7 @@ mod tests {
         let without_it = |epoch| Membership { epoch, ..Membership::default() };
         assert!(line(true, Membership::default()).starts_with("n1 was removed"));
         assert!(line(false, without_it(3)).starts_with("n1 was removed"));
-        assert!(line(false, without_it(1)).contains("knows no leader"), "it has just joined");
-        let held_by = |node| Membership {
-            members_by_group: [(GroupId(2), vec![NodeId(node)])].into(),
-            ..Membership::default()
-        };
-        assert!(line(false, held_by(2)).contains("groups that it has left"));
-        assert!(line(false, held_by(1)).contains("knows no leader"));
+        assert!(line(false, without_it(1)).contains("has no leader"), "it has just joined");
     }
 
     #[test]
@@ -629,15 +618,16 @@ mod tests {
             let problem =
                 Problem { rule, subject, nodes: vec![NodeId(reporter)], ..Problem::default() };
             let node_statuses = vec![status.clone()];
-            let findings =
+            let mut findings =
                 HealthReport { node_statuses, master_responded: true, ..HealthReport::default() };
+            findings.membership.members_by_group.insert(GroupId(1), vec![NodeId(1), NodeId(2)]);
             !findings.with_node_problems(vec![problem]).reported_problems.is_empty()
         };
         assert!(!is_kept("node_down", "n2", 1) && is_kept("node_down", "n3", 1));
         assert!(!is_kept("awaiting_members", "g1", 1) && !is_kept("replica_in_doubt", "g1/n1", 1));
         assert!(!is_kept("majority_down", "g1", 2) && !is_kept("replica_down", "g1/n3", 2));
         assert!(is_kept("node_down", "n2", 3) && is_kept("no_leader", "g1", 2), "not asked");
-        assert!(is_kept("no_password", "n1", 1));
+        assert!(is_kept("no_password", "n1", 1) && is_kept("majority_down", "g2", 2));
     }
 
     #[test]

@@ -44,6 +44,8 @@ struct GroupOverview {
     keys: Option<u64>,
     /// Whether the group was told to leave.
     leaving: bool,
+    #[serde(skip)]
+    has_given_all: bool,
 }
 
 impl ClusterOverview {
@@ -81,6 +83,7 @@ impl ClusterOverview {
                 slot_count: slot_counts.get(&id).copied().unwrap_or(0),
                 keys: latest["keys"].as_u64(),
                 leaving: row["leaving"] == true,
+                has_given_all: led["has_given_all"].as_bool().unwrap_or(latest["keys"] == 0),
             })
         };
         let groups = items(&overview["groups"]).filter_map(group).collect();
@@ -128,7 +131,7 @@ impl ClusterOverview {
             };
             let slots = match leaving {
                 _ if *group == META => "shard master".to_owned(),
-                true if *keys == Some(0) => "left".to_owned(),
+                true if lanes[0].has_given_all => "left".to_owned(),
                 true => "leaving".to_owned(),
                 false => slot_count.to_string(),
             };
@@ -147,6 +150,12 @@ impl ClusterOverview {
 }
 
 impl NodeOverview {
+    /// Describes why the node is not ready, if it has said so.
+    pub(super) fn not_ready_note(&self) -> Option<String> {
+        let reason = self.load["unready_reason"].as_str().filter(|_| self.up != Some(false))?;
+        Some(format!("{} is not ready: {reason}\n", self.node))
+    }
+
     fn new(row: &Value) -> Option<Self> {
         let (node, load) = (node_id(&row["node"])?, row["load"].clone());
         Some(Self { node, up: row["up"].as_bool(), ready: load["ready"].as_bool(), load })

@@ -10,7 +10,7 @@ use sunstar_cli::wants_json;
 use sunstar_remote::master::MasterClient;
 use sunstar_remote::status::{NodeStatus, cluster_mismatch, fetch_each_status, fetch_overview};
 
-use super::overview::ClusterOverview;
+use super::overview::{ClusterOverview, NodeOverview};
 use super::views::format_nodes;
 use super::watch::{CommandOutput, print_or_watch, watch_interval};
 
@@ -123,11 +123,12 @@ fn add_other_nodes(rows: &mut Vec<Row>, cluster: &ClusterOverview) -> Option<Str
     let asked: Vec<_> = rows[1..].iter().filter_map(id).collect();
     let mut others = cluster.nodes.iter().filter(|it| !asked.contains(&it.node)).peekable();
     others.peek()?;
+    let notes: String = others.clone().filter_map(NodeOverview::not_ready_note).collect();
     rows.extend(others.map(|it| cluster.node_row(it)));
     rows[1..].sort_by_key(id);
     let (asked, seen_by) = (format_nodes(&asked), cluster.seen_by);
     Some(format!(
-        "{asked} answered; the other rows are what {seen_by} has heard in the last seconds\n"
+        "{notes}{asked} answered; the other rows are what {seen_by} has heard in the last seconds\n"
     ))
 }
 
@@ -248,8 +249,11 @@ pub(crate) mod tests {
     /// Builds the status of a node with one core and two groups. The second has a leader only if `has_leader` is true.
     pub(crate) fn sample_status(has_leader: bool) -> NodeStatus {
         let leader = if has_leader { Value::from(2) } else { Value::Null };
+        let no_leader =
+            json!({ "rule": "no_leader", "subject": "g2", "message": "group g2 has no leader" });
+        let unready = Vec::from_iter((!has_leader).then_some(no_leader));
         let json = json!({
-            "node": 1, "stalls": 0, "cores": [{
+            "node": 1, "stalls": 0, "unready": unready, "cores": [{
                 "core": 0, "commands": 7, "groups": [
                     {"group": 1, "role": "leader", "leader": 1, "keys": 5, "applied_index": 9,
                      "term": 1, "commit_index": 9},

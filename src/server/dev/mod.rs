@@ -100,7 +100,7 @@ fn run_cluster(
     Ok(code)
 }
 
-/// Waits until every node serves and every group has a leader.
+/// Waits until every node is ready.
 fn await_ready(nodes: &mut [Node], interrupt: &mut SignalListener) -> Result<(), Failure> {
     let mut last = Vec::new();
     for _ in 0..READY_POLLS_MAX {
@@ -128,11 +128,7 @@ fn await_ready(nodes: &mut [Node], interrupt: &mut SignalListener) -> Result<(),
 /// Returns why `node` is not ready, or `None` if it is.
 fn not_ready_reason(node: &Node) -> Option<String> {
     match status::fetch_node_status(&node.setup.admin_address, false) {
-        Ok(status) if !status.is_ready => Some(format!("{} says it is not ready", node.setup.id)),
-        Ok(status) if !status.knows_all_leaders() => {
-            Some(format!("{} knows no leader of some groups", node.setup.id))
-        }
-        Ok(_) => None,
+        Ok(status) => (!status.is_ready).then(|| format!("{}: {}", node.setup.id, status.reason)),
         Err(error) => Some(format!("{}: {}", node.setup.id, error.cause())),
     }
 }

@@ -132,20 +132,6 @@ impl NodeStatus {
     pub fn leader_count(&self) -> usize {
         self.replicas().filter(|group| group["role"] == "leader").count()
     }
-
-    /// Returns whether the node is not ready mainly because it is still applying its log.
-    pub fn is_catching_up(&self) -> bool {
-        let is_blocked = !self.knows_all_leaders()
-            || self.cores().iter().any(|core| core["disk_full"] == true)
-            || self.replicas().any(|group| group["stalled"] == true);
-        let is_behind = self.replicas().any(|group| group["catching_up"].as_u64() > Some(0));
-        !self.is_ready && is_behind && !is_blocked
-    }
-
-    /// Returns whether the node has replicas and each of them knows its leader.
-    pub fn knows_all_leaders(&self) -> bool {
-        self.replicas().next().is_some() && self.replicas().all(|group| group["leader"].is_u64())
-    }
 }
 
 #[cfg(test)]
@@ -169,24 +155,9 @@ mod tests {
     }
 
     #[test]
-    fn node_is_catching_up_only_if_its_backlog_is_the_worst_problem() {
-        let behind = |has_leader, entries: u64, is_full: bool| {
-            let mut status = NodeStatus { is_ready: false, ..sample_status(has_leader) };
-            status.json["cores"][0]["groups"][0]["catching_up"] = entries.into();
-            status.json["cores"][0]["disk_full"] = is_full.into();
-            status.is_catching_up()
-        };
-        assert!(behind(true, 3, false));
-        assert!(!behind(true, 0, false) && !behind(false, 3, false) && !behind(true, 3, true));
-    }
-
-    #[test]
     fn status_totals_are_summed() {
         let status = sample_status(true);
         assert_eq!((status.leader_count(), status.replicas().count()), (1, 2));
         assert_eq!(status.sum_counter("commands"), 7);
-        assert!(status.knows_all_leaders());
-        assert!(!sample_status(false).knows_all_leaders());
-        assert!(!NodeStatus { json: Value::Null, ..sample_status(true) }.knows_all_leaders());
     }
 }
