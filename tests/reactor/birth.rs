@@ -118,6 +118,20 @@ fn a_group_is_born_while_one_node_is_down_and_not_while_two_are() {
 }
 
 #[test]
+fn a_member_that_is_down_may_be_named_only_if_too_few_are_up() {
+    for (nodes, refusal) in [(3, None), (4, Some(GroupError::NodeDown))] {
+        let mut cluster = started(nodes, 56);
+        let leader = cluster.leader(META).expect("settled");
+        cluster.crash(if leader == N1 { N2 } else { N1 });
+        let members = Some(vec![N1, N2, N3]);
+        let join = PlacementOperation::JoinGroup { group: Some(G2), members, lanes: None };
+        let answer = cluster.govern(leader, &join).expect("answered");
+        assert_eq!(answer.err().map(|it| it.reason), refusal);
+        cluster.run_until(5_000, |cluster| refusal.is_some() || has_half(cluster, G2));
+    }
+}
+
+#[test]
 fn a_group_is_born_without_a_founder_that_lost_its_disk_before_it_heard_of_it() {
     let mut cluster = started(3, 50);
     cluster.held.insert(N3);

@@ -134,10 +134,14 @@ impl PlacementChecks<'_> {
         let replicas = hosts.len().min(master.policy().replicas.into());
         let refuse = |reason, message: String| {
             let remedy = format!(
-                "name {replicas} of the nodes that `sunstar ctl nodes` shows as up and serving"
+                "name {replicas} of the nodes that `sunstar ctl nodes` shows as serving, those that are up first"
             );
             Err(GroupRefusal { reason, message, remedy })
         };
+        // Without enough nodes that are up, a group starts with a majority, as it does if no members are named.
+        let is_up = |node| self.core.is_reachable(node);
+        let allows_down =
+            hosts.iter().filter(|&&it| is_up(it)).count() < replicas && is_majority(members, is_up);
         for (at, node) in members.iter().enumerate() {
             let (reason, trouble) = if master.map().node(*node).is_none() {
                 (GroupError::UnknownNode, "is not in the cluster")
@@ -145,7 +149,7 @@ impl PlacementChecks<'_> {
                 (GroupError::Invalid, "is named twice")
             } else if !hosts.contains(node) {
                 (GroupError::Refused, "is drained or replaced")
-            } else if !self.core.is_reachable(*node) {
+            } else if !is_up(*node) && !allows_down {
                 (GroupError::NodeDown, "cannot be reached")
             } else {
                 continue;
