@@ -171,10 +171,8 @@ pub(crate) fn read_log(
     }
     let mut log = recovery.finish().map_err(log_error)?;
     // A core's directory has an end mark from its creation on, so this is no first start.
-    if log.batch_count == 0 && !directory.join(EndMark::FILE_NAME).exists() {
-        tracing::warn!(directory = %directory.display(), "the log is missing: to be repaired from peers");
-        log.has_lost_unknown_batches = true;
-    }
+    log.has_lost_unknown_batches |=
+        log.batch_count == 0 && !directory.join(EndMark::FILE_NAME).exists();
     for damage in &log.damage {
         let directory = directory.display();
         tracing::warn!(%directory, %damage, "the log is damaged: to be repaired from peers");

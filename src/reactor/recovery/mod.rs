@@ -80,7 +80,11 @@ pub(crate) fn recover(
                 let is_founder = info.founders.contains(&config.node);
                 let here = snapshot.is_some()
                     || is_founder && !ran_on_lost_disk(&config, info, created_by_join);
-                records.retired.extend((!here).then_some(info.id));
+                if here {
+                    tracing::warn!(group = %info.id, "the log is missing: to be repaired from peers");
+                } else {
+                    records.retired.push(info.id);
+                }
                 RecoveredGroup::with_votes_lost(here)
             } else if snapshot.is_some() || !ran_on_lost_disk(&config, info, created_by_join) {
                 RecoveredGroup::default()
