@@ -161,7 +161,7 @@ impl CowImageLimiter {
         let before = std::mem::take(&mut self.apply_paused_groups);
         for group in before.symmetric_difference(&paused) {
             let Some(i) = host.index_of(group) else { continue };
-            host.schedule_replica(i).memory.apply_backpressure.is_paused = paused.contains(&group);
+            host.schedule_replica(i).memory.set_apply_paused(paused.contains(&group));
             host.merge_queues.schedule_merge(group);
         }
         self.apply_paused_groups = paused;

@@ -2,6 +2,7 @@
 //! operating system stay where they belong, files stay readable. Needs nothing but the source.
 
 mod arrows;
+mod concerns;
 mod documents;
 mod folders;
 mod limits;
@@ -23,6 +24,20 @@ fn folders_keep_their_order_and_files_form_no_circle() {
     let check =
         |&(directory, order)| folders::violations(directory, order, &rust_files(&[directory]));
     refuse(folders::ORDERS.iter().flat_map(check));
+}
+
+#[test]
+fn each_concern_of_a_replica_keeps_its_fields() {
+    refuse(rust_files(&["src/reactor"]).iter().flat_map(concerns::violations));
+}
+
+#[test]
+fn a_reach_into_another_concern_is_caught() {
+    let count = |path, text| concerns::violations(&file(path, text)).len();
+    let reach = "fn f() { host.replicas[i].leadership.transfer_attempts = 0; }";
+    assert_eq!(count("src/reactor/memory/turn.rs", reach), 1);
+    assert_eq!(count("src/reactor/leadership/turn.rs", reach), 0);
+    assert_eq!(count("src/reactor/memory/turn.rs", "fn f() { replica.leadership.ask(); }"), 0);
 }
 
 #[test]

@@ -8,11 +8,13 @@ mod quarantine;
 
 use sunstar_base::Time;
 
+use crate::state::ReplicaIndex;
+
 /// A core's replicas that must compare state hashes with their group, or are quarantined after a mismatch.
 #[derive(Debug, Default)]
 pub(crate) struct HashCheckSchedule {
     /// The positions of the replicas with a hash comparison or repair to run, without duplicates.
-    pending_replicas: Vec<usize>,
+    pending_replicas: Vec<ReplicaIndex>,
     /// When the queued replicas next compare state hashes or continue their repair; `None` if no replica is queued.
     next_check_at: Option<Time>,
 }

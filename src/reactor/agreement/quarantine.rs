@@ -36,6 +36,7 @@ use super::HashCheckSchedule;
 use crate::core::Core;
 use crate::host::Host;
 use crate::replica::Replica;
+use crate::state::ReplicaIndex;
 use crate::state::agreement::QuarantineState;
 use crate::state::agreement::hashes::HashComparison;
 use crate::state::snapshots::PendingInstall;
@@ -324,7 +325,7 @@ impl Replica {
 
 impl HashCheckSchedule {
     /// Queues replica `i` for the next divergence check, if it has state hashes to compare or is quarantined.
-    pub(crate) fn schedule_check_if_needed(&mut self, host: &mut Host, now: Time, i: usize) {
+    pub(crate) fn schedule_check_if_needed(&mut self, host: &mut Host, now: Time, i: ReplicaIndex) {
         let replica = &mut host.replicas[i];
         if !replica.divergence.is_hash_check_scheduled && replica.needs_hash_check() {
             replica.divergence.is_hash_check_scheduled = true;
@@ -353,7 +354,7 @@ impl HashCheckSchedule {
     /// Schedules a hash comparison in the groups led here that include `node`, which may have restarted with a
     /// different state.
     pub(crate) fn recheck_node(&mut self, host: &mut Host, now: Time, node: NodeId) {
-        for i in 0..host.replicas.len() {
+        for i in host.indexes() {
             let replica = &mut host.replicas[i];
             if replica.is_leader() && replica.raft.configuration().is_member(node) {
                 replica.divergence.hashes.forget_hash_request();

@@ -18,12 +18,13 @@ use sunstar_base::Change;
 
 use super::Invalidations;
 use crate::host::Host;
+use crate::state::ReplicaIndex;
 
 impl Invalidations {
     /// Turns reporting for client-side caching on or off: which keys changed, and for which groups none are missed.
     pub(crate) fn set_enabled(&mut self, host: &mut Host, wanted: bool) {
         self.unsent_key_changes = wanted.then(Vec::new);
-        for i in 0..host.replicas.len() {
+        for i in host.indexes() {
             let replica = &mut host.replicas[i];
             replica.requests.reports_key_changes = None;
             if wanted {
@@ -36,7 +37,7 @@ impl Invalidations {
     }
 
     /// Collects client cache invalidations from a replica: the changed keys, and whether the replica sees every change.
-    pub(crate) fn collect(&mut self, host: &mut Host, i: usize) {
+    pub(crate) fn collect(&mut self, host: &mut Host, i: ReplicaIndex) {
         let Some(changes) = &mut self.unsent_key_changes else { return };
         let replica = &mut host.replicas[i];
         // A multi-leader group's extra Raft log has no keys. The replica with the state machine reports the changes.

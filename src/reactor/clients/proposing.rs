@@ -28,11 +28,11 @@ impl Replica {
         } else {
             self.commands_await_memory()
         };
-        if waits || is_leader && self.slot_migration.exporter.holds_writes(now) {
+        if waits || is_leader && self.slot_migration.holds_writes(now) {
             return;
         }
         while let Some(Proposal { mut payload, waiters }) = self.requests.unproposed.pop() {
-            self.slot_migration.exporter.record_written(now, payload.len() as u64);
+            self.slot_migration.record_written(now, payload.len() as u64);
             self.append_allowance(core, now, &mut payload);
             match self.raft.propose(now, wall, Bytes::from(payload), &mut self.raft_output) {
                 Ok((term, index)) => self.requests.proposed_entries.push(term, index, waiters),

@@ -3,13 +3,14 @@
 use sunstar_base::{Micros, Time};
 
 use crate::host::Host;
+use crate::state::ReplicaIndex;
 
 /// How often the data kept between reads (large replies, scripts' copies of keys) is checked for expiry.
 const SWEEP_INTERVAL: Micros = Micros::from_secs(2);
 
 /// Records whether the replica at `i` keeps data between reads, such as a large reply, and schedules its expiry.
 #[inline]
-pub(crate) fn schedule_read_buffer_expiry(host: &mut Host, now: Time, i: usize) {
+pub(crate) fn schedule_read_buffer_expiry(host: &mut Host, now: Time, i: ReplicaIndex) {
     let (replica, copies) = (&host.replicas[i], &mut host.core.read_buffers);
     if replica.machine.has_read_buffers() {
         copies.groups.insert(replica.group, replica.machine.scratch_copy_bytes());

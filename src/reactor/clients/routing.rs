@@ -22,6 +22,7 @@ use crate::merging::turn::{admit_commands, lane_for_requests};
 use crate::messages::location::GroupLocation;
 use crate::messages::requests::{ClientOrigin, Waiter};
 use crate::replica::Replica;
+use crate::state::ReplicaIndex;
 use crate::state::clients::answers::ReplyContext;
 use crate::state::clients::blocked_clients::SUSPEND_REQUEST_SESSION_ID;
 use crate::state::clients::pieces::WantedReply;
@@ -99,7 +100,7 @@ fn exceeds_memory(host: &Host, group: GroupId, frame: &Frame<'_>) -> bool {
 /// Whether a node that is out of memory rejects the group's writes on arrival, before logging them. In newer cluster
 /// versions it does not: each log entry carries a memory limit, checked as its commands are applied.
 fn checks_oom_before_logging(host: &Host, group: GroupId) -> bool {
-    let has_allowances = |i: usize| host.replicas[i].machine.rules().has_allowances();
+    let has_allowances = |i: ReplicaIndex| host.replicas[i].machine.rules().has_allowances();
     !host.index_of(group).is_some_and(has_allowances)
 }
 
@@ -126,7 +127,7 @@ fn admit_write(
     group: GroupId,
     frame: &Frame<'_>,
     is_memory_full: bool,
-) -> Option<usize> {
+) -> Option<ReplicaIndex> {
     let Some(i) = host.client_facing_replica_index(group) else {
         route_elsewhere(&mut host.core, waiting, group, frame);
         return None;

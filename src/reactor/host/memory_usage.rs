@@ -33,10 +33,11 @@
 
 use super::Host;
 use crate::replica::Replica;
+use crate::state::ReplicaIndex;
 use crate::state::memory::MemoryUsage;
 
 impl Host {
-    pub(crate) fn update_memory_usage(&mut self, i: usize) {
+    pub(crate) fn update_memory_usage(&mut self, i: ReplicaIndex) {
         self.replicas[i].update_memory_usage(&mut self.core);
     }
 

@@ -15,6 +15,7 @@ use sunstar_raft as raft;
 use self::timers::Timers;
 use crate::core::Core;
 use crate::replica::Replica;
+use crate::state::ReplicaIndex;
 use crate::state::merging::MergeQueues;
 
 /// The replicas of one core, and which of them have something to do.
@@ -23,11 +24,11 @@ pub(crate) struct Host {
     /// All replicas created since startup, including removed ones, in creation order. Positions never change.
     pub replicas: Vec<Replica>,
     /// Each group's index in `replicas`, including groups whose replica was removed.
-    pub replica_indices: Map<GroupId, usize>,
+    pub replica_indices: Map<GroupId, ReplicaIndex>,
     /// The positions of the replicas to process at the end of the event-loop turn: `replicas[i].needs_processing`.
-    pub replicas_to_process: Vec<usize>,
+    pub replicas_to_process: Vec<ReplicaIndex>,
     /// Replicas whose commands wait for the log to accept a write, in the order they came.
-    pub replicas_to_propose: Vec<usize>,
+    pub replicas_to_propose: Vec<ReplicaIndex>,
     /// When each replica wants a tick.
     pub timers: Timers,
     /// The subset of `timers` that pending reads wait for: `replicas[i].read_timer`.
@@ -54,8 +55,8 @@ impl Host {
         host
     }
 
-    pub(crate) fn add_replica(&mut self, replica: Replica) -> usize {
-        let (i, group) = (self.replicas.len(), replica.group);
+    pub(crate) fn add_replica(&mut self, replica: Replica) -> ReplicaIndex {
+        let (i, group) = (ReplicaIndex(self.replicas.len()), replica.group);
         self.timers.insert(replica.raft_deadline, i);
         self.replica_indices.insert(group, i);
         if replica.lanes.has_no_state_machine() {
@@ -67,12 +68,30 @@ impl Host {
         i
     }
 
-    pub(crate) fn index_of(&self, group: GroupId) -> Option<usize> {
+    /// Returns the indexes of all replicas, including removed ones.
+    pub(crate) fn indexes(&self) -> impl Iterator<Item = ReplicaIndex> + use<> {
+        (0..self.replicas.len()).map(ReplicaIndex)
+    }
+
+    /// Asserts that whatever a replica waits for is in a queue or has a timer, since no turn looks at every replica.
+    pub(crate) fn assert_nothing_forgotten(&self) {
+        for (i, replica) in self.indexes().zip(&self.replicas).filter(|(_, it)| it.is_hosted()) {
+            let (group, is_scheduled) = (replica.group, replica.needs_processing);
+            assert_eq!(is_scheduled, self.replicas_to_process.contains(&i), "{group}");
+            let is_timed = self.timers.contains(replica.raft_deadline, i)
+                && replica.read_timer.is_none_or(|at| self.read_timers.contains(at, i));
+            assert!(is_scheduled || is_timed, "{group} has lost a timer");
+            let will_propose = is_scheduled || self.replicas_to_propose.contains(&i);
+            assert!(will_propose || !replica.has_queued_proposals(), "{group} strands commands");
+        }
+    }
+
+    pub(crate) fn index_of(&self, group: GroupId) -> Option<ReplicaIndex> {
         self.replica_indices.get(&group).copied().filter(|&i| self.replicas[i].is_hosted())
     }
 
     /// Schedules the replica at `i` for processing at the end of the event-loop turn, and returns it.
-    pub(crate) fn schedule_replica(&mut self, i: usize) -> &mut Replica {
+    pub(crate) fn schedule_replica(&mut self, i: ReplicaIndex) -> &mut Replica {
         let replica = &mut self.replicas[i];
         if !replica.needs_processing {
             replica.needs_processing = true;
@@ -81,27 +100,27 @@ impl Host {
         replica
     }
 
-    pub(crate) fn step_raft(&mut self, now: Time, i: usize, input: raft::Input) {
+    pub(crate) fn step_raft(&mut self, now: Time, i: ReplicaIndex, input: raft::Input) {
         self.schedule_replica(i).step(now, input);
     }
 
     /// Schedules a replica for processing only if its last Raft step produced output or an earlier deadline. Most disk
     /// completions and acknowledgements produce neither, since only the one that completes a quorum commits.
-    pub(crate) fn schedule_replica_if_needed(&mut self, i: usize) {
+    pub(crate) fn schedule_replica_if_needed(&mut self, i: ReplicaIndex) {
         let replica = &self.replicas[i];
         if !replica.raft_output.is_empty() || replica.raft.deadline() < replica.raft_deadline {
             self.schedule_replica(i);
         }
     }
 
-    pub(crate) fn rearm_timer(&mut self, i: usize) {
+    pub(crate) fn rearm_timer(&mut self, i: ReplicaIndex) {
         let replica = &mut self.replicas[i];
         replica.raft_deadline = replica.raft.deadline();
         self.timers.insert(replica.raft_deadline, i);
     }
 
     /// Sets or clears the timeout of a replica's pending reads, so that answered reads do not wake the core.
-    pub(crate) fn rearm_read_timer(&mut self, i: usize) {
+    pub(crate) fn rearm_read_timer(&mut self, i: ReplicaIndex) {
         let replica = &mut self.replicas[i];
         let late_at = replica.raft.reads_late_at();
         if late_at == replica.read_timer {
@@ -117,7 +136,7 @@ impl Host {
 
     /// Returns the index of `group`'s replica on this core. Returns `None` for the metadata group and for a
     /// multi-leader group's extra Raft logs, which clients may not address.
-    pub(crate) fn client_facing_replica_index(&self, group: GroupId) -> Option<usize> {
+    pub(crate) fn client_facing_replica_index(&self, group: GroupId) -> Option<ReplicaIndex> {
         self.index_of(group).filter(|_| group != META && group.lane() == 0)
     }
 
@@ -138,12 +157,12 @@ impl Host {
         here.or_else(|| self.leader_of(group))
     }
 
-    pub(crate) fn log_time(&mut self, i: usize, now: Time) -> WallTime {
+    pub(crate) fn log_time(&mut self, i: ReplicaIndex, now: Time) -> WallTime {
         self.replicas[i].log_time(&self.core, now)
     }
 
     /// Whether replica `i` may take a snapshot. A multi-leader group's extra logs may not: they have no state machine.
-    pub(crate) fn may_snapshot(&self, i: usize) -> bool {
+    pub(crate) fn may_snapshot(&self, i: ReplicaIndex) -> bool {
         let replica = &self.replicas[i];
         !replica.lanes.has_no_state_machine()
             && !replica.is_quarantined()

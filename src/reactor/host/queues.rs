@@ -12,17 +12,23 @@ use crate::core::Core;
 use crate::messages::admin::{GroupError, GroupRefusal, new_refusal};
 use crate::messages::requests::Proposal;
 use crate::replica::Replica;
+use crate::state::ReplicaIndex;
 use crate::state::clients::queue::ProposalQueue;
 
 impl Host {
     /// Queues a control entry at the replica at `i`, if it is the leader. The entry may be dropped, so the caller
     /// retries until it is applied.
-    pub(crate) fn queue_control_entry(&mut self, i: usize, order: &Order<'_>) {
+    pub(crate) fn queue_control_entry(&mut self, i: ReplicaIndex, order: &Order<'_>) {
         self.queue_control_frame(i, &order.to_frame(), false);
     }
 
     /// Queues an encoded control entry. If `uses_reserve`, it is logged even when the disk is full.
-    pub(crate) fn queue_control_frame(&mut self, i: usize, frame: &[u8], uses_reserve: bool) {
+    pub(crate) fn queue_control_frame(
+        &mut self,
+        i: ReplicaIndex,
+        frame: &[u8],
+        uses_reserve: bool,
+    ) {
         let has_room = uses_reserve || !self.core.persistence.is_full();
         let replica = &mut self.replicas[i];
         if !replica.is_leader() || !has_room || replica.queued_control_commands.is_full(frame.len())
@@ -41,7 +47,7 @@ impl Host {
     pub(crate) fn propose_control(
         &mut self,
         now: Time,
-        i: usize,
+        i: ReplicaIndex,
         order: &Order<'_>,
     ) -> Result<(Term, Index), GroupRefusal> {
         if self.core.persistence.is_full() {
@@ -57,7 +63,7 @@ impl Host {
 
     /// Queues client commands for proposal at replica `i`, which runs one of a multi-leader group's extra Raft logs
     /// (lanes). The group's main replica, which has the state machine, forwarded them.
-    pub(crate) fn queue_lane_commands(&mut self, i: usize, proposal: Proposal) {
+    pub(crate) fn queue_lane_commands(&mut self, i: ReplicaIndex, proposal: Proposal) {
         let (length, replica) = (proposal.payload.len(), &self.replicas[i]);
         if self.exceeds_in_flight_limit(length) || replica.requests.unproposed.is_full(length) {
             return replica.refuse_waiters(&mut self.core, &proposal.waiters, Outcome::Overloaded);
@@ -66,7 +72,11 @@ impl Host {
     }
 
     /// Calls `push` with the command queue of the replica at `i` and the maximum entry size, and schedules a proposal.
-    pub(crate) fn enqueue(&mut self, i: usize, push: impl FnOnce(&mut ProposalQueue, usize)) {
+    pub(crate) fn enqueue(
+        &mut self,
+        i: ReplicaIndex,
+        push: impl FnOnce(&mut ProposalQueue, usize),
+    ) {
         if !self.replicas[i].has_queued_proposals() {
             self.replicas_to_propose.push(i);
         }

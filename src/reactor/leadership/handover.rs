@@ -8,6 +8,7 @@ use super::broken_links::report_unfit_to_lead;
 use crate::core::Core;
 use crate::host::Host;
 use crate::replica::Replica;
+use crate::state::ReplicaIndex;
 use crate::state::leadership::leader_check_interval;
 
 /// For how many election timeouts the leader and the preferred node must have been stable before leadership returns to
@@ -30,7 +31,7 @@ impl LeaderTransferScheduler {
         if !self.is_stopping {
             self.is_stopping = true;
             self.schedule_leader_check(&host.core, now);
-            for i in 0..host.replicas.len() {
+            for i in host.indexes() {
                 host.schedule_replica(i);
                 host.replicas[i].hand_over_leadership(&host.core, now);
             }
@@ -49,7 +50,7 @@ impl LeaderTransferScheduler {
         if needs_recheck {
             self.schedule_leader_check(&host.core, now);
         }
-        for i in 0..host.replicas.len() {
+        for i in host.indexes() {
             let replica = &mut host.replicas[i];
             if replica.leadership.expire_leader_wait(now) {
                 host.schedule_replica(i);
@@ -77,7 +78,7 @@ impl LeaderTransferScheduler {
     }
 
     /// Hands over the leadership of the replica at `i`, if it ought to be elsewhere.
-    fn maybe_hand_over(&self, host: &mut Host, i: usize, now: Time) {
+    fn maybe_hand_over(&self, host: &mut Host, i: ReplicaIndex, now: Time) {
         let (node, group) = (host.core.config.node, host.replicas[i].group);
         let preferred = host.core.map.group(group).map(|info| info.preferred_leader);
         if self.is_stopping {
@@ -105,7 +106,7 @@ impl LeaderTransferScheduler {
         if self.is_stopping || host.core.persistence.is_full() {
             return;
         }
-        for i in 0..host.replicas.len() {
+        for i in host.indexes() {
             let replica = &host.replicas[i];
             let Some(info) = host.core.map.group(replica.group) else { continue };
             let node = host.core.config.node;

@@ -23,6 +23,7 @@ use crate::convert::map::encode_command_with_author;
 use crate::host::Host;
 use crate::messages::admin::{GroupError, GroupRefusal, new_refusal};
 use crate::messages::master::{PlacementOperation, convert_master_refusal};
+use crate::state::ReplicaIndex;
 
 const QUEUE_CHECK_INTERVAL: Micros = Micros::from_millis(20);
 
@@ -44,7 +45,7 @@ impl ShardMasterService {
         &mut self,
         host: &mut Host,
         now: Time,
-        i: usize,
+        i: ReplicaIndex,
         ProposedRequest { caller, operation }: ProposedRequest,
         author: Option<String>,
     ) -> Result<(), GroupRefusal> {
@@ -132,7 +133,7 @@ impl ShardMasterService {
         &mut self,
         host: &Host,
         now: Time,
-        i: usize,
+        i: ReplicaIndex,
         waiting: &mut QueuedRequest,
     ) -> Result<AdmissionDecision, GroupRefusal> {
         let (replica, operation) = (&host.replicas[i], &waiting.request.operation);
@@ -188,7 +189,7 @@ impl ShardMasterService {
     fn validated_command(
         &self,
         host: &Host,
-        i: usize,
+        i: ReplicaIndex,
         operation: &PlacementOperation,
     ) -> Result<Option<Command>, GroupRefusal> {
         let (meta_leader, group_progress) = (&host.replicas[i], &self.leader.group_progress);
@@ -208,7 +209,7 @@ impl ShardMasterService {
         &mut self,
         host: &mut Host,
         now: Time,
-        i: usize,
+        i: ReplicaIndex,
         request: ProposedRequest,
         command: Option<Command>,
         author: Option<&str>,

@@ -14,6 +14,7 @@ use super::versions::common_version;
 use crate::convert::map::encode_command;
 use crate::core::Core;
 use crate::host::Host;
+use crate::state::ReplicaIndex;
 
 impl ShardMasterService {
     /// Requests that the slots start out in few groups if this node bootstraps the shard master
@@ -61,7 +62,7 @@ impl ShardMasterService {
         &mut self,
         host: &mut Host,
         now: Time,
-        i: usize,
+        i: ReplicaIndex,
         node: NodeId,
         load: NodeLoad,
     ) -> Option<LoadForecast> {
@@ -87,7 +88,13 @@ impl ShardMasterService {
         }
     }
 
-    fn maybe_change_layout(&self, host: &mut Host, now: Time, i: usize, layout: Layout) -> bool {
+    fn maybe_change_layout(
+        &self,
+        host: &mut Host,
+        now: Time,
+        i: ReplicaIndex,
+        layout: Layout,
+    ) -> bool {
         let replica = &host.replicas[i];
         let master = replica.shard_master.master.as_deref();
         let Some(master) = master.filter(|_| may_auto_propose(host, i)) else { return false };
@@ -105,7 +112,7 @@ impl ShardMasterService {
 
 /// Whether group 0's leader may propose an automatic change. It may not while an entry is unapplied, because that entry
 /// may be the same change, or may invalidate its checks.
-pub(super) fn may_auto_propose(host: &Host, i: usize) -> bool {
+pub(super) fn may_auto_propose(host: &Host, i: ReplicaIndex) -> bool {
     let replica = &host.replicas[i];
     replica.is_trusted_leader()
         && replica.machine.rules().has_layouts()
@@ -114,7 +121,12 @@ pub(super) fn may_auto_propose(host: &Host, i: usize) -> bool {
 }
 
 /// Proposes an automatic shard master command, if that is allowed now. Returns whether it was proposed.
-pub(super) fn try_propose_command(host: &mut Host, now: Time, i: usize, command: &Command) -> bool {
+pub(super) fn try_propose_command(
+    host: &mut Host,
+    now: Time,
+    i: ReplicaIndex,
+    command: &Command,
+) -> bool {
     if !may_auto_propose(host, i) {
         return false;
     }

@@ -9,9 +9,10 @@ use sunstar_placement::{Action, Command, GroupInfo, Master, PlacementStep, Refus
 use super::arranging::try_propose_command;
 use crate::core::Core;
 use crate::host::Host;
+use crate::state::ReplicaIndex;
 
 /// Prepares the drain of `node`, if it is down, votes nowhere, and no other node can take its place.
-pub(super) fn withdraw_if_voteless(host: &mut Host, now: Time, i: usize, node: NodeId) {
+pub(super) fn withdraw_if_voteless(host: &mut Host, now: Time, i: ReplicaIndex, node: NodeId) {
     let Some(master) = host.replicas[i].shard_master.master.as_deref() else { return };
     let core = &host.core;
     if core.is_reachable(node) || master.map().all_groups().any(|it| may_vote(core, it, node)) {

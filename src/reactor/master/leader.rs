@@ -15,6 +15,7 @@ use crate::admin::AdminCaller;
 use crate::host::Host;
 use crate::messages::master::{GroupProgress, PlacementOperation};
 use crate::peers::Peers;
+use crate::state::ReplicaIndex;
 use crate::state::clients::proposed::PendingProposals;
 
 /// The pauses before the map is resent to a node that has not confirmed it.
@@ -193,7 +194,7 @@ impl MasterLeader {
 /// of [`MasterLeader::groups_matching_map`] for the newest map.
 pub(super) fn build_supervisor_view<'a>(
     host: &Host,
-    i: usize,
+    i: ReplicaIndex,
     master: &'a Master,
     groups_matching_map: &'a BTreeSet<GroupId>,
 ) -> MasterView<'a> {

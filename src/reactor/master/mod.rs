@@ -40,13 +40,14 @@ use sunstar_placement::ShardMap;
 use self::leader::{MasterLeader, QueuedRequest};
 use crate::core::Core;
 use crate::effects::{Effects, ShardMapWrite};
+use crate::state::ReplicaIndex;
 
 /// The core's state for shard master requests, shard map updates and version upgrades.
 #[derive(Default)]
 pub(crate) struct ShardMasterService {
     pending_shard_maps: PendingShardMaps,
     /// The indices of the replicas whose cluster version needs an upgrade, or is newer than this core knows of.
-    pending_upgrades: VecSet<usize>,
+    pending_upgrades: VecSet<ReplicaIndex>,
     /// The volatile state that this core needs while it leads group 0.
     leader: MasterLeader,
     /// The requests that may move data, in arrival order, until they are proposed or rejected.

@@ -38,6 +38,7 @@ use crate::core::Core;
 use crate::host::Host;
 use crate::movement::SlotMover;
 use crate::movement::paths::Route;
+use crate::state::ReplicaIndex;
 use crate::state::master::MasterDecision;
 
 /// The backoff between queries to the groups that have not yet reported which slots they hold.
@@ -53,7 +54,7 @@ impl ShardMasterService {
         host: &mut Host,
         movement: &mut SlotMover,
         now: Time,
-        i: usize,
+        i: ReplicaIndex,
         answer: &SlotInventoryReport,
     ) {
         let group = answer.group;
@@ -91,7 +92,7 @@ impl ShardMasterService {
         &mut self,
         host: &mut Host,
         now: Time,
-        i: usize,
+        i: ReplicaIndex,
         decisions: &[MasterDecision],
     ) {
         let applied = host.replicas[i].applied_index();
@@ -150,7 +151,7 @@ impl ShardMasterService {
 
     /// Returns the shard master if this replica leads it, has applied all entries of earlier terms, and has a cluster
     /// version that can reassign slots after a quorum loss.
-    fn master_if_can_reconcile<'a>(&self, host: &'a Host, i: usize) -> Option<&'a Master> {
+    fn master_if_can_reconcile<'a>(&self, host: &'a Host, i: ReplicaIndex) -> Option<&'a Master> {
         let replica = &host.replicas[i];
         let leads = self.leader.term == Some(replica.raft.term()) && replica.is_trusted_leader();
         let is_current = replica.has_applied_own_term();
@@ -158,7 +159,7 @@ impl ShardMasterService {
         master.filter(|_| leads && is_current && replica.machine.rules().reconciles())
     }
 
-    fn begin_reconciliation(&mut self, host: &mut Host, now: Time, i: usize) {
+    fn begin_reconciliation(&mut self, host: &mut Host, now: Time, i: ReplicaIndex) {
         // Use a random ID, not the Raft term: after a forced recovery, the metadata group may repeat a term.
         let seed = host.core.config.seed ^ host.replicas[i].raft.term().0.rotate_left(48);
         let round = fastrand::Rng::with_seed(seed ^ host.core.config.clock(now).0).u64(..);
@@ -174,7 +175,7 @@ impl ShardMasterService {
         host: &mut Host,
         movement: &mut SlotMover,
         now: Time,
-        i: usize,
+        i: ReplicaIndex,
         master: &Master,
         reconciler: &mut SlotReconciler,
     ) -> bool {
@@ -268,7 +269,7 @@ impl ShardMasterService {
 }
 
 /// Whether the shard master may have lost map epochs, so that slot ownership must be reconciled.
-fn needs_reconciliation(host: &Host, i: usize, master: &Master) -> bool {
+fn needs_reconciliation(host: &Host, i: ReplicaIndex, master: &Master) -> bool {
     master.unreconciled_lost_groups().is_some()
         || host.replicas[i].slots.lost_groups_awaiting_upgrade().is_some()
         || master.map().epoch < host.core.shard_map_for_migration().epoch
@@ -282,7 +283,7 @@ fn newest_map<'a>(core: &'a Core, master: &'a Master) -> &'a ShardMap {
 fn propose_slot_assignment(
     host: &mut Host,
     now: Time,
-    i: usize,
+    i: ReplicaIndex,
     master: &Master,
     reconciler: &mut SlotReconciler,
     skipped: u64,

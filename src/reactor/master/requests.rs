@@ -18,6 +18,7 @@ use crate::messages::master::{
 };
 use crate::movement::SlotMover;
 use crate::movement::paths::{MessageOrigin, Route};
+use crate::state::ReplicaIndex;
 use crate::state::clients::proposed::PendingProposal;
 use crate::state::master::MasterDecision;
 use crate::users::state::AclUserReplicator;
@@ -106,7 +107,7 @@ impl ShardMasterService {
         host: &mut Host,
         movement: &mut SlotMover,
         now: Time,
-        i: usize,
+        i: ReplicaIndex,
         origin: Option<MessageOrigin>,
         message: &Message<'_>,
     ) {
@@ -192,7 +193,7 @@ impl ShardMasterService {
         admin: &mut AdminRequests,
         users: &mut AclUserReplicator,
         now: Time,
-        i: usize,
+        i: ReplicaIndex,
     ) {
         if host.replicas[i].group != META {
             return;
@@ -223,7 +224,7 @@ impl ShardMasterService {
         host: &mut Host,
         admin: &mut AdminRequests,
         now: Time,
-        i: usize,
+        i: ReplicaIndex,
         decisions: &[MasterDecision],
     ) {
         let applied = host.replicas[i].applied_index();
@@ -249,7 +250,13 @@ impl ShardMasterService {
     }
 
     /// Passes the newest map to this node and, on the leader, to all nodes that are up.
-    fn distribute_map(&mut self, host: &mut Host, movement: &mut SlotMover, now: Time, i: usize) {
+    fn distribute_map(
+        &mut self,
+        host: &mut Host,
+        movement: &mut SlotMover,
+        now: Time,
+        i: ReplicaIndex,
+    ) {
         self.leader.resend_map_at = None;
         let replica = &host.replicas[i];
         let master = replica.shard_master.master.as_ref();

@@ -10,6 +10,7 @@ use super::arranging::try_propose_command;
 use super::checks::known_incarnations;
 use super::leader::{MasterLeader, build_supervisor_view};
 use crate::host::Host;
+use crate::state::ReplicaIndex;
 
 impl ShardMasterService {
     /// Records at startup that this node will send status reports. `balances`: a cluster that it creates auto-balances.
@@ -24,7 +25,7 @@ impl ShardMasterService {
         &mut self,
         host: &mut Host,
         now: Time,
-        i: usize,
+        i: ReplicaIndex,
         node: NodeId,
         state: NodeState,
     ) -> Option<PlanStatus> {
@@ -42,7 +43,7 @@ impl ShardMasterService {
         if self.leader.supervisor.replan_due_at().is_none_or(|at| now < at) {
             return;
         }
-        let leads = |&i: &usize| {
+        let leads = |&i: &ReplicaIndex| {
             host.replicas[i].is_trusted_leader() && host.replicas[i].shard_master.master.is_some()
         };
         let Some(i) = host.index_of(META).filter(leads) else {
@@ -70,7 +71,7 @@ impl MasterLeader {
         host: &Host,
         now: Time,
         wall: WallTime,
-        i: usize,
+        i: ReplicaIndex,
     ) -> Option<PlanStatus> {
         let replica = &host.replicas[i];
         let has_policy = replica.machine.rules().has_policy();

@@ -34,13 +34,14 @@ use crate::core::Core;
 use crate::effects::CoreMessage;
 use crate::host::Host;
 use crate::replica::Replica;
+use crate::state::ReplicaIndex;
 
 /// The time within which the newest common version normally takes effect after the last node has come up.
 const UPGRADE_TIME_MAX: Micros = Micros::from_secs(2);
 
 impl ShardMasterService {
     /// Schedules `propose_version_upgrades` if a replica's cluster version can be raised, or is higher than this core knew of.
-    pub(crate) fn schedule_upgrade(&mut self, host: &Host, i: usize) {
+    pub(crate) fn schedule_upgrade(&mut self, host: &Host, i: ReplicaIndex) {
         let version = host.replicas[i].machine.cluster_version();
         let PeerVersions { newest_supported, in_force } = host.core.peers.cluster_versions;
         if version > in_force || version < newest_supported && self.next_upgrade(host, i).is_some()
@@ -66,7 +67,7 @@ impl ShardMasterService {
     }
 
     /// Returns the control command that raises the group's cluster version, if it is led here and can upgrade now.
-    fn next_upgrade(&self, host: &Host, i: usize) -> Option<Order<'static>> {
+    fn next_upgrade(&self, host: &Host, i: ReplicaIndex) -> Option<Order<'static>> {
         let replica = &host.replicas[i];
         let (applied, _) = replica.last_applied_in_log();
         let decides =
@@ -91,7 +92,7 @@ impl ShardMasterService {
 
     /// Returns the command that upgrades to the highest cluster version that all nodes support, if one is due. Groups
     /// must first have created all slots from the initial shard map, which an upgraded shard master may forget.
-    fn next_cluster_upgrade(&self, host: &Host, i: usize) -> Option<Order<'static>> {
+    fn next_cluster_upgrade(&self, host: &Host, i: ReplicaIndex) -> Option<Order<'static>> {
         let map = host.replicas[i].shard_master.master.as_ref()?.map();
         let current = host.replicas[i].machine.cluster_version();
         let target = host.core.target_cluster_version();
@@ -236,7 +237,7 @@ pub(crate) fn handle_version_confirmed(host: &mut Host, version: ClusterVersion)
 /// Notifies all nodes and local replicas that this core's versions have changed. Idle groups would not notice.
 fn announce_versions(host: &mut Host) {
     announce_to_peers(&mut host.core);
-    for i in 0..host.replicas.len() {
+    for i in host.indexes() {
         host.schedule_replica(i);
     }
 }

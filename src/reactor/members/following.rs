@@ -40,6 +40,7 @@ use crate::messages::admin::GroupError;
 use crate::messages::location::GroupLocation;
 use crate::movement::SlotMover;
 use crate::replica::Replica;
+use crate::state::ReplicaIndex;
 
 /// How often groups whose members differ from the map's are checked.
 const MEMBER_CHECK_INTERVAL: Micros = Micros::from_millis(100);
@@ -229,7 +230,7 @@ impl MembershipChecks {
     }
 
     /// Schedules a membership check if the replica at `i`, perhaps a new leader, has other members than the shard map.
-    pub(crate) fn schedule_if_members_differ(&mut self, host: &Host, now: Time, i: usize) {
+    pub(crate) fn schedule_if_members_differ(&mut self, host: &Host, now: Time, i: ReplicaIndex) {
         if self.next_map_check_at.is_none() && members_view(host, i).needs_reconciling() {
             self.schedule_map_check(now + MEMBER_CHECK_INTERVAL);
         }
@@ -241,7 +242,7 @@ impl MembershipChecks {
             return;
         }
         let map = host.core.map.clone();
-        for i in 0..host.replicas.len() {
+        for i in host.indexes() {
             let Some(info) = map.group(host.replicas[i].group) else { continue };
             if !members_view(host, i).needs_reconciling() {
                 continue;
@@ -270,7 +271,13 @@ impl MembershipChecks {
     }
 }
 
-fn admit_incarnation(host: &mut Host, now: Time, i: usize, node: NodeId, incarnation: Incarnation) {
+fn admit_incarnation(
+    host: &mut Host,
+    now: Time,
+    i: ReplicaIndex,
+    node: NodeId,
+    incarnation: Incarnation,
+) {
     let group = host.replicas[i].group;
     match replace_incarnation(host, now, i, node, incarnation) {
         Ok(()) => tracing::info!(%group, %node, %incarnation, "a member is taken in with its disk"),
@@ -278,7 +285,13 @@ fn admit_incarnation(host: &mut Host, now: Time, i: usize, node: NodeId, incarna
     }
 }
 
-fn propose_members(host: &mut Host, now: Time, i: usize, voters: &[NodeId], learners: &[NodeId]) {
+fn propose_members(
+    host: &mut Host,
+    now: Time,
+    i: ReplicaIndex,
+    voters: &[NodeId],
+    learners: &[NodeId],
+) {
     let group = host.replicas[i].group;
     let mut target = with_voters(host.replicas[i].raft.configuration(), voters);
     target.learners = learners.iter().copied().filter(|it| !voters.contains(it)).collect();
@@ -292,7 +305,7 @@ fn propose_members(host: &mut Host, now: Time, i: usize, voters: &[NodeId], lear
 
 /// Proposes to add the Raft log `lane` to a multi-leader group, but only once that log has a leader. Otherwise merging
 /// the group's logs would stall, waiting for its entries.
-fn propose_adding_lane(host: &mut Host, now: Time, i: usize, lane: GroupId) {
+fn propose_adding_lane(host: &mut Host, now: Time, i: ReplicaIndex, lane: GroupId) {
     let is_led = host.core.group_directory.find(lane).is_some_and(GroupLocation::has_had_leader);
     if !is_led || host.replicas[i].has_pending_control_entry() {
         return;
@@ -303,6 +316,6 @@ fn propose_adding_lane(host: &mut Host, now: Time, i: usize, lane: GroupId) {
     }
 }
 
-fn members_view(host: &Host, i: usize) -> MembersView<'_> {
+fn members_view(host: &Host, i: ReplicaIndex) -> MembersView<'_> {
     MembersView { replica: &host.replicas[i], core: &host.core }
 }

@@ -12,6 +12,7 @@ use crate::host::Host;
 use crate::messages::location::GroupLocation;
 use crate::movement::SlotMover;
 use crate::replica::Replica;
+use crate::state::ReplicaIndex;
 
 /// The longest pause between two inquiries for a leader, in election timeouts.
 const LEADER_QUERY_GAP_FACTOR_MAX: u64 = 8;
@@ -22,7 +23,7 @@ impl MembershipChecks {
         &mut self,
         host: &mut Host,
         movement: &mut SlotMover,
-        i: usize,
+        i: ReplicaIndex,
     ) {
         let replica = &mut host.replicas[i];
         if replica.is_last_announcement_current() {
@@ -114,7 +115,7 @@ pub(crate) fn announce_all_locations(host: &mut Host, node: NodeId) {
 
 /// Asks all nodes for the members and leader of a group whose local replica finds no leader. Raft alone may never tell
 /// it: it and the voters that it knows may all have been removed, or it lost data and so never campaigns.
-pub(crate) fn locate_group_if_leaderless(host: &mut Host, now: Time, i: usize) {
+pub(crate) fn locate_group_if_leaderless(host: &mut Host, now: Time, i: ReplicaIndex) {
     let (replica, timeout) = (&mut host.replicas[i], host.core.config.election_timeout);
     let is_in_doubt = replica.raft.leader().is_none() && replica.raft.doubt().is_some();
     let is_leaderless = is_in_doubt || replica.raft.role() == RoleKind::PreCandidate;

@@ -12,6 +12,7 @@ use crate::messages::admin::{
     new_refusal, reconfigure_refusal,
 };
 use crate::movement::SlotMover;
+use crate::state::ReplicaIndex;
 
 /// Carries out an administrator's operation on a group, if its leader is here.
 pub(crate) fn execute_operation(
@@ -21,7 +22,7 @@ pub(crate) fn execute_operation(
     group: GroupId,
     operation: &GroupOperation,
 ) -> GroupAnswer {
-    let leads = |&i: &usize| host.replicas[i].is_leader();
+    let leads = |&i: &ReplicaIndex| host.replicas[i].is_leader();
     let Some(i) = host.index_of(group).filter(leads) else {
         let message = format!("{} does not lead {group}", host.core.config.node);
         return Err(new_refusal(GroupError::NoLeader, message));
@@ -51,7 +52,7 @@ pub(crate) fn execute_operation(
     Ok(describe_members(host, i))
 }
 
-fn hand_over(host: &mut Host, now: Time, i: usize, to: NodeId) -> Result<(), GroupRefusal> {
+fn hand_over(host: &mut Host, now: Time, i: ReplicaIndex, to: NodeId) -> Result<(), GroupRefusal> {
     if to == host.core.config.node {
         return Ok(());
     }
@@ -70,7 +71,7 @@ fn hand_over(host: &mut Host, now: Time, i: usize, to: NodeId) -> Result<(), Gro
 pub(super) fn change_members(
     host: &mut Host,
     now: Time,
-    i: usize,
+    i: ReplicaIndex,
     target: &Configuration,
 ) -> Result<(), GroupRefusal> {
     let current = host.replicas[i].raft.configuration();
@@ -100,7 +101,7 @@ fn check_reachable(core: &Core, node: NodeId, may_be_draining: bool) -> Result<(
     Ok(())
 }
 
-pub(crate) fn describe_members(host: &Host, i: usize) -> GroupMembers {
+pub(crate) fn describe_members(host: &Host, i: ReplicaIndex) -> GroupMembers {
     let replica = &host.replicas[i];
     let (raft, own) = (&replica.raft, host.core.config.node);
     let (configuration, last_index) = (raft.configuration().clone(), raft.last_index());

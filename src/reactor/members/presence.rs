@@ -31,6 +31,7 @@ use crate::host::Host;
 use crate::merging::lane_sender::report_lane_removed;
 use crate::recovery::{self, losses};
 use crate::replica::Replica;
+use crate::state::ReplicaIndex;
 use crate::state::membership::{Presence, PresenceInputs};
 
 /// The number of election timeouts for which a replica is kept after it learns of its removal.
@@ -68,7 +69,7 @@ impl MembershipChecks {
         host: &mut Host,
         now: Time,
         message: &PeerMessage<'_>,
-    ) -> Option<usize> {
+    ) -> Option<ReplicaIndex> {
         let (group, term) = (message.group, message.term);
         let known = host.core.group_directory.find(group)?;
         let stale = term < known.term && !known.configuration.is_member(host.core.config.node);
@@ -96,7 +97,7 @@ impl MembershipChecks {
     }
 
     /// Checks again whether this node should still host replica `i`, if its role or its group's known members changed.
-    pub(crate) fn update_presence(&mut self, host: &mut Host, now: Time, i: usize) {
+    pub(crate) fn update_presence(&mut self, host: &mut Host, now: Time, i: ReplicaIndex) {
         let replica = &mut host.replicas[i];
         let inputs = replica.presence_inputs(&host.core);
         if inputs.is_some() && replica.membership.last_presence_inputs == inputs {
@@ -127,7 +128,7 @@ impl MembershipChecks {
 
     #[cold]
     fn retire_overdue_replicas(&mut self, host: &mut Host, now: Time) {
-        for i in 0..host.replicas.len() {
+        for i in host.indexes() {
             let presence = host.replicas[i].membership.presence;
             let Presence::NonMember { last_contact_at } = presence else { continue };
             let due = last_contact_at + retire_delay(&host.core);
@@ -147,7 +148,7 @@ impl MembershipChecks {
 }
 
 /// Delays deleting a replica that was removed from its group: a leader that still sends it messages still needs it.
-pub(crate) fn postpone_retirement(host: &mut Host, now: Time, i: usize, leader: NodeId) {
+pub(crate) fn postpone_retirement(host: &mut Host, now: Time, i: ReplicaIndex, leader: NodeId) {
     let replica = &mut host.replicas[i];
     if replica.raft.leader() == Some(leader)
         && let Presence::NonMember { last_contact_at } = &mut replica.membership.presence
@@ -166,7 +167,7 @@ pub(crate) fn handle_snapshots_removed(host: &mut Host, group: GroupId) {
 }
 
 /// Adds a placeholder replica for a group that this core has never hosted, and returns its position.
-fn add_placeholder_replica(host: &mut Host, now: Time, group: GroupId) -> usize {
+fn add_placeholder_replica(host: &mut Host, now: Time, group: GroupId) -> ReplicaIndex {
     let salt = host.core.next_id();
     let hard_state = HardState::default();
     let mut replica =
@@ -176,7 +177,7 @@ fn add_placeholder_replica(host: &mut Host, now: Time, group: GroupId) -> usize 
 }
 
 /// Removes replica `i` from this node. Its writes and messages of this event-loop turn must have been issued.
-fn retire_replica(host: &mut Host, now: Time, i: usize) {
+fn retire_replica(host: &mut Host, now: Time, i: ReplicaIndex) {
     let salt = host.core.next_id();
     let replica = &mut host.replicas[i];
     let (group, hard_state) = (replica.group, replica.raft.hard_state());

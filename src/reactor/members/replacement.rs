@@ -15,10 +15,11 @@ use sunstar_raft::{Configuration, Message};
 use crate::core::Core;
 use crate::host::Host;
 use crate::messages::admin::{GroupError, GroupRefusal, new_refusal, reconfigure_refusal};
+use crate::state::ReplicaIndex;
 
 /// Whether to deliver a Raft message to the replica at `i`. Votes and acknowledgements are accepted only if the sender
 /// has the expected incarnation (data directory ID).
-pub(crate) fn accepts_sender(host: &Host, i: usize, message: &Message) -> bool {
+pub(crate) fn accepts_sender(host: &Host, i: ReplicaIndex, message: &Message) -> bool {
     let configuration = host.replicas[i].raft.configuration();
     !message.body.is_counted() || host.core.peers.trusts_incarnation(configuration, message.from)
 }
@@ -45,7 +46,7 @@ pub(super) fn member_with_new_incarnation(
 pub(super) fn replace_incarnation(
     host: &mut Host,
     now: Time,
-    i: usize,
+    i: ReplicaIndex,
     node: NodeId,
     incarnation: Incarnation,
 ) -> Result<(), GroupRefusal> {
@@ -59,7 +60,7 @@ pub(super) fn replace_incarnation(
 
 fn check_replaceable(
     host: &Host,
-    i: usize,
+    i: ReplicaIndex,
     node: NodeId,
     incarnation: Incarnation,
 ) -> Result<(), GroupRefusal> {
@@ -103,7 +104,7 @@ fn check_majority_without(
 }
 
 /// Records each new member's current incarnation in `target`, so that only that incarnation is admitted.
-pub(super) fn record_incarnations(host: &Host, i: usize, target: &mut Configuration) {
+pub(super) fn record_incarnations(host: &Host, i: ReplicaIndex, target: &mut Configuration) {
     let (current, core) = (host.replicas[i].raft.configuration(), &host.core);
     let incarnation_of = |it| {
         if current.is_member(it) { current.incarnation_of(it) } else { core.incarnation_of(it) }

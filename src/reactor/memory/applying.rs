@@ -18,6 +18,7 @@ use sunstar_wire::peer::MemoryMessage;
 use crate::core::Core;
 use crate::host::Host;
 use crate::replica::Replica;
+use crate::state::ReplicaIndex;
 use crate::state::memory::apply_gate::MemoryStall;
 
 /// Memory that a node reserved for an entry no longer counts if its `--memory` was since lowered by more than 1/N.
@@ -155,7 +156,7 @@ impl Replica {
 
 /// Returns whether the replica at `i` has memory for more log entries. Those not yet applied could use it all up.
 #[inline]
-pub(crate) fn memory_health(host: &Host, i: usize) -> Fitness {
+pub(crate) fn memory_health(host: &Host, i: ReplicaIndex) -> Fitness {
     let replica = &host.replicas[i];
     if replica.is_memory_stalled()
         || replica.awaits_spooled_snapshot()

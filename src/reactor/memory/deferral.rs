@@ -136,7 +136,7 @@ impl Replica {
     /// a move would block later ones.
     fn members_with_memory_to_lend(&self, map: &ShardMap) -> Vec<NodeId> {
         let Some(own) = map.group(self.group) else { return Vec::new() };
-        let mut sources = self.slot_migration.importer.source_groups().peekable();
+        let mut sources = self.slot_migration.source_groups().peekable();
         let mut lenders = if sources.peek().is_some() { own.members.clone() } else { Vec::new() };
         for source in sources {
             let members = map.group(source).map_or(&[][..], |it| &it.members);

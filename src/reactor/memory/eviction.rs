@@ -29,6 +29,7 @@ use crate::core::Core;
 use crate::host::Host;
 use crate::messages::memory::{EvictionQuota, MemoryMessageBody, MemoryShortfall};
 use crate::replica::Replica;
+use crate::state::ReplicaIndex;
 use crate::state::memory::pressure::GroupEvictionState;
 use crate::state::memory::reserver::MemoryReserver;
 use crate::state::memory::share::BALANCER_CORE;
@@ -72,7 +73,7 @@ fn run_eviction(host: &mut Host, now: Time, is_paused: bool) {
     }
     advance_eviction_poll(host, now);
     forward_history_goal(host, now);
-    for i in 0..host.replicas.len() {
+    for i in host.indexes() {
         propose_trimming(host, now, i, is_paused);
         propose_eviction(host, now, i, is_paused);
         let GroupEvictionState { quota, history_bytes_max, .. } = host.replicas[i].memory.eviction;
@@ -84,7 +85,7 @@ fn run_eviction(host: &mut Host, now: Time, is_paused: bool) {
 
 /// Proposes an entry that evicts keys for the group's quota. Only one is in flight at a time, so
 /// that no key is named twice.
-fn propose_eviction(host: &mut Host, now: Time, i: usize, is_paused: bool) {
+fn propose_eviction(host: &mut Host, now: Time, i: ReplicaIndex, is_paused: bool) {
     let (replica, core) = (&mut host.replicas[i], &host.core);
     let GroupEvictionState { quota, last_proposed_eviction, lowest_bytes_while_behind, .. } =
         replica.memory.eviction;

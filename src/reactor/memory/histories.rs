@@ -16,6 +16,7 @@ use crate::core::Core;
 use crate::host::Host;
 use crate::messages::memory::{HistoryGoal, MemoryMessageBody};
 use crate::replica::Replica;
+use crate::state::ReplicaIndex;
 
 /// The most bytes that one entry frees, because its core serves nobody meanwhile.
 const TRIM_BYTES_MAX: u64 = 64 << 20;
@@ -114,7 +115,7 @@ pub(super) fn forward_history_goal(host: &mut Host, now: Time) {
 }
 
 /// Proposes the next entry that trims the group's histories, if a member has asked for that.
-pub(super) fn propose_trimming(host: &mut Host, now: Time, i: usize, is_paused: bool) {
+pub(super) fn propose_trimming(host: &mut Host, now: Time, i: ReplicaIndex, is_paused: bool) {
     let replica = &mut host.replicas[i];
     let Some(bytes_max) = replica.memory.eviction.history_bytes_max else { return };
     let may_propose = !is_paused && replica.may_propose_removals(&host.core);

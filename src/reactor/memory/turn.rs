@@ -8,6 +8,7 @@ use crate::core::Core;
 use crate::host::Host;
 use crate::messages::memory::{EvictionQuota, EvictionReport, MissingMemory};
 use crate::replica::Replica;
+use crate::state::ReplicaIndex;
 
 /// How often unused reservations are reclaimed while any group waits for memory.
 const RECLAIM_INTERVAL: Micros = Micros::from_millis(20);
@@ -15,7 +16,7 @@ const RECLAIM_INTERVAL: Micros = Micros::from_millis(20);
 pub(crate) fn deliver_memory_message(
     host: &mut Host,
     now: Time,
-    i: usize,
+    i: ReplicaIndex,
     from: NodeId,
     term: Term,
     message: MemoryMessage<'_>,
@@ -40,7 +41,7 @@ pub(crate) fn resume_memory_waiters(host: &mut Host, now: Time) {
 
 /// Updates a replica's reservations, requests and size after its entries were applied.
 #[inline]
-pub(crate) fn update_replica_memory(host: &mut Host, now: Time, i: usize) {
+pub(crate) fn update_replica_memory(host: &mut Host, now: Time, i: ReplicaIndex) {
     let (replica, core) = (&mut host.replicas[i], &mut host.core);
     if replica.memory.reservations.any_may_expire_in_term(replica.machine.applied().1) {
         replica.expire_reservations(core, now);
@@ -113,7 +114,7 @@ fn reclaim_reservations(host: &mut Host, now: Time) {
     let memory = &mut host.core.memory;
     if now >= memory.reclaim_reservations_at {
         memory.reclaim_reservations_at = now + RECLAIM_INTERVAL;
-        for i in 0..host.replicas.len() {
+        for i in host.indexes() {
             if host.replicas[i].last_usage.reserved_bytes > 0 {
                 host.schedule_replica(i);
                 host.replicas[i].reclaim_reservations(&mut host.core, now);

@@ -11,6 +11,7 @@ use crate::messages::lanes::{
     LaneEntry, LaneMessage, LaneMessageBody, LaneRole, MessageFromLane, MessageToLane,
 };
 use crate::messages::requests::Waiter;
+use crate::state::ReplicaIndex;
 use crate::state::clients::answers::ReplyContext;
 use crate::state::merging::endpoints::EntryRequest::{
     CommittedEntries, NextEntryCompacted, NoEntriesWanted, Unsent,
@@ -123,7 +124,7 @@ fn finish_read_round(host: &mut Host, lane: GroupId, round: u64, index: Option<I
 /// this node or being removed, the skip is allowed at once.
 fn answer_log_skip_request(host: &mut Host, now: Time, lane: GroupId, last_skipped_index: Index) {
     let state = host.index_of(lane.base());
-    let stays = |&i: &usize| host.replicas[i].membership.is_staying();
+    let stays = |&i: &ReplicaIndex| host.replicas[i].membership.is_staying();
     if let Some(i) = state.filter(stays) {
         let replica = &mut host.replicas[i];
         if replica.applied_index_of_lane(lane) >= last_skipped_index {

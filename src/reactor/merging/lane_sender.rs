@@ -16,6 +16,7 @@ use crate::messages::lanes::{
     LaneEntry, LaneMessage, LaneMessageBody, LaneReport, LaneRole, MessageFromLane, MessageToLane,
 };
 use crate::replica::Replica;
+use crate::state::ReplicaIndex;
 use crate::state::merging::endpoints::LogEntrySubscription::{
     CommittedEntries, NoEntriesWanted, Unknown,
 };
@@ -136,7 +137,7 @@ fn fail_request_without_replica(host: &mut Host, now: Time, lane: GroupId, body:
 
 /// Serves one of a multi-leader group's extra logs (a lane): advances it to the other logs' timestamp, and sends its
 /// new entries and status to the state machine. Returns whether its replica has Raft output to process.
-pub(super) fn flush_lane(host: &mut Host, now: Time, i: usize) -> bool {
+pub(super) fn flush_lane(host: &mut Host, now: Time, i: ReplicaIndex) -> bool {
     let (own, lane) = (host.core.config.node, host.replicas[i].group);
     if !host.replicas[i].is_hosted() {
         return false;
@@ -160,7 +161,7 @@ pub(super) fn flush_lane(host: &mut Host, now: Time, i: usize) -> bool {
 }
 
 /// Sends a lane's committed entries to the state machine, up to `FORWARD_BYTES_PER_TURN`.
-fn send_committed_entries(host: &mut Host, now: Time, i: usize) {
+fn send_committed_entries(host: &mut Host, now: Time, i: ReplicaIndex) {
     let replica = &mut host.replicas[i];
     let (lane, applied) = (replica.group, replica.raft.applied_index());
     let sender = replica.lanes.sender.as_mut().expect("a lane has one");
@@ -200,14 +201,14 @@ fn send_committed_entries(host: &mut Host, now: Time, i: usize) {
 }
 
 /// Returns the timestamp for the next entry in one of a multi-leader group's Raft logs (lanes).
-pub(super) fn next_lane_timestamp(host: &Host, i: usize, wall: WallTime) -> WallTime {
+pub(super) fn next_lane_timestamp(host: &Host, i: ReplicaIndex, wall: WallTime) -> WallTime {
     host.replicas[i].lanes.sender.as_ref().map_or(wall, |sender| sender.clock.read(wall))
 }
 
 /// Whether a lagging replica may skip its log ahead to `index`. A multi-leader group's extra log (secondary lane) may
 /// do so only if the group's state machine already includes that entry. If that is unknown, this asks the state machine
 /// and returns false; the leader retries later.
-pub(crate) fn may_skip_log_to(host: &mut Host, now: Time, i: usize, index: Index) -> bool {
+pub(crate) fn may_skip_log_to(host: &mut Host, now: Time, i: ReplicaIndex, index: Index) -> bool {
     let lane = host.replicas[i].group;
     let sender = host.replicas[i].lanes.sender.as_ref();
     let may_skip = sender.is_none_or(|sender| sender.state_includes_up_to >= index);
@@ -220,7 +221,7 @@ pub(crate) fn may_skip_log_to(host: &mut Host, now: Time, i: usize, index: Index
 
 /// Asks the state machine for a snapshot, so that one of its group's extra Raft logs (a lane), which is full, can be
 /// compacted. Returns whether to wait for that snapshot.
-pub(crate) fn request_state_snapshot(host: &mut Host, now: Time, i: usize) -> bool {
+pub(crate) fn request_state_snapshot(host: &mut Host, now: Time, i: ReplicaIndex) -> bool {
     let lane = host.replicas[i].group;
     let Some(sender) = &mut host.replicas[i].lanes.sender else { return false };
     let is_first = sender.snapshot_requested_at.is_none();
@@ -243,7 +244,12 @@ pub(crate) fn report_lane_removed(host: &mut Host, now: Time, lane: GroupId) {
 }
 
 /// Proposes an empty entry at timestamp `stamp`, so that the group's other logs need not wait for this one.
-pub(super) fn propose_timestamp_entry(host: &mut Host, now: Time, i: usize, stamp: WallTime) {
+pub(super) fn propose_timestamp_entry(
+    host: &mut Host,
+    now: Time,
+    i: ReplicaIndex,
+    stamp: WallTime,
+) {
     // Merging the group's logs stalls until this log has an entry at `stamp`. So write one even on a full disk, unless
     // only the space kept for terms and votes is left.
     let may_write = !host.core.persistence.is_disk_reserve_low();

@@ -18,6 +18,7 @@ use crate::host::Host;
 use crate::messages::lanes::{LaneMessage, LaneMessageBody, LaneRole, MessageToLane};
 use crate::messages::requests::Waiter;
 use crate::replica::Replica;
+use crate::state::ReplicaIndex;
 use crate::state::current_entry::apply_empty_entry;
 use crate::state::merging::endpoints::LaneReaders;
 use crate::state::merging::{LaneMerger, MultiLeaderState, to_merge_entry};
@@ -30,7 +31,7 @@ const BYTES_PER_TURN: usize = 1 << 20;
 const MESSAGE_ROUNDS_PER_TURN: usize = 3;
 
 /// In a multi-leader group, schedules passing replica `i`'s new entries and status to the group's state machine.
-pub(crate) fn schedule_merge(host: &mut Host, i: usize) {
+pub(crate) fn schedule_merge(host: &mut Host, i: ReplicaIndex) {
     let replica = &host.replicas[i];
     if replica.lanes.has_no_state_machine() {
         if replica.has_lane_updates(host.core.config.node) {
@@ -71,7 +72,7 @@ pub(crate) fn merge_lanes(host: &mut Host, now: Time) -> bool {
         }
         for base in std::mem::take(&mut host.merge_queues.groups_to_merge) {
             let mut readers = host.merge_queues.lane_readers.remove(&base).unwrap_or_default();
-            let has_merger = |&i: &usize| host.replicas[i].lanes.merger.is_some();
+            let has_merger = |&i: &ReplicaIndex| host.replicas[i].lanes.merger.is_some();
             if let Some(i) = host.index_of(base).filter(has_merger) {
                 touched |= merge_and_apply_group(host, now, i, &mut readers);
                 host.update_memory_usage(i);
@@ -96,7 +97,7 @@ fn deliver_to_local_lanes(host: &mut Host, now: Time) {
 
 /// Chooses which of a multi-leader group's Raft logs (lanes) gets this node's commands and reads; `None` means lane 0.
 /// Always picks the lowest-numbered one that this node leads, so that a client's requests stay in order.
-pub(crate) fn lane_for_requests(host: &Host, base: usize) -> Option<GroupId> {
+pub(crate) fn lane_for_requests(host: &Host, base: ReplicaIndex) -> Option<GroupId> {
     let replica = &host.replicas[base];
     let merger = replica.lanes.merger.as_ref()?;
     let readers = host.merge_queues.lane_readers.get(&replica.group)?;
@@ -109,7 +110,7 @@ pub(crate) fn lane_for_requests(host: &Host, base: usize) -> Option<GroupId> {
 /// If too many entries cannot be applied because another of its logs has stalled.
 pub(crate) fn admit_commands(
     host: &Host,
-    base: usize,
+    base: ReplicaIndex,
     lane: Option<GroupId>,
     bytes: usize,
 ) -> Result<(), Refusal> {
@@ -142,7 +143,7 @@ pub(crate) fn forward_to_lanes(host: &mut Host, now: Time) {
 }
 
 /// The timestamp for the next entry of a replica's log.
-pub(crate) fn next_entry_timestamp(host: &mut Host, i: usize, now: Time) -> WallTime {
+pub(crate) fn next_entry_timestamp(host: &mut Host, i: ReplicaIndex, now: Time) -> WallTime {
     let (wall, replica) = (host.log_time(i, now), &host.replicas[i]);
     match &replica.lanes.merger {
         Some(merger) => merger.merge.stamp(wall, replica.raft.last_timestamp()),
@@ -155,7 +156,7 @@ pub(crate) fn next_entry_timestamp(host: &mut Host, i: usize, now: Time) -> Wall
 fn merge_and_apply_group(
     host: &mut Host,
     now: Time,
-    base: usize,
+    base: ReplicaIndex,
     readers: &mut LaneReaders,
 ) -> bool {
     let wall = host.log_time(base, now);
@@ -171,7 +172,7 @@ fn merge_and_apply_group(
     replica.fail_proposed_upto(&mut host.core, last_merged);
     fail_unmerged_requests(&mut host.core, &merger, readers, is_quarantined);
     let before = merger.merge.index();
-    let was_awaited = host.replicas[base].clock_state.expirer.has_read_awaiting_expiry;
+    let was_awaited = host.replicas[base].clock_state.has_read_awaiting_expiry();
     let answer = |replica: &mut Replica, core: &mut Core, merger: &LaneMerger| {
         replica.answer_confirmed_reads(core, wall, |lane, index| {
             matches!(merger.merge.read_index(lane.unwrap_or(group), index), Ok(Some(_)))
@@ -201,7 +202,7 @@ fn merge_and_apply_group(
     let mut touched = has_applied
         || !replica.raft_output.is_empty()
         || replica.machine.is_suspended()
-        || replica.clock_state.expirer.has_read_awaiting_expiry && !was_awaited;
+        || replica.clock_state.has_read_awaiting_expiry() && !was_awaited;
     if has_gap && !is_quarantined {
         replica.quarantine_for_log_gap(&mut host.core, now);
         touched = true;
@@ -215,7 +216,7 @@ fn merge_and_apply_group(
 /// Applies a multi-leader group's entries in merged order, up to the turn's limit. Returns whether more may remain.
 fn apply_merged_entries(
     host: &mut Host,
-    base: usize,
+    base: ReplicaIndex,
     merger: &mut LaneMerger,
     readers: &mut LaneReaders,
     now: Time,
@@ -245,7 +246,7 @@ fn apply_merged_entries(
 fn start_read_round(
     host: &mut Host,
     now: Time,
-    base: usize,
+    base: ReplicaIndex,
     lane: Option<GroupId>,
     readers: &mut LaneReaders,
 ) {

@@ -53,6 +53,8 @@ use sunstar_base::{AlignedBuf, GroupId, Time};
 
 use self::paths::{MessageOrigin, RoutesToGroupLeaders};
 
+use crate::state::ReplicaIndex;
+
 /// A core's queues and timers for moving slots.
 #[derive(Debug)]
 pub(crate) struct SlotMover {
@@ -60,14 +62,14 @@ pub(crate) struct SlotMover {
     /// origin if that is another node.
     inbox: VecDeque<(GroupId, Option<MessageOrigin>, AlignedBuf)>,
     /// The positions of the replicas that take a slot migration step in the next event-loop turn.
-    replicas_to_advance: VecSet<usize>,
+    replicas_to_advance: VecSet<ReplicaIndex>,
     /// The times of the replicas' scheduled migration steps: `replicas[i].moves.next_step_at`.
-    timers: BTreeSet<(Time, usize)>,
+    timers: BTreeSet<(Time, ReplicaIndex)>,
     /// The indices of this core's leader replicas that have reserved capacity for slots migrating to their groups.
-    leaders_with_import_capacity: VecSet<usize>,
-    exporting_replicas: VecSet<usize>,
+    leaders_with_import_capacity: VecSet<ReplicaIndex>,
+    exporting_replicas: VecSet<ReplicaIndex>,
     /// Replicas that have dropped slots whose memory is not freed yet.
-    replicas_freeing_slots: VecSet<usize>,
+    replicas_freeing_slots: VecSet<ReplicaIndex>,
     free_slots_at: Option<Time>,
     /// When to next report the full disk to the other voters.
     full_disk_report_at: Option<Time>,

@@ -10,6 +10,7 @@ use crate::config::window_bytes_within;
 use crate::convert::map::encode_command;
 use crate::core::Core;
 use crate::host::Host;
+use crate::state::ReplicaIndex;
 use crate::state::memory::image_cost::CowImageMemoryCost;
 use crate::state::movement::effects::{MessageToGroupLeader, MigrationEffects};
 use crate::state::movement::import_budget::ImportBudget;
@@ -43,7 +44,7 @@ impl SlotMover {
     /// Has every group led here report its progress again, because group 0 has a new leader or
     /// there is a new map.
     pub(crate) fn resend_migration_progress(&mut self, host: &mut Host) {
-        for i in 0..host.replicas.len() {
+        for i in host.indexes() {
             if host.replicas[i].is_slot_migration_leader() {
                 self.schedule_progress_report(host, i);
             }
@@ -57,7 +58,7 @@ impl SlotMover {
         }
     }
 
-    fn schedule_progress_report(&mut self, host: &mut Host, i: usize) {
+    fn schedule_progress_report(&mut self, host: &mut Host, i: ReplicaIndex) {
         let replica = &mut host.replicas[i];
         replica.slot_migration.reported_term = replica.raft.term();
         replica.slot_migration.reporter =
@@ -105,7 +106,7 @@ impl SlotMover {
     }
 
     /// Schedules a migration step, or the freeing of dropped slots, if the replica at `i` needs either.
-    pub(crate) fn schedule_work(&mut self, host: &mut Host, i: usize) {
+    pub(crate) fn schedule_work(&mut self, host: &mut Host, i: ReplicaIndex) {
         let (replica, core) = (&host.replicas[i], &host.core);
         let term = replica.raft.term();
         if replica.is_slot_migration_leader() && replica.slot_migration.reported_term != term {
@@ -123,7 +124,7 @@ impl SlotMover {
 
     /// Schedules a migration step for a group whose incoming slots wait for memory, if more has become available.
     #[inline]
-    pub(crate) fn resume_import_if_memory_free(&mut self, host: &mut Host, i: usize) {
+    pub(crate) fn resume_import_if_memory_free(&mut self, host: &mut Host, i: ReplicaIndex) {
         let replica = &mut host.replicas[i];
         let has_grown = replica.take_import_capacity_grew();
         if has_grown && replica.slot_migration.importer.reservation_shortfall_bytes().is_some() {
@@ -175,7 +176,7 @@ impl SlotMover {
         &mut self,
         host: &mut Host,
         now: Time,
-        i: usize,
+        i: ReplicaIndex,
         origin: Option<MessageOrigin>,
         message: Message<'_>,
         length: usize,
@@ -204,7 +205,7 @@ impl SlotMover {
     }
 
     /// Returns the free memory, disk space and settings for the slot moves of the replica at `i`.
-    fn migration_resources(&self, host: &Host, now: Time, i: usize) -> MigrationResources {
+    fn migration_resources(&self, host: &Host, now: Time, i: ReplicaIndex) -> MigrationResources {
         let (config, persistence) = (&host.core.config, &host.core.persistence);
         let disk_full =
             persistence.is_full() || host.replicas[i].full_disks_block_quorum(Micros(0), now);
@@ -238,7 +239,7 @@ impl SlotMover {
         &mut self,
         host: &mut Host,
         now: Time,
-        i: usize,
+        i: ReplicaIndex,
         origin: Option<MessageOrigin>,
         effects: MigrationEffects,
     ) {

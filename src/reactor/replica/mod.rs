@@ -11,6 +11,8 @@ mod places;
 mod predicates;
 mod serving;
 
+use std::ops;
+
 use sunstar_base::{GroupId, Index, Term, Time};
 use sunstar_kv::{Machine, UserDataSize};
 use sunstar_raft::{self as raft, Raft, RoleKind};
@@ -19,6 +21,7 @@ use sunstar_wire::peer::PeerBody;
 
 use crate::core::Core;
 use crate::pubsub::events::KeyEventPublisher;
+use crate::state::ReplicaIndex;
 use crate::state::agreement::DivergenceState;
 use crate::state::catching_up::CatchUpProgress;
 use crate::state::clients::PendingRequests;
@@ -221,5 +224,19 @@ impl Replica {
         let held = self.memory_usage(core);
         let before = std::mem::replace(&mut self.last_usage, held);
         core.usage.apply_change(before, held);
+    }
+}
+
+impl ops::Index<ReplicaIndex> for Vec<Replica> {
+    type Output = Replica;
+
+    fn index(&self, i: ReplicaIndex) -> &Replica {
+        &self.as_slice()[i.0]
+    }
+}
+
+impl ops::IndexMut<ReplicaIndex> for Vec<Replica> {
+    fn index_mut(&mut self, i: ReplicaIndex) -> &mut Replica {
+        &mut self.as_mut_slice()[i.0]
     }
 }

@@ -146,10 +146,7 @@ impl Replica {
             return;
         }
         let applied = self.raft.applied_index();
-        let snapshot = self.divergence.quarantine.as_mut().and_then(|quarantine| {
-            quarantine.repair_snapshot.take_if(|(meta, _)| meta.index <= applied)
-        });
-        let Some((meta, install)) = snapshot else { return };
+        let Some((meta, install)) = self.divergence.take_repair(applied) else { return };
         let PendingInstall { from, transfer_id, bytes, machine, lane_positions } = install;
         let healed = match lane_positions {
             // A multi-leader group needs no log replay here: it later reapplies each log from the snapshot onwards.

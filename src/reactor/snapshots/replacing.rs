@@ -84,8 +84,7 @@ impl Replica {
         if !self.is_quarantined() {
             self.quarantine_for_log_gap(core, now);
         }
-        let bytes = Some(self.counted_state_bytes());
-        self.divergence.quarantine.iter_mut().for_each(|it| it.bytes_before_drop = bytes);
+        self.divergence.record_dropped_bytes(self.counted_state_bytes());
         self.machine.discard_all_keys(&mut core.states_to_free);
     }
 }

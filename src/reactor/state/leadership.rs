@@ -1,5 +1,6 @@
 //! A replica's leadership state and its attempts to transfer leadership.
 
+use sunstar_base::backoff::Backoff;
 use sunstar_base::collections::VecMap;
 use sunstar_base::limits::NODES_MAX;
 use sunstar_base::{Micros, NodeId, Time};
@@ -8,8 +9,8 @@ use sunstar_raft::Raft;
 /// The number of leadership checks per election timeout. Requests wait one check interval while no leader is known.
 const LEADER_CHECKS_PER_TIMEOUT: u64 = 4;
 
-/// How often the pause between failed attempts at a handover doubles, at most.
-const BACKOFF_DOUBLINGS_MAX: u32 = 6;
+/// The longest pause between failed attempts at a handover, as a multiple of the first.
+const PAUSE_FACTOR_MAX: u64 = 64;
 
 /// A replica's view of its group's leadership, updated after every Raft step.
 #[derive(Debug, Default)]
@@ -52,6 +53,11 @@ impl Leadership {
         self.is_leader_known = known;
     }
 
+    /// Records which voters `node` cannot reach.
+    pub(crate) fn record_link_report(&mut self, node: NodeId, missed: &[[u8; 8]], now: Time) {
+        self.leader_fitness.record_report(node, missed, now);
+    }
+
     /// Whether requests wait, because a new leader may be known in a moment.
     pub(crate) fn awaits_leader(&self) -> bool {
         self.leader_wait_until.is_some()
@@ -89,8 +95,8 @@ impl Leadership {
 
     /// Records an attempt to hand over, and sets the pause before the next, which doubles each time.
     pub(crate) fn record_transfer_attempt(&mut self, now: Time, pause: Micros) {
-        self.next_attempt_at =
-            now + Micros(pause.0 << self.transfer_attempts.min(BACKOFF_DOUBLINGS_MAX));
+        let backoff = Backoff { first: pause, longest: Micros(pause.0 * PAUSE_FACTOR_MAX) };
+        self.next_attempt_at = now + backoff.after(self.transfer_attempts);
         self.transfer_attempts += 1;
     }
 }

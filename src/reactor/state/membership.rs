@@ -27,6 +27,11 @@ impl Membership {
     pub(crate) fn is_staying(&self) -> bool {
         self.presence == Presence::Hosted
     }
+
+    /// Whether the map has changed the group's members since `epoch`.
+    pub(crate) const fn was_assigned_after(&self, epoch: u64) -> bool {
+        epoch < self.assigned_in_epoch
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

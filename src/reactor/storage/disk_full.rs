@@ -45,7 +45,7 @@ pub(crate) fn segment_creation_failed(
     host.core.persistence.segment_creation_failed(segment, now);
     if host.core.persistence.is_full() && !was_full {
         tracing::warn!(core = %host.core.config.core, "the disk is full: writes are refused");
-        for i in 0..host.replicas.len() {
+        for i in host.indexes() {
             if host.replicas[i].is_leader() {
                 host.schedule_replica(i);
                 host.replicas[i].transfer_to_next_voter(&host.core, now);

@@ -5,6 +5,7 @@
 
 use crate::effects::Effects;
 use crate::host::Host;
+use crate::state::ReplicaIndex;
 
 /// Limits log replay at a restart, to a few seconds by default: a snapshot is taken once the logged commands cost more
 /// instructions than this times the log's size limit in bytes.
@@ -26,7 +27,7 @@ pub(super) fn snapshot_to_shorten_replay(host: &mut Host, effects: &mut Effects)
     }
     let work = host.replicas.iter().map(|it| it.durable.instructions_since_snapshot);
     let is_long = work.sum::<u64>() > work_max;
-    let gain = |i: usize| {
+    let gain = |i: ReplicaIndex| {
         let replica = &host.replicas[i];
         let is_behind =
             replica.durable.snapshot_index < replica.applied_index_of_lane(replica.group);
@@ -34,7 +35,7 @@ pub(super) fn snapshot_to_shorten_replay(host: &mut Host, effects: &mut Effects)
         let gain = replica.durable.instructions_since_snapshot.checked_sub(cost)?;
         (is_long && is_behind && host.may_snapshot(i)).then_some((gain, i))
     };
-    match (0..host.replicas.len()).filter_map(gain).max() {
+    match host.indexes().filter_map(gain).max() {
         // Retry later, because no snapshot can start while a long-running command is suspended.
         Some((_, i)) if host.replicas[i].machine.is_suspended() => return,
         Some((_, i)) => host.core.start_compaction_snapshot(&mut host.replicas[i], effects),

@@ -34,6 +34,7 @@ use crate::host::Host;
 use crate::memory::shrinking::snapshot_shrunk_state;
 use crate::merging::lane_sender::{may_skip_log_to, request_state_snapshot};
 use crate::merging::turn::snapshot_to_compact_lanes;
+use crate::state::ReplicaIndex;
 use crate::state::snapshots::throttle::SnapshotThrottle;
 use crate::state::storage::SegmentRewrite;
 use crate::state::storage::old_entries::ReadPurpose;
@@ -102,7 +103,8 @@ fn free_oldest_segment(host: &mut Host, now: Time, segment: SegmentId, effects: 
         && !host.core.persistence.is_disk_reserve_low();
     let readable = host.core.log_retention.unreadable_segment != Some(segment);
     let heaviest = holders.iter().filter_map(|holder| freeable_bytes(host, holder)).max();
-    let is_better_covered = |(bytes, i): (usize, usize)| bytes as u64 > snapshot_cost(host, i);
+    let is_better_covered =
+        |(bytes, i): (usize, ReplicaIndex)| bytes as u64 > snapshot_cost(host, i);
     if little && readable && !heaviest.is_some_and(is_better_covered) {
         begin_segment_rewrite(host, segment);
     } else if holders.iter().any(|holder| must_wait_for_replay(host, holder.group)) {
@@ -154,7 +156,10 @@ fn begin_segment_rewrite(host: &mut Host, segment: SegmentId) {
 
 /// Returns how many bytes of the oldest log segment a snapshot of `holder` would free, and the replica's index in
 /// `host`. Returns `None` if it can take no useful snapshot.
-fn freeable_bytes(host: &Host, holder: &GroupPinningOldestSegment) -> Option<(usize, usize)> {
+fn freeable_bytes(
+    host: &Host,
+    holder: &GroupPinningOldestSegment,
+) -> Option<(usize, ReplicaIndex)> {
     let i = host.index_of(holder.group)?;
     let replica = &host.replicas[i];
     let frees = if replica.lanes.has_no_state_machine() {
@@ -167,7 +172,7 @@ fn freeable_bytes(host: &Host, holder: &GroupPinningOldestSegment) -> Option<(us
 }
 
 /// Estimates the cost of snapshotting a replica, in bytes, for comparison with rewriting its log entries instead.
-fn snapshot_cost(host: &Host, i: usize) -> u64 {
+fn snapshot_cost(host: &Host, i: ReplicaIndex) -> u64 {
     host.replicas[i].machine.bytes() + host.core.config.segment_bytes / SNAPSHOT_FIXED_COST_DIVISOR
 }
 

@@ -33,7 +33,7 @@ fn withhold_skipped_entry(
     let Some(i) = host.index_of(group) else { return false };
     let replica = &host.replicas[i];
     let snapshot_index = replica.durable.snapshot_index;
-    if replica.lanes.merger.as_ref().map_or(snapshot_index, |it| it.snapshot_index) < index {
+    if replica.lanes.merged_snapshot_index().unwrap_or(snapshot_index) < index {
         let has_passed = replica.applied_index() >= index && !replica.machine.is_suspended();
         if has_passed && host.may_snapshot(i) && host.core.snapshots.can_start_write(now) {
             host.core.start_compaction_snapshot(&mut host.replicas[i], effects);

@@ -14,6 +14,7 @@ use sunstar_wire::movement::Order;
 use super::ClockTimers;
 use crate::core::Core;
 use crate::host::Host;
+use crate::state::ReplicaIndex;
 
 /// The error in a group's calendar time above which a correction is logged. Clocks that NTP sets are never this far
 /// apart, and messages seldom take this long.
@@ -26,7 +27,12 @@ impl ClockTimers {
     /// Schedules a check of the offset between the group's entry timestamps and wall-clock time. It is due when a
     /// replica becomes leader, upgrades to a version with such an offset, or applies a correction: clocks may have
     /// changed while that was in flight.
-    pub(crate) fn schedule_wall_clock_check(&mut self, host: &mut Host, now: Time, i: usize) {
+    pub(crate) fn schedule_wall_clock_check(
+        &mut self,
+        host: &mut Host,
+        now: Time,
+        i: ReplicaIndex,
+    ) {
         let replica = &mut host.replicas[i];
         if replica.is_leader() && replica.machine.rules().has_dates() {
             let leads = Some((replica.raft.term(), replica.machine.wall_clock_offset()));
@@ -41,7 +47,7 @@ impl ClockTimers {
         if self.next_wall_clock_check_at.take_if(|at| *at <= now).is_none() {
             return;
         }
-        for i in 0..host.replicas.len() {
+        for i in host.indexes() {
             let replica = &host.replicas[i];
             let has_dates = replica.machine.rules().has_dates();
             let leads = replica.is_trusted_leader() && replica.is_hosted();

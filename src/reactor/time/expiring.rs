@@ -21,6 +21,7 @@ use super::ClockTimers;
 use crate::core::Core;
 use crate::host::Host;
 use crate::replica::Replica;
+use crate::state::ReplicaIndex;
 use crate::state::time::{ClientPause, Expirer};
 
 /// The minimum interval between the empty log entries that expire keys, unless a read is waiting for the expiry.
@@ -39,7 +40,7 @@ pub(crate) fn pause_key_removal(host: &mut Host, now: Time, until: Time) {
 }
 
 impl ClockTimers {
-    pub(crate) fn schedule_expiry(&mut self, host: &mut Host, now: Time, i: usize) {
+    pub(crate) fn schedule_expiry(&mut self, host: &mut Host, now: Time, i: ReplicaIndex) {
         let replica = &mut host.replicas[i];
         let wanted = replica.next_expiry_proposal_at(&host.core, now);
         let before = replica.clock_state.expirer.next_proposal_at;

@@ -62,7 +62,7 @@ impl Reactor {
             self.leader_transfers.schedule_leader_check(&self.host.core, now);
         }
         let input = self.host.core.peers.liveness(node);
-        for i in 0..self.host.replicas.len() {
+        for i in self.host.indexes() {
             self.host.step_raft(now, i, input.clone());
             self.host.replicas[i].forget_memory_offer(&self.host.core, now, node);
         }
@@ -74,7 +74,7 @@ impl Reactor {
         self.host.core.snapshots.outgoing.handle_link_reset(node);
         self.shard_master.resync_map_with(&mut self.host.core, node);
         self.slot_mover.resend_progress_if_master(&mut self.host, node);
-        for i in 0..self.host.replicas.len() {
+        for i in self.host.indexes() {
             let meta = self.host.replicas[i].group == META;
             if meta || self.host.replicas[i].raft.configuration().is_member(node) {
                 self.host.step_raft(now, i, raft::Input::PeerReset { peer: node });
@@ -102,7 +102,7 @@ impl Reactor {
         }
         let before = self.host.core.map.epoch;
         self.shard_master.adopt_shard_map(&mut self.host.core, map);
-        for i in 0..self.host.replicas.len() {
+        for i in self.host.indexes() {
             self.host.schedule_replica(i);
             self.host.replicas[i].update_from_shard_map(&self.host.core.map);
         }

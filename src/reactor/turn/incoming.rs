@@ -247,7 +247,7 @@ impl Reactor {
         let Some(frame) = frame::scan_trusted(frame) else { return 0 };
         match (parse_message(&frame), host.index_of(group)) {
             (Ok(Some(Message::LinkBroken { node, unreachable })), Some(i)) => {
-                host.replicas[i].leadership.leader_fitness.record_report(node, unreachable, now);
+                host.replicas[i].leadership.record_link_report(node, unreachable, now);
             }
             (Ok(Some(message)), Some(i)) if group == META => {
                 self.shard_master.handle_group_message(host, slot_mover, now, i, origin, &message);

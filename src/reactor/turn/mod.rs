@@ -44,6 +44,7 @@ use crate::recovery::first_start::AwaitedNodesLogger;
 use crate::recovery::{self, Recovered};
 use crate::snapshots::making::{snapshot_chunk_written, snapshot_failed};
 use crate::snapshots::transfer::{restore_received, spool_done};
+use crate::state::ReplicaIndex;
 use crate::status::usage::KeyspaceUsageTracker;
 use crate::storage::disk_full::{segment_creation_failed, segment_ready};
 use crate::storage::durable::{evict_old_entries, run_actions_after_log_write};
@@ -208,7 +209,8 @@ impl Reactor {
             replica.update_log_clock(now);
             replica.report_applied_index_to_raft(&core, now);
         }
-        core.log_retention.replicas_with_unloaded_payloads = (0..replicas.len()).collect();
+        core.log_retention.replicas_with_unloaded_payloads =
+            (0..replicas.len()).map(ReplicaIndex).collect();
         let versions = replicas.iter().map(|replica| replica.machine.cluster_version());
         let in_force = versions.max().unwrap_or_default();
         core.peers.cluster_versions =
@@ -409,7 +411,7 @@ impl Reactor {
     }
 
     /// Lets each subsystem react after the replica at `i` was processed.
-    fn notify_subsystems(&mut self, now: Time, i: usize) {
+    fn notify_subsystems(&mut self, now: Time, i: ReplicaIndex) {
         let Self { host, slot_mover, members, clock_timers, shard_master, admin, users, .. } = self;
         host.update_memory_usage(i);
         update_replica_memory(host, now, i);

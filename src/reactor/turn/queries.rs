@@ -22,7 +22,7 @@ use crate::state::clients::locality::SlotLocalityStats;
 use crate::state::memory::ram::{RamLevel, RamUsage};
 use crate::state::movement::state::to_slot_ranges;
 use crate::state::skipping::{CommandSkipList, LoggedCommandId};
-use crate::status::readiness::{groups_lacking_vote, readiness_replicas};
+use crate::status::readiness::groups_lacking_vote;
 use crate::status::usage::CoreUsage;
 use crate::status::{CoreMemoryStats, CoreStatus, GroupStatus, ReplicaView};
 use crate::storage::size_limit;
@@ -159,17 +159,6 @@ impl Reactor {
         }
     }
 
-    /// Which missing leaders keep the node with these `cores` from being ready, as `/readyz` says it. For tests. Core 0
-    /// comes first.
-    pub fn unready_reasons(cores: &[&Self]) -> Vec<String> {
-        let Some(core) = cores.first().map(|it| &it.host.core) else { return Vec::new() };
-        let replicas: Vec<_> =
-            cores.iter().flat_map(|it| it.local_replica_statuses(false)).collect();
-        let is_up = |node| core.is_reachable(node);
-        let needed = readiness_replicas(&core.map, replicas.iter().collect(), &is_up);
-        needed.into_iter().filter_map(GroupStatus::unready_reason).collect()
-    }
-
     /// Returns the data sizes of the groups led here, and their command counts since the last call. Takes up to 1 ms.
     pub fn take_keyspace_usage(&mut self) -> CoreUsage {
         self.usage_tracker.measure(&mut self.host)
@@ -287,7 +276,7 @@ impl Reactor {
 
     /// The members of each group led here, as an administrator would see them.
     pub fn groups_led(&self) -> impl Iterator<Item = GroupMembers> {
-        let led = (0..self.host.replicas.len()).filter(|&i| self.host.replicas[i].is_leader());
+        let led = self.host.indexes().filter(|&i| self.host.replicas[i].is_leader());
         led.map(|i| describe_members(&self.host, i))
     }
 
@@ -313,6 +302,7 @@ impl Reactor {
     pub fn check_invariants(&self) {
         self.host.replicas.iter().for_each(Replica::check_invariants);
         self.host.assert_memory_totals();
+        self.host.assert_nothing_forgotten();
     }
 
     /// The leader of `group`, as far as is known here; `None` while the replica here knows none.

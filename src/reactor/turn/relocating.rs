@@ -8,7 +8,7 @@ use crate::images::has_images;
 /// Where a walk over all replicas of a core continues.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DefragCursor {
-    replica: usize,
+    position: usize,
     keys: RelocationCursor,
 }
 
@@ -18,11 +18,11 @@ impl Reactor {
     ///
     /// This is not an input: no effect, hash or estimate depends on whether or when it is called.
     pub fn relocate(&mut self, cursor: &mut DefragCursor, step: &mut Relocation<'_>) -> bool {
-        while let Some(replica) = self.host.replicas.get_mut(cursor.replica) {
+        while let Some(replica) = self.host.replicas.get_mut(cursor.position) {
             if !replica.machine.relocate(&mut cursor.keys, step) {
                 return false;
             }
-            *cursor = DefragCursor { replica: cursor.replica + 1, ..DefragCursor::default() };
+            *cursor = DefragCursor { position: cursor.position + 1, ..DefragCursor::default() };
         }
         *cursor = DefragCursor::default();
         true

@@ -12,6 +12,7 @@ use crate::core::Core;
 use crate::host::Host;
 use crate::messages::admin::{GroupError, GroupRefusal, new_refusal};
 use crate::messages::master::PlacementView;
+use crate::state::ReplicaIndex;
 use crate::state::clients::proposed::PendingProposal;
 use crate::state::master::MasterDecision;
 
@@ -28,7 +29,7 @@ impl AclUserReplicator {
         &mut self,
         host: &mut Host,
         now: Time,
-        i: usize,
+        i: ReplicaIndex,
         caller: AdminCaller,
         table: &UserTable,
     ) -> Result<(), GroupRefusal> {
@@ -54,7 +55,7 @@ impl AclUserReplicator {
         host: &mut Host,
         admin: &mut AdminRequests,
         now: Time,
-        i: usize,
+        i: ReplicaIndex,
         decisions: &[MasterDecision],
     ) {
         let (replica, held) = (&host.replicas[i], self.user_table.version);

@@ -29,6 +29,16 @@ impl DivergenceState {
     pub(crate) fn has_diverged(&self, member: NodeId) -> bool {
         self.hashes.has_diverged(member)
     }
+
+    /// Records the bytes of the keys that a quarantined replica is about to drop.
+    pub(crate) fn record_dropped_bytes(&mut self, bytes: u64) {
+        self.quarantine.iter_mut().for_each(|it| it.bytes_before_drop = Some(bytes));
+    }
+
+    /// Takes the snapshot that is to repair the replica, once its log is `applied` that far.
+    pub(crate) fn take_repair(&mut self, applied: Index) -> Option<(SnapshotMeta, PendingInstall)> {
+        self.quarantine.as_mut()?.repair_snapshot.take_if(|(meta, _)| meta.index <= applied)
+    }
 }
 
 /// The repair state of a replica that has diverged, or lacks entries that it needs to continue.

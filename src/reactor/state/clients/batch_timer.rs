@@ -20,6 +20,7 @@ use sunstar_base::{ConnectionId, Micros, Time, WallTime};
 use sunstar_wire::client::is_local_connection;
 
 use crate::messages::requests::ClientOrigin;
+use crate::state::ReplicaIndex;
 
 /// How long requests are held for batching, as a multiple of the time that this thread waits for a CPU. A command waits
 /// for a CPU about this many times anyway, so batching adds no more than its existing latency.
@@ -49,7 +50,7 @@ pub(crate) struct BatchTimer {
     /// The time until which requests are currently held back, so that they are processed as one batch.
     hold_requests_until: Option<Time>,
     /// The positions of the replicas whose read rounds are delayed until `hold_requests_until`. May contain duplicates.
-    replicas_with_delayed_reads: Vec<usize>,
+    replicas_with_delayed_reads: Vec<ReplicaIndex>,
 }
 
 /// Statistics on the client requests that arrived during one batching interval.
@@ -111,11 +112,11 @@ impl BatchTimer {
     }
 
     /// Registers the replica at `i` to start a read round when the batching delay ends.
-    pub(crate) fn delay_replica_reads(&mut self, i: usize) {
+    pub(crate) fn delay_replica_reads(&mut self, i: ReplicaIndex) {
         self.replicas_with_delayed_reads.push(i);
     }
 
-    pub(crate) fn pop_replica_with_delayed_reads(&mut self) -> Option<usize> {
+    pub(crate) fn pop_replica_with_delayed_reads(&mut self) -> Option<ReplicaIndex> {
         self.replicas_with_delayed_reads.pop()
     }
 }

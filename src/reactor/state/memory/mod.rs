@@ -84,6 +84,10 @@ pub(crate) struct ReplicaMemoryState {
 }
 
 impl ReplicaMemoryState {
+    pub(crate) const fn set_apply_paused(&mut self, is_paused: bool) {
+        self.apply_backpressure.is_paused = is_paused;
+    }
+
     /// Returns [`MemoryUsage::lag_bytes`] for a replica whose state has `state_bytes`.
     pub(crate) fn lag_bytes(&self, state_bytes: u64) -> u64 {
         let stall = self.apply_backpressure.memory_stall;

@@ -15,6 +15,7 @@ use sunstar_wire::movement::{Order, parse_order};
 use self::endpoints::{CLOCK_AHEAD_MAX, LaneReader, LaneReaders, LaneSender};
 use crate::convert::map::first_configuration;
 use crate::messages::lanes::{LaneStatus, MessageToLane};
+use crate::state::ReplicaIndex;
 
 /// The most committed bytes that a multi-leader group buffers while one stalled log keeps it from merging its logs.
 const BACKLOG_BYTES_MAX: usize = 32 << 20;
@@ -78,6 +79,11 @@ impl MultiLeaderState {
     pub(crate) fn lane_statuses(&self) -> Vec<LaneStatus> {
         self.merger.as_deref().map(LaneMerger::lane_statuses).unwrap_or_default()
     }
+
+    /// The index of the merged log that the last snapshot covers, if this replica merges lanes.
+    pub(crate) fn merged_snapshot_index(&self) -> Option<Index> {
+        self.merger.as_ref().map(|it| it.snapshot_index)
+    }
 }
 
 /// Merges a multi-leader group's Raft logs (lanes) into one order, on the replica that has the state machine.
@@ -109,7 +115,7 @@ pub(crate) struct MergeQueues {
     /// The multi-leader groups that have new input from one of their logs, and so need to merge their logs again.
     pub groups_to_merge: VecSet<GroupId>,
     /// The replicas (by index) of groups' extra Raft logs that have entries or status to send to their state machine.
-    pub lanes_to_flush: VecSet<usize>,
+    pub lanes_to_flush: VecSet<ReplicaIndex>,
     /// Queued messages from a multi-leader group's state machine to those of its extra logs that run on this core.
     pub same_core_messages: VecDeque<(GroupId, MessageToLane)>,
     /// The groups whose lanes (additional Raft logs) wait for a durable snapshot of the state machine.
@@ -131,7 +137,7 @@ impl MergeQueues {
     }
 
     /// Schedules replica `i`, a group's extra Raft log, to send any new entries or status to the group's state machine.
-    pub(crate) fn schedule_flush(&mut self, i: usize) {
+    pub(crate) fn schedule_flush(&mut self, i: ReplicaIndex) {
         self.lanes_to_flush.insert(i);
     }
 

@@ -24,7 +24,7 @@ pub(crate) mod view;
 mod write_throttle;
 
 use sunstar_base::collections::VecMap;
-use sunstar_base::{NodeId, Term, Time};
+use sunstar_base::{GroupId, NodeId, Term, Time};
 
 use self::exporter::SlotExporter;
 use self::gaining::SlotImporter;
@@ -66,5 +66,18 @@ impl MigrationState {
     pub(crate) fn begin_term(&mut self, term: Option<Term>) {
         let Self { reported_term, next_step_at, reporter, full_disks, .. } = std::mem::take(self);
         *self = Self { reported_term, term, next_step_at, full_disks, reporter, ..Self::default() };
+    }
+
+    /// Whether a slot's copy cannot keep up, so that the group's writes wait.
+    pub(crate) fn holds_writes(&self, now: Time) -> bool {
+        self.exporter.holds_writes(now)
+    }
+
+    pub(crate) fn record_written(&mut self, now: Time, bytes: u64) {
+        self.exporter.record_written(now, bytes);
+    }
+
+    pub(crate) fn source_groups(&self) -> impl Iterator<Item = GroupId> {
+        self.importer.source_groups()
     }
 }

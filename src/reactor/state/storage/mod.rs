@@ -13,6 +13,8 @@ use sunstar_wal::{BatchNumber, EntryRecord, LogError, SegmentId};
 use self::entry_cache::EntryCache;
 use self::old_entries::{LogReadQueue, ReadPurpose};
 
+use crate::state::ReplicaIndex;
+
 /// Applied entries that the core still keeps, in memory or in old segments.
 #[derive(Default)]
 pub(crate) struct LogRetention {
@@ -33,7 +35,7 @@ pub(crate) struct LogRetention {
     /// Whether a lagging follower was added whose entries the log has not yet been told to retain.
     pub has_new_laggard: bool,
     /// The indices of the replicas with log entries whose payloads were not loaded at startup (`storage::loading`).
-    pub replicas_with_unloaded_payloads: Vec<usize>,
+    pub replicas_with_unloaded_payloads: Vec<ReplicaIndex>,
     /// Whether a read of the payloads that recovery left on disk is in flight.
     pub is_reading_entry_payloads: bool,
     /// The error from reading the payloads that recovery left on disk, until it is reported to the driver.

@@ -46,6 +46,10 @@ impl ReplicaClockState {
     pub(crate) fn unevictable_bytes_in_pause(&self, now: Time) -> Option<u64> {
         (now < self.client_pause.until).then_some(self.client_pause.data_bytes_at_start)
     }
+
+    pub(crate) const fn has_read_awaiting_expiry(&self) -> bool {
+        self.expirer.has_read_awaiting_expiry
+    }
 }
 
 /// Tracks when a leader must propose an empty entry, which advances log time so that due keys expire.
