@@ -34,25 +34,8 @@ pub mod base {
 }
 #[doc(hidden)]
 mod released;
-#[cfg(any(doctest, not(doc)))]
+#[doc(inline)]
 pub use {sunstar_client as client, sunstar_merge as merge, sunstar_raft as raft};
-// For rustdoc, include these crates as modules instead of re-exporting them. With a re-export, it would expand every
-// `Self` and type alias, and the declarations would differ from those that the releases documented.
-#[cfg(all(doc, not(doctest)))]
-#[path = "client/lib.rs"]
-pub mod client;
-#[cfg(all(doc, not(doctest)))]
-#[path = "merge/lib.rs"]
-pub mod merge;
-#[cfg(all(doc, not(doctest)))]
-#[path = "raft/lib.rs"]
-pub mod raft;
-// For rustdoc, the sources of `client` and `raft` are part of this crate, so their `crate::` paths need these.
-#[cfg(all(doc, not(doctest)))]
-use {
-    client::{api, core, drivers},
-    raft::{state, types},
-};
 
 // The server's internals, public for its tools and tests; ARCHITECTURE.md has their map.
 #[cfg(feature = "server")]

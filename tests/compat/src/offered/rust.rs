@@ -7,9 +7,15 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::{fs, io};
 
-/// The modules and crates that are promised to stay.
-const MODULES: [&str; 5] =
-    ["sunstar::base", "sunstar::client", "sunstar::merge", "sunstar::raft", "sunstar_raft_server"];
+/// The modules and crates that are promised to stay, each with the folder of its pages. A crate that `sunstar` re-exports is
+/// read where it is defined: in a re-export, rustdoc spells out `Self` and aliases, which the releases' pages did not.
+const MODULES: [(&str, &str); 5] = [
+    ("sunstar::base", "sunstar/base"),
+    ("sunstar::client", "sunstar_client"),
+    ("sunstar::merge", "sunstar_merge"),
+    ("sunstar::raft", "sunstar_raft"),
+    ("sunstar_raft_server", "sunstar_raft_server"),
+];
 
 /// What rustdoc writes in place of the members that callers cannot see.
 const UNSEEN: [&str; 2] = ["/* private fields */", "// some variants omitted"];
@@ -19,8 +25,8 @@ const NON_EXHAUSTIVE: &str = "#[non_exhaustive]";
 /// The items in `docs`, the `doc` folder of a target directory.
 pub(super) fn items(docs: &Path) -> io::Result<BTreeSet<String>> {
     let mut lines = BTreeSet::new();
-    for module in MODULES {
-        let folder = docs.join(module.replace("::", "/"));
+    for (module, folder) in MODULES {
+        let folder = docs.join(folder);
         read_module(&folder, module, &mut lines)
             .map_err(|error| io::Error::other(format!("{}: {error}", folder.display())))?;
     }
