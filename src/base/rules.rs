@@ -338,6 +338,8 @@ rules! {
             bounds_histories_always,
             /// Whether the stored reply to a write shares the long strings that it returns, rather than copying them.
             shares_strings_with_replies,
+            /// Whether a slot remembers that it had feeds while a restore loads it.
+            remembers_feeds_while_loading,
         }
     }
 }

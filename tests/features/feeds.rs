@@ -129,6 +129,42 @@ fn an_operator_sees_the_histories_of_all_cores_and_they_give_way_to_a_key() {
 }
 
 #[test]
+fn a_reader_gets_a_gap_from_a_restore_and_finds_its_feed() {
+    let (cluster, mut client) = start_native(ONE, &[]);
+    client.run(FEED.create()).unwrap();
+    client.put(b"{app}/host", b"right").unwrap();
+    let directory = cluster.directory().join("backup");
+    let location = directory.to_str().unwrap();
+    cluster.ctl().done(&["backup", location]);
+    client.put(b"{app}/host", b"wrong").unwrap();
+    let mut watch = FEED.watch(client.run(FEED.list()).unwrap().value.cursor);
+    std::thread::scope(|scope| {
+        scope.spawn(|| cluster.ctl().done(&["restore", location, "--replace"]));
+        assert_eq!(client.next_revision(&mut watch), Err(WatchError::Gap));
+        let keys = client.run(FEED.list()).unwrap().value.keys;
+        assert_eq!(keys[0].value.as_deref(), Some(&b"right"[..]));
+    });
+}
+
+#[test]
+fn watch_ends_when_its_user_is_deleted() {
+    let (cluster, mut redis) = start_redis(ONE, &["--resp-forward"]);
+    assert_eq!(redis.ask("FEED CREATE {app}/"), "+OK");
+    assert_eq!(redis.ask("SET {app}/color red"), "+OK");
+    assert_eq!(redis.ask("ACL SETUSER app on >secret ~* +@all"), "+OK");
+    let mut command = testbed().command();
+    command.args(["watch", "{app}/", "--user", "app", "--target", &cluster.targets()[0]]);
+    command.env("SUNSTAR_PASSWORD", "secret").stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut program = Process::spawn(&mut command).unwrap();
+    let mut lines = BufReader::new(program.take_stdout().unwrap()).lines();
+    lines.next().unwrap().unwrap();
+    assert_eq!(redis.ask("ACL DELUSER app"), ":1");
+    sunstar_testbed::wait_until("the watch ends", || program.exit_status().is_some());
+    let output = program.wait_with_output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("refuses this client"), "{output:?}");
+}
+
+#[test]
 fn watch_names_the_cluster_version_that_it_needs() {
     let (cluster, _) = start_native(ONE, &["--cluster-version-max=7"]);
     let output = sunstar(["watch", "{app}/", "--create", "--target", &cluster.targets()[0]]);

@@ -130,7 +130,7 @@ macro_rules! operations {
                     return Ok(revision);
                 }
                 let outcome = self.run(watch.request()).await;
-                watch.handle_outcome(outcome)?;
+                watch.handle_outcome(outcome, self.refusal())?;
             }
         }
     };

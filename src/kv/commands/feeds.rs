@@ -27,6 +27,14 @@ const HISTORY_BYTES_MAX: usize = 256 << 20;
 const PAGE_BYTES: usize = 256 << 10;
 const EXAMINED_BYTES: usize = 4 << 20;
 
+/// The record of a slot whose feeds a restore has removed, until it brings them back with the last piece.
+const LOADING_RECORD_NAME: &[u8] = b"&restore";
+
+/// How long that record outlives a piece. `ctl restore` gives up after one minute without a reply.
+const LOADING_TIMEOUT_MS: u64 = 120_000;
+
+const LOADING: Failure =
+    static_error("LOADING a restore is loading the keys of this feed: try again in a moment");
 const NO_TAG: Failure = static_error(
     "ERR a feed's prefix needs a whole {tag}, which keeps its keys in one slot: name the keys like {config}:name",
 );
@@ -113,6 +121,20 @@ pub(super) fn is_valid_definition(feed: &FeedId, value: &[u8]) -> bool {
         && value.try_into().is_ok_and(|bytes| history_bytes(u64::from_le_bytes(bytes)).is_ok())
 }
 
+/// Returns whether a restore is loading the slot, which had feeds before.
+pub(super) fn is_loading(space: &Keyspace<'_>) -> bool {
+    space.internal_record(LOADING_RECORD_NAME).is_some()
+}
+
+pub(super) fn set_loading(space: &mut Keyspace<'_>, is_loading: bool) {
+    if is_loading {
+        let expiry = space.now().cast_unsigned() + LOADING_TIMEOUT_MS;
+        space.put_internal_record(LOADING_RECORD_NAME, b"", expiry);
+    } else {
+        space.internal_record_cursor(LOADING_RECORD_NAME).remove();
+    }
+}
+
 fn drop_feed(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let feed = feed_named(space, args[2])?;
     let exists = space.tables().feeds_in(feed.slot).contains(&feed);
@@ -175,6 +197,9 @@ fn write_keys(space: &Keyspace<'_>, prefix: &[u8], reply: &mut Reply) -> Outcome
 fn read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (prefix, start) = (args[2], FeedCursor::parse(args[3]).ok_or(MALFORMED_CURSOR)?);
     let options = ReadOptions::parse(space, &args[4..])?;
+    if is_loading(space) {
+        return Err(GAP);
+    }
     let (feed, history) = covering_feed(space, prefix)?;
     let mut revisions = history.revisions_after(start).ok_or(GAP)?;
     let mut page = space.new_nested_reply(Vec::new());
@@ -277,6 +302,9 @@ fn feed_named(space: &Keyspace<'_>, prefix: &[u8]) -> Outcome<FeedId> {
     }
     if !has_tag(prefix) {
         return Err(NO_TAG);
+    }
+    if is_loading(space) {
+        return Err(LOADING);
     }
     Ok(FeedId { slot: space.slot, database: space.scope.database, prefix: prefix.into() })
 }

@@ -53,6 +53,8 @@ pub(super) fn load_slot(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
             "ERR bad piece: it must hold only keys and ONCE records of this slot",
         ));
     }
+    let awaits_feeds = space.rules().remembers_feeds_while_loading()
+        && (feeds::is_loading(space) || !space.tables().feeds_in(slot).is_empty());
     let (tables, sequence) = (space.tables_mut(), piece.header.sequence);
     let mut changes = piece.entry_changes().peekable();
     if follows && let Some(&EntryChange::Put { name, meta, .. }) = changes.peek() {
@@ -70,6 +72,9 @@ pub(super) fn load_slot(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
             meta.version = marked_version(meta.version, sequence);
         }
         tables.raw_cursor(slot, name).load_encoded(format, value, meta);
+    }
+    if awaits_feeds {
+        feeds::set_loading(space, !piece.header.ends_round);
     }
     reply_slot_summary(space, reply);
     Ok(())

@@ -30,6 +30,7 @@ pub(super) struct CheckedSlot {
     pub(super) bytes: u64,
     /// The number of keys that have not expired.
     pub(super) key_count: u64,
+    pub(super) has_feeds: bool,
 }
 
 /// Returns what a restore makes of each of `slots`, if keys expire as of `now`. `id` is the value of the restore marker, if
@@ -89,10 +90,12 @@ impl DryRun {
             bytes = self.state_machine.bytes();
             self.begin_log_entry();
         }
-        let key_count = self.state_machine.key_count();
+        let (key_count, has_feeds) =
+            (self.state_machine.key_count(), self.state_machine.has_feeds());
         self.state_machine.discard_slot(slot);
         self.state_machine.free_dropped_keys(usize::MAX);
-        Ok(CheckedSlot { hash, first_expiry, bytes: bytes - self.state_machine.bytes(), key_count })
+        bytes -= self.state_machine.bytes();
+        Ok(CheckedSlot { hash, first_expiry, bytes, key_count, has_feeds })
     }
 
     fn execute(&mut self, slot: Slot, args: &[u8]) -> Result<(), String> {

@@ -159,9 +159,13 @@ impl TargetCluster {
         point: &RestorePoint,
         id: &str,
     ) -> Result<bool, Failure> {
+        let is_retry = self.client.get(MARKER).map_err(partial_restore_error)?.value.is_some();
         let (mut is_marked, mut emptied) = (self.try_mark_restoring(id)?, 0_u32);
+        // An emptied slot would tell its readers that their feed is gone. Only a lack of memory is worth that.
+        let keeps_feeds = is_marked && !is_retry;
         for slot in Slot::all() {
-            if self.differs(slot) {
+            let is_kept = keeps_feeds && self.checked_slots[slot.position()].has_feeds;
+            if self.differs(slot) && !is_kept {
                 self.clear_slot(slot, point, is_marked.then_some(id))?;
                 // Retry writing the restore-in-progress key, or a backup would treat the half-emptied cluster as complete.
                 if !is_marked && self.slot_states[slot.position()].key_count > 0 {

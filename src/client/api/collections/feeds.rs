@@ -58,6 +58,9 @@ pub enum WatchError {
     /// No feed covers the prefix.
     #[error("no feed covers this prefix: create it")]
     NoFeed,
+    /// The nodes no longer accept the client, for example because its user was deleted.
+    #[error("the cluster refuses this client: {0}")]
+    Refused(String),
     /// A request has failed for another reason than an outage.
     #[error(transparent)]
     Request(RequestError),
@@ -105,21 +108,24 @@ impl Watch {
     }
 
     /// Handles the outcome of [`Self::request`]. Reading changes nothing, so an unknown outcome is retried like an outage.
+    /// `refusal` is why the nodes refuse the client's connections, which looks like an outage but does not end.
     pub(crate) fn handle_outcome(
         &mut self,
         outcome: Result<At<Page>, RequestError>,
+        refusal: Option<String>,
     ) -> Result<(), WatchError> {
         self.is_caught_up = false;
         match outcome {
             Ok(At { value: (cursor, revisions), .. }) => {
                 (self.cursor, self.is_caught_up) = (cursor, revisions.is_empty());
                 self.unreturned.extend(revisions);
+                return Ok(());
             }
             Err(RequestError::Client(ClientError::Rejected(reason))) if reason.is_outage() => {}
             Err(RequestError::Client(ClientError::Unknown(doubt))) if doubt != Doubt::Closed => {}
             Err(error) => return Err(error.into()),
         }
-        Ok(())
+        refusal.map(WatchError::Refused).map_or(Ok(()), Err)
     }
 }
 

@@ -185,6 +185,10 @@ impl<R: Runtime> Client<R> {
     pub fn counters(&self) -> Counters {
         self.shared.state.borrow().core.counters()
     }
+
+    fn refusal(&self) -> Option<String> {
+        self.shared.state.borrow().core.refusal().map(str::to_owned)
+    }
 }
 
 impl<R: Runtime> Clone for Client<R> {

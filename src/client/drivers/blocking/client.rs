@@ -189,7 +189,7 @@ impl Client {
                 return Ok(revision);
             }
             let outcome = self.run(watch.request());
-            watch.handle_outcome(outcome)?;
+            watch.handle_outcome(outcome, self.core.refusal().map(str::to_owned))?;
         }
     }
 

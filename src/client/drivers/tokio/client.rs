@@ -64,14 +64,15 @@ impl Client {
     ) -> Result<Self, ConnectError> {
         let addresses = seed_addresses(addresses)?;
         let (requests, mut status) = Driver::spawn(&addresses, ensure_seed(options), access);
-        let ready = status.wait_for(|status| status.connect_result.is_some());
+        let ready = status.wait_for(|status| status.is_ready || status.refusal.is_some());
         let timeout = options.operation_timeout.into();
         if !matches!(tokio::time::timeout(timeout, ready).await, Ok(Ok(_))) {
             let seconds = timeout.as_secs();
             return Err(ConnectError::Unreachable { addresses: addresses.join(", "), seconds });
         }
-        let start = status.borrow().connect_result.clone();
-        start.transpose().map_err(ConnectError::Refused)?;
+        if let DriverStatus { is_ready: false, refusal: Some(reason), .. } = &*status.borrow() {
+            return Err(ConnectError::Refused(reason.clone()));
+        }
         let operation_timeout = options.operation_timeout;
         Ok(Self { requests, status, operation_timeout, clock_origin: Instant::now() })
     }
@@ -120,6 +121,10 @@ impl Client {
     /// Returns the frames, retries and connections of this client and its clones so far.
     pub fn counters(&self) -> Counters {
         self.status.borrow().counters
+    }
+
+    fn refusal(&self) -> Option<String> {
+        self.status.borrow().refusal.clone()
     }
 
     /// Closes this client and all its clones, waiting up to 200 ms for the cluster to end its sessions.

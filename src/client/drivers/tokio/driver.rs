@@ -29,8 +29,10 @@ pub(super) type OutcomeSender = oneshot::Sender<Result<Answer, ClientError>>;
 /// The client status that the driver publishes after each poll.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DriverStatus {
-    /// Set once the shard map is known, or the nodes have refused the client.
-    pub(super) connect_result: Option<Result<(), String>>,
+    /// Whether the shard map is known.
+    pub(super) is_ready: bool,
+    /// Why the nodes refuse the client, if they do.
+    pub(super) refusal: Option<String>,
     pub(super) counters: Counters,
 }
 
@@ -187,11 +189,11 @@ impl Driver {
 
     fn publish_results(&mut self) {
         // Publish the counters before the outcomes, so that a caller sees its own command counted.
-        let refused = || self.core.refusal().map(|reason| Err(reason.to_owned()));
+        let (is_ready, refusal) = (self.core.is_ready(), self.core.refusal().map(str::to_owned));
         self.status.send_if_modified(|status| {
-            status.counters = self.core.counters();
-            let start = self.core.is_ready().then_some(Ok(())).or_else(refused);
-            std::mem::replace(&mut status.connect_result, start) != status.connect_result
+            let has_changed = (status.is_ready, &status.refusal) != (is_ready, &refusal);
+            *status = DriverStatus { is_ready, refusal, counters: self.core.counters() };
+            has_changed
         });
         while let Some(completion) = self.core.poll_completion() {
             let waiter = self.waiters.remove(&completion.ticket).expect("one outcome per ticket");

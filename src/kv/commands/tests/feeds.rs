@@ -333,6 +333,33 @@ fn another_history_with_the_same_numbers_is_a_gap() {
 }
 
 #[test]
+fn while_a_restore_loads_its_slot_a_feed_is_neither_missing_nor_half_listed() {
+    let (mut host, reader) = host_with_feed();
+    host.send("MSET {t}:a 1 {t}:b 2");
+    let content = host.machine.slot_content(slot());
+    let source = content.piece_source(1);
+    let streamed = crate::StreamingSlotExport::from_pieces(slot(), &source).unwrap();
+    let pieces: Vec<_> = streamed.restore_pieces(5, None, 1).map(Result::unwrap).collect();
+    // The second restore begins before the first has ended.
+    for piece in [&pieces[0], &pieces[0]] {
+        host.load_piece(&piece.bytes);
+        assert!(reader.has_gap(&host));
+        for command in ["FEED LIST {t}:", "FEED CREATE {t}:"] {
+            assert!(host.send(command).starts_with("-LOADING"), "{command}");
+        }
+    }
+    let mut abandoned = host.clone_via_snapshot();
+    abandoned.pass_time_only(121_000);
+    assert!(abandoned.send("FEED LIST {t}:").starts_with("-NOFEED"));
+
+    pieces[1..].iter().for_each(|piece| drop(host.load_piece(&piece.bytes)));
+    assert_eq!(Reader::list(&host, "{t}:").keys.len(), 2);
+    let hash = host.machine.slot_content(slot()).content_hash();
+    assert_eq!(pieces.last().unwrap().slot_hash, Some(hash));
+    host.check_invariants();
+}
+
+#[test]
 fn a_feed_moves_with_its_slot() {
     let (mut host, mut reader) = host_with_feed();
     host.send("SET {t}:a 1");
