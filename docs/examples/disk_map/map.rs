@@ -158,6 +158,10 @@ impl DiskStateMachine for Map {
         })
     }
 
+    fn snapshot_bytes(&self) -> Option<u64> {
+        fs::metadata(self.directory.join(FILE)).ok().map(|file| file.len())
+    }
+
     fn drop_snapshot(&mut self, id: SnapshotId) -> impl Future<Output = Result<()>> + 'static {
         let (path, replaced) = (self.path_of(id), self.replaced.take());
         unblock(move || {

@@ -82,6 +82,12 @@ pub trait DiskStateMachine: Sized + 'static {
         id: SnapshotId,
     ) -> impl Future<Output = Result<(), BoxError>> + 'static;
 
+    /// Returns about how large a snapshot would be, if that is cheap to tell: the server asks at every heartbeat.
+    /// A member that has missed more than this then gets a snapshot instead of the commands.
+    fn snapshot_bytes(&self) -> Option<u64> {
+        None
+    }
+
     /// As [`StateMachine::check_members`](crate::StateMachine::check_members).
     ///
     /// # Errors

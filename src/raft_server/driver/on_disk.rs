@@ -69,6 +69,10 @@ impl<D: DiskStateMachine> Machine for Rc<DiskAdapter<D>> {
         Some(self.applied_count.get())
     }
 
+    fn disk_snapshot_bytes(&self) -> Option<u64> {
+        self.machine.borrow().snapshot_bytes()
+    }
+
     fn disk_session_rows(&self) -> Option<u64> {
         self.machine.borrow().session_table_rows()
     }

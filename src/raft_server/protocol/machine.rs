@@ -14,6 +14,10 @@ pub(crate) trait Machine {
     fn stored(&self) -> Option<u64>;
     /// Returns the number of rows in the session table, if this is an on-disk machine with sessions.
     fn disk_session_rows(&self) -> Option<u64>;
+    /// Returns the size of a snapshot, if this is an on-disk machine that knows it.
+    fn disk_snapshot_bytes(&self) -> Option<u64> {
+        None
+    }
     fn apply(
         &self,
         command: &[u8],

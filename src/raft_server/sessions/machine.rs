@@ -179,6 +179,10 @@ impl<D: SessionStore<Output: SessionOutput>> DiskStateMachine for Sessions<D> {
         self.machine.drop_snapshot(id)
     }
 
+    fn snapshot_bytes(&self) -> Option<u64> {
+        self.machine.snapshot_bytes()
+    }
+
     fn check_members(&self, change: &MemberChange) -> Result<(), BoxError> {
         self.machine.check_members(change)
     }

@@ -45,6 +45,10 @@ impl Machine for RecordingMachine {
         self.machine.stored()
     }
 
+    fn disk_snapshot_bytes(&self) -> Option<u64> {
+        self.machine.disk_snapshot_bytes()
+    }
+
     fn disk_session_rows(&self) -> Option<u64> {
         self.machine.disk_session_rows()
     }

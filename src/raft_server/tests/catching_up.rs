@@ -76,11 +76,11 @@ fn a_healthy_group_writes_no_trailing_log() {
 }
 
 #[test]
-fn a_trailing_log_that_is_too_short_damaged_or_without_room_costs_one_snapshot() {
-    for fault in ["short", "damaged", "swapped", "missing", "full"] {
+fn a_trailing_log_that_is_damaged_or_without_room_costs_one_snapshot() {
+    for fault in ["damaged", "swapped", "missing", "full"] {
         run(1_000_000, async |cluster| {
             cluster.crash(N3);
-            write_padding(cluster, if fault == "short" { 30 } else { 15 }).await;
+            write_padding(cluster, 15).await;
             for node in [N1, N2] {
                 assert!(metrics(cluster, node).await.trailing_log_bytes < 1_010_000);
                 let disk = cluster.disk(node);
@@ -98,6 +98,25 @@ fn a_trailing_log_that_is_too_short_damaged_or_without_room_costs_one_snapshot()
             cluster.restart(N3);
             assert_eq!(list_length(cluster, N3).await, 600);
             assert_eq!(snapshots_sent(cluster).await, 1, "{fault}");
+        });
+    }
+}
+
+#[test]
+fn a_member_beyond_the_limit_or_the_size_of_a_snapshot_costs_no_trailing_log() {
+    for (limit, snapshot_bytes) in [(1_000_000, None), (1 << 30, Some(1_000_000))] {
+        run(limit, async |cluster| {
+            cluster.crash(N3);
+            for node in [N1, N2] {
+                disk_of(cluster, node).await.snapshot_bytes.set(snapshot_bytes);
+            }
+            write_padding(cluster, 90).await;
+            for node in [N1, N2] {
+                assert!(metrics(cluster, node).await.trailing_log_bytes < 200_000);
+            }
+            cluster.restart(N3);
+            assert_eq!(list_length(cluster, N3).await, 600);
+            assert_eq!(snapshots_sent(cluster).await, 1);
         });
     }
 }

@@ -29,6 +29,7 @@ pub(super) struct SimDevice {
     /// The name of the operation that is made to fail.
     pub failing_op: Cell<&'static str>,
     pub operation_to_hang: Cell<&'static str>,
+    pub snapshot_bytes: Cell<Option<u64>>,
 }
 
 #[derive(Clone)]
@@ -154,6 +155,10 @@ impl DiskStateMachine for DiskStore {
             writer.commit(applied)?;
             writer.simulate_io("loaded").await.and(Ok(writer))
         }
+    }
+
+    fn snapshot_bytes(&self) -> Option<u64> {
+        self.device.snapshot_bytes.get()
     }
 
     fn drop_snapshot(

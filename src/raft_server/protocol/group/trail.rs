@@ -2,12 +2,12 @@
 //!
 //! Every member keeps such a *trailing log*, because any may lead when the absent one returns. A leader tells its
 //! followers up to which entry all members have the log. So a healthy group writes no entry twice, and a member that has
-//! heard nothing keeps everything, up to `catch_up_bytes_max`.
+//! heard nothing keeps everything, up to `catch_up_bytes_max`. An absent member that has missed more no longer counts.
 //!
 //! No promise rests on a trailing log: whatever is lost of it costs a snapshot.
 //!
-//! Each of a host's lanes may use what the others leave of that limit, and at least an even share. For a machine in
-//! memory, a trailing log grows no larger than the snapshot, which is then the shorter transfer. While a member fetches a
+//! Each of a host's lanes may use what the others leave of that limit, and at least an even share. If the size of
+//! a snapshot is known, a trailing log grows no larger than the snapshot, which is then the shorter transfer. While a member fetches a
 //! snapshot, its group alone may use the limit, or four times the snapshot of a machine in memory if that is more.
 //!
 //! With less than 256 MiB free, or a `Storage` without `write_trail`, the trailing log stays in memory, within `log_bytes`.
@@ -48,13 +48,19 @@ impl Replica {
     }
 
     fn announce_common_index(&mut self, context: &mut Context, at: usize) {
-        let Lane { raft, trail, number, .. } = &mut self.lanes[at];
+        let Lane { raft, trail, .. } = &self.lanes[at];
         if raft.leader() != Some(context.node()) {
-            trail.announced_index = None;
+            let trail = &mut self.lanes[at].trail;
+            (trail.announced_index, trail.overflow_index) = (None, Index::ZERO);
             return;
         }
-        let matched = raft.configuration().members().filter_map(|node| raft.match_index(node));
-        let (lane, index) = (*number, matched.fold(raft.commit_index(), Index::min));
+        let served_by_log = raft.configuration().members().filter_map(|node| {
+            let is_away = !self.can_reach(context, node) && !self.snapshots.has_fetching_member();
+            raft.match_index(node).filter(|&index| !is_away || index >= trail.overflow_index)
+        });
+        let index = served_by_log.fold(raft.commit_index(), Index::min);
+        let Lane { trail, number: lane, .. } = &mut self.lanes[at];
+        let lane = *lane;
         trail.common_index = index;
         if trail.announced_index.replace(index) != Some(index) {
             let own = context.node();
@@ -82,7 +88,7 @@ impl Replica {
     fn prune_trail(&mut self, context: &mut Context, at: usize) {
         let bytes_max = self.trail_bytes_max(context, &self.lanes[at]);
         let lane = &mut self.lanes[at];
-        lane.trail.prune(lane.trail.common_index, bytes_max);
+        lane.trail.keep_needed(bytes_max);
         if context.write_queue.is_disk_full()
             && let Some(last) = lane.trail.clear()
         {
@@ -106,10 +112,9 @@ impl Replica {
             return unused.max(setting / lanes).max(SNAPSHOTS_PER_TRANSFER * snapshot_bytes);
         }
         let mut bytes = unused.max(setting / lanes / context.group_count.max(1) as u64);
-        if self.machine.stored().is_none() {
-            // Beyond this size, the snapshot is the shorter transfer.
-            bytes = bytes.min(snapshot_bytes);
-        }
+        let in_memory = self.machine.stored().is_none().then_some(snapshot_bytes);
+        // Beyond this size, the snapshot is the shorter transfer.
+        bytes = bytes.min(in_memory.or(self.machine.disk_snapshot_bytes()).unwrap_or(u64::MAX));
         if context.now < trail.retry_at {
             // The storage takes no parts, so the entries would pile up in memory.
             bytes = bytes.min(log_bytes_per_group(context) / lanes);

@@ -37,6 +37,8 @@ pub(crate) struct Trail {
     pub obsolete: Vec<TrailPart>,
     /// The last entry that every member has, as the leader last reported. Zero while unknown.
     pub common_index: Index,
+    /// The first entry that stayed when needed ones did not fit. A member that lacks it can only take a snapshot.
+    pub overflow_index: Index,
     /// The `common_index` that this server has sent to its followers.
     pub announced_index: Option<Index>,
     /// The index up to which the stored log was trimmed for this trailing log.
@@ -105,9 +107,19 @@ impl Trail {
         }
     }
 
+    /// Drops the entries that every member has, and then the oldest beyond `bytes_max`.
+    pub(crate) fn keep_needed(&mut self, bytes_max: u64) {
+        self.prune(self.common_index, u64::MAX);
+        let first_needed = self.first_index();
+        self.prune(self.common_index, bytes_max);
+        if let Some(first) = self.first_index().filter(|&it| Some(it) != first_needed) {
+            self.overflow_index = first;
+        }
+    }
+
     /// Drops the entries before `keep_from`, and the oldest beyond `bytes_max`. The last entry always stays, because
     /// the append that follows it must name its term.
-    pub(crate) fn prune(&mut self, keep_from: Index, bytes_max: u64) {
+    fn prune(&mut self, keep_from: Index, bytes_max: u64) {
         while let Some(StoredPart { name, spill }) =
             self.parts.pop_front_if(|it| it.name.last < keep_from || self.bytes > bytes_max)
         {
