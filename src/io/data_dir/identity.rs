@@ -5,7 +5,6 @@
 //! whole. Once a core directory holds a segment, a missing superblock means a lost node, not a blank one.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use sunstar_base::{ClusterId, Incarnation};
@@ -16,6 +15,7 @@ use super::files::{create_directory, read_if_exists, replace_file, sync_director
 use super::layout::{DirLayout, create_core_dir, has_log_data};
 use super::rival::check_no_rival_cluster;
 use crate::config::NodeConfig;
+use crate::system::process::random_nonzero;
 
 /// An open, locked, formatted data directory.
 #[derive(Debug)]
@@ -241,12 +241,12 @@ fn format_data_dir(config: &NodeConfig) -> Result<Superblock, DataDirError> {
         sequence: 0,
         cluster: config.cluster,
         node: config.node,
-        incarnation: Incarnation(random_nonzero()?),
+        incarnation: Incarnation(random_nonzero()),
         core_count: config.core_count(),
         initial_group_count: config.initial_groups,
         segment_bytes: config.segment_bytes,
         generation: layout.generation(),
-        segment_salt_seed: random_nonzero()?,
+        segment_salt_seed: random_nonzero(),
         core_mapping_version: Superblock::CORE_MAPPING_VERSION,
     };
     write_superblock(&config.data_dir, superblock)
@@ -260,15 +260,6 @@ fn write_superblock(data_dir: &Path, before: Superblock) -> Result<Superblock, D
     bytes.extend(second.encode(1));
     replace_file(data_dir, SUPERBLOCK_FILE, &bytes)?;
     Ok(second)
-}
-
-pub(crate) fn random_nonzero() -> Result<u64, DataDirError> {
-    let path = Path::new("/dev/urandom");
-    let mut bytes = [0; 8];
-    File::open(path)
-        .and_then(|mut file| file.read_exact(&mut bytes))
-        .map_err(io_error("read", path))?;
-    Ok(u64::from_le_bytes(bytes).max(1))
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ pub(super) use error::LoadError;
 pub use error::{DataDirError, RecoverFilesError, StoredMapError};
 pub(super) use files::{create_directory, disable_copy_on_write, replace_file};
 pub use identity::read_identity;
-pub(super) use identity::{DataDir, LockedDir, random_nonzero};
+pub(super) use identity::{DataDir, LockedDir};
 pub use layout::layout_root;
 pub use map_file::StoredMap;
 pub(super) use map_file::{load_map, newer_map, write_map};

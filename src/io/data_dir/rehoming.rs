@@ -28,13 +28,14 @@ use sunstar_wal::{BuildStep, LogBuilder, LogConfig, PayloadBudget, RecoveredGrou
 
 use super::error::{DataDirError, LoadError, RecoverFilesError, io_error};
 use super::files::{create_directory, sync_directory};
-use super::identity::{DataDir, random_nonzero};
+use super::identity::DataDir;
 use super::layout::{DirLayout, create_core_dir};
 use super::offline_log::{create_segment, write_durably};
 use super::progress::RecoveryProgress;
 use super::recover::{list_core_dir, read_log};
 use crate::config::NodeConfig;
 use crate::disk::snapshot_name;
+use crate::system::process::random_nonzero;
 
 /// Rewrites the data directory if its core count or segment size differs from `config`.
 ///
@@ -120,7 +121,7 @@ impl LayoutMigration {
             generation: layout.generation(),
             core_count: config.core_count(),
             segment_bytes: config.segment_bytes,
-            segment_salt_seed: random_nonzero()?,
+            segment_salt_seed: random_nonzero(),
             ..data_dir.superblock()
         };
         let empty =

@@ -21,9 +21,10 @@ use sunstar_wire::handshake::{PeerHello, PeerHelloReply, PeerPurpose};
 
 use super::error::RunError;
 use crate::config::NodeConfig;
-use crate::data_dir::{LockedDir, RecoveryProgress, StoredMap, random_nonzero};
+use crate::data_dir::{LockedDir, RecoveryProgress, StoredMap};
 use crate::security::{PortKind, Security};
 use crate::starting::StartupReporter;
+use crate::system::process::random_nonzero;
 use crate::system::{Clock, threads};
 
 /// How often the peer port is polled.
@@ -115,7 +116,7 @@ fn config_for_cluster(
              `sunstar ctl member replace {node}`, or wait for --replace-after"
         );
     }
-    let random = u32::try_from(random_nonzero()? >> 32).expect("half of the bits");
+    let random = u32::try_from(random_nonzero() >> 32).expect("half of the bits");
     let new_cluster = NewCluster {
         nodes: config.shard_map.nodes.clone(),
         group_count: config.initial_groups,

@@ -7,7 +7,7 @@
 use std::sync::OnceLock;
 use std::{io, mem, ptr};
 
-use libc::{SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV, c_int, c_void};
+use libc::{SIGABRT, SIGALRM, SIGBUS, SIGFPE, SIGILL, SIGSEGV, c_int, c_void};
 
 /// The signals that trigger a crash report. Panics and failed allocations raise `SIGABRT`.
 const SIGNALS: [c_int; 5] = [SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV];
@@ -60,21 +60,35 @@ pub(crate) fn reserve_signal_stack() -> io::Result<()> {
 }
 
 extern "C" fn handle_signal(signal: c_int, info: *mut libc::siginfo_t, _: *mut c_void) {
-    // SAFETY: `alarm` takes no pointer and is async-signal-safe (signal-safety(7)).
-    unsafe { libc::alarm(CRASH_REPORT_TIMEOUT_S) };
+    // SAFETY: both calls are async-signal-safe (signal-safety(7)), and `end_process` has a handler's signature.
+    unsafe {
+        libc::signal(SIGALRM, end_process as *const () as usize);
+        libc::alarm(CRASH_REPORT_TIMEOUT_S);
+    }
     let before = HANDLER_STATE.get().and_then(|state| {
         (state.report_crash)(signal);
         state.previous_actions.get(SIGNALS.iter().position(|&it| it == signal)?)
     });
-    // SAFETY: the kernel passes a valid `info`, `before` is an action that it gave us, and all three calls are safe in
-    // a handler.
+    // SAFETY: the kernel passes a valid `info`, `before` is an action that it gave us, and the call is safe in a handler.
     unsafe {
         if let Some(before) = before.filter(|_| signal == SIGSEGV && (*info).si_code > 0) {
             // Restore the Rust runtime's handler, which reports a stack overflow when the fault recurs.
             libc::sigaction(signal, before, ptr::null_mut());
         } else {
-            libc::signal(signal, libc::SIG_DFL);
-            libc::raise(signal);
+            end_process(signal);
         }
+    }
+}
+
+/// Ends the process as `signal` does by default, once the handler returns.
+extern "C" fn end_process(signal: c_int) {
+    // SAFETY: none of the calls takes a pointer, and all are safe in a handler.
+    unsafe {
+        // The kernel drops such a signal to a container's first process.
+        if libc::getpid() == 1 {
+            libc::_exit(128 + signal);
+        }
+        libc::signal(signal, libc::SIG_DFL);
+        libc::raise(signal);
     }
 }

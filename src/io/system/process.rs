@@ -1,10 +1,12 @@
 //! The process's use of CPU and memory, and the system's source of secret random bytes.
 
 use std::fs::{File, read_to_string};
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::LazyLock;
 
+use rustix::io::retry_on_intr;
+use rustix::rand::{GetRandomFlags, getrandom};
 use sunstar_base::Micros;
 
 /// The CPU time that the process has used so far, and its memory now.
@@ -45,9 +47,19 @@ fn parse_usage(text: &str) -> Option<ProcessUsage> {
     })
 }
 
-pub(crate) fn fill_secure_random(bytes: &mut [u8]) {
-    let filled = File::open("/dev/urandom").and_then(|mut file| file.read_exact(bytes));
-    filled.expect("the node would not have been formatted without this file");
+/// Fills `bytes` from the kernel. It opens no file, so it works without `/dev` and at the limit of open files.
+pub(crate) fn fill_secure_random(mut bytes: &mut [u8]) {
+    while !bytes.is_empty() {
+        let filled = retry_on_intr(|| getrandom(&mut *bytes, GetRandomFlags::empty()));
+        bytes = &mut bytes[filled.expect("Linux has had `getrandom` since 3.17")..];
+    }
+}
+
+/// Returns a random number above 0.
+pub(crate) fn random_nonzero() -> u64 {
+    let mut bytes = [0; 8];
+    fill_secure_random(&mut bytes);
+    u64::from_le_bytes(bytes).max(1)
 }
 
 #[cfg(test)]

@@ -156,6 +156,10 @@ spec:
             httpGet: {path: /readyz, port: admin}
             periodSeconds: 5
             timeoutSeconds: 5
+          # A stopping node closes its ports at once, but the Service takes a moment to stop sending clients to it.
+          lifecycle:
+            preStop:
+              exec: {command: [sleep, "5"]}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
