@@ -33,14 +33,15 @@ pub(super) fn open_bucket(location: &str) -> Result<(Arc<dyn Bucket>, Path), Box
     let text = url.as_str();
     let bucket: Arc<dyn Bucket> = match url.scheme() {
         "s3" => {
-            Arc::new(configure(read_env_vars("AWS_")?, S3::with_config).with_url(text).build()?)
+            Arc::new(configure(read_env_vars(&["AWS_"])?, S3::with_config).with_url(text).build()?)
         }
         "gs" => Arc::new(
-            configure(read_env_vars("GOOGLE_")?, Google::with_config).with_url(text).build()?,
+            configure(read_env_vars(&["GOOGLE_"])?, Google::with_config).with_url(text).build()?,
         ),
-        "az" => Arc::new(
-            configure(read_env_vars("AZURE_")?, Azure::with_config).with_url(text).build()?,
-        ),
+        "az" => {
+            let variables = read_env_vars(&["AZURE_", "IDENTITY_ENDPOINT"])?;
+            Arc::new(configure(variables, Azure::with_config).with_url(text).build()?)
+        }
         _ => return Err("unknown kind of location; use a directory, s3://, gs:// or az://".into()),
     };
     Ok((bucket, ObjectStoreScheme::parse(&url)?.1))

@@ -6,13 +6,14 @@ use std::collections::BTreeMap;
 use url::Url;
 
 /// Variables that hold the URL of the store.
-const ENDPOINT_VARIABLES: [&str; 6] = [
+const ENDPOINT_VARIABLES: [&str; 7] = [
     "AWS_ENDPOINT",
     "AWS_ENDPOINT_URL",
     "AWS_ENDPOINT_URL_S3",
     "AZURE_ENDPOINT",
     "AZURE_STORAGE_ENDPOINT",
     "GOOGLE_BASE_URL",
+    "IDENTITY_ENDPOINT",
 ];
 
 /// Variables whose values become part of a header or a host name.
@@ -24,9 +25,9 @@ const HEADER_OR_HOST_ENV_VARS: [&str; 5] = [
     "AZURE_STORAGE_ACCOUNT_NAME",
 ];
 
-/// Returns the validated environment variables that start with `prefix`. Errors omit values, which may be secret.
-pub(super) fn read_env_vars(prefix: &str) -> Result<Vec<(String, String)>, String> {
-    let variables: Vec<_> = env_vars().filter(|(name, _)| name.starts_with(prefix)).collect();
+/// Returns the validated environment variables with these prefixes. Errors omit values, which may be secret.
+pub(super) fn read_env_vars(prefixes: &[&str]) -> Result<Vec<(String, String)>, String> {
+    let variables: Vec<_> = env_vars(prefixes).collect();
     let borrowed = variables.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     check_env_vars(borrowed.collect())?;
     Ok(variables)
@@ -35,14 +36,14 @@ pub(super) fn read_env_vars(prefix: &str) -> Result<Vec<(String, String)>, Strin
 /// Returns the variables whose values no message may show. A secret may have been put into the wrong variable, so these
 /// are all that a store reads, except its endpoints, which are checked to be URLs.
 pub(super) fn confidential_env_vars() -> Vec<(String, String)> {
-    let prefixes = ["AWS_", "AZURE_", "GOOGLE_", "IDENTITY_HEADER"];
-    let of_stores = env_vars().filter(|(name, _)| prefixes.iter().any(|it| name.starts_with(it)));
+    let of_stores = env_vars(&["AWS_", "AZURE_", "GOOGLE_", "IDENTITY_HEADER"]);
     of_stores.filter(|(name, _)| !ENDPOINT_VARIABLES.contains(&name.as_str())).collect()
 }
 
-fn env_vars() -> impl Iterator<Item = (String, String)> {
+fn env_vars(prefixes: &[&str]) -> impl Iterator<Item = (String, String)> {
     std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+        .filter(|(name, _)| prefixes.iter().any(|it| name.starts_with(it)))
 }
 
 fn check_env_vars(mut variables: BTreeMap<&str, &str>) -> Result<(), String> {
