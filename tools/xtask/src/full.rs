@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use xshell::cmd;
 
 use crate::gate::DEMAND_IO_URING;
@@ -54,6 +54,7 @@ pub(crate) const STEPS: &[Step] = &[
     Step::new("backup-reader", "A reader written from the schema decrypts a backup", backup_reader),
     Step::new("security", "The manual's commands for TLS and users", security),
     Step::new("monitoring", "Metrics, alert rules, and the status page in a browser", monitoring),
+    Step::new("advisories", "No dependency has a known vulnerability", advisories),
     Step::new("packages", "Manifests, profiles and configuration files of the packages", packages),
 ];
 
@@ -109,6 +110,14 @@ pub(crate) fn storms(context: &Context, raft: Range<u64>, reactor: Range<u64>) -
 
 fn mutations(context: &Context) -> Result<()> {
     Ok(builds::tests(context, "--test fuzz").env("SUNSTAR_FUZZ", "5000").run()?)
+}
+
+fn advisories(context: &Context) -> Result<()> {
+    let (shell, deny) = (&context.shell, programs::CARGO_DENY.get(context)?);
+    cmd!(shell, "{deny} fetch db")
+        .run()
+        .context("the advisories are not checked, because RustSec's database cannot be reached")?;
+    Ok(cmd!(shell, "{deny} --locked --workspace check --disable-fetch advisories").run()?)
 }
 
 fn million(context: &Context) -> Result<()> {
