@@ -1,5 +1,5 @@
-//! The environment variables that configure an object store. `object_store` takes any value, and panics at the first
-//! request that it cannot build from them.
+//! The environment variables that configure an object store. `object_store` takes any value, and its error at the first
+//! request does not name the variable.
 
 use std::collections::BTreeMap;
 

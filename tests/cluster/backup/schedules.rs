@@ -1,9 +1,11 @@
 //! Tests backup schedules on real nodes. `src/placement/catalogue` tests their rules under faults.
 
+use std::fmt::Display;
 use std::fs;
 use std::net::TcpListener;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use sunstar_testbed::{Cluster, wait_for, wait_until};
 
@@ -119,12 +121,23 @@ fn schedule(cluster: &Cluster, root: &str, every: &str) {
     cluster.ctl().done(&["backups", "schedule", root, every, "--keep=1"]);
 }
 
+/// Returns the directory in `/proc` of the node's process for backups, if it has one.
+fn backup_process(pid: impl Display) -> Option<PathBuf> {
+    let line = format!("sunstar\0backup-worker\0{pid}\0");
+    let mut processes = fs::read_dir("/proc").unwrap().flatten().map(|it| it.path());
+    processes.find(|path| fs::read_to_string(path.join("cmdline")).is_ok_and(|it| it == line))
+}
+
 #[test]
-fn a_panic_in_the_library_of_a_store_ends_no_node() {
-    let (store, mut cluster) = (TcpListener::bind("127.0.0.1:0").unwrap(), testbed().prepare(ONE));
-    // This is a URL, but HTTP allows no such path.
-    start_with_bucket(&mut cluster, &format!("http://{}/<path>", store.local_addr().unwrap()));
-    await_trouble(&cluster, "check the location and the store's variables");
+fn a_crash_in_the_library_of_a_store_ends_no_node() {
+    let (silent, mut cluster) = (TcpListener::bind("127.0.0.1:0").unwrap(), testbed().prepare(ONE));
+    start_with_bucket(&mut cluster, &format!("http://{}", silent.local_addr().unwrap()));
+    silent.set_nonblocking(true).unwrap();
+    let _request = wait_for("the store is asked", || silent.accept().ok());
+    let child = backup_process(cluster.node(0).process().pid()).unwrap();
+    let pid = child.file_name().unwrap().to_str().unwrap().parse().unwrap();
+    kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL).unwrap();
+    await_trouble(&cluster, "the process for backups has failed");
     assert!(cluster.node(0).is_running());
 }
 
@@ -134,15 +147,12 @@ fn the_process_for_backups_has_no_settings_and_ends_with_its_node() {
     start_with_bucket(&mut cluster, &format!("http://{}", silent.local_addr().unwrap()));
     silent.set_nonblocking(true).unwrap();
     let _request = wait_for("the store is asked", || silent.accept().ok());
-    let line = format!("sunstar\0backup-worker\0{}\0", cluster.node(0).process().pid());
-    let is_child =
-        |path: &Path| fs::read_to_string(path.join("cmdline")).is_ok_and(|it| it == line);
-    let processes = fs::read_dir("/proc").unwrap().flatten();
-    let child = processes.map(|it| it.path()).find(|it| is_child(it)).unwrap();
+    let pid = cluster.node(0).process().pid();
+    let child = backup_process(pid).unwrap();
     let variables = fs::read(child.join("environ")).unwrap();
     assert!(!variables.split(|&it| it == 0).any(|it| it.starts_with(b"SUNSTAR_")));
     cluster.kill_all();
-    wait_until("the child has ended", || !is_child(&child));
+    wait_until("the child has ended", || backup_process(pid).is_none());
 }
 
 #[test]
