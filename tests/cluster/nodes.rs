@@ -70,7 +70,7 @@ fn what_cannot_be_is_refused_with_the_reason() {
     });
     let (code, health) = cluster.ctl().json(&["health"]);
     let reasons = health["reasons"].to_string();
-    let named = ["shard master", "n3 is down", "g1 knows no leader"];
+    let named = ["shard master", "n3 is down", "g1 has no leader"];
     assert!(code == 1 && named.iter().all(|it| reasons.contains(it)), "{reasons}");
     let nobody = Ctl::new(testbed().program(), [free_address()]).command(&["health"]).output();
     let nobody = nobody.expect("the program runs");

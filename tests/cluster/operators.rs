@@ -208,7 +208,7 @@ fn a_first_start_is_one_cause_and_leaves_no_warnings() {
     assert_eq!(waiting["causes"][0]["rule"], "awaiting_members");
     assert!(!waiting.to_string().contains("recover-quorum"), "{waiting}");
     let (_, text) = health(&cluster);
-    assert!(text.contains("g0 waits for n2,n3") && !text.contains("recover-quorum"), "{text}");
+    assert!(text.contains("g0 waits for n2, n3") && !text.contains("recover-quorum"), "{text}");
     let mentions = text.lines().filter(|it| it.contains("n2") || it.contains("g1"));
     assert_eq!(mentions.count(), 1, "{text}");
 
