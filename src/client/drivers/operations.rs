@@ -108,7 +108,8 @@ macro_rules! operations {
             request.wrap_in_block_start(self.operation_timeout());
             loop {
                 let outcome = self.execute(request.command()).await;
-                let Some(answer) = request.handle_answer(outcome)? else { continue };
+                let is_refused = self.refusal().is_some();
+                let Some(answer) = request.handle_answer(outcome, is_refused)? else { continue };
                 if request.prepare_reply_release(&answer) {
                     drop(self.execute(request.command()));
                 }

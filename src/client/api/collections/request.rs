@@ -106,11 +106,16 @@ impl<T> Request<'_, T> {
     }
 
     /// Handles an answer. Returns it if it is final; otherwise prepares the blocking request's next call.
+    /// If the nodes refuse the client (`is_refused`), that looks like an outage, but is not waited out.
     pub(crate) fn handle_answer(
         &mut self,
         outcome: Result<Answer, ClientError>,
+        is_refused: bool,
     ) -> Result<Option<Answer>, ClientError> {
         let Some(wait) = &mut self.wait_state else { return outcome.map(Some) };
+        if is_refused {
+            wait.stop_retrying();
+        }
         wait.handle_answer(outcome, &mut self.call)
     }
 

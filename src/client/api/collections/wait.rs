@@ -30,6 +30,10 @@ impl BlockingWait {
         [&call_of(["BLOCK", step, &self.id])[..], &self.call].concat()
     }
 
+    pub(super) const fn stop_retrying(&mut self) {
+        self.time_left = Micros(0);
+    }
+
     /// Handles a reply to a blocking command. Returns it if it is final, or else leaves the next request in `call`.
     pub(super) fn handle_answer(
         &mut self,

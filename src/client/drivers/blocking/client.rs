@@ -169,7 +169,8 @@ impl Client {
         request.wrap_in_block_start(self.core.operation_timeout());
         loop {
             let outcome = self.execute(request.command());
-            let Some(answer) = request.handle_answer(outcome)? else { continue };
+            let is_refused = self.core.refusal().is_some();
+            let Some(answer) = request.handle_answer(outcome, is_refused)? else { continue };
             if request.prepare_reply_release(&answer) {
                 // The server stores a blocking command's reply until told to free it. Queue that request, to be sent
                 // with the next command. Nobody awaits its outcome, so it uses the unassigned ticket 0.
