@@ -38,7 +38,10 @@ fn check_slot_gathering(report: &NodeReport) -> Violations {
     let is_gathering =
         report.awaits_gathering || has_begun && report.replicas_for_readiness().any(moves);
     // While a new cluster moves its slots into fewer groups, report a node as unready only if it has no keys.
-    let waits = is_gathering && report.replicas().all(|it| it.keys == 0);
+    // Without a leader its replicas are empty for another reason, which other rules name.
+    let waits = is_gathering
+        && report.replicas().all(|it| it.keys == 0)
+        && report.replicas().any(|it| it.leader.is_some());
     let message = || "the new cluster is gathering its slots".to_owned();
     Vec::from_iter(violation_for(META, waits.then(message)))
 }

@@ -74,7 +74,10 @@ impl Facts {
         let lacks_slots = mode.proxies() && self.reach > Reach::Enough;
         match self.loading {
             Some(progress) => Some(Outage::Loading(progress)),
-            None if self.is_starting && self.reach == Reach::Enough => Some(Outage::Starting),
+            // No other node has a leader either before the first election.
+            None if self.is_starting && matches!(self.reach, Reach::Enough | Reach::NoLeader) => {
+                Some(Outage::Starting)
+            }
             None => (self.is_starting || self.is_unconfirmed || lacks_slots)
                 .then_some(Outage::OutOfReach(self.reach)),
         }

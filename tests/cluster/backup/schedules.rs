@@ -124,7 +124,7 @@ fn schedule(cluster: &Cluster, root: &str, every: &str) {
 /// Returns the directory in `/proc` of the node's process for backups, if it has one.
 fn backup_process(pid: impl Display) -> Option<PathBuf> {
     let line = format!("sunstar\0backup-worker\0{pid}\0");
-    let mut processes = fs::read_dir("/proc").unwrap().flatten().map(|it| it.path());
+    let mut processes = fs::read_dir("/proc").ok()?.flatten().map(|it| it.path());
     processes.find(|path| fs::read_to_string(path.join("cmdline")).is_ok_and(|it| it == line))
 }
 

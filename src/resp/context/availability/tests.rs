@@ -43,7 +43,7 @@ fn the_table_of_outages() {
         starting     Enough           is starting: try          is starting: try
         starting     HalfOfNodes      reaches no majority:      reaches no majority:
         starting     MinorityOfNodes  reaches no majority:      reaches no majority:
-        starting     NoLeader         reaches no leader         reaches no leader
+        starting     NoLeader         is starting: try          is starting: try
         starting     NoQuorum         reaches no majority:      reaches no majority:
         starting     Removed          was removed from          was removed from
         loading      Enough           loading the dataset       loading the dataset
