@@ -9,7 +9,7 @@ use super::{Content, Entry, Point};
 /// How far this replica has merged one of the group's Raft logs (a lane) with the others.
 ///
 /// `last_merged.index <= last_index`, and the entries between them are queued.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct LaneMergeProgress {
     /// Whether this Raft log (lane) is currently among those that the group merges into one sequence of entries.
     pub is_active: bool,
@@ -29,7 +29,7 @@ pub(super) struct LaneMergeProgress {
 }
 
 /// A committed entry that cannot be ordered until all other lanes have reached its timestamp.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct QueuedEntry {
     pub entry: Entry,
     /// The time at which the entry was queued.

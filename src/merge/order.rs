@@ -29,7 +29,7 @@ pub struct MergeConfig {
 /// - *To supply entries*: [`next_index`](Self::next_index), [`needs`](Self::needs).
 ///
 /// `now` is the local wall time; it may jump.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Merge {
     pub(super) config: MergeConfig,
     clock: HybridClock,

@@ -10,7 +10,7 @@ use sunstar_base::{Index, Time};
 
 use crate::types::RaftConfig;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct CatchUp {
     window: Window,
     /// The unacknowledged appends: the last index of each, when it was sent, and the bytes in flight with it.

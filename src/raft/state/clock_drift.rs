@@ -26,7 +26,7 @@ const DRIFT_PERIOD_DIVISOR: u64 = 10;
 const SPAN_LEASE_LENGTHS_MAX: u64 = 2;
 
 /// A leader's measurement of one voter's clock drift.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct VoterClockDriftCheck {
     baseline: Option<ClockSample>,
 }

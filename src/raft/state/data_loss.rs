@@ -5,7 +5,7 @@ use sunstar_base::{Index, NodeId, Term, Time};
 use crate::types::{Doubt, Standing};
 
 /// The progress of a replica's recovery from possible data loss.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Recovery {
     pub(crate) possible_data_loss: Doubt,
     /// Whether the replica detected the loss itself, and the host has yet to call `take_noticed_loss`.

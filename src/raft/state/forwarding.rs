@@ -8,7 +8,7 @@ use super::Waiter;
 use crate::types::{Outcome, Output};
 
 /// A replica's state as both sender and receiver of forwarded proposals. It survives role changes.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct ProposalForwarding {
     /// The ID of the last request sent. Its upper bits change with every restart.
     last_request_id: u64,
@@ -20,7 +20,7 @@ pub(crate) struct ProposalForwarding {
     seen_requests: VecDeque<SeenRequests>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct PendingProposal {
     request_id: u64,
     leader: NodeId,
@@ -29,7 +29,7 @@ pub(crate) struct PendingProposal {
 }
 
 /// The IDs of the proposals that one node has forwarded between two of its restarts, kept to detect duplicates.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct SeenRequests {
     sender: NodeId,
     sender_run_id: u64,
@@ -37,7 +37,7 @@ struct SeenRequests {
 }
 
 /// A sliding bitmap of the most recent request IDs received.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct RequestIdDedupWindow {
     newest_id: u64,
     /// Bit `n` is set if the request whose ID is `n` below the newest was received.

@@ -3,7 +3,7 @@
 use sunstar_base::NodeId;
 
 /// The failure detector's latest report on each node.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Liveness {
     /// Each reported node with the ID of its running process, or `None` while it is down. Sorted by node.
     nodes: Vec<(NodeId, Option<u64>)>,

@@ -26,7 +26,7 @@ pub(crate) struct EntryId {
     pub(crate) term: Term,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Log {
     /// The position before the first entry in memory. Moved by `compact`, `evict_entries_before` and `restore`; at most `applied_index`.
     base_entry: EntryMeta,
@@ -47,7 +47,7 @@ pub(crate) struct Log {
     unloaded_payload_range: Option<(Index, Index)>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct SizedEntry {
     entry: Entry,
     /// The running total of payload bytes, including this entry.

@@ -15,7 +15,7 @@ use sunstar_base::Index;
 
 use crate::types::{Configuration, Entry, EntryKind};
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Membership {
     /// Each configuration with its log index, ascending. Never empty: the first applies where the in-memory log begins.
     history: Vec<(Index, Configuration)>,

@@ -15,7 +15,7 @@ const TTL_ELECTION_TIMEOUTS: u64 = 4;
 /// The maximum number of non-members tracked. The least recently seen is evicted first.
 const NON_MEMBERS_MAX: usize = 8;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct NonMemberContacts {
     /// Each non-member with the time of its last message. Expired entries stay until they are evicted.
     last_seen: Vec<(NodeId, Time)>,

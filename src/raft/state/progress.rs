@@ -24,7 +24,7 @@ use super::catch_up::CatchUp;
 use crate::types::RaftConfig;
 
 /// The leader's view of one follower, valid for one term.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Progress {
     pub(crate) node: NodeId,
     /// The follower's incarnation (disk identity), if the configuration records one. Never changes.
@@ -67,7 +67,7 @@ pub(crate) struct Progress {
     pub(crate) drift_check: VoterClockDriftCheck,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum ProgressState {
     /// The leader searches for the last matching entry, one append at a time.
     Probe {
@@ -95,7 +95,7 @@ pub(crate) struct LogRange {
     pub(crate) last_index: Index,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Inflights {
     /// The last index and byte size of each append, oldest first.
     appends: VecDeque<(Index, usize)>,
@@ -112,7 +112,7 @@ pub(crate) enum HeartbeatAction {
 }
 
 /// The state of a leader's disk reads for one follower.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct DiskFetch {
     /// The first index of the pending disk read, if any.
     pub(crate) pending_first_index: Option<Index>,

@@ -7,7 +7,7 @@ use sunstar_base::{Index, Micros, NodeId, Time};
 use crate::types::{Lease, Output};
 
 /// A leader's pending reads, each waiting for a quorum to acknowledge a round of heartbeats.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct ReadRounds {
     /// The number of the latest heartbeat round; 0 before the first. Never decreases within a term.
     latest_round: u64,
@@ -15,7 +15,7 @@ pub(crate) struct ReadRounds {
     pub(crate) pending: VecDeque<PendingRead>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct PendingRead {
     pub(crate) round: u64,
     /// When the read's round began, before any of its heartbeats was sent.
@@ -34,13 +34,13 @@ pub(crate) enum ReadOrigin {
 }
 
 /// The reads that a follower has forwarded to its leader, and that await a read index.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct ForwardedReads {
     /// The unanswered reads, in order of deadline.
     pending: VecDeque<ForwardedRead>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct ForwardedRead {
     request_id: u64,
     caller_context: u64,
@@ -118,7 +118,7 @@ impl ForwardedReads {
 }
 
 /// The followers to which a leader sends the heartbeats that confirm reads.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum ReadHeartbeatTargets {
     /// From `first_round` on, reads are confirmed with all followers. Always the case without `ask_quorum_first`.
     All { since_heartbeat_round: u64 },
@@ -142,7 +142,7 @@ impl ReadHeartbeatTargets {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct LeaderLease {
     /// The local time until which no other leader can be elected. Extended by confirmed read rounds, and cleared
     /// when the configuration changes.
@@ -152,7 +152,7 @@ pub(crate) struct LeaderLease {
 }
 
 /// A voter's promise not to help replace its leader while that leader's lease may be valid. It survives role changes.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct VotePromise {
     /// The leader that this voter promised not to replace; unknown after a restart.
     pub(crate) leader: Option<NodeId>,

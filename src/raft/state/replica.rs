@@ -51,6 +51,27 @@ pub struct Raft {
 }
 
 impl Raft {
+    /// Returns a copy whose generator starts again from `seed`, for a search of states. Two copies must never both run.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn fork(&self, seed: u64) -> Self {
+        Self {
+            config: self.config.clone(),
+            random: fastrand::Rng::with_seed(seed),
+            log: self.log.clone(),
+            membership: self.membership.clone(),
+            role: self.role.clone(),
+            node_liveness: self.node_liveness.clone(),
+            vote_promise: self.vote_promise.clone(),
+            non_member_contacts: self.non_member_contacts.clone(),
+            recovery: self.recovery.clone(),
+            request_id_source: self.request_id_source.clone(),
+            waiters: self.waiters.clone(),
+            forwarding: self.forwarding.clone(),
+            ..*self
+        }
+    }
+
     /// Forbids this replica to campaign, or allows it again. A barred replica still votes, acknowledges and applies
     /// entries; if it leads, the host should transfer leadership. Its acknowledgements do not count while it is a
     /// learner or a configuration is uncommitted, so it is not promoted and no membership change relies on it.

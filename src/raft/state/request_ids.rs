@@ -6,7 +6,7 @@ use super::Log;
 use crate::types::{HardState, Message, MessageBody};
 
 /// The state from which a replica derives request IDs that differ from those before its restart.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct RequestIdSource {
     /// A seed that makes request IDs differ across restarts: a hash of the startup state and leaders' messages since.
     pub(crate) id_seed: u64,
@@ -18,7 +18,7 @@ pub(crate) struct RequestIdSource {
 }
 
 /// Delays requests to the leader until a new hard state is durable. Before that, a restart could reuse their IDs.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct RequestGate {
     pub(crate) initial_hard_state: HardState,
     /// The ID of a message that the replica sends to itself, whose arrival shows that its new hard state is on disk.

@@ -6,7 +6,7 @@ use super::{ForwardedReads, LeaderLease, Progress, ReadHeartbeatTargets, ReadRou
 use crate::types::RoleKind;
 
 /// A replica's role in its current term. A role's state is dropped when the role changes.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Role {
     Follower(Follower),
     PreCandidate(CandidateState),
@@ -14,7 +14,7 @@ pub(crate) enum Role {
     Leader(Leader),
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Follower {
     /// The leader of the current term, once a message from it has arrived.
     pub(crate) leader: Option<NodeId>,
@@ -39,7 +39,7 @@ pub(crate) struct Follower {
     pub(crate) peer_acks: PeerAcks,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct CandidateState {
     /// The voters that have responded, and whether each granted its vote. Only a voter's first response counts.
     pub(crate) votes: Vec<(NodeId, bool)>,
@@ -49,7 +49,7 @@ pub(crate) struct CandidateState {
     pub(crate) is_transfer: bool,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Leader {
     /// Whether the group is idle, so that the leader has no heartbeats or timers. Set at a tick; cleared by `wake`.
     pub(crate) quiescent: bool,
@@ -128,7 +128,7 @@ impl CandidateState {
 }
 
 /// The acknowledgements that members have broadcast in this term, from which a follower computes the commit index.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct PeerAcks {
     /// The index of the configuration under which the acknowledgements were received.
     pub(crate) configuration_index: Index,

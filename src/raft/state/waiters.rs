@@ -26,7 +26,7 @@ pub(crate) struct AppendedProposal {
 }
 
 /// The locally submitted proposals that a leader has appended, and whose outcome is pending.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Waiters {
     /// The proposals that are not known to be committed, in index order.
     uncommitted: VecDeque<AppendedProposal>,
