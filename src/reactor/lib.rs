@@ -100,6 +100,8 @@ pub use state::catching_up::ReplayProgress;
 pub use state::clients::locality::SlotLocalityStats;
 pub use state::current_entry::EntryBeingApplied;
 pub use state::memory::ram::{RamLevel, RamUsage};
+#[doc(hidden)]
+pub use state::movement::{Decision, LoneGroup};
 pub use state::skipping::{LoggedCommandId, ParseCommandIdError};
 pub use state::snapshots::stream::{LoadedSnapshot, SnapshotLoader};
 pub use status::readiness::readiness_replicas;

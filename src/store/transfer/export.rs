@@ -19,6 +19,8 @@
 //! While an export is held, concurrent writes copy what they touch. When it is dropped, the memory that it alone still
 //! held is freed, in steps if the slot is large. What it has sent stays until then, as the base of the next round.
 
+use std::fmt::{self, Debug, Formatter};
+
 use sunstar_base::{Index, Rules, Slot, WallTime};
 
 use super::piece::{EntryChange, SlotPieceHeader, mark_last_piece};
@@ -36,6 +38,13 @@ pub struct SlotExport {
     /// The slot's clock at the export. Keys expired by then must not reappear in a group whose clock is behind.
     slot_time: WallTime,
     rules: Rules,
+}
+
+/// Names the content by its hash.
+impl Debug for SlotExport {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        (self.slot, self.content_hash(), self.is_frozen, self.slot_time).fmt(f)
+    }
 }
 
 impl SlotExport {
@@ -104,7 +113,7 @@ pub struct SlotPieceProducer {
     position: Option<DiffPhase>,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 enum DiffPhase {
     /// The export checks whether the old and new table share this block, which is then unchanged and skipped.
     CheckBlockUnchanged(usize),
@@ -112,6 +121,13 @@ enum DiffPhase {
     OldKeys(usize, usize),
     /// Scans the new table from this block and offset, for keys that were added or changed.
     NewKeys(usize, usize, ValueDiffCursor),
+}
+
+/// The header has the hashes of both tables.
+impl Debug for SlotPieceProducer {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        (self.header, self.position).fmt(f)
+    }
 }
 
 impl SlotPieceProducer {

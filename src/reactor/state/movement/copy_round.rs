@@ -15,6 +15,7 @@ use sunstar_wire::retries::Repeat;
 
 use crate::peers::SLOW_LINK_BYTES_PER_TIMEOUT;
 
+#[derive(Debug)]
 pub(super) struct CopyRound {
     /// The snapshot of the slot that the destination group will have once this pass is complete.
     pub image: SlotExport,
@@ -30,6 +31,7 @@ pub(super) struct CopyRound {
     in_flight_bytes: u64,
 }
 
+#[derive(Debug)]
 pub(super) struct SentPiece {
     /// The position before the piece, and the size that it was to have: together they give the same piece again.
     cursor: SlotPieceProducer,

@@ -57,7 +57,7 @@ const EXPORT_TTL: Micros = Micros::from_secs(5);
 /// How long an export that waits for its destination still counts against `EXPORTS_MAX` and the others' window.
 const EXPORT_IDLE_AFTER: Micros = Micros::from_secs(1);
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct SlotExporter {
     exports: VecMap<Slot, OutgoingSlotExport>,
     /// The window of all exports, from the first on.
@@ -74,7 +74,7 @@ pub(crate) struct SlotExporter {
 }
 
 /// The export of one slot, for one import attempt at the destination group.
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct OutgoingSlotExport {
     destination: GroupId,
     /// The index in the destination's log that identifies the import attempt.
@@ -111,7 +111,7 @@ struct OutgoingSlotExport {
 }
 
 /// The memory and log space that the destination group must reserve before the next pass of copying a slot.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 struct CapacityNeeded {
     bytes: u64,
     /// Whether the next copy pass over the slot is the final one, for which the slot is frozen (no longer served).
@@ -127,7 +127,7 @@ enum Prerequisite {
 }
 
 /// The pieces that a destination group asks for: the fields of its `Pull` message.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct PieceRequest {
     pub slot: Slot,
     pub transfer_id: Index,

@@ -14,6 +14,7 @@ mod gaining;
 mod halt;
 mod halt_reporter;
 pub(crate) mod import_budget;
+mod lone_group;
 mod offers;
 pub(crate) mod orders;
 pub(crate) mod report;
@@ -29,11 +30,12 @@ use sunstar_base::{GroupId, NodeId, Term, Time};
 use self::exporter::SlotExporter;
 use self::gaining::SlotImporter;
 use self::halt_reporter::InventoryReporter;
+pub use self::lone_group::{Decision, LoneGroup};
 use self::offers::SlotOffers;
 use self::report::ProgressReporter;
 
 /// A leader's state of moving its group's slots. It ends with the leadership.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct MigrationState {
     /// The last term in which this replica, as leader, began to report slot migration progress to the shard master.
     pub reported_term: Term,
