@@ -16,6 +16,10 @@ pub(crate) const STEPS: &[Step] = &[
     Step::new("storms", "More fixed storms over the Raft library and over reactors", |context| {
         storms(context, 0..2000, 0..100)
     }),
+    Step::new("search", "Every order of events in all small scopes", |context| {
+        let search = builds::tool(context, "sunstar-search")?;
+        Ok(cmd!(context.shell, "{search}").run()?)
+    }),
     Step::new("mutations", "More seeded mutations for the slow fuzz targets", mutations),
     Step::new("million", "A history of a million commands is checked", million),
     Step::new("scale", "What 30 simulated nodes with 960 groups spend, beside 96 groups", scale),

@@ -14,6 +14,11 @@ pub(crate) const STEPS: &[Step] = &[
         "The test suites find each planted bug that is theirs",
         planted::hunt_with_suites,
     ),
+    Step::new(
+        "planted-search",
+        "The search finds those that harm safety",
+        planted::hunt_with_search,
+    ),
     Step::new("planted-sim", "The simulator finds the others", planted::hunt_with_simulator),
     Step::new("fuzz", "Mutated input for every parser", fuzz).with_weight(3),
     Step::new("fresh-storms", "Fresh storms over the Raft library and over reactors", storms)

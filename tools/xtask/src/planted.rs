@@ -16,7 +16,7 @@ const PATCHES: &str = "tests/planted";
 const NEW_FILES: &str = "tests/planted/files";
 
 /// Every build of the copy selects all of these. Otherwise features would differ, and crates be compiled again.
-const PACKAGES: &str = "base raft merge wal store kv txn client reactor test-reactor sim";
+const PACKAGES: &str = "base raft merge wal store kv txn client reactor test-reactor search sim";
 
 pub(crate) fn check_patches(context: &Context) -> Result<()> {
     let patches = patches(&context.shell)?;
@@ -41,11 +41,19 @@ pub(crate) fn hunt_with_suites(context: &Context) -> Result<()> {
 }
 
 pub(crate) fn hunt_with_simulator(context: &Context) -> Result<()> {
+    hunt_with_program(context, "sunstar-sim")
+}
+
+pub(crate) fn hunt_with_search(context: &Context) -> Result<()> {
+    hunt_with_program(context, "sunstar-search")
+}
+
+fn hunt_with_program(context: &Context, name: &str) -> Result<()> {
     let shell = update_copy(context)?;
     // With a test among the targets, dependencies get the features that they have for the suites.
-    cargo(&shell, "build").args(["--bin=sunstar-sim", "--test=planted"]).run()?;
-    let simulator = context.path("planted/target/debug/sunstar-sim");
-    Ok(cmd!(shell, "{simulator} --planted-bugs").run()?)
+    cargo(&shell, "build").args(["--bin", name, "--test=planted"]).run()?;
+    let program = context.path("planted/target/debug").join(name);
+    Ok(cmd!(shell, "{program} --planted-bugs").run()?)
 }
 
 /// Makes a copy for a contributor to edit. Its Git index has the project without bugs.
