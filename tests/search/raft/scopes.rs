@@ -1,6 +1,6 @@
 //! The scopes of Raft. Each begins near its subject, and allows only the steps that bear on it.
 
-use sunstar_base::{Incarnation, Micros, Time};
+use sunstar_base::{Incarnation, Micros, NodeId, Time};
 use sunstar_raft::{Lease, Raft, RaftConfig, Stored};
 
 use super::{Group, members};
@@ -23,6 +23,7 @@ pub(crate) fn all() -> Vec<Scope<Group>> {
         leases(),
         losses(),
         forwarding(),
+        wide(),
     ]
     .concat()
 }
@@ -355,8 +356,13 @@ fn losses() -> Vec<Scope<Group>> {
     ]
 }
 
-fn without_randomness(now: Time, config: RaftConfig, stored: Stored, _: u64) -> Raft {
-    Raft::new(now, config, stored)
+/// Only `n2` goes without.
+fn without_randomness(now: Time, config: RaftConfig, stored: Stored, life: u64) -> Raft {
+    if config.node == NodeId(2) {
+        Raft::new(now, config, stored)
+    } else {
+        Raft::with_life(now, config, stored, life)
+    }
 }
 
 fn forwarding() -> Vec<Scope<Group>> {
@@ -372,7 +378,55 @@ fn forwarding() -> Vec<Scope<Group>> {
         )
         .after("n1 campaigns; settle; n1 times out; settle n1 n3; n2 crashes")
         .allow(&[("n2 reads", 2), ("n2 crashes", 1), ("n1 proposes", 1), ("syncs", ANY)])
-        .allow(&[("n2 gets n1 Heartbeat", 2), ("n2 gets n1 Append", 0), ("ReadIndex in", 2)])
+        .allow(&[("n2 gets n1 Heartbeat", 2), ("n2 gets n1 Append", 1), ("ReadIndex in", 2)])
         .reach(&["n2 answers a read", "n1 commits 2/1"]),
+    ]
+}
+
+/// Wider bounds and fewer cuts, for the bugs that nobody has thought of.
+fn wide() -> Vec<Scope<Group>> {
+    let changing = Group { targets: vec![members(&[2, 3], &[])], ..three() };
+    vec![
+        Scope::new("wide-elections", three())
+            .allow(&[
+                ("n1 campaigns", 1),
+                ("n2 campaigns", 1),
+                ("n3 campaigns", 1),
+                ("proposes", 1),
+                ("crashes", 1),
+            ])
+            .reach(&["n3 leads term 3", "loses entries"]),
+        Scope::new("wide-logs", three())
+            .after(LED)
+            .allow(&[("proposes", 2), ("n2 campaigns", 1), ("n3 campaigns", 1)])
+            .reach(&["n2 commits 4/2", "n1 loses entries"]),
+        Scope::new("wide-disks", Group { slow_disks: &[1, 2, 3], ..three() })
+            .after(LED)
+            .allow(&[("proposes", 2), ("n2 campaigns", 1), ("crashes", 1), ("syncs", ANY)])
+            .reach(&["n2 commits 3/2", "n3 loses entries"]),
+        Scope::new("wide-changes", changing)
+            .after(LED)
+            .allow(&[("changes", 1), ("proposes", 1), ("n2 campaigns", 1), ("crashes", 1)])
+            .reach(&["n2 leads term 2 in a joint", "n3 takes up {2 3}."]),
+        Scope::new("wide-snapshots", three())
+            .after(LED)
+            .after("n1 proposes; settle n1 n2")
+            .allow(&[
+                ("compacts", 2),
+                ("proposes", 1),
+                ("n1 reconnects to n3", 1),
+                ("n2 campaigns", 1),
+                ("n3 crashes", 1),
+            ])
+            .reach(&["n3 installs a snapshot", "n2 commits 3/2"]),
+        Scope::new("wide-reads", three())
+            .after(LED)
+            .allow(&[
+                ("reads|forwards", 2),
+                ("n1 proposes", 1),
+                ("n2 campaigns", 1),
+                ("ReadIndex in", 2),
+            ])
+            .reach(&["n2 answers a read", "n1 answers a read of a deposed leader"]),
     ]
 }
