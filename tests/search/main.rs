@@ -46,15 +46,13 @@ fn scopes() -> Vec<Box<dyn Search>> {
 fn main() -> ExitCode {
     let Arguments { names, states_max, list } = Arguments::parse();
     let mut scopes = scopes();
-    let is_exact = scopes.iter().any(|it| names == [it.name()]);
-    let fits =
-        |name: &str, part: &String| if is_exact { name == part } else { name.starts_with(part) };
-    scopes.retain(|it| names.is_empty() || names.iter().any(|part| fits(it.name(), part)));
+    let fits = |scope: &dyn Search, part: &String| scope.name().starts_with(part);
+    if let Some(name) = names.iter().find(|part| !scopes.iter().any(|it| fits(it.as_ref(), part))) {
+        eprintln!("no scope begins with `{name}`: see --list");
+        return ExitCode::FAILURE;
+    }
+    scopes.retain(|it| names.is_empty() || names.iter().any(|part| fits(it.as_ref(), part)));
     let has_passed = match &scopes[..] {
-        [] => {
-            eprintln!("no scope has such a name: see --list");
-            false
-        }
         _ if list => {
             for scope in &scopes {
                 println!("{:28} {}", scope.name(), scope.bounds());

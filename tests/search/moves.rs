@@ -49,7 +49,7 @@ pub(crate) fn scopes() -> Vec<Scope<Moves>> {
                 ("g1 wakes|g2 wakes", 1),
             ])
             .reach(&["g1 applies Freeze", "g2 serves"]),
-        scope("move-taken-back", &[1, 2, 1], 2).allow(&[("writes", 1), ("g1 wakes", 1)]).reach(&[
+        scope("move-taken-back-once", &[1, 2, 1], 2).allow(&[("writes", 1), ("g1 wakes", 1)]).reach(&[
             "g1 applies Thaw",
             "g2 applies Freeze",
             "g1 serves",
@@ -64,7 +64,7 @@ pub(crate) fn scopes() -> Vec<Scope<Moves>> {
             .after("g2 gets Piece; g2 applies; g2 applies; lose")
             .allow(&[("g1 wakes", 4)])
             .reach(&["g3 serves", "g1 applies Drop"]),
-        scope("move-passed-on", &[1, 2, 3], 2).allow(&[("g1 wakes", 2)]).reach(&[
+        scope("move-passed-on-at-once", &[1, 2, 3], 2).allow(&[("g1 wakes", 2)]).reach(&[
             "g1 applies Thaw",
             "g2 serves",
             "g3 serves",

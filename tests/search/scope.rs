@@ -59,6 +59,11 @@ pub(crate) struct Scope<P> {
 }
 
 impl<P> Scope<P> {
+    /// Returns the phrases of all bounds. One that fits no event is a mistake, which would shrink the scope unseen.
+    pub(crate) fn phrases(&self) -> impl Iterator<Item = &'static str> {
+        self.bounds.iter().flat_map(|it| it.0.split('|'))
+    }
+
     pub(crate) fn new(name: &'static str, protocol: P) -> Self {
         Self { name, protocol, setup: String::new(), bounds: Vec::new(), goals: Vec::new() }
     }

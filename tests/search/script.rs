@@ -58,6 +58,7 @@ impl<P: Protocol> World<P> {
             };
             unread.extend(sent);
         }
+        self.skipped.push(format!("the end of settle{nodes}"));
     }
 
     /// Writes a path of the search as a script. Of the echoes it has only those whose messages are delivered later.

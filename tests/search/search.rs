@@ -37,7 +37,7 @@ pub(crate) enum Verdict {
     Complete,
     /// This proves nothing.
     CutShort,
-    /// These goals, or steps of the setup, never happen.
+    /// These goals, bounded steps, or steps of the setup never happen.
     Missed(Vec<String>),
     /// A law is broken, by a script with the fewest steps that change a node.
     Fault { law: String, script: Vec<String> },
@@ -97,9 +97,9 @@ impl<P: Protocol> Checked<P> {
         let checker = self.checker().finish_when(HasDiscoveries::AnyFailures);
         let checker = checker.threads(1).target_state_count(states_max).spawn_bfs().join();
         let model = checker.model();
-        let goals = model.scope.goals.iter().enumerate();
+        let goals = model.scope.goals.iter().copied().chain(model.scope.phrases()).enumerate();
         let missed = goals.filter(|(bit, _)| model.reached.load(Relaxed) & 1 << bit == 0);
-        let mut missed: Vec<_> = missed.map(|(_, goal)| (*goal).to_owned()).collect();
+        let mut missed: Vec<_> = missed.map(|(_, goal)| goal.to_owned()).collect();
         missed.extend(model.with_explored(|it| it.world.skipped.clone()));
         let verdict = if let Some(path) = checker.discovery(LAWS) {
             model.with_explored(|Explored { world, start, .. }| Verdict::Fault {

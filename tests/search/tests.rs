@@ -11,15 +11,17 @@ const SLOW: &[&str] = &[
     "lease-shortened",
     "loss-of-an-entry",
     "forward-a-command",
-    "forward-across-restarts",
     "move-taken-back-and-given",
-    "move-passed-on",
-    "move-passed-on-unheard",
+    "move-passed-on-at-once",
 ];
 
 #[test]
 fn the_quick_scopes_are_complete_and_sound() {
     let scopes = crate::scopes();
+    for scope in &scopes {
+        let namesakes = scopes.iter().filter(|it| it.name().starts_with(scope.name()));
+        assert_eq!(namesakes.count(), 1, "`{}` must select one scope", scope.name());
+    }
     assert!(SLOW.iter().all(|name| scopes.iter().any(|it| it.name() == *name)));
     for scope in
         scopes.iter().filter(|it| !SLOW.contains(&it.name()) && !it.name().starts_with("wide"))
@@ -135,6 +137,8 @@ fn a_bound_limits_a_step_and_a_sound_scope_is_complete() {
 fn a_search_that_proves_nothing_says_so() {
     let missed = |text: &str| Verdict::Missed(vec![text.to_owned()]);
     assert_eq!(tickets(1, true).run(100).verdict, missed("is served"));
+    let mistyped = tickets(1, true).allow(&[("asks", 1), ("a tikcet", 0)]);
+    assert_eq!(mistyped.run(100).verdict, missed("a tikcet"));
     let unset = tickets(1, true).after("n1 gets a ticket; n1 asks");
     assert_eq!(unset.run(100).verdict, missed("n1 gets a ticket"));
     assert_eq!(tickets(u8::MAX, false).allow(&[("asks", 1)]).run(100).verdict, Verdict::CutShort);

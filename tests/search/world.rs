@@ -57,7 +57,7 @@ pub(crate) struct World<P: Protocol> {
     outcome_ids: Map<(u32, u32, EventId), Option<u32>>,
     /// The steps of the setup that could not be taken.
     pub(crate) skipped: Vec<String>,
-    /// One bit for each goal that a step has reached.
+    /// One bit for each goal that a step has reached, and then for each phrase of the bounds that an event has fitted.
     pub(crate) reached: u32,
 }
 
@@ -263,6 +263,9 @@ impl<P: Protocol> World<P> {
     fn event_id(&mut self, event: P::Event) -> EventId {
         *self.event_ids.entry(event.to_string()).or_insert_with_key(|text| {
             let fits = |(phrases, _): &(&str, u8)| phrases.split('|').any(|it| text.contains(it));
+            let phrases = (self.scope.goals.len()..).zip(self.scope.phrases());
+            self.reached |=
+                phrases.filter(|it| text.contains(it.1)).map(|it| 1 << it.0).sum::<u32>();
             self.events.push(Known {
                 text: text.clone(),
                 rank: FixedState::default().hash_one(text),

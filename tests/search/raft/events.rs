@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use sunstar_base::{Index, NodeId, Term};
+use sunstar_base::{Index, NodeId, Term, WallTime};
 use sunstar_raft::{Configuration, Entry, EntryKind, Message, MessageBody, SnapshotMeta};
 
 pub(crate) struct Event {
@@ -64,8 +64,13 @@ impl Display for Event {
         }
         match &self.happening {
             H::Message(message) => write!(f, "gets {} {}", message.from, describe_message(message)),
-            H::Snapshot { from, entries, .. } => {
-                write!(f, "gets {from} Snapshot {}", describe(entries))
+            H::Snapshot { from, meta, entries } => {
+                let SnapshotMeta { index, term, timestamp: WallTime(time), configuration } = meta;
+                let (members, entries) = (describe_members(configuration), describe(entries));
+                write!(
+                    f,
+                    "gets {from} Snapshot at {index}/{term}, time {time}, of {members}: {entries}"
+                )
             }
             H::VouchedRead { from, term, committed } => {
                 write!(f, "gets {from} VouchedRead in term {term}, after commit {committed}")
@@ -108,7 +113,7 @@ fn describe_message(Message { term, body, .. }: &Message) -> String {
     }
 }
 
-/// Writes all that tells entries apart. Their timestamps are all 0.
+/// Writes all that tells entries apart. Wall clocks stand still, so a timestamp follows from its index.
 pub(super) fn describe(entries: &[Entry]) -> String {
     let texts = entries.iter().map(|Entry { index, term, kind, payload, .. }| match kind {
         EntryKind::Noop => format!("{index}/{term}"),

@@ -105,12 +105,14 @@ impl Disk {
         self.snapshot = meta;
     }
 
-    /// Returns the configuration at the end of `log`.
-    pub(super) fn members_after(&self, log: &[Entry]) -> Configuration {
+    /// Returns the configuration at the end of `log`. It does not trust the one that a replica has put into a snapshot.
+    pub(super) fn members_after(&self, group: &Group, log: &[Entry]) -> Configuration {
         let last = log.iter().rfind(|it| it.kind == EntryKind::Configuration);
         let decode =
             |it: &Entry| Configuration::decode(&it.payload).expect("a leader has encoded it");
-        last.map_or_else(|| self.snapshot.configuration.clone(), decode)
+        let has_snapshot = self.snapshot.index > Index::ZERO;
+        let first = if has_snapshot { &group.founders } else { &self.snapshot.configuration };
+        last.map_or_else(|| first.clone(), decode)
     }
 }
 
@@ -155,8 +157,8 @@ impl Host {
         }
         let mut host = step.host;
         host.raft = host.raft.fork(SEED);
-        host.disk.members = host.disk.members_after(&host.disk.log.0);
-        laws::observe(self, &host, turn);
+        host.disk.members = host.disk.members_after(group, &host.disk.log.0);
+        laws::observe(group, self, &host, turn);
         Some(host)
     }
 }
@@ -265,8 +267,8 @@ impl Step<'_> {
         let Host { raft, applied, disk, .. } = &mut self.host;
         let last = applied.0.last().filter(|it| it.index > disk.snapshot.index)?;
         let configuration = raft.configuration_at(last.index).clone();
-        let snapshot =
-            SnapshotMeta { index: last.index, term: last.term, timestamp: WALL, configuration };
+        let Entry { index, term, timestamp, .. } = *last;
+        let snapshot = SnapshotMeta { index, term, timestamp, configuration };
         disk.save_snapshot(snapshot.clone(), &applied.0);
         self.inputs.push_back(Input::Compacted { snapshot, keep_from: last.index.next() });
         Some(())

@@ -25,7 +25,7 @@ pub(crate) struct History {
 }
 
 /// Checks what a step has made of a replica, and records it.
-pub(super) fn observe(before: &Host, host: &Host, turn: &mut Turn<Group>) {
+pub(super) fn observe(group: &Group, before: &Host, host: &Host, turn: &mut Turn<Group>) {
     let (node, raft, history) = (host.id(), &host.raft, &mut turn.history);
     let (term, members) = (raft.term(), raft.configuration());
     let mut record =
@@ -66,12 +66,15 @@ pub(super) fn observe(before: &Host, host: &Host, turn: &mut Turn<Group>) {
     }
     let is_rejected = |it: &&Entry| history.rejected.contains(&it.payload);
     assert_eq!(history.committed.0.iter().find(is_rejected), None, "it was reported as rejected");
-    let logged = host.disk.members_after(&host.log.0);
+    let logged = host.disk.members_after(group, &host.log.0);
     let texts = [members, &logged].map(describe_members);
     assert!(*members == logged, "{node} acts on {}, but its log says {}", texts[0], texts[1]);
 
     if !host.log.0.starts_with(&before.log.0) {
         record("loses entries".to_owned());
+    }
+    if host.applied.0.len() > before.applied.0.len() {
+        record("applies".to_owned());
     }
     if members != before.raft.configuration() {
         record(format!("takes up {}.", texts[0]));

@@ -176,7 +176,7 @@ fn changes() -> Vec<Scope<Group>> {
 
 fn transfers() -> Vec<Scope<Group>> {
     vec![
-        Scope::new("transfer", Group { start: with_pre_vote, ..three() })
+        Scope::new("transfer-with-pre-vote", Group { start: with_pre_vote, ..three() })
             .after(LED)
             .allow(&[("n1 proposes", 1), ("n1 transfers to n2", 1), ("n1 times out", 1)])
             .reach(&["n2 leads term 2", "n2 commits 3/2"]),
@@ -185,6 +185,14 @@ fn transfers() -> Vec<Scope<Group>> {
             .after("n1 transfers to n2; n1 times out; n1 times out")
             .allow(&[("n1 proposes", 1), ("n1 transfers to n3", 1)])
             .reach(&["n1 commits 2/1", "n2 leads term 2", "n3 leads term 2"]),
+        Scope::new(
+            "transfer-during-change",
+            Group { node_count: 4, targets: vec![members(&[1, 4], &[])], ..three() },
+        )
+        .after(LED)
+        .after("n1 changes; n1 transfers to n4")
+        .allow(&[("n1 times out", 2), ("n3 gets", 0), ("TimeoutNow", 0)])
+        .reach(&["n1 takes up {1 4}."]),
         Scope::new("transfer-against-election", three())
             .after(LED)
             .allow(&[("n1 transfers to n2", 1), ("n3 campaigns", 1), ("n1 reads", 1)])
@@ -193,7 +201,27 @@ fn transfers() -> Vec<Scope<Group>> {
 }
 
 fn snapshots() -> Vec<Scope<Group>> {
+    let changing = Group { targets: vec![members(&[1, 2], &[3])], ..three() };
+    let n3_is_probed =
+        "n1 proposes; settle n1 n2; lose; n1 compacts; n1 reconnects to n3; n3 gets n1 Append";
     vec![
+        Scope::new("snapshot-before-change", changing.clone())
+            .after(LED)
+            .after("n1 proposes; n1 changes; n2 gets n1; n1 gets n2")
+            .allow(&[("n1 compacts", 1), ("n1 reconnects to n3", 1)])
+            .reach(&["n3 installs a snapshot"]),
+        Scope::new("snapshot-during-change", changing)
+            .after(LED)
+            .after(n3_is_probed)
+            .allow(&[("n1 changes", 1), ("n2 gets", 0)])
+            .reach(&["n3 installs a snapshot"]),
+        Scope::new("snapshot-of-an-old-term", three())
+            .after(LED)
+            .after(n3_is_probed)
+            .after("n1 gets n3")
+            .allow(&[("n1 campaigns", 1), ("n3 campaigns", 1), ("n1 times out", 1)])
+            .allow(&[("n2 gets n1 Append|n2 gets n3", 0)])
+            .reach(&["n3 refuses a snapshot", "n1 commits 3/3"]),
         Scope::new("snapshot-against-appends", Group { slow_disks: &[3], ..three() })
             .after(LED)
             .after("n1 proposes; settle n1 n2")
@@ -266,7 +294,8 @@ fn leases() -> Vec<Scope<Group>> {
     // A lease lasts two steps of the leader's clock, and a promise two of a fast voter's. The leader has measured the
     // voters' clocks once.
     let scope = |name, clock_rates, start| {
-        Scope::new(name, Group { clock_rates, start, ..three() })
+        let targets = vec![members(&[2], &[])];
+        Scope::new(name, Group { targets, clock_rates, start, ..three() })
             .after("time passes; time passes; time passes; time passes; n1 campaigns; settle")
             .after("n1 reads; settle; time passes")
     };
@@ -275,6 +304,14 @@ fn leases() -> Vec<Scope<Group>> {
         scope("lease-expiring", at_the_limit, with_leases as fn(_, _, _, _) -> _)
             .allow(&[("n1 reads", 2), ("time passes", 3), ("n2 campaigns", 1), ("n2 gets n1", 0)])
             .reach(&["n1 reads under its lease", "n2 commits 2/2"]),
+        scope("lease-through-the-candidate", at_the_limit, with_leases)
+            .after("time passes; n1 reads; settle n1 n2; lose")
+            .allow(&[("n1 reads", 1), ("time passes", 2), ("n2 campaigns", 1)])
+            .reach(&["n1 reads under its lease", "n2 commits 2/2"]),
+        scope("lease-with-change", at_the_limit, with_leases_but_on_n2)
+            .after("n1 reads; settle n1 n3; lose; n1 changes")
+            .allow(&[("n1 reads", 1), ("n2 campaigns", 1), ("n3 gets", 0)])
+            .reach(&["n2 commits 4/2"]),
         scope("lease-with-restart", at_the_limit, with_leases)
             .after("n1 reads; settle n1 n3; lose")
             .allow(&[("n1 reads", 1), ("time passes", 2), ("n2 campaigns", 1), ("n3 crashes", 1)])
@@ -299,6 +336,11 @@ fn leases() -> Vec<Scope<Group>> {
         .allow(&[("n1 reads", 2), ("time passes", 2), ("n2 campaigns", 1), ("n3 crashes", 1)])
         .reach(&["n1 reads under its lease", "n2 commits 2/2"]),
     ]
+}
+
+fn with_leases_but_on_n2(now: Time, config: RaftConfig, stored: Stored, life: u64) -> Raft {
+    let start = if config.node == NodeId(2) { Raft::with_life } else { with_leases };
+    start(now, config, stored, life)
 }
 
 fn with_short_leases(now: Time, config: RaftConfig, stored: Stored, life: u64) -> Raft {
@@ -330,6 +372,12 @@ fn losses() -> Vec<Scope<Group>> {
             .after("n1 proposes")
             .allow(&[("n3 loses", 1), ("n2 campaigns", 1), ("n1 reconnects to n3", 1)])
             .reach(&["n3 recovers", "n1 commits 2/1"]),
+        // Only the deposed n1 has kept its disk, so nobody may recover.
+        Scope::new("loss-of-two-disks", three())
+            .after(LED)
+            .after("n2 campaigns; settle n2 n3; lose; n3 loses its disk; n2 loses its disk")
+            .allow(&[("n1 reconnects to n3", 1), ("n2 gets n1", 0)])
+            .reach(&["n3 applies"]),
         // The answers to n3's first survey are still on their way.
         Scope::new("loss-twice", three())
             .after(LED)
@@ -388,13 +436,7 @@ fn wide() -> Vec<Scope<Group>> {
     let changing = Group { targets: vec![members(&[2, 3], &[])], ..three() };
     vec![
         Scope::new("wide-elections", three())
-            .allow(&[
-                ("n1 campaigns", 1),
-                ("n2 campaigns", 1),
-                ("n3 campaigns", 1),
-                ("proposes", 1),
-                ("crashes", 1),
-            ])
+            .allow(&[("n1 campaigns", 1), ("n2 campaigns", 1), ("n3 campaigns", 1), ("crashes", 1)])
             .reach(&["n3 leads term 3", "loses entries"]),
         Scope::new("wide-logs", three())
             .after(LED)
