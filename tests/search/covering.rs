@@ -29,7 +29,8 @@ impl Covering {
 
     /// Whether a later state covers this admitted one.
     pub(crate) fn is_superseded(&self, state: &State) -> bool {
-        self.0.get(&state.local).is_some_and(|known| !known.contains(&bits_of(state)))
+        let (network, mut known) = (bits_of(state), self.0.get(&state.local).into_iter().flatten());
+        known.any(|it| covers(it, &network) && *it != network)
     }
 }
 
