@@ -101,7 +101,7 @@ pub use state::clients::locality::SlotLocalityStats;
 pub use state::current_entry::EntryBeingApplied;
 pub use state::memory::ram::{RamLevel, RamUsage};
 #[doc(hidden)]
-pub use state::movement::{Decision, LoneGroup};
+pub use state::movement::lone_group::{Decision, LoneGroup};
 pub use state::skipping::{LoggedCommandId, ParseCommandIdError};
 pub use state::snapshots::stream::{LoadedSnapshot, SnapshotLoader};
 pub use status::readiness::readiness_replicas;

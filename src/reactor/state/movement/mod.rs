@@ -14,7 +14,7 @@ mod gaining;
 mod halt;
 mod halt_reporter;
 pub(crate) mod import_budget;
-mod lone_group;
+pub(crate) mod lone_group;
 mod offers;
 pub(crate) mod orders;
 pub(crate) mod report;
@@ -30,7 +30,6 @@ use sunstar_base::{GroupId, NodeId, Term, Time};
 use self::exporter::SlotExporter;
 use self::gaining::SlotImporter;
 use self::halt_reporter::InventoryReporter;
-pub use self::lone_group::{Decision, LoneGroup};
 use self::offers::SlotOffers;
 use self::report::ProgressReporter;
 
