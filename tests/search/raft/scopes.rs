@@ -310,7 +310,7 @@ fn leases() -> Vec<Scope<Group>> {
             .reach(&["n1 reads under its lease", "n2 commits 2/2"]),
         scope("lease-with-change", at_the_limit, with_leases_but_on_n2)
             .after("n1 reads; settle n1 n3; lose; n1 changes")
-            .allow(&[("n1 reads", 1), ("n2 campaigns", 1), ("n3 gets", 0)])
+            .allow(&[("n1 reads", 1), ("n2 campaigns", 1), ("n3 gets", 0), ONE_ROUND])
             .reach(&["n2 commits 4/2"]),
         scope("lease-with-restart", at_the_limit, with_leases)
             .after("n1 reads; settle n1 n3; lose")
