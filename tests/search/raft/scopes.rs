@@ -444,7 +444,7 @@ fn wide() -> Vec<Scope<Group>> {
             .reach(&["n2 commits 4/2", "n1 loses entries"]),
         Scope::new("wide-disks", Group { slow_disks: &[1, 2, 3], ..three() })
             .after(LED)
-            .allow(&[("proposes", 2), ("n2 campaigns", 1), ("crashes", 1), ("syncs", ANY)])
+            .allow(&[("n1 proposes", 1), ("n2 campaigns", 1), ("crashes", 2), ("syncs", ANY)])
             .reach(&["n2 commits 3/2", "n3 loses entries"]),
         Scope::new("wide-changes", changing)
             .after(LED)
