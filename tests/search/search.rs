@@ -89,6 +89,8 @@ struct Explored<P: Protocol> {
     world: World<P>,
     /// The state after the scope's setup, without echoes.
     start: State,
+    /// That state with its echoes, where the search begins.
+    first: State,
     covering: Covering,
 }
 
@@ -122,8 +124,9 @@ impl<P: Protocol> Checked<P> {
         EXPLORED.with_borrow_mut(|any| {
             let any = any.get_or_insert_with(|| {
                 let (mut world, start) = World::set_up(self.scope.clone());
-                world.echo(&mut start.clone(), start.network.clone(), |_, _| {});
-                Box::new(Explored { world, start, covering: Covering::default() })
+                let mut first = start.clone();
+                world.echo(&mut first, start.network.clone(), |_, _| {});
+                Box::new(Explored { world, start, first, covering: Covering::default() })
             });
             work(any.downcast_mut().expect("a thread has one search"))
         })
@@ -135,11 +138,7 @@ impl<P: Protocol> Model for Checked<P> {
     type Action = EventId;
 
     fn init_states(&self) -> Vec<State> {
-        self.with_explored(|Explored { world, start, .. }| {
-            let mut first = start.clone();
-            world.echo(&mut first, start.network.clone(), |_, _| {});
-            vec![first]
-        })
+        vec![self.with_explored(|it| it.first.clone())]
     }
 
     fn actions(&self, state: &State, steps: &mut Vec<EventId>) {
