@@ -18,6 +18,7 @@ mod resume;
 mod service;
 mod state;
 mod submit;
+mod unblocking;
 
 pub use availability::LoadingProgress;
 pub use drop_reason::DropReason;

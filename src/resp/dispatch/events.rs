@@ -10,7 +10,7 @@ use sunstar_txn::Unfinished;
 use sunstar_wire::client::ReplyHead;
 use sunstar_wire::pubsub::ToGateway;
 
-use crate::blocking::{release_stored_pop_reply, unblock_clients};
+use crate::blocking::release_stored_pop_reply;
 use crate::commands::{announce_node_changes, serve_broker_batch};
 use crate::connection::{CancelReason, Client, Connection};
 use crate::context::{LoadingProgress, Output};
@@ -251,7 +251,7 @@ impl Gateway {
         self.cx.resume_postponed_if_due();
         self.continue_copies();
         self.cx.check_paused_clients();
-        self.cx.close_overdrawing_clients();
+        self.cx.reclaim_overdraft();
         self.cx.lines.may_wake = true;
         self.pop_delivery.finish_half_close_probes(&mut self.cx);
         self.pop_delivery.retry_push_backs(&mut self.cx);
@@ -323,7 +323,7 @@ impl Gateway {
     pub fn begin_shutdown(&mut self) {
         self.cx.is_stopping = true;
         self.cx.calls.client.linger_for(Micros(0));
-        unblock_clients(&mut self.cx, None, CancelReason::Stopping);
+        self.cx.unblock_clients(None, CancelReason::Stopping);
         self.feed_readers.begin_shutdown(&mut self.cx);
     }
 
