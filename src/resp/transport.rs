@@ -18,9 +18,12 @@ use crate::context::Output;
 use crate::gateway::Gateway;
 use crate::node::NodeStats;
 
-/// A reserved connection ID, above all others, for the internal reads that wait for `CLIENT TRACKING` invalidations.
+/// A reserved connection ID, above all ordinary ones, for the internal reads that wait for `CLIENT TRACKING` invalidations.
 const CATCH_UP_READ_CONNECTION: ConnectionId =
     ConnectionId(LOCAL_CONNECTION_ID_BIT | (LOCAL_CONNECTION_ID_BIT >> 1));
+
+/// Another, for the reads that take the short way (`dispatch/local_reads.rs`).
+const SHORT_WAY_CONNECTION: ConnectionId = ConnectionId(CATCH_UP_READ_CONNECTION.0 + 1);
 
 /// One core's Redis gateway, and the connections over which it sends commands to nodes. `S` identifies a socket.
 #[derive(Debug)]
@@ -58,6 +61,7 @@ impl<S: Copy> Transport<S> {
     /// A transport that has no links yet.
     pub const fn new(mut gateway: Gateway) -> Self {
         gateway.enable_invalidation_barriers();
+        gateway.cx.local_reads.is_enabled = true;
         Self { gateway, links: VecMap::new() }
     }
 
@@ -69,6 +73,9 @@ impl<S: Copy> Transport<S> {
             }
             return;
         }
+        if connection == SHORT_WAY_CONNECTION {
+            return self.gateway.cx.local_reads.send(self.gateway.cx.now, receive);
+        }
         if connection == VOUCHER_CONNECTION {
             let requests = self.gateway.cx.calls.client.voucher_requests();
             trusted_frames(requests).for_each(|frame| receive(frame.bytes));
@@ -77,7 +84,7 @@ impl<S: Copy> Transport<S> {
         self.gateway.cx.calls.client.lend_frames(to_client_core_id(connection), receive);
     }
 
-    /// Passes replies from this core's replicas to their requester: the gateway's internal client, or `CLIENT TRACKING`.
+    /// Passes replies from this core's replicas to their requester: the gateway's internal client, the short way or `CLIENT TRACKING`.
     pub fn on_local_replies(
         &mut self,
         connection: ConnectionId,
@@ -88,6 +95,15 @@ impl<S: Copy> Transport<S> {
             for reply in replies {
                 if let LocalReply::Answers(reply) = reply {
                     self.gateway.on_catch_up_read_reply(&reply.view().head);
+                }
+            }
+            return;
+        }
+        if connection == SHORT_WAY_CONNECTION {
+            self.gateway.cx.advance_time(now);
+            for reply in replies {
+                if let LocalReply::Answers(reply) = reply {
+                    self.gateway.on_local_reads_reply(&reply.view());
                 }
             }
             return;
@@ -129,6 +145,9 @@ impl<S: Copy> Transport<S> {
     pub fn poll(&mut self, now: Time, stats: &dyn Fn() -> NodeStats) -> Option<TransportOutput<S>> {
         loop {
             let Some(output) = self.gateway.poll_with_stats(stats) else {
+                if self.gateway.cx.local_reads.has_unsent() {
+                    return Some(TransportOutput::ToLocalReactor(SHORT_WAY_CONNECTION));
+                }
                 if !self.gateway.cx.calls.client.voucher_requests().is_empty() {
                     return Some(TransportOutput::ToLocalReactor(VOUCHER_CONNECTION));
                 }

@@ -77,6 +77,8 @@ pub(crate) struct PipelineBatch {
     pub(super) raw_reads: Vec<u8>,
     /// Commands before this reply position may not be in `raw_reads`: they were long, or part of a transaction.
     pub(crate) first_raw_position: u64,
+    /// Whether the input begins with reads that have come back from the short way, so that they must take the usual one.
+    pub(crate) has_left_short_way: bool,
     /// The batch's speculative reads. Once this is set, no other command is added.
     pub(crate) speculation: Option<Box<Speculation>>,
     /// The mean size of the last reads' replies. Its first value leaves no room for speculative reads.
@@ -113,6 +115,7 @@ impl Default for PipelineBatch {
             last_reply_bytes: 0,
             raw_reads: Vec::new(),
             first_raw_position: 0,
+            has_left_short_way: false,
             speculation: None,
             mean_reply_bytes: REPLY_BYTES_TARGET / FIRST_BATCH_READS_MAX,
             mean_weight: 0,
@@ -199,6 +202,23 @@ impl PipelineBatch {
             self.mark_next_if_multi_group(plan, traits);
         }
         joins.then_some(plan)
+    }
+
+    /// Whether a batch of `count` reads may take the short way, which neither speculates nor fetches long values.
+    #[inline]
+    pub(crate) const fn fits_short_way(&self, count: usize) -> bool {
+        count <= self.reads_max && !self.reads_via_log.has_large_replies
+    }
+
+    /// Leaves one command in flight of a batch whose reads share one reply position. Takes the bytes of them all.
+    pub(crate) fn end_all_reads_but_first(&mut self) -> Vec<u8> {
+        self.in_flight = 1;
+        std::mem::take(&mut self.raw_reads)
+    }
+
+    /// Takes back the buffer from [`Self::end_all_reads_but_first`].
+    pub(crate) fn recycle_raw_reads(&mut self, buffer: Vec<u8>) {
+        self.raw_reads = buffer;
     }
 
     /// Whether speculative reads may follow: the batch is full, and has only reads.
@@ -372,7 +392,7 @@ impl PipelineBatch {
         if is_alike { access.mode.on_slot(Slot::default()) } else { access }
     }
 
-    pub(super) fn add(&mut self, access: SlotAccess) {
+    pub(crate) fn add(&mut self, access: SlotAccess) {
         if self.in_flight == 0 {
             (self.first_command_access, self.commands_outside_first_slot, self.reply_bytes) =
                 (access, 0, 0);

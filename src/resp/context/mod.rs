@@ -8,6 +8,7 @@ mod drop_reason;
 mod flow;
 mod limits;
 mod lines;
+mod local_reads;
 mod long_calls;
 mod messages;
 mod output;
@@ -22,6 +23,7 @@ mod unblocking;
 
 pub use availability::LoadingProgress;
 pub use drop_reason::DropReason;
+pub(crate) use local_reads::LocalBatch;
 pub use messages::Message;
 pub(crate) use messages::{CoreQuery, CoreReply, MessageBody, Pause, sum_reports};
 pub use output::Output;

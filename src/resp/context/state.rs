@@ -11,6 +11,7 @@ use sunstar_commands::{Command, Id};
 use super::availability::NodeAvailability;
 use super::calls::EmbeddedClient;
 use super::lines::Lines;
+use super::local_reads::LocalReads;
 use super::messages::{Message, MessageBody, Pause};
 use super::output::{Outbox, Output};
 use crate::connection::{CHUNK_BYTES, Connection, Connections, SpeculationLoad};
@@ -41,6 +42,7 @@ pub(crate) struct Context {
     pub(crate) random: fastrand::Rng,
     pub(crate) connections: Connections,
     pub(crate) calls: EmbeddedClient,
+    pub(crate) local_reads: LocalReads,
     pub(crate) stats: Stats,
     pub(crate) outbox: Outbox,
     pub(crate) postponed_clients: PostponedClients,
@@ -112,6 +114,7 @@ impl Context {
             outbox: Outbox::default(),
             postponed_clients: PostponedClients::default(),
             flow_control: FlowControl::default(),
+            local_reads: LocalReads::default(),
             lines: Lines::new(&pool),
             pool,
             availability: NodeAvailability::default(),

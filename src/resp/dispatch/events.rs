@@ -239,6 +239,7 @@ impl Gateway {
         self.cx.stats.statistics.tick(self.cx.now);
         self.cx.update_long_reply_budget();
         self.cx.calls.client.handle_timeout(self.cx.now);
+        self.give_up_local_reads();
         self.pubsub.held_replies.tick(self.cx.now, &mut self.cx.calls.client);
         self.router.send_delayed_steps(&mut self.cx);
         self.router.sequencer.tick(self.cx.now);
@@ -270,6 +271,7 @@ impl Gateway {
     pub fn deadline(&self) -> Option<Time> {
         let deadlines = [
             self.cx.calls.client.deadline(),
+            self.local_reads_deadline(),
             self.cx.postponed_clients.active_client_pause.map(|pause| pause.until),
             self.cx.postponed_clients.retry_at,
             self.cx.next_client_check_at(),
@@ -309,6 +311,7 @@ impl Gateway {
     /// Whether any subsystem has work in flight or scheduled.
     fn has_work(&self) -> bool {
         self.cx.calls.is_busy()
+            || self.cx.local_reads.is_busy()
             || self.broadcasts.has_in_flight()
             || self.invalidation_barriers.is_busy()
             || self.pubsub.is_busy()

@@ -172,6 +172,9 @@ impl Gateway {
         state.batch.start_accepting(self.router.pipeline_order_scope(&self.cx, state.mode()), map);
         self.cx.calls.client.share_stream(true);
         let (is_tight, queued) = (self.cx.pool.is_tight(Part::Short), state.queued_short_bytes());
+        let may_be_short = !std::mem::take(&mut state.batch.has_left_short_way) && !is_tight;
+        self.cx.local_reads.offered_group =
+            self.short_way_for(state, bytes).filter(|_| may_be_short);
         while !state.is_closing {
             self.cx.calls.client.chain(state.batch.must_chain_next());
             if state.input.long_command.is_some() {
@@ -246,6 +249,10 @@ impl Gateway {
                             taken += self.begin_speculative_reads(state, bytes, taken);
                         }
                         break;
+                    } else if let Some(first) = self.cx.local_reads.admitted.take() {
+                        self.take_short_way(state, first, rest);
+                        taken = bytes.len();
+                        break;
                     }
                     taken += length;
                 }
@@ -275,6 +282,7 @@ impl Gateway {
     fn end_batch(&mut self, state: &mut Connection, executed: &[u8], queued: usize) {
         self.cx.calls.client.chain(false);
         self.cx.calls.client.share_stream(false);
+        self.cx.local_reads.offered_group = None;
         state.input.executed_since_reply_read += executed.len();
         self.cx.stats.cross_slot_ordered_commands += state.batch.cross_slot_ordered_count() as u64;
         state.save_batch_for_retry(executed);

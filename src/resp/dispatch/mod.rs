@@ -6,6 +6,7 @@ mod delivery;
 mod events;
 mod execute;
 mod input;
+mod local_reads;
 mod script_events;
 mod sizes;
 mod speculation;

@@ -11,7 +11,8 @@ use super::waiting::BlockingCommand;
 use crate::connection::{Connection, ReplyShape};
 use crate::context::{Context, build_call, write_scope_and_name};
 use crate::plan::{
-    BlockingWaitLocation, CommandSummary, OneGroupCallKind, OwnedCommand, Plan, Route, Traits,
+    AccessMode, BlockingWaitLocation, CommandSummary, OneGroupCallKind, OwnedCommand, Plan, Route,
+    Traits,
 };
 use crate::protocol::{Args, KeyError, Verdict, keys};
 
@@ -70,6 +71,15 @@ impl Router {
         match plan.route {
             Route::OneGroup(OneGroupCallKind::Plain) if is_untouched => {
                 send_no_touch_read(cx, state, called, args, plan, slot, scope)
+            }
+            Route::OneGroup(OneGroupCallKind::Plain)
+                if cx.local_reads.offered_group.is_some()
+                    && plan.access.mode == AccessMode::Read
+                    && state.batch.in_flight == 0 =>
+            {
+                let first = state.begin_call(called, plan.access, ReplyShape::ValueOrNull, cx.now);
+                cx.local_reads.admitted = Some(first);
+                Verdict::InFlight
             }
             Route::OneGroup(OneGroupCallKind::Plain) => {
                 send_key_command(cx, state, called, args, plan, scope, RoutingKey { key, slot })

@@ -189,8 +189,7 @@ impl Statistics {
     #[inline]
     pub(crate) fn record_lookups(&mut self, shape: ReplyShape, applied: &Applied<'_>) {
         match shape {
-            ReplyShape::ValueOrNull if applied.effect == Effect::Done => self.hits += 1,
-            ReplyShape::ValueOrNull => self.misses += 1,
+            ReplyShape::ValueOrNull => self.record_lookup(applied.effect == Effect::Done),
             ReplyShape::Raw
             | ReplyShape::Transaction
             | ReplyShape::PartOfExecReplies
@@ -205,6 +204,11 @@ impl Statistics {
             | ReplyShape::ToFeedReaders(_)
             | ReplyShape::ToPipelineSequencer(_) => {}
         }
+    }
+
+    /// Counts a keyspace hit or miss.
+    pub(crate) const fn record_lookup(&mut self, is_hit: bool) {
+        if is_hit { self.hits += 1 } else { self.misses += 1 }
     }
 
     /// Adds keyspace hits (the low 32 bits of `number`) and misses (the high 32 bits).

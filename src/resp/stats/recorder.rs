@@ -49,11 +49,23 @@ impl Stats {
         command: &'static Command,
         timing: Timing,
     ) {
+        self.record_with_args(state, command, timing, |it| it.batch.slow_log_args.get(position));
+    }
+
+    /// Records a completed command. `args` is called only if it goes into the slow log.
+    #[inline]
+    pub(crate) fn record_with_args(
+        &mut self,
+        state: &mut Connection,
+        command: &'static Command,
+        timing: Timing,
+        args: impl FnOnce(&Connection) -> Option<RedactedCommandArgs>,
+    ) {
         self.record_command(state, command, timing);
         let config = &self.node_parameters;
         if self.is_slow(timing.elapsed)
             && self.slow_log.should_log(timing.end, config.get_u64(Parameter::SlowLogLenMax))
-            && let Some(args) = state.batch.slow_log_args.get(position)
+            && let Some(args) = args(state)
         {
             self.log_slow(timing, state, args);
         }
