@@ -193,6 +193,7 @@ impl SimulatedProcess {
         let unfinished = own.reactor.open_txns();
         gateway.resolve_abandoned_txns(&unfinished, io.now);
         gateway.tick(io.now);
+        gateway.check_agenda();
         if gateway.is_busy() || !unfinished.is_empty() {
             self.mark_busy();
         }

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!   ┌─▶ submit sends, log writes and wake-ups, and wait                     waiting.rs
-//!   │   take received bytes, durable writes, cross-core messages, the tick  turn.rs, receiving.rs
+//!   │   do the chores that are due, such as the tick                        agenda.rs
+//!   │   take received bytes, durable writes, cross-core messages            turn.rs, receiving.rs
 //!   │   reactor.step × n, reactor.finish_turn
 //!   └── queue its effects                                                   sending.rs
 //! ```
@@ -16,6 +17,7 @@
 mod abandoned_txns;
 mod admin_state;
 mod administration;
+mod agenda;
 mod authentication;
 mod balancer;
 mod batcher;

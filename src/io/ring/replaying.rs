@@ -15,7 +15,7 @@ pub(super) struct ReplayState {
     /// The entries that the node has left to apply, and when that number last changed.
     entries_to_replay: u64,
     last_progress: Time,
-    is_loading: bool,
+    pub(super) is_loading: bool,
     /// This core has applied its own log.
     is_recovered: bool,
 }
@@ -30,10 +30,8 @@ impl ReplayState {
 impl Core {
     /// Reports log replay progress to the node and the gateway. Runs at the beginning of an event-loop turn, so that
     /// the gateway never lags behind the state reported by `/readyz`.
-    pub(super) fn report_replay_progress(&mut self, is_tick: bool) {
-        let Some(state) = self.replay_state.as_mut().filter(|it| it.is_loading || is_tick) else {
-            return;
-        };
+    pub(super) fn report_replay_progress(&mut self) {
+        let Some(state) = &mut self.replay_state else { return };
         let progress = &self.node.startup_reporter.progress;
         if !state.is_recovered {
             let replay = self.reactor.replay_progress();

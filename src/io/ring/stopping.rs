@@ -41,9 +41,6 @@ impl Core {
     /// Advances a shutdown in progress to its next phase when due. Must run before this turn's cross-core messages are
     /// read.
     pub(super) fn advance_shutdown(&mut self) {
-        if !self.node.is_stopping() {
-            return;
-        }
         if std::mem::take(&mut self.stop_progress.reported_drained) {
             self.node.drained_core_count.fetch_sub(1, Ordering::SeqCst);
         }

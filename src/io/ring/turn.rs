@@ -13,11 +13,10 @@ use super::authentication::UserEditOrigin;
 use super::core::Core;
 use super::listeners::EPOLL_TAG;
 use super::mesh_message::MeshMessage;
-use super::resp_listener::RespListener;
 use super::socket::Socket;
 use super::sockets::Token;
 use crate::security::PortKind;
-use crate::system::{Completion, cpus, die};
+use crate::system::{Completion, die};
 
 /// The maximum number of messages received from each other core per event-loop turn.
 const MESSAGES_PER_TURN: usize = 1_024;
@@ -27,21 +26,29 @@ impl Core {
     pub(super) fn run_turn(&mut self) -> bool {
         let started_at = self.node.clock.now();
         self.now = started_at;
+        // Chores come first: a shutdown and a replay decide what becomes of this turn's requests.
+        self.do_chores();
+        self.receive();
+        self.execute_commands();
+        let did_work = self.finish_turn();
+        self.send_replies();
+        self.now = self.node.clock.now();
+        self.warn_if_slow_turn(started_at);
+        did_work
+    }
+
+    /// Takes what other cores, the sockets and the disk have brought.
+    fn receive(&mut self) {
         self.auth.handshakes.tls_reads_this_turn = 0;
-        self.advance_shutdown();
-        let is_tick = started_at >= self.tick_timer.next_tick_at();
-        self.report_replay_progress(is_tick);
-        if is_tick {
-            self.on_tick();
-        }
-        if self.defrag.next_step_at.is_some_and(|at| at <= started_at) {
-            self.run_defrag_step();
-        }
         if let Some(contention) = &mut self.cpu_contention {
             contention.loop_turns += 1;
         }
         self.receive_messages();
         self.handle_completions();
+    }
+
+    /// Executes the requests whose batch is due, and passes the gateway's frames to the reactor.
+    fn execute_commands(&mut self) {
         if self.batcher.start_round_if_due(self.now) {
             self.serve_delayed_requests();
         }
@@ -52,16 +59,15 @@ impl Core {
             gateway.begin_turn(self.now);
         }
         self.drain_gateway_output();
-        let did_work = self.finish_turn();
+    }
+
+    /// Queues the replies that the reactor's turn has made. They may unblock commands for the next turn, and free memory.
+    fn send_replies(&mut self) {
         if let Some(listener) = &mut self.gateway {
             listener.transport.gateway.end_turn();
         }
-        // Run the gateway again, because replies may have unblocked commands for the next event-loop iteration.
         self.drain_gateway_output();
         self.settle_pool();
-        self.now = self.node.clock.now();
-        self.warn_if_slow_turn(started_at);
-        did_work
     }
 
     fn handle_completions(&mut self) {
@@ -108,7 +114,7 @@ impl Core {
     }
 
     /// Accepts new connections, and handles the results of background threads.
-    fn poll_background_work(&mut self) {
+    pub(super) fn poll_background_work(&mut self) {
         if self.acceptor.has_pending() {
             self.accept();
         }
@@ -247,63 +253,6 @@ impl Core {
                 self.step(Input::FrameForwardingFailed { connection, frame: &frame });
             }
             message => self.mesh.send(to, MeshMessage::ToReactor(message)),
-        }
-    }
-
-    fn on_tick(&mut self) {
-        if let Some(gap) = self.tick_timer.tick(self.now) {
-            tracing::warn!(core = %self.id, gap_ms = gap.0 / 1_000, "the core stalled");
-        }
-        self.check_wall_clock();
-        self.watch_ram();
-        self.tick_pool();
-        self.close_expired_clients();
-        if self.id == CoreId(0) {
-            self.poll_reload();
-            self.drive_user_editor();
-        }
-        self.peering.tick(self.now);
-        self.handle_peering_output();
-        // Retry operations that failed for lack of descriptors or disk space.
-        self.poll_background_work();
-        self.advance_rdb_downloads();
-        self.disk.advance_end_mark(self.now, self.reactor.durable_log_end());
-        if let Some(free_bytes) = self.disk.maybe_measure_space(self.now) {
-            self.reactor.record_free_space(free_bytes);
-            self.next_reactor_timer_at = self.reactor.deadline();
-        }
-        if let Some(contention) = &mut self.cpu_contention
-            && let Some(wait) =
-                contention.maybe_measure(self.now, self.peering.map(), cpus::run_queue_time)
-        {
-            self.reactor.record_cpu_wait(wait);
-        }
-        self.check_memory_waste();
-        if let Some(listener) = &mut self.gateway {
-            listener.tick(self.now, &self.node, &self.reactor, &self.peering);
-            if listener.transport.gateway.is_busy() {
-                self.tick_timer.mark_busy();
-            }
-        } else if let Some(resp) =
-            self.abandoned_txn_detector.needed_gateway(self.now, &self.reactor)
-        {
-            tracing::info!(core = %self.id, "a gateway without a port starts, to finish abandoned transactions");
-            let map = self.peering.map().clone();
-            let (core, pool) = (self.id.0, &self.pooling.pool);
-            let listener = RespListener::new(&self.node, &resp, core, map, &self.auth, pool);
-            self.gateway = Some(Box::new(listener));
-        }
-    }
-
-    /// Notifies the reactor and the gateway if the wall clock was set or has drifted, which has to be detected by polling.
-    fn check_wall_clock(&mut self) {
-        let Some(offset_us) = self.node.clock.wall_offset_if_changed(self.wall_clock_offset) else {
-            return;
-        };
-        self.wall_clock_offset = offset_us;
-        self.step(Input::WallClockChanged { offset_us });
-        if let Some(listener) = &mut self.gateway {
-            listener.transport.gateway.set_wall_clock_offset(offset_us);
         }
     }
 

@@ -1,6 +1,6 @@
 //! The phase between event-loop turns: submits queued I/O and waits for the next event.
 
-use sunstar_base::{Micros, Time};
+use sunstar_base::Micros;
 
 use super::core::Core;
 use crate::system::WaitParams;
@@ -16,9 +16,8 @@ impl Core {
         self.mesh.flush(&mut self.ring);
         self.sockets.submit_client_io(&mut self.ring, may_stream);
 
-        let tick_at = self.wake_for_tick_at();
-        let wake_at = self.defrag.next_step_at.map_or(tick_at, |step_at| step_at.min(tick_at));
-        let until_tick = WaitParams { min_events: 1, timeout: wake_at.since(self.now) };
+        let until_tick =
+            WaitParams { min_events: 1, timeout: self.next_chore_at().since(self.now) };
         let mut wait = self.batcher.wait_params(self.now).unwrap_or(until_tick);
         let pipelines_due =
             self.gateway.as_ref().and_then(|it| it.transport.gateway.batching_deadline());
@@ -50,16 +49,6 @@ impl Core {
         let may_sleep = self.mesh.prepare_to_sleep();
         self.ring.wait(if may_sleep { wait } else { WaitParams::NON_BLOCKING }).await;
         self.mesh.mark_awake();
-    }
-
-    /// Returns when the core wakes for its next tick. A failure detector needs them all, but otherwise an idle core skips
-    /// those at which no timer is due.
-    fn wake_for_tick_at(&mut self) -> Time {
-        if self.tick_timer.is_active() || self.peering.has_detectors() {
-            return self.tick_timer.next_tick_at();
-        }
-        let gateway = self.gateway.as_ref().and_then(|it| it.transport.gateway.deadline());
-        self.tick_timer.rest_until(gateway.into_iter().fold(self.next_reactor_timer_at, Time::min))
     }
 
     /// Busy-polls on a dedicated CPU, to avoid the latency of waking up. Returns whether an event arrived or `at_most`

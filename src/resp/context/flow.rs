@@ -164,7 +164,7 @@ impl Context {
         let ahead = state.input.unexecuted_bytes();
         let is_long = ahead >= LONG_BLOCKED_PIPELINE_BYTES;
         // The pipelines of ended waits count as short. During an outage they stay, and must not make room for ever more.
-        let is_overdrawn = self.pool.overdraft(Part::Pushed) + self.pool.overdraft(Part::Short) > 0;
+        let is_overdrawn = self.pool.is_overdrawn();
         if is_long && ahead >= self.stats.node_parameters.get_usize(Parameter::QueryBufferMax) {
             let reason = DropReason::BlockedPipelineTooLong;
             self.outbox.emit(Output::Disconnect { connection: state.id, reason });

@@ -106,16 +106,14 @@ impl Context {
         stays
     }
 
-    /// Returns when `close_idle_or_slow_clients` is next due. It is scheduled whenever any client is connected, which also keeps the
-    /// cached time `now` fresh for when a connection closes.
-    pub(crate) fn next_client_check_at(&self) -> Option<Time> {
-        (self.connections.client_count() > 0)
-            .then(|| self.clients_checked_at + CLIENT_CHECK_INTERVAL)
+    /// Returns when `close_idle_or_slow_clients` is next due.
+    pub(crate) fn next_client_check_at(&self) -> Time {
+        self.clients_checked_at + CLIENT_CHECK_INTERVAL
     }
 
     /// Closes clients that have been idle or slow for too long. Returns whether the check was due.
     pub(crate) fn close_idle_or_slow_clients(&mut self) -> bool {
-        if self.now.since(self.clients_checked_at) < CLIENT_CHECK_INTERVAL {
+        if self.now < self.next_client_check_at() {
             return false;
         }
         self.clients_checked_at = self.now;

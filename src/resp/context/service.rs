@@ -209,7 +209,7 @@ impl Context {
         since.is_some_and(|since| self.now.since(since) >= OUTAGE_GRACE)
     }
 
-    fn is_lastingly_cut_off(&self) -> bool {
+    pub(crate) fn is_lastingly_cut_off(&self) -> bool {
         let has_lasted =
             |since| self.is_node_removed() || self.now.since(since) >= PARTITION_CLOSE_DELAY;
         self.availability.partitioned_since.is_some_and(has_lasted)

@@ -11,7 +11,7 @@ use sunstar_wire::client::ReplyHead;
 use sunstar_wire::pubsub::ToGateway;
 
 use crate::blocking::release_stored_pop_reply;
-use crate::commands::{announce_node_changes, serve_broker_batch};
+use crate::commands::serve_broker_batch;
 use crate::connection::{CancelReason, Client, Connection};
 use crate::context::{LoadingProgress, Output};
 use crate::gateway::Gateway;
@@ -20,9 +20,6 @@ use crate::plan::{CrossGroupPolicy, PipelineOrderScope};
 use crate::pool::Part;
 use crate::routing::end_cross_group_wait;
 use crate::stats::{CrossGroupTotals, GatewayTotals};
-
-/// How soon a gateway looks for room again while clients wait for it, if nothing else happens.
-const POOL_CHECK_INTERVAL: Micros = Micros::from_millis(10);
 
 impl Gateway {
     /// Replaces the gateway's view of the cluster.
@@ -110,7 +107,7 @@ impl Gateway {
         self.router.sequencer.tick(self.cx.now);
     }
 
-    fn continue_copies(&mut self) {
+    pub(super) fn continue_copies(&mut self) {
         self.pubsub.allow_more_deliveries(&self.cx);
         self.cx.continue_payload_copies();
     }
@@ -227,68 +224,6 @@ impl Gateway {
             }
             _ => self.cx.remove_connection(connection),
         }
-    }
-
-    /// Advances the gateway's time, and handles the timeouts that are due.
-    pub fn tick(&mut self, now: Time) {
-        self.cx.advance_time(now);
-        self.cx.update_availability(self.acl.users_freshness());
-        for connection in self.cx.take_connections_to_close() {
-            self.input_ended(connection, now);
-        }
-        self.cx.stats.statistics.tick(self.cx.now);
-        self.cx.update_long_reply_budget();
-        self.cx.calls.client.handle_timeout(self.cx.now);
-        self.give_up_local_reads();
-        self.pubsub.held_replies.tick(self.cx.now, &mut self.cx.calls.client);
-        self.router.send_delayed_steps(&mut self.cx);
-        self.router.sequencer.tick(self.cx.now);
-        if self.router.commit_batcher.mark_overdue_batches(self.cx.now) {
-            self.router.handle_outages(&mut self.cx);
-        }
-        self.feed_readers.tick(&mut self.cx);
-        self.invalidation_barriers.tick(self.cx.now);
-        announce_node_changes(self);
-        self.cx.resume_postponed_if_due();
-        self.continue_copies();
-        self.cx.check_paused_clients();
-        self.cx.reclaim_overdraft();
-        self.cx.lines.may_wake = true;
-        self.pop_delivery.finish_half_close_probes(&mut self.cx);
-        self.pop_delivery.retry_push_backs(&mut self.cx);
-        if self.scripts.loader.resume() {
-            self.cx.retry_postponed_commands();
-        }
-        if self.cx.close_idle_or_slow_clients() {
-            self.pop_delivery.abandon_overdue_waits(&mut self.cx);
-            self.pubsub.expire_partial_messages(&mut self.cx);
-        }
-    }
-
-    /// When `tick` is due if nothing else happens; `None`: never. Valid once `poll` has returned `None`.
-    ///
-    /// It may be in the past, and may be earlier than necessary.
-    pub fn deadline(&self) -> Option<Time> {
-        let deadlines = [
-            self.cx.calls.client.deadline(),
-            self.local_reads_deadline(),
-            self.cx.postponed_clients.active_client_pause.map(|pause| pause.until),
-            self.cx.postponed_clients.retry_at,
-            self.cx.next_client_check_at(),
-            self.cx.disconnect_deadline(),
-            self.cx.flow_control.recheck_paused_clients_at,
-            self.is_copying_large_payload().then_some(self.cx.now),
-            (self.cx.lines.waiter_count() > 0).then(|| self.cx.now + POOL_CHECK_INTERVAL),
-            self.pop_delivery.deadline(),
-            self.router.deadline(),
-            self.feed_readers.deadline(),
-            self.invalidation_barriers.deadline(),
-            self.pubsub.held_replies.deadline(),
-            self.sentinel.deadline(),
-            self.scripts.loader.is_busy().then_some(self.cx.now),
-            self.cx.stats.statistics.next_sample_at(),
-        ];
-        deadlines.into_iter().flatten().min()
     }
 
     /// The address at which native clients reach this node, from [`Settings`](crate::Settings).

@@ -1,6 +1,7 @@
 //! The gateway's entry points: turns events into commands, calls their handlers, and turns outcomes into outputs.
 
 mod abandoning;
+mod agenda;
 mod cores;
 mod delivery;
 mod events;

@@ -217,6 +217,11 @@ impl Pool {
         untaken
     }
 
+    /// Whether a part is beyond what waiting can cure.
+    pub(crate) fn is_overdrawn(&self) -> bool {
+        self.overdraft(Part::Short) > 0 || self.overdraft(Part::Pushed) > 0
+    }
+
     pub(crate) fn own_bytes(&self) -> usize {
         self.0.own_bytes
     }

@@ -158,10 +158,15 @@ impl Router {
         deadlines.into_iter().flatten().min()
     }
 
-    pub(crate) fn send_delayed_steps(&mut self, cx: &mut Context) {
+    /// Handles the timers of [`Self::deadline`] that are due.
+    pub(crate) fn tick(&mut self, cx: &mut Context) {
         while let Some(due) = self.delayed_steps.first_entry().filter(|it| *it.key() <= cx.now) {
             let due = due.remove();
             self.send_waiting_steps(cx, due);
+        }
+        self.sequencer.tick(cx.now);
+        if self.commit_batcher.mark_overdue_batches(cx.now) {
+            self.handle_outages(cx);
         }
     }
 
