@@ -16,6 +16,7 @@ mod pipelines;
 mod pubsub;
 mod sentinel;
 mod server;
+mod short_way;
 mod sizes;
 
 use std::collections::{BTreeMap, BTreeSet};

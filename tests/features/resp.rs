@@ -43,6 +43,22 @@ fn a_single_node_serves_every_slot() {
     assert_eq!(unknown, "-ERR unknown command 'NOSUCH', with args beginning with: 'a' ");
 }
 
+/// The leader's gateway sends these the short way, from which odd ones come back.
+#[test]
+fn a_pipeline_of_gets_meets_every_kind_of_key() {
+    let (_cluster, mut redis) = start_connected(ONE_SMP2, false);
+    let long = "v".repeat(3 << 20);
+    assert_eq!(redis.call(&["SET", "{k}long", &long]).expect("a reply").to_string(), "+OK");
+    let writes = ["SET {k}plain v", "SET {k}expired v PX 1", "RPUSH {k}list v"];
+    assert_eq!(redis.ask_all(&writes).expect("replies"), ["+OK", "+OK", ":1"]);
+    wait_until("the key has expired", || redis.ask("GET {k}expired") == "nil");
+    let wrong_type = "-WRONGTYPE Operation against a key holding the wrong kind of value";
+    for (key, value) in [("none", "nil"), ("list", wrong_type), ("long", &long), ("plain", "v")] {
+        let gets = ["plain", key, "expired", "plain"].map(|it| format!("GET {{k}}{it}"));
+        assert!(redis.ask_all(&gets).expect("replies") == ["v", value, "nil", "v"], "{key}");
+    }
+}
+
 /// Both the commands and the replies are more than the sockets' buffers hold.
 #[test]
 fn a_client_may_write_its_whole_pipeline_before_it_reads() {

@@ -1,0 +1,129 @@
+//! Tests the short way. Its answers are made by hand, and the usual way leads to the fake cluster, so replies show their way.
+
+use sunstar_base::{Index, SessionId};
+use sunstar_wire::client::{
+    Answer, Outcome, ReplyBuilder, ReplyHead, Request, Status, parse_request,
+};
+use sunstar_wire::frame::scan_trusted;
+
+use super::*;
+
+const SHORT: &str = "$5\r\nshort\r\n";
+const USUAL: &str = "$5\r\nusual\r\n";
+
+fn start<const N: usize>() -> (Harness, [ConnectionId; N]) {
+    let (mut env, clients) = Harness::with_clients();
+    env.gateway.cx.local_reads.is_enabled = true;
+    assert_eq!(env.send(clients[0], "SET {a}1 usual\r\nSET {a}2 usual\r\n"), "+OK\r\n+OK\r\n");
+    (env, clients)
+}
+
+fn gets(keys: &[&str]) -> String {
+    keys.iter().map(|key| encode(&["GET", key])).collect()
+}
+
+/// Returns the ID and the keys of each frame that takes the short way.
+fn take_frames(env: &mut Harness) -> Vec<(u64, Vec<String>)> {
+    let mut frames = Vec::new();
+    env.gateway.cx.local_reads.send(env.now, |bytes| {
+        let request = parse_request(&scan_trusted(bytes).expect("a frame")).expect("a request");
+        let Request::Read(batch) = &request else { panic!("no read") };
+        let keys = batch.operations().map(|it| it.key.escape_ascii().to_string());
+        frames.push((request.id_and_group().0, keys.collect()));
+    });
+    frames
+}
+
+fn answer(env: &mut Harness, request: u64, outcome: Outcome, statuses: &[Status]) {
+    let mut builder = ReplyBuilder::new();
+    for &status in statuses {
+        let answer = Answer { status, number: 0, index: Index(1), position: 0 };
+        builder.push(answer, (status == Status::Ok).then_some(b"short"));
+    }
+    let (group, session, leader) = (GroupId(1), SessionId(0), NodeId(0));
+    let head = ReplyHead { request, group, outcome, session, leader, epoch: 0 };
+    env.gateway.on_local_reads_reply(&builder.take_reply(&head).view());
+    env.run_until_idle();
+}
+
+#[test]
+fn clients_share_a_frame_and_each_goes_the_usual_way_from_its_first_odd_answer() {
+    let (mut env, [first, second]) = start();
+    assert_eq!(env.send(first, &gets(&["{a}3", "{a}1", "{a}2"])), "");
+    assert_eq!(env.send(second, &gets(&["{a}2", "{a}1"])), "");
+    assert_eq!(env.send(first, "ECHO later\r\n"), "");
+    let keys = ["{a}3", "{a}1", "{a}2", "{a}2", "{a}1"].map(String::from).to_vec();
+    assert_eq!(take_frames(&mut env), [(1, keys)]);
+
+    let statuses = [Status::NotFound, Status::WrongSlot, Status::Ok, Status::Ok, Status::Ok];
+    answer(&mut env, 1, Outcome::Ok, &statuses);
+    assert_eq!(env.take_replies(first), format!("$-1\r\n{USUAL}{USUAL}$5\r\nlater\r\n"));
+    assert_eq!(env.take_replies(second), SHORT.repeat(2));
+    assert!(!env.gateway.is_busy());
+    env.check_contains(first, "INFO stats\r\n", "keyspace_hits:4\r\nkeyspace_misses:1\r\n");
+    env.check_contains(first, "INFO commandstats\r\n", "cmdstat_get:calls=5,");
+}
+
+#[test]
+fn a_refused_or_overdue_frame_goes_the_usual_way_and_a_late_answer_is_ignored() {
+    let (mut env, [client]) = start();
+    let pipeline = gets(&["{a}1", "{a}2"]);
+    assert_eq!(env.send(client, &pipeline), "");
+    assert_eq!(take_frames(&mut env).len(), 1);
+    answer(&mut env, 1, Outcome::NotLeader, &[]);
+    assert_eq!(env.take_replies(client), USUAL.repeat(2));
+
+    assert_eq!(env.send(client, &pipeline), "");
+    assert_eq!(take_frames(&mut env).len(), 1);
+    env.tick_after(Micros::from_millis(600));
+    assert_eq!(env.take_replies(client), "");
+    assert_eq!(env.gateway.deadline(), Some(Time(625_000)));
+    env.tick_after(Micros::from_millis(25));
+    assert_eq!(env.take_replies(client), USUAL.repeat(2));
+
+    assert_eq!(env.send(client, &pipeline), "");
+    assert_eq!(take_frames(&mut env).len(), 1);
+    answer(&mut env, 2, Outcome::Ok, &[Status::Ok; 2]);
+    assert_eq!(env.take_replies(client), "", "these reads were sent later");
+}
+
+#[test]
+fn only_a_batch_of_plain_gets_to_one_group_that_is_led_here_takes_it() {
+    let (mut env, [client]) = start();
+    let map = env.gateway.topology().map.clone();
+    let group_of = |key: &str| map.group_of(Slot::of_key(key.as_bytes()));
+    let other = ["b", "c", "d", "e"].into_iter().find(|it| group_of(it) != group_of("a"));
+    let get = gets(&["{a}1"]);
+    for (text, replies) in [
+        (gets(&["{a}1", other.expect("three groups")]), format!("{USUAL}$-1\r\n")),
+        (format!("{get}PING\r\n"), format!("{USUAL}+PONG\r\n")),
+        ("MULTI\r\n".to_owned(), "+OK\r\n".to_owned()),
+        (get.clone(), "+QUEUED\r\n".to_owned()),
+        ("DISCARD\r\nCLIENT REPLY SKIP\r\n".to_owned(), "+OK\r\n".to_owned()),
+        (get.repeat(2), USUAL.to_owned()),
+        (get.repeat(200), USUAL.repeat(200)),
+    ] {
+        env.gateway.on_input(client, text.as_bytes(), env.now);
+        assert_eq!(take_frames(&mut env), [], "{text}");
+        // Only the first batch is tested: the end of a long pipeline may take the short way.
+        env.gateway.cx.local_reads.is_enabled = false;
+        assert_eq!(env.send(client, ""), replies);
+        env.gateway.cx.local_reads.is_enabled = true;
+    }
+    env.gateway.update_topology(test_view(|_| Some(2)));
+    env.assert_reply_prefix(client, &get, "-MOVED");
+}
+
+#[test]
+fn each_slow_read_is_logged_with_its_key_and_a_client_may_leave_meanwhile() {
+    let (mut env, [client, leaving]) = start();
+    assert_eq!(env.send(leaving, &gets(&["{a}1", "{a}1"])), "");
+    assert_eq!(env.send(client, &gets(&["{a}1", "{a}2"])), "");
+    assert_eq!(take_frames(&mut env).len(), 1);
+    env.gateway.on_close(leaving);
+    env.tick_after(Micros::from_millis(20));
+    answer(&mut env, 1, Outcome::Ok, &[Status::Ok, Status::ReplyFull, Status::Ok, Status::Ok]);
+    assert_eq!(env.take_replies(client), SHORT.repeat(2));
+    assert!(env.gateway.cx.connections.get(leaving).is_none());
+    env.check_contains(client, "SLOWLOG GET 1\r\n", &gets(&["{a}2"]));
+}
