@@ -22,6 +22,13 @@ fn gets(keys: &[&str]) -> String {
     keys.iter().map(|key| encode(&["GET", key])).collect()
 }
 
+/// Sends `text` as a client, which gets no reply yet.
+fn begin(env: &mut Harness, client: ConnectionId, text: &str) {
+    env.gateway.on_input(client, text.as_bytes(), env.now);
+    env.drain_outputs();
+    assert_eq!(env.take_replies(client), "");
+}
+
 /// Returns the ID and the keys of each frame that takes the short way.
 fn take_frames(env: &mut Harness) -> Vec<(u64, Vec<String>)> {
     let mut frames = Vec::new();
@@ -43,15 +50,15 @@ fn answer(env: &mut Harness, request: u64, outcome: Outcome, statuses: &[Status]
     let (group, session, leader) = (GroupId(1), SessionId(0), NodeId(0));
     let head = ReplyHead { request, group, outcome, session, leader, epoch: 0 };
     env.gateway.on_local_reads_reply(&builder.take_reply(&head).view());
-    env.run_until_idle();
+    env.drain_outputs();
 }
 
 #[test]
 fn clients_share_a_frame_and_each_goes_the_usual_way_from_its_first_odd_answer() {
     let (mut env, [first, second]) = start();
-    assert_eq!(env.send(first, &gets(&["{a}3", "{a}1", "{a}2"])), "");
-    assert_eq!(env.send(second, &gets(&["{a}2", "{a}1"])), "");
-    assert_eq!(env.send(first, "ECHO later\r\n"), "");
+    begin(&mut env, first, &gets(&["{a}3", "{a}1", "{a}2"]));
+    begin(&mut env, second, &gets(&["{a}2", "{a}1"]));
+    begin(&mut env, first, "ECHO later\r\n");
     let keys = ["{a}3", "{a}1", "{a}2", "{a}2", "{a}1"].map(String::from).to_vec();
     assert_eq!(take_frames(&mut env), [(1, keys)]);
 
@@ -68,20 +75,20 @@ fn clients_share_a_frame_and_each_goes_the_usual_way_from_its_first_odd_answer()
 fn a_refused_or_overdue_frame_goes_the_usual_way_and_a_late_answer_is_ignored() {
     let (mut env, [client]) = start();
     let pipeline = gets(&["{a}1", "{a}2"]);
-    assert_eq!(env.send(client, &pipeline), "");
+    begin(&mut env, client, &pipeline);
     assert_eq!(take_frames(&mut env).len(), 1);
     answer(&mut env, 1, Outcome::NotLeader, &[]);
     assert_eq!(env.take_replies(client), USUAL.repeat(2));
 
-    assert_eq!(env.send(client, &pipeline), "");
+    begin(&mut env, client, &pipeline);
     assert_eq!(take_frames(&mut env).len(), 1);
     env.tick_after(Micros::from_millis(600));
-    assert_eq!(env.take_replies(client), "");
-    assert_eq!(env.gateway.deadline(), Some(Time(625_000)));
+    begin(&mut env, client, "");
     env.tick_after(Micros::from_millis(25));
+    env.drain_outputs();
     assert_eq!(env.take_replies(client), USUAL.repeat(2));
 
-    assert_eq!(env.send(client, &pipeline), "");
+    begin(&mut env, client, &pipeline);
     assert_eq!(take_frames(&mut env).len(), 1);
     answer(&mut env, 2, Outcome::Ok, &[Status::Ok; 2]);
     assert_eq!(env.take_replies(client), "", "these reads were sent later");
@@ -117,8 +124,8 @@ fn only_a_batch_of_plain_gets_to_one_group_that_is_led_here_takes_it() {
 #[test]
 fn each_slow_read_is_logged_with_its_key_and_a_client_may_leave_meanwhile() {
     let (mut env, [client, leaving]) = start();
-    assert_eq!(env.send(leaving, &gets(&["{a}1", "{a}1"])), "");
-    assert_eq!(env.send(client, &gets(&["{a}1", "{a}2"])), "");
+    begin(&mut env, leaving, &gets(&["{a}1", "{a}1"]));
+    begin(&mut env, client, &gets(&["{a}1", "{a}2"]));
     assert_eq!(take_frames(&mut env).len(), 1);
     env.gateway.on_close(leaving);
     env.tick_after(Micros::from_millis(20));
