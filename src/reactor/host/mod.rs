@@ -5,18 +5,17 @@
 
 mod memory_usage;
 mod queues;
-pub(crate) mod timers;
 
 use sunstar_base::collections::Map;
 use sunstar_base::{GroupId, NodeId, Time, WallTime};
 use sunstar_placement::META;
 use sunstar_raft as raft;
 
-use self::timers::Timers;
 use crate::core::Core;
 use crate::replica::Replica;
 use crate::state::ReplicaIndex;
 use crate::state::merging::MergeQueues;
+use crate::state::timers::Timers;
 
 /// The replicas of one core, and which of them have something to do.
 pub(crate) struct Host {
@@ -123,15 +122,8 @@ impl Host {
     pub(crate) fn rearm_read_timer(&mut self, i: ReplicaIndex) {
         let replica = &mut self.replicas[i];
         let late_at = replica.raft.reads_late_at();
-        if late_at == replica.read_timer {
-            return;
-        }
-        if let Some(at) = std::mem::replace(&mut replica.read_timer, late_at) {
-            self.read_timers.remove(at, i);
-        }
-        if let Some(at) = late_at {
-            self.read_timers.insert(at, i);
-        }
+        self.read_timers.reschedule(i, replica.read_timer, late_at);
+        replica.read_timer = late_at;
     }
 
     /// Returns the index of `group`'s replica on this core. Returns `None` for the metadata group and for a

@@ -31,7 +31,7 @@ pub(crate) fn deliver_memory_message(
 #[inline]
 pub(crate) fn resume_memory_waiters(host: &mut Host, now: Time) {
     let memory = &mut host.core.memory;
-    let is_due = memory.recheck_timers.first().is_some_and(|&(at, _)| at <= now);
+    let is_due = memory.recheck_timers.earliest().is_some_and(|at| at <= now);
     if std::mem::take(&mut memory.share.has_newly_available_memory) || is_due {
         fire_timers(host, now);
         serve_memory_requests(host, now);
@@ -75,12 +75,8 @@ pub(crate) fn report_usage_wake_waiters(core: &mut Core, now: Time) {
 }
 
 fn fire_timers(host: &mut Host, now: Time) {
-    let alarms = &mut host.core.memory.recheck_timers;
-    let due = std::iter::from_fn(|| {
-        alarms.first().filter(|&&(at, _)| at <= now)?;
-        alarms.pop_first()
-    });
-    for (_, group) in due.collect::<Vec<_>>() {
+    let due = std::iter::from_fn(|| host.core.memory.recheck_timers.pop_expired(now));
+    for group in due.collect::<Vec<_>>() {
         let Some(i) = host.index_of(group) else { continue };
         host.schedule_replica(i).memory.recheck_at = None;
         let (replica, core) = (&mut host.replicas[i], &mut host.core);

@@ -46,7 +46,7 @@ pub(crate) mod paths;
 mod sending;
 pub(crate) mod turn;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use sunstar_base::collections::VecSet;
 use sunstar_base::{AlignedBuf, GroupId, Time};
@@ -54,6 +54,7 @@ use sunstar_base::{AlignedBuf, GroupId, Time};
 use self::paths::{MessageOrigin, RoutesToGroupLeaders};
 
 use crate::state::ReplicaIndex;
+use crate::state::timers::Timers;
 
 /// A core's queues and timers for moving slots.
 #[derive(Debug)]
@@ -64,7 +65,7 @@ pub(crate) struct SlotMover {
     /// The positions of the replicas that take a slot migration step in the next event-loop turn.
     replicas_to_advance: VecSet<ReplicaIndex>,
     /// The times of the replicas' scheduled migration steps: `replicas[i].moves.next_step_at`.
-    timers: BTreeSet<(Time, ReplicaIndex)>,
+    timers: Timers,
     /// The indices of this core's leader replicas that have reserved capacity for slots migrating to their groups.
     leaders_with_import_capacity: VecSet<ReplicaIndex>,
     exporting_replicas: VecSet<ReplicaIndex>,
@@ -81,7 +82,7 @@ impl SlotMover {
         Self {
             inbox: VecDeque::new(),
             replicas_to_advance: VecSet::new(),
-            timers: BTreeSet::new(),
+            timers: Timers::default(),
             leaders_with_import_capacity: VecSet::new(),
             exporting_replicas: VecSet::new(),
             replicas_freeing_slots: VecSet::new(),
@@ -95,7 +96,7 @@ impl SlotMover {
         if !self.inbox.is_empty() || !self.replicas_to_advance.is_empty() {
             return Some(Time(0));
         }
-        let due = self.timers.first().map(|(at, _)| *at);
+        let due = self.timers.earliest();
         due.into_iter().chain(self.free_slots_at).chain(self.full_disk_report_at).min()
     }
 

@@ -82,8 +82,7 @@ impl SlotMover {
 
     /// Runs the next slot migration step of each leader that is ready or due, and performs its effects.
     pub(crate) fn advance_slot_migrations(&mut self, host: &mut Host, now: Time) {
-        while let Some(&(at, i)) = self.timers.first().filter(|(at, _)| *at <= now) {
-            self.timers.remove(&(at, i));
+        while let Some(i) = self.timers.pop_expired(now) {
             host.replicas[i].slot_migration.next_step_at = None;
             self.replicas_to_advance.insert(i);
         }
@@ -95,9 +94,7 @@ impl SlotMover {
                 self.replicas_to_advance.insert(i);
                 continue;
             }
-            if let Some(due) = host.replicas[i].slot_migration.next_step_at.take() {
-                self.timers.remove(&(due, i));
-            }
+            self.timers.reschedule(i, host.replicas[i].slot_migration.next_step_at.take(), None);
             let resources = self.migration_resources(host, now, i);
             let map = host.core.shard_map_for_migration().clone();
             let effects = host.replicas[i].advance_slot_migrations(&map, resources, now);
@@ -286,10 +283,7 @@ impl SlotMover {
             && moves.next_step_at.is_none_or(|due| at < due)
         {
             assert!(at > now, "movements of a group: {at:?} is not after {now:?}");
-            if let Some(due) = moves.next_step_at.replace(at) {
-                self.timers.remove(&(due, i));
-            }
-            self.timers.insert((at, i));
+            self.timers.reschedule(i, moves.next_step_at.replace(at), Some(at));
         }
     }
 

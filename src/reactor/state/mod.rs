@@ -20,6 +20,7 @@ pub(crate) mod skipping;
 pub(crate) mod snapshots;
 pub(crate) mod storage;
 pub(crate) mod time;
+pub(crate) mod timers;
 
 /// A replica's position in `Host::replicas`, which never changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -44,16 +44,8 @@ impl ClockTimers {
         let replica = &mut host.replicas[i];
         let wanted = replica.next_expiry_proposal_at(&host.core, now);
         let before = replica.clock_state.expirer.next_proposal_at;
-        if before == wanted {
-            return;
-        }
+        self.key_expiry_timers.reschedule(i, before, wanted);
         replica.clock_state.expirer.next_proposal_at = wanted;
-        if let Some(at) = before {
-            self.key_expiry_timers.remove(at, i);
-        }
-        if let Some(at) = wanted {
-            self.key_expiry_timers.insert(at, i);
-        }
     }
 
     /// Proposes an entry to advance log time in each group with an expired key. `is_paused`: a backup has paused writes.

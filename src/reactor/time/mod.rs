@@ -9,7 +9,7 @@ pub(crate) mod wall_clock;
 
 use sunstar_base::Time;
 
-use crate::host::timers::Timers;
+use crate::state::timers::Timers;
 
 /// The core's timers for key expiry, and for checking each group's time against its members' wall clocks.
 #[derive(Default)]

@@ -11,8 +11,6 @@ pub(crate) mod reservations;
 pub(crate) mod reserver;
 pub(crate) mod share;
 
-use std::collections::BTreeSet;
-
 use sunstar_base::collections::VecSet;
 use sunstar_base::{GroupId, Time};
 
@@ -22,6 +20,7 @@ use self::ram::RamGuard;
 use self::reservations::Reservations;
 use self::reserver::MemoryReserver;
 use self::share::MemoryShare;
+use super::timers::Timers;
 use crate::config::ReactorConfig;
 
 /// A core's view of its node's memory, and the groups that wait for memory.
@@ -36,7 +35,7 @@ pub(crate) struct CoreMemory {
     /// The groups whose next entry cannot be applied until memory is free.
     pub apply_stalled_groups: VecSet<GroupId>,
     /// The timers for rechecking each group's memory requests and stalls. Firing early is harmless.
-    pub recheck_timers: BTreeSet<(Time, GroupId)>,
+    pub recheck_timers: Timers<GroupId>,
     /// The earliest time at which unused reservations are reclaimed again.
     pub reclaim_reservations_at: Time,
     /// How many replicas are in the core's tables.
@@ -53,7 +52,7 @@ impl CoreMemory {
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let alarm = self.recheck_timers.first().map(|&(at, _)| at);
+        let alarm = self.recheck_timers.earliest();
         alarm.into_iter().chain(self.share.deadline()).chain(self.pressure.eviction_check_at).min()
     }
 
@@ -97,10 +96,7 @@ impl ReplicaMemoryState {
     /// Sets the timer that rechecks this replica's memory needs to `at` or earlier. `group` is the replica's group.
     pub(crate) fn schedule_check(&mut self, memory: &mut CoreMemory, group: GroupId, at: Time) {
         if self.recheck_at.is_none_or(|alarm| at < alarm) {
-            if let Some(later) = self.recheck_at.replace(at) {
-                memory.recheck_timers.remove(&(later, group));
-            }
-            memory.recheck_timers.insert((at, group));
+            memory.recheck_timers.reschedule(group, self.recheck_at.replace(at), Some(at));
         }
     }
 }
