@@ -14,14 +14,13 @@
 
 use sunstar_base::Time;
 use sunstar_kv::Machine;
-use sunstar_placement::ShardMap;
 use sunstar_raft as raft;
 use sunstar_wire::client::Outcome;
 
 use super::Replica;
 use crate::core::Core;
 use crate::messages::requests::Waiter;
-use crate::state::clients::answers::entries::EntryContext;
+use crate::state::clients::answers::entries::{EntryContext, SuspendedEntry};
 use crate::state::clients::suspension::SuspendedWork;
 use crate::state::movement::orders::ReplicatedGroupState;
 
@@ -66,21 +65,30 @@ impl Replica {
         entry: &raft::Entry,
         waiters: Vec<Waiter>,
     ) -> bool {
-        let entry_context =
-            EntryContext { entry, waiters: &waiters, reply_context: self.reply_context(core) };
-        let Core { outbox, map, .. } = core;
-        let (hosted, before) = (self.borrow_state_for_apply(map), Machine::thread_work());
-        let continuation = outbox.executor.apply(hosted, entry_context, &mut outbox.replies);
-        self.count_replay_instructions(core, before);
-        let Some(continuation) = continuation else { return true };
-        self.suspend_work(SuspendedWork::Entry { entry: entry.clone(), waiters, continuation });
-        false
+        self.run_entry(core, entry, waiters, None)
     }
 
-    fn count_replay_instructions(&mut self, core: &mut Core, before: u64) {
+    /// Runs a command entry, or its `rest`, for one time slice. Returns false if the entry was suspended.
+    fn run_entry(
+        &mut self,
+        core: &mut Core,
+        entry: &raft::Entry,
+        waiters: Vec<Waiter>,
+        rest: Option<SuspendedEntry>,
+    ) -> bool {
+        let entry_context =
+            EntryContext { entry, waiters: &waiters, reply_context: self.reply_context(core) };
+        let Self { group, machine, slots, shard_master, .. } = self;
+        let Core { outbox, map, .. } = core;
+        let hosted = ReplicatedGroupState { group: *group, machine, slots, shard_master, map };
+        let before = Machine::thread_work();
+        let continuation = outbox.executor.apply(hosted, entry_context, rest, &mut outbox.replies);
         let work = Machine::thread_work() - before;
         self.durable.instructions_since_snapshot += work;
         core.log_retention.instructions_since_check += work;
+        let Some(continuation) = continuation else { return true };
+        self.suspend_work(SuspendedWork::Entry { entry: entry.clone(), waiters, continuation });
+        false
     }
 
     pub(super) fn suspend_work(&mut self, work: SuspendedWork) {
@@ -106,19 +114,8 @@ impl Replica {
         suspension.serves_reads_before_apply = matches!(*work, SuspendedWork::Entry { .. });
         match *work {
             SuspendedWork::Entry { entry, waiters, continuation: rest } => {
-                let reply_context = self.reply_context(core);
-                let entry_context =
-                    EntryContext { entry: &entry, waiters: &waiters, reply_context };
-                let Core { outbox, map, .. } = core;
-                let (hosted, before) = (self.borrow_state_for_apply(map), Machine::thread_work());
-                let rest =
-                    outbox.executor.resume_entry(hosted, entry_context, rest, &mut outbox.replies);
-                self.count_replay_instructions(core, before);
-                match rest {
-                    Some(continuation) => {
-                        self.suspend_work(SuspendedWork::Entry { entry, waiters, continuation });
-                    }
-                    None => self.end_suspended_entry(core, now, &entry),
+                if self.run_entry(core, &entry, waiters, Some(rest)) {
+                    self.end_suspended_entry(core, now, &entry);
                 }
             }
             SuspendedWork::Read { round, time, continuation: rest } => {
@@ -163,10 +160,5 @@ impl Replica {
                 self.requests.reads.put_back(round);
             }
         }
-    }
-
-    fn borrow_state_for_apply<'a>(&'a mut self, map: &'a ShardMap) -> ReplicatedGroupState<'a> {
-        let Self { group, machine, slots, shard_master, .. } = self;
-        ReplicatedGroupState { group: *group, machine, slots, shard_master, map }
     }
 }

@@ -101,10 +101,10 @@ impl ClientReplyOutbox {
     ) {
         let (entry_context, replies) =
             (EntryContext { entry, waiters: &[], reply_context }, &mut self.replies);
-        let mut rest = self.executor.apply(hosted.reborrow(), entry_context, replies);
-        while let Some(suspended) = rest {
+        let mut rest = self.executor.apply(hosted.reborrow(), entry_context, None, replies);
+        while rest.is_some() {
             hosted.machine.begin_time_slice();
-            rest = self.executor.resume_entry(hosted.reborrow(), entry_context, suspended, replies);
+            rest = self.executor.apply(hosted.reborrow(), entry_context, rest, replies);
         }
     }
 

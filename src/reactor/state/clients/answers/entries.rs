@@ -93,15 +93,22 @@ impl SuspendedEntry {
 }
 
 impl CommandExecutor {
-    /// Applies a log entry's commands to the state machine. If its time slice ends first, returns the entry to resume.
+    /// Applies a log entry's commands to the state machine. If its time slice ends first, returns the entry to resume,
+    /// which the next call passes as `rest`.
     pub(crate) fn apply(
         &mut self,
         hosted: ReplicatedGroupState<'_>,
         entry_context: EntryContext<'_>,
+        rest: Option<SuspendedEntry>,
         replies: &mut Replies,
     ) -> Option<SuspendedEntry> {
         let entry = entry_context.entry;
-        let _entered = ApplyingEntryGuard::new(entry_id(hosted.group, entry), &entry.payload, None);
+        let position = rest.as_ref().and_then(|rest| rest.command_position);
+        let _entered =
+            ApplyingEntryGuard::new(entry_id(hosted.group, entry), &entry.payload, position);
+        if let Some(SuspendedEntry { frame_position: at, task, .. }) = rest {
+            return self.apply_frames_from(hosted, entry_context, at, Some(task), replies);
+        }
         hosted.machine.set_limits(self.limits);
         if Order::is_advance_time_entry(&entry.payload)
             && hosted.machine.rules().passes_time_alone()
@@ -113,20 +120,6 @@ impl CommandExecutor {
         apply_entry_allowance(hosted.machine, &entry.payload);
         let start = FramePositionInEntry::default();
         self.apply_frames_from(hosted, entry_context, start, None, replies)
-    }
-
-    /// Resumes a suspended entry until it finishes or the time slice ends.
-    pub(crate) fn resume_entry(
-        &mut self,
-        hosted: ReplicatedGroupState<'_>,
-        entry_context: EntryContext<'_>,
-        rest: SuspendedEntry,
-        replies: &mut Replies,
-    ) -> Option<SuspendedEntry> {
-        let entry = entry_context.entry;
-        let id = entry_id(hosted.group, entry);
-        let _entered = ApplyingEntryGuard::new(id, &entry.payload, rest.command_position);
-        self.apply_frames_from(hosted, entry_context, rest.frame_position, Some(rest.task), replies)
     }
 
     /// Applies the requests (frames) in a log entry, starting at `at`. `task` resumes the first, if it was suspended.
