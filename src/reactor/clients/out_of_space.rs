@@ -13,7 +13,6 @@ use sunstar_wire::map::SlotRun;
 use crate::core::Core;
 use crate::messages::requests::Waiter;
 use crate::replica::Replica;
-use crate::state::clients::ClientReplyOutbox;
 use crate::state::movement::state::{NO_GROUP, to_slot_ranges};
 
 /// How long writes are still accepted after a majority's disks have filled. Meanwhile followers append to their
@@ -59,8 +58,7 @@ impl Replica {
     ) {
         let (elsewhere, context) =
             (self.slot_redirects(frame, &core.map), self.reply_context(core));
-        let ClientReplyOutbox { executor, replies } = &mut core.outbox;
-        executor.reject_with_redirects(waiting, outcome, &elsewhere, context, replies);
+        core.outbox.reject_with_redirects(waiting, outcome, &elsewhere, context);
     }
 
     /// Returns the frame's slots that this group does not serve, each with the group to try instead.

@@ -1,4 +1,4 @@
-//! Builds the answers to clients: results of applied entries (`entries`), values read (`rounds`), and rejections.
+//! Builds the answers to clients: results of applied entries (`entries`) and values read (`rounds`).
 
 mod deliveries;
 pub(crate) mod entries;
@@ -6,17 +6,15 @@ pub(crate) mod rounds;
 
 use std::collections::VecDeque;
 
-use sunstar_base::{GroupId, Index, NodeId, SessionId, Slot, Time};
+use sunstar_base::{GroupId, NodeId, SessionId, Slot, Time};
 use sunstar_kv::{CommandPlace, Limits};
 use sunstar_placement::ShardMap;
-use sunstar_wire::client::{Answer, Outcome, ReplyBuilder, ReplyHead, Status};
-use sunstar_wire::map::SlotRun;
+use sunstar_wire::client::{Outcome, ReplyBuilder, ReplyHead};
 
 use super::blocked_clients::BlockedClients;
 use super::hot_spots::HotSpots;
 use super::locality::SlotLocalityStats;
-use super::replies::Replies;
-use crate::messages::requests::{ClientOrigin, Waiter};
+use crate::messages::requests::ClientOrigin;
 use crate::state::movement::state::GroupSlots;
 use crate::state::skipping::CommandSkipList;
 
@@ -35,7 +33,7 @@ pub(crate) struct CommandCounters {
 /// Executes commands and builds their answers, which share the reply's buffers to avoid allocations.
 #[derive(Default)]
 pub(crate) struct CommandExecutor {
-    builder: ReplyBuilder,
+    pub(super) builder: ReplyBuilder,
     /// The number of out-of-memory errors in the reply being built, without cached ones repeated for retried writes.
     new_oom_rejections: usize,
     /// The answered frames whose messages are still on their way, oldest first.
@@ -71,53 +69,9 @@ pub(crate) struct ReplyContext {
 }
 
 impl ReplyContext {
-    fn reply_head(self, request: u64, outcome: Outcome) -> ReplyHead {
+    pub(super) fn reply_head(self, request: u64, outcome: Outcome) -> ReplyHead {
         let (group, epoch, leader) = (self.group, self.epoch, self.leader.unwrap_or_default());
         ReplyHead { request, session: SessionId(0), leader, epoch, group, outcome }
-    }
-}
-
-impl CommandExecutor {
-    /// Answers a request with one value that was not read from a key.
-    pub(super) fn reply(
-        &mut self,
-        waiting: Waiter,
-        number: i64,
-        value: &[u8],
-        context: ReplyContext,
-        replies: &mut Replies,
-    ) {
-        let answer = Answer { status: Status::Ok, number, index: Index::ZERO, position: 0 };
-        self.builder.push(answer, Some(value));
-        let head = context.reply_head(waiting.request_id, Outcome::Ok);
-        replies.send_read_reply(waiting.origin, &head, &mut self.builder);
-    }
-
-    /// Replies to a request with an `outcome` that has no answers, such as a refusal.
-    pub(crate) fn refuse(
-        &mut self,
-        waiting: Waiter,
-        outcome: Outcome,
-        detail: Option<&str>,
-        context: ReplyContext,
-        replies: &mut Replies,
-    ) {
-        let head = context.reply_head(waiting.request_id, outcome);
-        replies.send_refusal(waiting.origin, &head, detail, &mut self.builder);
-    }
-
-    /// Rejects a request frame, with redirects for the slots in `elsewhere`, which other groups serve.
-    pub(crate) fn reject_with_redirects(
-        &mut self,
-        waiting: Waiter,
-        outcome: Outcome,
-        elsewhere: &[SlotRun],
-        context: ReplyContext,
-        replies: &mut Replies,
-    ) {
-        let head = context.reply_head(waiting.request_id, outcome);
-        self.builder.set_redirects(elsewhere);
-        replies.send(waiting.origin, &head, &mut self.builder);
     }
 }
 

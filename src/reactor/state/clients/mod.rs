@@ -18,7 +18,8 @@ use std::collections::BTreeSet;
 
 use sunstar_base::{ConnectionId, GroupId, Index};
 use sunstar_raft as raft;
-use sunstar_wire::client::Outcome;
+use sunstar_wire::client::{Answer, Outcome, Status};
+use sunstar_wire::map::SlotRun;
 
 use self::answers::entries::EntryContext;
 use self::answers::{CommandExecutor, ReplyContext};
@@ -115,10 +116,18 @@ impl ClientReplyOutbox {
         result: Result<(i64, Vec<u8>), (Outcome, &str)>,
         context: ReplyContext,
     ) {
-        let Self { executor, replies } = self;
+        let builder = &mut self.executor.builder;
         match result {
-            Ok((number, value)) => executor.reply(waiting, number, &value, context, replies),
-            Err((outcome, why)) => executor.refuse(waiting, outcome, Some(why), context, replies),
+            Ok((number, value)) => {
+                let answer = Answer { status: Status::Ok, number, index: Index::ZERO, position: 0 };
+                builder.push(answer, Some(&value));
+                let head = context.reply_head(waiting.request_id, Outcome::Ok);
+                self.replies.send_read_reply(waiting.origin, &head, builder);
+            }
+            Err((outcome, why)) => {
+                let head = context.reply_head(waiting.request_id, outcome);
+                self.replies.send_refusal(waiting.origin, &head, Some(why), builder);
+            }
         }
     }
 
@@ -143,7 +152,21 @@ impl ClientReplyOutbox {
         context: ReplyContext,
     ) {
         for &waiting in waiting {
-            self.executor.refuse(waiting, outcome, None, context, &mut self.replies);
+            let head = context.reply_head(waiting.request_id, outcome);
+            self.replies.send_refusal(waiting.origin, &head, None, &mut self.executor.builder);
         }
+    }
+
+    /// Rejects a request frame, with redirects for the slots in `elsewhere`, which other groups serve.
+    pub(crate) fn reject_with_redirects(
+        &mut self,
+        waiting: Waiter,
+        outcome: Outcome,
+        elsewhere: &[SlotRun],
+        context: ReplyContext,
+    ) {
+        let head = context.reply_head(waiting.request_id, outcome);
+        self.executor.builder.set_redirects(elsewhere);
+        self.replies.send(waiting.origin, &head, &mut self.executor.builder);
     }
 }
