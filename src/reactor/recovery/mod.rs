@@ -26,7 +26,7 @@ use crate::core::Core;
 use crate::replica::Replica;
 use crate::state::catching_up::CatchUpProgress;
 use crate::state::membership::Presence;
-use crate::state::snapshots::stream::{LoadedSnapshot, SnapshotContents};
+use crate::state::snapshots::stream::LoadedSnapshot;
 use crate::state::storage::persistence::Persistence;
 
 /// The most append messages in flight to one follower. A full window of slot pieces must leave some for clients.
@@ -197,7 +197,7 @@ impl StartupRecords {
 /// records (`lost_any`), returns every group assigned to this core, since it could be any of them.
 fn ever_hosted_groups<'a>(
     config: &'a ReactorConfig,
-    snapshots: &VecMap<GroupId, SnapshotContents>,
+    snapshots: &VecMap<GroupId, LoadedSnapshot>,
     logs: &BTreeMap<GroupId, RecoveredGroup>,
     lost_any: bool,
 ) -> Vec<&'a GroupInfo> {
@@ -220,7 +220,7 @@ fn groups_joined_after_founding(config: &ReactorConfig) -> impl Iterator<Item = 
 fn disk_holds_replica(
     config: &ReactorConfig,
     info: &GroupInfo,
-    snapshot: Option<&SnapshotContents>,
+    snapshot: Option<&LoadedSnapshot>,
     log: &RecoveredGroup,
 ) -> bool {
     let has_data = snapshot.is_some() || !log.entries.is_empty();
@@ -303,9 +303,9 @@ fn hard_state_of(log: &RecoveredGroup) -> HardState {
     record.unwrap_or_default()
 }
 
-fn newest_snapshots(snapshots: Vec<LoadedSnapshot>) -> VecMap<GroupId, SnapshotContents> {
-    let mut newest: VecMap<GroupId, SnapshotContents> = VecMap::new();
-    for LoadedSnapshot(loaded) in snapshots {
+fn newest_snapshots(snapshots: Vec<LoadedSnapshot>) -> VecMap<GroupId, LoadedSnapshot> {
+    let mut newest: VecMap<GroupId, LoadedSnapshot> = VecMap::new();
+    for loaded in snapshots {
         let known = newest.get(&loaded.group).map(|known| known.meta.index);
         if known.is_none_or(|index| index < loaded.meta.index) {
             newest.insert(loaded.group, loaded);
@@ -320,7 +320,7 @@ fn restore_replica(
     now: Time,
     config: &ReactorConfig,
     info: &GroupInfo,
-    snapshot: Option<SnapshotContents>,
+    snapshot: Option<LoadedSnapshot>,
     begins_anew: bool,
     mut log: RecoveredGroup,
     doubt: Option<Doubt>,

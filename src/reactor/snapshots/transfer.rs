@@ -32,7 +32,7 @@ use crate::replica::Replica;
 use crate::state::snapshots::PendingInstall;
 use crate::state::snapshots::outgoing::{RetainedBytesMax, TransferProgress, WindowLimits};
 use crate::state::snapshots::receiving::{ChunkResult, SnapshotReceiver, TransferId};
-use crate::state::snapshots::stream::{CHUNK_BYTES, SnapshotContents, SnapshotStream};
+use crate::state::snapshots::stream::{CHUNK_BYTES, LoadedSnapshot, SnapshotStream};
 
 /// The bytes by which incoming snapshots may exceed the node's `--memory`.
 const RECEIVE_SLACK_BYTES: u64 = 64 << 20;
@@ -227,8 +227,8 @@ impl Replica {
         let Some(receiver) = &mut self.incoming_snapshot.receiver else { return false };
         let TransferId { node: from, sequence_number: transfer_id, .. } = receiver.transfer_id;
         let (group, bytes) = (self.group, receiver.restored_bytes);
-        match std::mem::take(&mut receiver.loader).finish() {
-            Ok(SnapshotContents { group: sent, meta, machine, lane_positions })
+        match std::mem::take(&mut receiver.loader).into_snapshot() {
+            Ok(LoadedSnapshot { group: sent, meta, machine, lane_positions })
                 if sent == group && (meta.index, meta.term) == receiver.last_entry =>
             {
                 receiver.finished_state_bytes = machine.bytes();

@@ -7,7 +7,7 @@ use sunstar_kv::GarbageQueue;
 use sunstar_wire::peer::SnapshotChunk;
 
 use super::spool::Spool;
-use super::stream::Loader;
+use super::stream::SnapshotLoader;
 use crate::effects::SpoolTask;
 
 /// A snapshot being received from a leader. The transfer ends with that leader's term, unless `is_replacing_state`.
@@ -23,7 +23,7 @@ pub(crate) struct SnapshotReceiver {
     /// Whether the replica has dropped its keys because the spool was whole. Only then is the spool read.
     pub is_replacing_state: bool,
     /// Restores the state from the chunks.
-    pub loader: Loader,
+    pub loader: SnapshotLoader,
     /// The total bytes of the snapshot chunks restored so far.
     pub restored_bytes: u64,
     /// The bytes of all chunks that have arrived, except the snapshot's last chunk.

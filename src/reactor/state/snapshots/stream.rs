@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use sunstar_base::GroupId;
 use sunstar_kv::{self as kv, Machine};
-use sunstar_merge::{Cut, CutError};
+use sunstar_merge::Cut;
 use sunstar_raft::{Configuration, SnapshotMeta};
 use sunstar_wal::{self as wal, SnapshotHeader, SnapshotWriter};
 
@@ -104,16 +104,14 @@ impl SnapshotStream {
     }
 }
 
-pub(crate) struct SnapshotContents {
-    pub group: GroupId,
-    pub meta: SnapshotMeta,
-    pub machine: Machine,
-    /// For a group with several lanes: the snapshot's position in each lane's log.
-    pub lane_positions: Option<Cut>,
-}
-
 /// The state that a stored snapshot holds, which is all that recovery needs of its file.
-pub struct LoadedSnapshot(pub(crate) SnapshotContents);
+pub struct LoadedSnapshot {
+    pub(crate) group: GroupId,
+    pub(crate) meta: SnapshotMeta,
+    pub(crate) machine: Machine,
+    /// For a group with several lanes: the snapshot's position in each lane's log.
+    pub(crate) lane_positions: Option<Cut>,
+}
 
 impl LoadedSnapshot {
     /// Verifies a whole snapshot file and restores the state in it.
@@ -127,29 +125,9 @@ impl LoadedSnapshot {
     }
 }
 
-/// Loads a stored snapshot as its bytes are read.
-#[derive(Default)]
-pub struct SnapshotLoader(Loader);
-
-impl SnapshotLoader {
-    /// Consumes the next bytes of the snapshot file.
-    pub fn feed(&mut self, bytes: &[u8]) {
-        self.0.feed(bytes);
-    }
-
-    /// Returns the restored state, after the whole file was fed.
-    ///
-    /// # Errors
-    /// [`RecoverError::DamagedSnapshot`] if the file is damaged, which the caller reports to `Recovered::mark_snapshot_lost`.
-    /// Another error if this program cannot read its contents.
-    pub fn finish(self) -> Result<LoadedSnapshot, RecoverError> {
-        Ok(LoadedSnapshot(self.0.finish()?))
-    }
-}
-
 impl fmt::Debug for LoadedSnapshot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the snapshot of {} at {}", self.0.group, self.0.meta.index)
+        write!(f, "the snapshot of {} at {}", self.group, self.meta.index)
     }
 }
 
@@ -159,16 +137,12 @@ pub(crate) enum LoadError {
     #[error(transparent)]
     File(#[from] wal::SnapshotError),
     #[error("{1}")]
-    InvalidContents(GroupId, kv::RestoreError),
-    #[error("{1}")]
-    InvalidMetadata(GroupId, String),
-    #[error("{1}")]
-    InvalidLanePositions(GroupId, CutError),
+    InvalidContents(GroupId, String),
 }
 
 /// Verifies a snapshot file and restores the state in it, as its bytes come.
 #[derive(Default)]
-pub(crate) struct Loader {
+pub struct SnapshotLoader {
     reader: wal::SnapshotReader,
     /// The state being restored, once the header has named its group.
     restorer: Option<kv::Restorer>,
@@ -177,9 +151,9 @@ pub(crate) struct Loader {
     error: Option<LoadError>,
 }
 
-impl Loader {
+impl SnapshotLoader {
     /// Takes in the next bytes of the file, and restores the chunks that they complete.
-    pub(super) fn feed(&mut self, bytes: &[u8]) {
+    pub fn feed(&mut self, bytes: &[u8]) {
         self.reader.feed(bytes);
         while !matches!(self.error, Some(LoadError::File(_))) {
             match self.restore_chunk() {
@@ -197,7 +171,7 @@ impl Loader {
         let Some(chunk) = self.reader.next_chunk()? else { return Ok(false) };
         if self.error.is_none() {
             let restore = self.restorer.get_or_insert_with(|| kv::Restorer::new(group));
-            restore.read_chunk(chunk).map_err(|error| LoadError::InvalidContents(group, error))?;
+            restore.read_chunk(chunk).map_err(|error| invalid(group, &error))?;
         }
         Ok(true)
     }
@@ -212,7 +186,16 @@ impl Loader {
     }
 
     /// Returns the restored state, after the whole file was fed.
-    pub(crate) fn finish(self) -> Result<SnapshotContents, LoadError> {
+    ///
+    /// # Errors
+    /// [`RecoverError::DamagedSnapshot`] if the file is damaged, which the caller reports to `Recovered::mark_snapshot_lost`.
+    /// Another error if this program cannot read its contents.
+    pub fn finish(self) -> Result<LoadedSnapshot, RecoverError> {
+        Ok(self.into_snapshot()?)
+    }
+
+    /// Like [`Self::finish`], but its error says nothing of recovery, and so suits a received snapshot too.
+    pub(crate) fn into_snapshot(self) -> Result<LoadedSnapshot, LoadError> {
         if let Some(error @ LoadError::File(_)) = self.error {
             return Err(error);
         }
@@ -221,18 +204,19 @@ impl Loader {
             return Err(error);
         }
         let group = header.group;
-        let contents = |error| LoadError::InvalidContents(group, error);
-        let restore = self.restorer.ok_or(contents(kv::RestoreError::Incomplete))?;
-        let machine = restore.finish().map_err(contents)?;
-        let metadata_error = |error: String| LoadError::InvalidMetadata(group, error);
-        GroupSlots::load(&machine).map_err(|error| metadata_error(error.to_string()))?;
-        decode_shard_master(&machine).map_err(|error| metadata_error(error.to_string()))?;
+        let restore = self.restorer.ok_or_else(|| invalid(group, &kv::RestoreError::Incomplete))?;
+        let machine = restore.finish().map_err(|error| invalid(group, &error))?;
+        GroupSlots::load(&machine).map_err(|error| invalid(group, &error))?;
+        decode_shard_master(&machine).map_err(|error| invalid(group, &error))?;
         let encoded = &header.lane_positions;
         let lane_positions = (!encoded.is_empty()).then(|| Cut::decode(encoded)).transpose();
-        let lane_positions =
-            lane_positions.map_err(|error| LoadError::InvalidLanePositions(group, error))?;
-        Ok(SnapshotContents { group, meta: header_to_meta(header), machine, lane_positions })
+        let lane_positions = lane_positions.map_err(|error| invalid(group, &error))?;
+        Ok(LoadedSnapshot { group, meta: header_to_meta(header), machine, lane_positions })
     }
+}
+
+fn invalid(group: GroupId, reason: &dyn fmt::Display) -> LoadError {
+    LoadError::InvalidContents(group, reason.to_string())
 }
 
 fn build_header(
@@ -273,10 +257,8 @@ impl From<LoadError> for RecoverError {
     fn from(error: LoadError) -> Self {
         match error {
             LoadError::File(error) => Self::DamagedSnapshot(error),
-            LoadError::InvalidContents(group, _)
-            | LoadError::InvalidMetadata(group, _)
-            | LoadError::InvalidLanePositions(group, _) => {
-                Self::BadSnapshotContents { group, reason: error.to_string() }
+            LoadError::InvalidContents(group, reason) => {
+                Self::BadSnapshotContents { group, reason }
             }
         }
     }

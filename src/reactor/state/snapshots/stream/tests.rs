@@ -78,7 +78,7 @@ fn check_example(version: ClusterVersion, file: &ExpectFile, example: &str) {
     file.assert_eq(&hex_dump::of(&written));
 
     let bytes = hex_dump::bytes(example, written.len());
-    let loaded = LoadedSnapshot::load(&bytes).expect("undamaged").0;
+    let loaded = LoadedSnapshot::load(&bytes).expect("undamaged");
     assert_eq!(loaded.group, GROUP);
     assert_eq!((loaded.meta.index, loaded.meta.term), (Index(0x42), Term(7)));
     assert_eq!(loaded.meta.configuration, configuration);
@@ -89,6 +89,6 @@ fn check_example(version: ClusterVersion, file: &ExpectFile, example: &str) {
 
 #[test]
 fn a_load_error_prints_its_reason() {
-    let error = LoadError::InvalidMetadata(GroupId(1), "it is truncated".to_owned());
+    let error = LoadError::InvalidContents(GroupId(1), "it is truncated".to_owned());
     assert_eq!(error.to_string(), "it is truncated");
 }
