@@ -29,7 +29,6 @@
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{Index, Micros, NodeId, Term, Time};
-use sunstar_raft::SnapshotMeta;
 use sunstar_wire::peer::{PeerBody, StateHashMessage};
 
 use super::HashCheckSchedule;
@@ -312,9 +311,9 @@ impl Replica {
     }
 
     /// Keeps the leader's snapshot, now durable on this node, until it can replace this replica's diverged state.
-    pub(crate) fn store_repair_snapshot(&mut self, meta: SnapshotMeta, install: PendingInstall) {
+    pub(crate) fn store_repair_snapshot(&mut self, install: PendingInstall) {
         if let Some(quarantine) = &mut self.divergence.quarantine {
-            quarantine.repair_snapshot = Some((meta, install));
+            quarantine.repair_snapshot = Some(install);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use sunstar_base::{GroupId, Time};
 use sunstar_kv::Machine;
-use sunstar_raft::{self as raft, EntryKind, SnapshotMeta};
+use sunstar_raft::{self as raft, EntryKind};
 use sunstar_wal as wal;
 
 use crate::core::Core;
@@ -13,7 +13,7 @@ use crate::state::current_entry::apply_empty_entry;
 use crate::state::master::MasterState;
 use crate::state::movement::orders::ReplicatedGroupState;
 use crate::state::movement::state::GroupSlots;
-use crate::state::snapshots::stream::SnapshotStream;
+use crate::state::snapshots::stream::{LoadedSnapshot, SnapshotStream};
 use crate::state::snapshots::{PendingInstall, WriteJob, WritePurpose};
 
 pub(crate) fn snapshot_chunk_written(host: &mut Host, now: Time, number: u64) {
@@ -42,13 +42,12 @@ impl Core {
     /// Starts writing a received snapshot to disk, before it is installed.
     pub(crate) fn write_received_snapshot(
         &mut self,
-        group: GroupId,
-        meta: SnapshotMeta,
         install: PendingInstall,
         effects: &mut Effects,
     ) {
-        let (identity, cut) = (self.config.log_owner(), install.lane_positions.clone());
-        let stream = SnapshotStream::from_machine(identity, group, &install.machine, meta, cut);
+        let LoadedSnapshot { group, ref meta, ref machine, ref lane_positions } = install.snapshot;
+        let (identity, cut) = (self.config.log_owner(), lane_positions.clone());
+        let stream = SnapshotStream::from_machine(identity, group, machine, meta.clone(), cut);
         self.start_snapshot_write(group, WritePurpose::Install(Box::new(install)), stream, effects);
     }
 
@@ -93,8 +92,8 @@ impl Core {
 
     /// Frees a received state without installing it, and fails its transfer.
     pub(crate) fn discard_received(&mut self, install: PendingInstall, replica: &mut Replica) {
-        let PendingInstall { from, transfer_id, bytes, machine, .. } = install;
-        self.states_to_free.add_machine(machine);
+        let PendingInstall { from, transfer_id, bytes, snapshot } = install;
+        self.states_to_free.add_machine(snapshot.machine);
         replica.end_receiving(self, from, transfer_id, bytes, false);
     }
 
@@ -109,27 +108,23 @@ impl Core {
                 replica.record_durable_snapshot(lane_positions);
                 replica.report_snapshot_to_raft(now, meta);
             }
-            WritePurpose::Install(install) => self.install_snapshot(*install, meta, replica, now),
+            WritePurpose::Install(install) => self.install_snapshot(*install, replica, now),
         }
     }
 
     /// Replaces a replica's state with a received one, unless the replica has caught up in another
     /// way meanwhile.
-    fn install_snapshot(
-        &mut self,
-        install: PendingInstall,
-        meta: SnapshotMeta,
-        replica: &mut Replica,
-        now: Time,
-    ) {
-        let wanted = replica.raft.wants_snapshot(meta.index);
-        if !wanted && replica.wants_snapshot(meta.index) {
-            return replica.store_repair_snapshot(meta, install);
+    fn install_snapshot(&mut self, install: PendingInstall, replica: &mut Replica, now: Time) {
+        let index = install.snapshot.meta.index;
+        let wanted = replica.raft.wants_snapshot(index);
+        if !wanted && replica.wants_snapshot(index) {
+            return replica.store_repair_snapshot(install);
         }
         if !wanted {
             return self.discard_received(install, replica);
         }
-        let PendingInstall { from, transfer_id, bytes, machine, lane_positions } = install;
+        let PendingInstall { from, transfer_id, bytes, snapshot } = install;
+        let LoadedSnapshot { meta, machine, lane_positions, .. } = snapshot;
         let mark = wal::SnapshotPosition { index: meta.index, term: meta.term };
         self.persistence.log_mut().stage_reset(replica.group, mark);
         self.record_replica(replica, meta.index);
@@ -146,8 +141,9 @@ impl Replica {
             return;
         }
         let applied = self.raft.applied_index();
-        let Some((meta, install)) = self.divergence.take_repair(applied) else { return };
-        let PendingInstall { from, transfer_id, bytes, machine, lane_positions } = install;
+        let Some(install) = self.divergence.take_repair(applied) else { return };
+        let PendingInstall { from, transfer_id, bytes, snapshot } = install;
+        let LoadedSnapshot { meta, machine, lane_positions, .. } = snapshot;
         let healed = match lane_positions {
             // A multi-leader group needs no log replay here: it later reapplies each log from the snapshot onwards.
             Some(_) => Some(machine),

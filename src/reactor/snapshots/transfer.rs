@@ -32,7 +32,7 @@ use crate::replica::Replica;
 use crate::state::snapshots::PendingInstall;
 use crate::state::snapshots::outgoing::{RetainedBytesMax, TransferProgress, WindowLimits};
 use crate::state::snapshots::receiving::{ChunkResult, SnapshotReceiver, TransferId};
-use crate::state::snapshots::stream::{CHUNK_BYTES, LoadedSnapshot, SnapshotStream};
+use crate::state::snapshots::stream::{CHUNK_BYTES, SnapshotStream};
 
 /// The bytes by which incoming snapshots may exceed the node's `--memory`.
 const RECEIVE_SLACK_BYTES: u64 = 64 << 20;
@@ -228,12 +228,13 @@ impl Replica {
         let TransferId { node: from, sequence_number: transfer_id, .. } = receiver.transfer_id;
         let (group, bytes) = (self.group, receiver.restored_bytes);
         match std::mem::take(&mut receiver.loader).into_snapshot() {
-            Ok(LoadedSnapshot { group: sent, meta, machine, lane_positions })
-                if sent == group && (meta.index, meta.term) == receiver.last_entry =>
+            Ok(snapshot)
+                if snapshot.group == group
+                    && (snapshot.meta.index, snapshot.meta.term) == receiver.last_entry =>
             {
-                receiver.finished_state_bytes = machine.bytes();
-                let install = PendingInstall { from, transfer_id, bytes, machine, lane_positions };
-                core.snapshots.pending_installs.push_back((group, meta, install));
+                receiver.finished_state_bytes = snapshot.machine.bytes();
+                let install = PendingInstall { from, transfer_id, bytes, snapshot };
+                core.snapshots.pending_installs.push_back(install);
                 true
             }
             Ok(loaded) => {

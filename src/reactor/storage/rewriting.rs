@@ -237,16 +237,17 @@ pub(super) fn handle_rewrite_read(
 /// Starts writing to disk the oldest received snapshot that its replica still needs. An outdated one must be skipped:
 /// its file would overwrite a newer snapshot, which the log depends on.
 fn write_next_received_snapshot(host: &mut Host, now: Time, effects: &mut Effects) {
-    while let Some((group, meta, install)) = host.core.snapshots.pending_installs.pop_front() {
-        let Some(i) = host.index_of(group) else {
-            host.core.states_to_free.add_machine(install.machine);
+    while let Some(install) = host.core.snapshots.pending_installs.pop_front() {
+        let snapshot = &install.snapshot;
+        let Some(i) = host.index_of(snapshot.group) else {
+            host.core.states_to_free.add_machine(install.snapshot.machine);
             continue;
         };
         let replica = &host.replicas[i];
-        let wanted = replica.wants_snapshot(meta.index);
-        let passed = replica.is_snapshot_stale(install.lane_positions.as_ref());
-        if wanted && !passed && may_skip_log_to(host, now, i, meta.index) {
-            return host.core.write_received_snapshot(group, meta, install, effects);
+        let wanted = replica.wants_snapshot(snapshot.meta.index);
+        let passed = replica.is_snapshot_stale(snapshot.lane_positions.as_ref());
+        if wanted && !passed && may_skip_log_to(host, now, i, snapshot.meta.index) {
+            return host.core.write_received_snapshot(install, effects);
         }
         host.core.discard_received(install, &mut host.replicas[i]);
     }

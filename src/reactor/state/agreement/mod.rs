@@ -4,7 +4,6 @@ pub(crate) mod hashes;
 mod repair_backoff;
 
 use sunstar_base::{Index, NodeId, Time};
-use sunstar_raft::SnapshotMeta;
 
 use self::hashes::StateHashes;
 use self::repair_backoff::RepairBackoff;
@@ -36,15 +35,15 @@ impl DivergenceState {
     }
 
     /// Takes the snapshot that is to repair the replica, once its log is `applied` that far.
-    pub(crate) fn take_repair(&mut self, applied: Index) -> Option<(SnapshotMeta, PendingInstall)> {
-        self.quarantine.as_mut()?.repair_snapshot.take_if(|(meta, _)| meta.index <= applied)
+    pub(crate) fn take_repair(&mut self, applied: Index) -> Option<PendingInstall> {
+        self.quarantine.as_mut()?.repair_snapshot.take_if(|it| it.snapshot.meta.index <= applied)
     }
 }
 
 /// The repair state of a replica that has diverged, or lacks entries that it needs to continue.
 pub(crate) struct QuarantineState {
     /// The leader's snapshot, already on local disk. Once caught up, it replaces this replica's untrusted state.
-    pub repair_snapshot: Option<(SnapshotMeta, PendingInstall)>,
+    pub repair_snapshot: Option<PendingInstall>,
     /// When the group was last seen to have a leader.
     pub leader_seen_at: Time,
     /// The state's former size, if its keys were freed to make room for the leader's. Entries are then applied as empty

@@ -12,12 +12,10 @@ use std::ops::Range;
 
 use sunstar_base::{GroupId, Micros, NodeId, Time};
 use sunstar_kv::{GarbageQueue, Machine};
-use sunstar_merge::Cut;
-use sunstar_raft::SnapshotMeta;
 
 use self::outgoing::OutgoingSnapshots;
 use self::receiving::SnapshotReceiver;
-use self::stream::SnapshotStream;
+use self::stream::{LoadedSnapshot, SnapshotStream};
 use self::throttle::SnapshotThrottle;
 use super::memory::image_cost::{CowImageMemoryCost, CowImagePurpose, retains_much};
 use crate::effects::{Effects, SnapshotWrite, SpoolTask};
@@ -52,7 +50,7 @@ pub(crate) struct Snapshots {
     /// The earliest time of the next snapshot, after the disk had no room for the last one.
     retry_at: Option<Time>,
     /// Received states that wait for their turn to be written.
-    pub pending_installs: VecDeque<(GroupId, SnapshotMeta, PendingInstall)>,
+    pub pending_installs: VecDeque<PendingInstall>,
     /// The round-robin queue of groups that have received snapshot chunks to load. No group is listed twice.
     pub restore_queue: VecDeque<GroupId>,
     /// Snapshots on their way to followers.
@@ -105,7 +103,7 @@ impl Snapshots {
     /// Whether a snapshot of `group` is being written, or queued for that.
     pub(crate) fn is_writing(&self, group: GroupId) -> bool {
         self.write_job.as_ref().is_some_and(|job| job.group == group)
-            || self.pending_installs.iter().any(|install| install.0 == group)
+            || self.pending_installs.iter().any(|install| install.snapshot.group == group)
     }
 
     /// Whether a snapshot write may start: none is running, and the backoff after a full disk is over.
@@ -223,7 +221,5 @@ pub(crate) struct PendingInstall {
     pub transfer_id: u64,
     /// The bytes of the transfer, which are acknowledged when the state is installed.
     pub bytes: u64,
-    pub machine: Machine,
-    /// For a multi-leader group: the received snapshot's position in each of the group's Raft logs.
-    pub lane_positions: Option<Cut>,
+    pub snapshot: LoadedSnapshot,
 }
