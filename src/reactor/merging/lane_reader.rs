@@ -34,7 +34,7 @@ pub(super) fn handle_message_from_lane(
     host: &mut Host,
     now: Time,
     lane: GroupId,
-    body: MessageFromLane<Bytes>,
+    body: MessageFromLane,
 ) {
     let base = lane.base();
     let reader = host.merge_queues.reader_for(lane);
@@ -47,9 +47,6 @@ pub(super) fn handle_message_from_lane(
             {
                 host.schedule_replica(i);
             }
-        }
-        MessageFromLane::CommittedEntries { request_id, entries } => {
-            receive_entries(host, now, lane, request_id, entries);
         }
         MessageFromLane::EntriesCompacted { request_id, first_log_index } => {
             if reader.entry_request == CommittedEntries(request_id) {
@@ -77,12 +74,12 @@ pub(super) fn handle_message_from_lane(
 }
 
 /// Queues committed entries from one of a group's Raft logs for merging, along with the clients awaiting them.
-fn receive_entries(
+pub(super) fn receive_entries(
     host: &mut Host,
     now: Time,
     lane: GroupId,
     asked: u64,
-    entries: Vec<LaneEntry<Bytes>>,
+    entries: Vec<LaneEntry<impl Into<Bytes>>>,
 ) {
     let state = host.index_of(lane.base());
     let wall = state.map(|i| host.log_time(i, now)).unwrap_or_default();
@@ -106,6 +103,7 @@ fn receive_entries(
         }
     }
     fail_waiters(&mut host.core, lane, &lost, Outcome::Unknown);
+    host.merge_queues.schedule_merge(lane.base());
 }
 
 /// Passes the read index from one of a group's logs to the reads that wait for it; `None` if the request failed.

@@ -9,7 +9,7 @@ use sunstar_raft::ReadError;
 use sunstar_wire::client::Outcome;
 use sunstar_wire::retries::Timeout;
 
-use super::lane_reader::{fail_waiters, handle_message_from_lane};
+use super::lane_reader::{fail_waiters, handle_message_from_lane, receive_entries};
 use crate::effects::CoreMessage;
 use crate::host::Host;
 use crate::messages::lanes::{
@@ -70,13 +70,13 @@ impl Replica {
     }
 }
 
-fn send_to_state_machine(host: &mut Host, now: Time, lane: GroupId, body: MessageFromLane<Bytes>) {
+fn send_to_state_machine(host: &mut Host, now: Time, lane: GroupId, body: MessageFromLane) {
     let (own, smp) = (host.core.config.core, host.core.config.core_count);
     let to = ShardMap::core_of_group(lane.base(), smp);
     if to == own {
         return handle_message_from_lane(host, now, lane, body);
     }
-    let body = Box::new(LaneMessage(LaneMessageBody::FromLane(body.into_cross_core(own, to))));
+    let body = Box::new(LaneMessage(LaneMessageBody::FromLane(body)));
     host.core.send_to_core(to, CoreMessage::LaneTraffic { lane, body });
 }
 
@@ -185,16 +185,22 @@ fn send_committed_entries(host: &mut Host, now: Time, i: ReplicaIndex) {
         left = left.saturating_sub(entry.cost());
         fits
     };
-    let entries = entries.take_while(fits).map(|entry| LaneEntry::new(entry, Vec::new()));
-    let mut entries: Vec<LaneEntry<Bytes>> = entries.collect();
+    let mut entries: Vec<_> = entries.take_while(fits).map(LaneEntry::new).collect();
     for entry in &mut entries {
         entry.waiters = replica.take_entry_waiters(&mut host.core, entry.term, entry.index);
     }
     let next_index = next_index.plus(entries.len() as u64);
     replica.lanes.sender.as_mut().expect("a lane has one").subscription =
         CommittedEntries { request_id, next_index };
-    let committed = MessageFromLane::CommittedEntries { request_id, entries };
-    send_to_state_machine(host, now, lane, committed);
+    let own = host.core.config.core;
+    let to = ShardMap::core_of_group(lane.base(), host.core.config.core_count);
+    if to == own {
+        receive_entries(host, now, lane, request_id, entries);
+    } else {
+        let entries = entries.into_iter().map(|entry| entry.into_cross_core(own, to)).collect();
+        let body = Box::new(LaneMessage(LaneMessageBody::CommittedEntries { request_id, entries }));
+        host.core.send_to_core(to, CoreMessage::LaneTraffic { lane, body });
+    }
     if next_index <= applied {
         host.merge_queues.schedule_flush(i);
     }

@@ -7,7 +7,7 @@ use sunstar_raft::{self as raft, EntryKind};
 
 use super::lane_reader::{
     advance_lane_timestamps_only, fail_unmerged_requests, handle_message_from_lane, query_lane,
-    request_next_lane_entries, send_to_lane,
+    receive_entries, request_next_lane_entries, send_to_lane,
 };
 use super::lane_sender::{
     flush_lane, handle_message_to_lane, next_lane_timestamp, propose_timestamp_entry,
@@ -47,8 +47,9 @@ pub(crate) fn schedule_merge(host: &mut Host, i: ReplicaIndex) {
 
 pub(crate) fn handle_lane_message(host: &mut Host, now: Time, lane: GroupId, body: LaneMessage) {
     match body.0 {
-        LaneMessageBody::FromLane(body) => {
-            handle_message_from_lane(host, now, lane, body.into_core_local());
+        LaneMessageBody::FromLane(body) => handle_message_from_lane(host, now, lane, body),
+        LaneMessageBody::CommittedEntries { request_id, entries } => {
+            receive_entries(host, now, lane, request_id, entries);
         }
         LaneMessageBody::ToLane(body) => handle_message_to_lane(host, now, lane, body),
     }

@@ -14,17 +14,19 @@ pub struct LaneMessage(pub(crate) LaneMessageBody);
 #[derive(Debug)]
 pub(crate) enum LaneMessageBody {
     FromLane(MessageFromLane),
+    /// A lane's next committed entries, in response to `request_id`.
+    CommittedEntries {
+        request_id: u64,
+        entries: Vec<LaneEntry<AlignedBuf>>,
+    },
     ToLane(MessageToLane),
 }
 
-/// A message from one of a multi-leader group's Raft logs (lanes) to the group's state machine. `P` is the type of
-/// entry payloads: a shared buffer within a core, or a copy between cores.
-#[derive(Debug)]
-pub(crate) enum MessageFromLane<P = AlignedBuf> {
+/// A message from one of a multi-leader group's Raft logs (lanes) to the group's state machine, other than entries.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum MessageFromLane {
     /// The replica's Raft role and progress in this log (lane), sent whenever they change.
     Report(LaneReport),
-    /// The next committed entries, in response to `request`.
-    CommittedEntries { request_id: u64, entries: Vec<LaneEntry<P>> },
     /// The entries for `request_id` were compacted away. The log begins at `first_log_index`.
     EntriesCompacted { request_id: u64, first_log_index: Index },
     /// This log's Raft read index for `request_id`; `index` is `None` if no leader could be asked.
@@ -77,7 +79,8 @@ pub(crate) enum LaneRole {
     Leader,
 }
 
-/// A committed entry of one of a multi-leader group's logs, with the requests on this node that wait for it.
+/// A committed entry of one of a multi-leader group's logs, with the requests on this node that wait for it. `P` is
+/// the type of its payload: a shared buffer within a core, or a copy between cores.
 #[derive(Debug)]
 pub(crate) struct LaneEntry<P> {
     pub index: Index,
@@ -89,62 +92,23 @@ pub(crate) struct LaneEntry<P> {
 }
 
 impl LaneEntry<Bytes> {
-    pub(crate) fn new(entry: &raft::Entry, waiters: Vec<Waiter>) -> Self {
+    pub(crate) fn new(entry: &raft::Entry) -> Self {
         let raft::Entry { index, term, timestamp, kind, ref payload } = *entry;
-        Self { index, term, timestamp, kind, payload: payload.clone(), waiters }
+        Self { index, term, timestamp, kind, payload: payload.clone(), waiters: Vec::new() }
     }
 
+    /// Prepares the entry to go from core `from` to `to`: copies its payload, and adapts its clients' reply addresses.
+    pub(crate) fn into_cross_core(self, from: CoreId, to: CoreId) -> LaneEntry<AlignedBuf> {
+        let Self { index, term, timestamp, kind, payload, mut waiters } = self;
+        rewrite_reply_addresses(&mut waiters, from, to);
+        LaneEntry { index, term, timestamp, kind, payload: AlignedBuf::copy_of(&payload), waiters }
+    }
+}
+
+impl<P: Into<Bytes>> LaneEntry<P> {
     pub(crate) fn into_entry(self) -> (raft::Entry, Vec<Waiter>) {
         let Self { index, term, timestamp, kind, payload, waiters } = self;
-        (raft::Entry { term, index, timestamp, kind, payload }, waiters)
-    }
-}
-
-impl<P> MessageFromLane<P> {
-    /// Converts the payload of each log entry in this message by `payload`. `seen` may edit the clients awaiting each.
-    fn map_payloads<Q>(
-        self,
-        payload: impl Fn(P) -> Q,
-        seen: impl Fn(&mut Vec<Waiter>),
-    ) -> MessageFromLane<Q> {
-        match self {
-            Self::CommittedEntries { request_id, entries } => {
-                let entries = entries.into_iter().map(|mut entry| {
-                    seen(&mut entry.waiters);
-                    let LaneEntry { index, term, timestamp, kind, waiters, .. } = entry;
-                    let payload = payload(entry.payload);
-                    LaneEntry { index, term, timestamp, kind, payload, waiters }
-                });
-                MessageFromLane::CommittedEntries { request_id, entries: entries.collect() }
-            }
-            Self::Report(report) => MessageFromLane::Report(report),
-            Self::EntriesCompacted { request_id, first_log_index } => {
-                MessageFromLane::EntriesCompacted { request_id, first_log_index }
-            }
-            Self::ReadIndex { request_id, index } => {
-                MessageFromLane::ReadIndex { request_id, index }
-            }
-            Self::RequestLogSkip { last_skipped_index } => {
-                MessageFromLane::RequestLogSkip { last_skipped_index }
-            }
-            Self::LogFull => MessageFromLane::LogFull,
-            Self::ReplicaRemoved => MessageFromLane::ReplicaRemoved,
-        }
-    }
-}
-
-impl MessageFromLane<Bytes> {
-    /// Prepares the message to go from core `from` to `to`: copies payloads, and adapts its clients' reply addresses.
-    pub(crate) fn into_cross_core(self, from: CoreId, to: CoreId) -> MessageFromLane {
-        let copy = |payload: Bytes| AlignedBuf::copy_of(&payload);
-        self.map_payloads(copy, |waiting| rewrite_reply_addresses(waiting, from, to))
-    }
-}
-
-impl MessageFromLane {
-    /// Converts a message from another core for use on this one.
-    pub(crate) fn into_core_local(self) -> MessageFromLane<Bytes> {
-        self.map_payloads(Bytes::from, |_| {})
+        (raft::Entry { term, index, timestamp, kind, payload: payload.into() }, waiters)
     }
 }
 
