@@ -61,7 +61,7 @@ impl ShardMasterService {
                 let proposed = host.propose_control(now, i, &order).ok().map(|(_, index)| index);
                 // If the proposal is rejected, retry after the next entry is applied.
                 let next = host.replicas[i].last_applied_in_log().0.next();
-                host.replicas[i].upgrade_proposal_index.0 = proposed.unwrap_or(next);
+                host.replicas[i].upgrade_proposal_index = proposed.unwrap_or(next);
             }
         }
     }
@@ -73,7 +73,7 @@ impl ShardMasterService {
         let decides =
             replica.is_trusted_leader() && replica.is_hosted() && replica.has_applied_own_term();
         // Secondary lanes have no state machine, so they have no version to upgrade.
-        if !decides || replica.group.lane() > 0 || replica.upgrade_proposal_index.0 > applied {
+        if !decides || replica.group.lane() > 0 || replica.upgrade_proposal_index > applied {
             return None;
         }
         if replica.group == META {

@@ -81,8 +81,9 @@ impl Replica {
         }
         // Estimate the memory needed: most commands add less than twice their own size, and each entry not yet applied
         // is assumed to need as much as this one.
-        let growth = 2 * self.requests.command_bytes() as u64 * (1 + self.unapplied_count().min(8))
-            + self.feed_growth(core);
+        let growth =
+            2 * self.requests.unproposed.bytes() as u64 * (1 + self.unapplied_count().min(8))
+                + self.feed_growth(core);
         let is_fast_path = self.memory.reserver.as_deref().is_some_and(|reserver| {
             self.machine.bytes() + growth < reserver.fast_path_threshold
                 && reserver.term == self.raft.term()

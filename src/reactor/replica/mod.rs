@@ -27,7 +27,7 @@ use crate::state::catching_up::CatchUpProgress;
 use crate::state::clients::PendingRequests;
 use crate::state::clients::queue::ProposalQueue;
 use crate::state::leadership::Leadership;
-use crate::state::master::{MasterState, UpgradeProposalIndex};
+use crate::state::master::MasterState;
 use crate::state::membership::Membership;
 use crate::state::memory::{MemoryUsage, ReplicaMemoryState};
 use crate::state::merging::MultiLeaderState;
@@ -75,7 +75,8 @@ pub(crate) struct Replica {
     pub slot_migration: MigrationState,
     pub event_publisher: KeyEventPublisher,
     pub shard_master: MasterState,
-    pub upgrade_proposal_index: UpgradeProposalIndex,
+    /// The entry in which a leader last proposed a newer version. It proposes no other until that index is applied.
+    pub upgrade_proposal_index: Index,
 }
 
 impl Replica {
@@ -96,7 +97,7 @@ impl Replica {
             event_publisher: KeyEventPublisher::default(),
             queued_control_commands: ProposalQueue::default(),
             last_control_entry_index: Index::ZERO,
-            upgrade_proposal_index: UpgradeProposalIndex::default(),
+            upgrade_proposal_index: Index::ZERO,
             requests: PendingRequests::default(),
             memory: ReplicaMemoryState::default(),
             needs_processing: false,
@@ -202,7 +203,7 @@ impl Replica {
             reserved_bytes: self.memory.reservations.largest_bytes.saturating_sub(state_bytes),
             lag_bytes: self.memory.lag_bytes(state_bytes),
             log_entry_bytes: self.raft.entries_bytes() as u64,
-            queued_bytes: (self.requests.command_bytes() + self.queued_control_commands.bytes())
+            queued_bytes: (self.requests.unproposed.bytes() + self.queued_control_commands.bytes())
                 as u64,
             pending_read_bytes: self.requests.reads.frame_bytes() as u64,
             incoming_snapshot_bytes: self.incoming_snapshot.bytes().saturating_sub(dropped_bytes),

@@ -69,7 +69,8 @@ impl Replica {
 
     /// Whether a multi-leader group's received snapshot, taken at the log positions `cut`, predates the local one.
     pub(crate) fn is_snapshot_stale(&self, cut: Option<&Cut>) -> bool {
-        self.lanes.merger.as_ref().is_some_and(|merger| merger.is_snapshot_stale(cut))
+        let local = self.lanes.merged_snapshot_index();
+        local.is_some_and(|local| cut.is_none_or(|cut| cut.index < local))
     }
 
     /// Records that a snapshot is durable. `cut` is its position in each Raft log of a multi-leader group.

@@ -53,9 +53,10 @@ impl Leadership {
         self.is_leader_known = known;
     }
 
-    /// Records which voters `node` cannot reach.
+    /// Records that `node` is unfit to lead and cannot reach the voters in `missed`.
     pub(crate) fn record_link_report(&mut self, node: NodeId, missed: &[[u8; 8]], now: Time) {
-        self.leader_fitness.record_report(node, missed, now);
+        let missed = missed.iter().take(NODES_MAX).map(|&id| NodeId(u64::from_le_bytes(id)));
+        self.leader_fitness.unreachable_voter_reports.insert(node, (now, missed.collect()));
     }
 
     /// Whether requests wait, because a new leader may be known in a moment.
@@ -116,12 +117,6 @@ pub(crate) struct LeaderFitness {
 }
 
 impl LeaderFitness {
-    /// Records that `node` is unfit to lead and cannot reach the voters in `missed`.
-    pub(crate) fn record_report(&mut self, node: NodeId, missed: &[[u8; 8]], now: Time) {
-        let missed = missed.iter().take(NODES_MAX).map(|&id| NodeId(u64::from_le_bytes(id)));
-        self.unreachable_voter_reports.insert(node, (now, missed.collect()));
-    }
-
     /// If `node` recently reported that it is unfit to lead, returns the voters that it cannot reach, if any.
     pub(crate) fn report(&self, node: NodeId, timeout: Micros, now: Time) -> Option<&[NodeId]> {
         let (at, missed) = self.unreachable_voter_reports.get(&node)?;

@@ -187,10 +187,6 @@ pub(crate) fn decode_shard_master(machine: &Machine) -> Result<Option<Box<Master
     Ok(Some(Box::new(decode_master(metadata)?)))
 }
 
-/// The entry in which a leader last proposed a newer version. It proposes no other until that index is applied.
-#[derive(Default)]
-pub(crate) struct UpgradeProposalIndex(pub Index);
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -72,10 +72,6 @@ impl PendingRequests {
         }
     }
 
-    pub(crate) fn command_bytes(&self) -> usize {
-        self.unproposed.bytes()
-    }
-
     /// The connections that await an answer.
     pub(crate) fn waiting_clients(&self) -> BTreeSet<ClientOrigin> {
         let proposed = self.proposed_entries.waiters().flatten();

@@ -56,7 +56,9 @@ impl MultiLeaderState {
     /// index that Raft has handed out for applying.
     pub(crate) fn last_merged_index(&self, group: GroupId, applied: Index) -> Index {
         match (&self.merger, &self.sender) {
-            (Some(merger), _) => merger.last_index_fed_to_merge(group),
+            (Some(merger), _) => {
+                merger.merge.next_index(group).map_or(Index::ZERO, Index::previous)
+            }
             (None, Some(sender)) => sender.evictable_upto(applied),
             (None, None) => applied,
         }
@@ -72,12 +74,21 @@ impl MultiLeaderState {
         true
     }
 
+    /// Returns the recent mean time, in µs, that committed entries waited for the group's other logs to catch up.
     pub(crate) fn mean_merge_wait_us(&self) -> Option<u64> {
-        self.merger.as_deref().map(LaneMerger::mean_merge_wait_us)
+        self.merger.as_ref().map(|it| it.mean_merge_wait_us_x16 / 16)
     }
 
     pub(crate) fn lane_statuses(&self) -> Vec<LaneStatus> {
-        self.merger.as_deref().map(LaneMerger::lane_statuses).unwrap_or_default()
+        let status = |view: LaneView| LaneStatus {
+            lane: view.lane,
+            // This log's leader is not known here. The reactor, which sees all replicas, fills it in later.
+            leader: None,
+            frontier_us: view.frontier.0,
+            lag_us: view.lag.0,
+            waiting: view.waiting,
+        };
+        self.merger.iter().flat_map(|it| it.merge.views()).map(status).collect()
     }
 
     /// The index of the merged log that the last snapshot covers, if this replica merges lanes.
@@ -203,33 +214,6 @@ impl LaneMerger {
         } else {
             *self = Self::from_snapshot(cut);
         }
-    }
-
-    /// Whether a multi-leader group's snapshot, taken at the log positions `cut`, is older than its current one.
-    pub(crate) fn is_snapshot_stale(&self, cut: Option<&Cut>) -> bool {
-        cut.is_none_or(|cut| cut.index < self.snapshot_index)
-    }
-
-    /// Returns the recent mean time, in µs, that committed entries waited for the group's other logs to catch up.
-    const fn mean_merge_wait_us(&self) -> u64 {
-        self.mean_merge_wait_us_x16 / 16
-    }
-
-    fn lane_statuses(&self) -> Vec<LaneStatus> {
-        let status = |view: LaneView| LaneStatus {
-            lane: view.lane,
-            // This log's leader is not known here. The reactor, which sees all replicas, fills it in later.
-            leader: None,
-            frontier_us: view.frontier.0,
-            lag_us: view.lag.0,
-            waiting: view.waiting,
-        };
-        self.merge.views().map(status).collect()
-    }
-
-    /// Returns the index of the last entry of the group's first Raft log that was handed over for merging.
-    fn last_index_fed_to_merge(&self, group: GroupId) -> Index {
-        self.merge.next_index(group).map_or(Index::ZERO, Index::previous)
     }
 
     /// Returns the payload of the next entry in the merged order of the group's logs, if it contains commands.
