@@ -19,7 +19,6 @@ use crate::effects::CoreMessage;
 use crate::host::Host;
 use crate::master::versions::expected_cluster_version;
 use crate::merging::turn::{admit_commands, lane_for_requests};
-use crate::messages::location::GroupLocation;
 use crate::messages::requests::{ClientOrigin, Waiter};
 use crate::replica::Replica;
 use crate::state::ReplicaIndex;
@@ -273,8 +272,7 @@ fn reply_with_shard_map(host: &mut Host, waiting: Waiter) {
         }
         leaders
     };
-    let is_led =
-        |group| host.core.group_directory.find(group).is_some_and(GroupLocation::has_had_leader);
+    let is_led = |group| host.core.group_directory.find_announced(group).is_some();
     let smp = |node| {
         if node == config.node {
             config.core_count

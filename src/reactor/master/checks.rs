@@ -323,8 +323,8 @@ pub(super) fn may_be_group_member(
 pub(super) fn lacks_majority(core: &Core, map: &ShardMap, info: &GroupInfo) -> bool {
     let lacks_quorum =
         |voters: &[NodeId]| !voters.is_empty() && !is_majority(voters, |it| core.is_reachable(it));
-    let known = map.lanes_of(info.id).filter_map(|lane| core.group_directory.find(lane));
-    let announced = known.filter(|it| it.has_had_leader()).map(|it| &it.configuration);
+    let known = map.lanes_of(info.id).filter_map(|lane| core.group_directory.find_announced(lane));
+    let announced = known.map(|it| &it.configuration);
     let mut voter_sets = announced.flat_map(|it| [&it.voters, &it.outgoing, &it.voters_next]);
     lacks_quorum(&info.members) || voter_sets.any(|voters| lacks_quorum(voters))
 }

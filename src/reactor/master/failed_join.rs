@@ -28,7 +28,7 @@ pub(super) fn withdraw_if_voteless(host: &mut Host, now: Time, i: ReplicaIndex, 
 }
 
 fn may_vote(core: &Core, group: &GroupInfo, node: NodeId) -> bool {
-    let announced = core.group_directory.find(group.id).filter(|it| it.has_had_leader());
+    let announced = core.group_directory.find_announced(group.id);
     announced.is_none_or(|it| it.configuration.is_voter(node))
 }
 

@@ -242,7 +242,7 @@ impl ShardMasterService {
             reconciler.slot_inventories.values().filter(|it| it.inventory.is_force_recovered);
         let recovered: Vec<GroupId> = recovered.map(|it| it.group).chain([META]).collect();
         let leaves_out = |group: GroupId, node: NodeId| {
-            let known = core.group_directory.find(group).filter(|known| known.has_had_leader());
+            let known = core.group_directory.find_announced(group);
             map.group(group).is_some_and(|info| info.members.contains(&node))
                 && known.is_some_and(|known| !known.configuration.is_voter(node))
         };

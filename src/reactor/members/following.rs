@@ -37,7 +37,6 @@ use super::replacement::{member_with_new_incarnation, record_incarnations, repla
 use crate::core::Core;
 use crate::host::Host;
 use crate::messages::admin::GroupError;
-use crate::messages::location::GroupLocation;
 use crate::movement::SlotMover;
 use crate::replica::Replica;
 use crate::state::ReplicaIndex;
@@ -306,7 +305,7 @@ fn propose_members(
 /// Proposes to add the Raft log `lane` to a multi-leader group, but only once that log has a leader. Otherwise merging
 /// the group's logs would stall, waiting for its entries.
 fn propose_adding_lane(host: &mut Host, now: Time, i: ReplicaIndex, lane: GroupId) {
-    let is_led = host.core.group_directory.find(lane).is_some_and(GroupLocation::has_had_leader);
+    let is_led = host.core.group_directory.find_announced(lane).is_some();
     if !is_led || host.replicas[i].has_pending_control_entry() {
         return;
     }

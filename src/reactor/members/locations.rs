@@ -143,8 +143,8 @@ fn announce_to_nodes(core: &mut Core, group: GroupId, location: &GroupLocation) 
 fn announce_known_leaders(core: &mut Core, node: NodeId) {
     let map = core.map.clone();
     for info in map.all_groups() {
-        let known = core.group_directory.find(info.id).filter(|_| core.config.is_home_of(info.id));
-        if let Some(known) = known.filter(|it| it.has_had_leader()).cloned() {
+        let known = core.group_directory.find_announced(info.id);
+        if let Some(known) = known.filter(|_| core.config.is_home_of(info.id)).cloned() {
             announce_to_node(core, node, info.id, &known);
         }
     }

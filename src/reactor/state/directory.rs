@@ -82,6 +82,11 @@ impl GroupDirectory {
         self.groups.get(&group)
     }
 
+    /// Like [`Self::find`], but `None` until the group has had a leader: the location then only repeats the shard map.
+    pub(crate) fn find_announced(&self, group: GroupId) -> Option<&GroupLocation> {
+        self.find(group).filter(|known| known.has_had_leader())
+    }
+
     /// Whether `node` is known to be out of `group`, by a committed configuration at least as new as `position`. A
     /// replica trusts this over the configuration at `position` in its own log, which may be uncommitted.
     pub(crate) fn excludes(&self, group: GroupId, node: NodeId, position: (Term, Index)) -> bool {
