@@ -223,8 +223,10 @@ impl Core {
         self.config.memory_max.saturating_sub(self.node_bytes())
     }
 
-    pub(crate) const fn other_cores_snapshot_bytes(&self) -> u64 {
-        self.memory.share.other_cores_usage().incoming_snapshot_bytes
+    /// The memory of the snapshots that all cores of this node are receiving.
+    pub(crate) const fn node_incoming_snapshot_bytes(&self) -> u64 {
+        self.usage.incoming_snapshot_bytes
+            + self.memory.share.other_cores_usage().incoming_snapshot_bytes
     }
 
     /// Returns the limit on the combined memory of the node's state machines, received snapshots and copy-on-write

@@ -51,7 +51,7 @@ impl Core {
     fn node_holdings(&self) -> NodeHoldings {
         let others = self.memory.share.other_cores_usage();
         let images = self.memory.cow_image_bytes + others.cow_image_bytes;
-        let received = self.usage.incoming_snapshot_bytes + others.incoming_snapshot_bytes;
+        let received = self.node_incoming_snapshot_bytes();
         let core_count = self.config.core_count;
         NodeHoldings { state_bytes: self.node_bytes(), copy_bytes: images + received, core_count }
     }

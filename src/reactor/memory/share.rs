@@ -251,8 +251,7 @@ impl Core {
     /// of them, each core gets a part in proportion to its current use.
     pub(crate) fn cow_memory_budget(&self) -> u64 {
         let (others, own) = (self.memory.share.other_cores_usage(), self.memory.cow_image_bytes);
-        let taken =
-            self.node_bytes() + self.usage.incoming_snapshot_bytes + others.incoming_snapshot_bytes;
+        let taken = self.node_bytes() + self.node_incoming_snapshot_bytes();
         let mut guaranteed = self.config.memory_max / COW_MEMORY_BUDGET_DIVISOR;
         if let Some(ram) = &self.memory.ram.reading {
             let backed = ram.footprint_max.saturating_sub(taken);

@@ -68,7 +68,7 @@ impl Replica {
     }
 
     fn holds_too_much_twice(&self, core: &Core, room: u64) -> bool {
-        let received = core.usage.incoming_snapshot_bytes + core.other_cores_snapshot_bytes();
+        let received = core.node_incoming_snapshot_bytes();
         let bytes_max = core.config.transfer_copy_bytes_max();
         // Small states may stay, because all of them together are within the limit.
         let is_small = self.machine.bytes() <= bytes_max / core.memory.node_replica_count();

@@ -140,8 +140,7 @@ impl Replica {
         let covers = (chunk.index, chunk.term);
         let new_receiver = || Box::new(SnapshotReceiver::new(sender, covers));
         let receiver = self.incoming_snapshot.receiver.get_or_insert_with(new_receiver);
-        let others = core.usage.incoming_snapshot_bytes - self.last_usage.incoming_snapshot_bytes
-            + core.other_cores_snapshot_bytes();
+        let others = core.node_incoming_snapshot_bytes() - self.last_usage.incoming_snapshot_bytes;
         let bytes_max = core.config.memory_max.saturating_add(RECEIVE_SLACK_BYTES);
         match receiver.accept_chunk(chunk, bytes_max.saturating_sub(others)) {
             ChunkResult::Queued => core.snapshots.schedule_restore(self.group),
