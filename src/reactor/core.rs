@@ -24,11 +24,11 @@ use crate::state::snapshots::Snapshots;
 use crate::state::storage::LogRetention;
 use crate::state::storage::persistence::Persistence;
 
-/// Roughly how many keys of discarded states one event-loop turn frees: a few tenths of a millisecond of work.
+/// Roughly how many keys of discarded states or slots one event-loop turn frees: a few tenths of a millisecond of work.
 pub(crate) const KEYS_FREED_PER_TURN: usize = 4_096;
 
-/// The delay before retrying to free discarded state machines that a snapshot still references.
-const RECLAIM_RETRY_DELAY: Micros = Micros::from_secs(1);
+/// The delay before retrying to free discarded states or slots that a snapshot still references.
+pub(crate) const RECLAIM_RETRY_DELAY: Micros = Micros::from_secs(1);
 
 /// The state that all replicas of one core share.
 pub(crate) struct Core {

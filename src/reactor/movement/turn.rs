@@ -8,7 +8,7 @@ use super::SlotMover;
 use super::paths::{MessageOrigin, Route};
 use crate::config::window_bytes_within;
 use crate::convert::map::encode_command;
-use crate::core::Core;
+use crate::core::{Core, KEYS_FREED_PER_TURN, RECLAIM_RETRY_DELAY};
 use crate::host::Host;
 use crate::state::ReplicaIndex;
 use crate::state::memory::image_cost::CowImageMemoryCost;
@@ -19,12 +19,6 @@ use crate::state::movement::view::MigrationResources;
 
 /// The maximum bytes of queued migration messages. Further messages are dropped.
 const INBOX_BYTES_MAX: usize = 32 << 20;
-
-/// Roughly how many keys of dropped slots one event-loop turn frees: a few tenths of a millisecond of work.
-const KEYS_FREED_PER_TURN: usize = 4_096;
-
-/// How soon to try again to free dropped slots that a snapshot still holds.
-const FREE_SLOTS_RETRY_DELAY: Micros = Micros::from_secs(1);
 
 impl SlotMover {
     /// Queues a message from another group's leader to the leader of `group`, for the end of the event-loop turn.
@@ -163,8 +157,7 @@ impl SlotMover {
             machine.unfreed_key_count() > 0
         });
         let held = !self.replicas_freeing_slots.is_empty();
-        self.free_slots_at =
-            held.then_some(if more { Time(0) } else { now + FREE_SLOTS_RETRY_DELAY });
+        self.free_slots_at = held.then_some(if more { Time(0) } else { now + RECLAIM_RETRY_DELAY });
     }
 
     /// Handles a slot migration message of `length` bytes for replica `i`. Returns the total size of the messages and
