@@ -12,8 +12,9 @@ use std::collections::{BTreeSet, VecDeque};
 use std::mem::take;
 
 use sunstar_base::limits::EPOCHS_MAX;
-use sunstar_base::{GroupId, NodeId, Slot, WallTime};
+use sunstar_base::{GroupId, NodeId, WallTime};
 
+use super::ranges::ranges_where;
 use super::shard_map::{check_members, checked_nodes, node_ids, validate_and_split_groups};
 use super::{ChangeReason, GroupInfo, Layout, META, NodeInfo, PlacementError, ShardMap, SlotRange};
 
@@ -153,18 +154,7 @@ impl Change {
 
 /// Returns the slot ranges whose owner differs between the maps, each with its owner in `before`.
 fn moved_slot_ranges(before: &ShardMap, after: &ShardMap) -> Vec<SlotRange> {
-    let mut ranges: Vec<SlotRange> = Vec::new();
-    for slot in Slot::all() {
-        let (number, was) = (slot.number(), before.group_of(slot));
-        if was == after.group_of(slot) {
-            continue;
-        }
-        match ranges.last_mut() {
-            Some((_, last, owner)) if *owner == was && *last + 1 == number => *last = number,
-            _ => ranges.push((number, number, was)),
-        }
-    }
-    ranges
+    ranges_where(|slot| Some(before.group_of(slot)).filter(|&was| was != after.group_of(slot)))
 }
 
 fn toggle_keys_in_set<K: Copy + Ord>(set: &mut BTreeSet<K>, changed: &[K]) {

@@ -1,6 +1,6 @@
 //! Ranges of consecutive slots with the same owner.
 
-use sunstar_base::{GroupId, SLOT_COUNT};
+use sunstar_base::{GroupId, SLOT_COUNT, Slot};
 
 /// A slot range: first slot, last slot (inclusive) and owner.
 pub type SlotRange = (u16, u16, GroupId);
@@ -22,6 +22,18 @@ pub(super) fn owner_ranges(owners: &[GroupId]) -> Vec<SlotRange> {
             add(first, first + BLOCK_SLOTS - 1, block[0]);
         } else {
             (first..).zip(block).for_each(|(slot, &owner)| add(slot, slot, owner));
+        }
+    }
+    ranges
+}
+
+/// Returns the ranges of those slots for which `owner_of` names a group.
+pub(super) fn ranges_where(owner_of: impl Fn(Slot) -> Option<GroupId>) -> Vec<SlotRange> {
+    let mut ranges: Vec<SlotRange> = Vec::new();
+    for (number, owner) in Slot::all().filter_map(|slot| Some((slot.number(), owner_of(slot)?))) {
+        match ranges.last_mut() {
+            Some((_, last, known)) if *known == owner && *last + 1 == number => *last = number,
+            _ => ranges.push((number, number, owner)),
         }
     }
     ranges

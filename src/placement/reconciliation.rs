@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{GroupId, SLOT_COUNT, Slot, SlotSet};
 
-use super::ranges::owner_ranges;
-use super::{META, ShardMap, SlotRange};
+use super::ranges::ranges_where;
+use super::{ShardMap, SlotRange};
 
 /// The state of a group's copy of a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,14 +99,10 @@ impl SlotReconciliation {
             }
         }
         let runs_where = |is_wanted: fn(Option<SlotCopy>) -> bool| {
-            let pick_owner = |(slot, &claim): (Slot, &Option<SlotCopy>)| {
-                let pick_owner = claim.map_or(map.group_of(slot), |claim| claim.group);
-                if is_wanted(claim) { pick_owner } else { META }
-            };
-            let mut runs =
-                owner_ranges(&Slot::all().zip(&newest).map(pick_owner).collect::<Vec<_>>());
-            runs.retain(|run| run.2 != META);
-            runs
+            ranges_where(|slot| {
+                let claim = newest[slot.position()];
+                is_wanted(claim).then(|| claim.map_or(map.group_of(slot), |claim| claim.group))
+            })
         };
         let maybe_stale_slots = runs_where(|claim| claim.is_some_and(SlotCopy::may_lack_writes));
         let emptied_slots = runs_where(|claim| claim.is_none());
@@ -122,10 +118,8 @@ impl SlotReconciliation {
 
     /// Marks `slots` as possibly having partly applied transactions; see [`LostSlots::partly_applied_slots`].
     pub fn mark_partly_applied_slots(&mut self, slots: &SlotSet) {
-        let owner_of = |slot| if slots.contains(slot) { self.owner_of(slot) } else { META };
         self.losses.partly_applied_slots =
-            owner_ranges(&Slot::all().map(owner_of).collect::<Vec<_>>());
-        self.losses.partly_applied_slots.retain(|run| run.2 != META);
+            ranges_where(|slot| slots.contains(slot).then(|| self.owner_of(slot)));
     }
 }
 
@@ -154,11 +148,7 @@ pub fn slots_text(runs: impl IntoIterator<Item = (u16, u16)>) -> String {
             _ => joined.push((first, last)),
         }
     }
-    let text = |&(first, last): &(u16, u16)| {
-        if first == last { first.to_string() } else { format!("{first}-{last}") }
-    };
-    let texts: Vec<String> = joined.iter().map(text).collect();
-    if texts.is_empty() { "none".to_owned() } else { texts.join(",") }
+    if joined.is_empty() { "none".to_owned() } else { sunstar_base::runs::format(&joined) }
 }
 
 impl std::fmt::Display for LostSlots {

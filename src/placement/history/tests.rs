@@ -1,3 +1,5 @@
+use sunstar_base::Slot;
+
 use super::*;
 use crate::master::tests::{join, new_master};
 use crate::{Command, Master, MasterParts};
