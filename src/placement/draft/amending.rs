@@ -2,7 +2,7 @@
 
 use super::MapDraft;
 use crate::balance::place_lanes;
-use crate::{AmendedGroup, ChangeReason, Command, GroupInfo, MapAmendment, Refusal};
+use crate::{AmendedGroup, ChangeReason, Command, MapAmendment, Refusal};
 
 impl MapDraft {
     pub(super) fn apply_amended(
@@ -17,11 +17,7 @@ impl MapDraft {
         for AmendedGroup { group, members, preferred_leader } in &amendment.changed_groups {
             self.check_members(members)?;
             if *group == self.next_group {
-                self.next_group = self.next_free_id_after_adding(1, 1)?;
-                let info =
-                    GroupInfo::new(*group, members.clone(), *preferred_leader, self.map.epoch + 1);
-                let incarnations = amendment.incarnations.clone();
-                self.map.groups.push(GroupInfo { incarnations, ..info });
+                self.add_group(members, &amendment.incarnations)?;
             }
             let info = self.map.group_mut(*group).filter(|_| members.contains(preferred_leader));
             let info = info.ok_or(Refusal::NoChange)?;

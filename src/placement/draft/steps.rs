@@ -80,7 +80,10 @@ impl MapDraft {
                 self.policy.lost.remove(node);
                 self.place_replicas();
             }
-            Action::AddGroup { members, incarnations } => self.add_group(members, incarnations)?,
+            Action::AddGroup { members, incarnations } => {
+                self.add_group(members, incarnations)?;
+                self.replace_ineligible_leaders();
+            }
             Action::MoveSlots { from, to, ranges } => self.move_ranges(*from, *to, ranges)?,
             Action::SetLeader(group, leader) => _ = self.set_leader(*group, *leader)?,
         }
@@ -99,8 +102,8 @@ impl MapDraft {
             // An operator may have exempted (pinned) the group since this change was planned. That starts no new epoch,
             // so check again here.
             let is_pinned = self.policy.pinned.contains(group);
-            let mut all = std::iter::once(&mut self.map.meta).chain(&mut self.map.groups);
-            let info = all.find(|it| it.id == *group && !is_pinned).ok_or(Refusal::NoChange)?;
+            let info =
+                self.map.group_mut(*group).filter(|_| !is_pinned).ok_or(Refusal::NoChange)?;
             info.members.clone_from(members);
         }
         if lost.iter().any(|node| self.policy.away.contains(node)) {
@@ -114,7 +117,8 @@ impl MapDraft {
         Ok(())
     }
 
-    fn add_group(
+    /// Adds the next group, on `members`. The caller chooses its leader.
+    pub(super) fn add_group(
         &mut self,
         members: &[NodeId],
         incarnations: &[(NodeId, Incarnation)],
@@ -124,7 +128,6 @@ impl MapDraft {
         self.next_group = self.next_free_id_after_adding(1, 1)?;
         let info = GroupInfo::new(id, members.to_vec(), NodeId(0), born);
         self.map.groups.push(GroupInfo { incarnations: incarnations.to_vec(), ..info });
-        self.replace_ineligible_leaders();
         Ok(())
     }
 
