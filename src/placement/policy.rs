@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use sunstar_base::collections::VecMap;
-use sunstar_base::{GroupId, NodeId};
+use sunstar_base::{GroupId, NodeId, is_majority};
 
 use super::{DEFAULT_REPLICAS, ShardMap};
 
@@ -210,8 +210,7 @@ impl Policy {
         }
         let exposure = |(zone, nodes): (&String, Vec<NodeId>)| {
             let stopped = groups.iter().filter(|(_, members, _)| {
-                2 * members.iter().filter(|it| nodes.contains(it) || down.contains(it)).count()
-                    >= members.len()
+                !is_majority(*members, |it| !nodes.contains(&it) && !down.contains(&it))
             });
             let slots = stopped.clone().map(|it| u32::from(it.2)).sum();
             let stops = stopped.map(|it| it.0).collect();
