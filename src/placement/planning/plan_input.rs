@@ -9,7 +9,7 @@ use super::admission::MasterView;
 use super::capacity::{CapacityStats, MemoryUtilization};
 use super::formatting::{join, join_truncated};
 use super::report::{GroupUsage, NodeState};
-use super::safety_check::meta_and_data_groups;
+use super::safety_check::{group_members, meta_and_data_groups};
 use super::split::with_member_replaced;
 use crate::draft::MapDraft;
 use crate::{
@@ -71,6 +71,11 @@ impl<'a> NodeHealth<'a> {
     /// Returns the node's latest report, if the node is up.
     pub(super) const fn state(self) -> Option<&'a NodeState> {
         if let Self::Up(_, state) = self { Some(state) } else { None }
+    }
+
+    /// Returns for how many seconds the node has been down, if it is.
+    pub(super) const fn downtime_s(self) -> Option<u64> {
+        if let Self::Down(seconds) = self { Some(seconds) } else { None }
     }
 }
 
@@ -136,7 +141,7 @@ impl<'a> PlanInput<'a> {
     }
 
     pub(super) fn downtime_s(&self, node: NodeId) -> Option<u64> {
-        if let NodeHealth::Down(seconds) = self.health[&node] { Some(seconds) } else { None }
+        self.health[&node].downtime_s()
     }
 
     pub(super) fn has_replicas(&self, node: NodeId) -> bool {
@@ -299,7 +304,7 @@ impl<'a> MoveBatch<'a> {
     /// Describes the new replicas, such as `g1 on n5, g4 on n2`.
     pub(super) fn describe(&self) -> String {
         let place = |(group, members): &(GroupId, Vec<NodeId>)| {
-            let old = self.plan_input.map.group(*group).map_or(&[][..], |it| &it.members);
+            let old = group_members(self.plan_input.map, *group);
             format!("{group} on {}", join(members.iter().filter(|it| !old.contains(it))))
         };
         join_truncated(self.new_members_by_group.iter().map(place), ", ")

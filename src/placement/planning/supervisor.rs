@@ -143,7 +143,9 @@ impl Supervisor {
         self.reports.retain(|node, _| map.node(*node).is_some());
         self.declared_memory
             .retain(|node, _| map.node(*node).is_some() && !self.reports.contains_key(node));
-        self.update_down_nodes(now, down_nodes(&self.health(now, view)).collect());
+        let health = self.health(now, view).into_iter();
+        let down = health.filter_map(|(node, it)| Some((node, it.downtime_s()?))).collect();
+        self.update_down_nodes(now, down);
         let cluster = self.planning_stats(now, view);
         let input = self.plan_input(now, wall, view, &cluster);
         let (plan, status) = Self::plan_and_status(&input);
@@ -457,13 +459,6 @@ fn unmapped_replica_error(
     let verdict =
         adjust_command(&stats, view, command.clone(), Initiator::Operator).safety_check_result;
     verdict.is_ok().then_some(SafetyViolation::UnmappedReplicas { node, bytes })
-}
-
-/// The nodes that are down, and for how many seconds.
-fn down_nodes(health: &VecMap<NodeId, NodeHealth<'_>>) -> impl Iterator<Item = (NodeId, u64)> {
-    health.iter().filter_map(|(&node, it)| {
-        if let NodeHealth::Down(seconds) = *it { Some((node, seconds)) } else { None }
-    })
 }
 
 /// Describes when growing memory use will spread the slots over more groups, if they are still kept together.
