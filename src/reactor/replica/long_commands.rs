@@ -105,7 +105,7 @@ impl Replica {
         let may_resume = |work: &mut Box<SuspendedWork>| {
             let call_work = match &**work {
                 SuspendedWork::Entry { continuation, .. } => continuation.executed_instructions(),
-                SuspendedWork::Read { continuation, .. } => continuation.executed_instructions(),
+                SuspendedWork::Read { continuation, .. } => continuation.instructions_used(),
             };
             core.long_commands.may_resume(self.group, call_work > heavy)
         };

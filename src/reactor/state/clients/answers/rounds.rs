@@ -26,7 +26,7 @@ const LONG_REPLIES_MAX: usize = 128;
 const LONG_GET_BYTES_MAX: u64 = 8 << 20;
 
 /// A suspended frame of reads.
-pub(crate) struct SuspendedRead(SuspendedTask<(ReplyBuilder, ReadResult)>);
+pub(crate) type SuspendedRead = SuspendedTask<(ReplyBuilder, ReadResult)>;
 
 /// The result of executing a batch of reads: see [`Machine::read_at_time`]. The answers themselves are in a reply
 /// builder. There, the slot number in each `WrongSlot` has yet to be replaced by the group to redirect to.
@@ -43,17 +43,6 @@ pub(crate) enum ReadRoundProgress {
     AwaitsKeyExpiry(WallTime),
     /// The next read request ran out of its time slice, and must be resumed later.
     Suspended(SuspendedRead),
-}
-
-impl SuspendedRead {
-    pub(crate) const fn executed_instructions(&self) -> u64 {
-        self.0.instructions_used()
-    }
-
-    /// Drops the suspended read without an answer. `machine` stays as it was.
-    pub(crate) fn abandon(self, machine: &mut Machine) {
-        self.0.abandon(machine);
-    }
 }
 
 impl CommandExecutor {
@@ -120,7 +109,7 @@ impl CommandExecutor {
                 result => return TimeSliceResult::Done(result.map(drop)),
             }
         }
-        let progress = if let Some(SuspendedRead(task)) = rest {
+        let progress = if let Some(task) = rest {
             task.resume(machine)
         } else {
             let bytes = AlignedBuf::copy_of(frame.bytes);
@@ -140,7 +129,7 @@ impl CommandExecutor {
                 machine.drain_script_activity(Some(self.builder.notes_mut()));
                 TimeSliceResult::Done(read)
             }
-            TimeSliceResult::Suspended(task) => TimeSliceResult::Suspended(SuspendedRead(task)),
+            TimeSliceResult::Suspended(task) => TimeSliceResult::Suspended(task),
         }
     }
 }
