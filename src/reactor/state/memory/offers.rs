@@ -24,7 +24,7 @@ pub(crate) const SLOT_MOVE_HEADROOM_DIVISOR: u64 = 16;
 #[derive(Debug, Default)]
 pub(crate) struct MemberMemoryOffers(Vec<MemberMemoryOffer>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct MemberMemoryOffer {
     node: NodeId,
     /// The memory that the member last offered to reserve, lowered if less was requested since. `None` before the
@@ -141,8 +141,7 @@ impl MemberMemoryOffers {
 
     /// Returns the fewest bytes that any member has reserved for the group. One that has not answered counts as `default`.
     pub(super) fn smallest_offer(&self, default: u64) -> u64 {
-        let offered = self.non_excluded_members().map(|it| it.bytes_max().unwrap_or(default));
-        offered.min().unwrap_or(default)
+        self.smallest_offer_with_loans(default, &[])
     }
 
     /// Returns the fewest bytes that any member has reserved for the group. A member in `lenders` counts as having
@@ -188,14 +187,8 @@ impl MemberMemoryOffers {
 }
 
 impl MemberMemoryOffer {
-    const fn new(node: NodeId) -> Self {
-        Self {
-            node,
-            offer: None,
-            unanswered_since: None,
-            is_down_or_unresponsive: false,
-            is_left_behind: false,
-        }
+    fn new(node: NodeId) -> Self {
+        Self { node, ..Self::default() }
     }
 
     /// Returns the size to which the member lets the state grow, if it has answered.
