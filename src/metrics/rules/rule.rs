@@ -115,16 +115,8 @@ impl Rule {
     }
 
     pub(crate) fn new_problem(&self, reporter: NodeId, subject: &str, message: &str) -> Problem {
-        Problem {
-            rule: self.name.to_owned(),
-            severity: self.severity,
-            subject: subject.to_owned(),
-            message: message.to_owned(),
-            remedy: self.remedy.to_owned(),
-            for_s: 0,
-            nodes: vec![reporter],
-            cause: String::new(),
-        }
+        let finding = self.new_finding(subject, message.to_owned());
+        Problem { nodes: vec![reporter], ..finding.to_problem() }
     }
 
     pub(crate) fn evaluate(&self, input: &RuleInput<'_>) -> Vec<Finding> {
