@@ -15,7 +15,7 @@ use sunstar_remote::admin_request::AdminError;
 use sunstar_remote::master::{MasterClient, admin_command};
 
 use super::views::{format_utc, header_row};
-use super::watch::{CommandOutput, print_or_watch};
+use super::watch::{CommandOutput, print_answer, print_or_watch};
 
 const SCHEDULE_HELP: &str = "\
 Example:
@@ -107,7 +107,7 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
             let present = match master.placement() {
                 Ok(view) => view.outlook.and_then(|it| it.backups.schedule),
                 Err(error) => {
-                    return print_or_watch(None, || CommandOutput::from_error(&error, as_json));
+                    return print_or_watch(matches, || CommandOutput::from_error(&error, as_json));
                 }
             };
             match schedule_from_flags(matches, present) {
@@ -119,19 +119,19 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
         "forget" => Some(CatalogueChange::Forget(location().trim_end_matches('/').to_owned())),
         _ => None,
     };
-    print_or_watch(None, || {
+    print_answer(matches, || {
         let operation = |change| PlacementOperation::Backups { change };
-        let changed = change.clone().map(|it| master.ensure_change_applied(&operation(Some(it))));
-        let view = changed.transpose().and_then(|_| master.request(&operation(None)));
-        view.and_then(|view| render_backups(&view, as_json))
-            .unwrap_or_else(|error| CommandOutput::from_error(&error, as_json))
+        if change.is_some() {
+            master.ensure_change_applied(&operation(change.clone()))?;
+        }
+        render_backups(&master.request(&operation(None))?, as_json)
     })
 }
 
-fn render_backups(view: &PlacementView, as_json: bool) -> Result<CommandOutput, AdminError> {
+fn render_backups(view: &PlacementView, as_json: bool) -> Result<String, AdminError> {
     let outlook = AdminError::require_cluster_v5(view.outlook.as_deref())?;
     let (status, backups) = (&outlook.backups, view.backups.as_deref().unwrap_or_default());
-    let text = if as_json {
+    Ok(if as_json {
         let entry = |backup: &BackupEntry| {
             let mut entry = json!(backup);
             entry["verified"] = backup.is_verified().into();
@@ -148,8 +148,7 @@ fn render_backups(view: &PlacementView, as_json: bool) -> Result<CommandOutput, 
         rows.extend(backups.iter().map(backup_row));
         let table = if backups.is_empty() { String::new() } else { format!("\n{}", render(&rows)) };
         format!("{}\n{table}", lines.join("\n"))
-    };
-    Ok(CommandOutput { text, ..CommandOutput::default() })
+    })
 }
 
 fn backup_row(backup: &BackupEntry) -> Vec<String> {

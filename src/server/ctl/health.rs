@@ -25,7 +25,7 @@ use sunstar_remote::status::{self, NodeStatus};
 
 use super::plan::zone_risks;
 use super::views::{PendingMoves, all_groups};
-use super::watch::{CommandOutput, print_or_watch, watch_interval};
+use super::watch::{CommandOutput, print_or_watch};
 
 /// How long a node may take to collect the other nodes' problems.
 const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(4);
@@ -40,18 +40,23 @@ const MEMORY_HEALTH_RULES: [&str; 2] = ["memory_full", "memory_high"];
 const BALANCING_OFF_HINT: &str =
     "Balancing is off: `sunstar ctl policy --balance on` moves data to emptier nodes.";
 
-#[derive(Debug)]
-pub(crate) struct HealthCommand {
+/// Runs the health check. Exit code 0: healthy; 1: unhealthy; 3: health could not be determined.
+pub(crate) fn run(matches: &ArgMatches) -> ExitCode {
+    let command = HealthCommand { master: MasterClient::from_args(matches) };
+    let as_json = wants_json(matches);
+    print_or_watch(matches, || match command.check_cluster() {
+        Ok(findings) => command.with_reported_problems(findings).render(as_json),
+        Err(error) => CommandOutput::from_error(&command.explain_failure(error), as_json),
+    })
+}
+
+struct HealthCommand {
     master: MasterClient,
-    as_json: bool,
-    watch_interval: Option<Duration>,
 }
 
 #[derive(Debug, Default)]
 struct HealthReport {
-    epoch: u64,
     group_count: usize,
-    node_count: usize,
     /// For each zone, the impact of losing it.
     zone_risks: Vec<ZoneLossImpact>,
     findings: Vec<Finding>,
@@ -102,19 +107,6 @@ impl Membership {
 }
 
 impl HealthCommand {
-    pub(crate) fn from_args(matches: &ArgMatches) -> Self {
-        let (master, as_json) = (MasterClient::from_args(matches), wants_json(matches));
-        Self { master, as_json, watch_interval: watch_interval(matches) }
-    }
-
-    /// Runs the health check. Exit code 0: healthy; 1: unhealthy; 3: health could not be determined.
-    pub(crate) fn run(&self) -> ExitCode {
-        print_or_watch(self.watch_interval, || match self.check_cluster() {
-            Ok(findings) => self.with_reported_problems(findings).render(self.as_json),
-            Err(error) => CommandOutput::from_error(&self.explain_failure(error), self.as_json),
-        })
-    }
-
     fn check_cluster(&self) -> Result<HealthReport, AdminError> {
         let view = match self.master.placement() {
             Ok(view) => view,
@@ -125,9 +117,7 @@ impl HealthCommand {
         let liveness = self.master.fetch_node_liveness()?;
         let drained = down_nodes(&view, &liveness).filter(|it| is_drained(&view, it));
         let mut findings = HealthReport {
-            epoch: view.epoch,
             group_count: view.groups.len(),
-            node_count: view.nodes.len(),
             zone_risks: zone_risks(&view, &liveness),
             findings: check_liveness(&view, &liveness),
             master_responded: true,
@@ -327,7 +317,8 @@ impl HealthReport {
     }
 
     fn render(&self, as_json: bool) -> CommandOutput {
-        let Self { epoch, group_count: groups, node_count: nodes, zone_risks: zones, .. } = self;
+        let Self { membership, group_count: groups, zone_risks: zones, .. } = self;
+        let (epoch, nodes) = (membership.epoch, membership.nodes.len());
         let (is_healthy, (causes, warnings)) = (self.is_healthy(), self.root_cause_lines());
         let mut text = if as_json {
             let reported = |fail| {

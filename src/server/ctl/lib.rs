@@ -26,9 +26,7 @@ use sunstar_cli::failure::Failure;
 pub use self::arguments::command;
 use self::change::ChangeCommand;
 use self::group::GroupCommand;
-use self::health::HealthCommand;
 use self::member::ReplaceCommand;
-use self::views::ViewCommand;
 
 /// Runs the subcommand `name` of `ctl`.
 ///
@@ -43,10 +41,9 @@ pub fn run(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {
         ("backups", _) => Ok(backups::run(matches)),
         ("plan" | "policy" | "away" | "back" | "pin" | "unpin", _) => plan::run(name, matches),
         ("usage", _) => Ok(usage::run(matches)),
-        ("health", _) => Ok(HealthCommand::from_args(matches).run()),
-        ("nodes" | "groups" | "shards" | "epochs", _) => {
-            Ok(ViewCommand::parse(name, matches).run())
-        }
+        ("health", _) => Ok(health::run(matches)),
+        ("nodes" | "groups" | "shards", _) => Ok(views::print_view(name, matches)),
+        ("epochs", _) => Ok(views::print_epochs(matches)),
         ("reload", _) => Ok(users::reload(matches)),
         ("user", Some((name, matches))) => users::run_user_command(name, matches),
         ("move-leader", _) => Ok(GroupCommand::parse("transfer", matches)?.run()),

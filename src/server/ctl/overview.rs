@@ -166,14 +166,14 @@ fn is_down(nodes: &[NodeOverview], node: NodeId) -> bool {
     nodes.iter().any(|it| it.node == node && it.up == Some(false))
 }
 
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
+pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-fn node_id(number: &Value) -> Option<NodeId> {
+pub(super) fn node_id(number: &Value) -> Option<NodeId> {
     number.as_u64().map(NodeId)
 }
 
-fn cell(figure: Option<impl ToString>) -> String {
+pub(super) fn cell(figure: Option<impl ToString>) -> String {
     figure.map_or("-".to_owned(), |it| it.to_string())
 }

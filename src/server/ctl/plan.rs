@@ -15,7 +15,7 @@ use sunstar_remote::master::{MasterClient, admin_command};
 
 use super::force::{force_flag, is_forced};
 use super::views::all_groups;
-use super::watch::{CommandOutput, print_or_watch, watch_flag, watch_interval};
+use super::watch::{print_answer, watch_flag};
 
 const PLAN_HELP: &str = "\
 The cluster takes one step at a time: it repairs, spreads replicas over zones, and evens out bytes and
@@ -65,15 +65,12 @@ pub(super) fn run(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure>
     if let Some(PlacementOperation::Policy { leader_zone: Some(zone), .. }) = &change {
         check_zone_exists(zone, &master)?;
     }
-    Ok(print_or_watch((name == "plan").then(|| watch_interval(matches)).flatten(), || {
+    Ok(print_answer(matches, || {
         let view = change.take().map_or_else(
             || master.placement(),
             |it| master.ensure_change_applied(&it.override_safety_check_if(is_forced(matches))),
         );
-        match view.and_then(|view| render_plan(&master, &view, as_json)) {
-            Ok(text) => CommandOutput { text, ..CommandOutput::default() },
-            Err(error) => CommandOutput::from_error(&error, as_json),
-        }
+        render_plan(&master, &view?, as_json)
     }))
 }
 

@@ -12,7 +12,7 @@ use sunstar_cli::{bool_flag, decode_hex, number_flag, value_flag, wants_json};
 use sunstar_remote::master::{MasterClient, admin_command};
 
 use super::views::{EpochView, format_nodes, map_table, preferred_leaders, render_json};
-use super::watch::{CommandOutput, print_or_watch, watch_flag, watch_interval};
+use super::watch::{print_answer, watch_flag};
 
 const HELP: &str = "\
 Examples:
@@ -48,17 +48,13 @@ pub(super) fn run(matches: &ArgMatches) -> Result<ExitCode, Failure> {
         }
         key => key.map(Slot::of_key),
     };
-    Ok(print_or_watch(watch_interval(matches), || {
-        let map = match EpochView::fetch(&master, epoch) {
-            Ok(map) => map,
-            Err(error) => return CommandOutput::from_error(&error, as_json),
-        };
-        let text = match slot {
+    Ok(print_answer(matches, || {
+        let map = EpochView::fetch(&master, epoch)?;
+        Ok(match slot {
             Some(slot) => describe_owner(&map, slot.number(), as_json),
             None if as_json => render_json(&map.view),
             None => format!("{}\n\n{}", map.heading(), map_table(&map.view)),
-        };
-        CommandOutput { text, ..CommandOutput::default() }
+        })
     }))
 }
 

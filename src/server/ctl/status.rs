@@ -10,9 +10,9 @@ use sunstar_cli::wants_json;
 use sunstar_remote::master::MasterClient;
 use sunstar_remote::status::{NodeStatus, cluster_mismatch, fetch_each_status, fetch_overview};
 
-use super::overview::{ClusterOverview, NodeOverview};
+use super::overview::{ClusterOverview, NodeOverview, cell, items, node_id};
 use super::views::format_nodes;
-use super::watch::{CommandOutput, print_or_watch, watch_interval};
+use super::watch::{CommandOutput, print_or_watch};
 
 /// Prints the cluster's status. The exit code concerns only the nodes in `--admin-addr`. 0: all are ready; 1: one is
 /// not ready; 3: one does not respond.
@@ -20,7 +20,7 @@ pub(crate) fn print_status(matches: &ArgMatches) -> ExitCode {
     let addresses = MasterClient::from_args(matches).addresses;
     let as_json = wants_json(matches);
     let with_hash = matches.get_flag("hash");
-    print_or_watch(watch_interval(matches), || query_and_render(&addresses, with_hash, as_json))
+    print_or_watch(matches, || query_and_render(&addresses, with_hash, as_json))
 }
 
 fn query_and_render(addresses: &[String], with_hash: bool, as_json: bool) -> CommandOutput {
@@ -89,8 +89,8 @@ fn render_tables(
                 refused.extend(not_ready_note(status));
                 refused.extend(epoll_note(status));
                 for core in status.cores() {
-                    let hosted = core["groups"].as_array().into_iter().flatten();
-                    groups.extend(hosted.map(|group| group_row(status, core, group)));
+                    groups
+                        .extend(items(&core["groups"]).map(|group| group_row(status, core, group)));
                 }
                 let merged = status.replicas().filter_map(|group| group["lanes"].as_array());
                 lanes.extend(merged.flatten().map(|lane| lane_row(status, lane)));
@@ -197,18 +197,17 @@ fn clock_skew_note(status: &NodeStatus, peer: &Value) -> Option<String> {
 }
 
 fn group_row(status: &NodeStatus, core: &Value, group: &Value) -> Row<10> {
-    let number = |key: &str| group[key].as_u64().map_or("-".to_owned(), |n| n.to_string());
-    let text = |key: &str| group[key].as_str().unwrap_or("-").to_owned();
+    let number = |key: &str| cell(group[key].as_u64());
     [
         group_name(&group["group"]),
         format!("n{}", status.json["node"]),
         role_label(group),
-        group["leader"].as_u64().map_or("-".to_owned(), |leader| format!("n{leader}")),
+        cell(node_id(&group["leader"])),
         number("term"),
         number("commit_index"),
         number("applied_index"),
         number("keys"),
-        text("state_hash"),
+        cell(group["state_hash"].as_str()),
         core["core"].to_string(),
     ]
 }
@@ -220,7 +219,7 @@ fn lane_row(status: &NodeStatus, lane: &Value) -> Row<6> {
     [
         group_name(&lane["lane"]),
         format!("n{}", status.json["node"]),
-        lane["leader"].as_u64().map_or("-".to_owned(), |leader| format!("n{leader}")),
+        cell(node_id(&lane["leader"])),
         format!("{}.{:06}", frontier / 1_000_000, frontier % 1_000_000),
         (number("lag_us") / 1_000).to_string(),
         number("waiting").to_string(),
@@ -230,7 +229,7 @@ fn lane_row(status: &NodeStatus, lane: &Value) -> Row<6> {
 /// Formats a JSON group ID as a name such as `g1`.
 pub(super) fn group_name(group: &Value) -> String {
     let number = group.as_u64().and_then(|number| u32::try_from(number).ok());
-    number.map_or_else(|| "-".to_owned(), |number| GroupId(number).to_string())
+    cell(number.map(GroupId))
 }
 
 fn role_label(group: &Value) -> String {

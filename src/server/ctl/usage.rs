@@ -12,7 +12,7 @@ use sunstar_placement::format_mebibytes;
 use sunstar_remote::master::{MasterClient, admin_command};
 
 use super::views::header_row;
-use super::watch::{CommandOutput, print_or_watch, watch_flag, watch_interval};
+use super::watch::{print_answer, watch_flag};
 
 /// The number of rows in the tables of hottest and largest slots.
 const TOP_N: usize = 5;
@@ -31,21 +31,17 @@ pub(super) fn command() -> Command {
 pub(super) fn run(matches: &ArgMatches) -> ExitCode {
     let (master, as_json) = (MasterClient::from_args(matches), wants_json(matches));
     let runs = matches.get_one::<Vec<Run>>("slots");
-    print_or_watch(watch_interval(matches), || {
-        let mut usage: KeyspaceUsage = match master.get("/usage") {
-            Ok(usage) => usage,
-            Err(error) => return CommandOutput::from_error(&error, as_json),
-        };
+    print_answer(matches, || {
+        let mut usage: KeyspaceUsage = master.get("/usage")?;
         for (group, runs) in usage.groups.iter_mut().zip(runs.iter().cycle()) {
             let is_listed = |slot| runs.iter().any(|&(first, last)| (first..=last).contains(&slot));
             group.slots.retain(|it| is_listed(it.0));
         }
-        let text = match runs {
+        Ok(match runs {
             _ if as_json => format!("{}\n", serde_json::to_string(&usage).expect("plain data")),
             Some(_) => top_slots_table(&usage, "SLOT", |slot| Some(u64::from(!slot.0)), usize::MAX),
             None => render_summary(&usage),
-        };
-        CommandOutput { text, ..CommandOutput::default() }
+        })
     })
 }
 

@@ -1,7 +1,6 @@
 //! `sunstar ctl nodes|groups|shards|epochs`: prints the shard master's view of the cluster.
 
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::ArgMatches;
 use sunstar_admin::{
@@ -15,81 +14,43 @@ use sunstar_placement::{FIRST_EPOCH, Policy};
 use sunstar_remote::admin_request::AdminError;
 use sunstar_remote::master::MasterClient;
 
-use super::watch::{CommandOutput, print_or_watch, watch_interval};
+use super::watch::print_answer;
 
 /// The most slot ranges in a group's row. `ctl shards` lists all.
 const RUNS_SHOWN_MAX: usize = 8;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ViewKind {
-    Nodes,
-    Groups,
-    Shards,
-    Epochs,
-}
-
-/// A parsed `sunstar ctl nodes|groups|shards|epochs` command.
-#[derive(Debug)]
-pub(crate) struct ViewCommand {
-    kind: ViewKind,
-    master: MasterClient,
-    epoch: Option<u64>,
-    epoch_count: usize,
-    as_json: bool,
-    interval: Option<Duration>,
-}
-
-impl ViewCommand {
-    pub(crate) fn parse(name: &str, matches: &ArgMatches) -> Self {
-        let kind = match name {
-            "nodes" => ViewKind::Nodes,
-            "groups" => ViewKind::Groups,
-            "shards" => ViewKind::Shards,
-            "epochs" => ViewKind::Epochs,
-            _ => unreachable!("every command is matched above"),
-        };
-        let number = |name| matches.try_get_one::<u64>(name).ok().flatten().copied();
-        let last = number("last").and_then(|last| usize::try_from(last).ok()).unwrap_or(usize::MAX);
-        let epoch = number("epoch");
-        let as_json = wants_json(matches);
-        let master = MasterClient::from_args(matches);
-        Self { kind, master, epoch, epoch_count: last, as_json, interval: watch_interval(matches) }
-    }
-
-    /// Queries the shard master and prints the response. Exits with 0 if the query succeeds.
-    pub(crate) fn run(&self) -> ExitCode {
-        print_or_watch(self.interval, || {
-            self.query_and_render()
-                .unwrap_or_else(|error| CommandOutput::from_error(&error, self.as_json))
-        })
-    }
-
-    fn query_and_render(&self) -> Result<CommandOutput, AdminError> {
-        let map = if self.kind == ViewKind::Epochs {
-            let view =
-                self.master.request(&PlacementOperation::History { last: self.epoch_count })?;
-            EpochView { newest: view.epoch, view }
-        } else {
-            EpochView::fetch(&self.master, self.epoch)?
-        };
-        let view = &map.view;
+/// Runs `sunstar ctl nodes|groups|shards`. Exits with 0 if the query succeeds.
+pub(crate) fn print_view(name: &str, matches: &ArgMatches) -> ExitCode {
+    let (master, as_json) = (MasterClient::from_args(matches), wants_json(matches));
+    print_answer(matches, || {
+        let map = EpochView::fetch(&master, matches.get_one("epoch").copied())?;
         let liveness = || {
             if map.is_past() {
                 Vec::new()
             } else {
-                self.master.fetch_node_liveness().unwrap_or_default()
+                master.fetch_node_liveness().unwrap_or_default()
             }
         };
-        let text = match (self.kind, self.as_json) {
-            (ViewKind::Nodes, true) => nodes_json(view, &liveness()),
-            (_, true) => render_json(view),
-            (ViewKind::Nodes, false) => nodes_table(view, &liveness()),
-            (ViewKind::Groups, false) => groups_table(view),
-            (ViewKind::Shards, false) => shards_table(&map),
-            (ViewKind::Epochs, false) => epochs_table(view, self.epoch_count),
-        };
-        Ok(CommandOutput { text, ..CommandOutput::default() })
-    }
+        Ok(match (name, as_json) {
+            ("nodes", true) => nodes_json(&map.view, &liveness()),
+            (_, true) => render_json(&map.view),
+            ("nodes", false) => nodes_table(&map.view, &liveness()),
+            ("groups", false) => groups_table(&map.view),
+            ("shards", false) => shards_table(&map),
+            _ => unreachable!("every command is matched above"),
+        })
+    })
+}
+
+/// Runs `sunstar ctl epochs`. Exits with 0 if the query succeeds.
+pub(crate) fn print_epochs(matches: &ArgMatches) -> ExitCode {
+    let master = MasterClient::from_args(matches);
+    let &last = matches.get_one::<u64>("last").expect("it has a default");
+    let last = usize::try_from(last).unwrap_or(usize::MAX);
+    print_answer(matches, || {
+        let view = master.request(&PlacementOperation::History { last })?;
+        Ok(if wants_json(matches) { render_json(&view) } else { epochs_table(&view, last) })
+    })
 }
 
 /// The shard map of one epoch. Only the newest has the groups' progress.

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Arg, ArgMatches};
-use sunstar_cli::{duration_flag, errln};
+use sunstar_cli::{duration_flag, errln, wants_json};
 use sunstar_remote::admin_request::AdminError;
 
 #[derive(Debug, Default)]
@@ -30,15 +30,29 @@ pub(super) fn watch_flag() -> Arg {
     flag.num_args(0..=1).require_equals(true).default_missing_value("2")
 }
 
-pub(crate) fn watch_interval(matches: &ArgMatches) -> Option<Duration> {
-    matches.get_one::<u64>("watch").map(|&seconds| Duration::from_secs(seconds.max(1)))
+/// Returns the interval of `--watch`. `None` also if the command has no such flag.
+fn watch_interval(matches: &ArgMatches) -> Option<Duration> {
+    let &seconds = matches.try_get_one::<u64>("watch").ok().flatten()?;
+    Some(Duration::from_secs(seconds.max(1)))
 }
 
-/// Prints the output of `render` once, or at every `interval` until interrupted.
+/// Like [`print_or_watch`], for a command that succeeds whenever `query` gets an answer.
+pub(crate) fn print_answer(
+    matches: &ArgMatches,
+    mut query: impl FnMut() -> Result<String, AdminError>,
+) -> ExitCode {
+    print_or_watch(matches, || match query() {
+        Ok(text) => CommandOutput { text, ..CommandOutput::default() },
+        Err(error) => CommandOutput::from_error(&error, wants_json(matches)),
+    })
+}
+
+/// Prints the output of `render` once, or with `--watch` at intervals until interrupted.
 pub(crate) fn print_or_watch(
-    interval: Option<Duration>,
+    matches: &ArgMatches,
     mut render: impl FnMut() -> CommandOutput,
 ) -> ExitCode {
+    let interval = watch_interval(matches);
     let is_screen = std::io::stdout().is_terminal();
     loop {
         let CommandOutput { text, error, exit_code } = render();
