@@ -21,11 +21,10 @@ use sunstar_wire::map::ClusterView;
 
 use super::link_pool::LinkPool;
 use super::progress::{
-    ProgressPrinter, format_size, format_time, log, now, sleep_until, wall_time,
+    ProgressPrinter, backoff, format_size, format_time, log, now, sleep_until, wall_time,
 };
 use super::rate_limit::RateLimit;
 use super::reporter::{BackgroundReporter, BackupReporter};
-use super::snapshot_retry::FailedAttempt;
 use super::store::Store;
 use super::store_retry::RetryPolicy;
 use super::summary::{Summary, describe};
@@ -34,6 +33,12 @@ use super::{arguments, reading};
 
 /// The interval between restore points with `--follow`.
 const RESTORE_POINT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The minimum delay before retrying a cluster snapshot. It is longer after an attempt that blocked clients for long.
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(200);
+
+const EXPORT_AMID_RESTORE_ERROR: &str = "the cluster holds only a part of a restore, so it is not exported; complete \
+    `sunstar ctl restore`, or delete the key sunstar:restoring to keep the data as it is";
 
 pub(super) struct BackupOptions {
     pub(super) rate_limit: RateLimit,
@@ -125,6 +130,7 @@ pub(super) fn back_up_to_sink(
     let mut backup = Backup::create(&mut run, identity).map_err(Failure::general)?;
     run.set_users_and_settings(&mut backup, options.metadata);
     let point = run.add_restore_point(&mut backup, options.timeout);
+    // Release this backup's snapshots even on failure: a group holds at most four, and would keep each for two minutes.
     backup.release_snapshots(&mut run);
     Ok((point?, run.written_bytes))
 }
@@ -215,7 +221,8 @@ impl<S: BackupFileSink> BackupRun<S> {
         }
     }
 
-    /// Adds a restore point, retrying until `timeout` has passed without progress.
+    /// Adds a restore point, retrying until `timeout` has passed without progress. Each retry fetches the shard map
+    /// from another node.
     fn add_restore_point(
         &mut self,
         backup: &mut Backup,
@@ -224,12 +231,21 @@ impl<S: BackupFileSink> BackupRun<S> {
         (self.last_progress_at, self.progress) = (now(), ProgressPrinter::new());
         loop {
             let started_at = now();
-            let error = match self.check_signals().and_then(|()| backup.add_restore_point(self)) {
+            let cause = match self.check_signals().and_then(|()| backup.add_restore_point(self)) {
                 Ok(point) => return Ok(point),
-                Err(error) => error,
+                Err(BackupError::Fatal(cause)) => return Err(Failure::general(cause)),
+                Err(BackupError::Transient(cause)) => cause,
             };
-            let attempt = FailedAttempt { error, started_at, last_data_at: self.last_progress_at };
-            attempt.back_off(timeout, &mut self.link_pool, &mut self.progress)?;
+            if self.last_progress_at.elapsed() >= timeout {
+                return Err(Failure::no_response(format!(
+                    "no progress for {} s: {cause}; see `sunstar ctl health`, then run the command again",
+                    timeout.as_secs()
+                )));
+            }
+            self.progress.print_if_due(|| format!("retrying: {cause}"));
+            self.link_pool.switch_shard_map_node();
+            let least = RETRY_DELAY_MIN.max(4 * started_at.max(self.last_progress_at).elapsed());
+            sleep_until(now() + backoff(self.last_progress_at.elapsed(), least));
         }
     }
 
@@ -246,7 +262,7 @@ impl<S: BackupFileSink> BackupIo for BackupRun<S> {
 
     fn map(&mut self) -> Result<ClusterView, BackupError> {
         self.link_pool.fetch_map().map_err(|cause| {
-            if self.link_pool.is_cluster_replaced() {
+            if !S::IS_EXPORT && self.link_pool.is_cluster_replaced() {
                 let text = "another cluster runs at these addresses, as after a rebuild; keep this backup, and choose a new location";
                 return BackupError::Fatal(text.to_owned());
             }
@@ -272,7 +288,8 @@ impl<S: BackupFileSink> BackupIo for BackupRun<S> {
 
     fn refusal_amid_restore(&self) -> Option<BackupError> {
         let kind = if self.is_continuous { BackupError::Transient } else { BackupError::Fatal };
-        Some(kind(RESTORING_ERROR.to_owned()))
+        let text = if S::IS_EXPORT { EXPORT_AMID_RESTORE_ERROR } else { RESTORING_ERROR };
+        Some(kind(text.to_owned()))
     }
 
     fn store(&mut self, number: u64, bytes: Vec<u8>) -> Result<(), BackupError> {
@@ -296,7 +313,8 @@ impl<S: BackupFileSink> BackupIo for BackupRun<S> {
         self.last_progress_at = now();
         let (done, written) = (usize::from(SLOT_COUNT) - progress.slots_left, self.written_bytes);
         self.progress.print_if_due(|| {
-            format!("copying: {done} of {SLOT_COUNT} slots, {}", format_size(written))
+            let slots = format!("copying: {done} of {SLOT_COUNT} slots");
+            if S::IS_EXPORT { slots } else { format!("{slots}, {}", format_size(written)) }
         });
         self.check_signals()
     }

@@ -30,7 +30,6 @@ mod scheduled;
 mod scratch;
 mod selection;
 mod slot_assignment;
-mod snapshot_retry;
 mod spool;
 mod spooler;
 mod spreading;

@@ -22,6 +22,9 @@ const SLOW_UPLOAD_THRESHOLD: Duration = Duration::from_secs(4);
 
 /// A destination for a backup's files. Both methods return the bytes stored since the last call to either.
 pub(super) trait BackupFileSink {
+    /// Whether the files serve an export. Its user has named no backup, so no message may speak of one.
+    const IS_EXPORT: bool = false;
+
     /// Starts storing the next backup file, compressed if `packs` is true or the file is encrypted.
     fn write(&mut self, number: u64, part: Vec<u8>, packs: bool) -> Result<u64, String>;
     /// Waits until all backup files written so far are durable.
