@@ -8,6 +8,7 @@ use chrono::{DateTime, SecondsFormat};
 use sunstar_base::WallTime;
 use sunstar_base::backoff::Backoff;
 use sunstar_cli::errln;
+pub(super) use sunstar_remote::admin_request::now;
 
 /// The `tracing` target of this file's events, as used in log filters.
 const LOG_TARGET: &str = "sunstar::server::backup::progress";
@@ -38,10 +39,6 @@ pub(super) fn log(line: &str) {
         return tracing::debug!(target: LOG_TARGET, "{line}");
     }
     errln!("{line}");
-}
-
-pub(super) fn now() -> Instant {
-    Instant::now()
 }
 
 pub(super) fn sleep_until(time: Instant) {
