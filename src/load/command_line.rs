@@ -36,7 +36,7 @@ struct Arguments {
     target: Vec<String>,
     /// The wire protocol.
     #[arg(long, value_enum, default_value = "native")]
-    protocol: ProtocolName,
+    protocol: Protocol,
     /// The commands to send [default: put, or mixed with --read-percent].
     #[arg(long, value_enum)]
     workload: Option<WorkloadName>,
@@ -79,7 +79,7 @@ struct Arguments {
     slots: Option<SlotRanges>,
     /// How keys are chosen.
     #[arg(long, value_enum, default_value = "uniform")]
-    distribution: DistributionName,
+    distribution: Distribution,
     /// Size of each value written or appended, such as 100 or 1KiB.
     #[arg(long, default_value_t = 16, value_parser = parse_value_size)]
     value_size: usize,
@@ -151,17 +151,6 @@ impl Arguments {
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum ProtocolName {
-    /// Sunstar's native protocol.
-    Native,
-    /// The Redis protocol, to a server that serves all keys: Redis, a single Sunstar node, or a
-    /// node's plain listener (--resp-plain-addr or --resp-forward).
-    Resp,
-    /// The Redis Cluster protocol: each command goes to the server that owns its slot.
-    RespCluster,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
 enum WorkloadName {
     /// Set whole values.
     Put,
@@ -214,14 +203,6 @@ impl WorkloadName {
         };
         (Workload::Mixed, Some(data_type))
     }
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum DistributionName {
-    /// All keys are equally likely.
-    Uniform,
-    /// A few keys get most commands, as in YCSB.
-    Zipfian,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -384,11 +365,7 @@ fn build_options(arguments: &Arguments, auth_and_tls: Access) -> LoadOptions {
     let (workload, data_type) = arguments.workload().to_workload_and_data_type();
     LoadOptions {
         targets: arguments.target.clone(),
-        protocol: match arguments.protocol {
-            ProtocolName::Native => Protocol::Native,
-            ProtocolName::Resp => Protocol::Resp,
-            ProtocolName::RespCluster => Protocol::RespCluster,
-        },
+        protocol: arguments.protocol,
         workload,
         read_percent: arguments.read_percent.unwrap_or(if data_type.is_some() { 0 } else { 50 }),
         connections: arguments.connections.unwrap_or(arguments.in_flight.clamp(1, 4)),
@@ -398,10 +375,7 @@ fn build_options(arguments: &Arguments, auth_and_tls: Access) -> LoadOptions {
         rate: arguments.rate,
         key_count: arguments.keys,
         slot_ranges: arguments.slots.clone().unwrap_or_default(),
-        distribution: match arguments.distribution {
-            DistributionName::Uniform => Distribution::Uniform,
-            DistributionName::Zipfian => Distribution::Zipfian,
-        },
+        distribution: arguments.distribution,
         value_size: arguments.value_size,
         preload: !arguments.no_preload,
         seed: arguments.seed,

@@ -1,14 +1,17 @@
 //! Generates key names, and chooses the key for each command.
 
+use clap::ValueEnum;
 use sunstar_base::Slot;
 use sunstar_base::slot_runs::Run;
 
-/// The probability distribution with which keys are chosen.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The probability distribution with which keys are chosen. The variants' comments are the help of `--distribution`.
+///
+/// The Zipfian distribution has the exponent 0.99, and its hot keys are scattered over the key space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Distribution {
     /// All keys are equally likely.
     Uniform,
-    /// A few hot keys, as in YCSB: Zipfian with exponent 0.99, scattered over the key space.
+    /// A few keys get most commands, as in YCSB.
     Zipfian,
 }
 

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use clap::ValueEnum;
 use sunstar_base::Micros;
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::slot_runs;
@@ -60,14 +61,15 @@ pub const CONNECTIONS_MAX: usize = 10_000;
 /// The most commands that a load keeps in flight.
 pub const IN_FLIGHT_MAX: usize = 10_000_000;
 
-/// The wire protocol that the benchmark's clients use.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The wire protocol that the benchmark's clients use. The variants' comments are the help of `--protocol`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Protocol {
     /// Sunstar's native protocol.
     Native,
-    /// The Redis protocol, to a single server that has all keys.
+    /// The Redis protocol, to a server that serves all keys: Redis, a single Sunstar node, or a
+    /// node's plain listener (--resp-plain-addr or --resp-forward).
     Resp,
-    /// The Redis Cluster protocol, which routes each key to its slot's server.
+    /// The Redis Cluster protocol: each command goes to the server that owns its slot.
     RespCluster,
 }
 
