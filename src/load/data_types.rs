@@ -31,10 +31,12 @@ pub(super) struct CommandArgs<'a> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Operation {
-    Read,
-    Write,
-    TrimList,
+pub(super) enum CommandKind {
+    Get,
+    Put,
+    Append,
+    /// Empties a string that appends have made too long, or trims a list, to keep value sizes bounded.
+    ShrinkValue,
 }
 
 const WRITING_SCRIPT: &[u8] =
@@ -57,7 +59,7 @@ impl DataTypeWorkload {
     /// Encodes a command into `call`. With `is_native`, scripts use the internal `RUN` command instead of `EVAL`.
     pub(super) fn encode_command(
         self,
-        access: Operation,
+        kind: CommandKind,
         is_native: bool,
         CommandArgs { key, value, element_index, score }: &CommandArgs<'_>,
         call: &mut Vec<u8>,
@@ -65,31 +67,31 @@ impl DataTypeWorkload {
         let mut numbers = [itoa::Buffer::new(); 2];
         let [first, second] = &mut numbers;
         let name = first.format(*element_index).as_bytes();
-        let words: &[&[u8]] = match (self.data_type, access) {
-            (DataType::Hash, Operation::Read) => &[b"HGET", key, name],
+        let words: &[&[u8]] = match (self.data_type, kind) {
+            (DataType::Hash, CommandKind::Get) => &[b"HGET", key, name],
             (DataType::Hash, _) => &[b"HSET", key, name, value],
-            (DataType::List, Operation::Read) => &[b"LINDEX", key, name],
-            (DataType::List, Operation::Write) => &[b"LPUSH", key, value],
-            (DataType::List, Operation::TrimList) => {
+            (DataType::List, CommandKind::Get) => &[b"LINDEX", key, name],
+            (DataType::List, CommandKind::ShrinkValue) => {
                 &[b"LTRIM", key, b"0", second.format(self.elements_per_key - 1).as_bytes()]
             }
-            (DataType::Set, Operation::Read) => &[b"SISMEMBER", key, name],
+            (DataType::List, _) => &[b"LPUSH", key, value],
+            (DataType::Set, CommandKind::Get) => &[b"SISMEMBER", key, name],
             (DataType::Set, _) if score % 2 == 0 => &[b"SADD", key, name],
             (DataType::Set, _) => &[b"SREM", key, name],
-            (DataType::SortedSet, Operation::Read) => &[b"ZRANK", key, name],
+            (DataType::SortedSet, CommandKind::Get) => &[b"ZRANK", key, name],
             (DataType::SortedSet, _) => &[b"ZADD", key, second.format(*score).as_bytes(), name],
-            (DataType::Stream, Operation::Read) => &[b"XLEN", key],
+            (DataType::Stream, CommandKind::Get) => &[b"XLEN", key],
             (DataType::Stream, _) => {
                 let length = second.format(self.elements_per_key).as_bytes();
                 &[b"XADD", key, b"MAXLEN", length, b"*", b"field", value]
             }
-            (DataType::Script, Operation::Read) if is_native => {
+            (DataType::Script, CommandKind::Get) if is_native => {
                 &[b"RUN_RO", b"", b"", b"", READING_SCRIPT, b"1", key]
             }
             (DataType::Script, _) if is_native => {
                 &[b"RUN", b"", b"", b"", WRITING_SCRIPT, b"1", key, value]
             }
-            (DataType::Script, Operation::Read) => &[b"EVAL_RO", READING_SCRIPT, b"1", key],
+            (DataType::Script, CommandKind::Get) => &[b"EVAL_RO", READING_SCRIPT, b"1", key],
             (DataType::Script, _) => &[b"EVAL", WRITING_SCRIPT, b"1", key, value],
         };
         for word in words {

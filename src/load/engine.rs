@@ -7,8 +7,8 @@ use sunstar_client::blocking::{Clock, Sockets};
 use sunstar_client::{Completion, Outcome};
 
 use super::client::{Client, CommandResult};
-use super::data_types::DataTypeWorkload;
-use super::generator::{CommandGenerator, CommandKind, CommandPlan};
+use super::data_types::{CommandKind, DataTypeWorkload};
+use super::generator::{CommandGenerator, CommandPlan};
 use super::options::{LoadError, LoadOptions, Protocol};
 use super::recorder::Recorder;
 use super::report::{Progress, Report};

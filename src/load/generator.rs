@@ -2,7 +2,7 @@
 
 use sunstar_client::{Applied, Command};
 
-use super::data_types::{CommandArgs, DataTypeWorkload, Operation};
+use super::data_types::{CommandArgs, CommandKind, DataTypeWorkload};
 use super::keys::{KEY_SIZE, Keys, STRING_KEY_PREFIX};
 use super::options::{LoadOptions, Protocol, Workload};
 
@@ -33,15 +33,6 @@ pub(super) struct CommandPlan {
     /// The value's offset in `CommandGenerator::value_pool`.
     value_offset: usize,
     element_index: u32,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum CommandKind {
-    Get,
-    Put,
-    Append,
-    /// Empties a string that appends have made too long, or trims a list, to keep value sizes bounded.
-    ShrinkValue,
 }
 
 /// The length at which an appended value is reset to empty, so that the append workload cannot exhaust memory.
@@ -114,16 +105,11 @@ impl CommandGenerator {
         let key: &[u8; KEY_SIZE] = &self.keys.key(choice.key_index);
         let value = &self.value_pool[choice.value_offset..choice.value_offset + self.value_size];
         if let Some(typed) = self.data_type_workload {
-            let access = match choice.kind {
-                CommandKind::Get => Operation::Read,
-                CommandKind::Put | CommandKind::Append => Operation::Write,
-                CommandKind::ShrinkValue => Operation::TrimList,
-            };
-            let CommandPlan { element_index, value_offset: score, .. } = choice;
+            let CommandPlan { kind, element_index, value_offset: score, .. } = choice;
             let operands = CommandArgs { key, value, element_index, score };
             self.buffer.clear();
-            typed.encode_command(access, self.is_native_protocol, &operands, &mut self.buffer);
-            let reads = access == Operation::Read;
+            typed.encode_command(kind, self.is_native_protocol, &operands, &mut self.buffer);
+            let reads = kind == CommandKind::Get;
             return submit(Command::Call { key, call: &self.buffer, reads });
         }
         submit(match choice.kind {
