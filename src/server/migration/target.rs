@@ -9,10 +9,10 @@ use std::iter;
 
 use sunstar_base::call::call_of;
 use sunstar_base::decimal::Decimal;
-use sunstar_base::limits::{KEY_MAX, LONG_KEY_MAX, LONG_VALUE_MAX, VALUE_MAX};
+use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::scope::Scope;
 use sunstar_base::signal::Signal;
-use sunstar_base::{ClusterVersion, SLOT_COUNT, Slot, SlotSet};
+use sunstar_base::{ClusterVersion, Rules, SLOT_COUNT, Slot, SlotSet};
 use sunstar_cli::failure::Failure;
 use sunstar_client::blocking::{Client, Ticket};
 use sunstar_client::{self as client, Answer, ClientError, Command, Rejection, Reply};
@@ -34,34 +34,6 @@ pub(super) enum KeyContent {
     Deleted,
     String(Vec<u8>),
     Collection(Collection),
-}
-
-/// The data types and the key and value sizes that the target's cluster version supports.
-#[derive(Clone, Copy)]
-pub(super) struct TargetLimits {
-    /// Whether collections and databases other than 0 are supported.
-    pub(super) supports_collections: bool,
-    pub(super) allows_empty_key: bool,
-    pub(super) cluster_version: ClusterVersion,
-    pub(super) key_bytes_max: usize,
-    pub(super) value_bytes_max: usize,
-}
-
-impl TargetLimits {
-    pub(super) const FOR_NEWEST_VERSION: Self = Self {
-        supports_collections: true,
-        allows_empty_key: true,
-        cluster_version: ClusterVersion::NEWEST,
-        key_bytes_max: LONG_KEY_MAX,
-        value_bytes_max: LONG_VALUE_MAX,
-    };
-    const BEFORE_CLUSTER_VERSION_4: Self = Self {
-        supports_collections: true,
-        allows_empty_key: false,
-        cluster_version: ClusterVersion::THIRD,
-        key_bytes_max: KEY_MAX,
-        value_bytes_max: VALUE_MAX,
-    };
 }
 
 /// The cluster being imported into. Buffered writes are unordered: call [`TargetCluster::flush`] before rewriting a key.
@@ -90,15 +62,11 @@ impl TargetCluster {
         Ok(Self { client, ..Self::default() })
     }
 
-    /// Queries the target's limits. If the user lacks permission for that, an oversized write fails later instead.
-    pub(super) fn limits(&mut self) -> Result<TargetLimits, Failure> {
-        let Some(client) = &mut self.client else { return Ok(TargetLimits::FOR_NEWEST_VERSION) };
-        let cluster_version = version::probe_version_by_types(client)?;
-        if cluster_version.rules().has_long_values() {
-            return Ok(TargetLimits { cluster_version, ..TargetLimits::FOR_NEWEST_VERSION });
-        }
-        let supports_collections = cluster_version.rules().has_collections();
-        Ok(TargetLimits { supports_collections, ..TargetLimits::BEFORE_CLUSTER_VERSION_4 })
+    /// Queries which data types and sizes the target supports. If the user lacks permission for that, an oversized write
+    /// fails later instead.
+    pub(super) fn rules(&mut self) -> Result<Rules, Failure> {
+        let Some(client) = &mut self.client else { return Ok(ClusterVersion::NEWEST.rules()) };
+        Ok(version::probe_version_by_types(client)?.rules())
     }
 
     /// Fails, here or in [`Self::finish_acl_checks`], if the user lacks permission for `write`. Its commands are sent as

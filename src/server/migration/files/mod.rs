@@ -52,7 +52,7 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
     let layouts = open_sources(options)?;
     let mut target = TargetCluster::connect(options)?;
     target.check_empty(options, database_filter)?;
-    let selection = ImportFilter { database_filter, target_limits: target.limits()? };
+    let selection = ImportFilter { database_filter, rules: target.rules()? };
     let (now, mut registry, mut sources) = (unix_time_ms(), LibrarySync::new(options), Vec::new());
     for (number, layout) in layouts.into_iter().enumerate() {
         let (source, mut libraries) =

@@ -8,9 +8,9 @@ use std::hash::BuildHasher;
 
 use sunstar_base::call::call_of;
 use sunstar_base::collections::Set;
-use sunstar_base::decimal;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::scope::database_of;
+use sunstar_base::{ClusterVersion, decimal};
 use sunstar_cli::failure::Failure;
 use sunstar_commands::Id;
 use sunstar_rdb::{Item, Record, Value};
@@ -22,7 +22,7 @@ use crate::libraries::Libraries;
 use crate::options::DatabaseFilter;
 use crate::selection::{ImportAction, ImportFilter};
 use crate::skipped::{SkipLog, SkipOrigin, SkipReason, SkippedItem};
-use crate::target::{KeyContent, KeyWrite, TargetLimits};
+use crate::target::{KeyContent, KeyWrite};
 
 pub(super) struct AofReplay {
     machine: ReplayMachine,
@@ -308,10 +308,8 @@ impl AofReplay {
 
 const ALL_DATABASES: DatabaseFilter = DatabaseFilter(None);
 /// A filter that accepts all data that the local state machine can hold. The target cluster may support less.
-pub(super) const IMPORT_ALL: ImportFilter = ImportFilter {
-    database_filter: ALL_DATABASES,
-    target_limits: TargetLimits::FOR_NEWEST_VERSION,
-};
+pub(super) const IMPORT_ALL: ImportFilter =
+    ImportFilter { database_filter: ALL_DATABASES, rules: ClusterVersion::NEWEST.rules() };
 
 /// Whether a command ignores the key's value, so that it can be replayed even if the value cannot be imported.
 const fn is_value_agnostic_command(id: Id) -> bool {
@@ -321,9 +319,7 @@ const fn is_value_agnostic_command(id: Id) -> bool {
 
 fn skip_reason(command: &[u8], refusal: ReplayError) -> SkipReason {
     match refusal {
-        ReplayError::TooLarge => {
-            SkipReason::ValueTooLarge(TargetLimits::FOR_NEWEST_VERSION.value_bytes_max)
-        }
+        ReplayError::TooLarge => SkipReason::ValueTooLarge(IMPORT_ALL.value_bytes_max()),
         ReplayError::CommandFailed(error) => {
             SkipReason::ReplayFailed(format!("{} ({error})", command.escape_ascii()))
         }

@@ -514,7 +514,7 @@ impl Follower<'_> {
                     .send_event(FollowerEvent::ItemSkipped(skip, SkipOrigin::WriteAfterSnapshot)),
             }
         }
-        if database != 0 && !self.import_job.filter.target_limits.supports_collections {
+        if database != 0 && !self.import_job.filter.rules.has_collections() {
             return Ok(());
         }
         let deletion =

@@ -64,7 +64,7 @@ pub(super) fn import(url: &str, options: &Options, report: &mut Report) -> Resul
     let topology = Topology::discover(&seed).map_err(|error| error.into_failure(&seed))?;
     let mut target = TargetCluster::connect(options)?;
     target.check_empty(options, database_filter)?;
-    let filter = ImportFilter { database_filter, target_limits: target.limits()? };
+    let filter = ImportFilter { database_filter, rules: target.rules()? };
     let finish_requested = Arc::new(AtomicBool::new(options.once));
     signal_hook::flag::register(SIGUSR1, Arc::clone(&finish_requested))
         .map_err(Failure::general)?;
