@@ -1,7 +1,7 @@
 //! A blocking RESP2 connection to Redis.
 
 use std::collections::BTreeMap;
-use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::io::{self, BufRead, BufReader, ErrorKind, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ use super::error::{LiveError, LiveResult, is_command_denied};
 use super::replies::ReplyReader;
 
 pub(super) struct Connection {
-    reply_reader: ReplyReader<BufReader<Box<dyn Stream>>>,
+    /// The incoming bytes. Replication reads a snapshot from here, which is no reply.
+    pub(super) reply_reader: ReplyReader<BufReader<Box<dyn Stream>>>,
     /// A second handle to the socket, used to set its timeout.
     socket: TcpStream,
     send_buffer: Vec<u8>,
@@ -126,21 +127,6 @@ impl Connection {
             Err(error) if matches!(error.kind(), WouldBlock | Interrupted) => Ok(false),
             filled => Ok(filled?),
         }
-    }
-
-    /// Returns the raw byte stream, for reading a snapshot.
-    pub(super) fn raw_reader(&mut self) -> impl Read {
-        &mut self.reply_reader.input
-    }
-
-    /// Reads the next non-empty line.
-    pub(super) fn read_line(&mut self) -> LiveResult<String> {
-        self.reply_reader.read_line()
-    }
-
-    /// Returns the total size of all lines and values read so far.
-    pub(super) const fn bytes_read(&self) -> u64 {
-        self.reply_reader.bytes_read
     }
 }
 

@@ -74,12 +74,12 @@ impl ReplicationLink {
         copy_writer: impl Write,
         visit: impl FnMut(Item) -> LiveResult<()>,
     ) -> LiveResult<()> {
-        let header = self.connection.read_line()?;
+        let header = self.connection.reply_reader.read_line()?;
         if let Some(error) = header.strip_prefix('-') {
             return Err(LiveError::Permanent(format!("it cannot take a snapshot: {error}")));
         }
-        let mut input = self.connection.raw_reader();
-        let mut tee = Tee { input: &mut input, copy_writer, write_error: None };
+        let input = &mut self.connection.reply_reader.input;
+        let mut tee = Tee { input: input.by_ref(), copy_writer, write_error: None };
         let result = read_items(&mut tee, visit);
         tee.write_error.map_or_else(|| tee.copy_writer.flush(), Err).map_err(tmpdir_error)?;
         let length;
@@ -102,13 +102,13 @@ impl ReplicationLink {
         if !self.connection.has_input(timeout)? {
             return Ok(None);
         }
-        let before = self.connection.bytes_read();
+        let before = self.connection.reply_reader.bytes_read;
         let command = into_strings(self.connection.receive()?).filter(|words| !words.is_empty());
         let mut command =
             command.ok_or_else(|| LiveError::permanent("its stream of writes is malformed"))?;
         command[0].make_ascii_uppercase();
         self.position.offset =
-            self.position.offset.saturating_add(self.connection.bytes_read() - before);
+            self.position.offset.saturating_add(self.connection.reply_reader.bytes_read - before);
         Ok(Some(command))
     }
 

@@ -11,6 +11,7 @@ const LINE_BYTES_MAX: u64 = 64 << 10;
 
 pub(super) struct ReplyReader<R> {
     pub(super) input: R,
+    /// The total size of all lines and values read so far.
     pub(super) bytes_read: u64,
 }
 
