@@ -17,9 +17,11 @@ pub(super) const MIN_REPLICAS_TO_BLOCK_WRITES: i64 = 999;
 /// The phase that the import enters once it has applied all of the source's current data.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum PhaseOnceCaughtUp {
+    /// The import applies the source primary's changes as they arrive.
     Following,
-    /// The user has asked to finish the import.
+    /// All writes made before the user asked to finish the import have been applied.
     Finished,
+    /// The primary rejects writes, and all earlier writes have been applied.
     SourceWritesBlocked,
 }
 

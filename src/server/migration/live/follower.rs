@@ -85,22 +85,7 @@ pub(super) enum ImportPhase {
     AwaitingWriteApproval,
     Copying,
     CatchingUp,
-    /// The import has caught up with the source primary, and applies its changes as they arrive.
-    Following,
-    /// All writes made before the user asked to finish the import have been applied.
-    Finished,
-    /// The primary rejects writes, and all earlier writes have been applied.
-    SourceWritesBlocked,
-}
-
-impl From<PhaseOnceCaughtUp> for ImportPhase {
-    fn from(goal: PhaseOnceCaughtUp) -> Self {
-        match goal {
-            PhaseOnceCaughtUp::Following => Self::Following,
-            PhaseOnceCaughtUp::Finished => Self::Finished,
-            PhaseOnceCaughtUp::SourceWritesBlocked => Self::SourceWritesBlocked,
-        }
-    }
+    CaughtUp(PhaseOnceCaughtUp),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -229,7 +214,7 @@ impl Follower<'_> {
             changes.current_db = link.initial_database;
         }
         if self.import_job.options.dry_run {
-            self.enter_phase(ImportPhase::Finished);
+            self.enter_phase(ImportPhase::CaughtUp(PhaseOnceCaughtUp::Finished));
             return Ok(());
         }
         self.follow_stream(&mut link, changes, &mut cutover)
@@ -426,11 +411,18 @@ impl Follower<'_> {
                     return Err(LiveError::Transient(cause.to_owned()));
                 }
                 // Keep the import's phase despite the lag: expiry advances the replication offset even with writes stopped.
-                self.enter_phase(self.status.phase.clamp(ImportPhase::CatchingUp, goal.into()));
+                self.report_lag(goal);
             }
             self.record_catch_up(goal, started);
         }
         Ok(())
+    }
+
+    /// Reports that the import is behind. A phase that it has already reached stays, unless that is beyond `goal`.
+    fn report_lag(&mut self, goal: PhaseOnceCaughtUp) {
+        self.enter_phase(
+            self.status.phase.clamp(ImportPhase::CatchingUp, ImportPhase::CaughtUp(goal)),
+        );
     }
 
     /// Updates the import's phase once the source's writes up to the time `started` have reached the target.
@@ -440,7 +432,7 @@ impl Follower<'_> {
             || self.idle_since.since(started) < CAUGHT_UP_LAG.into()
         {
             self.full_sync_count = 0;
-            self.enter_phase(goal.into());
+            self.enter_phase(ImportPhase::CaughtUp(goal));
         } else {
             self.enter_phase(ImportPhase::CatchingUp);
         }

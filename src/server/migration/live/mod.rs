@@ -47,8 +47,10 @@ use super::options::Options;
 use super::report::Report;
 use super::selection::ImportFilter;
 use super::target::TargetCluster;
+use cutover::PhaseOnceCaughtUp::{Finished, Following, SourceWritesBlocked};
 use cutover::{MIN_REPLICAS_TO_BLOCK_WRITES, manual_cutover_hint};
 use endpoint::Endpoint;
+use follower::ImportPhase::CaughtUp;
 use follower::{Follower, FollowerEvent, FollowerStatus, ImportJob, ImportPhase};
 use topology::Topology;
 
@@ -123,9 +125,9 @@ fn supervise_followers(
             report.skipped.flush()?;
             job.may_write.store(true, Ordering::Relaxed);
         }
-        if phase >= ImportPhase::Finished {
+        if phase >= CaughtUp(Finished) {
             job.should_stop.store(true, Ordering::Relaxed);
-        } else if phase == ImportPhase::Following && !std::mem::replace(&mut has_prompted, true) {
+        } else if phase == CaughtUp(Following) && !std::mem::replace(&mut has_prompted, true) {
             report.skipped.flush()?;
             let step = if statuses.iter().any(|status| status.needs_manual_cutover) {
                 manual_cutover_hint()
@@ -137,14 +139,14 @@ fn supervise_followers(
             errln!("{}caught up. To switch, {step}", report.skipped);
         }
     }
-    if least_advanced_phase(&statuses) < ImportPhase::Finished {
+    if least_advanced_phase(&statuses) < CaughtUp(Finished) {
         let cause = "the source changed during the switch: import again with --flush";
         return Err(Failure::general(cause).mark_has_cleanup_hint());
     }
     registry.report_differences(&mut report.skipped)?;
     report.skipped.check_skips_allowed()?;
     report.source_writes_blocked =
-        Some(least_advanced_phase(&statuses) == ImportPhase::SourceWritesBlocked);
+        Some(least_advanced_phase(&statuses) == CaughtUp(SourceWritesBlocked));
     Ok(())
 }
 
@@ -167,7 +169,7 @@ fn describe_progress(statuses: &[FollowerStatus]) -> String {
             "following: {} writes, {} bytes behind, {} of {} primaries fenced",
             sum(|it| it.change_count),
             sum(|it| it.lag_bytes),
-            sum(|it| (it.phase == ImportPhase::SourceWritesBlocked).into()),
+            sum(|it| (it.phase == CaughtUp(SourceWritesBlocked)).into()),
             statuses.len()
         ),
     }

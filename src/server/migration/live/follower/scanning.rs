@@ -68,7 +68,7 @@ impl Follower<'_> {
             ScanState { fetcher, keyspace_subscription: None, pending_changes, flush_detector };
         if self.import_job.options.dry_run {
             self.scan_all_databases(&mut scan, CheckOrWriteMode::Checking)?;
-            self.enter_phase(ImportPhase::Finished);
+            self.enter_phase(ImportPhase::CaughtUp(PhaseOnceCaughtUp::Finished));
             return Ok(());
         }
         if !self.import_job.may_write.load(Ordering::Relaxed) {
@@ -209,7 +209,7 @@ impl Follower<'_> {
                         "its keyspace events have stalled".to_owned(),
                     ));
                 }
-                self.enter_phase(self.status.phase.clamp(ImportPhase::CatchingUp, goal.into()));
+                self.report_lag(goal);
             }
         }
         Ok(())
