@@ -10,7 +10,7 @@ use sunstar_cli::failure::Failure;
 
 use crate::base::{CoreId, GroupId, Index};
 use crate::io::{layout_root, parse_segment_name, parse_snapshot_name};
-use crate::wal::{BLOCK, SegmentId, Superblock};
+use crate::wal::{BLOCK, LogConfig, SegmentId, Superblock};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Filter {
@@ -33,6 +33,8 @@ pub(super) struct CoreDirectory {
     /// The directory's name, such as `core-0`.
     pub(super) name: String,
     pub(super) core: CoreId,
+    /// The settings of the core's log, unless the superblock is unreadable.
+    pub(super) log_config: Option<LogConfig>,
     pub(super) path: PathBuf,
     pub(super) segments: BTreeMap<SegmentId, PathBuf>,
     /// The paths of the snapshot files, by group and log index.
@@ -60,15 +62,12 @@ impl PathToInspect {
         self.is_file.then_some(&self.path)
     }
 
-    pub(super) fn superblock_path(&self) -> PathBuf {
-        if self.is_file { self.path.clone() } else { self.path.join("superblock") }
+    /// Returns the single file, or else the file called `name` in the data directory.
+    pub(super) fn file_or(&self, name: &str) -> PathBuf {
+        if self.is_file { self.path.clone() } else { self.path.join(name) }
     }
 
-    pub(super) fn map_path(&self) -> PathBuf {
-        if self.is_file { self.path.clone() } else { self.path.join("map") }
-    }
-
-    pub(super) fn read_superblock(&self) -> Option<Superblock> {
+    fn read_superblock(&self) -> Option<Superblock> {
         let mut bytes = fs::read(self.path.join("superblock")).ok()?;
         bytes.resize(2 * BLOCK, 0);
         Superblock::decode([&bytes[..BLOCK], &bytes[BLOCK..]]).ok().map(|(block, _)| block)
@@ -79,13 +78,13 @@ impl PathToInspect {
     /// # Errors
     /// If a directory cannot be listed, or none matches.
     pub(super) fn core_directories(&self, wanted: &Filter) -> Result<Vec<CoreDirectory>, Failure> {
-        let layout = self.read_superblock().map_or(0, |superblock| superblock.generation);
-        let root = layout_root(&self.path, layout);
+        let superblock = self.read_superblock();
+        let root = layout_root(&self.path, superblock.as_ref().map_or(0, |it| it.generation));
         let mut cores = Vec::new();
         for (name, path) in list_directory(&root)? {
             let core = name.strip_prefix("core-").and_then(|number| number.parse().ok());
             if let Some(core) = core.filter(|core| wanted.core.is_none_or(|one| one == *core)) {
-                cores.push(CoreDirectory::list(name, CoreId(core), &path)?);
+                cores.push(CoreDirectory::list(name, CoreId(core), &path, superblock.as_ref())?);
             }
         }
         cores.cold_sort_by_key(|directory| directory.core);
@@ -111,7 +110,12 @@ impl PathToInspect {
 }
 
 impl CoreDirectory {
-    fn list(name: String, core: CoreId, path: &Path) -> Result<Self, Failure> {
+    fn list(
+        name: String,
+        core: CoreId,
+        path: &Path,
+        superblock: Option<&Superblock>,
+    ) -> Result<Self, Failure> {
         let (mut segments, mut snapshots) = (BTreeMap::new(), BTreeMap::new());
         for (name, path) in list_directory(path)? {
             if let Some(segment) = parse_segment_name(&name) {
@@ -120,7 +124,8 @@ impl CoreDirectory {
                 snapshots.insert(snapshot, path);
             }
         }
-        Ok(Self { name, path: path.into(), core, segments, snapshots })
+        let log_config = superblock.map(|it| it.log_config(core));
+        Ok(Self { name, path: path.into(), core, log_config, segments, snapshots })
     }
 
     pub(super) fn newest_snapshots(&self) -> BTreeMap<GroupId, &Path> {

@@ -10,7 +10,6 @@ use crate::io::{parse_segment_name, read_end_mark};
 use crate::wal::{
     BatchNumber, BatchView, EndMark, LogConfig, LogError, LogOwner, LogView, LossRecord,
     RecordView, RecoveredGroup, RecoveredLog, Recovery, SegmentHeaderView, SegmentId, SegmentView,
-    Superblock,
 };
 
 /// A core's log: its raw contents, and the result of recovery.
@@ -31,10 +30,9 @@ pub(super) fn build_report(location: &PathToInspect, wanted: &Filter) -> Result<
         view.push(SegmentView::parse(segment, &read_file(path)?));
         return Ok(Report { sections: segment_sections(&view, "", wanted) });
     }
-    let superblock = location.read_superblock();
     let mut sections = Vec::new();
     for core in location.core_directories(wanted)? {
-        let log = CoreLog::read(&core, superblock.as_ref())?;
+        let log = CoreLog::read(&core)?;
         sections.push(recovery_summary(&core.name, &log, wanted));
         sections.extend(log.missing_snapshots(&core, wanted));
         sections.extend(segment_sections(&log.parsed_log, &format!("{}/", core.name), wanted));
@@ -47,12 +45,9 @@ impl CoreLog {
     ///
     /// # Errors
     /// If a file cannot be read.
-    pub(super) fn read(
-        core: &CoreDirectory,
-        superblock: Option<&Superblock>,
-    ) -> Result<Self, Failure> {
+    pub(super) fn read(core: &CoreDirectory) -> Result<Self, Failure> {
         // Read the log's recorded end first. Otherwise a running node could advance it past the segments already read.
-        let end_mark = superblock.map(|it| read_end_mark(&core.path, it.log_config(core.core)));
+        let end_mark = core.log_config.map(|config| read_end_mark(&core.path, config));
         let end_mark =
             end_mark.transpose().map_err(read_error(&core.path.join(EndMark::FILE_NAME)))?;
         let mut parsed_log = LogView::default();
@@ -65,7 +60,7 @@ impl CoreLog {
         let first = parsed_log.segments.iter().find_map(segment_header).map(|header| header.owner);
         let owner = first.unwrap_or_default();
         let inferred = LogConfig { owner, segment_bytes: bytes_max, salt_seed: 0 };
-        let config = superblock.map_or(inferred, |it| it.log_config(core.core));
+        let config = core.log_config.unwrap_or(inferred);
         let recovery = match &end_mark {
             Some(end_mark) => Recovery::with_end_mark(config, end_mark),
             None => Recovery::new(config),

@@ -10,7 +10,7 @@ use crate::placement::{GroupInfo, NodeInfo};
 use crate::wal::ShardMapFile;
 
 pub(super) fn build_report(location: &PathToInspect) -> Result<Report, Failure> {
-    let path = location.map_path();
+    let path = location.file_or("map");
     if !path.exists() {
         return Err(Failure::usage(format!(
             "`{}` is not there: a node keeps no map until it changes for the first time; before that \

@@ -14,7 +14,7 @@ use super::report::{Report, ReportSection, Table};
 use super::snapshot::{DecodedSnapshot, add_log_position, decode_snapshot};
 use crate::base::{AlignedBuf, GroupId, Index, SessionId};
 use crate::kv::{Machine, SessionSummary};
-use crate::wal::{RecoveredGroup, Superblock};
+use crate::wal::RecoveredGroup;
 use crate::wire::client::{Request, parse_request};
 use crate::wire::frame::{Frame, FrameKind, trusted_frames};
 
@@ -25,20 +25,15 @@ pub(super) fn build_report(location: &PathToInspect, wanted: &Filter) -> Result<
             "`{path}` is a file: sessions are those of a directory"
         )));
     }
-    let superblock = location.read_superblock();
     let mut sections = Vec::new();
     for core in location.core_directories(wanted)? {
-        sections.extend(core_sections(&core, superblock.as_ref(), wanted)?);
+        sections.extend(core_sections(&core, wanted)?);
     }
     Ok(Report { sections })
 }
 
-fn core_sections(
-    core: &CoreDirectory,
-    superblock: Option<&Superblock>,
-    wanted: &Filter,
-) -> Result<Vec<ReportSection>, Failure> {
-    let log = CoreLog::read(core, superblock)?;
+fn core_sections(core: &CoreDirectory, wanted: &Filter) -> Result<Vec<ReportSection>, Failure> {
+    let log = CoreLog::read(core)?;
     let snapshots = core.newest_snapshots();
     let logged = log.recovery_result.as_ref().map(|recovered| recovered.groups.clone());
     let logged = logged.unwrap_or_default();

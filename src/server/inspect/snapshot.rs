@@ -17,15 +17,13 @@ pub(super) fn build_report(location: &PathToInspect, wanted: &Filter) -> Result<
     if let Some(path) = location.single_file() {
         return Ok(Report { sections: vec![describe_snapshot(&file_name(path), path)?] });
     }
-    let superblock = location.read_superblock();
     let mut sections = Vec::new();
     for core in location.core_directories(wanted)? {
         let snapshots = core.snapshots.iter();
         for (_, path) in snapshots.filter(|((group, _), _)| wanted.includes_group(*group)) {
             sections.push(describe_snapshot(&format!("{}/{}", core.name, file_name(path)), path)?);
         }
-        sections
-            .extend(CoreLog::read(&core, superblock.as_ref())?.missing_snapshots(&core, wanted));
+        sections.extend(CoreLog::read(&core)?.missing_snapshots(&core, wanted));
     }
     Ok(Report { sections })
 }

@@ -22,7 +22,7 @@ const COLUMNS: &[&str] = &[
 ];
 
 pub(super) fn build_report(location: &PathToInspect) -> Result<Report, Failure> {
-    let path = location.superblock_path();
+    let path = location.file_or("superblock");
     let mut bytes = read_file(&path)?;
     let mut part = ReportSection::new(file_name(&path));
     part.add_field("bytes", bytes.len());
