@@ -92,12 +92,9 @@ impl KeyCommandOutcome {
         match self {
             Self::Done => json!({ "outcome": "done" }),
             Self::Length(length) => json!({ "outcome": "done", "length": length }),
-            Self::Value(value) => match str::from_utf8(value) {
-                Ok(text) => json!({ "outcome": "done", "length": value.len(), "value": text }),
-                Err(_) => {
-                    json!({ "outcome": "done", "length": value.len(), "value_base64": STANDARD.encode(value) })
-                }
-            },
+            Self::Value(value) => {
+                with_bytes(json!({ "outcome": "done", "length": value.len() }), "value", value)
+            }
             Self::Session(name) => json!({ "outcome": "done", "session": name }),
             Self::NotFound => json!({ "outcome": "not_found" }),
             Self::Rejected(message) => failed("rejected", message),
@@ -118,6 +115,15 @@ impl KeyCommandOutcome {
             Self::Invalid(message) => Some(Failure::usage(message)),
         }
     }
+}
+
+/// Adds `bytes` to a JSON object: as the field `name` if they are UTF-8, or else as `name_base64`.
+pub(super) fn with_bytes(mut object: Value, name: &str, bytes: &[u8]) -> Value {
+    match str::from_utf8(bytes) {
+        Ok(text) => object[name] = text.into(),
+        Err(_) => object[format!("{name}_base64")] = STANDARD.encode(bytes).into(),
+    }
+    object
 }
 
 #[cfg(test)]

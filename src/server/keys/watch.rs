@@ -5,8 +5,6 @@ use std::io::{self, BufWriter, ErrorKind, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use clap::{Arg, ArgMatches, Command, value_parser};
 use serde_json::{Value, json};
 use sunstar_cli::failure::Failure;
@@ -14,6 +12,7 @@ use sunstar_cli::{bool_flag, value_flag, wants_json};
 
 use super::arguments::common_flags;
 use super::connect;
+use super::outcome::with_bytes;
 use crate::client::ClientError;
 use crate::client::blocking::Client;
 use crate::client::collections::{Change, Cursor, Feed, RequestError, WatchError};
@@ -131,13 +130,10 @@ fn print(cursor: Cursor, changes: &[Change], as_json: bool) -> io::Result<()> {
 }
 
 fn to_json(change: &Change) -> Value {
-    let mut event = json!({ "event": change.kind.name(), "type": change.type_name });
-    for (name, bytes) in [("key", Some(&change.key)), ("value", change.value.as_ref())] {
-        let Some(bytes) = bytes else { continue };
-        match str::from_utf8(bytes) {
-            Ok(text) => event[name] = text.into(),
-            Err(_) => event[format!("{name}_base64")] = STANDARD.encode(bytes).into(),
-        }
+    let event = json!({ "event": change.kind.name(), "type": change.type_name });
+    let event = with_bytes(event, "key", &change.key);
+    match &change.value {
+        Some(value) => with_bytes(event, "value", value),
+        None => event,
     }
-    event
 }
