@@ -1,7 +1,6 @@
 //! The thread that creates and deletes scheduled backups when the shard master assigns that to this node.
 
 use std::io;
-use std::time::Duration;
 
 use flume::{Receiver, Sender};
 use sunstar_base::backoff::Backoff;
@@ -13,13 +12,11 @@ use sunstar_placement::{
 use sunstar_reactor::{AdminOutcome, GroupError, PlacementOperation, PlacementView};
 
 use super::archiver::{BackupSource, BackupStoreOperations, OpenStoresFn};
-use super::query::{Query, QuerySender, submit_query};
+use super::query::{Query, QuerySender, query_blocking};
 use super::threads;
 
 const LOG_TARGET: &str = "sunstar_io::admin::archiving";
 
-/// The timeout of one query to core 0 or the shard master.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(4);
 /// How many times a request to the shard master is tried before the backup task fails.
 const QUERY_ATTEMPTS: u32 = 10;
 /// The backoff between retries of a request to the shard master.
@@ -113,8 +110,7 @@ impl BackupWorker {
     }
 
     fn backup_source(&self) -> Result<BackupSource, &'static str> {
-        let response = submit_query(&self.query_sender, Query::BackupInputs);
-        response.recv_timeout(QUERY_TIMEOUT).or(Err("core 0 does not answer"))
+        query_blocking(&self.query_sender, Query::BackupInputs).ok_or("core 0 does not answer")
     }
 
     /// Returns the source for one backup, which has a key file if that backup is encrypted.
@@ -143,12 +139,12 @@ impl BackupWorker {
             let operation = PlacementOperation::Backups { change: change.cloned() };
             let query =
                 |responder| Query::ShardMaster { operation, author: String::new(), responder };
-            match submit_query(&self.query_sender, query).recv_timeout(QUERY_TIMEOUT) {
-                Ok(AdminOutcome::ShardMaster(Ok(view))) => return Ok(Some(view)),
-                Ok(AdminOutcome::ShardMaster(Err(it))) if it.reason == GroupError::NoChange => {
+            match query_blocking(&self.query_sender, query) {
+                Some(AdminOutcome::ShardMaster(Ok(view))) => return Ok(Some(view)),
+                Some(AdminOutcome::ShardMaster(Err(it))) if it.reason == GroupError::NoChange => {
                     return Ok(None);
                 }
-                Ok(AdminOutcome::ShardMaster(Err(it))) => cause = it.message,
+                Some(AdminOutcome::ShardMaster(Err(it))) => cause = it.message,
                 _ => {}
             }
             std::thread::sleep(RETRY_BACKOFF.after(attempt).into());

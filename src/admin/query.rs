@@ -22,6 +22,9 @@ use super::timeout::with_timeout;
 /// The timeout of a query to the cores or to another node.
 const QUERY_TIMEOUT: Micros = Micros::from_secs(10);
 
+/// The timeout of a query from one of the node's own threads, which try again later.
+const BLOCKING_QUERY_TIMEOUT: Duration = Duration::from_secs(4);
+
 /// A handle for sending queries to core 0.
 #[derive(Clone)]
 pub struct QuerySender(Arc<dyn Fn(Query) + Send + Sync>);
@@ -214,6 +217,14 @@ pub(super) fn query<T: Any, Q: FnOnce(Responder<T>) -> Query>(
 ) -> impl Future<Output = Option<T>> + use<T, Q> {
     let PendingResponse(receiver, _) = submit_query(inbox, make_query);
     async move { with_timeout(QUERY_TIMEOUT, receiver.recv_async()).await?.ok().map(downcast_response) }
+}
+
+/// Like [`query`], for a thread that may block.
+pub(super) fn query_blocking<T: Any>(
+    inbox: &QuerySender,
+    make_query: impl FnOnce(Responder<T>) -> Query,
+) -> Option<T> {
+    submit_query(inbox, make_query).recv_timeout(BLOCKING_QUERY_TIMEOUT).ok()
 }
 
 /// Sends a query to core 0, and returns the receiver for its response.

@@ -22,14 +22,11 @@ use sunstar_reactor::{
     AdminOutcome, GroupMembers, GroupOperation, MapHistoryEntry, PlacementOperation,
 };
 
-use super::query::{MemberIdentity, Query, QuerySender, Responder, submit_query};
+use super::query::{MemberIdentity, Query, QuerySender, query_blocking};
 use super::replacement::{advance_replacement, is_member};
 use super::threads;
 
 const LOG_TARGET: &str = "sunstar_io::admin::readmission";
-
-/// The timeout of one query to core 0. Readmitting a node is retried for as long as the cluster rejects it.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How often a pending step of replacing a node's data directory is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -78,15 +75,19 @@ fn replace_node(node: NodeId, inbox: &QuerySender) {
 /// Lets `node` join if it reuses a removed node's ID. Returns the ID (incarnation) of its disk, if accepted.
 fn readmit_reused_id(node: NodeId, inbox: &QuerySender) -> Option<Incarnation> {
     let look_up = |new_incarnation| {
-        query_core(inbox, |responder| Query::NodeIdentity { node, new_incarnation, responder })??
-            .ok()
+        query_blocking(inbox, |responder| Query::NodeIdentity {
+            node,
+            new_incarnation,
+            responder,
+        })??
+        .ok()
     };
     let (identity, groups) = look_up(None)?;
     let &[incarnation] = &identity.refused[..] else { return None };
     let is_free = |&group: &GroupId| {
         let operation = GroupOperation::Members {};
         let query = |reply| Query::Membership { group, operation, author: None, responder: reply };
-        let response = query_core(inbox, query);
+        let response = query_blocking(inbox, query);
         matches!(response, Some(AdminOutcome::Group(Ok(it))) if can_admit(&it, node, incarnation))
     };
     // Ask the groups before the shard master, because every query to the master goes into its log. The groups' answers
@@ -94,7 +95,7 @@ fn readmit_reused_id(node: NodeId, inbox: &QuerySender) -> Option<Incarnation> {
     groups.iter().all(is_free).then_some(())?;
     let operation = PlacementOperation::History { last: usize::MAX };
     let query = |responder| Query::ShardMaster { operation, author: String::new(), responder };
-    let AdminOutcome::ShardMaster(Ok(view)) = query_core(inbox, query)? else { return None };
+    let AdminOutcome::ShardMaster(Ok(view)) = query_blocking(inbox, query)? else { return None };
     // Look `node` up again, because another node may have accepted a new data directory for it meanwhile.
     (was_removed(&identity, &view.history) && look_up(None)?.0 == identity).then_some(())?;
     look_up(Some(incarnation)).map(|_| incarnation)
@@ -111,13 +112,6 @@ fn was_removed(identity: &MemberIdentity, history: &[MapHistoryEntry]) -> bool {
 fn can_admit(members: &GroupMembers, node: NodeId, incarnation: Incarnation) -> bool {
     let is_named = members.incarnations.get(&node) == Some(&incarnation);
     members.committed && (is_named || !is_member(members, node))
-}
-
-fn query_core<T: 'static>(
-    inbox: &QuerySender,
-    query: impl FnOnce(Responder<T>) -> Query,
-) -> Option<T> {
-    submit_query(inbox, query).recv_timeout(QUERY_TIMEOUT).ok()
 }
 
 #[cfg(test)]
