@@ -84,7 +84,7 @@ pub(super) async fn handle_status(context: &Context<'_>) -> HttpResponse {
 }
 
 /// Returns the node's status, or `None` if a core does not respond.
-async fn node_report(inbox: &QuerySender, with_hash: bool) -> Option<NodeReport> {
+pub(super) async fn node_report(inbox: &QuerySender, with_hash: bool) -> Option<NodeReport> {
     let detail = if with_hash { StatusDetail::StateHashes } else { StatusDetail::None };
     query(inbox, |responder| Query::Status { detail, responder }).await
 }

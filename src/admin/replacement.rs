@@ -212,23 +212,18 @@ async fn replace_in_group(
     members: Result<GroupMembers, GroupRefusal>,
     inbox: &QuerySender,
 ) -> Result<Option<GroupReplacementProgress>, GroupRefusal> {
-    let begun = ReplacementStep::Begun;
     let members = match members {
         Ok(members) if !is_member(&members, node) => return Ok(None),
         Ok(members) if members.incarnations.get(&node) == Some(&incarnation) => Ok(members),
         Ok(_) => query_group(group, GroupOperation::Replace { node, incarnation }, inbox).await,
         Err(refusal) => Err(refusal),
     };
-    match members {
-        Ok(members) => {
-            let step = current_step(&members, node, incarnation);
-            Ok(Some(GroupReplacementProgress { group, step, trouble: None }))
-        }
-        Err(refusal) if refusal.reason == GroupError::NodeUp => Err(refusal),
-        Err(refusal) => {
-            Ok(Some(GroupReplacementProgress { group, step: begun, trouble: Some(refusal) }))
-        }
-    }
+    let (step, trouble) = match members {
+        Ok(members) => (current_step(&members, node, incarnation), None),
+        Err(refusal) if refusal.reason == GroupError::NodeUp => return Err(refusal),
+        Err(refusal) => (ReplacementStep::Begun, Some(refusal)),
+    };
+    Ok(Some(GroupReplacementProgress { group, step, trouble }))
 }
 
 pub(super) fn is_member(members: &GroupMembers, node: NodeId) -> bool {

@@ -12,7 +12,8 @@ use sunstar_resp::validate_setting;
 
 use super::context::Context;
 use super::http::{CORE_UNRESPONSIVE, HttpResponse, json, refusal, result_response, text};
-use super::query::{Query, StatusDetail, query};
+use super::monitoring::node_report;
+use super::query::{Query, query};
 use super::reload::UnappliedSetting;
 
 /// The body of `POST /users`.
@@ -95,8 +96,7 @@ pub(super) async fn handle_reload(&Context { inbox, .. }: &Context<'_>) -> HttpR
         unchanged.push(UnappliedSetting::password_ignored_notice());
     }
     // The status query acts as a barrier: each core answers it only after applying the new settings.
-    let report =
-        query(inbox, |responder| Query::Status { detail: StatusDetail::None, responder }).await;
+    let report = node_report(inbox, false).await;
     let body = report.map(|report| json!({ "node": report.node, "unchanged": unchanged }));
     json(StatusCode::OK, body.as_ref())
 }
