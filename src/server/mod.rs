@@ -75,9 +75,8 @@ pub fn main() -> ExitCode {
                 .expect("the signal can be caught");
         }
     }
-    let export_rdb = backup::export_rdb_for_sync_command;
     let done = match (name, matches.subcommand()) {
-        ("start", _) => Ok(node::start::run(file, matches, export_rdb, backup::BACKEND_FACTORY)),
+        ("start", _) => Ok(node::start::run(file, matches)),
         // `SUNSTAR_CONFIG` names the file of a real node, which is none of `dev`'s business.
         ("dev", _) => dev::run(all.get_one("config"), matches),
         ("put" | "append" | "get" | "delete", _) => Ok(keys::run(name, matches)),

@@ -6,13 +6,14 @@ use std::process::{self, ExitCode};
 
 use clap::{ArgMatches, Command, value_parser};
 use rustix::process::{Signal, getppid, set_parent_process_death_signal};
+use sunstar_backup_driver::{BACKEND_FACTORY, export_rdb_for_sync_command};
 use sunstar_cli::failure::Failure;
 use sunstar_cli::{output, value_flag};
 use sunstar_remote::connection;
 
 use super::reloading::{ConfigSources, SettingsReloader};
 use super::{joining, logging};
-use crate::io::{self, Exporter, MessageLog, NodeConfig, OpenStoresFn, Reloader, RunError};
+use crate::io::{self, MessageLog, NodeConfig, Reloader, RunError};
 use crate::server::config::machine::MachineResources;
 use crate::server::config::membership::Membership;
 use crate::server::config::resources::ram_warning;
@@ -41,25 +42,14 @@ pub(crate) fn command() -> Command {
 pub(crate) const EXIT_WITH_PARENT_FLAG: &str = "exit-with-parent";
 
 /// Runs the node until it is told to stop.
-pub(crate) fn run(
-    file: Option<PathBuf>,
-    matches: &ArgMatches,
-    rdb_exporter: Exporter,
-    open_backup_stores: OpenStoresFn,
-) -> ExitCode {
+pub(crate) fn run(file: Option<PathBuf>, matches: &ArgMatches) -> ExitCode {
     output::redirect_messages(MessageLog::push);
-    let result = serve(file, matches, rdb_exporter, open_backup_stores);
-    let code = result.unwrap_or_else(|failure| failure.report());
+    let code = serve(file, matches).unwrap_or_else(|failure| failure.report());
     MessageLog::drain();
     code
 }
 
-fn serve(
-    file: Option<PathBuf>,
-    matches: &ArgMatches,
-    rdb_exporter: Exporter,
-    open_backup_stores: OpenStoresFn,
-) -> Result<ExitCode, Failure> {
+fn serve(file: Option<PathBuf>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let machine_resources = MachineResources::detect();
     let layers = sources::collect_layers(file.as_deref(), matches)?;
     let config = Config::from_layers(&layers, &machine_resources)?;
@@ -96,14 +86,13 @@ fn serve(
         Membership::Initial(_) => config.node_config().inspect(warn_if_moved)?,
         Membership::Joining(joining) => joining::join(&config, joining)?,
     };
-    let (rdb_exporter, open_backup_stores) = (Some(rdb_exporter), Some(open_backup_stores));
     let exports_in_data_dir = !matches!(io::memory_fs_name(&std::env::temp_dir()), Ok(None));
     let node = NodeConfig {
         security,
         reloader,
-        rdb_exporter,
+        rdb_exporter: Some(export_rdb_for_sync_command),
         exports_in_data_dir,
-        open_backup_stores,
+        open_backup_stores: Some(BACKEND_FACTORY),
         ..node
     };
     match io::run_skipping_commands(node, &config.settings.skip_commands) {
