@@ -74,7 +74,7 @@ pub(crate) fn parse_address(text: &str) -> Result<String, String> {
     if host.is_empty() {
         return Err(format!("`{address}` has no host"));
     }
-    if matches!(host, "0.0.0.0" | "[::]") {
+    if is_wildcard(&address) {
         return Err(format!("`{host}` is where a node listens, not where others reach it"));
     }
     Ok(address)

@@ -216,12 +216,11 @@ impl JoinAttempt<'_> {
         }
         let wait_reason = match self.request_add_node() {
             Ok(_) => None,
-            Err(AdminError::NoResponse(cause) | AdminError::Starting(cause)) => Some(cause),
-            Err(AdminError::Refused(refusal)) => match refusal.reason {
-                GroupError::NoChange => None,
-                GroupError::NoLeader | GroupError::NotReady => Some(refusal.message),
-                _ => return Err(Failure::general(AdminError::Refused(refusal).text())),
-            },
+            Err(error) if error.has_reason(GroupError::NoChange) => None,
+            Err(error) if error.is_no_response() || error.can_retry() => {
+                Some(error.cause().to_owned())
+            }
+            Err(error) => return Err(error.into()),
         };
         self.is_node_added = wait_reason.is_none();
         if !self.is_node_added && self.may_change_address && waited >= ADDRESS_CHANGE_TIMEOUT {

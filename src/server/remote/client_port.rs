@@ -16,9 +16,7 @@ const WRONG_PORT_HINT: &str = "--target takes a node's --client-addr (port 7400 
 /// # Errors
 /// If every address speaks another protocol, or the nodes refuse the client.
 pub fn check_targets(addresses: &[String]) -> Result<(), Failure> {
-    let options =
-        Options { operation_timeout: ports::WRONG_PROTOCOL_PROBE_DELAY, ..Options::default() };
-    match Client::connect_with(addresses, options, auth_and_tls()) {
+    match connect_briefly(addresses) {
         Err(ConnectError::Unreachable { .. }) => {}
         outcome => return outcome.map(drop).map_err(Failure::no_response),
     }
@@ -32,11 +30,7 @@ pub fn check_targets(addresses: &[String]) -> Result<(), Failure> {
 /// # Errors
 /// If different clusters answer, or none.
 pub fn fetch_cluster_id(addresses: &[String]) -> Result<ClusterId, Failure> {
-    let identify = |address: &str| {
-        let options =
-            Options { operation_timeout: ports::WRONG_PROTOCOL_PROBE_DELAY, ..Options::default() };
-        Some(Client::connect_with(&[address], options, auth_and_tls()).ok()?.cluster())
-    };
+    let identify = |address: &str| Some(connect_briefly(&[address]).ok()?.cluster());
     match cluster_id::common_cluster_id(addresses, identify) {
         Ok(ClusterId(0)) => Client::connect_with(addresses, Options::default(), auth_and_tls())
             .map(|client| client.cluster())
@@ -54,4 +48,10 @@ pub fn check_protocol(addresses: &[String]) -> Result<(), Failure> {
     wrong.map_or(Ok(()), |wrong| {
         Err(Failure::no_response(format!("wrong port: {wrong}; {WRONG_PORT_HINT}")))
     })
+}
+
+fn connect_briefly(addresses: &[impl AsRef<str>]) -> Result<Client, ConnectError> {
+    let options =
+        Options { operation_timeout: ports::WRONG_PROTOCOL_PROBE_DELAY, ..Options::default() };
+    Client::connect_with(addresses, options, auth_and_tls())
 }
