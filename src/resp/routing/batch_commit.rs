@@ -91,13 +91,13 @@ impl BatchCommit {
     fn add_new_members(&mut self) {
         let mut batch = self.batch.borrow_mut();
         if let Some(call) = batch.take_request_if_changed() {
-            self.driver.replace_encoded_txn(call, &batch.slots().collect::<Vec<_>>());
+            self.driver.coordinator.extend(call, &batch.slots().collect::<Vec<_>>());
         }
     }
 
     /// Aborts a shared commit that takes too long, if still possible, so that its unrelated transactions retry alone.
     fn split_batch_if_overdue(&mut self, steps: &mut Steps<'_>) {
-        let has_met_lock = !self.driver.is_unblocked_first_attempt();
+        let has_met_lock = !self.driver.coordinator.is_prompt();
         if self.batch.borrow().delays_unrelated_txns(has_met_lock)
             && self.driver.maybe_abandon(steps)
         {
@@ -112,24 +112,23 @@ impl BatchCommit {
 
     /// Reports the commit's progress, such as a stall or released locks, for other transactions that need its keys.
     fn report_progress(&mut self) {
-        let is_stalled = self.driver.is_stalled();
+        let is_stalled = self.driver.coordinator.is_stalled();
         if is_stalled && self.batch.borrow().has_multiple_txns() {
             // A group is down. Give up the shared commit, so that transactions which do not need it can go on alone.
-            self.driver.stop_retrying();
+            self.driver.coordinator.give_up();
             self.report_commit_outcome(Err(Refusal::BatchFailed.into()));
         } else if is_stalled && !self.batch.borrow().is_suspended {
             self.commit_events.stalled_batches.borrow_mut().push(self.batch.clone());
         }
-        if is_stalled || self.driver.has_released_locks() {
+        if is_stalled || self.driver.coordinator.has_released() {
             self.commit_events.unlocked_keys_and_pipelines.borrow_mut().append(&mut self.locks);
         }
-        let is_open = self.driver.is_about_to_retry() && !self.batch.borrow().is_suspended;
+        let is_open = self.driver.coordinator.is_yielding() && !self.batch.borrow().is_suspended;
         self.batch.borrow_mut().admission =
             if is_open { BatchAdmission::OnlyCompatibleTxns } else { BatchAdmission::Closed };
         let is_delayed = self.batch.borrow_mut().pool_state.as_mut().is_some_and(|pool| {
-            pool.has_commit_restarted |= self.driver.is_about_to_retry();
-            !self.driver.is_unblocked_first_attempt()
-                && std::mem::take(&mut pool.counts_as_in_flight)
+            pool.has_commit_restarted |= self.driver.coordinator.is_yielding();
+            !self.driver.coordinator.is_prompt() && std::mem::take(&mut pool.counts_as_in_flight)
         });
         self.commit_events.has_reopened_batch.update(|it| it || is_open || is_delayed);
     }
@@ -142,7 +141,9 @@ impl MultiStepJob for BatchCommit {
             self.report_commit_outcome(outcome);
         }
         let pause = Micros(DECISION_CLEANUP_PERIOD.0 - steps.now.0 % DECISION_CLEANUP_PERIOD.0);
-        if let Some(last) = steps.last_queued_request().filter(|_| self.driver.is_cleaning_up()) {
+        if let Some(last) =
+            steps.last_queued_request().filter(|_| self.driver.coordinator.is_forgetting())
+        {
             last.delay = pause;
         }
         self.split_batch_if_overdue(steps);

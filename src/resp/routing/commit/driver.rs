@@ -22,7 +22,7 @@ use crate::protocol::{
 #[derive(Debug)]
 pub(crate) struct CommitDriver {
     txn_context: Rc<TxnContext>,
-    coordinator: Coordinator<Rope, Failure>,
+    pub(crate) coordinator: Coordinator<Rope, Failure>,
     /// The gateway's current execution of the transaction on copies of its keys, and the memory reserved for that.
     rehearsal: Option<(Rehearsal, MemoryCharge)>,
     /// Extra reads that check that no write exceeds cluster version 4's limits. Set once whole slot ranges are locked.
@@ -185,45 +185,11 @@ impl CommitDriver {
         self.coordinator.review_outages(&mut host);
     }
 
-    /// Whether the transaction has no locks, and waits for a group that seems down.
-    pub(crate) fn is_stalled(&self) -> bool {
-        self.coordinator.is_stalled()
-    }
-
-    /// Whether the transaction is in its first attempt, and has had to wait for nothing.
-    pub(crate) const fn is_unblocked_first_attempt(&self) -> bool {
-        self.coordinator.is_prompt()
-    }
-
     /// Aborts the transaction, unless its commit request was already sent. Returns whether it was aborted.
     pub(crate) fn maybe_abandon(&mut self, steps: &mut Steps<'_>) -> bool {
         let Self { txn_context, preferred_groups, rehearsal, .. } = self;
         let mut host = CoordinatorEnv { txn_context, preferred_groups, steps, rehearsal };
         self.coordinator.maybe_abandon(&mut host)
-    }
-
-    /// Stops a stalled transaction from retrying.
-    pub(crate) fn stop_retrying(&mut self) {
-        self.coordinator.give_up();
-    }
-
-    /// Whether the commit holds no locks and is about to restart, so that more transactions may join it.
-    pub(crate) const fn is_about_to_retry(&self) -> bool {
-        self.coordinator.is_yielding()
-    }
-
-    /// Replaces the encoded commands to commit, after more clients' transactions were added to this batch.
-    pub(crate) fn replace_encoded_txn(&mut self, call: (Vec<u8>, Rope), slots: &[Slot]) {
-        self.coordinator.extend(call, slots);
-    }
-
-    pub(crate) const fn has_released_locks(&self) -> bool {
-        self.coordinator.has_released()
-    }
-
-    /// Whether only the record of the transaction's decision is left to remove.
-    pub(crate) const fn is_cleaning_up(&self) -> bool {
-        self.coordinator.is_forgetting()
     }
 }
 
