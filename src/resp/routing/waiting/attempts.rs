@@ -42,25 +42,16 @@ impl Router {
         Verdict::Wait
     }
 
+    /// Runs the command on all its keys. In the final attempt, at the command's timeout, the outcome is the reply.
     pub(super) fn attempt_on_all_keys(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
         command: &BlockingCommand<'_>,
+        phase: WaitPhase,
     ) -> Verdict {
         let work = command_with_all_keys(cross_group_wait_mut(state), command);
-        self.submit_attempt(cx, state, command, WaitPhase::Executing { has_all_keys: true }, work)
-    }
-
-    /// Runs the command a last time, at its timeout. The outcome is the reply.
-    pub(super) fn run_final_attempt(
-        &mut self,
-        cx: &mut Context,
-        state: &mut Connection,
-        command: &BlockingCommand<'_>,
-    ) -> Verdict {
-        let work = command_with_all_keys(cross_group_wait_mut(state), command);
-        self.submit_attempt(cx, state, command, WaitPhase::FinalAttempt, work)
+        self.submit_attempt(cx, state, command, phase, work)
     }
 
     /// Runs the blocking command without waiting, now that its key at `position` has an element. A pop still prefers an
@@ -80,7 +71,7 @@ impl Router {
             return self.submit_attempt(cx, state, command, SharedPop(position), work);
         }
         if !command.is_pop() {
-            return self.attempt_on_all_keys(cx, state, command);
+            return self.attempt_on_all_keys(cx, state, command, Executing { has_all_keys: true });
         }
         let keys = &command.keys
             [if self.policy.is_atomic(state.mode()) { 0 } else { position }..=position];

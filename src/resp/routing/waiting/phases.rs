@@ -68,7 +68,9 @@ impl Router {
             (ConfirmingEmpty, Some(Ok(reply))) if !command.parse_source_exists(&reply) => {
                 reply_cancelled(state, CancelReason::Timeout)
             }
-            (ConfirmingEmpty, Some(Ok(_))) => self.run_final_attempt(cx, state, command),
+            (ConfirmingEmpty, Some(Ok(_))) => {
+                self.attempt_on_all_keys(cx, state, command, FinalAttempt)
+            }
             // The last pop found nothing, so time out. Rechecking would loop forever on a key of another type.
             (FinalAttempt, None) if command.is_pop() && command.exactly_once_args.is_none() => {
                 reply_cancelled(state, CancelReason::Timeout)
@@ -104,7 +106,8 @@ impl Router {
         let has_unchecked_args =
             !command.has_only_keys_and_timeout() && wait.phase == WaitPhase::NotStarted;
         if has_unchecked_args || command.reads_streams() || command.exactly_once_args.is_some() {
-            return self.attempt_on_all_keys(cx, state, command);
+            let phase = WaitPhase::Executing { has_all_keys: true };
+            return self.attempt_on_all_keys(cx, state, command, phase);
         }
         // Pop from the same key as last time without checking it first, so that busy clients' pops can share a commit.
         // A check would have to wait until the other pops unlock the key.
@@ -159,7 +162,7 @@ impl Router {
             // On timeout, run the command a last time instead of just replying, because the at-most-once wrapper `ONCE`
             // and client tracking record only commands that really ran.
             (_, None) if command.exactly_once_args.is_some() || is_tracked => {
-                self.run_final_attempt(cx, state, command)
+                self.attempt_on_all_keys(cx, state, command, WaitPhase::FinalAttempt)
             }
             (Nothing | ReservedForOther(_), _) if wait.key_watchers.iter().any(is_active) => {
                 watchers::renew_watchers(cx, connection, wait);
