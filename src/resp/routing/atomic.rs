@@ -90,9 +90,9 @@ impl AtomicCommandJob {
         }
     }
 
-    /// Returns the command's outcome, if it is known and `finish` has not yet turned it into the reply.
-    pub(super) const fn outcome(&self) -> Option<&CallResult> {
-        self.outcome.as_ref()
+    /// Whether the command was refused for its size, and `finish` has not yet turned that into the reply.
+    pub(super) const fn is_too_large_to_commit(&self) -> bool {
+        matches!(self.outcome, Some(Err(Failure::Refused(Refusal::TooLargeToCommit))))
     }
 
     /// Returns the request prefix that asks which keys scripts have read, if `CLIENT TRACKING` needs that.

@@ -5,7 +5,7 @@ use super::atomic::AtomicCommandJob;
 use super::state::MultiStepJob;
 use crate::connection::Connection;
 use crate::plan::{ExecReply, StepId, StepRequest, Steps};
-use crate::protocol::{CallResult, Failure, Refusal, StepResult};
+use crate::protocol::{CallResult, StepResult};
 
 #[derive(Debug)]
 pub(super) struct LegacyFlush<J> {
@@ -33,7 +33,7 @@ impl<J: MultiStepJob> MultiStepJob for LegacyFlush<J> {
             return self.per_slot_job.take(call_id, outcome, steps);
         };
         atomic.take(call_id, outcome, steps)?;
-        let is_refused = is_too_large_to_commit(atomic);
+        let is_refused = atomic.is_too_large_to_commit();
         if is_refused && steps.in_flight_count == 0 && steps.last_queued_request().is_none() {
             self.atomic_flush_job = None;
             for request in self.first_fallback_steps.drain(..) {
@@ -55,7 +55,7 @@ impl<J: MultiStepJob> MultiStepJob for LegacyFlush<J> {
 
     fn has_reply(&self) -> bool {
         let atomic = self.atomic_flush_job.as_ref();
-        atomic.is_some_and(|it| it.has_reply() && !is_too_large_to_commit(it))
+        atomic.is_some_and(|it| it.has_reply() && !it.is_too_large_to_commit())
     }
 
     fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
@@ -64,8 +64,4 @@ impl<J: MultiStepJob> MultiStepJob for LegacyFlush<J> {
             None => self.per_slot_job.finish(state),
         }
     }
-}
-
-fn is_too_large_to_commit(atomic: &AtomicCommandJob) -> bool {
-    matches!(atomic.outcome(), Some(Err(Failure::Refused(Refusal::TooLargeToCommit))))
 }
