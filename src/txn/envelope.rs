@@ -262,20 +262,9 @@ impl<'a> StepCall<'a> {
         let step = Step::named(name)?;
         let header = StepHeader { covers_all_slots_in_group: true, ..StepHeader::read(header)? };
         match (step, rest) {
-            (Step::Try | Step::TryHolding, [prepare_results, keepers, call @ ..])
-                if !call.is_empty() =>
-            {
-                Some(Self::TryExecute {
-                    header,
-                    locks_home_slot_keys: step == Step::TryHolding,
-                    prepare_results,
-                    keepers,
-                    call,
-                })
-            }
-            (Step::Hold | Step::Prepare, [_]) | (Step::Commit, [_, _, _]) => {
-                Self::read_transaction_step(step, header, rest)
-            }
+            (Step::Try | Step::TryHolding, _)
+            | (Step::Hold | Step::Prepare, [_])
+            | (Step::Commit, [_, _, _]) => Self::read_transaction_step(step, header, rest),
             _ => None,
         }
     }
@@ -313,14 +302,14 @@ impl<'a> StepCall<'a> {
 
     fn read_transaction_step(step: Step, header: StepHeader, args: CallArgs<'a>) -> Option<Self> {
         Some(match (step, args) {
-            (Step::Try | Step::TryHolding, [prepare_results, call @ ..]) if !call.is_empty() => {
-                Self::TryExecute {
-                    header,
-                    locks_home_slot_keys: step == Step::TryHolding,
-                    prepare_results,
-                    keepers: &[],
-                    call,
-                }
+            (Step::Try | Step::TryHolding, [prepare_results, rest @ ..]) => {
+                let (keepers, call) = match (header.covers_all_slots_in_group, rest) {
+                    (true, [keepers, call @ ..]) if !call.is_empty() => (*keepers, call),
+                    (false, [_, ..]) => (&[][..], rest),
+                    _ => return None,
+                };
+                let locks_home_slot_keys = step == Step::TryHolding;
+                Self::TryExecute { header, locks_home_slot_keys, prepare_results, keepers, call }
             }
             (Step::Hold, [requests, last @ ..]) if last.len() <= 1 => {
                 Self::PrepareCommands(header, requests, CoveredSlots::read(last))
