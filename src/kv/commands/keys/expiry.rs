@@ -3,6 +3,7 @@
 //! TTL.
 
 use sunstar_commands::Id;
+use sunstar_store::table::Entry;
 
 use crate::calls::failure::{NOT_AN_INTEGER, invalid_expiry, owned_error, static_error};
 use crate::calls::inline_args::UppercaseArg;
@@ -137,22 +138,28 @@ impl ExpireConditions {
 
 /// Handles `TTL`, `PTTL`, `EXPIRETIME`, `PEXPIRETIME`.
 pub(super) fn ttl(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let expiry = space.look_up(args[1]).map(|entry| entry.expiry().cast_signed());
-    let is_relative = matches!(args.id(), Id::TTL | Id::PTTL);
-    reply.integer(match expiry {
+    reply.integer(match space.look_up(args[1]).map(Entry::expiry) {
         None => -2,
         Some(0) => -1,
-        Some(expiry) => {
-            let base_ms = if is_relative { space.now() } else { -space.wall_offset_ms() };
-            let unit = if matches!(args.id(), Id::PTTL | Id::PEXPIRETIME) { 1 } else { 1_000 };
-            let millis = expiry.saturating_sub(base_ms).saturating_add(unit / 2);
-            if is_relative {
-                space.record_ttl_reply_valid_for(millis % unit);
-            }
-            millis / unit
-        }
+        Some(expiry) => report_expiry(space, args.id(), expiry),
     });
     Ok(())
+}
+
+/// Converts the expiry of a key or hash field to the number with which the command `id` replies.
+pub(crate) fn report_expiry(space: &Keyspace<'_>, id: Id, expiry: u64) -> i64 {
+    let is_relative = matches!(id, Id::TTL | Id::PTTL | Id::HTTL | Id::HPTTL);
+    let (unit, rounding) = match id {
+        Id::TTL | Id::EXPIRETIME => (1_000, 500),
+        Id::HTTL | Id::HEXPIRETIME => (1_000, 999),
+        _ => (1, 0),
+    };
+    let base_ms = if is_relative { space.now() } else { -space.wall_offset_ms() };
+    let millis = expiry.cast_signed().saturating_sub(base_ms).saturating_add(rounding);
+    if is_relative {
+        space.record_ttl_reply_valid_for(millis % unit);
+    }
+    millis / unit
 }
 
 pub(super) fn persist(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {

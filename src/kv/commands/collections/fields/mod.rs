@@ -3,7 +3,6 @@
 mod options;
 
 use sunstar_base::Rules;
-use sunstar_commands::Id;
 use sunstar_meter as meter;
 use sunstar_store::collection::Kind::Hash;
 use sunstar_store::collection::{Collection, HashField};
@@ -11,6 +10,7 @@ use sunstar_store::effects::EventType;
 
 use self::options::{ExpireArgs, FieldOptions, TtlChange};
 use crate::calls::{Args, Keyspace, Outcome, Reply};
+use crate::commands::keys::expiry::report_expiry;
 
 pub(super) use self::options::parse_fields;
 
@@ -62,22 +62,12 @@ pub(super) fn hpersist(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
 pub(super) fn httl(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let hash = space.look_up_elements(args[1], Hash, &args[4..])?;
     let fields = parse_fields(args.all)?;
-    let is_relative = matches!(args.id(), Id::HTTL | Id::HPTTL);
-    let unit = if matches!(args.id(), Id::HPTTL | Id::HPEXPIRETIME) { 1 } else { 1_000 };
     reply.array(fields.len());
     for name in fields {
         reply.integer(match hash.field(name) {
             None => REPLY_NO_FIELD,
             Some(HashField { deadline: 0, .. }) => REPLY_NO_TTL,
-            Some(HashField { deadline, .. }) => {
-                let base_ms = if is_relative { space.now() } else { -space.wall_offset_ms() };
-                let millis =
-                    deadline.cast_signed().saturating_sub(base_ms).saturating_add(unit - 1);
-                if is_relative {
-                    space.record_ttl_reply_valid_for(millis % unit);
-                }
-                millis / unit
-            }
+            Some(HashField { deadline, .. }) => report_expiry(space, args.id(), deadline),
         });
     }
     reply.check_size()
