@@ -7,7 +7,7 @@ use sunstar_meter as meter;
 use sunstar_store::indexes::FeedId;
 use sunstar_store::slots::{FeedCursor, FeedEvent, FeedHistory, FeedRevision};
 
-use super::collections::pops::deadline_after;
+use super::collections::pops::parse_block_deadline;
 use crate::calls::arguments::{arg_eq, parse_at_least};
 use crate::calls::failure::{Failure, SYNTAX, owned_error, static_error, unknown_subcommand};
 use crate::calls::key_usage::LockBehavior;
@@ -237,9 +237,7 @@ impl ReadOptions {
                         parse_at_least(1, count, "ERR COUNT must be a positive integer")?;
                 }
                 [word, timeout] if arg_eq(word, "BLOCK") => {
-                    let millis = number::to_i64(timeout)
-                        .ok_or(static_error("ERR timeout is not an integer or out of range"))?;
-                    options.deadline = Some(deadline_after(millis, space.now())?);
+                    options.deadline = Some(parse_block_deadline(timeout, space.now())?);
                 }
                 _ => return Err(SYNTAX),
             }

@@ -13,7 +13,7 @@ use crate::calls::arguments::{
 };
 use crate::calls::failure::{Failure, SYNTAX, static_error, wrong_arity};
 use crate::calls::wait::{WaitAttempt, WaitCondition};
-use crate::calls::{Args, Keyspace, Outcome, Reply, float};
+use crate::calls::{Args, Keyspace, Outcome, Reply, float, number};
 
 const LIST_END_KEYWORDS: [&str; 2] = ["LEFT", "RIGHT"];
 
@@ -180,8 +180,15 @@ fn parse_deadline(timeout: &[u8], now: i64) -> Outcome<u64> {
     deadline_after((seconds * 1_000.0).ceil() as i64, now)
 }
 
+/// Parses the value of a `BLOCK` option, a timeout in milliseconds, into a deadline.
+pub(crate) fn parse_block_deadline(timeout: &[u8], now: i64) -> Outcome<u64> {
+    let millis = number::to_i64(timeout)
+        .ok_or(static_error("ERR timeout is not an integer or out of range"))?;
+    deadline_after(millis, now)
+}
+
 /// Converts a timeout in milliseconds to a deadline. Zero means no deadline.
-pub(crate) fn deadline_after(millis: i64, now: i64) -> Outcome<u64> {
+fn deadline_after(millis: i64, now: i64) -> Outcome<u64> {
     match millis {
         ..0 => Err(static_error("ERR timeout is negative")),
         0 => Ok(u64::MAX),

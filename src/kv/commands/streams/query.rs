@@ -6,7 +6,7 @@ use super::options::take_value;
 use crate::calls::arguments::{abs_usize, arg_eq, parse_int};
 use crate::calls::failure::{SYNTAX, owned_error, static_error};
 use crate::calls::{Args, Keyspace, Outcome, number};
-use crate::commands::collections::pops::deadline_after;
+use crate::commands::collections::pops::parse_block_deadline;
 
 /// The approximate reply size limit without `COUNT`. Otherwise a reader that is far behind could never catch up.
 const REPLY_BYTES_WITHOUT_COUNT: usize = 64 << 20;
@@ -60,9 +60,7 @@ impl<'a> ReadQuery<'a> {
         if let Some(value) = take_value(word, "COUNT", rest) {
             self.limit = Some(parse_int(value)?).filter(|&it| it > 0).map_or(usize::MAX, abs_usize);
         } else if let Some(timeout) = take_value(word, "BLOCK", rest) {
-            let millis = number::to_i64(timeout)
-                .ok_or(static_error("ERR timeout is not an integer or out of range"))?;
-            self.deadline = Some(deadline_after(millis, space.now())?);
+            self.deadline = Some(parse_block_deadline(timeout, space.now())?);
         } else if let Some(group) = take_value(word, "GROUP", rest) {
             self.group_and_consumer = Some([group, rest.split_off_first().ok_or(SYNTAX)?]);
             check_grouped("GROUP")?;
