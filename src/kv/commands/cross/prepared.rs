@@ -13,6 +13,7 @@ use sunstar_txn::{Answer, Transaction};
 use crate::api::command::LogPosition;
 use crate::calls::Keyspace;
 use crate::calls::key_usage::CallLockState;
+use crate::calls::memory::to_usize;
 use crate::locks::conflicts::dummy_key_lock;
 use crate::state::transactions::transaction_of;
 
@@ -181,7 +182,7 @@ impl ExecutionContext {
         let now_ms = self.slot_time_ms.saturating_add_signed(-offset);
         let log_to_wall_ms = self.wall_offset_ms.saturating_add(offset);
         space.tables_mut().set_log_context(LogEntryContext { now_ms, log_to_wall_ms, ..before.0 });
-        space.string_bytes_max = usize::try_from(self.string_bytes_max).unwrap_or(usize::MAX);
+        space.string_bytes_max = to_usize(self.string_bytes_max);
         space.group_position.log_position = self.seed;
         space.set_random_numbers_drawn(0);
         let separated_draws = space.rng_seed_includes_slot.replace(self.rng_seed_includes_slot);
@@ -331,7 +332,7 @@ impl HoldRecord {
         );
         let mut cursor = space.internal_record_cursor(&name);
         cursor.put_with_expiry(&bytes, 0);
-        let growth = usize::try_from(growth).unwrap_or(usize::MAX);
+        let growth = to_usize(growth);
         if growth > bytes.len() {
             cursor.zero_extend(growth);
         }

@@ -18,6 +18,7 @@ use sunstar_store::table::records::PIECEWISE_TRANSFER_PREFIX;
 
 use super::staged_acl;
 use crate::calls::failure::{Failure, MALFORMED, limit_error};
+use crate::calls::memory::to_usize;
 use crate::calls::{Keyspace, Outcome, Reply, atomicity};
 use crate::state::long_replies::reply_handle;
 
@@ -213,7 +214,7 @@ pub(super) fn buffer_read_reply(space: &Keyspace<'_>, reply: &mut Reply) {
     let (handle, bytes_max) =
         (reply_handle(owner, &parts), READ_REPLY_BUDGET_MIN.max(tables.memory() / 2));
     let bytes_max = bytes_max.min(space.state().long_replies_room_bytes);
-    let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
+    let bytes_max = to_usize(bytes_max);
     if space.state().long_replies.borrow_mut().add(parts, handle, bytes_max, tables.read_time_ms())
     {
         reply.push_raw(&handle.to_reply());
@@ -225,7 +226,7 @@ pub(super) fn buffer_read_reply(space: &Keyspace<'_>, reply: &mut Reply) {
 /// Handles `STAGE GET`: returns a piece of a long reply. `None` for any other call.
 pub(super) fn fetch_piece(space: &Keyspace<'_>, args: &[&[u8]]) -> Option<Vec<u8>> {
     let Stage::Get(token, offset, length) = Stage::read(args)? else { return None };
-    let [offset, length] = [offset, length].map(|it| usize::try_from(it).unwrap_or(usize::MAX));
+    let [offset, length] = [offset, length].map(to_usize);
     let (tables, length) = (space.tables(), length.min(PIECE_BYTES_MAX));
     let mut piece = Vec::with_capacity(1 + length);
     piece.push(RAW);

@@ -8,9 +8,10 @@ use sunstar_store::string::{LongString, StrRef};
 use sunstar_store::table::Entry;
 
 use super::expiry::ExpiryFormat;
-use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, limit_error, static_error};
+use crate::calls::arguments::parse_int;
+use crate::calls::failure::{Failure, SYNTAX, limit_error, static_error};
 use crate::calls::memory::to_usize;
-use crate::calls::{Args, Keyspace, Outcome, Reply, number, work};
+use crate::calls::{Args, Keyspace, Outcome, Reply, work};
 
 /// The working memory, in bytes, that `DUMP` needs for each entry of a stream's pending entries lists.
 const PENDING_ENTRY_BYTES: usize = 128;
@@ -60,7 +61,7 @@ pub(super) fn restore(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
     if !options.replaces_existing && space.contains(key) {
         return Err(static_error("BUSYKEY Target key name already exists."));
     }
-    let ttl = number::to_i64(args[2]).ok_or(NOT_AN_INTEGER)?;
+    let ttl = parse_int(args[2])?;
     if ttl < 0 {
         return Err(static_error("ERR Invalid TTL value, must be >= 0"));
     }
@@ -144,7 +145,7 @@ impl RestoreOptions {
         let mut options = Self { replaces_existing: false, ttl_format, access_stats: None };
         let mut words = words.iter();
         while let Some(word) = words.next() {
-            let mut number = || number::to_i64(words.next().ok_or(SYNTAX)?).ok_or(NOT_AN_INTEGER);
+            let mut number = || parse_int(words.next().ok_or(SYNTAX)?);
             match &word.to_ascii_uppercase()[..] {
                 b"REPLACE" => options.replaces_existing = true,
                 b"ABSTTL" => options.ttl_format = ExpiryFormat::AtMillis,

@@ -5,9 +5,10 @@
 use sunstar_commands::Id;
 use sunstar_store::table::Entry;
 
-use crate::calls::failure::{NOT_AN_INTEGER, invalid_expiry, owned_error, static_error};
+use crate::calls::arguments::parse_int;
+use crate::calls::failure::{invalid_expiry, owned_error, static_error};
 use crate::calls::inline_args::UppercaseArg;
-use crate::calls::{Args, Keyspace, Outcome, Reply, number};
+use crate::calls::{Args, Keyspace, Outcome, Reply};
 
 /// The form of an expiry argument: relative or absolute, in seconds or milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +61,7 @@ pub(crate) fn parse_expiry(
     text: &[u8],
     name: &[u8],
 ) -> Outcome<u64> {
-    let number = number::to_i64(text).ok_or(NOT_AN_INTEGER)?;
+    let number = parse_int(text)?;
     let deadline = form.to_deadline(number, space).filter(|_| number > 0);
     // A time before the start of log time is clamped to 1, because 0 would mean no expiry.
     let deadline = deadline.map(|deadline| deadline.max(1).cast_unsigned());
@@ -70,7 +71,7 @@ pub(crate) fn parse_expiry(
 /// Handles `EXPIRE`, `PEXPIRE`, `EXPIREAT`, `PEXPIREAT`.
 pub(super) fn expire(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let conditions = ExpireConditions::parse(&args[3..])?;
-    let number = number::to_i64(args[2]).ok_or(NOT_AN_INTEGER)?;
+    let number = parse_int(args[2])?;
     let (key, form) = (args[1], ExpiryFormat::for_command(args.id()));
     let deadline = form.to_deadline(number, space).ok_or_else(|| invalid_expiry(args[0]))?;
     if space.entry(key).is_none_or(|it| !conditions.allows(it.expiry().cast_signed(), deadline)) {

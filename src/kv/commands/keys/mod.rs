@@ -10,6 +10,7 @@ use sunstar_store::slots::KeyAccessStat::{Frequency, Idle};
 use sunstar_store::string::StrRef;
 use sunstar_store::table::{Entry, entry_cost, v3_entry_bytes};
 
+use crate::calls::arguments::parse_int;
 use crate::calls::failure::{
     Failure, NOT_AN_INTEGER, SYNTAX, static_error, unknown_subcommand, wrong_arity,
 };
@@ -131,8 +132,8 @@ fn copy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
                 database = database_of(words.next().ok_or(SYNTAX)?).map_err(static_error)?;
             }
             b"DB" => {
-                let database = number::to_i64(words.next().ok_or(SYNTAX)?);
-                if database.ok_or(NOT_AN_INTEGER)? != 0 {
+                let database = parse_int(words.next().ok_or(SYNTAX)?)?;
+                if database != 0 {
                     return Err(static_error("ERR DB index is out of range"));
                 }
             }

@@ -4,6 +4,7 @@ use sunstar_base::{SLOT_COUNT, Slot};
 
 use super::slots::{ScanArgs, live_keys};
 use crate::calls::failure::{Failure, static_limit_error};
+use crate::calls::memory::to_usize;
 use crate::calls::{Keyspace, Outcome, Reply, work};
 
 /// Returns the slots that a command such as `KEYS` covers: its transaction's range, or else all slots. In that case it
@@ -34,7 +35,7 @@ pub(super) fn entry_count_in_range(space: &Keyspace<'_>) -> u64 {
 }
 
 pub(super) fn check_entry_limit(entries: u64) -> Outcome {
-    work::check_work_limits(usize::try_from(entries).unwrap_or(usize::MAX))
+    work::check_work_limits(to_usize(entries))
 }
 
 pub(super) fn write_keys(

@@ -6,8 +6,9 @@ use sunstar_base::{Rules, Slot};
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::Entry;
 
-use crate::calls::arguments::{arg_eq, is_novalues_or_noscores};
+use crate::calls::arguments::{arg_eq, is_novalues_or_noscores, parse_int};
 use crate::calls::failure::{NOT_AN_INTEGER, SYNTAX, static_error};
+use crate::calls::memory::to_usize;
 use crate::calls::{Args, Keyspace, Outcome, Reply, number, work};
 use crate::locks::conflicts::has_prepared_writes;
 
@@ -33,7 +34,7 @@ impl<'a> ScanArgs<'a> {
             is_novalues_or_noscores(word, None, rules)?;
             let value = words.next().ok_or(SYNTAX)?;
             match &word.to_ascii_uppercase()[..] {
-                b"COUNT" => count = number::to_i64(value).ok_or(NOT_AN_INTEGER)?,
+                b"COUNT" => count = parse_int(value)?,
                 b"MATCH" => pattern = Some(*value),
                 b"TYPE" => type_name = Some(*value),
                 _ => return Err(SYNTAX),
@@ -234,7 +235,7 @@ pub(crate) fn list_slot_keys(
 ) -> Outcome {
     let wanted = number::parse_u64(args[1]).ok_or(static_error("ERR Invalid number of keys"))?;
     let mut bytes = 0;
-    let live = live_keys(space, space.slot, 0).take(usize::try_from(wanted).unwrap_or(usize::MAX));
+    let live = live_keys(space, space.slot, 0).take(to_usize(wanted));
     let found_keys = live.map(Entry::key).take_while(|key| {
         bytes += key.len() + 16;
         bytes <= CALL_REPLY_MAX / 2

@@ -16,8 +16,9 @@ use sunstar_store::string::StrRef;
 use self::options::{Options, SetCondition};
 use self::store::store_string;
 use super::keys::expiry::{ExpiryFormat, parse_expiry};
-use crate::calls::failure::{NOT_AN_INTEGER, static_error, static_limit_error};
-use crate::calls::{Args, Handler, Keyspace, Outcome, Reply, number};
+use crate::calls::arguments::parse_int;
+use crate::calls::failure::{static_error, static_limit_error};
+use crate::calls::{Args, Handler, Keyspace, Outcome, Reply};
 
 pub(super) const fn handler(id: StringCommand) -> Handler {
     match id {
@@ -162,8 +163,8 @@ fn strlen(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 }
 
 fn getrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let start = number::to_i64(args[2]).ok_or(NOT_AN_INTEGER)?;
-    let end = number::to_i64(args[3]).ok_or(NOT_AN_INTEGER)?;
+    let start = parse_int(args[2])?;
+    let end = parse_int(args[3])?;
     let value = space.look_up_value(args[1])?.unwrap_or_default();
     let range = resolve_range(start, end, value.len());
     reply.bulk_range(value, range.map_or(0..0, |(first, last)| first..last + 1));
@@ -186,7 +187,7 @@ pub(super) fn clamped_range(start: i64, end: i64, length: usize) -> Option<(usiz
 }
 
 fn setrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let offset = number::to_i64(args[2]).ok_or(NOT_AN_INTEGER)?;
+    let offset = parse_int(args[2])?;
     let offset = usize::try_from(offset).map_err(|_| static_error("ERR offset is out of range"))?;
     space.string_value(args[1])?;
     if !args[3].is_empty() {
