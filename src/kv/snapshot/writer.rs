@@ -3,6 +3,7 @@
 //! The bytes are laid out in `schema/state.md`. They are the same on every replica.
 
 use std::collections::VecDeque;
+use std::num::Wrapping;
 use std::ops::Range;
 use std::rc::Rc;
 
@@ -83,7 +84,7 @@ pub struct Snapshot {
     /// The expected sum of the hashes of the metadata, slot states, sessions, keys and values.
     expected_hash_sum: u64,
     /// The sum of the hashes of the records written so far. It must equal `expected_hash_sum` at the end.
-    written_hash_sum: u64,
+    written_hash_sum: Wrapping<u64>,
     next_record: NextRecord,
     /// How much of the next entry is written, if it is a large collection or a long string.
     large_value_cursor: ValueDiffCursor,
@@ -205,8 +206,7 @@ impl Snapshot {
     fn write_metadata(&mut self, out: &mut Vec<u8>, at: usize) -> NextRecord {
         let part = self.metadata.snapshot_chunk_at(at);
         if part.is_empty() {
-            self.written_hash_sum =
-                self.written_hash_sum.wrapping_add(self.metadata.recomputed_hash());
+            self.written_hash_sum += self.metadata.recomputed_hash();
             self.metadata = HostMetadata::default();
             return NextRecord::ServedSlots(Slot::default());
         }
@@ -220,8 +220,7 @@ impl Snapshot {
             return NextRecord::MigratingSlot(Slot::default());
         };
         for slot in (first.number()..=last.number()).filter_map(Slot::new) {
-            self.written_hash_sum =
-                self.written_hash_sum.wrapping_add(hash_slot_state(slot, SlotState::Served));
+            self.written_hash_sum += hash_slot_state(slot, SlotState::Served);
         }
         encode(out, kind::SERVED_SLOTS_RECORD, &[first.number(), last.number()], &[]);
         Slot::new(last.number() + 1)
@@ -232,7 +231,7 @@ impl Snapshot {
         let Some((slot, state)) = self.slot_ownership.migrating_slots_from(from).next() else {
             return NextRecord::ClockOffset(Slot::default());
         };
-        self.written_hash_sum = self.written_hash_sum.wrapping_add(hash_slot_state(slot, state));
+        self.written_hash_sum += hash_slot_state(slot, state);
         match state {
             SlotState::Absent | SlotState::Served => {}
             SlotState::Frozen { frozen_at_index } => {
@@ -253,8 +252,7 @@ impl Snapshot {
         let Some((slot, offset)) = self.slot_clock_offsets.next_slot_with_offset(from) else {
             return NextRecord::Session(0);
         };
-        self.written_hash_sum =
-            self.written_hash_sum.wrapping_add(hash_of_clock_offset(slot, offset));
+        self.written_hash_sum += hash_of_clock_offset(slot, offset);
         encode(out, kind::CLOCK_OFFSET_RECORD, &[slot.number()], &[offset.cast_unsigned()]);
         Slot::new(slot.number() + 1).map_or(NextRecord::Session(0), NextRecord::ClockOffset)
     }
@@ -264,8 +262,7 @@ impl Snapshot {
             self.sessions = SessionList::new();
             return NextRecord::Slot(0, 0);
         };
-        self.written_hash_sum =
-            self.written_hash_sum.wrapping_add(session.recomputed_content_hash());
+        self.written_hash_sum += session.recomputed_content_hash();
         let head = [id.0, session.last_use().0, session.lowest_sequence().0];
         match session.owner() {
             Some(owner) => {
@@ -312,7 +309,7 @@ impl Snapshot {
                     entry.encode_next_part(None, self.large_value_cursor, part_bytes);
                 encode_entry(out, entry, form, &value);
                 let hash = entry.name().content_hash_delta(form, &value, entry.meta());
-                self.written_hash_sum = self.written_hash_sum.wrapping_add(hash);
+                self.written_hash_sum += hash;
                 self.large_value_cursor = rest.unwrap_or_default();
                 NextRecord::Slot(slot, from + usize::from(rest.is_none()))
             }
@@ -327,15 +324,14 @@ impl Snapshot {
 
     fn write_script_source(&mut self, out: &mut Vec<u8>) -> NextRecord {
         let Some(source) = self.script_sources.pop_front() else { return NextRecord::End };
-        self.written_hash_sum =
-            self.written_hash_sum.wrapping_add(sources::hash_script_source(&source));
+        self.written_hash_sum += sources::hash_script_source(&source);
         out.push(kind::SCRIPT_RECORD);
         push_argument(out, &source);
         NextRecord::ScriptSource
     }
 
     fn write_end(&self, out: &mut Vec<u8>) -> NextRecord {
-        let (written, expected) = (self.written_hash_sum, self.expected_hash_sum);
+        let (written, expected) = (self.written_hash_sum.0, self.expected_hash_sum);
         assert!(written == expected, "{}: content changed by itself in memory", self.group);
         encode(out, kind::END_RECORD, &[], &[self.session_count, self.key_count, self.state_hash]);
         NextRecord::Done
@@ -390,7 +386,7 @@ impl Machine {
             session_count: sessions.len() as u64,
             state_hash: self.state_hash(),
             expected_hash_sum: hashes.fold(0, u64::wrapping_add),
-            written_hash_sum: 0,
+            written_hash_sum: Wrapping(0),
             next_record: NextRecord::Header,
             large_value_cursor: ValueDiffCursor::default(),
         }
