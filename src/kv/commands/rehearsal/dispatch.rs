@@ -130,7 +130,7 @@ fn run_transaction(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
             let slot_queries = queries.entry(groups.slot_of(key)).or_default();
             push_query(slot_queries, &[QUERY_CHECK_WATCH, key, token]);
         }
-        let replies = groups.query(ReadSource::Committed, queries)?.into_iter().flat_map(|it| it.1);
+        let replies = groups.query(ReadSource::Committed, queries)?;
         for ([key, token], response) in watched.iter().zip(replies) {
             let is_same = response? == [1];
             let expected: &[u8] = if is_same { b"*0\r\n" } else { b"_\r\n" };
@@ -155,8 +155,8 @@ fn run_exactly_once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     let remembered = with_rehearsal_state(space, |RehearsalState { run, .. }, _| -> Response {
         let queries =
             [(run.groups.slot_of(key), encode_query(&[QUERY_CACHED_REPLY, key, token, sequence]))];
-        let mut replies = run.groups.query(ReadSource::Committed, queries.into())?;
-        replies.pop().and_then(|mut it| it.1.pop()).ok_or(MALFORMED)?
+        let replies = run.groups.query(ReadSource::Committed, queries.into())?;
+        replies.last().ok_or(MALFORMED)?
     })?;
     if !remembered.is_empty() {
         reply.push_raw(&remembered);

@@ -77,8 +77,7 @@ impl KeyScanState {
         let queries = encode_query(&[QUERY_RUN_COMMAND, &ordinal.to_le_bytes(), &request]);
         let queries: Queries =
             range_starts.into_iter().map(|first| (first, queries.clone())).collect();
-        let replies =
-            run.groups.query(ReadSource::KeyCopies, queries)?.into_iter().flat_map(|it| it.1);
+        let replies = run.groups.query(ReadSource::KeyCopies, queries)?;
         let replies = replies.collect::<Result<Vec<_>, _>>()?;
         run.check_memory(3 * replies.iter().map(Vec::len).sum::<usize>())?;
         if args.id() == Id::KEYS {

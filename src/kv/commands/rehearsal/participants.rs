@@ -256,13 +256,13 @@ impl Participants {
         Ok((replies, (header.scratch_copy_id, header.earlier_requests)))
     }
 
+    /// Returns the responses to `queries`, slot by slot.
     pub(super) fn query(
         &mut self,
         target: ReadSource,
         queries: Queries,
-    ) -> Outcome<Vec<(Slot, Vec<Response>)>> {
-        let batches = self.send_queries(target, queries)?;
-        Ok(batches.into_iter().map(|it| (it.slot, it.replies)).collect())
+    ) -> Outcome<impl Iterator<Item = Response> + use<>> {
+        Ok(self.send_queries(target, queries)?.into_iter().flat_map(|it| it.replies))
     }
 
     fn send_queries(&mut self, target: ReadSource, queries: Queries) -> Outcome<Vec<QueryBatch>> {

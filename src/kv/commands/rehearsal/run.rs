@@ -221,7 +221,7 @@ impl RehearsalRun {
             let slot_queries = queries.entry(self.groups.slot_of(key)).or_default();
             push_query(slot_queries, &[name, key, &bytes_max.to_le_bytes()]);
         }
-        let replies = self.groups.query(target, queries)?.into_iter().flat_map(|(_, it)| it);
+        let replies = self.groups.query(target, queries)?;
         for (key, response) in keys.into_iter().zip(replies) {
             let found = KeySummary::decode(&response?).ok_or(MALFORMED)?;
             let timestamp_lag_ms = match found.expiry_free_interval {
@@ -340,8 +340,7 @@ impl RehearsalRun {
             let slot_queries = queries.entry(self.groups.slot_of(key)).or_default();
             push_query(slot_queries, &[QUERY_DESCRIBE_KEY, key, &bytes_max.to_le_bytes()]);
         }
-        let replies =
-            self.groups.query(ReadSource::KeyCopies, queries)?.into_iter().flat_map(|(_, it)| it);
+        let replies = self.groups.query(ReadSource::KeyCopies, queries)?;
         let summaries = replies.map(|it| KeySummary::decode(&it?).ok_or(MALFORMED));
         keys.into_iter().zip(summaries).map(|(key, summary)| Ok((key, summary?))).collect()
     }
@@ -601,8 +600,7 @@ impl RehearsalRun {
         for key in &keys {
             push_query(queries.entry(Slot::of_key(key)).or_default(), &[QUERY_CHECK_KEY, key]);
         }
-        let by_slot = self.groups.query(ReadSource::LatestCommitted, queries)?;
-        let replies = by_slot.into_iter().flat_map(|(_, it)| it);
+        let replies = self.groups.query(ReadSource::LatestCommitted, queries)?;
         for (key, response) in keys.iter().zip(replies) {
             let (found, info) = (KeySummary::decode(&response?).ok_or(MALFORMED)?, &self.keys[key]);
             // A missing key may have been created and deleted since the read, so check that its slot deleted no key.
