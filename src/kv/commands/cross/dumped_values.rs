@@ -9,7 +9,7 @@ use sunstar_commands::Id;
 use sunstar_rdb::payload;
 
 use super::replies::{parse_bulk, parse_int};
-use super::requests::run_in_key_slot;
+use super::requests::{fetch_integer, run_in_key_slot};
 use super::scratch_tables::check_syntax;
 use crate::calls::arguments::arg_eq;
 use crate::calls::failure::static_error;
@@ -57,8 +57,8 @@ pub(super) fn copy_or_rename(
     }
     let is_taken = !replaces
         && space
-            .in_database(database, |space| run_in_key_slot(space, &[b"EXISTS", to]))?
-            .is_some_and(|it| parse_int(&it) > 0);
+            .in_database(database, |space| fetch_integer(space, &[b"EXISTS", to]))?
+            .is_some_and(|count| count > 0);
     let Some(value) = fetch_dump(space, from)? else { return Ok(()) };
     let copies = value.is_some() && !is_taken;
     match value {
@@ -87,12 +87,13 @@ pub(super) fn fetch_dump(
 ) -> Outcome<Option<Option<DumpedValue>>> {
     let response = run_in_key_slot(space, &[b"DUMP", key])?
         .zip(run_in_key_slot(space, &[b"PEXPIRETIME", key])?);
-    let ttl_ms = if space.rules().moves_lifetimes() { fetch_ttl(space, key)? } else { None };
+    let ttl_ms =
+        if space.rules().moves_lifetimes() { fetch_integer(space, &[b"PTTL", key])? } else { None };
     let has_deadlines = response
         .as_ref()
         .and_then(|it| parse_bulk(&it.0))
         .is_some_and(payload::dump_has_field_ttls);
-    let sent_at = if has_deadlines { fetch_time_in_key_slot(space, key)? } else { None };
+    let sent_at = if has_deadlines { fetch_integer(space, &[b"CLOCK", key])? } else { None };
     Ok(response.map(|(dumped, expires_at)| {
         let expires_at = parse_int(&expires_at).clamp(0, EXPIRY_MS_MAX);
         let ttl_ms = ttl_ms.filter(|&it| it > 0 && expires_at < EXPIRY_MS_MAX);
@@ -119,7 +120,7 @@ pub(super) fn store_dumped_value(
     let right =
         wanted - tolerance_ms.min(wanted / TOLERATED_TTL_LOSS_DIVISOR)..=wanted + tolerance_ms;
     let text = Decimal::new(wanted);
-    match fetch_ttl(space, key)? {
+    match fetch_integer(space, &[b"PTTL", key])? {
         Some(..0) => {
             run_in_key_slot(space, &[b"RESTORE", key, text.as_slice(), payload, b"REPLACE"])
                 .map(drop)
@@ -131,10 +132,6 @@ pub(super) fn store_dumped_value(
     }
 }
 
-fn fetch_ttl(space: &mut Keyspace<'_>, key: &[u8]) -> Outcome<Option<i64>> {
-    Ok(run_in_key_slot(space, &[b"PTTL", key])?.as_deref().map(parse_int))
-}
-
 /// Shifts the field expiry times in a hash's `DUMP` payload from the source slot's clock to that of `key`'s slot.
 /// Returns `None` if the clocks agree.
 fn shift_field_expiries(
@@ -143,7 +140,8 @@ fn shift_field_expiries(
     bytes: &[u8],
     sent_at: i64,
 ) -> Outcome<Option<Vec<u8>>> {
-    let Some(unix_ms) = fetch_time_in_key_slot(space, key)?.filter(|&unix_ms| unix_ms != sent_at)
+    let Some(unix_ms) =
+        fetch_integer(space, &[b"CLOCK", key])?.filter(|&unix_ms| unix_ms != sent_at)
     else {
         return Ok(None);
     };
@@ -153,8 +151,4 @@ fn shift_field_expiries(
     };
     hash.shift_expiries(unix_ms.saturating_sub(sent_at));
     Ok(Some(payload::dump_collection(&hash)))
-}
-
-fn fetch_time_in_key_slot(space: &mut Keyspace<'_>, key: &[u8]) -> Outcome<Option<i64>> {
-    Ok(run_in_key_slot(space, &[b"CLOCK", key])?.as_deref().map(parse_int))
 }

@@ -4,6 +4,7 @@ use sunstar_base::Slot;
 use sunstar_base::call::push_argument;
 use sunstar_base::scope::Scope;
 
+use super::replies::parse_int;
 use crate::calls::failure::owned_error;
 use crate::calls::legacy::ScriptRequest;
 use crate::calls::remote::request_digest;
@@ -15,6 +16,11 @@ pub(super) type MaybeReply = Option<Vec<u8>>;
 /// Executes a single-key command in the slot of its key, `words[1]`.
 pub(super) fn run_in_key_slot(space: &mut Keyspace<'_>, words: &[&[u8]]) -> Outcome<MaybeReply> {
     run_in_slot_of(space, words[1], words)
+}
+
+/// Like [`run_in_key_slot`], for a command that replies with an integer.
+pub(super) fn fetch_integer(space: &mut Keyspace<'_>, words: &[&[u8]]) -> Outcome<Option<i64>> {
+    Ok(run_in_key_slot(space, words)?.as_deref().map(parse_int))
 }
 
 pub(super) fn run_in_slot_of(

@@ -8,8 +8,8 @@ use sunstar_base::Slot;
 use sunstar_commands::Id;
 
 use super::placeholders::placeholder_reply;
-use super::replies::{parse_bulk, parse_int, skip_line};
-use super::requests::{run_in_key_slot, run_in_slot_of};
+use super::replies::{parse_bulk, skip_line};
+use super::requests::{fetch_integer, run_in_key_slot, run_in_slot_of};
 use super::scratch_tables::check_syntax;
 use super::transfers::ADD_ELEMENT_REQUEST;
 use super::{dumped_values, multi_slot};
@@ -133,7 +133,7 @@ fn run_per_key_and_sum_replies(
 ) -> Outcome {
     let (name, mut sum) = (uppercase_name(args), 0);
     for key in &args[1..] {
-        sum += run_in_key_slot(space, &[&name, key])?.as_deref().map_or(0, parse_int);
+        sum += fetch_integer(space, &[&name, key])?.unwrap_or(0);
     }
     reply.integer(sum);
     Ok(())
@@ -155,8 +155,8 @@ fn mset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     let (all, mut is_allowed) = (MsetArgs::parse(space, args)?, true);
     if let Some(wanted) = all.must_exist() {
         for [key, _] in all.pairs {
-            is_allowed &= run_in_key_slot(space, &[b"EXISTS", key])?
-                .is_none_or(|response| (parse_int(&response) > 0) == wanted);
+            is_allowed &=
+                fetch_integer(space, &[b"EXISTS", key])?.is_none_or(|count| (count > 0) == wanted);
         }
     }
     let mut set = [&[&b"SET"[..], b"", b""], all.ttl_options()].concat();
@@ -182,7 +182,7 @@ fn move_element(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> 
         _ => (false, true),
     };
     if has_type(space, args[2], "list")? == Some(false) {
-        let length = run_in_key_slot(space, &[b"LLEN", args[1]])?.as_deref().map_or(0, parse_int);
+        let length = fetch_integer(space, &[b"LLEN", args[1]])?.unwrap_or(0);
         return if length > 0 { Err(WRONG_TYPE) } else { Ok(()) };
     }
     let popped = run_in_key_slot(space, &[if from_left { b"LPOP" } else { b"RPOP" }, args[1]])?;
@@ -198,8 +198,7 @@ fn move_member(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> O
     if has_type(space, to, "set")? == Some(false) && has_type(space, from, "set")?.is_some() {
         return Err(WRONG_TYPE);
     }
-    let is_member = run_in_key_slot(space, &[b"SREM", from, member])?
-        .is_none_or(|response| parse_int(&response) > 0);
+    let is_member = fetch_integer(space, &[b"SREM", from, member])?.is_none_or(|count| count > 0);
     if is_member {
         add_moved_element(space, [b"SADD", to, member])?;
     }
@@ -252,8 +251,7 @@ fn pop_first_nonempty<const FIRST: usize>(
 /// Returns whether the pop should use `key`. A client that was blocked skips keys of the wrong type.
 fn should_pop_from_key(space: &mut Keyspace<'_>, args: Args<'_>, key: &[u8]) -> Outcome<bool> {
     if !space.rules().skips_keys_of_other_types() {
-        return Ok(run_in_key_slot(space, &[b"EXISTS", key])?
-            .is_some_and(|response| parse_int(&response) > 0));
+        return Ok(fetch_integer(space, &[b"EXISTS", key])?.is_some_and(|count| count > 0));
     }
     let name = if matches!(args.id(), Id::SortedSet(_)) { "zset" } else { "list" };
     Ok(has_type(space, key, name)?
