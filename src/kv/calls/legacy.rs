@@ -6,9 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_base::decimal;
 use sunstar_commands::{Command, Flags};
 use sunstar_store::encoding::content_hash;
+
+use super::reply_parsing::parse_int;
 
 /// A cross-group script guesses other slots' replies from a cache of earlier ones. The cache is cleared when it exceeds
 /// `PREDICTED_REPLIES_MAX` replies, and skips replies longer than `PREDICTED_REPLY_BYTES_MAX`.
@@ -85,7 +86,7 @@ impl ScriptRequest<'_> {
         if let [b"INCR", _] = self.args {
             // Predict that `INCR` returns one more than last time. Cache that apart from the last real reply.
             let last = hints.get(self.digest).or_else(|| hints.get(signature))?;
-            let last = decimal::read(last[1..].trim_ascii_end()).unwrap_or(0);
+            let last = parse_int(last);
             let next = format!(":{}\r\n", last.saturating_add(1));
             hints.remember_reply(self.digest, next.as_bytes());
             return Some(next.into_bytes());

@@ -20,6 +20,7 @@ pub(crate) mod number;
 mod ready_keys;
 pub(crate) mod remote;
 pub(crate) mod reply;
+pub(crate) mod reply_parsing;
 pub(crate) mod wait;
 pub(crate) mod work;
 

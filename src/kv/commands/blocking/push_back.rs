@@ -3,7 +3,6 @@
 //! The waiter's record holds the reply, so the call that deletes the record can put its elements back, and only once.
 //! They are pushed by ordinary commands, so that events, watches and other waiters see them.
 
-use sunstar_base::resp::{Reader, Token};
 use sunstar_base::{Slot, decimal};
 use sunstar_commands::Id;
 use sunstar_store::collection::Kind;
@@ -13,6 +12,7 @@ use super::records::{RECORD_TTL_MS, locate_queue};
 use crate::calls::arguments::{CollectionEnd, arg_eq};
 use crate::calls::call::Call;
 use crate::calls::failure::SYNTAX;
+use crate::calls::reply_parsing::strings_in_reply;
 use crate::calls::wait::queue_id_of;
 use crate::calls::{Args, Keyspace, Outcome, Reply};
 use crate::state::waiters::{PopOrder, PoppedKeyState, Waiter};
@@ -190,17 +190,6 @@ fn element_hash(value: &[u8]) -> u64 {
 
 /// The number of leading bytes hashed to identify a list element, which bounds the cost for large elements.
 const ELEMENT_HASH_PREFIX_BYTES: usize = 1_024;
-
-/// Returns the strings and doubles of a reply, in order.
-pub(super) fn strings_in_reply(reply: &[u8]) -> Vec<&[u8]> {
-    let (mut reader, mut texts) = (Reader::new(reply), Vec::new());
-    while let Ok(token) = reader.token() {
-        if let Token::Bulk(text) | Token::Double(text) = token {
-            texts.push(text);
-        }
-    }
-    texts
-}
 
 /// Saves what is needed to undo a pop from `key`. `serial` orders the pops if one command wakes several clients.
 pub(super) fn capture_popped_key_state(

@@ -20,7 +20,7 @@ use sunstar_commands::{Flags, Id};
 use sunstar_store::collection::Kind;
 use sunstar_txn::guests::JoinTxnRequest;
 
-use super::push_back::{capture_popped_key_state, strings_in_reply};
+use super::push_back::capture_popped_key_state;
 use super::reservations::{self, owner_id};
 use super::wait_queues::{
     deliver_reply, dequeue, enqueue_before, ensure_queue_capacity, waiter_at_rank,
@@ -29,6 +29,7 @@ use super::watchers::{is_cross_group_waiter, suspend_cross_group_waiter};
 use crate::calls::call::Call;
 use crate::calls::failure::SYNTAX;
 use crate::calls::keyspace::DatabaseKey;
+use crate::calls::reply_parsing::strings_in_reply;
 use crate::calls::wait::{WaitAttempt, queue_id_of};
 use crate::calls::{Keyspace, Outcome, Reply};
 use crate::state::waiters::{Waiter, waiter_record_name};

@@ -3,10 +3,10 @@
 use sunstar_base::Slot;
 use sunstar_commands::{Command, Id};
 
-use super::replies::{parse_bulk, parse_int, skip_line};
 use super::requests::{MaybeReply, request_from_slot};
 use crate::calls::arguments::arg_eq;
 use crate::calls::failure::{MALFORMED, SYNTAX, static_limit_error};
+use crate::calls::reply_parsing::{parse_bulk, parse_int, skip_line};
 use crate::calls::{Args, Keyspace, Outcome, Reply};
 use crate::commands::keyspace::{self, slots};
 

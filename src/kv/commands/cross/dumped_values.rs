@@ -8,11 +8,11 @@ use sunstar_base::scope::database_of;
 use sunstar_commands::Id;
 use sunstar_rdb::payload;
 
-use super::replies::{parse_bulk, parse_int};
 use super::requests::{fetch_integer, run_in_key_slot};
 use super::scratch_tables::check_syntax;
 use crate::calls::arguments::arg_eq;
 use crate::calls::failure::static_error;
+use crate::calls::reply_parsing::{parse_bulk, parse_int};
 use crate::calls::{Args, Keyspace, Outcome, Reply};
 
 /// The largest expiry time copied between slots. Slots' clocks differ, and converting a larger one could overflow.

@@ -22,7 +22,6 @@ pub(super) mod pipelines;
 mod placeholders;
 mod prefetch;
 pub(crate) mod prepared;
-pub(super) mod replies;
 mod requests;
 mod scratch_tables;
 pub(super) mod split;

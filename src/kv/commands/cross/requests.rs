@@ -4,10 +4,10 @@ use sunstar_base::Slot;
 use sunstar_base::call::push_argument;
 use sunstar_base::scope::Scope;
 
-use super::replies::parse_int;
 use crate::calls::failure::owned_error;
 use crate::calls::legacy::ScriptRequest;
 use crate::calls::remote::request_digest;
+use crate::calls::reply_parsing::parse_int;
 use crate::calls::{Keyspace, Outcome};
 
 /// A command's reply, or `None` until its key's slot has run it in the prepare phase. A script then gets a guess.

@@ -8,13 +8,13 @@ use sunstar_base::Slot;
 use sunstar_commands::Id;
 
 use super::placeholders::placeholder_reply;
-use super::replies::{parse_bulk, skip_line};
 use super::requests::{fetch_integer, run_in_key_slot, run_in_slot_of};
 use super::scratch_tables::check_syntax;
 use super::transfers::ADD_ELEMENT_REQUEST;
 use super::{dumped_values, multi_slot};
 use crate::calls::arguments::arg_eq;
 use crate::calls::failure::{Failure, WRONG_TYPE};
+use crate::calls::reply_parsing::{parse_bulk, skip_line};
 use crate::calls::wait::WaitAttempt;
 use crate::calls::{Args, Handler, Keyspace, Outcome, Reply};
 use crate::commands::keys::sort;

@@ -17,9 +17,9 @@ use super::participants::{Queries, ReadSource, encode_query};
 use super::run::{RehearsalRun, empty_state};
 use crate::calls::failure::MALFORMED;
 use crate::calls::memory::to_usize;
+use crate::calls::reply_parsing::strings_in_reply;
 use crate::calls::{Args, Keyspace, Outcome, Reply};
 use crate::commands::cross::all_slots::merge_range_replies;
-use crate::commands::cross::replies::parse_strings;
 use crate::commands::keyspace::scan_page;
 use crate::commands::keyspace::slots::{SCANNED_KEYS_MAX, ScanArgs};
 
@@ -81,8 +81,11 @@ impl KeyScanState {
         let replies = replies.collect::<Result<Vec<_>, _>>()?;
         run.check_memory(3 * replies.iter().map(Vec::len).sum::<usize>())?;
         if args.id() == Id::KEYS {
-            self.listed_keys =
-                replies.iter().flat_map(|response| parse_strings(response)).collect();
+            self.listed_keys = replies
+                .iter()
+                .flat_map(|response| strings_in_reply(response))
+                .map(<[u8]>::to_vec)
+                .collect();
         }
         merge_range_replies(caller, args.id(), &replies, reply)
     }

@@ -24,8 +24,8 @@ use super::value_transfer::{ValueLocation, encode_for_destination, remove_source
 use crate::calls::arguments::arg_eq;
 use crate::calls::failure::MALFORMED;
 use crate::calls::keyspace::DatabaseKey;
+use crate::calls::reply_parsing::{parse_int, skip_line, strings_in_reply};
 use crate::calls::{Args, Keyspace, Outcome, Reply, float};
-use crate::commands::cross::replies::{parse_int, parse_strings, skip_line};
 use crate::commands::cross::split::is_nonlocal_sort;
 use crate::commands::keys::sort;
 use crate::state::State;
@@ -157,8 +157,8 @@ impl MultiSlotExecutor<'_> {
         let [select, finish] = [&halves.select_command, &halves.fetch_command]
             .map(|words| words.iter().map(Vec::as_slice).collect::<Vec<_>>());
         let mut page = Collection::new(Kind::List);
-        for element in parse_strings(&self.run_on_key(self.database, &select)?) {
-            page.insert(page.len(), &element);
+        for element in strings_in_reply(&self.run_on_key(self.database, &select)?) {
+            page.insert(page.len(), element);
         }
         self.keyspace().store_collection(args[1], page);
         self.fetch_keys_and_execute(&[], targets, Args { all: &finish, ..args }, reply)
