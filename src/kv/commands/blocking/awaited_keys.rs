@@ -6,7 +6,7 @@
 use sunstar_store::indexes::{KeyLock, LockMode};
 use sunstar_store::table::Location;
 
-use super::wait_queues::find_queue;
+use super::wait_queues::queue_members;
 use crate::calls::failure::limit_error;
 use crate::calls::wait::queue_id_of;
 use crate::calls::{Keyspace, Outcome};
@@ -40,7 +40,7 @@ impl AwaitedKeys {
         };
         for (kind, database, key) in space.ready_keys.iter().skip(self.checked_key_count) {
             if self.is_txn_shared_by_calls
-                && find_queue(space, queue_id_of(*kind, *database, key)).is_some()
+                && queue_members(space.tables(), queue_id_of(*kind, *database, key)).is_some()
             {
                 let key = KeyLock::of_key(Location::of_key(key), LockMode::Exclusive);
                 self.keys.insert(self.keys.partition_point(|&it| it < key), key);

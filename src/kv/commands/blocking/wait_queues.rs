@@ -27,7 +27,8 @@ pub(super) fn ensure_queue_capacity(space: &mut Keyspace<'_>, queue_ids: &[u64])
                 space.in_scope(slot, space.scope, |space| dequeue(space, &first, &[queue_id]));
             }
         }
-        if find_queue(space, queue_id).is_some_and(|queue| queue.len() >= QUEUE_LEN_MAX) {
+        if queue_members(space.tables(), queue_id).is_some_and(|queue| queue.len() >= QUEUE_LEN_MAX)
+        {
             return Err(static_error("ERR too many clients wait for this key"));
         }
     }
@@ -62,7 +63,7 @@ pub(super) fn enqueue_before(
     slot: Slot,
     other: &[u8],
 ) -> bool {
-    let score = find_queue(space, queue_id)
+    let score = queue_members(space.tables(), queue_id)
         .and_then(|queue| queue.score(&encode_queue_member(slot, other)));
     let Some(score) = score else { return false };
     let (member, (slot, record)) = (encode_queue_member(space.slot, name), locate_queue(queue_id));
@@ -124,7 +125,7 @@ pub(super) fn waiter_at_rank(
     queue_id: u64,
     rank: usize,
 ) -> Option<(Slot, Vec<u8>, Option<Waiter>)> {
-    let members = find_queue(space, queue_id)?;
+    let members = queue_members(space.tables(), queue_id)?;
     let member = members.range(rank..rank + 1).next()?.name;
     let (slot, name, waiter) = decode_queue_member(space.tables(), queue_id, member)?;
     Some((slot, name.to_vec(), waiter))
@@ -145,10 +146,6 @@ pub(super) fn decode_queue_member<'m>(
 
 fn encode_queue_member(slot: Slot, name: &[u8]) -> Vec<u8> {
     [&slot.number().to_le_bytes(), name].concat()
-}
-
-pub(super) fn find_queue<'a>(space: &'a Keyspace<'_>, queue_id: u64) -> Option<Collection<'a>> {
-    queue_members(space.tables(), queue_id)
 }
 
 pub(super) fn queue_members(tables: &SlotTables, queue_id: u64) -> Option<Collection<'_>> {
