@@ -168,7 +168,7 @@ impl ClaimOptions {
         }
         reply.array(taken.len());
         let mut entries = stream.entry_finder();
-        taken.iter().try_for_each(|&id| replies::write_pending_entry(&mut entries, id, reply))
+        taken.iter().try_for_each(|&id| replies::write_entry(id, entries.fields(id), reply))
     }
 }
 

@@ -77,7 +77,7 @@ pub(super) fn xinfo_stream(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut
     write_name("groups", reply).integer_usize(stream.group_count());
     for (name, reverse) in [("first-entry", false), ("last-entry", true)] {
         match stream.entries_in(stream.entry_ranks(), reverse).next() {
-            Some(entry) => write_entry(entry, write_name(name, reply))?,
+            Some(entry) => write_entry(entry.id, Some(entry.fields), write_name(name, reply))?,
             None => write_name(name, reply).null(),
         }
     }
@@ -97,7 +97,7 @@ impl FullInfoWriter<'_> {
         let (stream, ranks) = (self.stream, self.stream.entry_ranks());
         write_name("entries", reply).array(ranks.len().min(self.entries_max));
         let mut entries = stream.entries_in(ranks, false).take(self.entries_max);
-        entries.try_for_each(|entry| write_entry(entry, reply))?;
+        entries.try_for_each(|entry| write_entry(entry.id, Some(entry.fields), reply))?;
         write_name("groups", reply).array(stream.group_count());
         stream.groups().try_for_each(|(name, group)| self.write_group(name, &group, reply))
     }

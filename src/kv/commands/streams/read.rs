@@ -42,7 +42,7 @@ pub(super) fn xrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
         reply.array(count.min(ranks.len()));
     }
     let mut entries = stream.entries_in(ranks, reverse).take(count);
-    entries.try_for_each(|entry| replies::write_entry(entry, reply))
+    entries.try_for_each(|entry| replies::write_entry(entry.id, Some(entry.fields), reply))
 }
 
 /// Handles `XREAD`. Clients resume from the last ID received, so a long reply is truncated rather than rejected.
@@ -66,7 +66,7 @@ pub(super) fn xread(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
         while entries.len() < bytes_max
             && let Some(entry) = newer.next()
         {
-            replies::write_entry(entry, &mut entries)?;
+            replies::write_entry(entry.id, Some(entry.fields), &mut entries)?;
             count += 1;
         }
         if count > 0 {

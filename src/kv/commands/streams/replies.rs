@@ -1,7 +1,7 @@
 //! Writes stream IDs and entries to replies.
 
 use sunstar_rdb::StreamId;
-use sunstar_store::collection::{EntryFields, EntryFinder, StreamEntry};
+use sunstar_store::collection::EntryFields;
 
 use crate::calls::{Outcome, Reply};
 
@@ -9,21 +9,15 @@ pub(super) fn write_id(id: StreamId, reply: &mut Reply) {
     reply.bulk(id.write_text(&mut [0; StreamId::TEXT_MAX]));
 }
 
-pub(super) fn write_entry(entry: StreamEntry<'_>, reply: &mut Reply) -> Outcome {
-    reply.array(2);
-    write_id(entry.id, reply);
-    write_fields(Some(entry.fields), reply)
-}
-
-/// Writes the entry of a pending ID, with null fields if the entry was deleted.
-pub(super) fn write_pending_entry(
-    entries: &mut EntryFinder<'_>,
-    pending: StreamId,
+/// Writes an entry. Its fields are null if it was deleted while its ID was pending.
+pub(super) fn write_entry(
+    id: StreamId,
+    fields: Option<EntryFields<'_>>,
     reply: &mut Reply,
 ) -> Outcome {
     reply.array(2);
-    write_id(pending, reply);
-    write_fields(entries.fields(pending), reply)
+    write_id(id, reply);
+    write_fields(fields, reply)
 }
 
 pub(super) fn write_fields(fields: Option<EntryFields<'_>>, reply: &mut Reply) -> Outcome {
