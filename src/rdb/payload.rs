@@ -26,7 +26,7 @@ pub fn dump_string(value: &[u8]) -> Vec<u8> {
     let mut payload = Vec::with_capacity(value.len() + DUMP_OVERHEAD_MAX);
     payload.push(code::TYPE_STRING);
     push_string(&mut payload, value);
-    append_footer(payload)
+    append_footer(payload, VERSION)
 }
 
 /// Writes the `DUMP` payload of a chunked string, chunk by chunk. The string must be too long to be a number.
@@ -60,7 +60,7 @@ pub fn dump_collection(collection: &Collection) -> Vec<u8> {
         expiring_hash::REDIS_HASH_TYPE => REDIS_7_4_VERSION,
         _ => VERSION,
     };
-    append_versioned_footer(payload, version)
+    append_footer(payload, version)
 }
 
 /// Returns whether a payload from [`dump_collection`] has expiring hash fields.
@@ -68,11 +68,7 @@ pub fn dump_has_field_ttls(payload: &[u8]) -> bool {
     payload.first() == Some(&expiring_hash::REDIS_HASH_TYPE)
 }
 
-fn append_footer(payload: Vec<u8>) -> Vec<u8> {
-    append_versioned_footer(payload, VERSION)
-}
-
-fn append_versioned_footer(mut payload: Vec<u8>, version: u16) -> Vec<u8> {
+fn append_footer(mut payload: Vec<u8>, version: u16) -> Vec<u8> {
     payload.extend(version.to_le_bytes());
     payload.extend(checksum_of(&payload).to_le_bytes());
     payload
@@ -159,7 +155,7 @@ pub fn dump_functions<'a>(sources: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
         payload.push(code::OP_FUNCTIONS);
         push_string(&mut payload, source);
     }
-    append_footer(payload)
+    append_footer(payload, VERSION)
 }
 
 /// Returns the source code of each library in a `FUNCTION DUMP` payload.
