@@ -6,7 +6,6 @@
 
 use super::pending_work::Backlog;
 use super::salvage::unapplied_entries;
-use crate::api::config::LANES_MAX;
 use crate::api::error::Reason;
 use crate::parts::{StorageError, StoredLog};
 use crate::protocol::context::Context;
@@ -54,7 +53,7 @@ impl Deletion {
             JobResult::RemoveSnapshot(removed) => return removed.and(Err(Reason::Stopped)),
             _ => unreachable!("a deletion has no other jobs"),
         }
-        work.stage_raft_log_removal(context, LANES_MAX);
+        work.stage_raft_log_removal(context);
         work.request_log_flush(context);
         Ok(())
     }

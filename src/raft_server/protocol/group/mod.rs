@@ -57,7 +57,7 @@ use super::machine::Machine;
 use super::payload::PayloadBuf;
 use super::peers::PeerEvent;
 use super::roster::MembershipChange;
-use crate::api::config::{Bootstrap, COMMAND_BYTES_MAX, LANES_MAX};
+use crate::api::config::{Bootstrap, COMMAND_BYTES_MAX};
 use crate::api::error::{ConfigError, Error, Reason};
 use crate::api::members::{Address, Members};
 use crate::api::metrics::Metrics;
@@ -387,7 +387,7 @@ impl Group {
         let tombstone = loaded.take_if(|it| it.0.is_tombstone()).map(|it| it.0.header);
         if tombstone.is_some() {
             // Remove leftover logs, because a deletion or an import may have been interrupted.
-            self.backlog.stage_raft_log_removal(context, LANES_MAX);
+            self.backlog.stage_raft_log_removal(context);
         }
         let next = if let Some(loaded) = loaded {
             let founded = loaded.0.header.founding_record.config.lanes;

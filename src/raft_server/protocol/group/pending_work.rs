@@ -6,6 +6,7 @@ use sunstar_base::GroupId;
 
 use super::commands::CommandQueue;
 use super::reads::PendingReads;
+use crate::api::config::LANES_MAX;
 use crate::parts::Record;
 use crate::protocol::context::Context;
 use crate::protocol::jobs::{CancelToken, Job};
@@ -55,8 +56,8 @@ impl Backlog {
         self.start_io_job(context, |wanted| Job::SaveSnapshot(Box::new(header), records, wanted));
     }
 
-    pub(super) fn stage_raft_log_removal(&self, context: &mut Context, lanes: u16) {
-        for lane in 0..lanes {
+    pub(super) fn stage_raft_log_removal(&self, context: &mut Context) {
+        for lane in 0..LANES_MAX {
             context.write_queue.stage(self.id.with_lane(lane), Record::Remove);
         }
     }
