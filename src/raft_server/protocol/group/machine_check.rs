@@ -25,7 +25,7 @@ impl Replica {
         // A sole member waits for a call, so that a machine whose log has lost its end can still be salvaged.
         let may_grow = work.commands.has_queued() || self.peers().any(|it| it != context.node());
         let has_leader = self.lanes.iter().any(|lane| lane.raft.leader().is_some());
-        if may_grow && has_leader && !self.membership_state.is_removed() {
+        if may_grow && has_leader && !self.membership_state.is_removed {
             work.reads.push(NEVER, Box::new(drop));
         }
     }

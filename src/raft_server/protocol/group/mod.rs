@@ -239,7 +239,7 @@ impl Group {
             (Stage::Stopping(reason), _) => return Err(reason.clone()),
             _ if self.stop_deadline.is_some() => return Err(Reason::Stopped),
             (Stage::Running(_), TakeSnapshot(_) | Export(_)) => {}
-            (Stage::Running(replica), _) if replica.membership_state.is_removed() => {
+            (Stage::Running(replica), _) if replica.membership_state.is_removed => {
                 return Err(Reason::NotAMember);
             }
             (Stage::Running(replica), GroupRequest::Reconfigure(change, ..))
@@ -307,7 +307,7 @@ impl Group {
                 let description = initial_state.group_info.as_ref();
                 Some(&description.map_or(&initial_state.header.roster, |it| &it.roster).members)
             }
-            Stage::Running(replica) if !replica.membership_state.is_removed() => {
+            Stage::Running(replica) if !replica.membership_state.is_removed => {
                 Some(&replica.newest_roster().members)
             }
             _ => None,

@@ -421,7 +421,7 @@ impl Replica {
             lane.raft.note_state(context.now, merged, &mut lane.output);
             let last = lane.raft.last_timestamp();
             let wanted =
-                self.merge.wanted(lane.log, last).filter(|_| !self.membership_state.is_removed());
+                self.merge.wanted(lane.log, last).filter(|_| !self.membership_state.is_removed);
             let reminder =
                 lane.timestamp_advance_reminder.take().filter(|&(lacked, _)| lacked > last);
             let Some(target_timestamp) = wanted else { continue };

@@ -33,7 +33,7 @@ impl Replica {
 
     pub(super) fn phase(&self) -> Phase {
         let is_in_doubt = self.lanes.iter().any(|lane| lane.raft.doubt().is_some());
-        match (self.membership_state.is_removed(), is_in_doubt || self.awaits_founders()) {
+        match (self.membership_state.is_removed, is_in_doubt || self.awaits_founders()) {
             (true, _) => Phase::Removed,
             (false, true) => Phase::CatchingUp,
             (false, false) => Phase::Serving,

@@ -58,10 +58,6 @@ impl MembershipState {
         self.suspects_removal = true;
     }
 
-    pub(crate) fn is_removed(&self) -> bool {
-        self.is_removed
-    }
-
     /// Whether another member has reported that the latest membership change is complete.
     pub(crate) fn peer_reports_convergence(&self) -> bool {
         self.group_info_from_peer.as_ref().is_some_and(|info| info.has_converged)
