@@ -152,10 +152,6 @@ impl RecordSource for SyncOnlySnapshotSource {
             self.0.as_mut().await.map(|()| None).map_err(fatal_error)
         }))
     }
-
-    fn close(&mut self) -> MaybeAsync<'_, ()> {
-        MaybeAsync::Done(Ok(()))
-    }
 }
 
 impl<D: DiskStateMachine, T> SnapshotStream<D, T> {

@@ -103,10 +103,6 @@ impl<M: StateMachine> RecordSink for RestoreSink<M> {
         MaybeAsync::Done(Ok(()))
     }
 
-    fn close(&mut self) -> MaybeAsync<'_, ()> {
-        MaybeAsync::Done(Ok(()))
-    }
-
     fn install(self: Box<Self>) {
         self.machine.replace(self.new);
     }

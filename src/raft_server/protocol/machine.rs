@@ -41,7 +41,9 @@ pub(crate) trait RecordSource {
     /// Returns the next record. Not called again after `None` or an error.
     fn read(&mut self) -> MaybeAsync<'_, Option<Vec<u8>>>;
     /// Releases the snapshot, even if it was only partly read.
-    fn close(&mut self) -> MaybeAsync<'_, ()>;
+    fn close(&mut self) -> MaybeAsync<'_, ()> {
+        MaybeAsync::Done(Ok(()))
+    }
 }
 
 /// Rebuilds a state machine's state from the records of a snapshot.
@@ -50,7 +52,9 @@ pub(crate) trait RecordSink {
     /// Finishes restoring a snapshot that covers `commands` commands. An on-disk state machine switches to it now.
     fn finish(&mut self, commands: u64) -> MaybeAsync<'_, ()>;
     /// Frees the snapshot, whether or not it was finished.
-    fn close(&mut self) -> MaybeAsync<'_, ()>;
+    fn close(&mut self) -> MaybeAsync<'_, ()> {
+        MaybeAsync::Done(Ok(()))
+    }
     /// Replaces an in-memory state with the restored one. Called once the snapshot is durable.
     fn install(self: Box<Self>);
 }
@@ -64,9 +68,5 @@ pub(crate) enum MaybeAsync<'a, T> {
 impl<I: Iterator<Item = Vec<u8>>> RecordSource for I {
     fn read(&mut self) -> MaybeAsync<'_, Option<Vec<u8>>> {
         MaybeAsync::Done(Ok(self.next()))
-    }
-
-    fn close(&mut self) -> MaybeAsync<'_, ()> {
-        MaybeAsync::Done(Ok(()))
     }
 }
