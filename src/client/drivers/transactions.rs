@@ -106,7 +106,7 @@ macro_rules! transactions {
         impl<$($runtime: $bound)?> Drop for Transaction<$($runtime)?> {
             fn drop(&mut self) {
                 if let Some(giver) = self.giver.take() {
-                    giver.send(Ended(self.client.clone(), std::mem::take(&mut self.attempt)));
+                    _ = giver.send(Ended(self.client.clone(), std::mem::take(&mut self.attempt)));
                 }
             }
         }

@@ -37,16 +37,10 @@ impl Client {
     }
 }
 
-struct CellSender<T>(oneshot::Sender<T>);
+type CellSender<T> = oneshot::Sender<T>;
 
 /// Returns a sender for one value, and a closure that takes the value if it was sent.
 fn oneshot_cell<T>() -> (CellSender<T>, impl FnOnce() -> Option<T>) {
     let (sender, mut receiver) = oneshot::channel();
-    (CellSender(sender), move || receiver.try_recv().ok())
-}
-
-impl<T> CellSender<T> {
-    fn send(self, value: T) {
-        drop(self.0.send(value));
-    }
+    (sender, move || receiver.try_recv().ok())
 }
