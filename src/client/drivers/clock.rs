@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use sunstar_base::Time;
+use sunstar_base::{Micros, Time};
 
 /// A monotonic clock that counts microseconds since its creation.
 #[derive(Clone, Copy, Debug)]
@@ -20,7 +20,6 @@ impl Clock {
 
     /// Returns the current time.
     pub fn now(&self) -> Time {
-        let micros = self.origin.elapsed().as_micros();
-        Time(u64::try_from(micros).expect("half a million years have not passed"))
+        Time(0) + Micros::from(self.origin.elapsed())
     }
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use sunstar_base::{Time, WallTime};
+use sunstar_base::{Micros, Time, WallTime};
 
 /// The process's clocks, shared by all cores: a monotonic one, which also counts while the machine
 /// is suspended, and the wall clock, which may be set.
@@ -29,7 +29,7 @@ impl Clock {
     }
 
     pub(crate) fn now(&self) -> Time {
-        Time(START_TIME_US + to_micros(time_since_boot().saturating_sub(self.uptime_at_start)))
+        Time(START_TIME_US + Micros::from(time_since_boot().saturating_sub(self.uptime_at_start)).0)
     }
 
     /// The offset from `Time` to the wall clock at the start. It differs for every run of a node.
@@ -55,7 +55,7 @@ impl Clock {
     #[expect(clippy::disallowed_methods, reason = "the one place where the server reads clocks")]
     fn wall_offset_now(&self) -> u64 {
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
-        to_micros(wall).saturating_sub(self.now().0)
+        Micros::from(wall).0.saturating_sub(self.now().0)
     }
 }
 
@@ -83,10 +83,6 @@ pub(crate) fn is_clock_synchronized() -> io::Result<bool> {
         return Err(io::Error::last_os_error());
     }
     Ok(state.maxerror < UNSYNCHRONIZED_ERROR)
-}
-
-fn to_micros(span: Duration) -> u64 {
-    u64::try_from(span.as_micros()).expect("five hundred thousand years fit")
 }
 
 #[cfg(test)]
