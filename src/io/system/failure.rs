@@ -22,6 +22,4 @@ pub(crate) fn exit(code: i32) -> ! {
 /// succeed.
 pub(crate) fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-        || error.raw_os_error() == Some(rustix::io::Errno::NOSPC.raw_os_error())
-        || error.raw_os_error() == Some(rustix::io::Errno::DQUOT.raw_os_error())
 }
