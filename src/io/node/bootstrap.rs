@@ -137,6 +137,7 @@ fn config_for_cluster(
 ///
 /// # Errors
 /// If the thread cannot be spawned.
+#[expect(clippy::disallowed_methods, reason = "the cores do not run yet, and tell nobody")]
 pub(super) fn dial_founder(
     config: &NodeConfig,
     incarnation: Incarnation,
@@ -162,18 +163,13 @@ pub(super) fn dial_founder(
     let dial = move || {
         let address = &founder.peer_address;
         loop {
-            sleep_before_retry();
+            std::thread::sleep(RETRY_DELAY);
             if progress.is_loaded() || exchange_hello(address, &hello, &security).is_ok() {
                 return;
             }
         }
     };
     threads::spawn("founder", dial).map(drop)
-}
-
-#[expect(clippy::disallowed_methods, reason = "the cores do not run yet, and tell nobody")]
-fn sleep_before_retry() {
-    std::thread::sleep(RETRY_DELAY);
 }
 
 fn accept_peers(

@@ -25,12 +25,13 @@ const EXIT_STUCK: i32 = 1;
 ///
 /// # Errors
 /// If the thread cannot be spawned.
+#[expect(clippy::disallowed_methods, reason = "cores that hang tell nobody")]
 pub(super) fn start_watchdog(node: Arc<StateSharedByCores>) -> io::Result<()> {
     let since = node.clock.now();
     let wait = move || {
         loop {
             exit_on_stop_timeout(&node, since);
-            watchdog_sleep();
+            thread::sleep(WATCHDOG_INTERVAL);
         }
     };
     threads::spawn("last resort", wait).map(drop)
@@ -57,9 +58,4 @@ fn exit_on_stop_timeout(node: &StateSharedByCores, since: Time) {
 /// Returns the shutdown timeout, which covers leadership transfer and draining requests.
 fn stop_timeout(election_timeout: Micros) -> Micros {
     Micros(election_timeout.0 * 2 + SHUTDOWN_TIME_MAX.0 + SHUTDOWN_GRACE.0)
-}
-
-#[expect(clippy::disallowed_methods, reason = "cores that hang tell nobody")]
-fn watchdog_sleep() {
-    thread::sleep(WATCHDOG_INTERVAL);
 }

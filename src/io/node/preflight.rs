@@ -160,6 +160,7 @@ fn listen(flag: &'static str, address: SocketAddr) -> Result<TcpListener, Prefli
 
 /// Retries `attempt` while a port or locked memory is busy. The kernel frees those only a while
 /// after a process has ended, and a killed node may be restarted at once.
+#[expect(clippy::disallowed_methods, reason = "nothing runs yet, and the kernel tells nobody")]
 pub(super) fn with_retries<T>(
     attempts: u32,
     attempt: impl Fn() -> Result<T, PreflightError>,
@@ -167,17 +168,12 @@ pub(super) fn with_retries<T>(
     for _ in 1..attempts {
         match attempt() {
             Err(PreflightError::AddressInUse { .. } | PreflightError::MemlockLimit { .. }) => {
-                sleep_before_retry();
+                std::thread::sleep(RETRY_DELAY);
             }
             result => return result,
         }
     }
     attempt()
-}
-
-#[expect(clippy::disallowed_methods, reason = "nothing runs yet, and the kernel tells nobody")]
-fn sleep_before_retry() {
-    std::thread::sleep(RETRY_DELAY);
 }
 
 fn try_listen(flag: &'static str, address: SocketAddr) -> Result<TcpListener, PreflightError> {
