@@ -14,7 +14,7 @@ use sunstar_base::limits::{HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX};
 use sunstar_base::{AlignedBuf, Incarnation, NodeId};
 use sunstar_peering::{Bootstrap, FoundingConfig, InitialState, NewCluster, StartMode};
 use sunstar_reactor::map_bytes::decode_map;
-use sunstar_tls::{HANDSHAKE_BYTE, Stream};
+use sunstar_tls::Stream;
 use sunstar_wire::WireError;
 use sunstar_wire::frame::{Frame, FrameScan, PROTOCOL_VERSION, scan_frame};
 use sunstar_wire::handshake::{PeerHello, PeerHelloReply, PeerPurpose};
@@ -23,7 +23,7 @@ use super::error::RunError;
 use crate::config::NodeConfig;
 use crate::data_dir::{LockedDir, RecoveryProgress, StoredMap};
 use crate::security::{PortKind, Security};
-use crate::starting::StartupReporter;
+use crate::starting::{StartupReporter, negotiate_tls, set_timeouts};
 use crate::system::process::random_nonzero;
 use crate::system::{Clock, threads};
 
@@ -192,14 +192,7 @@ fn accept_peers(
 }
 
 fn read_hello(stream: TcpStream, security: &Security) -> io::Result<PeerHello> {
-    set_timeouts(&stream)?;
-    let mut first = [0];
-    stream.peek(&mut first)?;
-    let stream: Box<dyn Stream> = match &security.tls {
-        Some(tls) if first == [HANDSHAKE_BYTE] => tls.accept_node().over(stream),
-        _ if security.accepts_plaintext(PortKind::Peer) => Box::new(stream),
-        _ => return Err(ErrorKind::PermissionDenied.into()),
-    };
+    let stream = negotiate_tls(stream, security, PortKind::Peer, IO_TIMEOUT)?;
     read_frame(stream, HANDSHAKE_BODY_MAX, PeerHello::parse)
 }
 
@@ -213,7 +206,7 @@ fn exchange_hello(
         connected = connected.or_else(|_| TcpStream::connect_timeout(&candidate, IO_TIMEOUT));
     }
     let stream = connected?;
-    set_timeouts(&stream)?;
+    set_timeouts(&stream, IO_TIMEOUT)?;
     let mut stream: Box<dyn Stream> = match security.outbound_tls() {
         Some(tls) => tls.connect(address)?.over(stream),
         None => Box::new(stream),
@@ -223,12 +216,6 @@ fn exchange_hello(
     stream.write_all(&bytes)?;
     stream.flush()?;
     read_frame(stream, PEER_FRAME_BODY_MAX, PeerHelloReply::parse)
-}
-
-fn set_timeouts(stream: &TcpStream) -> io::Result<()> {
-    stream.set_nonblocking(false)?;
-    stream.set_read_timeout(Some(IO_TIMEOUT))?;
-    stream.set_write_timeout(Some(IO_TIMEOUT))
 }
 
 fn read_frame<T>(

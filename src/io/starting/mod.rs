@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit};
 use sunstar_base::{Micros, NodeId, Time};
-use sunstar_tls::{HANDSHAKE_BYTE, NodeTls, Stream};
+use sunstar_tls::{HANDSHAKE_BYTE, Stream};
 
 use crate::data_dir::RecoveryProgress;
 use crate::security::{PortKind, Security};
@@ -216,7 +216,7 @@ impl ReporterThread {
             && let Ok((stream, address)) = admin.accept()
         {
             // Plaintext is accepted in every TLS mode, since the response reveals no more than a health probe.
-            let opened = negotiate_tls(stream, ports.security.tls.as_ref(), true);
+            let opened = negotiate_tls(stream, &ports.security, PortKind::Admin, REQUEST_TIMEOUT);
             if let Err(error) = opened.and_then(|stream| self.respond_http(stream)) {
                 tracing::debug!(target: LOG_TARGET, %address, %error, "administration connection closed");
             }
@@ -240,13 +240,9 @@ impl ReporterThread {
             {
                 let (security, progress) = (ports.security.clone(), self.progress.clone());
                 let answer = move || {
-                    let accepts_plain = security.accepts_plaintext(PortKind::Resp);
                     loop {
-                        match negotiate_tls(
-                            stream.try_clone()?,
-                            security.tls.as_ref(),
-                            accepts_plain,
-                        ) {
+                        let stream = stream.try_clone()?;
+                        match negotiate_tls(stream, &security, PortKind::Resp, REQUEST_TIMEOUT) {
                             // Retry after a read timeout, because a client may connect long before its first command.
                             Err(error)
                                 if error.kind() == io::ErrorKind::WouldBlock
@@ -278,21 +274,27 @@ impl ReporterThread {
 }
 
 /// Waits for the first byte, which says whether the connection uses TLS.
-fn negotiate_tls(
+pub(crate) fn negotiate_tls(
     stream: TcpStream,
-    tls: Option<&NodeTls>,
-    accepts_plain: bool,
+    security: &Security,
+    port: PortKind,
+    timeout: Duration,
 ) -> io::Result<Box<dyn Stream>> {
-    stream.set_nonblocking(false)?;
-    stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
-    stream.set_write_timeout(Some(REQUEST_TIMEOUT))?;
+    set_timeouts(&stream, timeout)?;
     let mut first = [0];
     stream.peek(&mut first)?;
-    Ok(match tls {
-        Some(tls) if first == [HANDSHAKE_BYTE] => tls.accept_client().over(stream),
-        _ if accepts_plain => Box::new(stream),
-        _ => return Err(io::ErrorKind::PermissionDenied.into()),
+    Ok(match security.tls.as_ref().filter(|_| first == [HANDSHAKE_BYTE]) {
+        Some(tls) if port == PortKind::Peer => tls.accept_node().over(stream),
+        Some(tls) => tls.accept_client().over(stream),
+        None if port == PortKind::Admin || security.accepts_plaintext(port) => Box::new(stream),
+        None => return Err(io::ErrorKind::PermissionDenied.into()),
     })
+}
+
+pub(crate) fn set_timeouts(stream: &TcpStream, timeout: Duration) -> io::Result<()> {
+    stream.set_nonblocking(false)?;
+    stream.set_read_timeout(Some(timeout))?;
+    stream.set_write_timeout(Some(timeout))
 }
 
 /// Reads an HTTP request, or as much of it as arrives in time.
