@@ -163,7 +163,7 @@ impl Core {
             memory_purge_policy: MemoryPurgePolicy::default(),
             peering,
             batcher: RequestBatcher::new(),
-            defrag: DefragState::new(),
+            defrag: DefragState::default(),
             stop_progress: StopProgress::default(),
             map_writer: (id == CoreId(0))
                 .then(|| BackgroundWriter::for_map(config, notifier))

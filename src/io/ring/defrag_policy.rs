@@ -10,6 +10,7 @@
 //! Some waste cannot be removed, because blocks other than keys and values hold its pages. After a pass that has moved
 //! little, the remaining waste is therefore *accepted*, and only growth beyond it starts another.
 
+use sunstar_base::settings::ClusterSettings;
 use sunstar_base::{Micros, Time};
 use sunstar_resp::DefragSettings;
 
@@ -75,12 +76,15 @@ struct WasteGauge {
     retry_delay: Micros,
 }
 
-impl DefragPolicy {
-    pub(super) fn new(settings: DefragSettings) -> Self {
+impl Default for DefragPolicy {
+    fn default() -> Self {
+        let settings = DefragSettings::of(&ClusterSettings::default());
         let (small, large) = Default::default();
         Self { settings, small, large, pass: None, paused_until: Time(0), urgent_until: Time(0) }
     }
+}
 
+impl DefragPolicy {
     /// Takes new measurements of the waste among small blocks, and of the resident memory that nothing explains.
     /// While the core `has_images`, which share blocks, no pass is repeated for those.
     pub(super) fn observe(
@@ -218,15 +222,9 @@ impl WasteGauge {
 
 #[cfg(test)]
 mod tests {
-    use sunstar_base::settings::ClusterSettings;
-
     use super::*;
 
     const NOW: Time = Time(1);
-
-    fn default_policy() -> DefragPolicy {
-        DefragPolicy::new(DefragSettings::of(&ClusterSettings::default()))
-    }
 
     /// Reports small and unexplained waste, in percent of 1,000 MiB. Returns the effort that follows.
     fn effort(policy: &mut DefragPolicy, now: Time, percents: [u64; 2]) -> Option<u64> {
@@ -239,7 +237,7 @@ mod tests {
 
     #[test]
     fn the_effort_follows_the_waste_until_it_is_switched_off() {
-        let mut policy = default_policy();
+        let mut policy = DefragPolicy::default();
         let efforts = [9, 10, 15, 20, 900].map(|it| effort(&mut policy, NOW, [it, 0]));
         assert_eq!(efforts, [None, Some(1), Some(25), Some(50), Some(50)]);
         policy.settings.is_enabled = false;
@@ -249,14 +247,14 @@ mod tests {
 
     #[test]
     fn a_shortage_of_ram_lowers_the_threshold_and_raises_the_effort() {
-        let mut policy = default_policy();
+        let mut policy = DefragPolicy::default();
         policy.urge(NOW);
         assert_eq!([4, 5].map(|it| effort(&mut policy, NOW, [it, 0])), [None, Some(50)]);
     }
 
     #[test]
     fn passes_go_on_while_they_make_progress_and_then_wait_for_more_waste() {
-        let mut policy = default_policy();
+        let mut policy = DefragPolicy::default();
         for moved_small_bytes in [100 << 20, 1 << 20] {
             assert!(effort(&mut policy, NOW, [40, 0]).is_some());
             policy.record_step(StepOutcome { moved_small_bytes, ..StepOutcome::default() });
@@ -268,7 +266,7 @@ mod tests {
 
     #[test]
     fn shared_blocks_are_tried_again_ever_more_rarely() {
-        let (mut policy, mut passes_ms) = (default_policy(), Vec::new());
+        let (mut policy, mut passes_ms) = (DefragPolicy::default(), Vec::new());
         for ms in 0..100 {
             let now = Time(1_000 * ms);
             if effort(&mut policy, now, [40, 0]).is_some() {
@@ -282,7 +280,7 @@ mod tests {
 
     #[test]
     fn blocks_that_an_image_shares_are_tried_again_when_it_has_ended() {
-        let mut policy = default_policy();
+        let mut policy = DefragPolicy::default();
         effort(&mut policy, NOW, [40, 0]);
         policy.record_step(StepOutcome { has_skipped: true, ..StepOutcome::default() });
         policy.end_pass(NOW);
@@ -296,7 +294,7 @@ mod tests {
 
     #[test]
     fn unexplained_memory_gets_the_least_effort_until_a_large_block_moves() {
-        let mut policy = default_policy();
+        let mut policy = DefragPolicy::default();
         assert_eq!(
             (effort(&mut policy, NOW, [0, 80]), policy.is_defragmenting()),
             (Some(1), false)

@@ -1,9 +1,7 @@
 //! A core's progress in defragmenting its memory, and the times of its next step and measurement.
 
-use sunstar_base::settings::ClusterSettings;
 use sunstar_base::{Micros, Time};
 use sunstar_reactor::DefragCursor;
-use sunstar_resp::DefragSettings;
 
 use super::defrag_policy::DefragPolicy;
 
@@ -20,6 +18,7 @@ const HEAP_BYTES_PER_INTERVAL_MICRO: u64 = 8 << 10;
 const INTERVALS_PER_MEASUREMENT_MAX: u64 = 50;
 const GROWTH_DIVISOR: u64 = 4;
 
+#[derive(Default)]
 pub(super) struct DefragState {
     pub(super) policy: DefragPolicy,
     pub(super) cursor: DefragCursor,
@@ -37,20 +36,6 @@ pub(super) struct DefragState {
 }
 
 impl DefragState {
-    pub(super) fn new() -> Self {
-        Self {
-            policy: DefragPolicy::new(DefragSettings::of(&ClusterSettings::default())),
-            cursor: DefragCursor::default(),
-            next_step_at: None,
-            stepped_at: Time(0),
-            looked_at: Time(0),
-            held_bytes: 0,
-            measured_at: Time(0),
-            excess_bytes: 0,
-            free_bytes: 0,
-        }
-    }
-
     /// While nothing is written, only deleted values and snapshots may be freed, so looks are as rare as measurements.
     pub(super) fn is_look_due(&self, now: Time, held_bytes: u64) -> bool {
         let factor = if held_bytes == self.held_bytes { INTERVALS_PER_MEASUREMENT_MAX } else { 1 };
