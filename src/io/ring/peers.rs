@@ -31,17 +31,13 @@ impl Core {
                 Output::Broadcast(update) => {
                     self.mesh.broadcast(|| MeshMessage::PeerUpdate(update.clone()));
                 }
-                Output::NodeUp(ReachedNode {
-                    node,
-                    incarnation,
-                    is_first_incarnation,
-                    core_count,
-                }) => {
-                    let is_original_disk = is_first_incarnation;
+                Output::NodeUp(reached) => {
+                    let ReachedNode { node, incarnation, is_first_incarnation, core_count } =
+                        reached;
                     self.step(Input::NodeUp {
                         node,
                         incarnation,
-                        is_first_incarnation: is_original_disk,
+                        is_first_incarnation,
                         core_count,
                     });
                 }
