@@ -30,7 +30,7 @@ pub(super) struct AdminState {
     /// The first reason why the node was not ready when its cores last reported. That may be after the last sample.
     pub(super) unready_reason: Option<String>,
     /// A copy of the shard map for other threads, renewed only when the map changes.
-    shard_map: Arc<ShardMap>,
+    pub(super) shard_map: Arc<ShardMap>,
     _sampler: MetricsSamplerHandle,
 }
 
@@ -60,13 +60,6 @@ impl AdminState {
             unready_reason: None,
             shard_map: Arc::new(node.config.shard_map.clone()),
         })
-    }
-
-    pub(super) fn cached_shard_map(&mut self, map: &ShardMap) -> Arc<ShardMap> {
-        if self.shard_map.epoch != map.epoch {
-            self.shard_map = Arc::new(map.clone());
-        }
-        self.shard_map.clone()
     }
 
     pub(super) fn poll(&self) -> Option<Query> {

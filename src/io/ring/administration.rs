@@ -247,7 +247,11 @@ impl Core {
 
     fn cached_shard_map(&mut self) -> Arc<ShardMap> {
         let map = self.peering.map().clone();
-        self.admin_state().cached_shard_map(&map)
+        let cached = &mut self.admin_state().shard_map;
+        if cached.epoch != map.epoch {
+            *cached = Arc::new(ShardMap::clone(&map));
+        }
+        cached.clone()
     }
 
     /// Accepts the data directory ID `accept` for `node`, if given. Returns the node's accepted and rejected IDs.
