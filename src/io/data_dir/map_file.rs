@@ -73,18 +73,6 @@ impl StoredMap {
     pub(crate) fn write(&self, data_dir: &Path) -> Result<(), DataDirError> {
         replace_file(data_dir, FILE_NAME, &self.encode())
     }
-
-    /// Returns the map after checking that it belongs to `cluster`, whose data is in `data_dir`.
-    ///
-    /// # Errors
-    /// If the map belongs to another cluster.
-    fn verify_cluster(self, cluster: ClusterId, data_dir: &Path) -> Result<ShardMap, DataDirError> {
-        if self.cluster == cluster {
-            return Ok(self.map);
-        }
-        let source = StoredMapError::WrongCluster { found: self.cluster, expected: cluster };
-        Err(DataDirError::BadMap { path: data_dir.join(FILE_NAME), source })
-    }
 }
 
 /// The map that is stored in `data_dir`, if there is one.
@@ -95,7 +83,12 @@ pub(crate) fn load_map(
     data_dir: &Path,
     cluster: ClusterId,
 ) -> Result<Option<ShardMap>, DataDirError> {
-    StoredMap::read(data_dir)?.map(|stored| stored.verify_cluster(cluster, data_dir)).transpose()
+    let Some(stored) = StoredMap::read(data_dir)? else { return Ok(None) };
+    if stored.cluster != cluster {
+        let source = StoredMapError::WrongCluster { found: stored.cluster, expected: cluster };
+        return Err(DataDirError::BadMap { path: data_dir.join(FILE_NAME), source });
+    }
+    Ok(Some(stored.map))
 }
 
 /// The map to start with: the stored one, unless `given` is newer.
