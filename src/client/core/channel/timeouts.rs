@@ -96,14 +96,11 @@ impl Channel {
 
     fn schedule_wakeup(&self, shared: &mut SharedState) {
         let timeout = shared.options.request_timeout;
-        if let SessionState::Opening { sent_at, .. } = self.session {
+        for (_, sent_at) in self.in_flight_sends() {
             shared.schedule_wakeup(sent_at + timeout);
         }
         for batch in &self.in_flight {
             shared.schedule_wakeup(batch.deadline);
-            if let BatchState::Sent { sent_at, .. } = batch.state {
-                shared.schedule_wakeup(sent_at + timeout);
-            }
         }
         for staged in self.staged_writes.iter().chain(&self.staged_reads) {
             shared.schedule_wakeup(staged.deadline);
