@@ -273,7 +273,7 @@ impl ReporterThread {
     }
 }
 
-/// Waits for the first byte, which says whether the connection uses TLS.
+/// Waits for the first byte, which says whether the connection uses TLS. The administration port never requires it.
 pub(crate) fn negotiate_tls(
     stream: TcpStream,
     security: &Security,
