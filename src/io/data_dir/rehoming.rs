@@ -97,14 +97,14 @@ struct NewCoreDir {
     directory: PathBuf,
     log_config: LogConfig,
     groups: BTreeMap<GroupId, RecoveredGroup>,
-    /// The path and the file name of each snapshot.
-    snapshots: Vec<(PathBuf, String)>,
+    /// The path of each snapshot in the old layout.
+    snapshots: Vec<PathBuf>,
 }
 
 struct OldCoreDir {
     groups: BTreeMap<GroupId, RecoveredGroup>,
-    /// The newest snapshot of each group: its path and its file name.
-    snapshots: Vec<(GroupId, PathBuf, String)>,
+    /// The newest snapshot of each group.
+    snapshots: Vec<(GroupId, PathBuf)>,
     /// Whether damage to the log may also have lost data of groups that have no readable record in it.
     may_have_lost_groups: bool,
 }
@@ -138,8 +138,8 @@ impl LayoutMigration {
             for (group, group_log) in found.groups {
                 new_core_dirs[home_core(group)].groups.insert(group, group_log);
             }
-            for (group, path, name) in found.snapshots {
-                new_core_dirs[home_core(group)].snapshots.push((path, name));
+            for (group, path) in found.snapshots {
+                new_core_dirs[home_core(group)].snapshots.push(path);
             }
         }
         Ok(Self { superblock, layout, new_core_dirs })
@@ -206,7 +206,8 @@ impl NewCoreDir {
                 }
             }
         }
-        for (path, name) in &self.snapshots {
+        for path in &self.snapshots {
+            let name = path.file_name().expect("it was joined from a name");
             link_or_copy(path, &self.directory.join(name))?;
         }
         sync_directory(&self.directory)
@@ -227,11 +228,8 @@ fn read_core_dir(
     let (mut groups, may_have_lost_groups) = (log.groups, log.has_lost_unknown_batches);
     groups.retain(|&group, _| is_ours(group));
     let newest = listed.snapshots.into_iter().filter(|&(group, _)| is_ours(group));
-    let named = newest.map(|(group, index)| {
-        let name = snapshot_name(group, index);
-        (group, directory.join(&name), name)
-    });
-    Ok(OldCoreDir { groups, snapshots: named.collect(), may_have_lost_groups })
+    let paths = newest.map(|(group, index)| (group, directory.join(snapshot_name(group, index))));
+    Ok(OldCoreDir { groups, snapshots: paths.collect(), may_have_lost_groups })
 }
 
 /// Whether `group` is assigned to `core`, given the core count that `data_dir` was written for.

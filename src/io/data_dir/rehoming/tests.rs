@@ -87,7 +87,7 @@ fn read_contents(data_dir: &DataDir) -> (Groups, BTreeMap<GroupId, String>) {
     for core in (0..data_dir.core_count()).map(CoreId) {
         let found = read_core_dir(data_dir, core, &RecoveryProgress::default()).expect("undamaged");
         groups.extend(found.groups);
-        for (group, path, _) in found.snapshots {
+        for (group, path) in found.snapshots {
             snapshots.insert(group, fs::read_to_string(path).expect("there"));
         }
     }
