@@ -12,7 +12,6 @@ use sunstar_reactor::ReplayProgress;
 
 #[derive(Debug, Default)]
 pub(crate) struct RecoveryProgress {
-    core_count: usize,
     loaded_cores: AtomicUsize,
     recovered_cores: AtomicUsize,
     replay_by_core: Vec<CoreReplay>,
@@ -36,7 +35,7 @@ const DISK_READ_PROGRESS_PERCENT: u64 = 20;
 impl RecoveryProgress {
     pub(crate) fn new(core_count: usize) -> Self {
         let replay_by_core = (0..core_count).map(|_| CoreReplay::default()).collect();
-        Self { core_count, replay_by_core, ..Self::default() }
+        Self { replay_by_core, ..Self::default() }
     }
 
     /// Adds `bytes` to the total that recovery must read or write.
@@ -103,16 +102,16 @@ impl RecoveryProgress {
 
     /// Notes that a core has recovered. Returns whether it was the last one.
     pub(crate) fn mark_core_recovered(&self) -> bool {
-        self.recovered_cores.fetch_add(1, Ordering::SeqCst) + 1 == self.core_count
+        self.recovered_cores.fetch_add(1, Ordering::SeqCst) + 1 == self.replay_by_core.len()
     }
 
     pub(crate) fn is_recovered(&self) -> bool {
-        self.recovered_cores.load(Ordering::SeqCst) == self.core_count
+        self.recovered_cores.load(Ordering::SeqCst) == self.replay_by_core.len()
     }
 
     /// Whether all cores have read their disks.
     pub(crate) fn is_loaded(&self) -> bool {
-        self.loaded_cores.load(Ordering::SeqCst) == self.core_count
+        self.loaded_cores.load(Ordering::SeqCst) == self.replay_by_core.len()
     }
 
     /// Whether all cores are still reading their snapshots and logs, so that none serves requests yet.
@@ -123,7 +122,7 @@ impl RecoveryProgress {
     /// Returns the current progress. `elapsed` is the time elapsed since recovery began.
     pub(crate) fn report(&self, elapsed: Micros) -> ProgressReport {
         ProgressReport {
-            core_count: self.core_count,
+            core_count: self.replay_by_core.len(),
             loaded_cores: self.loaded_cores.load(Ordering::Relaxed),
             total_entries: self.total_entries(),
             unapplied_entries: self.unapplied_entries(),
