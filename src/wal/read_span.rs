@@ -84,10 +84,6 @@ impl SegmentReadRange {
         self.wanted_entries.last().expect("at least one").entry_run.batch
     }
 
-    pub(super) fn last_index(&self) -> Index {
-        self.wanted_entries.last().expect("at least one").entry_run.last_index()
-    }
-
     /// Decodes the wanted entries from `bytes`. Each group's entries are in order.
     ///
     /// # Errors

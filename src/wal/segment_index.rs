@@ -415,19 +415,7 @@ impl SegmentIndex {
         durable: BatchNumber,
         bytes_max: usize,
     ) -> Option<SegmentReadRange> {
-        let locations = self.locations.get(&group)?;
-        let mut runs = locations.entry_runs_from(from).take_while(|run| run.batch <= durable);
-        let first = runs.next().filter(|run| run.first_index == from)?;
-        let (segment, extent) = self.locate_batch(first.batch);
-        let mut span = SegmentReadRange::new(segment.id, segment.salt, extent, group, first);
-        for run in runs {
-            let (segment, extent) = self.locate_batch(run.batch);
-            let follows = run.first_index == span.last_index().next();
-            if !follows || !span.extend(segment.id, extent, group, run, bytes_max) {
-                break;
-            }
-        }
-        Some(span)
+        self.read_range_of(self.consecutive_runs(group, from, durable), bytes_max)
     }
 
     /// Like [`Self::locate_entries`] for several groups: the read starts at the earliest requested entry in the log,
@@ -438,16 +426,8 @@ impl SegmentIndex {
         durable: BatchNumber,
         bytes_max: usize,
     ) -> Option<SegmentReadRange> {
-        let runs_of = |&(group, from): &(GroupId, Index)| {
-            let runs =
-                self.locations.get(&group).into_iter().flat_map(move |it| it.entry_runs_from(from));
-            // Stop at an entry in an earlier batch than its (rewritten) predecessor, because reads only go forwards.
-            runs.scan((from, BatchNumber(0)), move |(next, batch), run| {
-                let follows = run.first_index == *next && (*batch..=durable).contains(&run.batch);
-                (*next, *batch) = (run.last_index().next(), run.batch);
-                follows.then_some((group, run))
-            })
-        };
+        let runs_of =
+            |&(group, from): &(GroupId, Index)| self.consecutive_runs(group, from, durable);
         let first = wanted.iter().filter_map(|it| runs_of(it).next()).map(|it| it.1.batch).min()?;
         let (segment, begin) = self.locate_batch(first);
         let is_near = |(_, run): &(GroupId, EntryRun)| {
@@ -457,10 +437,38 @@ impl SegmentIndex {
         let mut runs: Vec<_> =
             wanted.iter().flat_map(|it| runs_of(it).take_while(is_near)).collect();
         runs.cold_sort_by_key(|(group, run)| (run.batch, *group, run.first_index));
-        let (group, run) = runs[0];
-        let mut span = SegmentReadRange::new(segment.id, segment.salt, begin, group, run);
-        for &(group, run) in &runs[1..] {
-            if !span.extend(segment.id, self.locate_batch(run.batch).1, group, run, bytes_max) {
+        self.read_range_of(runs.into_iter(), bytes_max)
+    }
+
+    /// Returns the runs that hold the entries of `group` from `from` on without a gap, in batches up to `durable`.
+    fn consecutive_runs(
+        &self,
+        group: GroupId,
+        from: Index,
+        durable: BatchNumber,
+    ) -> impl Iterator<Item = (GroupId, EntryRun)> {
+        let runs =
+            self.locations.get(&group).into_iter().flat_map(move |it| it.entry_runs_from(from));
+        // Stop at an entry in an earlier batch than its (rewritten) predecessor, because reads only go forwards.
+        runs.scan((from, BatchNumber(0)), move |(next, batch), run| {
+            let follows = run.first_index == *next && (*batch..=durable).contains(&run.batch);
+            (*next, *batch) = (run.last_index().next(), run.batch);
+            follows.then_some((group, run))
+        })
+    }
+
+    /// Returns one read of the first run, and of as many later ones as fit its segment and `bytes_max`.
+    fn read_range_of(
+        &self,
+        mut runs: impl Iterator<Item = (GroupId, EntryRun)>,
+        bytes_max: usize,
+    ) -> Option<SegmentReadRange> {
+        let (group, first) = runs.next()?;
+        let (segment, extent) = self.locate_batch(first.batch);
+        let mut span = SegmentReadRange::new(segment.id, segment.salt, extent, group, first);
+        for (group, run) in runs {
+            let (segment, extent) = self.locate_batch(run.batch);
+            if !span.extend(segment.id, extent, group, run, bytes_max) {
                 break;
             }
         }
@@ -520,17 +528,8 @@ impl SegmentIndex {
             let in_segment = runs.filter(|run| batches.contains(&run.batch));
             needed.extend(in_segment.map(|run| ((run.batch, group, run.first_index), run)));
         }
-        let extent =
-            |batch| oldest.batch_extents.find(oldest.first_batch, batch).expect("was placed");
-        let mut needed = needed.into_iter();
-        let ((batch, group, _), run) = needed.next()?;
-        let mut span = SegmentReadRange::new(oldest.id, oldest.salt, extent(batch), group, run);
-        for ((batch, group, _), run) in needed {
-            if !span.extend(oldest.id, extent(batch), group, run, bytes_max) {
-                break;
-            }
-        }
-        Some(span)
+        let runs = needed.into_iter().map(|((_, group, _), run)| (group, run));
+        self.read_range_of(runs, bytes_max)
     }
 
     /// Appends each group's metadata records, such as its term and vote, which every new segment starts with.
