@@ -143,22 +143,10 @@ impl<'a> Batch<'a> {
         self.record_descriptors().filter_map(|d| Some((d.group(), d.entry_index()?))).collect()
     }
 
-    /// Decodes the batch's records in order. `Err` describes a malformed record.
-    pub(super) fn records(&self) -> impl Iterator<Item = Result<GroupRecord, &'static str>> {
-        let mut rest = self.payload;
-        self.record_descriptors().map(move |descriptor| {
-            let (payload, tail) = rest
-                .split_at_checked(descriptor.payload_length())
-                .ok_or("a record reaches past the payload section")?;
-            rest = tail;
-            descriptor.decode_record(payload).ok_or("a record of unknown kind")
-        })
-    }
-
-    /// Decodes only the records of `group`, in order.
-    pub(super) fn group_records(
+    /// Decodes the records of the wanted groups, in order. `Err` describes a malformed record.
+    pub(super) fn records(
         &self,
-        group: GroupId,
+        is_wanted: impl Fn(GroupId) -> bool,
     ) -> impl Iterator<Item = Result<GroupRecord, &'static str>> {
         let mut at = 0;
         let placed = self.record_descriptors().map(move |descriptor| {
@@ -166,7 +154,7 @@ impl<'a> Batch<'a> {
             at = start.saturating_add(descriptor.payload_length());
             (descriptor, start..at)
         });
-        let ours = placed.filter(move |(descriptor, _)| descriptor.group() == group);
+        let ours = placed.filter(move |(descriptor, _)| is_wanted(descriptor.group()));
         ours.map(|(descriptor, range)| {
             let payload = self.payload.get(range);
             let payload = payload.ok_or("a record reaches past the payload section")?;

@@ -284,7 +284,7 @@ impl BatchChain {
     ) -> Result<(), String> {
         let number = batch.header.number;
         self.record_batch_extent(offset, batch)?;
-        for record in batch.records() {
+        for record in batch.records(|_| true) {
             self.replay_record(number, record?, durable)?;
         }
         self.advance_past_batch(batch);

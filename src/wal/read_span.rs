@@ -129,7 +129,7 @@ impl BatchEntries {
         batch: &Batch<'_>,
     ) -> Option<impl Iterator<Item = (GroupId, EntryRecord)> + use<>> {
         let mut entries = BTreeMap::new();
-        for record in batch.group_records(self.group) {
+        for record in batch.records(|group| group == self.group) {
             match record.ok()?.record {
                 Record::Entry(entry) => {
                     entries.split_off(&entry.index);
