@@ -97,8 +97,7 @@ impl<'a> Batch<'a> {
         {
             return None;
         }
-        let count = u32_at(bytes, AT_RECORD_COUNT) as usize;
-        let table_end = HEADER_BYTES.checked_add(count.checked_mul(DESCRIPTOR_BYTES)?)?;
+        let table_end = peek_descriptor_table_end(bytes);
         let payload_end = table_end.checked_add(u32_at(bytes, AT_PAYLOAD_BYTES) as usize)?;
         let checked = bytes.get(CRC_INPUT_START..table_end)?;
         let payload = bytes.get(table_end..payload_end)?;

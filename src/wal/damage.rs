@@ -21,7 +21,7 @@ use sunstar_base::checksum::crc32c;
 use sunstar_base::{GroupId, Index};
 
 use super::batch::{self, Batch};
-use super::segment::mix_bits;
+use super::segment::{SECTOR_BYTES, mix_bits};
 use super::{BatchNumber, SegmentId};
 
 /// A range of lost batches in a log.
@@ -89,13 +89,12 @@ fn is_header_damaged(bytes: &[u8]) -> bool {
     if table_end <= SECTOR_BYTES {
         return true;
     }
-    let right = |bytes: &[u8]| batch::header_is_intact(bytes);
     // The corrupt byte may be in the record count, which changes how many bytes the header checksum covers.
     let miscounted = batch::RECORD_COUNT_BYTE_RANGE.into_iter().any(|at| {
         let mut head = bytes.to_vec();
         (0..=u8::MAX).any(|value| {
             head[at] = value;
-            right(&head)
+            batch::header_is_intact(&head)
         })
     });
     let (checked, crc) = batch::crc_input_and_stored_crc(bytes);
@@ -118,9 +117,6 @@ pub(super) fn differs_by_one_byte(bytes: &[u8], expected: u32) -> bool {
         difference < 256
     })
 }
-
-/// The number of bytes that a disk writes atomically.
-const SECTOR_BYTES: usize = 512;
 
 /// The per-byte lookup table of CRC32C (RFC 3720, B.4: reflected, polynomial 0x1EDC6F41).
 const CRC_TABLE: [u32; 256] = crc_table();

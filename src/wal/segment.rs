@@ -152,7 +152,7 @@ fn unmix_bits(value: u64) -> u64 {
 }
 
 /// The number of bytes that a disk writes atomically.
-const SECTOR_BYTES: usize = 512;
+pub(super) const SECTOR_BYTES: usize = 512;
 
 const MAGIC: &[u8; 8] = b"SUNSTLOG";
 const VERSION: u32 = 1;
