@@ -237,10 +237,11 @@ impl Recovery {
         segment: SegmentId,
         first_block: &[u8],
     ) -> Result<Option<u64>, LogError> {
-        let Some(header) = SegmentHeader::decode(segment, first_block, &self.config.owner)? else {
+        let Some(header) = SegmentHeader::decode_any_owner(segment, first_block)? else {
             self.blank_segments.push(segment);
             return Ok(None);
         };
+        header.check_owner(segment, &self.config.owner)?;
         let same = |(other, known): (&SegmentId, &SegmentHeader)| {
             (*other != segment && known.sequence == header.sequence).then_some(*other)
         };

@@ -44,23 +44,7 @@ impl SegmentHeader {
         out.resize(out.len() + BLOCK - SECTOR_BYTES, 0);
     }
 
-    /// Decodes the header in a segment's first block. Returns `None` if the block is blank.
-    ///
-    /// # Errors
-    /// If it is damaged, of an unknown version, or of a log other than `identity`'s.
-    pub(super) fn decode(
-        segment: SegmentId,
-        block: &[u8],
-        identity: &LogOwner,
-    ) -> Result<Option<Self>, LogError> {
-        let header = Self::decode_any_owner(segment, block)?;
-        if let Some(header) = &header {
-            header.check_owner(segment, identity)?;
-        }
-        Ok(header)
-    }
-
-    /// Decodes a segment header without checking which log it belongs to.
+    /// Decodes the header in a segment's first block, whatever its owner. Returns `None` if the block is blank.
     ///
     /// # Errors
     /// If it is damaged or of an unknown version.
@@ -99,7 +83,12 @@ impl SegmentHeader {
         }
     }
 
-    fn check_owner(&self, segment: SegmentId, expected: &LogOwner) -> Result<(), LogError> {
+    /// Fails if the segment belongs to a log other than `expected`'s.
+    pub(super) fn check_owner(
+        &self,
+        segment: SegmentId,
+        expected: &LogOwner,
+    ) -> Result<(), LogError> {
         let found = &self.owner;
         let parts = [
             ("cluster", found.cluster.0, expected.cluster.0),
