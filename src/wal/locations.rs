@@ -55,23 +55,18 @@ impl EntryRun {
 impl EntryLocations {
     /// Records that the entry at `index` is in `batch`, replacing all entries from `index` on.
     pub(super) fn append(&mut self, index: Index, batch: BatchNumber) {
-        while self.entry_runs.pop_back_if(|run| run.first_index >= index).is_some() {}
-        if let Some(last) = self.entry_runs.back_mut() {
-            if last.last_index() >= index {
-                *last = EntryRun::new(last.first_index, index.previous(), last.batch);
-            }
-            if last.is_next_entry(index, batch) {
-                last.count += 1;
-                return;
-            }
+        self.truncate_from(index);
+        match self.entry_runs.back_mut() {
+            Some(last) if last.is_next_entry(index, batch) => last.count += 1,
+            _ => self.entry_runs.push_back(EntryRun { first_index: index, count: 1, batch }),
         }
-        self.entry_runs.push_back(EntryRun { first_index: index, count: 1, batch });
     }
 
-    pub(super) fn truncate_after(&mut self, index: Index) {
-        while self.entry_runs.pop_back_if(|run| run.first_index > index).is_some() {}
-        if let Some(last) = self.entry_runs.back_mut().filter(|last| last.last_index() > index) {
-            *last = EntryRun::new(last.first_index, index, last.batch);
+    #[inline]
+    pub(super) fn truncate_from(&mut self, index: Index) {
+        while self.entry_runs.pop_back_if(|run| run.first_index >= index).is_some() {}
+        if let Some(last) = self.entry_runs.back_mut().filter(|last| last.last_index() >= index) {
+            *last = EntryRun::new(last.first_index, index.previous(), last.batch);
         }
     }
 

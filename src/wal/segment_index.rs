@@ -227,7 +227,7 @@ impl SegmentIndex {
         }
         state.last_index = Some(index);
         if let Some(locations) = self.locations.get_mut(&group) {
-            locations.truncate_after(index);
+            locations.truncate_from(index.next());
         }
         (0..self.segments.len())
             .for_each(|at| self.recompute_last_needed_entry(at, group, index.next()));
