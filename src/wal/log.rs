@@ -431,8 +431,7 @@ impl Log {
     }
 
     fn segment_free_bytes(&self) -> usize {
-        let free = self.write_head.map_or(0, |head| self.config.segment_bytes - head.offset);
-        usize::try_from(free).expect("a segment fits memory")
+        usize::try_from(self.write_position().free_bytes).expect("a segment fits memory")
     }
 
     fn begin_segment(&mut self, length: usize, writes: &mut Vec<SegmentWrite>) -> bool {

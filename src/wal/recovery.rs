@@ -435,12 +435,10 @@ impl Recovery {
     /// even in later segments, but none was acknowledged.
     fn first_batch_is_torn(&self) -> bool {
         let first = BatchNumber(1);
-        let is_first = |segment: &&SegmentId| self.headers[*segment].first_batch == first;
-        let segment = self.replayed_segments.iter().rfind(is_first);
         let is_chained = |id| self.batch_chains.iter().any(|chain| chain.contains_segment(id));
         self.header_maxima.log_start_batch == first
             && self.header_maxima.durable_upto < first
-            && !segment.is_some_and(|&id| is_chained(id))
+            && !self.first_segment().is_some_and(is_chained)
     }
 
     /// Completes a recovery that found no batch: the log was never written, or is entirely lost.

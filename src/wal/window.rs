@@ -47,8 +47,7 @@ impl InFlightWrites {
             usize::try_from(batch.0 - self.durable_upto.0 - 1).expect("within the window");
         assert!(!self.is_written_by_batch[position], "the write of batch {batch} completed twice");
         self.is_written_by_batch[position] = true;
-        while self.is_written_by_batch.front() == Some(&true) {
-            self.is_written_by_batch.pop_front();
+        while self.is_written_by_batch.pop_front_if(|is_written| *is_written).is_some() {
             self.durable_upto = self.durable_upto.next();
         }
         self.durable_upto

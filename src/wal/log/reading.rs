@@ -27,13 +27,9 @@ impl Log {
         from: Index,
         bytes_max: usize,
     ) -> Option<SegmentReadRange> {
-        let span = self.segment_index.locate_entries(
-            group,
-            from,
-            self.write_window.durable_upto(),
-            bytes_max,
-        )?;
-        let (last, durable) = (span.last_batch(), self.write_window.durable_upto());
+        let durable = self.write_window.durable_upto();
+        let span = self.segment_index.locate_entries(group, from, durable, bytes_max)?;
+        let last = span.last_batch();
         assert!(last <= durable, "reads batch {last}, durable up to {durable}");
         self.segment_index.adjust_reads_in_flight(span.segment, 1);
         Some(span)
