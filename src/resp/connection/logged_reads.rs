@@ -68,20 +68,15 @@ impl ReadsViaLogPolicy {
     pub(crate) const fn stop_reads_via_log(&mut self) {
         (self.saw_read_then_write_of_slot, self.expects_writes) = (false, false);
     }
+}
 
+impl PipelineRetry {
     /// Records a command's outcome. If it should be retried, returns the error to report in case a retry is impossible.
-    #[inline]
     pub(super) fn retryable_rejection(
         &mut self,
         pending: &Pending,
         completion: &Completion<'_>,
     ) -> Option<Rejection> {
-        self.retry_state.as_mut().filter(|it| !it.is_retrying)?.rejection(pending, completion)
-    }
-}
-
-impl PipelineRetry {
-    fn rejection(&mut self, pending: &Pending, completion: &Completion<'_>) -> Option<Rejection> {
         use Rejection::{DiskFull, MemoryFull, SessionsFull};
         let is_read = pending.access.mode == AccessMode::ReadViaLog;
         let is_keyed = pending.command.id.is_keyed();

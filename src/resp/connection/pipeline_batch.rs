@@ -337,7 +337,9 @@ impl PipelineBatch {
         pending: &Pending,
         completion: &Completion<'_>,
     ) -> bool {
-        let Some(rejection) = self.reads_via_log.retryable_rejection(pending, completion) else {
+        let retry = self.reads_via_log.retry_state.as_mut().filter(|it| !it.is_retrying);
+        let Some(rejection) = retry.and_then(|it| it.retryable_rejection(pending, completion))
+        else {
             return false;
         };
         let slot = pending.access.destination_slot.unwrap_or_default();
