@@ -134,7 +134,8 @@ impl<'a> Findings<'a> {
         if self.anomalies.iter().filter(|it| it.kind == kind).count() < EXAMPLES_MAX {
             let mut names = TxnAndKeyLabeler::new(self.history);
             let text = text(&mut names);
-            self.anomalies.push(Anomaly { kind, text, transactions: names.mentioned_txns() });
+            let transactions = names.mentioned_txns.iter().map(|&it| names.txn_ref(it)).collect();
+            self.anomalies.push(Anomaly { kind, text, transactions });
         }
     }
 }
@@ -167,10 +168,6 @@ impl<'a> TxnAndKeyLabeler<'a> {
 
     pub(crate) fn format_value(&self, item: usize) -> String {
         self.history.values[item].value.as_ref().map_or_else(|| "null".into(), ToString::to_string)
-    }
-
-    pub(crate) fn mentioned_txns(&self) -> Vec<TxnRef> {
-        self.mentioned_txns.iter().map(|&index| self.txn_ref(index)).collect()
     }
 
     pub(crate) fn txn_ref(&self, index: usize) -> TxnRef {
