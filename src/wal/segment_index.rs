@@ -179,17 +179,12 @@ impl SegmentIndex {
             Record::RepeatedReset(mark) if group_state.was_reset_to_snapshot(*mark) => {
                 return Ok(false);
             }
-            Record::RepeatedReset(mark) => {
-                // Each new segment repeats a group's last log reset. Apply this copy, because the original was not
+            Record::Reset(mark) | Record::RepeatedReset(mark) => {
+                // Each new segment repeats a group's last log reset. Apply such a copy, because the original was not
                 // seen: the log starts in this segment, or the original and the records after it were lost.
+                let is_original = matches!(written.record, Record::Reset(_));
                 group_state.last_reset = Some(*mark);
-                group_state.last_index = None;
-                group_state.is_retired = false;
-                self.drop_entries(group);
-            }
-            Record::Reset(mark) => {
-                group_state.last_reset = Some(*mark);
-                group_state.last_index = Some(mark.index);
+                group_state.last_index = is_original.then_some(mark.index);
                 group_state.is_retired = false;
                 self.drop_entries(group);
             }
