@@ -9,9 +9,8 @@ use sunstar_commands::{Command, Id};
 use sunstar_txn::envelope::strip_at_most_once_envelope;
 use sunstar_txn::guests::JOIN_TXN_SUBCOMMAND;
 use sunstar_txn::locks::WaitNotice;
-use sunstar_wire::resp::{Protocol, Writer};
 
-use crate::protocol::{SHUTDOWN_ERROR, SharedBytes};
+use crate::protocol::{SHUTDOWN_ERROR, SharedBytes, encode_request};
 
 /// How long past its own timeout a command waits for a majority.
 pub(crate) const OUTAGE_WAIT_MAX: Micros = Micros::from_secs(30);
@@ -165,13 +164,9 @@ impl BlockedCommand {
         let ids: Vec<_> =
             stream_ids.split(|&byte| byte == b' ').filter(|id| !id.is_empty()).collect();
         let call = arguments_of(&self.wait.command)?;
-        let (args, mut request) = (unscoped(&call), Vec::new());
-        let mut writer = Writer::new(&mut request, Protocol::Resp2);
-        writer.array(args.len());
-        for argument in args[..args.len().checked_sub(ids.len())?].iter().chain(&ids) {
-            writer.bulk(argument);
-        }
-        Some(request)
+        let args = unscoped(&call);
+        let kept = &args[..args.len().checked_sub(ids.len())?];
+        Some(encode_request(kept.iter().chain(&ids)))
     }
 
     /// Records the result of a blocking command's request, and returns whether to send another.
