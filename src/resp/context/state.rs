@@ -240,12 +240,14 @@ impl Context {
         }
     }
 
-    pub(crate) fn other_cores(&self) -> impl Iterator<Item = u16> + use<> {
-        let own = self.settings.core;
-        (0..self.settings.core_count).filter(move |&core| core != own)
-    }
-
     pub(crate) fn send_to_core(&mut self, core: u16, content: MessageBody) {
         self.outbox.emit(Output::ToCore { core, message: Message(content) });
+    }
+
+    pub(crate) fn send_to_other_cores(&mut self, content: impl Fn() -> MessageBody) {
+        let own = self.settings.core;
+        for core in (0..self.settings.core_count).filter(|&core| core != own) {
+            self.send_to_core(core, content());
+        }
     }
 }

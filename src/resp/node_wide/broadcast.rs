@@ -78,12 +78,10 @@ impl Broadcasts {
             EditUsers(request) => cx.outbox.emit(Output::EditUsers { request_id, request }),
             ExportRdb(connection) => cx.outbox.emit(Output::ExportRdb { request_id, connection }),
             _ => {
-                for core in cx.other_cores() {
-                    cx.send_to_core(
-                        core,
-                        MessageBody::Request { request_id, request: query.clone() },
-                    );
-                }
+                cx.send_to_other_cores(|| MessageBody::Request {
+                    request_id,
+                    request: query.clone(),
+                });
                 return Some((request_id, query));
             }
         }

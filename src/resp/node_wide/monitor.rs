@@ -43,7 +43,7 @@ impl Monitors {
         if !std::mem::replace(&mut state.client_modes.is_monitor, true) {
             self.local_clients.push(state.id);
             if self.local_clients.len() == 1 {
-                announce_monitors(cx, true);
+                cx.send_to_other_cores(|| MessageBody::HasMonitorClients(true));
             }
         }
     }
@@ -52,7 +52,7 @@ impl Monitors {
         let before = self.local_clients.len();
         self.local_clients.retain(|&own| own != connection);
         if before > 0 && self.local_clients.is_empty() {
-            announce_monitors(cx, false);
+            cx.send_to_other_cores(|| MessageBody::HasMonitorClients(false));
         }
     }
 
@@ -138,12 +138,6 @@ impl Monitors {
                 cx.outbox.connections_to_flush.push(connection);
             }
         }
-    }
-}
-
-fn announce_monitors(cx: &mut Context, listens: bool) {
-    for core in cx.other_cores() {
-        cx.send_to_core(core, MessageBody::HasMonitorClients(listens));
     }
 }
 

@@ -142,9 +142,7 @@ impl KeyTracker {
         }
         let Self { tracking_cores, redirect_targets, .. } = std::mem::take(self);
         *self = Self { tracking_cores, redirect_targets, ..Self::default() };
-        for core in cx.other_cores() {
-            cx.send_to_core(core, MessageBody::HasTrackingClients(false));
-        }
+        cx.send_to_other_cores(|| MessageBody::HasTrackingClients(false));
         self.set_core_tracking(cx, cx.settings.core, false);
     }
 
