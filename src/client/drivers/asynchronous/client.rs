@@ -161,8 +161,12 @@ impl<R: Runtime> Client<R> {
 
     operations!();
 
-    pub(super) fn runtime(&self) -> &R {
-        &self.shared.runtime
+    pub(super) fn now(&self) -> Time {
+        self.shared.runtime.now()
+    }
+
+    pub(super) fn pause(&self, span: Micros) -> LocalFuture<()> {
+        self.shared.runtime.sleep(span)
     }
 
     pub(super) fn operation_timeout(&self) -> Micros {

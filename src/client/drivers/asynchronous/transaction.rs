@@ -4,10 +4,10 @@ use std::cell::Cell;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
+use sunstar_base::Micros;
 use sunstar_base::call::call_of;
-use sunstar_base::{Micros, Time};
 
-use super::client::{Client, LocalFuture, Runtime};
+use super::client::{Client, Runtime};
 use crate::api::collections::Request;
 use crate::api::transaction::{
     Attempt, Commit, Committed, Exchange, RetryState, TransactionError, TxnResult, WatchedRead,
@@ -19,14 +19,6 @@ use crate::drivers::transactions::transactions;
 transactions!(R: Runtime);
 
 impl<R: Runtime> Client<R> {
-    fn now(&self) -> Time {
-        self.runtime().now()
-    }
-
-    fn pause(&self, span: Micros) -> LocalFuture<()> {
-        self.runtime().sleep(span)
-    }
-
     async fn run_commit(&self, mut commit: Commit) -> TxnResult {
         self.drive(&mut commit).await;
         commit.into_result()
