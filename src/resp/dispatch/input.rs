@@ -172,9 +172,7 @@ impl Gateway {
         state.batch.start_accepting(self.router.pipeline_order_scope(&self.cx, state.mode()), map);
         self.cx.calls.client.share_stream(true);
         let (is_tight, queued) = (self.cx.pool.is_tight(Part::Short), state.queued_short_bytes());
-        let may_be_short = !std::mem::take(&mut state.batch.has_left_short_way) && !is_tight;
-        self.cx.local_reads.offered_group =
-            self.short_way_for(state, bytes).filter(|_| may_be_short);
+        self.offer_short_way(state, bytes, is_tight);
         while !state.is_closing {
             self.cx.calls.client.chain(state.batch.must_chain_next());
             if state.input.long_command.is_some() {

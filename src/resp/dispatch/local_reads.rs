@@ -30,9 +30,17 @@ use crate::stats::Timing;
 const TIMEOUT_DIVISOR: u64 = 8;
 
 impl Gateway {
-    /// Returns the group to which the commands in `bytes` may take the short way, if the planner agrees.
+    /// Lets the commands in `bytes` take the short way if they qualify and the planner agrees.
     #[inline]
-    pub(super) fn short_way_for(&self, state: &Connection, bytes: &[u8]) -> Option<GroupId> {
+    pub(super) fn offer_short_way(&mut self, state: &mut Connection, bytes: &[u8], is_tight: bool) {
+        let may_be_short = !std::mem::take(&mut state.batch.has_left_short_way) && !is_tight;
+        self.cx.local_reads.offered_group =
+            self.short_way_for(state, bytes).filter(|_| may_be_short);
+    }
+
+    /// Returns the group to which the commands in `bytes` may take the short way.
+    #[inline]
+    fn short_way_for(&self, state: &Connection, bytes: &[u8]) -> Option<GroupId> {
         let (first_key, _) = split_get(bytes).filter(|_| self.cx.local_reads.is_enabled)?;
         let (view, is_single_group) = (&self.cx.topology, self.cx.is_single_group);
         let group = view.group_of(Slot::of_key(first_key));
