@@ -45,6 +45,7 @@ impl Micros {
 
 impl From<Duration> for Micros {
     /// Rounds down to whole microseconds, and saturates.
+    #[inline]
     fn from(duration: Duration) -> Self {
         Self(u64::try_from(duration.as_micros()).unwrap_or(u64::MAX))
     }
