@@ -100,7 +100,7 @@ fn serve<F: FnOnce()>(
     skipped: &[LoggedCommandId],
     started: impl FnOnce(Arc<StateSharedByCores>) -> io::Result<F>,
 ) -> Result<(), RunError> {
-    allocator::purge_promptly();
+    allocator::purge_patiently();
     check_settings(&config)?;
     check_system(&config)?;
     config.io_backend = backend::choose_backend(config.io_backend, config.smp)?;

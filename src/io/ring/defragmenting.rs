@@ -101,6 +101,7 @@ impl Core {
     fn look_at_resident_memory(&mut self) -> u64 {
         let mut resident_bytes = process::resident_bytes();
         if self.memory_purge_policy.has_grown(resident_bytes, self.node.config.memory_bytes) {
+            allocator::purge_promptly();
             allocator::skip_purge_delay();
             resident_bytes = process::resident_bytes();
         }

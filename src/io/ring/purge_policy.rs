@@ -1,5 +1,5 @@
 //! Decides when freed memory returns to the OS. The allocator does that on its own only during allocator calls, which an
-//! idle core does not make, and only after a second, which is too late for a full node whose writers need other sizes.
+//! idle core does not make, and only after a delay, which is too late for a full node whose writers need other sizes.
 
 use sunstar_base::{Micros, Time};
 

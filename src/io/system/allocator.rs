@@ -21,6 +21,8 @@ const MIN_ALIGN: usize = 8;
 /// The least that mimalloc returns to the OS at once: its smallest page.
 const PURGE_KIB_MIN: c_long = 64;
 
+const PATIENT_PURGE_SECONDS: c_long = 60;
+
 /// The global allocator: mimalloc, except that page-aligned blocks come from the system allocator.
 ///
 /// glommio registers such a block of 64 KiB with three rings. Within one of mimalloc's huge pages, that would lock 6 MiB
@@ -67,14 +69,22 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
-/// Has mimalloc return free pages to the OS after one second instead of four, and without waiting for a whole huge page
-/// to be free. The RAM that a node plans with has no room for more.
-pub(crate) fn purge_promptly() {
+/// Has mimalloc keep free pages for a minute, and then return them to the OS without waiting for a whole huge page to be free.
+///
+/// That splits the huge pages around them, which slows every later lookup. And a busy node needs the pages again, at its next
+/// snapshot if not before.
+pub(crate) fn purge_patiently() {
     // SAFETY: the function takes any value, and the options are read anew for each purge.
     unsafe {
-        mi_option_set_default(mi_option_arena_purge_mult, 1);
+        mi_option_set_default(mi_option_arena_purge_mult, PATIENT_PURGE_SECONDS);
         mi_option_set_default(mi_option_arena_purge_min_size, PURGE_KIB_MIN);
     }
+}
+
+/// Has mimalloc keep free pages for only a second from now on. The RAM that a full node plans with has no room for more.
+pub(crate) fn purge_promptly() {
+    // SAFETY: the option is one word, so a purge on another thread reads either value.
+    unsafe { mi_option_set_default(mi_option_arena_purge_mult, 1) };
 }
 
 /// Returns this thread's free pages to the OS. Scans all of the thread's pages.
@@ -83,7 +93,7 @@ pub(crate) fn release_free_pages() {
     unsafe { libmimalloc_sys::mi_collect(true) };
 }
 
-/// Returns to the OS the pages that all threads have already given up, which mimalloc would keep for a second.
+/// Returns to the OS the pages that all threads have already given up, which mimalloc would keep for a while.
 pub(crate) fn skip_purge_delay() {
     thread_local! {
         // SAFETY: the function takes no argument.
@@ -102,6 +112,7 @@ pub(crate) fn skip_purge_delay() {
 ///
 /// They make lookups faster. But once free pages lie between used ones, `khugepaged` would make all of them resident again.
 pub(crate) fn stop_using_huge_pages() {
+    purge_promptly();
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
         tracing::debug!(%error, "transparent huge pages stay in use");
     }
