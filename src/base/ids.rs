@@ -175,7 +175,7 @@ impl FromStr for NodeId {
     /// # Errors
     /// If the text is not a number from 1 to 65535, with or without the leading `n`.
     fn from_str(text: &str) -> Result<Self, NodeIdError> {
-        let digits = text.strip_prefix('n').unwrap_or(text);
+        let digits = number_of(text, 'n');
         match digits.parse::<u16>() {
             Ok(id) if id > 0 => Ok(Self(u64::from(id))),
             _ => Err(NodeIdError(text.to_owned())),
@@ -196,13 +196,19 @@ impl FromStr for GroupId {
     /// # Errors
     /// If the group or lane number is malformed or out of range.
     fn from_str(text: &str) -> Result<Self, GroupIdError> {
-        let digits = text.strip_prefix('g').unwrap_or(text);
+        let digits = number_of(text, 'g');
         let (group, lane) = digits.split_once('.').unwrap_or((digits, "0"));
         let group = group.parse().ok().map(Self).filter(|&group| group < Self::END);
         let lane = lane.parse().ok().filter(|&lane: &u16| lane < Self::LANES_MAX);
         let id = group.zip(lane).map(|(group, lane)| group.with_lane(lane));
         id.ok_or_else(|| GroupIdError(text.to_owned()))
     }
+}
+
+/// Strips the optional `prefix`, and the spaces that people type in lists.
+fn number_of(text: &str, prefix: char) -> &str {
+    let text = text.trim();
+    text.strip_prefix(prefix).unwrap_or(text)
 }
 
 #[cfg(test)]
@@ -213,6 +219,7 @@ mod tests {
     fn node_ids_parse_with_and_without_prefix() {
         assert_eq!("n3".parse(), Ok(NodeId(3)));
         assert_eq!("3".parse(), Ok(NodeId(3)));
+        assert_eq!(" n3 ".parse(), Ok(NodeId(3)));
         for bad in ["", "n", "n0", "0", "x1", "n70000", "-1"] {
             assert!(bad.parse::<NodeId>().is_err(), "{bad}");
         }
@@ -231,6 +238,7 @@ mod tests {
     fn group_ids_parse_with_and_without_prefix() {
         assert_eq!("g3".parse(), Ok(GroupId(3)));
         assert_eq!("7".parse(), Ok(GroupId(7)));
+        assert_eq!(" g7 ".parse(), Ok(GroupId(7)));
         let invalid =
             ["", "g", "n3", "gg3", "-1", "4294967296", "g1048576", "g3.", "g3.4096", "g3.1.1"];
         for bad in invalid {

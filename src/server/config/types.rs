@@ -283,7 +283,7 @@ pub(super) const CLUSTER_VERSION: CustomSettingType<ClusterVersion> = CustomSett
 
 pub(super) const COMMAND_ID_LIST: CustomSettingType<Vec<LoggedCommandId>> = CustomSettingType {
     toml_type: TomlType::List,
-    parse: |text| text.split(',').map(|id| parse_id(id.trim())).collect(),
+    parse: |text| text.split(',').map(parse_id).collect(),
     print: |ids| join_with_commas(ids),
 };
 

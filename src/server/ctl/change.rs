@@ -340,11 +340,11 @@ fn has_exact_voters(members: &GroupMembers, wanted: &[NodeId]) -> bool {
 }
 
 fn parse_group(text: &str) -> Result<GroupId, Failure> {
-    text.trim().parse::<GroupId>().map_err(Failure::usage)
+    text.parse::<GroupId>().map_err(Failure::usage)
 }
 
 fn parse_nodes(text: &str) -> Result<Vec<NodeId>, Failure> {
-    text.split(',').map(|node| node.trim().parse().map_err(Failure::usage)).collect()
+    text.split(',').map(|node| node.parse().map_err(Failure::usage)).collect()
 }
 
 fn upper_half_of_slots(view: &PlacementView, group: GroupId) -> ChangeResult<Vec<slot_runs::Run>> {
