@@ -197,38 +197,6 @@ fn half_sent_requests_wait_and_are_all_answered() {
     });
 }
 
-/// Blocked clients have pipelines behind them, in total twice the pool. Each gets an element or `OOM`, and none is closed.
-#[test]
-fn pipelines_that_overflow_the_pool_end_their_blocked_commands() {
-    const CLIENTS: usize = 400;
-    let (_cluster, gateways) = testbed().start_resp(ONE, &["--memory=32MiB"]);
-    let set = [b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$400000\r\n", &vec![b'v'; 400_000][..], b"\r\n"];
-    let pipeline = [&b"BLPOP queue 0\r\n"[..], &set.concat()].concat();
-    let [mut worker, mut producer] = [(); 2].map(|()| Connection::connect(gateways[0]));
-    worker.stream().write_all(b"BLPOP other 0\r\nPING\r\n").expect("the kernel takes it");
-    let mut clients = [(); CLIENTS].map(|()| Connection::connect(gateways[0]));
-    for client in &mut clients {
-        client.stream().write_all(&pipeline).expect("the kernel takes it");
-    }
-    wait_until("a pipeline has gone on", || producer.ask("EXISTS k") == ":1");
-
-    assert_eq!(producer.ask(&format!("RPUSH queue{}", " job".repeat(CLIENTS))), ":400");
-    let mut refused = 0;
-    for client in &mut clients {
-        let reply = client.receive_raw().expect("it is not closed");
-        if reply != b"*2\r\n$5\r\nqueue\r\n$3\r\njob\r\n" {
-            assert!(reply.starts_with(b"-OOM "), "{}", reply.escape_ascii());
-            refused += 1;
-        }
-        assert_eq!(client.receive_raw().expect("a reply"), b"+OK\r\n");
-    }
-    assert!((1..CLIENTS).contains(&refused), "{refused}");
-    assert_eq!(producer.ask("LLEN queue"), format!(":{refused}"), "the refused take nothing");
-    assert_eq!(producer.ask("RPUSH other job"), ":1");
-    let reply = worker.receive_raw().expect("a reply");
-    assert_eq!(reply, b"*2\r\n$5\r\nother\r\n$3\r\njob\r\n", "a short pipeline goes on waiting");
-}
-
 fn key(number: usize) -> String {
     format!("{{k}}{number}")
 }

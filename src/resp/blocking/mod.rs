@@ -8,4 +8,6 @@ mod waits;
 pub(crate) use pop_delivery::release_stored_pop_reply;
 pub(crate) use returns::PUSH_BACK_TIMEOUT;
 pub(crate) use state::PoppedElementDelivery;
-pub(crate) use waits::{new_wait, new_wait_id, submit_blocking, wait_in_key_queue};
+pub(crate) use waits::{
+    new_wait, new_wait_id, submit_blocking, unblock, unblock_clients, wait_in_key_queue,
+};

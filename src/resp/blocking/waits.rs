@@ -137,7 +137,6 @@ impl PoppedElementDelivery {
             cx.connections.take_out(pending.connection).expect("it has a command in flight");
         let mut blocked = state.blocking.single_group.take().expect("the step is its own");
         cx.calls.client.hurry(blocked.request_ticket as u64, false);
-        let had_blocked = blocked.has_blocked;
         if blocked.record_outcome(&progress) && !(state.input.has_ended && blocked.has_blocked) {
             submit_blocking_request(cx, &mut blocked, state.input.has_ended)
                 .expect("a call of this size was accepted before");
@@ -147,10 +146,8 @@ impl PoppedElementDelivery {
             cx.put_in_flight(blocked.request_ticket, pending);
             state.blocking.single_group = Some(blocked);
             state.update_charges();
-            // The end of the client's input is noticed only if its socket is read, and the pool must hold what is read.
-            if state.input.is_paused || !had_blocked && state.input.unexecuted_bytes() > 0 {
-                cx.outbox.runnable.push_back(state.id);
-            }
+            // The end of the client's input is noticed only if its socket is read.
+            cx.outbox.runnable.extend(state.input.is_paused.then_some(state.id));
             return cx.connections.put_back(state);
         }
         if blocked.is_out_of_key_queue(&progress) {
@@ -374,4 +371,37 @@ fn resume_connection(cx: &mut Context, tracker: &mut KeyTracker, state: Box<Conn
         tracker.end_tracking(cx, connection);
     }
     cx.resume_connection(connection);
+}
+
+/// Cancels a connection's wait; returns whether it had one. An element that was popped already is still delivered.
+pub(crate) fn unblock(cx: &mut Context, connection: ConnectionId, cancel: CancelReason) -> bool {
+    let Some(state) = cx.connections.get_mut(connection) else { return false };
+    if let Some(reader) = &state.blocking.feed_reader {
+        cx.outbox.runnable.push_back(connection);
+        return reader.cancel_reason.set(cancel).is_ok();
+    }
+    let mut is_unblocked = false;
+    if let Some(wait) = state.blocking.cross_group.as_mut().filter(|it| it.cancel_reason.is_none())
+    {
+        (wait.cancel_reason, is_unblocked) = (Some(cancel), true);
+        cx.outbox.runnable.push_back(connection);
+    }
+    let blocked = state.blocking.single_group.as_mut();
+    let Some(blocked) = blocked.filter(|it| it.cancel_reason.is_none()) else {
+        return is_unblocked;
+    };
+    blocked.cancel_reason = Some(cancel);
+    cx.calls.client.hurry(blocked.request_ticket as u64, true);
+    true
+}
+
+/// Cancels the wait of the client with this ID, or of all; returns how many there were.
+pub(crate) fn unblock_clients(
+    cx: &mut Context,
+    client: Option<u64>,
+    cancel: CancelReason,
+) -> usize {
+    let selected = cx.connections.iter().filter(|it| client.is_none_or(|id| id == it.client.id));
+    let selected: Vec<ConnectionId> = selected.map(|it| it.id).collect();
+    selected.into_iter().filter(|&connection| unblock(cx, connection, cancel)).count()
 }

@@ -6,6 +6,7 @@
 use sunstar_acl::Users;
 use sunstar_wire::pubsub::{PubSubReply, Request};
 
+use crate::blocking::unblock_clients;
 use crate::connection::{CancelReason, ClientFilter, Connection};
 use crate::context::{CoreQuery, CoreReply};
 use crate::gateway::Gateway;
@@ -92,7 +93,7 @@ pub(crate) fn handle_client_request(gateway: &mut Gateway, query: &CoreQuery) ->
                 count += 1;
             }
         }
-        CoreQuery::Unblock(id, cancel) => count = cx.unblock_clients(Some(*id), *cancel),
+        CoreQuery::Unblock(id, cancel) => count = unblock_clients(cx, Some(*id), *cancel),
         _ => {}
     }
     PubSubReply { subscribers: count.try_into().unwrap_or(u32::MAX), ..answer }

@@ -49,8 +49,6 @@ pub(crate) enum CancelReason {
     Timeout,
     Error,
     PermissionDenied,
-    /// The commands behind the blocked one do not fit the core's pool.
-    PoolFull,
     Stopping,
 }
 
@@ -63,9 +61,6 @@ impl CancelReason {
             Self::PermissionDenied => {
                 Some("NOPERM No permissions to access a key, or to run the command, any longer")
             }
-            Self::PoolFull => Some(
-                "OOM the commands behind this blocked one overflow the core's pool: await its reply before sending more",
-            ),
             Self::Stopping => Some(SHUTDOWN_ERROR),
         }
     }

@@ -17,8 +17,8 @@ impl Connection {
         let replies = self.replies.out.capacity() + self.replies.queued_bytes;
         let held = (batch + commands + replies).saturating_sub(uncharged_bytes);
         // A blocked client is always read, and may keep its bytes for hours. They must not stop the others' commands.
-        let is_lasting = held > 0 && self.awaits_element() && self.must_be_read();
-        let (short, lasting) = if is_lasting { (0, held) } else { (held, 0) };
+        let (short, lasting) =
+            if held > 0 && self.awaits_element() { (0, held) } else { (held, 0) };
         self.pool_share.short.set(short);
         let pushed = self.subscription_bytes() + self.replies.push_overhead_bytes();
         self.pool_share.pushed.set(pushed + lasting);

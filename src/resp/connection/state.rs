@@ -168,17 +168,6 @@ impl Connection {
         single_group.is_some() || cross_group.is_some() || feed_reader.is_some()
     }
 
-    /// Whether the client may get no reply for hours, so that only reading its socket reveals that it has left.
-    pub(crate) fn must_be_read(&self) -> bool {
-        let BlockingState { single_group, cross_group, feed_reader, .. } = &self.blocking;
-        let cancel_reasons = [
-            single_group.as_ref().and_then(|it| it.cancel_reason),
-            cross_group.as_ref().and_then(|it| it.cancel_reason),
-            feed_reader.as_ref().and_then(|it| it.cancel_reason.get().copied()),
-        ];
-        self.may_block() && cancel_reasons.iter().all(Option::is_none)
-    }
-
     /// Whether the client waits for an element, or its next command is postponed.
     pub(crate) fn is_blocked(&self) -> bool {
         self.is_next_command_postponed

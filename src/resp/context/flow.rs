@@ -19,8 +19,8 @@ use super::drop_reason::DropReason;
 use super::output::Output;
 use super::state::Context;
 use crate::connection::{
-    CHUNK_BYTES, CHUNK_BYTES_MIN, CancelReason, Connection, LongCommand, READ_AHEAD_MAX,
-    SHORT_COMMAND_MAX, UNREAD_MAX,
+    CHUNK_BYTES, CHUNK_BYTES_MIN, Connection, LongCommand, READ_AHEAD_MAX, SHORT_COMMAND_MAX,
+    UNREAD_MAX,
 };
 use crate::node::Parameter;
 use crate::plan::Transaction;
@@ -38,8 +38,8 @@ const HALTED_LINE_TIMEOUT: Micros = Micros::from_secs(1);
 /// How long a shortage in the pool's long part is remembered. Every core checks its clients within that time.
 const MEMORY_SHORTAGE_TTL: Micros = Micros::from_secs(2);
 
-/// The bytes behind a blocked command above which its pipeline counts as a long one.
-const LONG_BLOCKED_PIPELINE_BYTES: usize = 4 << 20;
+/// A blocked client's socket is still read, to detect a disconnect. This much is buffered whatever the limits.
+const BLOCKED_INPUT_ALLOWANCE: usize = 4 << 20;
 
 /// The bytes that one turn copies into the chunks of all its clients together.
 const CHUNK_BYTES_PER_TURN: usize = 8 << 20;
@@ -92,7 +92,7 @@ impl Context {
             && (matches!(input.long_command.as_deref(), Some(LongCommand::Receiving(..)))
                 || multi.queued.as_deref().is_some_and(is_long));
         let is_blocked =
-            state.awaits_element() && input.unexecuted_bytes() >= LONG_BLOCKED_PIPELINE_BYTES;
+            state.awaits_element() && input.unexecuted_bytes() >= BLOCKED_INPUT_ALLOWANCE;
         let is_read = state.pool_share.awaited_part.is_none();
         let hoards_long = (self.has_memory_shortage() || self.flow_control.other_core_lacks_memory)
             && (is_unread || is_unfinished && is_read || is_blocked);
@@ -143,12 +143,9 @@ impl Context {
     #[inline]
     pub(crate) fn throttle_input(&mut self, state: &mut Connection) {
         use Output::{PauseReading, ResumeReading};
-        let ahead = state.input.unexecuted_bytes();
-        if ahead > self.pool.own_bytes() && state.awaits_element() {
-            self.limit_blocked_pipeline(state);
-        }
-        let pauses = ahead >= READ_AHEAD_MAX && self.should_pause_input(state)
-            || state.pool_share.awaited_part.is_some() && !state.must_be_read();
+        let pauses = state.input.unexecuted_bytes() >= READ_AHEAD_MAX
+            && self.should_pause_input(state)
+            || state.pool_share.awaited_part.is_some() && !state.may_block();
         if pauses != std::mem::replace(&mut state.input.is_paused, pauses) {
             let connection = state.id;
             let output =
@@ -157,28 +154,20 @@ impl Context {
         }
     }
 
-    /// Ends the wait of a client whose further commands do not fit. They cannot stay in the socket: the end of its input
-    /// comes behind them, and an element might be popped for a client that has left.
-    #[cold]
-    fn limit_blocked_pipeline(&mut self, state: &mut Connection) {
-        let ahead = state.input.unexecuted_bytes();
-        let is_long = ahead >= LONG_BLOCKED_PIPELINE_BYTES;
-        // The pipelines of ended waits count as short. During an outage they stay, and must not make room for ever more.
-        let is_overdrawn = self.pool.is_overdrawn();
-        if is_long && ahead >= self.stats.node_parameters.get_usize(Parameter::QueryBufferMax) {
-            let reason = DropReason::BlockedPipelineTooLong;
-            self.outbox.emit(Output::Disconnect { connection: state.id, reason });
-        } else if is_overdrawn || is_long && self.pool.long_room() == 0 {
-            self.cancel_wait(state, CancelReason::PoolFull);
-        }
-    }
-
     fn should_pause_input(&mut self, state: &Connection) -> bool {
         use DropReason::{OverMemoryBudget, PipelineTooLong};
         let ahead = state.input.unexecuted_bytes();
         let is_too_long = ahead >= self.stats.node_parameters.get_usize(Parameter::QueryBufferMax);
+        // To notice that a blocked client has left, the gateway must read all that it has sent. A client that cannot be read
+        // is closed, or an element might be popped for nobody.
         if state.awaits_element() {
-            return !state.must_be_read();
+            let is_over =
+                ahead >= BLOCKED_INPUT_ALLOWANCE && (is_too_long || self.pool.long_room() == 0);
+            if is_over {
+                let reason = DropReason::BlockedPipelineTooLong;
+                self.outbox.emit(Output::Disconnect { connection: state.id, reason });
+            }
+            return is_over;
         }
         if let Some(blocking) = &state.blocking.single_group {
             // Otherwise the gateway would learn only after a second that the command has blocked.

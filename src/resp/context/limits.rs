@@ -119,7 +119,6 @@ impl Context {
         self.clients_checked_at = self.now;
         let parameters = &self.stats.node_parameters;
         let idle = Micros::from_secs(parameters.get_u64(Parameter::ClientIdleSeconds));
-        let mut hoarders = Vec::new();
         for state in self.connections.iter() {
             let [_, _, seconds] =
                 output_limit_parameters(state).map(|limit| parameters.get_u64(limit));
@@ -139,15 +138,11 @@ impl Context {
                 (is_slow, DropReason::OutputLimit),
                 (is_idle, IDLE_TIMED_OUT),
                 (is_late, LOGIN_TIMED_OUT),
+                (self.is_hoarding_memory(state), DropReason::IdleHoldingMemory),
             ];
             if let Some(&(_, reason)) = reasons.iter().find(|(holds, _)| *holds) {
                 self.outbox.emit(Output::Disconnect { connection: state.id, reason });
-            } else if self.is_hoarding_memory(state) {
-                hoarders.push(state.id);
             }
-        }
-        for connection in hoarders {
-            self.reclaim(connection, DropReason::IdleHoldingMemory);
         }
         true
     }

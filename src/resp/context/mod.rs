@@ -19,7 +19,6 @@ mod resume;
 mod service;
 mod state;
 mod submit;
-mod unblocking;
 
 pub use availability::LoadingProgress;
 pub use drop_reason::DropReason;

@@ -9,7 +9,7 @@ use super::drop_reason::DropReason;
 use super::flow::CLIENT_STUCK_AFTER;
 use super::output::Output;
 use super::state::Context;
-use crate::connection::{CHUNK_BYTES, COMMAND_OVERHEAD_BYTES, CancelReason, Connection};
+use crate::connection::{CHUNK_BYTES, COMMAND_OVERHEAD_BYTES, Connection};
 use crate::pool::Part;
 
 impl Context {
@@ -18,7 +18,8 @@ impl Context {
         let first = self.pool.first_read_bytes();
         let Some(mut state) = self.connections.take_out(connection) else { return first };
         self.admit_long_input(&mut state);
-        let bytes = if state.must_be_read() {
+        let bytes = if state.may_block() {
+            // Only reading reveals that a blocked client has left.
             first
         } else if state.pool_share.awaited_part == Some(Part::Long) {
             0
@@ -141,8 +142,8 @@ impl Context {
         }
     }
 
-    /// Takes memory back from the clients whose untaken output or blocked pipelines overdraw the pool.
-    pub(crate) fn reclaim_overdraft(&mut self) {
+    /// Closes the clients whose untaken output overdraws the pool.
+    pub(crate) fn close_overdrawing_clients(&mut self) {
         for part in [Part::Short, Part::Pushed] {
             if self.pool.overdraft(part) == 0 {
                 continue;
@@ -154,18 +155,15 @@ impl Context {
             };
             for (_, connection) in self.pool.choose_to_close(part, untaken.collect(), is_subscriber)
             {
-                self.reclaim(connection, DropReason::OverMemoryBudget);
+                let is_blocked =
+                    self.connections.get(connection).is_some_and(Connection::awaits_element);
+                let reason = if is_blocked {
+                    DropReason::BlockedPipelineTooLong
+                } else {
+                    DropReason::OverMemoryBudget
+                };
+                self.outbox.emit(Output::Disconnect { connection, reason });
             }
-        }
-    }
-
-    /// Ends a client's wait if nothing else holds its memory, so that its pipeline goes on. Otherwise closes it.
-    pub(super) fn reclaim(&mut self, connection: ConnectionId, reason: DropReason) {
-        let is_only_blocked = |it: &Connection| it.awaits_element() && it.replies.unsent_bytes == 0;
-        if self.connections.get(connection).is_some_and(is_only_blocked) {
-            self.unblock(connection, CancelReason::PoolFull);
-        } else {
-            self.outbox.emit(Output::Disconnect { connection, reason });
         }
     }
 }

@@ -151,7 +151,7 @@ impl Gateway {
             Chore::ClientPause | Chore::PostponedCommands => cx.resume_postponed_if_due(),
             Chore::Copies => self.continue_copies(),
             Chore::PausedSockets => cx.check_paused_clients(),
-            Chore::Pool => cx.reclaim_overdraft(),
+            Chore::Pool => cx.close_overdrawing_clients(),
             Chore::Pops => {
                 self.pop_delivery.finish_half_close_probes(cx);
                 self.pop_delivery.retry_push_backs(cx);

@@ -317,7 +317,7 @@ impl Gateway {
     fn next_chunk(&mut self, connection: ConnectionId) -> Option<Output> {
         let chunk_bytes = self.cx.chunk_bytes();
         let state = self.cx.connections.get_mut(connection)?;
-        // Backpressure limits smaller output, and messages are limited together (`reclaim_overdraft`).
+        // Backpressure limits smaller output, and messages are limited together (`close_overdrawing_clients`).
         let bytes = state.replies.out.len();
         if bytes > SEND_BYTES_MAX && !self.cx.pool.can_fit(bytes) {
             return Some(Output::Disconnect { connection, reason: DropReason::OverMemoryBudget });

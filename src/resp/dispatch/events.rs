@@ -10,7 +10,7 @@ use sunstar_txn::Unfinished;
 use sunstar_wire::client::ReplyHead;
 use sunstar_wire::pubsub::ToGateway;
 
-use crate::blocking::release_stored_pop_reply;
+use crate::blocking::{release_stored_pop_reply, unblock_clients};
 use crate::commands::serve_broker_batch;
 use crate::connection::{CancelReason, Client, Connection};
 use crate::context::{LoadingProgress, Output};
@@ -261,7 +261,7 @@ impl Gateway {
     pub fn begin_shutdown(&mut self) {
         self.cx.is_stopping = true;
         self.cx.calls.client.linger_for(Micros(0));
-        self.cx.unblock_clients(None, CancelReason::Stopping);
+        unblock_clients(&mut self.cx, None, CancelReason::Stopping);
         self.feed_readers.begin_shutdown(&mut self.cx);
     }
 

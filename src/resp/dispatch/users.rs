@@ -9,6 +9,7 @@ use sunstar_base::call::arguments_of;
 use sunstar_client::Credentials;
 
 use crate::access::recheck_calls;
+use crate::blocking::unblock;
 use crate::commands::apply_settings;
 use crate::connection::CancelReason;
 use crate::gateway::Gateway;
@@ -58,7 +59,7 @@ impl Gateway {
             state.blocking.single_group.as_ref().and_then(|it| arguments_of(&it.wait.command));
         let may_listen = state.subscriber.as_ref().is_none_or(|own| own.is_permitted(user));
         if recheck_calls(user, call).is_err() {
-            self.cx.unblock(id, CancelReason::PermissionDenied);
+            unblock(&mut self.cx, id, CancelReason::PermissionDenied);
         }
         if !may_listen {
             self.pop_delivery.close_client(&mut self.cx, id);

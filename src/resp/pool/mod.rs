@@ -12,8 +12,7 @@
 //! take more waits in a [`Line`].
 //!
 //! Some bytes cannot be refused: the reply to a write that has run, and other clients' messages. If they overdraw the
-//! pool, the clients that do not take them are closed. The commands behind a blocked one must be read too, to notice that
-//! its client has left. If they overdraw the pool, the blocked command fails, and the others go on.
+//! pool, the clients that do not take them are closed.
 //!
 //! Source: Choudhury and Hahne, "Dynamic Queue Length Thresholds for Shared-Memory Packet Switches", 1998.
 //!
