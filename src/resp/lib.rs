@@ -38,7 +38,8 @@
 //!
 //! **Bounds.** A connection holds an incomplete command, a batch, and the replies that its client has not read. With a
 //! batch in flight it is read no further than [`READ_AHEAD_MAX`]; with more than [`UNREAD_MAX`] unread, its next commands
-//! wait, and reading continues only if the client reads nothing (`context/flow.rs`).
+//! wait, and reading continues only if the client reads nothing (`context/flow.rs`). A blocked client is read on, to the disk
+//! if need be (`context/spooling.rs`).
 //!
 //! **Long commands and replies** count against the core's [`Pool`], as all buffers do, and no turn copies one whole. A long
 //! command is collected in the buffer that the client core then sends (`connection/long_command.rs`), calls and replies
@@ -71,7 +72,7 @@ mod transport;
 
 pub use access::{FrameDecision, NativeClient, has_subcommands};
 pub use commands::{DefragSettings, invalid_settings, validate_setting};
-pub use connection::{READ_AHEAD_MAX, UNREAD_MAX};
+pub use connection::{BACKLOG_CHUNK_BYTES, READ_AHEAD_MAX, UNREAD_MAX};
 pub use context::{DropReason, LoadingProgress, Message, Output};
 pub use gateway::Gateway;
 pub use node::{NodeStats, NodeView, Settings, TopologyView};

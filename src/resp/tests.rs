@@ -238,7 +238,9 @@ impl Harness {
                     self.untaken_replies.entry(connection).or_default().extend(&bytes);
                     self.gateway.recycle_buffer(bytes);
                 }
-                Output::SendAndReportWritten { .. } => {
+                Output::SendAndReportWritten { .. }
+                | Output::Spool { .. }
+                | Output::Unspool { .. } => {
                     unreachable!("this cluster has no collections")
                 }
                 Output::PauseReading { connection } => self.paused_connections.push(connection),

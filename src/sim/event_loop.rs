@@ -148,6 +148,9 @@ impl SimulatedProcess {
             InboxItem::GatewayMessage(from, message) => {
                 own.transport().gateway.on_message(from.0, *message, now);
             }
+            InboxItem::InputSpoolDone(connection, bytes) => {
+                own.transport().gateway.on_spool_done(connection, bytes.as_deref(), now);
+            }
             InboxItem::HandedOverSocket(wire) => self.adopt_socket(core, io, wire),
             InboxItem::Readable(wire) => self.read(core, io, wire),
         }

@@ -1,6 +1,7 @@
 //! Drives a core's gateway for Redis clients, through its [`Transport`].
 
 use std::collections::BTreeMap;
+use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 
@@ -162,6 +163,19 @@ impl SimulatedProcess {
             Output::PauseReading { connection } | Output::ResumeReading { connection } => {
                 let is_paused = matches!(output, Output::PauseReading { .. });
                 self.set_paused(core, io.env, to_wire_id(connection), is_paused);
+            }
+            Output::Spool { connection, bytes, is_first } => {
+                let chunks =
+                    self.core(core).input_spools.entry(to_wire_id(connection)).or_default();
+                chunks.insert(if is_first { 0 } else { chunks.len() }, bytes);
+                let done = InboxItem::InputSpoolDone(connection, Some(Vec::new()));
+                io.env.send_to_core(self.address(core), done);
+            }
+            Output::Unspool { connection } => {
+                let chunks = self.core(core).input_spools.get_mut(&to_wire_id(connection));
+                let done =
+                    InboxItem::InputSpoolDone(connection, chunks.and_then(VecDeque::pop_front));
+                io.env.send_to_core(self.address(core), done);
             }
             Output::PurgeMemory => {}
             Output::EditUsers { .. } | Output::ExportRdb { .. } => {

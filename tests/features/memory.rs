@@ -2,6 +2,7 @@
 //! Connection buffers are limited too: a crowd waits, and who takes no replies is disconnected.
 
 use std::io::Write;
+use std::path::Path;
 
 use sunstar::base::GroupId;
 use sunstar::client::blocking::Client;
@@ -195,6 +196,46 @@ fn half_sent_requests_wait_and_are_all_answered() {
             });
         }
     });
+}
+
+/// Blocked clients have pipelines behind them, in total five times what the pool has for them. Half of them leave.
+#[test]
+fn pipelines_behind_blocked_commands_wait_on_the_disk() {
+    const CLIENTS: usize = 400;
+    let (cluster, gateways) = testbed().start_resp(ONE, &["--memory=32MiB"]);
+    let set = [b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$400000\r\n", &vec![b'v'; 400_000][..], b"\r\n"];
+    let pipeline = [&b"BLPOP queue 0\r\n"[..], &set.concat(), b"INCR done\r\n"].concat();
+    let mut producer = Connection::connect(gateways[0]);
+    let mut clients: Vec<_> = (0..CLIENTS).map(|_| Connection::connect(gateways[0])).collect();
+    for client in &mut clients {
+        client.stream().write_all(&pipeline).expect("the kernel takes it");
+    }
+    let mut await_blocked = |count: usize| {
+        let line = format!("blocked_clients:{count}");
+        let has_line = |info: String| info.split_whitespace().any(|it| it == line);
+        wait_until(&line, || has_line(producer.ask("INFO clients")));
+    };
+    await_blocked(CLIENTS);
+    wait_until("a pipeline is on the disk", || has_spool(cluster.directory()));
+    clients.truncate(CLIENTS / 2);
+    await_blocked(CLIENTS / 2);
+
+    assert_eq!(producer.ask(&format!("RPUSH queue{}", " job".repeat(CLIENTS))), ":400");
+    for client in &mut clients {
+        let [job, set, _] = [(); 3].map(|()| client.receive_raw().expect("it is not closed"));
+        assert_eq!([job, set].concat(), b"*2\r\n$5\r\nqueue\r\n$3\r\njob\r\n+OK\r\n");
+    }
+    assert_eq!(producer.ask("LLEN queue"), ":200", "who has left takes nothing");
+    assert_eq!(producer.ask("INCRBY done 0"), ":200");
+    drop(clients);
+    wait_until("the spools are removed", || !has_spool(cluster.directory()));
+}
+
+fn has_spool(path: &Path) -> bool {
+    match std::fs::read_dir(path) {
+        Ok(entries) => entries.flatten().any(|entry| has_spool(&entry.path())),
+        Err(_) => path.to_string_lossy().ends_with(".spool.tmp"),
+    }
 }
 
 fn key(number: usize) -> String {

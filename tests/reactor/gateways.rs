@@ -1,6 +1,7 @@
 //! A test harness that connects Redis clients to real reactors, through a gateway on one node or on each.
 
 mod nodes;
+mod spools;
 mod steps;
 mod users;
 
@@ -54,6 +55,9 @@ pub(crate) struct Gateways {
     /// The clients whose sockets accept no data, and (next field) the clients that the gateway has closed.
     pub(crate) stuck: Vec<ConnectionId>,
     pub(crate) closed: Vec<ConnectionId>,
+    /// The clients whose sockets would not be read.
+    pub(crate) paused: BTreeSet<ConnectionId>,
+    pub(crate) spools: spools::Spools,
     /// Whether cross-group commands are atomic, and (next field) whether gateways resolve abandoned transactions.
     is_atomic: bool,
     pub(crate) resolves: bool,
@@ -149,6 +153,8 @@ impl Gateways {
             frames: Vec::new(),
             stuck: Vec::new(),
             closed: Vec::new(),
+            paused: BTreeSet::new(),
+            spools: spools::Spools::default(),
             is_atomic: false,
             resolves: false,
             lost: None,
@@ -325,6 +331,9 @@ impl Gateways {
     fn round(&mut self) {
         self.cluster.round();
         self.is_deaf &= self.deaf_after.is_some();
+        for (client, bytes) in self.spools.results.drain(..) {
+            self.first.on_spool_done(client, bytes.as_deref(), self.cluster.now);
+        }
         for at in self.nodes() {
             self.keep_users(at);
             self.turn(at);
@@ -415,9 +424,13 @@ impl Gateways {
                     self.closed.push(connection);
                     self.at(at).on_close(connection);
                 }
-                Output::PauseReading { .. }
-                | Output::ResumeReading { .. }
-                | Output::PurgeMemory => {}
+                Output::PauseReading { connection } => _ = self.paused.insert(connection),
+                Output::ResumeReading { connection } => _ = self.paused.remove(&connection),
+                Output::Spool { connection, bytes, is_first } => {
+                    self.spools.push(connection, bytes, is_first);
+                }
+                Output::Unspool { connection } => self.spools.pop(connection),
+                Output::PurgeMemory => {}
                 Output::PauseKeyRemoval { until } => {
                     self.cluster.step(at, Input::ClientsPaused { until });
                 }

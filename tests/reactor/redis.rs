@@ -39,6 +39,7 @@ mod relief;
 mod rivals;
 mod settings;
 mod sizes;
+mod spooling;
 mod tools;
 mod traces;
 mod working_memory;

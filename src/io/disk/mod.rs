@@ -1,5 +1,5 @@
 //! A running core's files. Log writes and reads go through the core's ring. Segments are created, files removed,
-//! snapshots written and spools served by four threads that mostly sleep, so that none of these waits for another.
+//! snapshots written and spools served by threads that mostly sleep, so that none of these waits for another.
 //!
 //! After a failed write or flush nothing about the file is known, and the next flush may report
 //! success: the process dies at once and recovers from what is on disk.
@@ -7,6 +7,7 @@
 mod creation;
 mod end_mark;
 mod files;
+mod input_spools;
 mod removal;
 mod segments;
 mod snapshots;
@@ -30,6 +31,8 @@ use sunstar_base::{GroupId, Micros, Time};
 use sunstar_reactor::{Input, LogRead, LogWrite, SnapshotWrite, SpoolTask};
 use sunstar_wal::{BLOCK, BatchNumber, LogConfig, SegmentId, WriteId};
 
+pub(super) use self::input_spools::InputSpoolTask;
+use self::input_spools::InputSpools;
 use self::removal::remove_gradually;
 use self::segments::OpenSegments;
 use self::snapshots::{SnapshotFiles, SnapshotTask};
@@ -63,6 +66,7 @@ pub(super) struct Disk {
     spool_worker: Worker<SpoolTask>,
     /// The results of `snapshot_worker` and `spool_worker`.
     snapshot_results: Receiver<Input<'static>>,
+    pub(super) input_spools: InputSpools,
     next_space_check: Time,
     pub(super) write_timer: WriteTimer,
 }
@@ -98,6 +102,7 @@ impl Disk {
             queued_file_io: Vec::new(),
             spare_buffers: Vec::new(),
             segment_creator: SegmentCreator::start(directory, segment_bytes, notifier)?,
+            input_spools: InputSpools::new(directory, Arc::clone(&remover), notifier),
             remover,
             snapshot_worker: Worker::start("snapshots", move |task, stop| {
                 done.post(snapshots.run_task(task, stop));

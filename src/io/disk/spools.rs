@@ -23,22 +23,23 @@ use crate::system::{AlignedBuffer, Worker, direct_io};
 pub(super) struct SpoolFiles {
     directory: PathBuf,
     spools: VecMap<SpoolId, SpoolFile>,
+    buffer: AlignedBuffer,
     /// Removes files on another thread, so that the other spools do not wait for that.
     remover: Arc<Worker<String>>,
 }
 
 #[derive(Default)]
-struct SpoolFile {
-    /// The offset and length of each chunk that has not been popped, oldest first.
+pub(super) struct SpoolFile {
+    /// The offset and length of each chunk that has not been popped, in the order in which they will be.
     chunks: VecDeque<(u64, usize)>,
     /// The offset of the next chunk; a multiple of the block size.
     end: u64,
-    buffer: AlignedBuffer,
 }
 
 impl SpoolFiles {
     pub(super) fn new(directory: &Path, remover: Arc<Worker<String>>) -> Self {
-        Self { directory: directory.to_owned(), spools: VecMap::new(), remover }
+        let (spools, buffer) = (VecMap::new(), AlignedBuffer::default());
+        Self { directory: directory.to_owned(), spools, buffer, remover }
     }
 
     /// Runs a task, and returns its completion event for the reactor, if it has one.
@@ -47,8 +48,10 @@ impl SpoolFiles {
         let name = format!("{}-{}.spool.tmp", spool.group.0, spool.number);
         let (path, file) = (self.directory.join(&name), self.spools.entry(spool).or_default());
         let result = match task {
-            SpoolTask::Push(_, chunk) => file.push(&path, &chunk).map(|()| SpoolResult::Pushed),
-            SpoolTask::Pop(_) => file.pop(&path).map(SpoolResult::Popped),
+            SpoolTask::Push(_, chunk) => {
+                file.push(&path, &chunk, false, &mut self.buffer).map(|()| SpoolResult::Pushed)
+            }
+            SpoolTask::Pop(_) => file.pop(&path, &mut self.buffer).map(SpoolResult::Popped),
             SpoolTask::Remove(_) => {
                 self.spools.remove(&spool);
                 self.remover.submit(name);
@@ -64,25 +67,36 @@ impl SpoolFiles {
 }
 
 impl SpoolFile {
-    fn push(&mut self, path: &Path, chunk: &[u8]) -> io::Result<()> {
+    pub(super) fn chunk_count(&self) -> usize {
+        self.chunks.len()
+    }
+
+    /// Stores a chunk, to be popped after all others, or before them if it `is_first`.
+    pub(super) fn push(
+        &mut self,
+        path: &Path,
+        chunk: &[u8],
+        is_first: bool,
+        buffer: &mut AlignedBuffer,
+    ) -> io::Result<()> {
         let padded = chunk.len().next_multiple_of(BLOCK);
-        self.buffer.ensure_len(padded);
-        self.buffer[..chunk.len()].copy_from_slice(chunk);
-        write_blocks(&open(path)?, &self.buffer[..padded], self.end)?;
-        self.chunks.push_back((self.end, chunk.len()));
+        buffer.ensure_len(padded);
+        buffer[..chunk.len()].copy_from_slice(chunk);
+        write_blocks(&open(path)?, &buffer[..padded], self.end)?;
+        self.chunks.insert(if is_first { 0 } else { self.chunks.len() }, (self.end, chunk.len()));
         self.end += padded as u64;
         Ok(())
     }
 
-    fn pop(&mut self, path: &Path) -> io::Result<Vec<u8>> {
+    pub(super) fn pop(&mut self, path: &Path, buffer: &mut AlignedBuffer) -> io::Result<Vec<u8>> {
         let (offset, length) = self.chunks.pop_front().expect("only stored chunks are asked for");
         let (file, padded) = (open(path)?, length.next_multiple_of(BLOCK));
-        self.buffer.ensure_len(padded);
-        file.read_exact_at(&mut self.buffer[..padded], offset)?;
+        buffer.ensure_len(padded);
+        file.read_exact_at(&mut buffer[..padded], offset)?;
         // A file system without holes gets the space back when the spool is removed.
         let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         _ = fallocate(&file, hole, offset, padded as u64);
-        Ok(self.buffer[..length].to_vec())
+        Ok(buffer[..length].to_vec())
     }
 }
 

@@ -121,6 +121,7 @@ impl Core {
         while let Some(input) = self.disk.poll() {
             self.step(input);
         }
+        self.poll_input_spools();
         while let Some((caller, name, address)) = self.dialler.poll() {
             self.dial(caller, &name, address);
         }

@@ -146,8 +146,9 @@ impl PoppedElementDelivery {
             cx.put_in_flight(blocked.request_ticket, pending);
             state.blocking.single_group = Some(blocked);
             state.update_charges();
-            // The end of the client's input is noticed only if its socket is read.
-            cx.outbox.runnable.extend(state.input.is_paused.then_some(state.id));
+            // The end of the client's input is noticed only if its socket is read. What precedes it may need a spool.
+            let has_input = state.input.is_paused || !state.input.is_empty();
+            cx.outbox.runnable.extend(has_input.then_some(state.id));
             return cx.connections.put_back(state);
         }
         if blocked.is_out_of_key_queue(&progress) {

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use sunstar_base::Slot;
-use sunstar_wire::resp::RequestParser;
+use sunstar_wire::resp::{ParseStep, RequestParser};
 
 use super::long_command::LongCommand;
 use crate::pool::{MemoryCharge, Part, Pool};
+use crate::protocol::IN_PLACE_PARSER_LIMITS;
 
 /// The maximum bytes of a command that is parsed in place: the largest value that fits a frame, plus overhead.
 pub(crate) const SHORT_COMMAND_MAX: usize = (1 << 20) + (128 << 10);
@@ -14,7 +15,8 @@ pub(crate) const SHORT_COMMAND_MAX: usize = (1 << 20) + (128 << 10);
 /// The approximate limit on bytes that are read ahead while commands are in flight. Beyond it, reading pauses.
 pub const READ_AHEAD_MAX: usize = 64 << 10;
 
-const CHUNK_BYTES_MAX: usize = 256 << 10;
+/// The largest chunk of a backlog, in memory or in its spool.
+pub const BACKLOG_CHUNK_BYTES: usize = 256 << 10;
 
 /// A buffer is replaced once it is this many times as large as its content. Growth only doubles it, so the cost is linear.
 const SPARE_CAPACITY_FACTOR: usize = 4;
@@ -44,8 +46,12 @@ pub(crate) struct Input {
 #[derive(Debug, Default)]
 pub(crate) struct InputBacklog {
     chunks: VecDeque<Vec<u8>>,
+    /// The bytes of `chunks`, and those that precede them in the client's spool (`context/spooling.rs`).
     buffered_bytes: usize,
+    spooled_bytes: usize,
     memory_charge: MemoryCharge,
+    /// The charge for a chunk on its way to or from the spool.
+    transfer: Option<Box<MemoryCharge>>,
 }
 
 impl Input {
@@ -92,9 +98,54 @@ impl Input {
     pub(crate) fn refill(&mut self, pool: &Pool) -> usize {
         let chunk = self.backlog.chunks.pop_front().unwrap_or_default();
         self.backlog.buffered_bytes -= chunk.len();
-        self.backlog.memory_charge = pool.charge(Part::Long, self.backlog.buffered_bytes);
+        self.backlog.update_charge(pool);
         self.extend(&chunk);
         chunk.len()
+    }
+
+    /// How many of the unexecuted bytes are not in the spool.
+    pub(crate) const fn memory_bytes(&self) -> usize {
+        self.unexecuted_bytes() - self.backlog.spooled_bytes
+    }
+
+    /// The length of the command with which the buffer begins, or 0 if that is not whole.
+    pub(crate) fn first_command_bytes(&self) -> usize {
+        let mut parser = RequestParser::default();
+        match parser.step(&self.buffer[self.offset..], &IN_PLACE_PARSER_LIMITS) {
+            Ok(ParseStep::Command(length)) if self.long_command.is_none() => length,
+            _ => 0,
+        }
+    }
+
+    /// Takes the chunk that goes to the spool next, and says whether to its front. The buffer keeps its first `kept` bytes.
+    pub(crate) fn take_for_spool(&mut self, kept: usize) -> (Vec<u8>, bool) {
+        let (start, backlog) = (self.offset + kept, &mut self.backlog);
+        let is_first = self.buffer.len() > start;
+        let chunk = if is_first {
+            let cut = start.max(self.buffer.len().saturating_sub(BACKLOG_CHUNK_BYTES));
+            let chunk = self.buffer[cut..].to_vec();
+            self.buffer = self.buffer[self.offset..cut].to_vec();
+            (self.offset, self.parser) = Default::default();
+            backlog.buffered_bytes += chunk.len();
+            chunk
+        } else {
+            backlog.chunks.pop_front().expect("there is more than the buffer keeps")
+        };
+        backlog.spooled_bytes += chunk.len();
+        (chunk, is_first)
+    }
+
+    /// Ends a transfer, by which `bytes` have come back from the spool.
+    pub(crate) fn end_transfer(&mut self, bytes: &[u8]) {
+        self.backlog.transfer = None;
+        self.backlog.spooled_bytes -= bytes.len();
+        self.backlog.buffered_bytes -= bytes.len();
+        self.extend(bytes);
+    }
+
+    /// Whether the buffer may lack bytes that are in the spool.
+    pub(crate) const fn awaits_spooled(&self) -> bool {
+        self.backlog.has_spooled() && self.buffer.len() - self.offset <= SHORT_COMMAND_MAX
     }
 
     /// Drops all bytes, and the buffers.
@@ -116,16 +167,48 @@ impl InputBacklog {
         self.buffered_bytes == 0
     }
 
+    /// Whether the bytes that follow the buffer are in memory.
+    pub(crate) const fn can_refill(&self) -> bool {
+        !self.is_empty() && !self.has_spooled()
+    }
+
+    pub(crate) const fn has_spooled(&self) -> bool {
+        self.spooled_bytes > 0
+    }
+
+    pub(crate) const fn is_transferring(&self) -> bool {
+        self.transfer.is_some()
+    }
+
+    pub(crate) const fn memory_bytes(&self) -> usize {
+        self.buffered_bytes - self.spooled_bytes
+    }
+
+    pub(crate) fn next_spooled_bytes_max(&self) -> usize {
+        self.spooled_bytes.min(BACKLOG_CHUNK_BYTES)
+    }
+
+    pub(crate) fn begin_transfer(&mut self, pool: &Pool, bytes: usize) {
+        self.transfer = Some(Box::new(pool.charge(Part::Short, bytes)));
+        self.update_charge(pool);
+    }
+
+    fn update_charge(&mut self, pool: &Pool) {
+        self.memory_charge = pool.charge(Part::Long, self.memory_bytes());
+    }
+
     fn push(&mut self, mut bytes: &[u8], pool: &Pool) {
         self.buffered_bytes += bytes.len();
-        self.memory_charge = pool.charge(Part::Long, self.buffered_bytes);
+        self.update_charge(pool);
         while !bytes.is_empty() {
-            if self.chunks.back().is_none_or(|last| last.len() == CHUNK_BYTES_MAX) {
-                self.chunks.push_back(Vec::with_capacity(CHUNK_BYTES_MAX));
+            if self.chunks.back().is_none_or(|last| last.len() == BACKLOG_CHUNK_BYTES) {
+                // Behind a spool, thousands of clients may each hold a few bytes.
+                let capacity = if self.has_spooled() { 0 } else { BACKLOG_CHUNK_BYTES };
+                self.chunks.push_back(Vec::with_capacity(capacity));
             }
             let last = self.chunks.back_mut().expect("one was just made");
             let part;
-            (part, bytes) = bytes.split_at(bytes.len().min(CHUNK_BYTES_MAX - last.len()));
+            (part, bytes) = bytes.split_at(bytes.len().min(BACKLOG_CHUNK_BYTES - last.len()));
             last.extend_from_slice(part);
         }
     }

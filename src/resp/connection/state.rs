@@ -121,7 +121,7 @@ impl Connection {
         let long = self.input.long_command.as_ref().map_or(0, |long| long.memory_usage());
         let replies = &self.replies;
         let output = replies.out.capacity() + replies.unsent_bytes + replies.chunked_output.len();
-        let input = self.input.buffer.capacity().max(self.input.unexecuted_bytes());
+        let input = self.input.buffer.capacity().max(self.input.memory_bytes());
         let held_back = replies.held_back_bytes() + self.batch.reads_via_log.memory_usage();
         output + held_back + queued + input + long + self.subscription_bytes()
     }

@@ -10,7 +10,7 @@ pub enum DropReason {
     PipelineTooLong,
     /// The client reads no replies, and the core's pool is used up.
     OverMemoryBudget,
-    /// The commands behind a blocked one exceed `client-query-buffer-limit` or the core's pool.
+    /// The commands behind a blocked one exceed `client-query-buffer-limit`, or fit neither the core's pool nor the disk.
     BlockedPipelineTooLong,
     /// The client is idle, and holds room in the pool that other clients need.
     IdleHoldingMemory,
@@ -37,12 +37,11 @@ impl DropReason {
                  read while writing, or raise --memory"
             }
             Self::BlockedPipelineTooLong => {
-                "the commands behind its blocked command exceed client-query-buffer-limit, or what is left of the \
-                 core's pool: await the reply of a blocking command before sending more"
+                "the commands behind its blocked command exceed client-query-buffer-limit, or fit neither the \
+                 core's pool nor the disk: await the reply of a blocking command before sending more"
             }
             Self::IdleHoldingMemory => {
-                "it has left a command unfinished, replies untaken or a pipeline blocked for too long, \
-                 and other clients need the memory"
+                "it has left a command unfinished or replies untaken for too long, and other clients need the memory"
             }
             Self::Other(text) => text,
         }

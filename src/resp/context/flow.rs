@@ -38,7 +38,7 @@ const HALTED_LINE_TIMEOUT: Micros = Micros::from_secs(1);
 /// How long a shortage in the pool's long part is remembered. Every core checks its clients within that time.
 const MEMORY_SHORTAGE_TTL: Micros = Micros::from_secs(2);
 
-/// A blocked client's socket is still read, to detect a disconnect. This much is buffered whatever the limits.
+/// A blocked client's socket is still read, to detect a disconnect. This much is taken whatever `client-query-buffer-limit` says.
 const BLOCKED_INPUT_ALLOWANCE: usize = 4 << 20;
 
 /// The bytes that one turn copies into the chunks of all its clients together.
@@ -91,11 +91,9 @@ impl Context {
         let is_unfinished = input.unexecuted_bytes() == 0
             && (matches!(input.long_command.as_deref(), Some(LongCommand::Receiving(..)))
                 || multi.queued.as_deref().is_some_and(is_long));
-        let is_blocked =
-            state.awaits_element() && input.unexecuted_bytes() >= BLOCKED_INPUT_ALLOWANCE;
         let is_read = state.pool_share.awaited_part.is_none();
         let hoards_long = (self.has_memory_shortage() || self.flow_control.other_core_lacks_memory)
-            && (is_unread || is_unfinished && is_read || is_blocked);
+            && (is_unread || is_unfinished && is_read);
         let begun = if is_read && !state.is_waiting() { state.short_need() } else { 0 };
         let hoards_short = self.lines.short.is_stalled(self.now)
             && begun.max(state.untaken_bytes(Part::Short)) > self.pool.threshold(Part::Short);
@@ -142,10 +140,16 @@ impl Context {
     /// Pauses or resumes the reading of a client's socket.
     #[inline]
     pub(crate) fn throttle_input(&mut self, state: &mut Connection) {
-        use Output::{PauseReading, ResumeReading};
         let pauses = state.input.unexecuted_bytes() >= READ_AHEAD_MAX
             && self.should_pause_input(state)
-            || state.pool_share.awaited_part.is_some() && !state.may_block();
+            || state.pool_share.awaited_part.is_some() && !state.may_block()
+            || state.input.backlog.is_transferring();
+        self.set_paused(state, pauses);
+    }
+
+    #[inline]
+    pub(super) fn set_paused(&mut self, state: &mut Connection, pauses: bool) {
+        use Output::{PauseReading, ResumeReading};
         if pauses != std::mem::replace(&mut state.input.is_paused, pauses) {
             let connection = state.id;
             let output =
@@ -161,8 +165,7 @@ impl Context {
         // To notice that a blocked client has left, the gateway must read all that it has sent. A client that cannot be read
         // is closed, or an element might be popped for nobody.
         if state.awaits_element() {
-            let is_over =
-                ahead >= BLOCKED_INPUT_ALLOWANCE && (is_too_long || self.pool.long_room() == 0);
+            let is_over = is_too_long && ahead >= BLOCKED_INPUT_ALLOWANCE;
             if is_over {
                 let reason = DropReason::BlockedPipelineTooLong;
                 self.outbox.emit(Output::Disconnect { connection: state.id, reason });

@@ -117,6 +117,7 @@ impl Context {
             return false;
         }
         self.clients_checked_at = self.now;
+        self.spool_blocked_clients();
         let parameters = &self.stats.node_parameters;
         let idle = Micros::from_secs(parameters.get_u64(Parameter::ClientIdleSeconds));
         for state in self.connections.iter() {

@@ -17,6 +17,7 @@ mod pooling;
 mod resending;
 mod resume;
 mod service;
+mod spooling;
 mod state;
 mod submit;
 

@@ -18,7 +18,10 @@ impl Context {
         let first = self.pool.first_read_bytes();
         let Some(mut state) = self.connections.take_out(connection) else { return first };
         self.admit_long_input(&mut state);
-        let bytes = if state.may_block() {
+        let is_spooling = state.awaits_element() && state.input.backlog.has_spooled();
+        let bytes = if is_spooling {
+            self.admit_spooling(&state)
+        } else if state.may_block() {
             // Only reading reveals that a blocked client has left.
             first
         } else if state.pool_share.awaited_part == Some(Part::Long) {
@@ -35,7 +38,9 @@ impl Context {
         } else {
             0
         };
-        if bytes == 0 {
+        if bytes == 0 && is_spooling {
+            self.set_paused(&mut state, true);
+        } else if bytes == 0 {
             state.pool_share.awaited_part.get_or_insert(Part::Short);
             self.throttle_input(&mut state);
         }
@@ -148,6 +153,7 @@ impl Context {
             if self.pool.overdraft(part) == 0 {
                 continue;
             }
+            self.spool_blocked_clients();
             let untaken = self.connections.iter().map(|it| (it.untaken_bytes(part), it.id));
             let is_subscriber = |id| {
                 part == Part::Pushed
@@ -155,9 +161,10 @@ impl Context {
             };
             for (_, connection) in self.pool.choose_to_close(part, untaken.collect(), is_subscriber)
             {
-                let is_blocked =
-                    self.connections.get(connection).is_some_and(Connection::awaits_element);
-                let reason = if is_blocked {
+                let state = self.connections.get(connection).expect("it was just seen");
+                let reason = if part == Part::Pushed && self.can_spool(state) {
+                    continue;
+                } else if state.awaits_element() {
                     DropReason::BlockedPipelineTooLong
                 } else {
                     DropReason::OverMemoryBudget

@@ -79,6 +79,9 @@ pub(crate) struct FlowControl {
     pub(super) fetching_halted_at: Option<Time>,
     /// Whether another core reports that shortage.
     pub(crate) other_core_lacks_memory: bool,
+    /// The chunks on their way to or from spools, and the blocked clients that are not read until there are fewer.
+    pub(crate) spool_transfers: usize,
+    pub(super) spool_waiters: BTreeSet<ConnectionId>,
     pub(crate) speculation_load: Rc<SpeculationLoad>,
 }
 

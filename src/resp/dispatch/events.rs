@@ -183,6 +183,13 @@ impl Gateway {
         self.serve_client(connection, bytes);
     }
 
+    /// Handles the end of an [`Output::Spool`], with no bytes, or of an [`Output::Unspool`]. `None` means that it failed.
+    /// Call it once for each, also if the client has gone.
+    pub fn on_spool_done(&mut self, connection: ConnectionId, bytes: Option<&[u8]>, now: Time) {
+        self.cx.advance_time(now);
+        self.cx.end_transfer(connection, bytes);
+    }
+
     /// Handles a client's half-close. The commands received so far are executed and answered, unless they would block,
     /// and [`Output::Close`] follows.
     pub fn input_ended(&mut self, connection: ConnectionId, now: Time) {
@@ -241,6 +248,7 @@ impl Gateway {
         self.has_work()
             || !self.cx.postponed_clients.connections.is_empty()
             || self.cx.lines.waiter_count() > 0
+            || self.cx.flow_control.spool_transfers > 0
     }
 
     /// Whether any subsystem has work in flight or scheduled.

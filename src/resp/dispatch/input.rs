@@ -54,7 +54,7 @@ impl Gateway {
         let mut is_dry = false;
         while state.batch.in_flight == 0 && !state.is_closing {
             let is_low = is_dry || state.input.buffer.len() - state.input.offset < READ_AHEAD_MAX;
-            if is_low && !state.input.backlog.is_empty() && FlowControl::may_copy_more_bytes(state)
+            if is_low && state.input.backlog.can_refill() && FlowControl::may_copy_more_bytes(state)
             {
                 let bytes = state.input.refill(&self.cx.pool);
                 self.cx.flow_control.record_copied_bytes(state, bytes);
@@ -300,6 +300,7 @@ impl Gateway {
         self.cx.reset_pool_wait(&mut state);
         self.execute_input(&mut state, bytes);
         self.cx.admit_long_input(&mut state);
+        self.cx.advance_spool(&mut state);
         self.cx.throttle_input(&mut state);
         state.update_charges();
         if state.replies.has_output() || state.is_closing {

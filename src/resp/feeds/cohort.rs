@@ -91,10 +91,10 @@ impl Cohort {
                 wake(cx, &reader, SharedReply::new(outcome()));
                 return false;
             }
-            // A blocked client is closed if its input has ended, and its socket is read to notice that.
+            // A blocked client is closed if its input has ended. Its socket is read to notice that, and may need a spool.
             if !reader.has_blocked.replace(true)
                 && let Some(state) = cx.connections.get(reader.connection)
-                && (state.input.has_ended || state.input.is_paused)
+                && (state.input.has_ended || state.input.is_paused || cx.can_spool(state))
             {
                 cx.outbox.runnable.push_back(reader.connection);
             }

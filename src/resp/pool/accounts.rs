@@ -35,7 +35,7 @@ pub enum Part {
     Short,
     /// Longer commands, replies and pipelines. The cores of a node share this part.
     Long,
-    /// Subscriptions, messages for subscribers, and blocked clients' commands, none of which can wait.
+    /// Subscriptions, messages for subscribers, and blocked clients' commands, which cannot wait in a socket.
     /// They count as [`Part::Long`] too.
     Pushed,
 }

@@ -1,0 +1,135 @@
+//! Keeps the commands behind a blocked one on the disk while the pool has no room for them.
+//!
+//! Other clients wait for the pool with their sockets unread. A blocked client cannot: the end of its input lies behind
+//! all that it has sent, and unless that is seen, an element is popped for nobody. So it is read on, into a *spool*.
+//!
+//! ```text
+//! executed ◀── buffer ◀── spool ◀── backlog ◀── socket
+//! ```
+//!
+//! A client has one chunk at a time on its way to or from the disk, and is not read meanwhile. That chunk counts as
+//! [`Part::Short`], so a slow disk makes the crowd wait.
+
+use sunstar_base::ConnectionId;
+
+use super::drop_reason::DropReason;
+use super::output::Output;
+use super::state::Context;
+use crate::connection::{BACKLOG_CHUNK_BYTES, Connection};
+use crate::pool::Part;
+
+/// With this many chunks on their way, no more are read from sockets. They fit between the short part's limit and its overdraft.
+const TRANSFERS_MAX: usize = 32;
+
+impl Context {
+    /// Sends a chunk of a client's input to its spool, or asks for one back, if either is due.
+    #[inline]
+    pub(crate) fn advance_spool(&mut self, state: &mut Connection) {
+        if !state.input.is_empty() && (state.may_block() || state.input.backlog.has_spooled()) {
+            self.begin_transfer(state);
+        }
+    }
+
+    #[cold]
+    fn begin_transfer(&mut self, state: &mut Connection) {
+        let connection = state.id;
+        let (output, bytes) = if state.input.backlog.is_transferring() {
+            return;
+        } else if state.awaits_element() {
+            let kept = self.lacks_room_for_blocked().then(|| self.input_to_keep(state)).flatten();
+            let Some(kept) = kept else { return };
+            let (bytes, is_first) = state.input.take_for_spool(kept);
+            let capacity = bytes.capacity();
+            (Output::Spool { connection, bytes, is_first }, capacity)
+        } else if self.admit_unspooling(state) {
+            (Output::Unspool { connection }, state.input.backlog.next_spooled_bytes_max())
+        } else {
+            return;
+        };
+        state.input.backlog.begin_transfer(&self.pool, bytes);
+        self.flow_control.spool_transfers += 1;
+        self.outbox.emit(output);
+    }
+
+    /// Handles the end of a transfer: the bytes that came back, which are none after a write, or `None` for a failure.
+    pub(crate) fn end_transfer(&mut self, connection: ConnectionId, bytes: Option<&[u8]>) {
+        let flow = &mut self.flow_control;
+        flow.spool_transfers -= 1;
+        // A client that is woken may have nothing to spool, so the last transfer wakes all.
+        let count = if flow.spool_transfers == 0 { usize::MAX } else { 1 };
+        let woken = std::iter::from_fn(|| flow.spool_waiters.pop_first()).take(count);
+        self.outbox.runnable.extend(woken);
+
+        let state = self.connections.get_mut(connection);
+        let Some(state) = state.filter(|it| it.input.backlog.is_transferring()) else { return };
+        let Some(bytes) = bytes else {
+            let reason = DropReason::BlockedPipelineTooLong;
+            return self.outbox.emit(Output::Disconnect { connection, reason });
+        };
+        state.input.end_transfer(bytes);
+        // The client was not idle: it was not read.
+        state.client.last_active = self.now;
+        self.outbox.runnable.push_back(connection);
+    }
+
+    /// Returns how many bytes may be read from a blocked client that has a spool. With 0 it waits for the disk.
+    pub(super) fn admit_spooling(&mut self, state: &Connection) -> usize {
+        if self.flow_control.spool_transfers < TRANSFERS_MAX {
+            return BACKLOG_CHUNK_BYTES;
+        }
+        // This much stays in memory, and reveals the departure of a client that has nothing more to send.
+        let bytes = self.pool.own_bytes().saturating_sub(state.input.backlog.memory_bytes());
+        self.flow_control.spool_waiters.extend((bytes == 0).then_some(state.id));
+        bytes
+    }
+
+    /// Spools the input of clients that blocked while there was room for it, as fast as the short part allows.
+    pub(super) fn spool_blocked_clients(&mut self) {
+        if !self.lacks_room_for_blocked() {
+            return;
+        }
+        let holders = self.connections.iter().filter(|it| self.can_spool(it));
+        for connection in holders.map(|it| it.id).collect::<Vec<_>>() {
+            if self.pool.is_tight(Part::Short) {
+                return;
+            }
+            let mut state = self.connections.take_out(connection).expect("it was just seen");
+            self.begin_transfer(&mut state);
+            self.throttle_input(&mut state);
+            state.update_charges();
+            self.connections.put_back(state);
+        }
+    }
+
+    /// Whether a client is blocked, and its spool frees memory or could do so.
+    pub(crate) fn can_spool(&self, state: &Connection) -> bool {
+        state.awaits_element()
+            && (state.input.backlog.is_transferring() || self.input_to_keep(state).is_some())
+    }
+
+    fn lacks_room_for_blocked(&self) -> bool {
+        self.pool.is_tight(Part::Long)
+            || self.has_memory_shortage()
+            || self.flow_control.other_core_lacks_memory
+    }
+
+    /// Returns how many bytes of a blocked client's input must stay in memory, if the others are worth a write.
+    fn input_to_keep(&self, state: &Connection) -> Option<usize> {
+        // A wait in one group has consumed its command. Other waits execute theirs again whenever they are woken.
+        let is_consumed = state.blocking.single_group.is_some();
+        let kept = if is_consumed { 0 } else { state.input.first_command_bytes() };
+        (state.input.memory_bytes() - kept > self.pool.own_bytes()).then_some(kept)
+    }
+
+    /// Whether a client needs the next chunk of its spool, and the pool has room for it.
+    fn admit_unspooling(&mut self, state: &mut Connection) -> bool {
+        let is_due = state.input.awaits_spooled()
+            && !state.is_waiting()
+            && state.pool_share.awaited_part.is_none();
+        if is_due && !self.lines.short.admit(state.id, state.short_need(), self.now) {
+            state.pool_share.awaited_part = Some(Part::Short);
+            return false;
+        }
+        is_due
+    }
+}
