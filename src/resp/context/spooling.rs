@@ -115,9 +115,9 @@ impl Context {
 
     /// Returns how many bytes of a blocked client's input must stay in memory, if the others are worth a write.
     fn input_to_keep(&self, state: &Connection) -> Option<usize> {
-        // A wait in one group has consumed its command. Other waits execute theirs again whenever they are woken.
-        let is_consumed = state.blocking.single_group.is_some();
-        let kept = if is_consumed { 0 } else { state.input.first_command_bytes() };
+        // These waits execute their command again whenever they are woken, so it is still the first in the buffer.
+        let is_rerun = state.blocking.cross_group.is_some() || state.blocking.feed_reader.is_some();
+        let kept = if is_rerun { state.input.first_command_bytes() } else { 0 };
         (state.input.memory_bytes() - kept > self.pool.own_bytes()).then_some(kept)
     }
 

@@ -39,8 +39,10 @@ fn send_all(gateways: &mut Gateways, client: ConnectionId, commands: &str) {
 fn pipeline(worker: usize, jobs: usize, random: &mut fastrand::Rng) -> (String, String) {
     let (mut commands, mut replies, mut length) = (String::new(), Vec::new(), 0);
     for _ in 0..jobs {
-        let (others, queue) = (if random.bool() { "a b c " } else { "" }, queue_of(worker));
-        write!(commands, "BLPOP {others}{queue} 0\r\n").expect("a string takes it");
+        // A wait across groups pops its first key by a wait in one group, and the others by a transaction.
+        let queue = queue_of(worker);
+        let keys = ["@", "a b c @", "@ a b c"][random.usize(..3)].replace('@', &queue);
+        write!(commands, "BLPOP {keys} 0\r\n").expect("a string takes it");
         replies.push(format!("*2 ${} {queue} $3 job", queue.len()));
         for _ in 0..random.usize(..6) {
             let most = 1 << [4, 11, 17][random.usize(..3)];
