@@ -72,7 +72,7 @@ mod transport;
 
 pub use access::{FrameDecision, NativeClient, has_subcommands};
 pub use commands::{DefragSettings, invalid_settings, validate_setting};
-pub use connection::{BACKLOG_CHUNK_BYTES, READ_AHEAD_MAX, UNREAD_MAX};
+pub use connection::{READ_AHEAD_MAX, UNREAD_MAX};
 pub use context::{DropReason, LoadingProgress, Message, Output};
 pub use gateway::Gateway;
 pub use node::{NodeStats, NodeView, Settings, TopologyView};

@@ -9,12 +9,11 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
 use sunstar_base::ConnectionId;
-use sunstar_resp::BACKLOG_CHUNK_BYTES;
 
 use super::spools::SpoolFile;
 use crate::system::{AlignedBuffer, EventFdNotifier, WakingSender, Worker};
 
-/// Spools leave this much of the volume to the log, and as much again as they may hold themselves.
+/// Spools leave this much of the volume to the log, and as much again as they hold themselves.
 const RESERVE_BYTES: u64 = 1 << 30;
 
 /// The most chunks in a core's spools, because their index stays in memory.
@@ -44,7 +43,9 @@ struct Files {
     directory: PathBuf,
     remover: Arc<Worker<String>>,
     spools: BTreeMap<ConnectionId, SpoolFile>,
+    /// The sums over `spools`.
     chunk_count: usize,
+    stored_bytes: u64,
     buffer: AlignedBuffer,
 }
 
@@ -83,8 +84,8 @@ impl InputSpools {
             return Ok(self.worker.insert(worker));
         }
         let (directory, remover) = (self.directory.clone(), Arc::clone(&self.remover));
-        let (spools, chunk_count, buffer) = Default::default();
-        let mut files = Files { directory, remover, spools, chunk_count, buffer };
+        let (spools, chunk_count, stored_bytes, buffer) = Default::default();
+        let mut files = Files { directory, remover, spools, chunk_count, stored_bytes, buffer };
         let done = self.done.clone();
         let worker = Worker::start("pipelines", move |(client, task), _| {
             if let Some(result) = files.run_task(client, task) {
@@ -103,10 +104,12 @@ impl Files {
     ) -> Option<io::Result<Vec<u8>>> {
         let name = format!("client-{}.spool.tmp", client.0);
         let (path, file) = (self.directory.join(&name), self.spools.entry(client).or_default());
+        let (chunk_count, stored_bytes) = (self.chunk_count, self.stored_bytes);
         self.chunk_count -= file.chunk_count();
+        self.stored_bytes -= file.stored_bytes;
         let result = match task {
             InputSpoolTask::Push { bytes, is_first } => {
-                check_room(&self.directory, self.chunk_count + file.chunk_count())
+                check_room(&self.directory, chunk_count, stored_bytes)
                     .and_then(|()| file.push(&path, &bytes, is_first, &mut self.buffer))
                     .map(|()| Vec::new())
             }
@@ -118,19 +121,16 @@ impl Files {
             }
         };
         self.chunk_count += file.chunk_count();
+        self.stored_bytes += file.stored_bytes;
         Some(result)
     }
 }
 
-fn check_room(directory: &Path, chunk_count: usize) -> io::Result<()> {
+fn check_room(directory: &Path, chunk_count: usize, stored_bytes: u64) -> io::Result<()> {
     let volume = rustix::fs::statvfs(directory)?;
     let free_bytes = volume.f_bavail.saturating_mul(volume.f_frsize);
-    if has_room(free_bytes, chunk_count) { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
-}
-
-const fn has_room(free_bytes: u64, chunk_count: usize) -> bool {
-    chunk_count < CHUNKS_MAX
-        && free_bytes > RESERVE_BYTES + (chunk_count * BACKLOG_CHUNK_BYTES) as u64
+    let has_room = chunk_count < CHUNKS_MAX && free_bytes > RESERVE_BYTES + stored_bytes;
+    if has_room { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
 }
 
 /// The client is closed after a failure, and that is logged once for a crowd.
@@ -142,13 +142,13 @@ fn logged(result: io::Result<Vec<u8>>) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use super::has_room;
+    use super::{CHUNKS_MAX, check_room};
 
     #[test]
-    fn spools_leave_room_for_the_log() {
-        const GIB: u64 = 1 << 30;
-        assert!(!has_room(GIB, 0) && has_room(GIB + 1, 0));
-        assert!(!has_room(2 * GIB, 4_096) && has_room(2 * GIB, 4_095));
-        assert!(!has_room(u64::MAX, 1 << 20));
+    fn spools_leave_room_for_the_log_and_bound_their_index() {
+        let directory = sunstar_testbed::machine::directory_on_disk();
+        let has_room = |chunks, bytes| check_room(directory.path(), chunks, bytes).is_ok();
+        assert!(has_room(CHUNKS_MAX - 1, 0), "this test needs 1 GiB of free disk space");
+        assert!(!has_room(CHUNKS_MAX, 0) && !has_room(0, 1 << 60));
     }
 }

@@ -34,6 +34,8 @@ pub(super) struct SpoolFile {
     chunks: VecDeque<(u64, usize)>,
     /// The offset of the next chunk; a multiple of the block size.
     end: u64,
+    /// The disk space of `chunks`.
+    pub(super) stored_bytes: u64,
 }
 
 impl SpoolFiles {
@@ -85,12 +87,15 @@ impl SpoolFile {
         write_blocks(&open(path)?, &buffer[..padded], self.end)?;
         self.chunks.insert(if is_first { 0 } else { self.chunks.len() }, (self.end, chunk.len()));
         self.end += padded as u64;
+        self.stored_bytes += padded as u64;
         Ok(())
     }
 
     pub(super) fn pop(&mut self, path: &Path, buffer: &mut AlignedBuffer) -> io::Result<Vec<u8>> {
         let (offset, length) = self.chunks.pop_front().expect("only stored chunks are asked for");
-        let (file, padded) = (open(path)?, length.next_multiple_of(BLOCK));
+        let padded = length.next_multiple_of(BLOCK);
+        self.stored_bytes -= padded as u64;
+        let file = open(path)?;
         buffer.ensure_len(padded);
         file.read_exact_at(&mut buffer[..padded], offset)?;
         // A file system without holes gets the space back when the spool is removed.

@@ -16,7 +16,7 @@ pub(crate) const SHORT_COMMAND_MAX: usize = (1 << 20) + (128 << 10);
 pub const READ_AHEAD_MAX: usize = 64 << 10;
 
 /// The largest chunk of a backlog, in memory or in its spool.
-pub const BACKLOG_CHUNK_BYTES: usize = 256 << 10;
+pub(crate) const BACKLOG_CHUNK_BYTES: usize = 256 << 10;
 
 /// A buffer is replaced once it is this many times as large as its content. Growth only doubles it, so the cost is linear.
 const SPARE_CAPACITY_FACTOR: usize = 4;
