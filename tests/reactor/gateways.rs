@@ -13,7 +13,7 @@ use sunstar::base::{
 };
 use sunstar::client::core::Action;
 use sunstar::reactor::{GroupStatus, Input};
-use sunstar::resp::{Gateway, NodeStats, NodeView, Output, Settings, TopologyView};
+use sunstar::resp::{Gateway, NodeStats, NodeView, Output, Pool, Settings, TopologyView};
 use sunstar::wire::client::parse_reply;
 use sunstar::wire::frame::{FrameKind, PROTOCOL_VERSION, trusted_frames};
 use sunstar::wire::handshake::ClientHelloReply;
@@ -35,6 +35,8 @@ const FIRST: NodeId = NodeId(1);
 pub(crate) struct Gateways {
     pub(crate) cluster: Box<Cluster>,
     pub(crate) first: Gateway,
+    /// The pool with which that gateway was started.
+    pub(crate) pool: Pool,
     settings: Settings,
     /// The gateways of other nodes, and the node of each client that has chosen one.
     others: BTreeMap<NodeId, Gateway>,
@@ -133,13 +135,15 @@ impl Gateways {
             keepalive_seconds: 300,
             secure_random: |bytes| bytes.fill(0),
         };
-        let mut gateway = Gateway::new(settings.clone(), view(&cluster));
+        let pool = Pool::new(settings.memory_max, settings.core_count);
+        let mut gateway = Gateway::with_pool(settings.clone(), view(&cluster), pool.clone());
         gateway.set_cluster_version(newest);
         gateway.enable_invalidation_barriers();
         cluster.gateways = [(FIRST, Vec::new())].into();
         Self {
             cluster: Box::new(cluster),
             first: gateway,
+            pool,
             settings,
             others: BTreeMap::new(),
             homes: BTreeMap::new(),

@@ -10,8 +10,10 @@ pub enum DropReason {
     PipelineTooLong,
     /// The client reads no replies, and the core's pool is used up.
     OverMemoryBudget,
-    /// The commands behind a blocked one exceed `client-query-buffer-limit`, or fit neither the core's pool nor the disk.
+    /// The commands behind a blocked one exceed `client-query-buffer-limit`.
     BlockedPipelineTooLong,
+    /// A blocked client's commands fit neither the core's pool nor the disk.
+    NoRoomWhileBlocked,
     /// The client is idle, and holds room in the pool that other clients need.
     IdleHoldingMemory,
     /// A reason that has nothing to do with the client's own buffers. The text is only for the log.
@@ -37,8 +39,12 @@ impl DropReason {
                  read while writing, or raise --memory"
             }
             Self::BlockedPipelineTooLong => {
-                "the commands behind its blocked command exceed client-query-buffer-limit, or fit neither the \
-                 core's pool nor the disk: await the reply of a blocking command before sending more"
+                "the commands behind its blocked command exceed client-query-buffer-limit: await the reply of a \
+                 blocking command before sending more"
+            }
+            Self::NoRoomWhileBlocked => {
+                "it is blocked, and its commands fit neither the core's pool nor the disk: free disk space, or await \
+                 the reply of a blocking command before sending more"
             }
             Self::IdleHoldingMemory => {
                 "it has left a command unfinished or replies untaken for too long, and other clients need the memory"

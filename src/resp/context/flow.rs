@@ -172,10 +172,7 @@ impl Context {
             }
             return is_over;
         }
-        if let Some(blocking) = &state.blocking.single_group {
-            // Otherwise the gateway would learn only after a second that the command has blocked.
-            self.calls.client.hurry(blocking.request_ticket as u64, true);
-        }
+        self.hurry_blocking_command(state);
         if state.batch.speculation.as_ref().is_some_and(|it| ahead < it.read_ahead_bytes()) {
             return false;
         }
@@ -203,6 +200,15 @@ impl Context {
         let recheck_at = self.now + Micros(CLIENT_STUCK_AFTER.0 / 2);
         self.flow_control.recheck_paused_clients_at.get_or_insert(recheck_at);
         true
+    }
+
+    /// Asks at once whether a paused client's command has blocked. Otherwise the gateway would learn it only after a second.
+    pub(super) fn hurry_blocking_command(&mut self, state: &Connection) {
+        if let Some(blocking) =
+            state.blocking.single_group.as_ref().filter(|_| !state.awaits_element())
+        {
+            self.calls.client.hurry(blocking.request_ticket as u64, true);
+        }
     }
 
     /// Rechecks the clients whose sockets are paused, if the check is due.

@@ -18,19 +18,17 @@ impl Context {
         let first = self.pool.first_read_bytes();
         let Some(mut state) = self.connections.take_out(connection) else { return first };
         self.admit_long_input(&mut state);
-        let is_spooling = state.awaits_element() && state.input.backlog.has_spooled();
-        let bytes = if is_spooling {
-            self.admit_spooling(&state)
-        } else if state.may_block() {
+        let bytes = if state.awaits_element() {
             // Only reading reveals that a blocked client has left.
-            first
+            if state.input.backlog.has_spooled() { self.admit_spooling(&state) } else { first }
+        } else if state.may_block() {
+            self.read_ahead_room(&state).min(first)
         } else if state.pool_share.awaited_part == Some(Part::Long) {
             0
         } else if state.input.long_command.is_some() || self.lines.lends_long_to(connection) {
             CHUNK_BYTES
         } else if state.batch.in_flight > 0 {
-            let threshold = self.pool.threshold(Part::Short);
-            threshold.saturating_sub(state.input.unexecuted_bytes()).min(first)
+            self.read_ahead_room(&state).min(first)
         } else if self.lines.short.admit(connection, state.short_need(), self.now) {
             let reads_ahead =
                 state.replies.is_full && self.lines.short.borrower() == Some(connection);
@@ -38,7 +36,9 @@ impl Context {
         } else {
             0
         };
-        if bytes == 0 && is_spooling {
+        if bytes == 0 && state.may_block() {
+            // It waits in no line. It is served again when its command blocks or ends, or when the disk is ready.
+            self.hurry_blocking_command(&state);
             self.set_paused(&mut state, true);
         } else if bytes == 0 {
             state.pool_share.awaited_part.get_or_insert(Part::Short);
@@ -46,6 +46,11 @@ impl Context {
         }
         self.connections.put_back(state);
         bytes
+    }
+
+    /// The bytes that may still be read behind a client's commands in flight.
+    fn read_ahead_room(&self, state: &Connection) -> usize {
+        self.pool.threshold(Part::Short).saturating_sub(state.input.unexecuted_bytes())
     }
 
     /// Whether the command of `length` bytes may run while the pool is tight. `taken` bytes of commands precede it.
@@ -165,7 +170,7 @@ impl Context {
                 let reason = if part == Part::Pushed && self.can_spool(state) {
                     continue;
                 } else if state.awaits_element() {
-                    DropReason::BlockedPipelineTooLong
+                    DropReason::NoRoomWhileBlocked
                 } else {
                     DropReason::OverMemoryBudget
                 };

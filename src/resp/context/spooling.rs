@@ -63,7 +63,7 @@ impl Context {
         let state = self.connections.get_mut(connection);
         let Some(state) = state.filter(|it| it.input.backlog.is_transferring()) else { return };
         let Some(bytes) = bytes else {
-            let reason = DropReason::BlockedPipelineTooLong;
+            let reason = DropReason::NoRoomWhileBlocked;
             return self.outbox.emit(Output::Disconnect { connection, reason });
         };
         state.input.end_transfer(bytes);

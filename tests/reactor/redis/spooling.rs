@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use sunstar::base::ConnectionId;
+use sunstar::resp::Part;
 
 use crate::gateways::Gateways;
 
@@ -146,4 +147,28 @@ fn a_full_disk_closes_the_worker_before_it_takes_a_job() {
         assert_eq!(gateways.call(other, "RPUSH {t}q job\r\nEXISTS n"), ":1 :0");
         assert_eq!(gateways.await_replies(brief, 2), "*2 $4 {t}q $3 job +PONG");
     }
+}
+
+/// Until its group has answered, a command is not known to block. A crowd of such clients must not pass the pool.
+#[test]
+fn a_full_pool_reads_little_behind_a_command_that_may_block() {
+    let (mut gateways, [worker, other]) = Gateways::atomic(3).with_clients();
+    let crowd = gateways.pool.charge(Part::Short, gateways.pool.limit(Part::Short));
+    let commands = format!("{}\r\n{}", WAITS[0], "INCR n\r\n".repeat(10_000));
+    let mut unsent = commands.as_bytes();
+    for _ in 0..100 {
+        read_socket(&mut gateways, worker, &mut unsent, 64 << 10);
+    }
+    assert!(commands.len() - unsent.len() <= 2 << 10, "{} bytes are left", unsent.len());
+
+    // It is soon known, and then the client's departure is seen.
+    for _ in 0..200 {
+        read_socket(&mut gateways, worker, &mut unsent, 64 << 10);
+        gateways.pass(1);
+    }
+    assert!(unsent.is_empty());
+    drop(crowd);
+    gateways.first.input_ended(worker, gateways.cluster.now);
+    gateways.pass(100);
+    gateways.script(other, "RPUSH {t}q job => :1\nLLEN {t}q => :1\nEXISTS n => :0");
 }
