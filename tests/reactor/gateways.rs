@@ -335,7 +335,7 @@ impl Gateways {
     fn round(&mut self) {
         self.cluster.round();
         self.is_deaf &= self.deaf_after.is_some();
-        for (client, bytes) in self.spools.results.drain(..) {
+        for (client, bytes) in self.spools.take_results() {
             self.first.on_spool_done(client, bytes.as_deref(), self.cluster.now);
         }
         for at in self.nodes() {

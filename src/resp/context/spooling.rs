@@ -108,7 +108,9 @@ impl Context {
     }
 
     fn lacks_room_for_blocked(&self) -> bool {
-        self.pool.is_tight(Part::Long)
+        // Chunks on their way have left the long part, but not the memory.
+        self.flow_control.spool_transfers >= TRANSFERS_MAX
+            || self.pool.is_tight(Part::Long)
             || self.has_memory_shortage()
             || self.flow_control.other_core_lacks_memory
     }

@@ -8,8 +8,9 @@ use sunstar::base::ConnectionId;
 pub(crate) struct Spools {
     chunks: BTreeMap<ConnectionId, VecDeque<Vec<u8>>>,
     /// The results that the first gateway gets in the next round.
-    pub(super) results: Vec<(ConnectionId, Option<Vec<u8>>)>,
+    results: Vec<(ConnectionId, Option<Vec<u8>>)>,
     pub(crate) is_full: bool,
+    pub(crate) is_stalled: bool,
     /// How many chunks went to the back of a spool, and to the front of one that was not empty.
     pub(crate) pushes: [usize; 2],
 }
@@ -17,6 +18,10 @@ pub(crate) struct Spools {
 impl Spools {
     pub(crate) fn bytes(&self, client: ConnectionId) -> usize {
         self.chunks.get(&client).map_or(0, |chunks| chunks.iter().map(Vec::len).sum())
+    }
+
+    pub(super) fn take_results(&mut self) -> Vec<(ConnectionId, Option<Vec<u8>>)> {
+        if self.is_stalled { Vec::new() } else { std::mem::take(&mut self.results) }
     }
 
     pub(super) fn push(&mut self, client: ConnectionId, bytes: Vec<u8>, is_first: bool) {

@@ -172,3 +172,24 @@ fn a_full_pool_reads_little_behind_a_command_that_may_block() {
     gateways.pass(100);
     gateways.script(other, "RPUSH {t}q job => :1\nLLEN {t}q => :1\nEXISTS n => :0");
 }
+
+/// A chunk on its way is still in memory, so the room that it leaves in the long part is none.
+#[test]
+fn nobody_reads_ahead_while_the_disk_is_behind() {
+    let (mut gateways, late) = Gateways::atomic(1).with_client();
+    let commands = format!("{}\r\n{}", WAITS[0], "INCR n\r\n".repeat(1_000));
+    gateways.spools.is_stalled = true;
+    set_tight(&mut gateways, true);
+    for number in 10..50 {
+        let worker = gateways.connect(number);
+        gateways.ask(worker, &commands);
+    }
+    gateways.ask_and_pass(late, WAITS[0], 1_100);
+    set_tight(&mut gateways, false);
+    let mut unsent = commands.as_bytes();
+    for _ in 0..100 {
+        read_socket(&mut gateways, late, &mut unsent, 1 << 10);
+        gateways.pass(1);
+    }
+    assert!(commands.len() - unsent.len() <= 2 << 10, "{} bytes are left", unsent.len());
+}
