@@ -62,9 +62,14 @@ impl PoolState {
 impl Core {
     /// Returns how many bytes of a readable socket may be read. With 0 the socket is paused.
     pub(super) fn admit_input(&mut self, token: Token) -> usize {
+        if !self.pooling.pool.limits_reading() {
+            return usize::MAX;
+        }
+        // The pool knows nothing of delayed requests, so it would admit a client again in each turn of the delay.
+        self.serve_delayed_requests();
         let PoolState { pool, line, .. } = &mut self.pooling;
-        let socket = self.sockets.get_mut(token).filter(|_| pool.limits_reading());
-        let Some(socket) = socket.filter(|it| it.accepts_input()) else { return usize::MAX };
+        let socket = self.sockets.get_mut(token).filter(|it| it.accepts_input());
+        let Some(socket) = socket else { return usize::MAX };
         let connection = ConnectionId(token.0);
         match (socket.role, &mut self.gateway) {
             (Role::Resp, Some(listener)) => {
