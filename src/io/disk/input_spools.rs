@@ -13,8 +13,9 @@ use sunstar_base::ConnectionId;
 use super::spools::SpoolFile;
 use crate::system::{AlignedBuffer, EventFdNotifier, WakingSender, Worker};
 
-/// Spools leave this much of the volume to the log, and as much again as they hold themselves.
-const RESERVE_BYTES: u64 = 1 << 30;
+/// Spools leave the log 1/N of the volume, but at most these bytes. Beyond that they leave as much as they hold.
+const RESERVE_DIVISOR: u64 = 10;
+const RESERVE_BYTES_MAX: u64 = 1 << 30;
 
 /// The most chunks in a core's spools, because their index stays in memory.
 const CHUNKS_MAX: usize = 1 << 20;
@@ -128,12 +129,13 @@ impl Files {
 
 fn check_room(directory: &Path, chunk_count: usize, stored_bytes: u64) -> io::Result<()> {
     let volume = rustix::fs::statvfs(directory)?;
-    let free_bytes = volume.f_bavail.saturating_mul(volume.f_frsize);
-    let has_room = chunk_count < CHUNKS_MAX && free_bytes > RESERVE_BYTES + stored_bytes;
+    let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
+    let reserve = (bytes(volume.f_blocks) / RESERVE_DIVISOR).min(RESERVE_BYTES_MAX);
+    let has_room = chunk_count < CHUNKS_MAX && bytes(volume.f_bavail) > reserve + stored_bytes;
     if has_room { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
 }
 
-/// The client is closed after a failure, and that is logged once for a crowd.
+/// Logs a failure only for debugging, because the client's closing follows, with a warning of its own.
 fn logged(result: io::Result<Vec<u8>>) -> Option<Vec<u8>> {
     result
         .inspect_err(|error| tracing::debug!(%error, "a pipeline cannot be kept on the disk"))
