@@ -223,6 +223,15 @@ impl Core {
         self.config.memory_max.saturating_sub(self.node_bytes())
     }
 
+    /// This core's share of the unused memory, as far as RAM is free. Its long replies take that before they take the pool.
+    pub(crate) fn unused_memory_share(&self) -> u64 {
+        self.unused_memory_bytes().min(self.free_ram_bytes()) / u64::from(self.config.core_count)
+    }
+
+    fn free_ram_bytes(&self) -> u64 {
+        self.memory.ram.reading.map_or(u64::MAX, |it| it.usage.free_bytes)
+    }
+
     /// The memory of the snapshots that all cores of this node are receiving.
     pub(crate) const fn node_incoming_snapshot_bytes(&self) -> u64 {
         self.usage.incoming_snapshot_bytes
@@ -239,8 +248,7 @@ impl Core {
 
     /// What a read may use beyond `--memory`, so that reads work on a full node. Beyond the pool it needs free RAM.
     pub(crate) fn borrowable_read_bytes(&self) -> u64 {
-        let free_ram = self.memory.ram.reading.map_or(u64::MAX, |it| it.usage.free_bytes);
-        (self.config.memory_max / 4).min(free_ram.max(self.pool_room_bytes))
+        (self.config.memory_max / 4).min(self.free_ram_bytes().max(self.pool_room_bytes))
     }
 
     /// The most bytes of commands, reads and unapplied entries that may be in flight on the core at present.

@@ -70,6 +70,36 @@ fn a_replica_that_is_cut_off_returns_a_piece_but_no_read_beside_it() {
 }
 
 #[test]
+fn a_reply_that_waits_to_be_fetched_takes_unused_memory_and_then_the_pool() {
+    for is_full in [false, true] {
+        let (mut cluster, mut client) = cluster_with_long_value();
+        if is_full {
+            cluster.memory_max = 1;
+            cluster.restart_all();
+            cluster.set_limits(Limits { inline_reply_bytes_max: 64, ..Limits::STANDARD });
+        }
+        let leader = cluster.await_leader(2_000, G1);
+        cluster.run_rounds(500);
+        let held = |cluster: &Cluster| {
+            let reactor = cluster.reactor(leader);
+            (reactor.unused_memory_bytes(), reactor.pooled_bytes() as u64)
+        };
+        let before = held(&cluster);
+        let read = send_reads(&mut cluster, &mut client, leader, &[call(&call_of(["GET", "k"]))]);
+        let handle =
+            Handle::read(&first_value(&mut cluster, read).expect("a reply")).expect("long");
+        let (unused, pooled) = held(&cluster);
+        let taken = (before.0 - unused >= handle.length, pooled - before.1 >= handle.length);
+        assert_eq!(taken, (!is_full, is_full));
+
+        let whole = Stage::Get(&handle.token, 0, handle.length).to_call();
+        let fetch = send_reads(&mut cluster, &mut client, leader, &[call(&whole)]);
+        first_value(&mut cluster, fetch).expect("a piece");
+        assert_eq!(held(&cluster), before);
+    }
+}
+
+#[test]
 fn a_lagging_replica_does_not_report_the_reply_of_a_write_as_gone() {
     let (mut cluster, mut client) = cluster_with_long_value();
     let (leader, follower) = cluster.leader_and_follower(G1);

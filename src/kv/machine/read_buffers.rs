@@ -22,6 +22,14 @@ impl Machine {
         self.dataset.as_ref().map_or(0, |it| it.state.scratch_copies.borrow().bytes())
     }
 
+    /// Returns the memory of the long replies that wait to be fetched.
+    #[doc(hidden)]
+    pub fn buffered_reply_bytes(&self) -> u64 {
+        self.dataset
+            .as_ref()
+            .map_or(0, |it| it.state.long_replies.borrow().allocated_bytes() as u64)
+    }
+
     /// Frees the data buffered between reads (long replies, temporary key copies) that has expired by `now`.
     #[doc(hidden)]
     #[inline]

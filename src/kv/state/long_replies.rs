@@ -17,6 +17,7 @@ pub(crate) struct LongReplies(Vec<BufferedReply>);
 struct BufferedReply {
     fetch_token: Token,
     parts: ReplyParts,
+    allocated_bytes: usize,
     /// The number of clients that have not yet fetched the reply's last piece.
     reader_count: u32,
     expires_at_ms: u64,
@@ -36,8 +37,15 @@ impl LongReplies {
         if let Some(buffered) = self.0.iter_mut().find(|it| it.fetch_token == fetch_token) {
             (buffered.reader_count, buffered.expires_at_ms) =
                 (buffered.reader_count.saturating_add(1), expires_at_ms);
-        } else if self.0.iter().map(|it| it.parts.copied_bytes()).sum::<usize>() <= bytes_max {
-            self.0.push(BufferedReply { fetch_token, parts, reader_count: 1, expires_at_ms });
+        } else if self.allocated_bytes() <= bytes_max {
+            let allocated_bytes = parts.allocated_bytes();
+            self.0.push(BufferedReply {
+                fetch_token,
+                parts,
+                allocated_bytes,
+                reader_count: 1,
+                expires_at_ms,
+            });
         } else {
             return false;
         }
@@ -65,6 +73,10 @@ impl LongReplies {
         true
     }
 
+    pub(crate) fn allocated_bytes(&self) -> usize {
+        self.0.iter().map(|it| it.allocated_bytes).sum()
+    }
+
     #[inline]
     pub(crate) const fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -83,4 +95,22 @@ pub(crate) fn reply_handle(owner: Owner, parts: &ReplyParts) -> Handle {
     let [first, second] = parts.content_hash().map(u64::to_le_bytes);
     let token = [owner, first, second].as_flattened().try_into().expect("three words");
     Handle { token, length: parts.len() as u64 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_unused_ends_of_buffers_count_against_the_limit() {
+        let mut replies = LongReplies::default();
+        let added = [1, 2, 3].map(|byte| {
+            let (mut parts, mut buffer) = (ReplyParts::default(), Vec::with_capacity(1_000));
+            buffer.extend([byte; 500]);
+            parts.push(buffer);
+            let handle = reply_handle(Owner::default(), &parts);
+            replies.add(parts, handle, 1_500, 0)
+        });
+        assert_eq!(added, [true, true, false]);
+    }
 }

@@ -41,6 +41,15 @@ impl ReplyParts {
         self.len - self.shared_bytes
     }
 
+    /// Returns the memory that holds the copied bytes. Buffers grow ahead of their content, so it can be twice as much.
+    pub(crate) fn allocated_bytes(&self) -> usize {
+        let capacities = self.parts.iter().map(|(_, part)| match part {
+            ReplyPart::Owned(bytes) => bytes.capacity(),
+            ReplyPart::SharedSlice(..) => 0,
+        });
+        capacities.sum()
+    }
+
     pub(crate) fn push(&mut self, bytes: Vec<u8>) {
         self.push_part(ReplyPart::Owned(bytes));
     }

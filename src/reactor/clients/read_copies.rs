@@ -4,6 +4,7 @@ use sunstar_base::{Micros, Time};
 
 use crate::host::Host;
 use crate::state::ReplicaIndex;
+use crate::state::clients::read_copies::ReadBuffers;
 
 /// How often the data kept between reads (large replies, scripts' copies of keys) is checked for expiry.
 const SWEEP_INTERVAL: Micros = Micros::from_secs(2);
@@ -13,7 +14,9 @@ const SWEEP_INTERVAL: Micros = Micros::from_secs(2);
 pub(crate) fn schedule_read_buffer_expiry(host: &mut Host, now: Time, i: ReplicaIndex) {
     let (replica, copies) = (&host.replicas[i], &mut host.core.read_buffers);
     if replica.machine.has_read_buffers() {
-        copies.groups.insert(replica.group, replica.machine.scratch_copy_bytes());
+        let (copy_bytes, reply_bytes) =
+            (replica.machine.scratch_copy_bytes(), replica.machine.buffered_reply_bytes());
+        copies.groups.insert(replica.group, ReadBuffers { copy_bytes, reply_bytes });
         copies.next_expiry_check_at.get_or_insert(now + SWEEP_INTERVAL);
     } else if !copies.groups.is_empty() && !replica.machine.is_suspended() {
         copies.groups.remove(&replica.group);

@@ -18,6 +18,7 @@
 //! | states being sent, as far as they were written over since | 1/32 of `--memory` divided by the number of cores | spooled to the disk, if it has room |
 //! | Pub/Sub messages that are not acknowledged | 32 MiB, shared by their destinations | the oldest are dropped, and subscribers there disconnected |
 //! | values read, in one turn | 16 MiB and one reply | answered in the next turn |
+//! | long replies that wait to be fetched | the core's share of the unused `--memory`, the reactor's room in the pool, and one reply | the client reads again |
 //! | values read for sockets | what the pool has free | `Overloaded` |
 //!
 //! Several of these limits shrink while the node is short of RAM (`memory::ram`).
@@ -53,7 +54,9 @@ impl Host {
 
     /// Returns what the core holds of its pool, apart from the applied entries, which it can read back from the disk.
     pub(crate) fn unevictable_pooled_bytes(&self) -> u64 {
-        self.in_flight_bytes() + self.core.broker.queued_bytes() as u64
+        let replies =
+            self.core.read_buffers.reply_bytes().saturating_sub(self.core.unused_memory_share());
+        self.in_flight_bytes() + self.core.broker.queued_bytes() as u64 + replies
     }
 
     /// Returns the bytes of queued commands, reads and slot migration messages, plus those of unapplied entries.

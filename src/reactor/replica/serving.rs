@@ -130,16 +130,15 @@ impl Replica {
         rest: Option<SuspendedRead>,
     ) -> bool {
         if rest.is_none() {
-            let unused = core.unused_memory_bytes();
-            let available = unused.saturating_add(core.borrowable_read_bytes());
+            let available = core.unused_memory_bytes().saturating_add(core.borrowable_read_bytes());
             let available =
-                available.saturating_sub(core.read_buffers.other_groups_bytes(self.group));
+                available.saturating_sub(core.read_buffers.other_groups_copy_bytes(self.group));
             // Split the read memory among the replicas, because one command may make every group buffer a reply.
             self.machine
                 .set_read_memory_limit(available, available / core.memory.node_replica_count());
             let holders = core.read_buffers.groups.len().max(1) as u64;
-            self.machine
-                .limit_buffered_replies(core.pool_room_bytes.saturating_add(unused) / holders);
+            let room = core.pool_room_bytes.saturating_add(core.unused_memory_share());
+            self.machine.limit_buffered_replies(room / holders);
             let owners = core.long_commands.slot_owning_group_count(core.config.node, &core.map);
             self.machine.split_read_budget_by_groups(owners);
         }

@@ -3,8 +3,8 @@
 use super::Reactor;
 
 impl Reactor {
-    /// Returns the bytes of the entries in flight, of the reads that wait, of the recent entries in memory, and of the
-    /// Pub/Sub messages on their way to gateways.
+    /// Returns the bytes of the entries in flight, of the reads that wait, of the recent entries in memory, of the
+    /// Pub/Sub messages on their way to gateways, and of the long replies that the unused part of `--memory` cannot hold.
     pub fn pooled_bytes(&self) -> usize {
         let cached = self.host.core.log_retention.cached_entries.bytes();
         usize::try_from(self.host.unevictable_pooled_bytes() + cached).expect("in memory")
@@ -21,8 +21,9 @@ impl Reactor {
         self.host.core.outbox.replies.socket_room_bytes = bytes;
     }
 
-    /// Returns the part of `--memory` that the node's data and working memory do not use.
-    pub const fn unused_memory_bytes(&self) -> u64 {
-        self.host.core.unused_memory_bytes()
+    /// Returns the part of `--memory` that the node's data and working memory, and this core's long replies, do not use.
+    pub fn unused_memory_bytes(&self) -> u64 {
+        let core = &self.host.core;
+        core.unused_memory_bytes() - core.read_buffers.reply_bytes().min(core.unused_memory_share())
     }
 }
