@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use sunstar_base::limits::CALL_MAX;
 use sunstar_base::stage::{Handle, Token};
-use sunstar_base::{Micros, Time};
+use sunstar_base::{GroupId, Micros, Time};
 
 use super::completions::{FIRST_INTERNAL_TICKET, InternalOutcome};
 use super::long_call::{CommandKind, LongCall};
@@ -35,6 +35,9 @@ pub(super) struct PiecewiseTransfers {
     pub(super) fetch_budget_max: usize,
     /// The deadline for reads that wait for memory to fetch a large reply. Each fully fetched reply extends it.
     pub(super) fetch_queue_deadline: Time,
+    /// The reads whose group had no room for their replies. Only a group's oldest is repeated, because the group
+    /// builds the whole reply at each attempt.
+    pub(super) crowded_reads: BTreeSet<(GroupId, u64)>,
     /// The limit on string length, encoded to be sent along with each call. Set only if it is below the default.
     pub(super) string_bytes_max: Option<[u8; 4]>,
     /// With `Options::in_order`, the latest piecewise write submitted since the last poll.
@@ -58,6 +61,8 @@ pub(super) struct PiecewiseTransfer {
     pub(super) holds_back_last_piece: bool,
     /// The only reply that a repeated read may have. Later reads of its pipeline are answered, so a newer one is out of order.
     pub(super) required_reply: Option<Handle>,
+    /// The group under which the read is in `crowded_reads`.
+    pub(super) crowded_group: Option<GroupId>,
     /// When the step in flight began.
     pub(super) step_began_at: Time,
     /// How long the previous step took. The step before the pieces is short, so it tells a far link from a slow one.
@@ -77,6 +82,8 @@ pub(super) enum TransferPhase {
     AwaitingMemory(Handle, ReplyMetadata),
     Fetching(Handle, ReplyMetadata, Vec<u8>),
     BackingOff(Time),
+    /// The read waits behind an older one in `crowded_reads`.
+    AwaitingTurn,
 }
 
 /// How far a transfer's latest upload or fetch has come, in bytes: `delivered <= sent <= length`.
@@ -133,6 +140,7 @@ impl Default for PiecewiseTransfers {
             fetch_budget: usize::MAX,
             fetch_queue_deadline: Time(0),
             fetch_budget_max: usize::MAX,
+            crowded_reads: BTreeSet::new(),
             string_bytes_max: None,
             last_piecewise_write: None,
         }

@@ -1,7 +1,9 @@
 //! Commands, transactions and replies that are longer than a frame, and keys of every length.
 
 use sunstar::base::limits::LONG_KEY_MAX;
-use sunstar::base::{ClusterVersion, ConnectionId};
+use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
+use sunstar::kv::Limits;
+use sunstar::reactor::RamUsage;
 
 use crate::gateways::Gateways;
 
@@ -233,6 +235,56 @@ fn an_untaken_long_reply_holds_others_up_for_seconds_at_most() {
     gateways.ask_and_pass(client, "GET k", 2_500);
     assert_eq!(gateways.closed, [holder]);
     assert!(gateways.exchange(client, b"") == bulk(&value).as_bytes());
+}
+
+const CROWD: usize = 150;
+
+/// Has each client of a crowd ask for another long reply, from replicas that have room for one at a time.
+fn crowd_of_long_reads(nodes: u64) -> (Gateways, [ConnectionId; CROWD]) {
+    let (mut gateways, clients) = Gateways::new(nodes, true).with_clients();
+    gateways.say(clients[0], &format!("SET k {}", "v".repeat(1_000)));
+    gateways.cluster.set_limits(Limits { inline_reply_bytes_max: 64, ..Limits::STANDARD });
+    let now = gateways.cluster.now;
+    for node in gateways.cluster.ids() {
+        let reactor = gateways.cluster.reactor_mut(node);
+        reactor.record_ram_usage(now, Some(RamUsage::new(0, 1 << 30)));
+        reactor.set_pool_room(0);
+    }
+    for (start, client) in clients.into_iter().enumerate() {
+        gateways.ask(client, &format!("GETRANGE k {start} -1"));
+    }
+    (gateways, clients)
+}
+
+#[test]
+fn a_crowd_of_long_reads_takes_turns_and_none_expires_while_the_queue_moves() {
+    let (mut gateways, clients) = crowd_of_long_reads(1);
+    // A slow link lets only a few reads through in the time of a command's timeout.
+    for _ in 0..20 {
+        gateways.stall(NodeId(1));
+        gateways.unstall_after(400);
+        gateways.pass(1);
+    }
+    assert!(gateways.first.is_busy());
+    gateways.settle();
+    for (start, client) in clients.into_iter().enumerate() {
+        let length = 1_000 - start;
+        assert_eq!(gateways.heard(client), format!("${length} {}", "v".repeat(length)));
+    }
+    let attempts = gateways.count_sent(b"GETRANGE");
+    assert!((CROWD..=4 * CROWD).contains(&attempts), "{attempts}");
+}
+
+#[test]
+fn long_reads_that_await_their_turn_time_out_together_in_an_outage() {
+    let (mut gateways, clients) = crowd_of_long_reads(3);
+    gateways.pass(20);
+    gateways.crash(NodeId(2));
+    gateways.crash(NodeId(3));
+    gateways.pass(12_000);
+    let replies = clients.map(|client| gateways.heard(client));
+    assert!(replies[CROWD - 1].starts_with("-CLUSTERDOWN"), "{}", replies[CROWD - 1]);
+    assert!(replies.iter().all(|it| !it.is_empty()));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! ```text
 //! long call ─▶ Opening ─▶ Uploading … ─▶ Running ─┬─ a reply ────────────────────────────────────▶ outcome
 //! a call that wraps a native command ───────┘     └─ a handle ─▶ Queued ──────────▶ Fetching … ─┬─▶ outcome
-//!                             BackingOff ◀── a read whose reply is no longer, or not yet, held ─┘
+//!            AwaitingTurn ─▶ BackingOff ◀── a read whose reply is no longer, or not yet, held ──┘
 //! ```
 //!
 //! Each step is an ordinary call, so channels retry and redirect it like any other. A transfer has one step in flight,
@@ -16,7 +16,7 @@ use std::ops::Range;
 use sunstar_base::backoff::Backoff;
 use sunstar_base::limits::{CALL_MAX, LONG_CALL_MAX, LONG_VALUE_MAX};
 use sunstar_base::stage::{CROWDED, Envelope, GONE, Handle, Stage, Token};
-use sunstar_base::{Micros, Slot, Time};
+use sunstar_base::{GroupId, Micros, Slot, Time};
 use sunstar_wire::client::RequestBuilder;
 use sunstar_wire::retries::Repeat;
 
@@ -213,6 +213,7 @@ impl Core {
             round_trip: Micros(0),
             holds_back_last_piece: false,
             required_reply: None,
+            crowded_group: None,
             deadline: self.shared.now + self.shared.options.operation_timeout,
             held_back_writes: Vec::new(),
         };
@@ -330,12 +331,23 @@ impl Core {
                 if let Some(token) = token.filter(|_| has_failed) {
                     self.send_piece_request(IGNORED_TICKET, slot, Stage::Drop(&token));
                 }
-                return self.on_call_reply(id, transfer, step);
+                let Some(group) = transfer.crowded_group.take() else {
+                    return self.on_call_reply(id, transfer, step);
+                };
+                self.transfers.crowded_reads.remove(&(group, id));
+                // In an outage, each would otherwise begin its timeout only after that of the one before.
+                let count =
+                    if matches!(step.outcome, Outcome::Applied(_)) { 1 } else { usize::MAX };
+                let end = self.on_call_reply(id, transfer, step);
+                self.resume_crowded_reads(group, count, transfer.deadline);
+                return end;
             }
             TransferPhase::Fetching(handle, result, bytes) => {
                 return self.end_fetch(transfer, handle, result, bytes, &step);
             }
-            phase @ (TransferPhase::AwaitingMemory(..) | TransferPhase::BackingOff(_)) => {
+            phase @ (TransferPhase::AwaitingMemory(..)
+            | TransferPhase::BackingOff(_)
+            | TransferPhase::AwaitingTurn) => {
                 unreachable!("no step is in flight in {phase:?}")
             }
         }
@@ -375,7 +387,7 @@ impl Core {
             return Some(TransferOutcome::rejected(Rejection::TimedOut));
         }
         if bytes == CROWDED {
-            return self.retry_read(transfer, Rejection::Overloaded);
+            return self.queue_crowded_read(id, transfer, evidence.place.group);
         }
         let handle = Handle::read(&bytes).filter(|it| it.length > 0);
         if transfer.required_reply.is_some_and(|it| Some(it) != handle) {
@@ -485,6 +497,37 @@ impl Core {
         self.send_piece_request(IGNORED_TICKET, transfer.call.slot, stage);
     }
 
+    fn queue_crowded_read(
+        &mut self,
+        id: u64,
+        transfer: &mut PiecewiseTransfer,
+        group: GroupId,
+    ) -> Option<TransferOutcome> {
+        if self.transfers.crowded_reads.range((group, 0)..(group, id)).next().is_some() {
+            transfer.phase = TransferPhase::AwaitingTurn;
+        } else if let Some(end) = self.retry_read(transfer, Rejection::Overloaded) {
+            return Some(end);
+        }
+        transfer.crowded_group = Some(group);
+        self.transfers.crowded_reads.insert((group, id));
+        None
+    }
+
+    /// Repeats those of a group's `count` oldest crowded reads that await their turn. They take over the `deadline` of the
+    /// read before them, so that none expires while the queue moves.
+    fn resume_crowded_reads(&mut self, group: GroupId, count: usize, deadline: Time) {
+        let PiecewiseTransfers { crowded_reads, active, .. } = &mut self.transfers;
+        for (_, id) in crowded_reads.range((group, 0)..=(group, u64::MAX)).take(count) {
+            if let Some(next) = active.get_mut(id)
+                && matches!(next.phase, TransferPhase::AwaitingTurn)
+            {
+                next.phase = TransferPhase::BackingOff(self.shared.now);
+                next.deadline = next.deadline.max(deadline);
+                self.shared.schedule_wakeup(self.shared.now);
+            }
+        }
+    }
+
     fn retry_read(
         &mut self,
         transfer: &mut PiecewiseTransfer,
@@ -537,6 +580,7 @@ impl Core {
     pub(super) fn fail_transfers(&mut self) {
         self.advance_transfers();
         self.transfers.fetch_queue.clear();
+        self.transfers.crowded_reads.clear();
         while let Some((_, transfer)) = self.transfers.active.pop_first() {
             let end = match transfer.phase {
                 TransferPhase::AwaitingMemory(_, (_, evidence))
