@@ -259,11 +259,12 @@ fn crowd_of_long_reads(nodes: u64) -> (Gateways, [ConnectionId; CROWD]) {
 #[test]
 fn a_crowd_of_long_reads_takes_turns_and_none_expires_while_the_queue_moves() {
     let (mut gateways, clients) = crowd_of_long_reads(1);
-    // A slow link lets only a few reads through in the time of a command's timeout.
+    // The gateway seldom has room for a reply, so only a few get through in the time of a command's timeout.
     for _ in 0..20 {
-        gateways.stall(NodeId(1));
-        gateways.unstall_after(400);
-        gateways.pass(1);
+        gateways.first.sync_memory_usage(512 * MIB);
+        gateways.pass(400);
+        gateways.first.sync_memory_usage(0);
+        gateways.pass(2);
     }
     assert!(gateways.first.is_busy());
     gateways.settle();
