@@ -470,6 +470,8 @@ impl Core {
                 self.transfers.fetch_budget = self.transfers.fetch_budget.saturating_sub(length);
             }
             self.transfers.fetch_queue_deadline = transfer.deadline;
+            // The group has room now, which a newer read would take first.
+            self.resume_crowded_reads(evidence.place.group, 1, transfer.deadline);
             let reply = CallReply { bytes, integer_result, evidence, is_piecewise: true };
             Some(TransferOutcome::Replied(reply))
         } else if transfer.call.reads && step.value == GONE {
@@ -513,13 +515,13 @@ impl Core {
         None
     }
 
-    /// Repeats those of a group's `count` oldest crowded reads that await their turn. They take over the `deadline` of the
+    /// Repeats a group's `count` oldest crowded reads, unless they are in flight. They take over the `deadline` of the
     /// read before them, so that none expires while the queue moves.
     fn resume_crowded_reads(&mut self, group: GroupId, count: usize, deadline: Time) {
         let PiecewiseTransfers { crowded_reads, active, .. } = &mut self.transfers;
         for (_, id) in crowded_reads.range((group, 0)..=(group, u64::MAX)).take(count) {
             if let Some(next) = active.get_mut(id)
-                && matches!(next.phase, TransferPhase::AwaitingTurn)
+                && matches!(next.phase, TransferPhase::AwaitingTurn | TransferPhase::BackingOff(_))
             {
                 next.phase = TransferPhase::BackingOff(self.shared.now);
                 next.deadline = next.deadline.max(deadline);
