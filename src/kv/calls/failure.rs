@@ -21,6 +21,8 @@ pub(crate) enum Failure {
     NoMemory(OutOfMemory),
     /// A value would be too long.
     ValueTooLarge,
+    /// A read's reply has become long, and the replica has no room to buffer it. The client reads again.
+    Crowded,
     /// A key is in a slot that the group does not serve.
     SlotNotServed,
     /// A key is locked. The call is undone, and its client sends it again.
@@ -66,13 +68,16 @@ impl From<OutOfMemory> for Failure {
 impl Failure {
     /// Returns whether a Sunstar limit or lock caused the failure. From cluster version 4 on, that undoes the call.
     pub(crate) const fn is_limit_error(&self) -> bool {
-        matches!(self, Self::Limit(_) | Self::ValueTooLarge | Self::NoMemory(_) | Self::Locked)
+        matches!(
+            self,
+            Self::Limit(_) | Self::ValueTooLarge | Self::NoMemory(_) | Self::Crowded | Self::Locked
+        )
     }
 
     /// Rewords the failure as a limit error. `NoMemory` and `Locked` stay as they are, since they are sent as status codes.
     pub(crate) fn into_limit_error(self, words: impl FnOnce(&str) -> String) -> Self {
         match self {
-            Self::NoMemory(_) | Self::Locked => self,
+            Self::NoMemory(_) | Self::Crowded | Self::Locked => self,
             _ => limit_error(words(self.message())),
         }
     }
@@ -82,6 +87,7 @@ impl Failure {
             Self::Error(text) | Self::Limit(text) => text,
             Self::NoMemory(_) => "OOM command not allowed when used memory > 'maxmemory'.",
             Self::ValueTooLarge => TOO_LARGE_TEXT,
+            Self::Crowded => "TRYAGAIN too many long replies wait to be fetched",
             Self::SlotNotServed | Self::Locked => sunstar_base::scope::SLOT_ELSEWHERE,
             Self::WouldBlock(_) => "ERR the command would block",
         }

@@ -44,6 +44,8 @@ pub(crate) struct Reply {
     /// Whether the reply goes to the client and may be split into parts. Other replies stay in a single buffer.
     is_for_client: bool,
     limit: ReplyLimit,
+    /// A longer reply could not be buffered now. Unlike `limit`, this makes no command return less.
+    crowded_above_bytes: usize,
 }
 
 /// The limit on the bytes copied into a reply.
@@ -104,7 +106,13 @@ impl Reply {
     #[inline]
     pub(crate) fn new_nested(mut buffer: Vec<u8>, limit: ReplyLimit) -> Self {
         buffer.clear();
-        Self { filled_buffers: ReplyParts::default(), tail: buffer, is_for_client: false, limit }
+        Self {
+            filled_buffers: ReplyParts::default(),
+            tail: buffer,
+            is_for_client: false,
+            limit,
+            crowded_above_bytes: usize::MAX,
+        }
     }
 
     /// An empty reply in the storage of `buffer`, for the call's client.
@@ -341,7 +349,12 @@ impl Reply {
         if copied > self.limit.bytes && copied > self.limit.current_limit_bytes() {
             return Err(self.too_long_error());
         }
-        Ok(())
+        if copied > self.crowded_above_bytes { Err(Failure::Crowded) } else { Ok(()) }
+    }
+
+    /// Makes [`Self::check_size`] fail with [`Failure::Crowded`] beyond `bytes`.
+    pub(crate) const fn give_up_above(&mut self, bytes: usize) {
+        self.crowded_above_bytes = bytes;
     }
 
     #[cold]

@@ -320,7 +320,7 @@ impl Machine {
         *read_reply_bytes_max = tables.memory().saturating_add(reply_bytes);
     }
 
-    /// Buffers no further long reply to a read while those that wait to be fetched exceed `bytes`.
+    /// Buffers no further long reply to a read while those that wait to be fetched exceed half of `bytes`.
     pub fn limit_buffered_replies(&mut self, bytes: u64) {
         self.state_mut().long_replies_room_bytes = bytes;
     }

@@ -6,7 +6,7 @@ mod stage;
 mod staged_acl;
 
 use sunstar_base::Slot;
-use sunstar_base::stage::{OPERATIONS, Owner, STAGE};
+use sunstar_base::stage::{CROWDED, OPERATIONS, Owner, STAGE};
 use sunstar_txn::Step;
 use sunstar_txn::envelope::StepCall::{
     Malformed, ReadAfterLockRelease, ReadForRehearsal, ReadKeyVersion, ReadWithKeyVersion,
@@ -171,7 +171,10 @@ fn answer_read(
         }
         Some(ReadWithKeyVersion(_)) => read_with_version_hash(&mut space, call, true, &mut reply),
         Some(ReadKeyVersion(_)) => read_with_version_hash(&mut space, call, false, &mut reply),
-        _ => call.run_with_dispatcher(run_command, &mut space, &mut reply),
+        _ => {
+            stage::give_up_early_if_crowded(&space, &mut reply);
+            call.run_with_dispatcher(run_command, &mut space, &mut reply)
+        }
     };
     if space.rolls_back_if_over_limit() {
         outcome = outcome.and_then(|()| atomicity::check_call_limits(&space, reply.len()));
@@ -266,6 +269,7 @@ fn finish_reply(space: &Keyspace<'_>, outcome: Outcome, mut reply: Reply) -> (St
         match failure {
             Failure::ValueTooLarge => return (Status::ValueTooLarge, reply.into_bytes()),
             Failure::Locked => return (Status::WrongSlot, space.encode_locks_to_await()),
+            Failure::Crowded => reply.push_raw(CROWDED),
             _ => reply.error(failure.message()),
         }
     }

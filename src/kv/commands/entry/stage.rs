@@ -210,17 +210,31 @@ pub(super) fn buffer_read_reply(space: &Keyspace<'_>, reply: &mut Reply) {
     else {
         return;
     };
-    let (tables, parts) = (space.tables(), reply.take_buffers());
-    let (handle, bytes_max) =
-        (reply_handle(owner, &parts), READ_REPLY_BUDGET_MIN.max(tables.memory() / 2));
-    let bytes_max = bytes_max.min(space.state().long_replies_room_bytes);
-    let bytes_max = to_usize(bytes_max);
-    if space.state().long_replies.borrow_mut().add(parts, handle, bytes_max, tables.read_time_ms())
-    {
+    let (parts, now_ms) = (reply.take_buffers(), space.tables().read_time_ms());
+    let (handle, bytes_max) = (reply_handle(owner, &parts), crowded_above_bytes(space));
+    if space.state().long_replies.borrow_mut().add(parts, handle, bytes_max, now_ms) {
         reply.push_raw(&handle.to_reply());
     } else {
         reply.push_raw(CROWDED);
     }
+}
+
+/// Keeps a read from building a long reply only to have it refused. That would take as much memory as one that is kept.
+#[inline]
+pub(super) fn give_up_early_if_crowded(space: &Keyspace<'_>, reply: &mut Reply) {
+    let buffered = space.state().long_replies.borrow();
+    if !buffered.is_empty()
+        && space.piece_owner.is_some()
+        && buffered.allocated_bytes() > crowded_above_bytes(space)
+    {
+        reply.give_up_above(space.limits.inline_reply_bytes_max);
+    }
+}
+
+/// The other half of the room is for the reply that is let in last, whose size is not known beforehand.
+fn crowded_above_bytes(space: &Keyspace<'_>) -> usize {
+    let bytes = READ_REPLY_BUDGET_MIN.max(space.tables().memory() / 2);
+    to_usize(bytes.min(space.state().long_replies_room_bytes / 2))
 }
 
 /// Handles `STAGE GET`: returns a piece of a long reply. `None` for any other call.

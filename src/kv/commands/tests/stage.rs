@@ -2,7 +2,7 @@
 
 use sunstar_base::call::call_of;
 use sunstar_base::limits::{CALL_REPLY_MAX, LONG_CALL_MAX, VALUE_MAX};
-use sunstar_base::stage::{Envelope, GONE, Handle, Owner, RAW, Stage, Token};
+use sunstar_base::stage::{CROWDED, Envelope, GONE, Handle, Owner, RAW, Stage, Token};
 use sunstar_commands::grants::Grants;
 use sunstar_store::table::{Entry, Name};
 
@@ -301,6 +301,21 @@ fn a_command_uploaded_in_pieces_cannot_run_another_uploaded_command() {
         assert!(reply.starts_with(b"-ERR"), "{head:?}: {}", reply.escape_ascii());
         assert_eq!(host.send("EXISTS {t}k"), ":0");
     }
+}
+
+#[test]
+fn a_crowded_replica_gives_up_on_a_long_reply_but_not_on_a_short_one() {
+    let mut host = TestHost::at_version(ClusterVersion::NEWEST);
+    let fill = "for i = 1, 3000 do redis.call('rpush', '{t}l', ARGV[1]) end";
+    assert_eq!(host.call(&["RUN", "", "", "", fill, "0", &"v".repeat(1_000)]), "_");
+    let read = |host: &TestHost, last| host.read_piecewise(&call_of(["LRANGE", "{t}l", "0", last]));
+    assert!(Handle::read(&read(&host, "-1")).is_some());
+    host.machine.limit_buffered_replies(host.machine.buffered_reply_bytes());
+    // Only a reply that was built whole could be recognized as the buffered one.
+    assert_eq!(read(&host, "-1"), CROWDED);
+    assert!(read(&host, "999").starts_with(b"*1000\r\n"));
+    host.machine.limit_buffered_replies(2 * host.machine.buffered_reply_bytes());
+    assert!(Handle::read(&read(&host, "-2")).is_some());
 }
 
 #[test]
