@@ -66,6 +66,11 @@ impl Replies {
         self.queue.is_empty()
     }
 
+    /// The bytes of the replies that wait for the one at `position`, if that is the oldest pending one, or else 0.
+    pub(crate) const fn bytes_behind_oldest(&self, position: u64) -> usize {
+        if position == self.first_reply_position { self.queued_bytes } else { 0 }
+    }
+
     /// The bytes of replies and push messages that are buffered behind a pending reply.
     pub(super) fn held_back_bytes(&self) -> usize {
         self.queued_bytes + self.push_messages.len()

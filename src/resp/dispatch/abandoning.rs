@@ -37,7 +37,7 @@ impl ReplyGate<'_> {
         let Some(bytes) = reply_bytes.filter(|&it| it > self.pool.own_bytes()) else {
             return false;
         };
-        let is_dropped = !self.has_room(state, bytes) && self.maybe_repeat(state, read);
+        let is_dropped = !self.has_room(state, read, bytes) && self.maybe_repeat(state, read);
         if is_dropped {
             state.pool_share.awaited_reply_bytes = state.pool_share.awaited_reply_bytes.max(bytes);
         } else {
@@ -61,8 +61,10 @@ impl ReplyGate<'_> {
         may
     }
 
-    fn has_room(&self, state: &Connection, bytes: usize) -> bool {
-        let arrived = state.batch.arrived_reply_bytes(&state.replies);
+    fn has_room(&self, state: &Connection, read: &Pending, bytes: usize) -> bool {
+        // Replies that have overtaken the oldest must not take the room for which it has waited, or it would never fit.
+        let overtaking = state.replies.bytes_behind_oldest(read.reply_position);
+        let arrived = state.batch.arrived_reply_bytes(&state.replies) - overtaking;
         !self.pool.is_tight(Part::Short)
             || arrived + bytes <= state.pool_share.reserved_reply_bytes
             || arrived == 0 && self.line.borrower() == Some(state.id)

@@ -4,6 +4,7 @@ use sunstar::base::limits::LONG_KEY_MAX;
 use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
 use sunstar::kv::Limits;
 use sunstar::reactor::RamUsage;
+use sunstar::resp::Part;
 
 use crate::gateways::Gateways;
 
@@ -235,6 +236,20 @@ fn an_untaken_long_reply_holds_others_up_for_seconds_at_most() {
     gateways.ask_and_pass(client, "GET k", 2_500);
     assert_eq!(gateways.closed, [holder]);
     assert!(gateways.exchange(client, b"") == bulk(&value).as_bytes());
+}
+
+/// The long reply is fetched in pieces, so the short one arrives first. The pool is tight only while both are in flight.
+#[test]
+fn a_later_reply_does_not_take_the_room_for_which_a_read_has_waited() {
+    let (mut gateways, [writer, reader]) = Gateways::new(1, true).with_clients();
+    let key = "k".repeat(2_000);
+    gateways.check(writer, &[&array(["SET", &key, &text(1, 3 * MIB)])], &["+OK\r\n"]);
+    gateways.pool.set_spare_memory(1 << 30, None, true);
+    let until_tight = gateways.pool.limit(Part::Short) / 2 - gateways.pool.used(Part::Short);
+    let _crowd = gateways.pool.charge(Part::Short, until_tight - 6_000);
+    gateways.ask_and_pass(reader, &format!("GETRANGE {key} 0 -1\r\nEXISTS {key}"), 100);
+    assert_eq!(gateways.count_sent(b"GETRANGE"), 2, "the first reply has no room");
+    assert!(gateways.heard(reader).ends_with(" :1"));
 }
 
 const CROWD: usize = 150;
