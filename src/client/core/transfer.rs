@@ -36,7 +36,7 @@ pub(super) struct PiecewiseTransfers {
     /// The deadline for reads that wait for memory to fetch a large reply. Each fully fetched reply extends it.
     pub(super) fetch_queue_deadline: Time,
     /// The reads whose group had no room for their replies. Only a group's oldest is repeated, because the group
-    /// builds the whole reply at each attempt.
+    /// builds much of the reply at each attempt.
     pub(super) crowded_reads: BTreeSet<(GroupId, u64)>,
     /// The limit on string length, encoded to be sent along with each call. Set only if it is below the default.
     pub(super) string_bytes_max: Option<[u8; 4]>,
