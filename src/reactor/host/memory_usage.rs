@@ -18,7 +18,7 @@
 //! | states being sent, as far as they were written over since | 1/32 of `--memory` divided by the number of cores | spooled to the disk, if it has room |
 //! | Pub/Sub messages that are not acknowledged | 32 MiB, shared by their destinations | the oldest are dropped, and subscribers there disconnected |
 //! | values read, in one turn | 16 MiB and one reply | answered in the next turn |
-//! | long replies that wait to be fetched | the core's share of the unused `--memory`, the reactor's room in the pool, and one reply | the client reads again |
+//! | long replies that wait to be fetched | half of the reactor's room in the pool and of the core's share of the unused `--memory`, and one reply | the client reads again |
 //! | values read for sockets | what the pool has free | `Overloaded` |
 //!
 //! Several of these limits shrink while the node is short of RAM (`memory::ram`).
