@@ -56,7 +56,9 @@ impl World {
         for node in members {
             let Some(process) = &node.process else { return false };
             for core in process.cores() {
-                if core.reactor.map_epoch() != map.epoch {
+                let lacks_upgrade =
+                    core.reactor.cluster_version() < self.invariants.settled_version;
+                if core.reactor.map_epoch() != map.epoch || lacks_upgrade {
                     return false;
                 }
                 for replica in core.reactor.replicas() {

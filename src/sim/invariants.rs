@@ -32,7 +32,9 @@ pub(super) struct Invariants {
     /// The newest cluster version that each replica has had.
     replica_versions: VecMap<(NodeId, GroupId), ClusterVersion>,
     /// The newest cluster version that all replicas had at one time. A group that is added later does not lower it.
-    settled_version: ClusterVersion,
+    pub(super) settled_version: ClusterVersion,
+    /// Each node's latest process, and the version that was settled when it started.
+    versions_at_start: VecMap<NodeId, (Pid, ClusterVersion)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,9 +63,9 @@ impl Invariants {
             *begun =
                 (*begun).max(Index(replica.applied_index.0 + replica.unapplied_entries.min(1)));
             self.track_migration(node.id, &replica);
-            self.track_version(node.id, &replica);
+            self.track_version(env, node.id, &replica);
         }
-        self.check_version(node.id, &core.reactor, node.time(env));
+        self.check_version(node.id, process.id, &core.reactor, node.time(env));
     }
 
     pub(super) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
@@ -71,23 +73,32 @@ impl Invariants {
         terms.next_back().map(|(_, &leader)| leader)
     }
 
-    fn track_version(&mut self, id: NodeId, replica: &ReplicaView) {
+    fn track_version(&mut self, env: &mut Environment, id: NodeId, replica: &ReplicaView) {
         if replica.group.lane() > 0 {
             return;
         }
         let known = self.replica_versions.entry((id, replica.group)).or_default();
         if replica.version > *known {
             *known = replica.version;
+            env.trace
+                .log(env.now, || format!("{id} {} has cluster version {known}", replica.group));
             let oldest = self.replica_versions.values().copied().min().unwrap_or_default();
             self.settled_version = self.settled_version.max(oldest);
         }
     }
 
-    fn check_version(&self, id: NodeId, reactor: &Reactor, now: Time) {
-        let (shown, settled) = (reactor.cluster_version(), self.settled_version);
+    /// A running node may be cut off from the news of an upgrade, so it is held only to what preceded its start.
+    /// That it learns the rest is part of convergence.
+    fn check_version(&mut self, id: NodeId, process_id: Pid, reactor: &Reactor, now: Time) {
+        let first_seen = (process_id, self.settled_version);
+        let at_start = self.versions_at_start.entry(id).or_insert(first_seen);
+        if at_start.0 != process_id {
+            *at_start = first_seen;
+        }
+        let (shown, settled) = (reactor.cluster_version(), at_start.1);
         assert!(
             shown >= settled || reactor.awaited_version(now).is_some(),
-            "{id} serves commands at cluster version {shown}, although all replicas have had {settled}"
+            "{id} serves commands at cluster version {shown}, although all replicas had {settled} before it started"
         );
     }
 

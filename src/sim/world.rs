@@ -347,6 +347,9 @@ impl World {
     fn allow_upgrade(&mut self) {
         let version_max = ClusterVersion::NEWEST;
         self.env.cluster_version_max = version_max;
+        self.env
+            .trace
+            .log(self.env.now, || format!("the nodes now support cluster version {version_max}"));
         let input = || InboxItem::Input(Input::CapClusterVersion { version_max });
         for process in self.nodes.values_mut().filter_map(|node| node.process.as_mut()) {
             process.broadcast(&mut self.env, input);
