@@ -1,8 +1,9 @@
 //! The connections that wait for room in one part of a pool.
 //!
-//! Room goes to the smallest requests first. That alone would starve large ones, and would deadlock once half-read
-//! commands fill the part. So one connection at a time *borrows* what its next command needs, however full the part is.
-//! The loan goes in turn to the oldest waiter, so that none starves, and to the newest, which need not belong to the crowd.
+//! Room goes to the smallest class of requests first, and within a class to the oldest. That alone would starve large
+//! ones, and would deadlock once half-read commands fill the part. So one connection at a time *borrows* what its next
+//! command needs, however full the part is. The loan goes in turn to the oldest waiter, so that none starves, and to the
+//! newest, which need not belong to the crowd.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +23,7 @@ pub struct Line {
     /// so that it keeps its age if another is quicker.
     requests: BTreeMap<ConnectionId, (usize, Time)>,
     /// The requests that wait to be woken, in two orders.
-    by_size: BTreeSet<(usize, Time, ConnectionId)>,
+    by_size: BTreeSet<(u32, Time, ConnectionId)>,
     by_age: BTreeSet<(Time, ConnectionId)>,
     borrower: Option<ConnectionId>,
     /// Whether the next loan goes to the newest waiter.
@@ -56,7 +57,7 @@ impl Line {
             return true;
         }
         self.requests.insert(connection, (bytes, since));
-        self.by_size.insert((bytes, since, connection));
+        self.by_size.insert((size_class(bytes), since, connection));
         self.by_age.insert((since, connection));
         false
     }
@@ -74,7 +75,8 @@ impl Line {
             self.requests.clear();
         }
         let (mut woken, mut promised) = (Vec::new(), 0);
-        while let Some(&(bytes, since, connection)) = self.by_size.first()
+        while let Some(&(_, since, connection)) = self.by_size.first()
+            && let (bytes, _) = self.requests[&connection]
             && bytes <= self.pool.threshold_after(self.part, promised)
         {
             self.by_size.pop_first();
@@ -114,8 +116,13 @@ impl Line {
     /// Removes a connection's request, and returns when it first asked.
     fn remove_request(&mut self, connection: ConnectionId) -> Option<Time> {
         let (bytes, since) = self.requests.remove(&connection)?;
-        self.by_size.remove(&(bytes, since, connection));
+        self.by_size.remove(&(size_class(bytes), since, connection));
         self.by_age.remove(&(since, connection));
         Some(since)
     }
+}
+
+/// Requests within a factor of two rank alike. By exact size, the smallest few of a crowd would take every turn.
+const fn size_class(bytes: usize) -> u32 {
+    bytes.ilog2()
 }

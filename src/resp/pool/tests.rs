@@ -72,6 +72,18 @@ fn the_smallest_are_woken_first_and_the_oldest_borrows() {
 }
 
 #[test]
+fn requests_of_about_one_size_are_woken_oldest_first() {
+    let pool = pool_of_full_node();
+    let mut full = pool.charge(Part::Short, 64 * MIB);
+    let mut line = Line::new(&pool, Part::Short);
+    for id in 0..4 {
+        line.admit(ConnectionId(id), 3 * MIB - id as usize, Time(id));
+    }
+    full.set(35 * MIB);
+    assert_eq!(line.wake(), [1, 2].map(ConnectionId), "the first borrows");
+}
+
+#[test]
 fn only_the_cause_of_an_overdraft_is_closed() {
     let pool = pool_of_full_node();
     let close = |part, sizes: &[usize], subscribes: bool| {
