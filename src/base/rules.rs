@@ -334,7 +334,7 @@ rules! {
         NINTH {
             /// Whether a leader trims the histories of feeds for a member that lacks memory.
             trims_histories,
-            /// Whether histories heed every allowance, also one that the state has outgrown.
+            /// Whether histories heed an allowance that the state has outgrown. If it is unopposed, commands are deferred instead.
             bounds_histories_always,
             /// Whether the stored reply to a write shares the long strings that it returns, rather than copying them.
             shares_strings_with_replies,

@@ -24,6 +24,9 @@ const COUNTS_KEYS_WITH_TTL_FLAG: u8 = 8;
 const DEFER_OVER_DATA_LIMIT_FLAG: u8 = 16;
 const RENEWS_LOCKS_FLAG: u8 = 32;
 
+/// The flag for [`AllowanceView::is_unopposed`].
+const UNOPPOSED_FLAG: u8 = 64;
+
 /// The handling of a command that would grow the group's state beyond the memory limit in its log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnMemoryFull {
@@ -58,6 +61,8 @@ pub struct AllowanceView<'a> {
     pub on_full: OnMemoryFull,
     /// The limit from `maxmemory`, if that is set.
     pub maxmemory: Option<MaxmemoryLimit>,
+    /// Whether no member has offered less than the proposer asked for, so that it could have had more.
+    pub is_unopposed: bool,
     reservations: &'a [u8],
 }
 
@@ -89,7 +94,13 @@ impl<'a> AllowanceView<'a> {
             (false, true) => OnMemoryFull::DeferAndRenewLocks,
             (false, false) => OnMemoryFull::Defer,
         };
-        Some(Self { bytes_max, on_full, maxmemory, reservations })
+        Some(Self {
+            bytes_max,
+            on_full,
+            maxmemory,
+            is_unopposed: has(UNOPPOSED_FLAG),
+            reservations,
+        })
     }
 
     /// Returns `node`'s memory limit at the time of its reservation, or `None` if it reserved no memory. The
@@ -112,6 +123,18 @@ pub fn encode_allowance(
     members: impl Iterator<Item = (NodeId, u64)>,
     out: &mut Vec<u8>,
 ) {
+    encode_allowance_with(bytes_max, false, on_full, data, members, out);
+}
+
+/// Like [`encode_allowance`], and sets [`AllowanceView::is_unopposed`].
+pub fn encode_allowance_with(
+    bytes_max: u64,
+    is_unopposed: bool,
+    on_full: OnMemoryFull,
+    data: Option<MaxmemoryLimit>,
+    members: impl Iterator<Item = (NodeId, u64)>,
+    out: &mut Vec<u8>,
+) {
     append_frame_with(FrameKind::Allowance, out, |out| {
         out.extend_from_slice(&bytes_max.to_le_bytes());
         let flag = |flag, is_set| if is_set { flag } else { 0 };
@@ -126,7 +149,8 @@ pub fn encode_allowance(
             OnMemoryFull::DeferAndRenewLocks => RENEWS_LOCKS_FLAG,
             OnMemoryFull::Reject => REJECTS_OVER_LIMIT_FLAG,
         };
-        out.extend_from_slice(&[full_flags | data_flags, 0, 0, 0]);
+        let flags = full_flags | data_flags | flag(UNOPPOSED_FLAG, is_unopposed);
+        out.extend_from_slice(&[flags, 0, 0, 0]);
         out.extend(data.into_iter().flat_map(|it| it.bytes_max.to_le_bytes()));
         for (node, memory) in members {
             let exponent = memory.max(1).ilog2();
@@ -195,5 +219,7 @@ mod tests {
         let frame =
             encode_aligned(|out| encode_allowance(1, DeferAndRenewLocks, data, empty(), out));
         assert_eq!(frame[24], 62);
+        let frame = encode_aligned(|out| encode_allowance_with(1, true, Defer, None, empty(), out));
+        assert_eq!(frame[24], 64);
     }
 }

@@ -74,6 +74,8 @@ pub struct RequiredMemory {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct EntryMemoryLimits {
     pub(crate) allowance: Allowance,
+    /// Whether the proposer could have had a larger allowance.
+    pub(crate) is_unopposed: bool,
     /// The group's data size limit: its share of `maxmemory`, plus its migrating slots, which no command can change.
     pub(crate) data_limit: Option<DataLimit>,
     /// The largest memory requirement of a command that was rolled back for lack of memory. Not replicated.
@@ -88,6 +90,7 @@ impl Default for EntryMemoryLimits {
     fn default() -> Self {
         Self {
             allowance: Allowance::UNLIMITED,
+            is_unopposed: false,
             data_limit: None,
             required_memory: None,
             excess_data_bytes: None,

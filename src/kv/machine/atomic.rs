@@ -70,6 +70,9 @@ impl Batch<'_> {
     fn execute_all(&mut self, commands: &[Command<'_>]) -> Vec<Outcome> {
         let slots = commands.iter().map(|command| command.operation.slot());
         let Some(slot) = common_slot(slots) else { return Vec::new() };
+        if self.defers_later_commands {
+            return vec![(Status::WindowExceeded, 0); commands.len()];
+        }
         let tables = &self.state.tables;
         let is_free = |it: &Command<'_>| {
             is_unlocked(tables, it.operation.locate_key(), it.operation.key(), LockMode::Exclusive)

@@ -54,8 +54,8 @@ pub struct Batch<'a> {
     skip_check_below_bytes: u64,
     /// The bytes of the replies to the batch's calls so far. One frame must hold them all.
     reply_bytes: usize,
-    /// Whether a command was deferred for lack of memory or of a script's source, so all later commands are deferred too.
-    defers_later_commands: bool,
+    /// Whether all further commands are deferred: the allowance is outdated, or one lacked memory or a script's source.
+    pub(super) defers_later_commands: bool,
     /// Whether the previous command could not run, or depended on a command that could not.
     is_previous_command_blocked: bool,
     /// Returns whether the command at a log position may run only if the previous command did.
@@ -98,6 +98,10 @@ impl Machine {
             skip_check_below_bytes =
                 skip_check_below_bytes.min(MemoryBudget::skip_check_below_bytes(bytes_max, 0));
         }
+        // A new leader, or that of a lane, may have seen a far smaller state. It has seen this one by the retry.
+        let is_allowance_outdated = state.tables.has_feeds()
+            && self.memory_limits.is_unopposed
+            && state.tables.memory() + overhead_bytes > bytes_max;
         Ok(Batch {
             state,
             session,
@@ -110,7 +114,7 @@ impl Machine {
             limits: if rules.meters_calls() { &self.limits } else { &Limits::STANDARD },
             overhead_bytes,
             reply_bytes: 0,
-            defers_later_commands: false,
+            defers_later_commands: is_allowance_outdated,
             is_previous_command_blocked: false,
             depends_on_previous: &|_| false,
             slots_with_conflicts: BTreeSet::new(),

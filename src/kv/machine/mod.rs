@@ -174,6 +174,7 @@ impl Machine {
         self.applied = AppliedEntry { index, term, timestamp, expiry_clock, ..applied };
         (self.memory_limits.allowance, self.memory_limits.data_limit) =
             (Allowance::UNLIMITED, None);
+        self.memory_limits.is_unopposed = false;
         self.tables().protect_writes_from_eviction();
         // Forget what an entry without commands has left, because a replica that starts from a snapshot lacks it too.
         self.tables_mut().take_changed_feeds();
@@ -303,6 +304,12 @@ impl Machine {
         if self.rules().has_allowances() {
             self.memory_limits.allowance = allowance;
         }
+    }
+
+    /// Says that the current entry's proposer could have had a larger allowance. From cluster version 9 on, a group with
+    /// feeds then defers a batch that finds the allowance outgrown, rather than trim a history for it.
+    pub const fn mark_allowance_unopposed(&mut self) {
+        self.memory_limits.is_unopposed = self.rules().bounds_histories_always();
     }
 
     /// Extends the leases of the key locks that pipelines hold, as part of the current log entry. A postponed command

@@ -73,10 +73,7 @@ impl Replica {
         if !self.requests.has_queued_commands() || !self.entries_need_allowance(core) {
             return true;
         }
-        // Until a new leader has applied its log, its allowance may be too small, and would trim the histories of feeds.
-        self.memory.commands_await_own_term =
-            self.machine.has_feeds() && self.is_leader() && !self.has_applied_own_term();
-        if self.memory.eviction.commands_await_eviction || self.memory.commands_await_own_term {
+        if self.memory.eviction.commands_await_eviction {
             return false;
         }
         // Estimate the memory needed: most commands add less than twice their own size, and each entry not yet applied

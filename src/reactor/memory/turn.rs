@@ -46,10 +46,6 @@ pub(crate) fn update_replica_memory(host: &mut Host, now: Time, i: ReplicaIndex)
     if replica.memory.reservations.any_may_expire_in_term(replica.machine.applied().1) {
         replica.expire_reservations(core, now);
     }
-    if replica.memory.commands_await_own_term && replica.has_applied_own_term() {
-        replica.memory.commands_await_own_term = false;
-        replica.memory.schedule_check(&mut core.memory, replica.group, now);
-    }
     replica.sync_eviction_policy(core, now);
     let was_command_stopped = replica.machine.has_required_memory();
     replica.check_state_growth(core, now);

@@ -40,7 +40,6 @@ pub(super) fn handle_message_from_lane(
     let reader = host.merge_queues.reader_for(lane);
     match body {
         MessageFromLane::Report(report) => {
-            reader.timestamp_at_start.get_or_insert(report.last_timestamp);
             let received_all =
                 std::mem::replace(&mut reader.last_report, report).receives_all_entries;
             if received_all != report.receives_all_entries

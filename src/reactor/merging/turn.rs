@@ -20,7 +20,7 @@ use crate::messages::requests::Waiter;
 use crate::replica::Replica;
 use crate::state::ReplicaIndex;
 use crate::state::current_entry::apply_empty_entry;
-use crate::state::merging::endpoints::{LaneReader, LaneReaders};
+use crate::state::merging::endpoints::LaneReaders;
 use crate::state::merging::{LaneMerger, MultiLeaderState, to_merge_entry};
 
 /// About how many bytes of entries a multi-leader group applies at once. Other groups use the same limit.
@@ -307,13 +307,9 @@ impl LaneMerger {
         if own.is_leader() || lacks_time {
             return None;
         }
-        // A state that is still replaying would give its entries too small an allowance, which trims the histories of feeds.
-        let has_replayed = |lane, reader: &LaneReader| {
-            self.merge.point(lane).is_some_and(|it| reader.timestamp_at_start <= Some(it.timestamp))
-        };
         let lane_with_role = |role| {
-            let mut with_role = readers.iter().filter(|(_, it)| it.last_report.role == role);
-            with_role.find(|&(&lane, it)| has_replayed(lane, it)).map(|(&lane, _)| lane)
+            let with_role = readers.iter().filter(|(_, it)| it.last_report.role == role);
+            with_role.map(|(&lane, _)| lane).find(|&lane| self.merge.takes_part(lane))
         };
         let awaits = || lane_with_role(LaneRole::AwaitingLeader).filter(|_| !own.awaits_leader());
         lane_with_role(LaneRole::Leader).or_else(awaits)

@@ -1,9 +1,11 @@
 //! The histories of feeds give way to keys. `a`, `b` and `c` belong to three groups.
 
-use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
+use sunstar::base::{ClusterVersion, ConnectionId, GroupId, NodeId, Sequence};
+use sunstar::wire::client::{Operation, OperationKind, RequestBuilder, Status};
 
 use super::eviction::{configure, each, fill, left};
 use super::rivals::{QUIET, Repeater, begin_move, cluster, owner, repeat, serves, warmed};
+use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::gateways::Gateways;
 
@@ -111,6 +113,48 @@ fn busy_feeds_of_several_groups_keep_within_the_nodes_memory() {
         assert!(working_bytes(&gateways) < MEMORY * 3 / 4, "{}", working_bytes(&gateways));
     }
     assert!(working_bytes(&gateways) > MEMORY / 4, "it was not tried");
+}
+
+/// The third node leads a lane, but cannot hear the first, whose lane has the writes that make the history grow.
+#[test]
+fn a_lane_whose_leader_lags_costs_no_history() {
+    let [first, third] = [1, 3].map(NodeId);
+    for is_atomic in [false, true] {
+        let mut cluster = Cluster::with_lanes(3, 4 << 20);
+        cluster.restart_with_memory(4 * MEMORY);
+        let (mut gateways, client) = connect(cluster, "noeviction");
+        let mut late = Client::open(&mut gateways.cluster, 77, GroupId(1));
+        let cursor = create_feed(&mut gateways, client, "{a}/");
+        gateways.pass(1_000);
+        gateways.cluster.cut(first, third);
+        revise(&mut gateways, client, "{a}/", 2 * MEMORY);
+
+        let sent = [(); 3].map(|()| overwrite(&mut gateways.cluster, &mut late, third, is_atomic));
+        gateways.pass(QUIET);
+        gateways.cluster.mend_cuts();
+        gateways.pass(1_000);
+        let retry = overwrite(&mut gateways.cluster, &mut late, third, is_atomic);
+        let statuses = [sent[0], retry].map(|it| {
+            Client::answer(&mut gateways.cluster, it, 100).expect("answered").answers[0].0.status
+        });
+        assert!(!has_gap(&mut gateways, client, "{a}/", &cursor));
+        assert_eq!(statuses, [Status::WindowExceeded, Status::Ok]);
+    }
+}
+
+/// Sends a write that needs no memory, except for its revision in the feed `{a}/`.
+fn overwrite(cluster: &mut Cluster, by: &mut Client, at: NodeId, is_atomic: bool) -> ConnectionId {
+    by.sequence += 1;
+    let (group, session, sequence) = (by.group, by.session, Sequence(by.sequence));
+    by.send(cluster, at, &|request, out| {
+        let (mut builder, kind) = (RequestBuilder::new(), OperationKind::Put);
+        let (key, value, expected) = (&b"{a}/key"[..], &vec![1; VALUE - 1_000], &[][..]);
+        builder.push(&Operation { sequence, kind, flags: 0, key, value, expected });
+        if is_atomic {
+            builder.make_atomic();
+        }
+        builder.encode_write(request, group, session, Sequence(1), out);
+    })
 }
 
 #[test]

@@ -76,8 +76,6 @@ pub(crate) struct ReplicaMemoryState {
     /// Whether the log entries found at startup carry memory limits. The state machine's cluster version cannot show
     /// that until the upgrade entry has been replayed.
     pub log_has_allowances: bool,
-    /// Whether commands are held until this new leader knows the size of its state.
-    pub commands_await_own_term: bool,
     /// The replica's entry in `CoreMemory::recheck_timers`.
     pub recheck_at: Option<Time>,
 }

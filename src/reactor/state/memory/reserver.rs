@@ -2,7 +2,7 @@
 
 use sunstar_base::{AlignedBuf, Index, Term, Time};
 use sunstar_raft::Raft;
-use sunstar_wire::allowance::{MaxmemoryLimit, OnMemoryFull, encode_allowance};
+use sunstar_wire::allowance::{MaxmemoryLimit, OnMemoryFull, encode_allowance_with};
 use sunstar_wire::peer::{ReservationStatus, ReserveRequest};
 
 use super::offers::MemberMemoryOffers;
@@ -220,7 +220,9 @@ impl MemoryReserver {
                 (false, true) => OnMemoryFull::DeferAndRenewLocks,
                 (false, false) => OnMemoryFull::Defer,
             };
-            encode_allowance(bytes_max, excess, data, self.offers.memory_limits(), &mut frame);
+            let is_unopposed = !is_final && !self.got_less_than_requested;
+            let members = self.offers.memory_limits();
+            encode_allowance_with(bytes_max, is_unopposed, excess, data, members, &mut frame);
         }
         frame
     }

@@ -76,8 +76,6 @@ impl LaneSender {
 #[derive(Debug, Default)]
 pub(crate) struct LaneReader {
     pub last_report: LaneReport,
-    /// The timestamp of the last entry that the lane's log held when its replica started.
-    pub timestamp_at_start: Option<WallTime>,
     pub entry_request: EntryRequest,
     /// The last index of this extra Raft log (lane) that a durable snapshot covers, as last reported to its replica.
     pub snapshot_index: Index,
