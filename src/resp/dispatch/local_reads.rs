@@ -33,7 +33,9 @@ impl Gateway {
     /// Lets the commands in `bytes` take the short way if they qualify and the planner agrees.
     #[inline]
     pub(super) fn offer_short_way(&mut self, state: &mut Connection, bytes: &[u8], is_tight: bool) {
-        let may_be_short = !std::mem::take(&mut state.batch.has_left_short_way) && !is_tight;
+        // Only the usual way keeps the room that a repeated read has reserved for its reply.
+        let is_crowded = is_tight || state.pool_share.awaited_reply_bytes > 0;
+        let may_be_short = !std::mem::take(&mut state.batch.has_left_short_way) && !is_crowded;
         self.cx.local_reads.offered_group =
             self.short_way_for(state, bytes).filter(|_| may_be_short);
     }

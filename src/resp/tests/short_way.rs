@@ -7,6 +7,7 @@ use sunstar_wire::client::{
 use sunstar_wire::frame::scan_trusted;
 
 use super::*;
+use crate::pool::Part;
 
 const SHORT: &str = "$5\r\nshort\r\n";
 const USUAL: &str = "$5\r\nusual\r\n";
@@ -92,6 +93,22 @@ fn a_refused_or_overdue_frame_goes_the_usual_way_and_a_late_answer_is_ignored() 
     assert_eq!(take_frames(&mut env).len(), 1);
     answer(&mut env, 2, Outcome::Ok, &[Status::Ok; 2]);
     assert_eq!(env.take_replies(client), "", "these reads were sent later");
+}
+
+/// The pool is tight only while the read is in flight, so the short way would be open again at every attempt.
+#[test]
+fn a_read_whose_reply_had_no_room_is_repeated_the_usual_way() {
+    let (mut env, [client]) = start();
+    let (key, value) = (format!("{{a}}{}", "k".repeat(4_000)), "v".repeat(2_000));
+    assert_eq!(env.send(client, &encode(&["SET", &key, &value])), "+OK\r\n");
+    let pool = env.gateway.cx.pool.clone();
+    let until_tight = pool.limit(Part::Short) / 2 - pool.used(Part::Short);
+    let _crowd = pool.charge(Part::Short, until_tight - 2_000);
+    begin(&mut env, client, &gets(&[&key]));
+    assert_eq!(take_frames(&mut env).len(), 1);
+    answer(&mut env, 1, Outcome::NotLeader, &[]);
+    assert_eq!(take_frames(&mut env), []);
+    assert!(env.take_replies(client) == format!("$2000\r\n{value}\r\n"));
 }
 
 #[test]
