@@ -25,7 +25,7 @@ pub(super) struct StagedBatch {
     pub(super) deadline: Time,
     /// Whether this is an atomic batch, to which no further command may be added.
     pub(super) atomic: bool,
-    /// Whether this batch must wait until all earlier writes have completed, to preserve their order.
+    /// Whether this batch continues the writes of one poll, and so must wait until all earlier writes have completed.
     pub(super) awaits_earlier_writes: bool,
     /// Whether a voucher was requested for these reads. No read may be added, because the voucher would not cover it.
     pub(super) precedes_voucher: bool,

@@ -63,6 +63,8 @@ pub(super) struct SharedState {
     pub(super) actions: VecDeque<Action>,
     pub(super) completions: Completions,
     pub(super) scripts: ScriptSources,
+    /// How often the driver has asked for an action.
+    pub(super) poll_count: u64,
     /// Commands to route to a channel at the next poll.
     pub(super) unrouted_commands: Vec<UnroutedCommand>,
     /// Commands that were sent to a group that does not serve their slot. The client core forwards them immediately.
@@ -140,6 +142,7 @@ impl SharedState {
             actions: VecDeque::new(),
             completions: Completions::default(),
             scripts: ScriptSources::default(),
+            poll_count: 0,
             unrouted_commands: Vec::new(),
             redirected_commands: Vec::new(),
             next_request_id: 1,

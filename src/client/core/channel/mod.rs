@@ -71,6 +71,8 @@ pub(super) struct Channel {
     /// The sequence number for the next write. Starts at 1 in every session.
     next_sequence: Sequence,
     staged_writes: VecDeque<Box<StagedBatch>>,
+    /// The value of [`SharedState::poll_count`] when a write was last staged.
+    last_write_poll: u64,
     staged_reads: VecDeque<Box<StagedBatch>>,
     /// The request for a voucher that is in flight. It stays past its deadline, so that a stalled core is asked only once.
     voucher_request: Option<VoucherRequest>,
@@ -126,6 +128,7 @@ impl Channel {
             session: SessionState::Closed,
             next_sequence: Sequence(1),
             staged_writes: VecDeque::new(),
+            last_write_poll: 0,
             staged_reads: VecDeque::new(),
             voucher_request: None,
             next_voucher_at: Time(0),
@@ -180,6 +183,9 @@ impl Channel {
         }
         let read = commands[0].is_read();
         let atomic = commands.len() > 1;
+        // Writes of different polls have no order, and each frame that waits costs all later ones a round trip.
+        let poll = shared.poll_count;
+        let follows_write = !read && std::mem::replace(&mut self.last_write_poll, poll) == poll;
         let queue = if read { &mut self.staged_reads } else { &mut self.staged_writes };
         let split_bytes = self.lanes.split_frame_bytes;
         let begins = queue.back().is_none_or(|staged| {
@@ -192,7 +198,7 @@ impl Channel {
             let mut staged = shared.new_staged_batch(caller.deadline);
             staged.atomic = atomic;
             staged.awaits_earlier_writes = shared.options.in_order
-                && !read
+                && follows_write
                 && queue.back().is_some_and(|last| !last.is_piece());
             queue.push_back(staged);
             shared.schedule_wakeup(caller.deadline);
@@ -237,6 +243,7 @@ impl Channel {
             let flags = command.flags | if shared.flags_chained_writes { FLAG_ORDERED } else { 0 };
             staged.push(self.next_sequence, &WireFields { flags, ..*command }, caller);
             self.next_sequence.0 += 1;
+            self.last_write_poll = shared.poll_count;
         }
         true
     }

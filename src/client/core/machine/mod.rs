@@ -374,6 +374,7 @@ impl Core {
     pub fn poll_action(&mut self) -> Option<Action> {
         self.transfers.last_piecewise_write = None;
         self.last_order_stream += 1;
+        self.shared.poll_count += 1;
         let is_idle = self.shared.actions.is_empty()
             && self.shared.completions.internal_outcomes.is_empty()
             && self.dirty_channels.is_empty()

@@ -49,6 +49,24 @@ fn writes_stay_ordered_when_a_group_is_removed() {
 }
 
 #[test]
+fn a_frame_awaits_the_one_before_only_if_both_have_writes_of_one_poll() {
+    for (polls_between, sent_together) in [(false, 1), (true, 2)] {
+        let options = Options { in_order: true, frame_commands_max: 2, ..Options::default() };
+        let mut world = World::new(1, 0, options);
+        world.execute(0, Command::Get { key: b"a" });
+        let before = world.core.counters().frames_sent;
+        // Both frames wait for the session.
+        world.submit_appends(1, 0..2, b"v");
+        if polls_between {
+            world.perform_actions();
+        }
+        world.submit_appends(1, 2..4, b"v");
+        world.run_while(|it| it.core.counters().frames_sent == before);
+        assert_eq!(world.core.counters().frames_sent - before, sent_together);
+    }
+}
+
+#[test]
 fn a_write_whose_reply_is_left_out_is_not_sent_again() {
     let mut world = World::new(1, 0, Options::default());
     world.cluster.faults = Faults { replies_left_out: 30, ..Faults::default() };
