@@ -82,3 +82,41 @@ fn lanes_gather_on_one_voter_if_every_voter_has_a_broken_link() {
 fn lanes_of_three_voters_go_to_the_one_that_reaches_both_others() {
     assert_eq!(leaders_without(3, &[(1, 2)]), [3; 3]);
 }
+
+/// The new member hears of the second lane first, and keeps none of its entries while the state is on its way.
+#[test]
+fn a_member_whose_state_cannot_go_on_does_not_become_the_only_voter() {
+    let (group, [first, second, new]) = (GroupId(1), NODES);
+    let mut gap_count = 0;
+    for delay in 0..6 {
+        let mut cluster = Cluster::with_lanes(2, 1 << 20);
+        cluster.restart_with_entry_cache(256 << 10);
+        cluster.entries_memory_max = 1;
+        cluster.restart(new);
+        let (mut client, key) = Client::with_key(&mut cluster, group);
+        let set_voters = |cluster: &mut Cluster, voters: &[NodeId]| {
+            cluster.run_rounds(1_000);
+            let (leader, voters) = (cluster.await_leader(1_000, group), voters.to_vec());
+            cluster.administer(leader, group, GroupOperation::Set { voters });
+        };
+        set_voters(&mut cluster, &[first, second]);
+        cluster.run_until(5_000, |it| it.holders(group.with_lane(1)).len() == 2);
+        client.put_times(&mut cluster, &key, 40, &[0; 10_000]);
+        cluster.cut(first, new);
+        set_voters(&mut cluster, &[new]);
+        cluster.run_until(1_000, |it| it.replica(new, group.with_lane(1)).is_some());
+        cluster.run_rounds(50);
+        cluster.mend_cuts();
+        cluster.run_rounds(delay);
+        client.send_put(&mut cluster, second, &key, b"old");
+        cluster.run_rounds(10);
+        let members = cluster.members(first, group);
+        if cluster.replica(new, group).is_some_and(|it| it.quarantined) {
+            gap_count += 1;
+            assert_eq!(members.expect("it still leads").voters, [first, second], "after {delay}");
+        }
+        cluster.run_until(5_000, |it| it.holders(group) == [new]);
+        client.put(&mut cluster, &key, b"new");
+    }
+    assert!(gap_count > 0, "it was not tried");
+}

@@ -144,7 +144,7 @@ pub(super) fn request_next_lane_entries(
     readers: &mut LaneReaders,
 ) -> bool {
     let (is_new, map) = (std::mem::take(&mut merger.was_state_replaced), host.core.map.clone());
-    merger.has_new_snapshot = false;
+    (merger.has_new_snapshot, merger.has_all_subscriptions) = (false, true);
     let mut has_gap = false;
     for (&lane, reader) in readers {
         if is_new {
@@ -165,6 +165,9 @@ pub(super) fn request_next_lane_entries(
                 (CommittedEntries(request_id), false);
             send_to_lane(host, lane, MessageToLane::SubscribeToEntries { request_id, next_index });
         }
+        let confirmed = reader.last_report.subscription_id.map(CommittedEntries);
+        merger.has_all_subscriptions &=
+            confirmed == Some(reader.entry_request) || !merger.merge.needs(lane);
         if reader.is_apply_backlogged != merger.is_apply_backlogged {
             reader.is_apply_backlogged = merger.is_apply_backlogged;
             send_to_lane(host, lane, MessageToLane::Backpressure(merger.is_apply_backlogged));

@@ -38,7 +38,12 @@ impl Replica {
             LaneRole::Follower
         };
         let receives_all_entries = self.is_healthy_voter(own);
-        LaneReport { last_timestamp: self.raft.last_timestamp(), role, receives_all_entries }
+        let subscription_id = match self.lanes.sender.as_ref().map(|it| it.subscription) {
+            Some(CommittedEntries { request_id, .. }) => Some(request_id),
+            _ => None,
+        };
+        let last_timestamp = self.raft.last_timestamp();
+        LaneReport { last_timestamp, role, receives_all_entries, subscription_id }
     }
 
     /// Starts the Raft read-index requests that the group's state machine sent to this extra log, if it has a leader.

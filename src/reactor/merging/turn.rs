@@ -188,7 +188,9 @@ fn merge_and_apply_group(
     }
     merger.is_apply_backlogged =
         has_more && matches!(merger.merge.admit(group, 0), Err(Refusal::Stalled { .. }));
+    let had_all_subscriptions = merger.has_all_subscriptions;
     let has_gap = request_next_lane_entries(host, &mut merger, readers) || !whole;
+    let is_newly_subscribed = merger.has_all_subscriptions && !had_all_subscriptions;
     let (has_applied, lane) =
         (merger.merge.index() > before, merger.lane_for_requests(&host.replicas[base], readers));
     let wanted = merger.merge.wanted(group, host.replicas[base].raft.last_timestamp());
@@ -201,6 +203,7 @@ fn merge_and_apply_group(
     }
     let replica = &mut host.replicas[base];
     let mut touched = has_applied
+        || is_newly_subscribed
         || !replica.raft_output.is_empty()
         || replica.machine.is_suspended()
         || replica.clock_state.has_read_awaiting_expiry() && !was_awaited;

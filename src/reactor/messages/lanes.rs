@@ -67,6 +67,8 @@ pub(crate) struct LaneReport {
     pub role: LaneRole,
     /// Whether this node is a healthy voter of this Raft log (lane) and knows its leader, and so gets every entry.
     pub receives_all_entries: bool,
+    /// The subscription for which the lane has, and keeps, all entries.
+    pub subscription_id: Option<u64>,
 }
 
 /// This node's Raft role in one log (lane) of a multi-leader group. It decides whether commands are accepted.

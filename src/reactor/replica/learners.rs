@@ -9,6 +9,8 @@
 //!    and all new ones, have in their state the entry that names them (`raft::staging`).
 //! 3. From that entry on, until the change is over, members take no snapshots. So all entries that
 //!    their logs drop are older, and part of those states.
+//! 4. A state counts only once its node's lanes have confirmed that they have what follows it. A lane that arrived before
+//!    its group has kept no entries for it.
 
 use sunstar_base::{Index, NodeId, Time};
 
@@ -24,7 +26,9 @@ impl Replica {
         let learns = || !self.raft.configuration().is_voter(core.config.node);
         let index = if self.lanes.has_no_state_machine() || !(is_merged || learns()) {
             None
-        } else if self.is_quarantined() {
+        } else if self.is_quarantined()
+            || self.lanes.merger.as_ref().is_some_and(|it| !it.has_all_subscriptions)
+        {
             Some(Index::ZERO)
         } else {
             Some(self.applied_index_of_lane(group))

@@ -109,6 +109,8 @@ pub(crate) struct LaneMerger {
     pub has_new_snapshot: bool,
     /// Whether the state machine was replaced, so that entries must be requested anew from the group's Raft logs.
     pub was_state_replaced: bool,
+    /// Whether each lane on this node has confirmed that it has the entries after the state.
+    pub has_all_subscriptions: bool,
     /// The first log's applied index and last timestamp at the previous merge, to detect whether it has advanced.
     pub last_log_position: (Index, WallTime),
     /// How long entries wait for the group's other Raft logs: a moving average (weight 1/16), in units of 1/16 µs.
@@ -200,6 +202,7 @@ impl LaneMerger {
             snapshot_lane_positions: None,
             has_new_snapshot: false,
             was_state_replaced: true,
+            has_all_subscriptions: false,
             last_log_position: Default::default(),
             mean_merge_wait_us_x16: 0,
             is_apply_backlogged: false,
@@ -209,6 +212,7 @@ impl LaneMerger {
     /// Restarts merging the group's Raft logs at the positions `cut`, after a snapshot has replaced the state machine.
     pub(crate) fn restart_from_snapshot(&mut self, cut: Cut) {
         if self.merge.install(cut.clone()) {
+            self.has_all_subscriptions = false;
             (self.snapshot_index, self.snapshot_lane_positions, self.was_state_replaced) =
                 (cut.index, Some(cut), true);
         } else {
