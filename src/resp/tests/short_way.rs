@@ -99,16 +99,18 @@ fn a_refused_or_overdue_frame_goes_the_usual_way_and_a_late_answer_is_ignored() 
 #[test]
 fn a_read_whose_reply_had_no_room_is_repeated_the_usual_way() {
     let (mut env, [client]) = start();
-    let (key, value) = (format!("{{a}}{}", "k".repeat(4_000)), "v".repeat(2_000));
+    let (key, value) = (format!("{{a}}{}", "k".repeat(4_000)), "v".repeat(1 << 20));
     assert_eq!(env.send(client, &encode(&["SET", &key, &value])), "+OK\r\n");
     let pool = env.gateway.cx.pool.clone();
+    pool.set_spare_memory(0, None, true);
+    let _raft = pool.charge(Part::Raft, pool.size() / 2);
     let until_tight = pool.limit(Part::Short) / 2 - pool.used(Part::Short);
     let _crowd = pool.charge(Part::Short, until_tight - 2_000);
     begin(&mut env, client, &gets(&[&key]));
     assert_eq!(take_frames(&mut env).len(), 1);
     answer(&mut env, 1, Outcome::NotLeader, &[]);
     assert_eq!(take_frames(&mut env), []);
-    assert!(env.take_replies(client) == format!("$2000\r\n{value}\r\n"));
+    assert!(env.take_replies(client) == format!("${}\r\n{value}\r\n", value.len()));
 }
 
 #[test]
