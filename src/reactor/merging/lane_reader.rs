@@ -13,6 +13,7 @@ use crate::messages::lanes::{
 use crate::messages::requests::Waiter;
 use crate::state::ReplicaIndex;
 use crate::state::clients::answers::ReplyContext;
+use crate::state::merging::Subscriptions::{Confirmed, Outdated, Requested};
 use crate::state::merging::endpoints::EntryRequest::{
     CommittedEntries, NextEntryCompacted, NoEntriesWanted, Unsent,
 };
@@ -88,8 +89,9 @@ pub(super) fn receive_entries(
     let merger = replica.and_then(|replica| replica.lanes.merger.as_mut());
     let reader = host.merge_queues.reader_for(lane);
     // Drop entries sent for an outdated request, because the sending log resends them for the current request.
-    let mut merger = merger
-        .filter(|it| !it.was_state_replaced && reader.entry_request == CommittedEntries(asked));
+    let mut merger = merger.filter(|it| {
+        it.subscriptions != Outdated && reader.entry_request == CommittedEntries(asked)
+    });
     let mut lost = Vec::new();
     for entry in entries {
         let (entry, waiting) = entry.into_entry();
@@ -143,8 +145,8 @@ pub(super) fn request_next_lane_entries(
     merger: &mut LaneMerger,
     readers: &mut LaneReaders,
 ) -> bool {
-    let (is_new, map) = (std::mem::take(&mut merger.was_state_replaced), host.core.map.clone());
-    (merger.has_new_snapshot, merger.has_all_subscriptions) = (false, true);
+    let (is_new, map) = (merger.subscriptions == Outdated, host.core.map.clone());
+    (merger.has_new_snapshot, merger.subscriptions) = (false, Confirmed);
     let mut has_gap = false;
     for (&lane, reader) in readers {
         if is_new {
@@ -166,8 +168,9 @@ pub(super) fn request_next_lane_entries(
             send_to_lane(host, lane, MessageToLane::SubscribeToEntries { request_id, next_index });
         }
         let confirmed = reader.last_report.subscription_id.map(CommittedEntries);
-        merger.has_all_subscriptions &=
-            confirmed == Some(reader.entry_request) || !merger.merge.needs(lane);
+        if confirmed != Some(reader.entry_request) && merger.merge.needs(lane) {
+            merger.subscriptions = Requested;
+        }
         if reader.is_apply_backlogged != merger.is_apply_backlogged {
             reader.is_apply_backlogged = merger.is_apply_backlogged;
             send_to_lane(host, lane, MessageToLane::Backpressure(merger.is_apply_backlogged));

@@ -20,6 +20,7 @@ use crate::messages::requests::Waiter;
 use crate::replica::Replica;
 use crate::state::ReplicaIndex;
 use crate::state::current_entry::apply_empty_entry;
+use crate::state::merging::Subscriptions::{Confirmed, Outdated};
 use crate::state::merging::endpoints::LaneReaders;
 use crate::state::merging::{LaneMerger, MultiLeaderState, to_merge_entry};
 
@@ -188,9 +189,10 @@ fn merge_and_apply_group(
     }
     merger.is_apply_backlogged =
         has_more && matches!(merger.merge.admit(group, 0), Err(Refusal::Stalled { .. }));
-    let had_all_subscriptions = merger.has_all_subscriptions;
+    let subscriptions_before = merger.subscriptions;
     let has_gap = request_next_lane_entries(host, &mut merger, readers) || !whole;
-    let is_newly_subscribed = merger.has_all_subscriptions && !had_all_subscriptions;
+    let is_newly_subscribed =
+        merger.subscriptions == Confirmed && subscriptions_before != Confirmed;
     let (has_applied, lane) =
         (merger.merge.index() > before, merger.lane_for_requests(&host.replicas[base], readers));
     let wanted = merger.merge.wanted(group, host.replicas[base].raft.last_timestamp());
@@ -324,7 +326,7 @@ impl Replica {
     fn has_merge_work(&self) -> bool {
         let Some(merger) = &self.lanes.merger else { return true };
         merger.last_log_position != (self.raft.applied_index(), self.raft.last_timestamp())
-            || merger.was_state_replaced
+            || merger.subscriptions == Outdated
             || merger.has_new_snapshot
             || self.requests.has_reads_due()
     }

@@ -16,6 +16,7 @@ use sunstar_base::{Index, NodeId, Time};
 
 use super::Replica;
 use crate::core::Core;
+use crate::state::merging::Subscriptions;
 
 impl Replica {
     /// Tells Raft the last entry that the state machine has applied, which can lag when a group merges several logs. A
@@ -27,7 +28,11 @@ impl Replica {
         let index = if self.lanes.has_no_state_machine() || !(is_merged || learns()) {
             None
         } else if self.is_quarantined()
-            || self.lanes.merger.as_ref().is_some_and(|it| !it.has_all_subscriptions)
+            || self
+                .lanes
+                .merger
+                .as_ref()
+                .is_some_and(|it| it.subscriptions != Subscriptions::Confirmed)
         {
             Some(Index::ZERO)
         } else {

@@ -76,8 +76,8 @@ fn requests_of_about_one_size_are_woken_oldest_first() {
     let pool = pool_of_full_node();
     let mut full = pool.charge(Part::Short, 64 * MIB);
     let mut line = Line::new(&pool, Part::Short);
-    for id in 0..4 {
-        line.admit(ConnectionId(id), 3 * MIB - id as usize, Time(id));
+    for (id, less) in (0..).zip(0..4) {
+        line.admit(ConnectionId(id), 3 * MIB - less, Time(id));
     }
     full.set(35 * MIB);
     assert_eq!(line.wake(), [1, 2].map(ConnectionId), "the first borrows");

@@ -107,10 +107,7 @@ pub(crate) struct LaneMerger {
     pub snapshot_lane_positions: Option<Cut>,
     /// Whether the group's extra Raft logs have yet to be told of the newest durable snapshot, which lets them compact.
     pub has_new_snapshot: bool,
-    /// Whether the state machine was replaced, so that entries must be requested anew from the group's Raft logs.
-    pub was_state_replaced: bool,
-    /// Whether each lane on this node has confirmed that it has the entries after the state.
-    pub has_all_subscriptions: bool,
+    pub subscriptions: Subscriptions,
     /// The first log's applied index and last timestamp at the previous merge, to detect whether it has advanced.
     pub last_log_position: (Index, WallTime),
     /// How long entries wait for the group's other Raft logs: a moving average (weight 1/16), in units of 1/16 µs.
@@ -118,6 +115,16 @@ pub(crate) struct LaneMerger {
     /// Whether applying entries last ran out of time with too many commands left, so that new ones must wait. Never set
     /// while the merge waits for one of the group's logs, since only new entries can unblock it.
     pub is_apply_backlogged: bool,
+}
+
+/// How far a state has come in asking its node's lanes for the entries that follow it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Subscriptions {
+    /// The state is new or was replaced, so it must ask anew.
+    Outdated,
+    Requested,
+    /// Each lane has those entries.
+    Confirmed,
 }
 
 /// A core's work queues for multi-leader groups, which merge several Raft logs (lanes) into one state machine.
@@ -201,8 +208,7 @@ impl LaneMerger {
             snapshot_index,
             snapshot_lane_positions: None,
             has_new_snapshot: false,
-            was_state_replaced: true,
-            has_all_subscriptions: false,
+            subscriptions: Subscriptions::Outdated,
             last_log_position: Default::default(),
             mean_merge_wait_us_x16: 0,
             is_apply_backlogged: false,
@@ -212,9 +218,8 @@ impl LaneMerger {
     /// Restarts merging the group's Raft logs at the positions `cut`, after a snapshot has replaced the state machine.
     pub(crate) fn restart_from_snapshot(&mut self, cut: Cut) {
         if self.merge.install(cut.clone()) {
-            self.has_all_subscriptions = false;
-            (self.snapshot_index, self.snapshot_lane_positions, self.was_state_replaced) =
-                (cut.index, Some(cut), true);
+            (self.snapshot_index, self.snapshot_lane_positions, self.subscriptions) =
+                (cut.index, Some(cut), Subscriptions::Outdated);
         } else {
             *self = Self::from_snapshot(cut);
         }
