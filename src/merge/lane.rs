@@ -26,6 +26,8 @@ pub(super) struct LaneMergeProgress {
     leader_clock_sample: Option<(WallTime, WallTime)>,
     /// This Raft log's committed entries that still wait to be merged with those of the group's other logs (lanes).
     unmerged_entries: VecDeque<QueuedEntry>,
+    /// The memory cost of those entries.
+    queued_bytes: usize,
 }
 
 /// A committed entry that cannot be ordered until all other lanes have reached its timestamp.
@@ -78,23 +80,22 @@ impl LaneMergeProgress {
         Some(theirs.0.wrapping_sub(ours.0).cast_signed())
     }
 
-    /// Queues the next committed entry. Returns its memory cost, or 0 if the entry is already known.
+    /// Queues the next committed entry. Ignores one that is already known.
     ///
     /// # Panics
     /// If an index is skipped or the timestamp does not increase, because entries may then have been merged too early.
-    pub(super) fn push(&mut self, now: WallTime, entry: Entry) -> usize {
+    pub(super) fn push(&mut self, now: WallTime, entry: Entry) {
         let Entry { index, timestamp, .. } = entry;
         if index <= self.commit_index {
-            return 0;
+            return;
         }
         assert!(index == self.commit_index.next(), "entry {index} after {}", self.commit_index);
         let (last, stamped) = (self.committed_timestamp, timestamp);
         assert!(stamped > last, "entry {index} is stamped {stamped:?}, the one before it {last:?}");
         (self.commit_index, self.committed_timestamp) = (index, timestamp);
         self.record_append(timestamp);
-        let cost = entry.cost();
+        self.queued_bytes += entry.cost();
         self.unmerged_entries.push_back(QueuedEntry { entry, queued_at: now });
-        cost
     }
 
     pub(super) fn peek(&self) -> Option<&QueuedEntry> {
@@ -104,6 +105,7 @@ impl LaneMergeProgress {
     /// Dequeues the lane's next committed entry, and records it as placed in the merged order of all lanes.
     pub(super) fn pop_next_entry(&mut self) -> Option<QueuedEntry> {
         let waiting = self.unmerged_entries.pop_front()?;
+        self.queued_bytes -= waiting.entry.cost();
         self.last_merged.advance_to_entry(&waiting.entry);
         Some(waiting)
     }
@@ -123,11 +125,9 @@ impl LaneMergeProgress {
 
     /// Treats the lane's entries up to `point` as merged. `point` must not precede the last merged entry.
     pub(super) fn mark_merged_up_to(&mut self, point: Point) {
-        while self
-            .unmerged_entries
-            .pop_front_if(|waiting| waiting.entry.index <= point.index)
-            .is_some()
-        {}
+        while self.peek().is_some_and(|waiting| waiting.entry.index <= point.index) {
+            self.pop_next_entry();
+        }
         self.commit_index = self.commit_index.max(point.index);
         self.committed_timestamp = self.committed_timestamp.max(point.timestamp);
         self.record_append(point.timestamp);
@@ -140,8 +140,8 @@ impl LaneMergeProgress {
         entries.take_while(move |entry| entry.timestamp <= timestamp)
     }
 
-    pub(super) fn queued_bytes(&self) -> usize {
-        self.unmerged_entries.iter().map(|waiting| waiting.entry.cost()).sum()
+    pub(super) const fn queued_bytes(&self) -> usize {
+        self.queued_bytes
     }
 
     pub(super) fn queue_len(&self) -> usize {

@@ -39,8 +39,6 @@ pub struct Merge {
     highest_lane_id: GroupId,
     /// The active lanes, and those that are about to be added.
     pub(super) lanes: BTreeMap<GroupId, LaneMergeProgress>,
-    /// The total bytes of all lanes' committed entries that still wait for their place in the merged order.
-    pub(super) backlog: usize,
 }
 
 impl Merge {
@@ -55,7 +53,7 @@ impl Merge {
         let resume = |(id, point)| (id, LaneMergeProgress::from_last_merged(point));
         let lanes = lanes.into_iter().map(resume).collect();
         let clock = HybridClock::new(config.clock_ahead_max);
-        Self { config, clock, merged_index: index, highest_lane_id: newest, lanes, backlog: 0 }
+        Self { config, clock, merged_index: index, highest_lane_id: newest, lanes }
     }
 
     /// Records that an entry with this timestamp was appended to the lane's local log. It need not be committed.
@@ -81,7 +79,7 @@ impl Merge {
     pub fn committed(&mut self, now: WallTime, lane: GroupId, entry: Entry) {
         self.clock.follow(now, entry.timestamp);
         if let Some(lane) = self.lane_mut(lane) {
-            self.backlog += lane.push(now, entry);
+            lane.push(now, entry);
         }
     }
 
@@ -104,7 +102,6 @@ impl Merge {
         let taken = self.lanes.get_mut(&id).and_then(LaneMergeProgress::pop_next_entry);
         let QueuedEntry { entry, queued_at } = taken.expect("it is the first: looked at above");
         self.merged_index = self.merged_index.next();
-        self.backlog -= entry.cost();
         match entry.content {
             Content::AddLane(lane) if lane > self.highest_lane_id => self.add_lane(lane, timestamp),
             Content::RemoveLane(lane) => self.remove_lane(lane),
@@ -153,6 +150,11 @@ impl Merge {
         self.active_lanes().map(|(_, lane)| lane.queue_len()).sum()
     }
 
+    /// Returns the bytes of a lane's committed entries that wait for their place in the merged order.
+    pub fn waiting_bytes(&self, lane: GroupId) -> usize {
+        self.lanes.get(&lane).map_or(0, LaneMergeProgress::queued_bytes)
+    }
+
     /// Whether the lane's log is currently being merged. A removed lane's remaining entries are never merged.
     pub fn takes_part(&self, lane: GroupId) -> bool {
         self.lanes.get(&lane).is_some_and(|lane| lane.is_active)
@@ -176,7 +178,6 @@ impl Merge {
             self.lanes.entry(id).or_default().mark_merged_up_to(point);
         }
         (self.merged_index, self.highest_lane_id) = (index, newest);
-        self.recompute_backlog();
         true
     }
 
@@ -223,18 +224,12 @@ impl Merge {
         self.highest_lane_id = id;
         // Logs (lanes) join the merge in ascending id order, so an inactive one with a lower id never will: drop it.
         self.lanes.retain(|other, lane| lane.is_active || *other > id);
-        self.recompute_backlog();
     }
 
     /// Removes one of the merged logs (lanes), but never the last: adding a lane takes an entry in an existing one.
     fn remove_lane(&mut self, id: GroupId) {
         if self.takes_part(id) && self.active_lanes().count() > 1 {
             self.lanes.remove(&id);
-            self.recompute_backlog();
         }
-    }
-
-    fn recompute_backlog(&mut self) {
-        self.backlog = self.lanes.values().map(LaneMergeProgress::queued_bytes).sum();
     }
 }

@@ -47,13 +47,14 @@ impl Merge {
         if !self.takes_part(lane) {
             return Err(Refusal::NoPart(lane));
         }
+        let backlog: usize = self.lanes.values().map(LaneMergeProgress::queued_bytes).sum();
         // Accept any size if no entries are waiting. Otherwise a command larger than the limit could never be accepted.
-        if self.backlog == 0 || self.backlog + bytes <= self.config.backlog_bytes_max {
+        if backlog == 0 || backlog + bytes <= self.config.backlog_bytes_max {
             return Ok(());
         }
         let slowest = self.active_lanes().min_by_key(|(_, lane)| lane.entries_complete_until());
         let (lane, _) = slowest.expect("one takes part: looked at above");
-        Err(Refusal::Stalled { lane, bytes: self.backlog })
+        Err(Refusal::Stalled { lane, bytes: backlog })
     }
 
     /// Returns the lane's last entry whose position in the merged order is final, so that every new operation is

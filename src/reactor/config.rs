@@ -8,6 +8,9 @@ use sunstar_placement::ShardMap;
 use sunstar_raft::Lease;
 use sunstar_wal as wal;
 
+/// A replay reads ahead by `entry_cache_bytes_max` divided by this.
+const READ_AHEAD_DIVISOR: u64 = 8;
+
 /// The settings of one core's reactor.
 #[derive(Clone, Debug)]
 pub struct ReactorConfig {
@@ -63,6 +66,11 @@ impl ReactorConfig {
     /// Returns the log size, in bytes, that is always allowed, however small the core's state is.
     pub(crate) const fn always_allowed_log_bytes(&self) -> u64 {
         self.segment_bytes.saturating_mul(self.live_segments_max as u64)
+    }
+
+    /// Returns how many bytes of a Raft log's unapplied entries may be loaded from the disk ahead of their use.
+    pub(crate) fn read_ahead_bytes(&self) -> usize {
+        usize::try_from(self.entry_cache_bytes_max / READ_AHEAD_DIVISOR).unwrap_or(usize::MAX)
     }
 
     /// Whether this core hosts the node's replica of `group`, if the node has one.

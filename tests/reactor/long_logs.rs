@@ -2,6 +2,7 @@
 
 use sunstar::base::{ClusterVersion, GroupId, NodeId};
 use sunstar::kv::Limits;
+use sunstar::wire::client::Outcome;
 
 use super::client::{Client, key_of};
 use super::cluster::Cluster;
@@ -93,6 +94,41 @@ fn entries_that_arrive_during_a_replay_count_as_in_flight() {
     }
     let limit = cluster.brief_status(slow).under_way_max;
     assert!((limit / 8..limit).contains(&most), "{most} bytes, with a limit of {limit}");
+    cluster.assert_all_converge(10_000);
+}
+
+#[test]
+fn lanes_load_no_further_ahead_than_their_state_applies() {
+    let (mut cluster, group, slow) = (Cluster::with_lanes(3, 1 << 20), GroupId(1), NodeId(3));
+    cluster.live_segments_max = 100;
+    cluster.restart_with_entry_cache(IN_MEMORY);
+    let lanes = [0, 1, 2].map(|lane| group.with_lane(lane));
+    let is_spread = |it: &mut Cluster| {
+        it.ids().into_iter().all(|id| lanes.iter().any(|&lane| it.leader(lane) == Some(id)))
+    };
+    cluster.run_until(5_000, |it| is_spread(it) && it.brief(slow)[0].lanes.len() == 3);
+    let (mut gateways, caller) =
+        Gateways::before(cluster, true, ClusterVersion::NEWEST).with_client();
+    let script = r#"EVAL "for i = 1, 3e6 do end return redis.call('incr', KEYS[1])" 1 n"#;
+    assert_eq!(gateways.say_within(caller, script, 1_000), ":1");
+    let cluster = &mut gateways.cluster;
+    let mut client = Client::open(cluster, 1, group);
+    for number in 0..WRITES {
+        let node = NodeId(1 + number as u64 % 3);
+        let connection = client.send_put(cluster, node, &format!("k{number}"), &value(number));
+        assert_eq!(Client::answer(cluster, connection, 1_000).expect("led").outcome, Outcome::Ok);
+    }
+
+    // The script takes this node hundreds of turns, in which the disk could deliver the whole log.
+    cluster.restart(slow);
+    let limits = Limits { time_slice_work: 1_000, ..Limits::STANDARD };
+    cluster.reactor_mut(slow).set_execution_limits(limits);
+    cluster.run_until(10_000, |cluster| {
+        let status = &cluster.brief(slow)[0];
+        let waiting: Vec<_> = status.lanes.iter().map(|it| it.waiting).collect();
+        assert!(waiting.iter().sum::<usize>() < WRITES / 2, "{waiting:?} entries wait");
+        status.keys > WRITES as u64
+    });
     cluster.assert_all_converge(10_000);
 }
 

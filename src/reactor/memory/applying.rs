@@ -163,7 +163,7 @@ pub(crate) fn memory_health(host: &Host, i: ReplicaIndex) -> Fitness {
         || replica.awaits_memory_to_apply() && host.exceeds_in_flight_limit(0)
     {
         Fitness::Exhausted
-    } else if replica.lanes.is_apply_backlogged() || is_backlogged(host, replica) {
+    } else if replica.lanes.backpressure().stops_commands || is_backlogged(host, replica) {
         Fitness::Saturated
     } else {
         Fitness::Fit

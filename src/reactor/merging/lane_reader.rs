@@ -8,7 +8,7 @@ use crate::core::Core;
 use crate::effects::CoreMessage;
 use crate::host::Host;
 use crate::messages::lanes::{
-    LaneEntry, LaneMessage, LaneMessageBody, LaneRole, MessageFromLane, MessageToLane,
+    Backpressure, LaneEntry, LaneMessage, LaneMessageBody, LaneRole, MessageFromLane, MessageToLane,
 };
 use crate::messages::requests::Waiter;
 use crate::state::ReplicaIndex;
@@ -144,6 +144,7 @@ pub(super) fn request_next_lane_entries(
     host: &mut Host,
     merger: &mut LaneMerger,
     readers: &mut LaneReaders,
+    backpressure_for: impl Fn(&LaneMerger, GroupId) -> Backpressure,
 ) -> bool {
     let (is_new, map) = (merger.subscriptions == Outdated, host.core.map.clone());
     (merger.has_new_snapshot, merger.subscriptions) = (false, Confirmed);
@@ -163,17 +164,17 @@ pub(super) fn request_next_lane_entries(
         };
         if is_available {
             let request_id = host.core.next_id();
-            (reader.entry_request, reader.is_apply_backlogged) =
-                (CommittedEntries(request_id), false);
+            (reader.entry_request, reader.backpressure) =
+                (CommittedEntries(request_id), Backpressure::default());
             send_to_lane(host, lane, MessageToLane::SubscribeToEntries { request_id, next_index });
         }
         let confirmed = reader.last_report.subscription_id.map(CommittedEntries);
         if confirmed != Some(reader.entry_request) && merger.merge.needs(lane) {
             merger.subscriptions = Requested;
         }
-        if reader.is_apply_backlogged != merger.is_apply_backlogged {
-            reader.is_apply_backlogged = merger.is_apply_backlogged;
-            send_to_lane(host, lane, MessageToLane::Backpressure(merger.is_apply_backlogged));
+        let backpressure = backpressure_for(merger, lane);
+        if std::mem::replace(&mut reader.backpressure, backpressure) != backpressure {
+            send_to_lane(host, lane, MessageToLane::Backpressure(backpressure));
         }
         let point = merger.snapshot_lane_positions.as_ref().and_then(|cut| cut.lanes.get(&lane));
         if let Some(point) = point.filter(|point| point.index > reader.snapshot_index)

@@ -13,7 +13,8 @@ use super::lane_reader::{fail_waiters, handle_message_from_lane, receive_entries
 use crate::effects::CoreMessage;
 use crate::host::Host;
 use crate::messages::lanes::{
-    LaneEntry, LaneMessage, LaneMessageBody, LaneReport, LaneRole, MessageFromLane, MessageToLane,
+    Backpressure, LaneEntry, LaneMessage, LaneMessageBody, LaneReport, LaneRole, MessageFromLane,
+    MessageToLane,
 };
 use crate::replica::Replica;
 use crate::state::ReplicaIndex;
@@ -103,7 +104,7 @@ pub(super) fn handle_message_to_lane(
         MessageToLane::SubscribeToEntries { request_id, next_index } => {
             let entries = |next_index| CommittedEntries { request_id, next_index };
             sender.subscription = next_index.map_or(NoEntriesWanted, entries);
-            sender.is_apply_backlogged = false;
+            sender.backpressure = Backpressure::default();
         }
         MessageToLane::SnapshotDurable(meta) => {
             sender.state_includes_up_to = sender.state_includes_up_to.max(meta.index);
@@ -120,7 +121,7 @@ pub(super) fn handle_message_to_lane(
         MessageToLane::ProposeCommands(proposal, _) => {
             return host.queue_lane_commands(i, proposal);
         }
-        MessageToLane::Backpressure(is_saturated) => sender.is_apply_backlogged = is_saturated,
+        MessageToLane::Backpressure(backpressure) => sender.backpressure = backpressure,
         MessageToLane::RequestReadIndex { request_id: round } => sender.queued_rounds.push(round),
     }
     host.merge_queues.schedule_flush(i);

@@ -15,7 +15,7 @@ use super::lane_sender::{
 use crate::core::Core;
 use crate::effects::Effects;
 use crate::host::Host;
-use crate::messages::lanes::{LaneMessage, LaneMessageBody, LaneRole, MessageToLane};
+use crate::messages::lanes::{Backpressure, LaneMessage, LaneMessageBody, LaneRole, MessageToLane};
 use crate::messages::requests::Waiter;
 use crate::replica::Replica;
 use crate::state::ReplicaIndex;
@@ -187,10 +187,17 @@ fn merge_and_apply_group(
     if answer(&mut host.replicas[base], &mut host.core, &merger) || has_more {
         host.merge_queues.groups_to_merge.insert(group);
     }
-    merger.is_apply_backlogged =
+    let stops_commands =
         has_more && matches!(merger.merge.admit(group, 0), Err(Refusal::Stalled { .. }));
+    // A quarantined state that cannot go on is repaired only once its logs have advanced.
+    let (may_stop, bytes_max) = (has_more || !is_quarantined, host.core.config.read_ahead_bytes());
+    let backpressure_for = |merger: &LaneMerger, lane| Backpressure {
+        stops_commands,
+        stops_loading: may_stop && merger.merge.waiting_bytes(lane) > bytes_max,
+    };
+    merger.backpressure = backpressure_for(&merger, group);
     let subscriptions_before = merger.subscriptions;
-    let has_gap = request_next_lane_entries(host, &mut merger, readers) || !whole;
+    let has_gap = request_next_lane_entries(host, &mut merger, readers, backpressure_for) || !whole;
     let is_newly_subscribed =
         merger.subscriptions == Confirmed && subscriptions_before != Confirmed;
     let (has_applied, lane) =
@@ -289,7 +296,7 @@ impl LaneMerger {
     /// needed entry is no longer available.
     fn feed_first_lane(&mut self, wall: WallTime, own: &Replica) -> bool {
         let (group, upto) = (own.group, own.raft.applied_index());
-        self.last_log_position = (upto, own.raft.last_timestamp());
+        self.last_log_position = (upto, own.raft.last_timestamp(), own.is_quarantined());
         self.merge.appended(wall, group, own.raft.last_timestamp());
         let next = self.merge.next_index(group).filter(|&next| next <= upto);
         let Some(next) = next else { return true };
@@ -325,7 +332,8 @@ impl Replica {
     /// Whether merging the group's logs must run again: the log, state or snapshot has changed, or reads are due.
     fn has_merge_work(&self) -> bool {
         let Some(merger) = &self.lanes.merger else { return true };
-        merger.last_log_position != (self.raft.applied_index(), self.raft.last_timestamp())
+        merger.last_log_position
+            != (self.raft.applied_index(), self.raft.last_timestamp(), self.is_quarantined())
             || merger.subscriptions == Outdated
             || merger.has_new_snapshot
             || self.requests.has_reads_due()

@@ -53,8 +53,8 @@ pub(crate) enum MessageToLane {
     AdvanceTimestamp(WallTime),
     /// Client commands to propose to this Raft log, and the group's current time, from which their timestamp is taken.
     ProposeCommands(Proposal, WallTime),
-    /// Tells a Raft log to stop (`true`) or resume accepting commands from its leader, as the state machine lags.
-    Backpressure(bool),
+    /// Tells a Raft log how the state machine lags behind it, whenever that changes.
+    Backpressure(Backpressure),
     /// Asks this Raft log for a read index. `request_id` identifies the batch of reads that waits for it.
     RequestReadIndex { request_id: u64 },
 }
@@ -69,6 +69,16 @@ pub(crate) struct LaneReport {
     pub receives_all_entries: bool,
     /// The subscription for which the lane has, and keeps, all entries.
     pub subscription_id: Option<u64>,
+}
+
+/// What a lane must not take in, because its group's state machine lags.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Backpressure {
+    /// The state machine is so far behind in applying that the lane must accept no more commands from its leader.
+    /// Never set while the merge waits for a lane, since only new entries can unblock it.
+    pub stops_commands: bool,
+    /// So many of the lane's entries wait to be merged that it must load no more of its log from the disk.
+    pub stops_loading: bool,
 }
 
 /// This node's Raft role in one log (lane) of a multi-leader group. It decides whether commands are accepted.

@@ -12,9 +12,6 @@ use crate::core::Core;
 use crate::host::Host;
 use crate::replica::Replica;
 
-/// A group loads unapplied entries up to `entry_cache_bytes_max` divided by this.
-const READ_AHEAD_MEMORY_DIVISOR: u64 = 8;
-
 /// The number of log reads into which a group's read-ahead is divided.
 const READS_AHEAD: usize = 4;
 
@@ -28,7 +25,8 @@ pub(super) fn start_payload_read(host: &mut Host) -> Option<SegmentReadRange> {
     retention.replicas_with_unloaded_payloads.retain(|&i| replicas[i].raft.unloaded().is_some());
     let unloaded = core.log_retention.replicas_with_unloaded_payloads.iter();
     let wanted = unloaded.filter_map(|&i| replicas[i].next_entry_to_load(core));
-    let (wanted, bytes_max): (Vec<_>, _) = (wanted.collect(), read_ahead_bytes(core) / READS_AHEAD);
+    let (wanted, bytes_max): (Vec<_>, _) =
+        (wanted.collect(), core.config.read_ahead_bytes() / READS_AHEAD);
     let span = core.persistence.log_mut().begin_multi_group_read(&wanted, bytes_max)?;
     core.log_retention.is_reading_entry_payloads = true;
     Some(span)
@@ -52,17 +50,13 @@ impl Replica {
     /// Returns the next entry to load from disk, if it is committed and within the read-ahead limit.
     pub(super) fn next_entry_to_load(&self, core: &Core) -> Option<(GroupId, Index)> {
         let (next, applied) = (*self.raft.unloaded()?.start(), self.raft.applied_index());
-        // Loaded entries stay in memory until merged with the group's other logs, so count from the last merged one. A
-        // diverged (quarantined) replica merges nothing but must advance its log to be repaired, so count from Raft's
-        // applied index there.
+        // With lanes, count from the last entry that was passed to the merge, which limits its own queue. A quarantined
+        // replica may pass none, but must advance its log to be repaired.
         let merged = || self.lanes.last_merged_index(self.group, applied);
         let taken = if self.is_quarantined() { applied } else { merged() };
-        let has_room = self.raft.bytes_loaded_after(taken.min(applied)) <= read_ahead_bytes(core);
+        let has_room = self.raft.bytes_loaded_after(taken.min(applied))
+            <= core.config.read_ahead_bytes()
+            && !self.lanes.backpressure().stops_loading;
         (has_room && next <= self.raft.commit_index()).then_some((self.group, next))
     }
-}
-
-fn read_ahead_bytes(core: &Core) -> usize {
-    usize::try_from(core.config.entry_cache_bytes_max / READ_AHEAD_MEMORY_DIVISOR)
-        .unwrap_or(usize::MAX)
 }

@@ -8,7 +8,7 @@ use sunstar_base::{GroupId, Index, Micros, Time, WallTime};
 use sunstar_merge::HybridClock;
 use sunstar_raft::SnapshotMeta;
 
-use crate::messages::lanes::LaneReport;
+use crate::messages::lanes::{Backpressure, LaneReport};
 use crate::messages::requests::Waiter;
 
 /// Sends the committed entries of one of a multi-leader group's extra Raft logs to the group's state machine.
@@ -31,8 +31,7 @@ pub(crate) struct LaneSender {
     pub last_report: Option<LaneReport>,
     /// When this Raft log (lane) asked the state machine, which all the group's logs share, to take a snapshot.
     pub snapshot_requested_at: Option<Time>,
-    /// Whether the state machine is so far behind in applying entries that this Raft log must accept no more commands.
-    pub is_apply_backlogged: bool,
+    pub backpressure: Backpressure,
 }
 
 /// Which committed entries a multi-leader group's state machine wants from one of its Raft logs (lanes).
@@ -58,7 +57,7 @@ impl LaneSender {
             finished_read_rounds: Vec::new(),
             last_report: None,
             snapshot_requested_at: None,
-            is_apply_backlogged: false,
+            backpressure: Backpressure::default(),
         }
     }
 
@@ -86,8 +85,8 @@ pub(crate) struct LaneReader {
     pub waiters: VecDeque<(Index, Vec<Waiter>)>,
     /// The read-index requests in flight to this Raft log (lane), each as (the ID at that log, the local ID).
     pub read_rounds: Vec<(u64, u64)>,
-    /// Whether this Raft log (lane) was told to stop accepting commands, because the state machine is too far behind.
-    pub is_apply_backlogged: bool,
+    /// What this lane was last told.
+    pub backpressure: Backpressure,
 }
 
 /// Which of a lane's entries the state machine has asked for.

@@ -14,7 +14,7 @@ use sunstar_wire::movement::{Order, parse_order};
 
 use self::endpoints::{CLOCK_AHEAD_MAX, LaneReader, LaneReaders, LaneSender};
 use crate::convert::map::first_configuration;
-use crate::messages::lanes::{LaneStatus, MessageToLane};
+use crate::messages::lanes::{Backpressure, LaneStatus, MessageToLane};
 use crate::state::ReplicaIndex;
 
 /// The most committed bytes that a multi-leader group buffers while one stalled log keeps it from merging its logs.
@@ -46,10 +46,9 @@ impl MultiLeaderState {
         self.merger.is_some()
     }
 
-    /// Whether this Raft log must refuse more commands because the state machine is too far behind in applying.
-    pub(crate) fn is_apply_backlogged(&self) -> bool {
-        self.merger.as_ref().is_some_and(|it| it.is_apply_backlogged)
-            || self.sender.as_ref().is_some_and(|it| it.is_apply_backlogged)
+    pub(crate) fn backpressure(&self) -> Backpressure {
+        let of_first_lane = self.merger.as_ref().map(|it| it.backpressure);
+        of_first_lane.or_else(|| Some(self.sender.as_ref()?.backpressure)).unwrap_or_default()
     }
 
     /// Returns this Raft log's last index passed on for merging with the group's other logs. `applied` is the last
@@ -108,13 +107,12 @@ pub(crate) struct LaneMerger {
     /// Whether the group's extra Raft logs have yet to be told of the newest durable snapshot, which lets them compact.
     pub has_new_snapshot: bool,
     pub subscriptions: Subscriptions,
-    /// The first log's applied index and last timestamp at the previous merge, to detect whether it has advanced.
-    pub last_log_position: (Index, WallTime),
+    /// The first log's applied index, last timestamp and quarantine at the previous merge, to detect a change.
+    pub last_log_position: (Index, WallTime, bool),
     /// How long entries wait for the group's other Raft logs: a moving average (weight 1/16), in units of 1/16 µs.
     pub mean_merge_wait_us_x16: u64,
-    /// Whether applying entries last ran out of time with too many commands left, so that new ones must wait. Never set
-    /// while the merge waits for one of the group's logs, since only new entries can unblock it.
-    pub is_apply_backlogged: bool,
+    /// What the group's first lane must not take in.
+    pub backpressure: Backpressure,
 }
 
 /// How far a state has come in asking its node's lanes for the entries that follow it.
@@ -211,7 +209,7 @@ impl LaneMerger {
             subscriptions: Subscriptions::Outdated,
             last_log_position: Default::default(),
             mean_merge_wait_us_x16: 0,
-            is_apply_backlogged: false,
+            backpressure: Backpressure::default(),
         }
     }
 
