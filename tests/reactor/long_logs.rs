@@ -2,6 +2,7 @@
 
 use sunstar::base::{ClusterVersion, GroupId, NodeId};
 use sunstar::kv::Limits;
+use sunstar::reactor::Input;
 use sunstar::wire::client::Outcome;
 
 use super::client::{Client, key_of};
@@ -97,26 +98,36 @@ fn entries_that_arrive_during_a_replay_count_as_in_flight() {
     cluster.assert_all_converge(10_000);
 }
 
-#[test]
-fn lanes_load_no_further_ahead_than_their_state_applies() {
-    let (mut cluster, group, slow) = (Cluster::with_lanes(3, 1 << 20), GroupId(1), NodeId(3));
+/// Three nodes that take no snapshot, each of which leads a lane of group 1.
+fn cluster_with_lanes(segment_bytes: usize) -> Cluster {
+    let mut cluster = Cluster::with_lanes(3, segment_bytes);
     cluster.live_segments_max = 100;
     cluster.restart_with_entry_cache(IN_MEMORY);
-    let lanes = [0, 1, 2].map(|lane| group.with_lane(lane));
-    let is_spread = |it: &mut Cluster| {
-        it.ids().into_iter().all(|id| lanes.iter().any(|&lane| it.leader(lane) == Some(id)))
-    };
-    cluster.run_until(5_000, |it| is_spread(it) && it.brief(slow)[0].lanes.len() == 3);
+    let lanes = [0, 1, 2].map(|lane| GroupId(1).with_lane(lane));
+    cluster.run_until(5_000, |it| {
+        let leads = |id| lanes.iter().any(|&lane| it.leader(lane) == Some(id));
+        it.ids().into_iter().all(|id| leads(id) && it.brief(id)[0].lanes.len() == 3)
+    });
+    cluster
+}
+
+fn put_at(cluster: &mut Cluster, client: &mut Client, node: NodeId, key: &str, value: &[u8]) {
+    let connection = client.send_put(cluster, node, key, value);
+    assert_eq!(Client::answer(cluster, connection, 1_000).expect("it leads").outcome, Outcome::Ok);
+}
+
+#[test]
+fn lanes_load_no_further_ahead_than_their_state_applies() {
+    let (cluster, slow) = (cluster_with_lanes(1 << 20), NodeId(3));
     let (mut gateways, caller) =
         Gateways::before(cluster, true, ClusterVersion::NEWEST).with_client();
     let script = r#"EVAL "for i = 1, 3e6 do end return redis.call('incr', KEYS[1])" 1 n"#;
     assert_eq!(gateways.say_within(caller, script, 1_000), ":1");
     let cluster = &mut gateways.cluster;
-    let mut client = Client::open(cluster, 1, group);
+    let mut client = Client::open(cluster, 1, GroupId(1));
     for number in 0..WRITES {
         let node = NodeId(1 + number as u64 % 3);
-        let connection = client.send_put(cluster, node, &format!("k{number}"), &value(number));
-        assert_eq!(Client::answer(cluster, connection, 1_000).expect("led").outcome, Outcome::Ok);
+        put_at(cluster, &mut client, node, &format!("k{number}"), &value(number));
     }
 
     // The script takes this node hundreds of turns, in which the disk could deliver the whole log.
@@ -129,6 +140,35 @@ fn lanes_load_no_further_ahead_than_their_state_applies() {
         assert!(waiting.iter().sum::<usize>() < WRITES / 2, "{waiting:?} entries wait");
         status.keys > WRITES as u64
     });
+    cluster.assert_all_converge(10_000);
+}
+
+#[test]
+fn a_lane_that_catches_up_waits_for_the_others() {
+    const MIB_COUNT: usize = 100;
+    let (mut cluster, [first, second, away]) = (cluster_with_lanes(8 << 20), [1, 2, 3].map(NodeId));
+    let mut client = Client::open(&mut cluster, 1, GroupId(1));
+    cluster.cut_off(away, [first, second]);
+    for node in [first, second] {
+        cluster.step(node, Input::NodeDown { node: away });
+    }
+    cluster.run_rounds(500);
+    for number in 0..MIB_COUNT {
+        put_at(&mut cluster, &mut client, second, &format!("k{number}"), &vec![7; 1 << 20]);
+    }
+
+    // The node hears only one lane's leader.
+    cluster.mend_cuts();
+    cluster.cut(away, first);
+    cluster.meet(second, away);
+    let mut most = 0;
+    for _ in 0..500 {
+        cluster.round();
+        most = most.max(cluster.brief(away)[0].lanes[1].waiting);
+    }
+    assert!((32..MIB_COUNT / 2).contains(&most), "{most} entries waited");
+    cluster.mend_cuts();
+    cluster.meet(first, away);
     cluster.assert_all_converge(10_000);
 }
 

@@ -5,7 +5,7 @@
 //! | data and working memory | `--memory`, with the node's other cores (`memory`) | commands that grow them: `MemoryFull` |
 //! | in flight: commands, reads, pieces of slots, entries not applied | half of `--memory` divided by the number of cores, but 16 to 128 MiB | `Overloaded`; pieces are asked for again; slow followers drop appends |
 //! | in flight in one group | commands 32 MiB, orders 32 MiB, reads 8 MiB, entries without a quorum 64 MiB | `Overloaded` |
-//! | committed commands that wait for another lane of their group | 32 MiB of a group (`merging`) | `Overloaded` |
+//! | committed commands that wait for another lane of their group | 32 MiB of a group (`merging`) | `Overloaded`; a lane that catches up waits for the others |
 //! | slots read out for other groups, as far as they were written over since | 64 of each group led here | they wait |
 //! | entries applied, for followers a little behind | `entry_cache_bytes_max` | evicted, read back from the disk |
 //! | entries read back | 4 reads of 1 MiB or of one batch | they wait |

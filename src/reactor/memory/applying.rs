@@ -10,8 +10,8 @@
 //! serves no reads, and hands its leadership over.
 
 use sunstar_base::{Bytes, NodeId, Time};
-use sunstar_raft::EntryKind;
 use sunstar_raft::hosting::Fitness;
+use sunstar_raft::{EntryKind, MessageBody};
 use sunstar_wire::allowance::AllowanceView;
 use sunstar_wire::peer::MemoryMessage;
 
@@ -154,20 +154,28 @@ impl Replica {
     }
 }
 
-/// Returns whether the replica at `i` has memory for more log entries. Those not yet applied could use it all up.
+/// Returns whether the replica at `i` has memory for the log entries of `message`. Those not yet applied could use it all up.
 #[inline]
-pub(crate) fn memory_health(host: &Host, i: ReplicaIndex) -> Fitness {
+pub(crate) fn memory_health(host: &Host, i: ReplicaIndex, message: &MessageBody) -> Fitness {
     let replica = &host.replicas[i];
+    let backpressure = replica.lanes.backpressure();
     if replica.is_memory_stalled()
         || replica.awaits_spooled_snapshot()
         || replica.awaits_memory_to_apply() && host.exceeds_in_flight_limit(0)
     {
         Fitness::Exhausted
-    } else if replica.lanes.backpressure().stops_commands || is_backlogged(host, replica) {
+    } else if backpressure.stops_commands
+        || backpressure.stops_catching_up && has_committed_entries(message)
+        || is_backlogged(host, replica)
+    {
         Fitness::Saturated
     } else {
         Fitness::Fit
     }
+}
+
+fn has_committed_entries(message: &MessageBody) -> bool {
+    matches!(message, MessageBody::Append { previous_index, commit_index, .. } if previous_index < commit_index)
 }
 
 /// Whether a follower applies so slowly that its entries exhaust the core's in-flight limit. Only committed entries

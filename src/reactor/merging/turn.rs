@@ -187,13 +187,16 @@ fn merge_and_apply_group(
     if answer(&mut host.replicas[base], &mut host.core, &merger) || has_more {
         host.merge_queues.groups_to_merge.insert(group);
     }
-    let stops_commands =
-        has_more && matches!(merger.merge.admit(group, 0), Err(Refusal::Stalled { .. }));
-    // A quarantined state that cannot go on is repaired only once its logs have advanced.
-    let (may_stop, bytes_max) = (has_more || !is_quarantined, host.core.config.read_ahead_bytes());
-    let backpressure_for = |merger: &LaneMerger, lane| Backpressure {
-        stops_commands,
-        stops_loading: may_stop && merger.merge.waiting_bytes(lane) > bytes_max,
+    let is_full = matches!(merger.merge.admit(group, 0), Err(Refusal::Stalled { .. }));
+    let read_ahead_bytes = host.core.config.read_ahead_bytes();
+    let backpressure_for = |merger: &LaneMerger, lane| {
+        let is_ahead = merger.merge.waiting_bytes(lane) > read_ahead_bytes;
+        Backpressure {
+            stops_commands: is_full && has_more,
+            stops_catching_up: is_full && is_ahead,
+            // A quarantined state that cannot go on is repaired only once its logs are loaded.
+            stops_loading: is_ahead && (has_more || !is_quarantined),
+        }
     };
     merger.backpressure = backpressure_for(&merger, group);
     let subscriptions_before = merger.subscriptions;

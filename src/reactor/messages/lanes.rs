@@ -77,6 +77,9 @@ pub(crate) struct Backpressure {
     /// The state machine is so far behind in applying that the lane must accept no more commands from its leader.
     /// Never set while the merge waits for a lane, since only new entries can unblock it.
     pub stops_commands: bool,
+    /// The merge's queue is full, and this lane is ahead of another. It must drop commands that its leader has committed
+    /// without it. Other commands are limited by their leader, and may need this replica for their quorum.
+    pub stops_catching_up: bool,
     /// So many of the lane's entries wait to be merged that it must load no more of its log from the disk.
     pub stops_loading: bool,
 }

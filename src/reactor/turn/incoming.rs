@@ -86,7 +86,7 @@ impl Reactor {
             (PeerBody::Raft(body), Some(i)) => {
                 let message =
                     raft::Message { from: from.node, to: host.core.config.node, term, body };
-                let fitness = disk_health(&host.core).max(memory_health(host, i));
+                let fitness = disk_health(&host.core).max(memory_health(host, i, &message.body));
                 if fitness.declines(&message.body) || !accepts_sender(host, i, &message) {
                     return;
                 }
