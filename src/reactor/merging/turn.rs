@@ -198,9 +198,9 @@ fn merge_and_apply_group(
             stops_loading: is_ahead && (has_more || !is_quarantined),
         }
     };
-    merger.backpressure = backpressure_for(&merger, group);
     let subscriptions_before = merger.subscriptions;
     let has_gap = request_next_lane_entries(host, &mut merger, readers, backpressure_for) || !whole;
+    merger.backpressure = backpressure_for(&merger, group);
     let is_newly_subscribed =
         merger.subscriptions == Confirmed && subscriptions_before != Confirmed;
     let (has_applied, lane) =
