@@ -26,7 +26,7 @@ pub(super) struct LaneMergeProgress {
     leader_clock_sample: Option<(WallTime, WallTime)>,
     /// This Raft log's committed entries that still wait to be merged with those of the group's other logs (lanes).
     unmerged_entries: VecDeque<QueuedEntry>,
-    /// The memory cost of those entries.
+    /// The memory cost of `unmerged_entries`.
     queued_bytes: usize,
 }
 

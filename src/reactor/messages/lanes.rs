@@ -80,7 +80,7 @@ pub(crate) struct Backpressure {
     /// The merge's queue is full, and this lane is ahead of another. It must drop commands that its leader has committed
     /// without it. Other commands are limited by their leader, and may need this replica for their quorum.
     pub stops_catching_up: bool,
-    /// So many of the lane's entries wait to be merged that it must load no more of its log from the disk.
+    /// Whether the lane must stop loading its log from the disk, because its unmerged entries exceed the read-ahead limit.
     pub stops_loading: bool,
 }
 

@@ -85,7 +85,7 @@ pub(crate) struct LaneReader {
     pub waiters: VecDeque<(Index, Vec<Waiter>)>,
     /// The read-index requests in flight to this Raft log (lane), each as (the ID at that log, the local ID).
     pub read_rounds: Vec<(u64, u64)>,
-    /// What this lane was last told.
+    /// The backpressure that was last sent to this lane.
     pub backpressure: Backpressure,
 }
 

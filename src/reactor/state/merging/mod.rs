@@ -121,7 +121,7 @@ pub(crate) enum Subscriptions {
     /// The state is new or was replaced, so it must ask anew.
     Outdated,
     Requested,
-    /// Each lane has those entries.
+    /// Each lane has confirmed that it holds the entries that follow the state.
     Confirmed,
 }
 
