@@ -93,7 +93,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: sunstar
-          image: sunstar:0.1.7
+          image: sunstar:0.1.8
           # Pod sunstar-0 is node n1. The first three pods form the cluster, and later ones join it.
           command:
             - sh
