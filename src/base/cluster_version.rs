@@ -38,8 +38,11 @@ impl ClusterVersion {
     /// Version 9. `schema/README.md` lists its differences from version 8.
     pub const NINTH: Self = Self(9);
 
+    /// Version 10. `schema/README.md` lists its differences from version 9.
+    pub const TENTH: Self = Self(10);
+
     /// The highest version that this build supports.
-    pub const NEWEST: Self = Self::NINTH;
+    pub const NEWEST: Self = Self::TENTH;
 }
 
 impl Default for ClusterVersion {

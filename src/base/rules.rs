@@ -341,6 +341,18 @@ rules! {
             /// Whether a slot remembers that it had feeds while a restore loads it.
             remembers_feeds_while_loading,
         }
+        TENTH {
+            /// Whether a transaction aborts when one of its internal steps fails, instead of replying with that error.
+            aborts_on_failed_steps,
+            /// Whether a push only reserves its element for a blocked client, whose node must then take it.
+            reserves_for_waiters,
+            /// Whether a group refuses clients' commands on keys while a restore is unfinished.
+            closes_while_restoring,
+            /// Whether a stored reply is given only to the same user, for the same command.
+            identifies_repeats,
+            /// Whether a script's `PUBLISH` counts the subscribers of the node that received the script.
+            counts_subscribers_in_scripts,
+        }
     }
 }
 

@@ -16,8 +16,9 @@ const EXEMPT: &[(&str, &str)] = &[
 ];
 
 /// The constants of `ClusterVersion` that stand for one number for ever.
-const NUMBERED: &[&str] =
-    &["FIRST", "SECOND", "THIRD", "FOURTH", "FIFTH", "SIXTH", "SEVENTH", "EIGHTH", "NINTH"];
+const NUMBERED: &[&str] = &[
+    "FIRST", "SECOND", "THIRD", "FOURTH", "FIFTH", "SIXTH", "SEVENTH", "EIGHTH", "NINTH", "TENTH",
+];
 
 /// The names of the rules that `ClusterVersion` answers too. The compiler keeps the others to `Rules`.
 pub(crate) fn released_rules() -> BTreeSet<String> {
