@@ -4,6 +4,7 @@
 //! | promise | check |
 //! |---|---|
 //! | a transaction is whole, and nobody sees half of it | every read of all accounts, lists or sets finds their sum |
+//! | a move that shares a commit with other transactions is whole too | those transactions count the lists' elements |
 //! | it runs once under `ONCE`, and a later read sees it | each teller counts its transfers in a key of its own |
 //! | a prepared slot commits the result that it reported | members that are popped at random are neither lost nor doubled |
 //! | it commits as of the time of its prepare | a key that was saved from its expiry stays |
@@ -183,7 +184,10 @@ impl BankWorkload {
             BankOperation::Transfer(..) | BankOperation::RewriteMarkerKeys => {
                 ExpectedReply::NextWriteCount(0)
             }
-            BankOperation::MoveListElement(..) => ExpectedReply::ListElement,
+            BankOperation::MoveListElement(..) | BankOperation::MoveListElementBlocking(..) => {
+                ExpectedReply::ListElement
+            }
+            BankOperation::CountListElements(_) => ExpectedReply::ListLengths,
             BankOperation::SingleSlotWrite => ExpectedReply::NextWriteCount(1),
             BankOperation::IncrementCounter(..) => ExpectedReply::CounterAbove(highest_count),
             BankOperation::ReadCounter(..) => ExpectedReply::CounterAtLeast(highest_count),
@@ -216,6 +220,13 @@ impl BankWorkload {
             }
             (ExpectedReply::ListElement, Reply::Bulk(_) | Reply::Null) => {
                 Some("element moved across slots")
+            }
+            (ExpectedReply::ListLengths, Reply::Array(replies)) => {
+                let lengths = replies.iter().filter_map(|it| match it {
+                    Reply::Integer(length) => Some(length),
+                    _ => None,
+                });
+                (lengths.sum::<i64>() == TOTAL_ELEMENTS).then_some("elements counted amid moves")
             }
             (ExpectedReply::Balances(acked), Reply::Array(values)) => {
                 are_balances_valid(values, acked).then_some("read across slots")

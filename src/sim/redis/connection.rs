@@ -53,8 +53,16 @@ impl Connection {
     }
 
     pub(super) fn queue_command(&mut self, words: &str, awaited: PendingReply) {
-        encode_command(&words.split(' ').map(str::as_bytes).collect::<Vec<_>>(), &mut self.output);
-        self.pending_replies.push_back((awaited, 1));
+        self.queue_commands(&[words], awaited);
+    }
+
+    /// Queues commands whose replies are returned together, such as those of a transaction.
+    pub(super) fn queue_commands(&mut self, commands: &[&str], awaited: PendingReply) {
+        for words in commands {
+            let words: Vec<_> = words.split(' ').map(str::as_bytes).collect();
+            encode_command(&words, &mut self.output);
+        }
+        self.pending_replies.push_back((awaited, commands.len()));
     }
 
     /// Subscribes to a channel in RESP3, where the confirmation is a push and not a reply.

@@ -15,6 +15,9 @@ use crate::world::{ClientEvent, World};
 /// The odds that an attempt drops or half-closes its connection, unless the reply arrives first.
 const DISCONNECT_ONE_IN: u32 = 8;
 
+/// Separates the commands of a transaction in one line.
+pub(super) const COMMAND_SEPARATOR: &str = " <next> ";
+
 #[derive(Debug)]
 pub(super) struct RetryingSender {
     client_number: u64,
@@ -27,7 +30,7 @@ pub(super) struct RetryingSender {
     redirect_target: Option<NodeId>,
     session_token: Option<String>,
     sequence: u64,
-    /// The pending command and its start time.
+    /// The pending command and its start time. A transaction has [`COMMAND_SEPARATOR`] between its commands.
     pub(super) command: Option<(String, Time)>,
     /// Whether the command is sent without the exactly-once wrapper `ONCE`.
     skips_exactly_once: bool,
@@ -118,7 +121,10 @@ impl RetryingSender {
                 {
                     observed.record_duration(command, world.now().since(*began));
                 }
-                return self.handle_reply(replies.pop()?, world);
+                // If a transaction's command is refused, that error has the cause, and `EXEC` only says `EXECABORT`.
+                let error = replies.iter().position(|it| matches!(it, Reply::Error(_)));
+                let reply = replies.swap_remove(error.unwrap_or(replies.len() - 1));
+                return self.handle_reply(reply, world);
             }
             ClientEvent::Closed { .. } => self.fail_attempt(world),
             ClientEvent::Timer { .. } => {}
@@ -164,7 +170,10 @@ impl RetryingSender {
                 None => command,
             },
         };
-        connection.queue_command(line, PendingReply::Ignored);
+        connection.queue_commands(
+            &line.split(COMMAND_SEPARATOR).collect::<Vec<_>>(),
+            PendingReply::Ignored,
+        );
         if self.random.u32(..DISCONNECT_ONE_IN) == 0 {
             self.due_at = Some(world.now() + Micros(1 << self.random.u32(6..21)));
         }

@@ -3,12 +3,13 @@
 use fastrand::Rng;
 
 use self::BankOperation::{
-    Audit, CheckKeyAfterPersist, FindMovingKey, IncrementCounter, Initialize, MoveKey,
-    MoveListElement, Persist, ReadAccounts, ReadCounter, RewriteMarkerKeys, ScanForMovingKey,
-    SetExpiring, SingleSlotWrite, Transfer,
+    Audit, CheckKeyAfterPersist, CountListElements, FindMovingKey, IncrementCounter, Initialize,
+    MoveKey, MoveListElement, MoveListElementBlocking, Persist, ReadAccounts, ReadCounter,
+    RewriteMarkerKeys, ScanForMovingKey, SetExpiring, SingleSlotWrite, Transfer,
 };
 use self::CommandForm::{Native, RedisCommand, Script};
 use super::BANK_CLIENTS;
+use crate::redis::sender::COMMAND_SEPARATOR;
 
 /// The branches of the bank-transfer workload. Each is one slot that holds an account, a list and a set.
 const BANK_BRANCHES: [&str; 4] = ["north", "east", "south", "west"];
@@ -71,6 +72,8 @@ pub(super) enum BankRoundKind {
     /// Moves one key between the given bank branch's slot and the next branch's, while other clients read it.
     MovingKey(usize),
     ExpiringKeys,
+    /// Moves elements by a blocking command, amid transactions on the same lists with which it may share a commit.
+    Queues,
 }
 
 /// One operation of a bank client. Numbers are branch indexes unless stated otherwise.
@@ -82,6 +85,9 @@ pub(super) enum BankOperation {
     /// Moves money between two slots with a script. Holds the script, the keys' suffix, and the two slots' indices.
     Transfer(&'static str, &'static str, usize, usize),
     MoveListElement(usize, usize),
+    MoveListElementBlocking(usize, usize),
+    /// Counts the elements of all lists in a `MULTI` that also writes, beginning at the given bank branch.
+    CountListElements(usize),
     RewriteMarkerKeys,
     SingleSlotWrite,
     IncrementCounter(CommandForm),
@@ -115,6 +121,8 @@ pub(super) enum ExpectedReply {
     /// A write counter of the client, plus one. Counter 0 counts its transactions, and 1 its single-slot writes.
     NextWriteCount(usize),
     ListElement,
+    /// The lengths of all lists, and the reply to a `SET`.
+    ListLengths,
     /// Expects account balances that sum to zero, then one transaction count per client, each at least the value here.
     Balances(Vec<i64>),
     /// The total balance, and the numbers of list elements, set members and distinct set members.
@@ -135,11 +143,12 @@ pub(super) struct KeyPrefixes([String; BANK_BRANCHES.len()]);
 
 impl BankRoundKind {
     pub(super) fn choose(random: &mut Rng) -> Self {
-        match random.u8(..8) {
+        match random.u8(..10) {
             0..3 => Self::Transfers,
             3..5 => Self::SharedCounter,
             5..7 => Self::MovingKey(random.usize(..BANK_BRANCHES.len())),
-            _ => Self::ExpiringKeys,
+            7 => Self::ExpiringKeys,
+            _ => Self::Queues,
         }
     }
 
@@ -164,15 +173,22 @@ impl BankRoundKind {
             (Self::MovingKey(place), 0..6) if may_use_all => ScanForMovingKey(place),
             (Self::MovingKey(place), _) => FindMovingKey(place),
             (Self::ExpiringKeys, _) => SetExpiring(from, 1 << random.u32(1..9)),
+            (Self::Queues, 0..12) => MoveListElementBlocking(from, to),
+            (Self::Queues, _) => CountListElements(from),
         }
     }
 }
 
 impl BankOperation {
-    /// Whether the operation is sent without the exactly-once wrapper `ONCE`. That is safe for a counter increment: if
-    /// a retry runs it twice, the counter only skips a number.
+    /// Whether the operation is sent without the exactly-once wrapper `ONCE`. A retry may run it twice, which does no
+    /// harm: a counter skips a number, and a second move keeps the sum of the elements.
     pub(super) const fn skips_exactly_once(self) -> bool {
-        matches!(self, Self::IncrementCounter(Native | Script(_, true)))
+        matches!(
+            self,
+            IncrementCounter(Native | Script(_, true))
+                | MoveListElementBlocking(..)
+                | CountListElements(_)
+        )
     }
 }
 
@@ -212,6 +228,21 @@ impl KeyPrefixes {
             }
             MoveListElement(from, to) => {
                 format!("LMOVE {} {} LEFT RIGHT", self.key(from, "list"), self.key(to, "list"))
+            }
+            MoveListElementBlocking(from, to) => {
+                format!(
+                    "BLMOVE {} {} LEFT RIGHT 0.02",
+                    self.key(from, "list"),
+                    self.key(to, "list")
+                )
+            }
+            CountListElements(first) => {
+                let mut commands = vec!["MULTI".to_owned()];
+                let places = first..first + BANK_BRANCHES.len();
+                commands.extend(places.map(|it| format!("LLEN {}", self.key(it, "list"))));
+                commands
+                    .extend([format!("SET {} 1", self.key(first, "counted")), "EXEC".to_owned()]);
+                commands.join(COMMAND_SEPARATOR)
             }
             RewriteMarkerKeys => {
                 let keys = [count].into_iter().chain(everywhere("mark"));

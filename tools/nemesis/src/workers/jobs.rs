@@ -13,6 +13,9 @@ use crate::transactions::{is_refusal, key};
 /// The queues per pool. There are more than initial groups, so that some share a group.
 const QUEUES: u64 = 4;
 
+/// The odds that a worker sends a transaction on the queues instead of a push, pop or move.
+const COUNT_ONE_IN: u8 = 4;
+
 /// A script that reads all queues atomically, because a move with an unknown outcome may still run.
 const READ: &str = "local all = {} for _, key in ipairs(KEYS) do
     for _, job in ipairs(redis.call('LRANGE', key, 0, -1)) do all[#all + 1] = job end end return all";
@@ -34,12 +37,15 @@ struct Pool {
 }
 
 impl Jobs {
-    /// Sends one command.
+    /// Sends one command or transaction.
     pub(super) fn work(&mut self, link: &mut Link, generation: u64) {
         let (has_pops, job) = (link.random.bool(), link.next_serial().to_string());
         let mut queues = queues_of((generation, has_pops));
         link.random.shuffle(&mut queues);
         let (one, other) = (&queues[0], &queues[1]);
+        if link.random.u8(..COUNT_ONE_IN) == 0 {
+            return count_in_transaction(link, &queues);
+        }
         let command = match link.random.u8(..if has_pops { 9 } else { 5 }) {
             0..3 => format!("RPUSH {one} {job}"),
             3 => format!("BLMOVE {one} {other} LEFT RIGHT 0.06"),
@@ -111,6 +117,14 @@ impl Pool {
         }
         Ok((self.popped.len() + self.moves) as u64)
     }
+}
+
+/// Counts the queues' jobs in a transaction that also writes. It changes no queue, but moves and pops meet its locks and
+/// share its commit.
+fn count_in_transaction(link: &mut Link, queues: &[String]) {
+    let mut lines = vec!["MULTI".to_owned(), format!("SET {}:counted 1", queues[0])];
+    lines.extend(queues.iter().map(|it| format!("LLEN {it}")).chain(["EXEC".to_owned()]));
+    link.exchange(&lines);
 }
 
 fn queues_of((generation, has_pops): (u64, bool)) -> Vec<String> {
