@@ -17,6 +17,9 @@ pub(crate) enum Failure {
     Error(Cow<'static, str>),
     /// An error for a limit of Sunstar's own, which Redis does not have.
     Limit(Cow<'static, str>),
+    /// An internal step of a command across slots has failed. Its other steps may have written, so this is never the
+    /// command's own reply: like a limit, it undoes the whole call.
+    Step(Cow<'static, str>),
     /// The call needs more memory than its log entry's limit allows.
     NoMemory(OutOfMemory),
     /// A value would be too long.
@@ -39,6 +42,8 @@ pub(crate) const WRONG_TYPE: Failure = static_error(signal::WRONG_TYPE);
 pub(crate) const CROSS_SLOT: Failure =
     static_error("CROSSSLOT Keys in request don't hash to the same slot");
 pub(crate) const MALFORMED: Failure = static_error(signal::MALFORMED_CALL);
+pub(crate) const UNREADABLE_STEP: Failure =
+    Failure::Step(Cow::Borrowed("ERR nothing was executed: a group's answer is unreadable"));
 pub(crate) const TOO_LARGE_TEXT: &str =
     "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
 
@@ -66,11 +71,17 @@ impl From<OutOfMemory> for Failure {
 }
 
 impl Failure {
-    /// Returns whether a Sunstar limit or lock caused the failure. From cluster version 4 on, that undoes the call.
+    /// Returns whether a limit, lock or internal step of Sunstar's caused the failure. From cluster version 4 on, that
+    /// undoes the call.
     pub(crate) const fn is_limit_error(&self) -> bool {
         matches!(
             self,
-            Self::Limit(_) | Self::ValueTooLarge | Self::NoMemory(_) | Self::Crowded | Self::Locked
+            Self::Limit(_)
+                | Self::Step(_)
+                | Self::ValueTooLarge
+                | Self::NoMemory(_)
+                | Self::Crowded
+                | Self::Locked
         )
     }
 
@@ -82,9 +93,15 @@ impl Failure {
         }
     }
 
+    /// Turns a command's error into that of an internal step.
+    pub(crate) fn into_step_error(self) -> Self {
+        let Self::Error(text) = self else { return self };
+        Self::Step(format!("ERR nothing was executed: an internal step has failed ({text})").into())
+    }
+
     pub(crate) fn message(&self) -> &str {
         match self {
-            Self::Error(text) | Self::Limit(text) => text,
+            Self::Error(text) | Self::Limit(text) | Self::Step(text) => text,
             Self::NoMemory(_) => "OOM command not allowed when used memory > 'maxmemory'.",
             Self::ValueTooLarge => TOO_LARGE_TEXT,
             Self::Crowded => "TRYAGAIN too many long replies wait to be fetched",

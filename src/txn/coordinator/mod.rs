@@ -310,6 +310,10 @@ impl<B: Buffer, E> Coordinator<B, E> {
         assert!(self.is_yielding(), "round {} of attempt {}", self.prepare_rounds, self.restarts);
         (self.scripts, self.call, self.params.is_multi_client) = (sources, call, true);
         self.set_txn_key_slots(slots);
+        // Only a draft tells whether a call can be prepared by group, and the new commands will get none.
+        if self.planning_method == Method::Tried {
+            self.stop_group_prepare();
+        }
     }
 
     /// Handles the outcome of a step. Returns the transaction's result exactly once.

@@ -34,6 +34,14 @@ impl Host<Vec<u8>> for RecordingHost {
     fn send(&mut self, _: Micros, _: Slot, call: Vec<u8>) {
         self.sent.push(call);
     }
+
+    fn prepares_groups(&self) -> bool {
+        true
+    }
+
+    fn draft(&mut self, _: &Vec<u8>, _: Option<&Keepers>) -> Option<MessagesBySlot> {
+        Some(Vec::new())
+    }
 }
 
 type TestCoordinator = Coordinator<Vec<u8>, ()>;
@@ -53,6 +61,25 @@ fn a_long_host_suspension_does_not_inflate_the_lease() {
     coordinator.take(slots[0], Ok(Answer::Needs(0, vec![(slots[1], b"")]).to_bytes()), &mut host);
     let [_, b"HOLD", mut header, _] = arguments_of(&host.sent[1]).unwrap()[..] else { panic!() };
     assert_eq!(Transaction::take(&mut header).unwrap().lease_ms, 12_000);
+}
+
+#[test]
+fn commands_that_join_without_a_draft_are_prepared_slot_by_slot() {
+    let (mut host, [a, b]) = (RecordingHost::default(), [b"a", b"b"].map(|key| Slot::of_key(key)));
+    let start =
+        Start { since: WallTime(1), method: Method::Drafted, is_woken: false, is_shared: false };
+    let call = (Vec::new(), call_of(["DEL", "a", "b"]));
+    let mut coordinator = TestCoordinator::begin(call, (&[a, b], None), start, &mut host);
+    let step = |host: &RecordingHost| arguments_of(host.sent.last().unwrap()).unwrap()[1].to_vec();
+    coordinator.take(a, Ok(Answer::Needs(0, vec![(b, b"request")]).to_bytes()), &mut host);
+    assert_eq!(step(&host), b"GROUPED");
+    coordinator.take(b, Ok(Answer::Receipt(b"receipt").to_bytes()), &mut host);
+    coordinator.take(a, Ok(Answer::Aborted.to_bytes()), &mut host);
+    coordinator.extend((Vec::new(), call_of(["BLMOVE", "a", "b", "LEFT", "LEFT", "0"])), &[a, b]);
+    while coordinator.is_yielding() {
+        coordinator.take(b, Ok(b"+OK\r\n".to_vec()), &mut host);
+    }
+    assert_eq!(step(&host), b"TRY");
 }
 
 /// Returns a two-slot transaction after `count` steps were answered, checking its invariants after each.

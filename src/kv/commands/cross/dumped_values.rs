@@ -8,7 +8,7 @@ use sunstar_base::scope::database_of;
 use sunstar_commands::Id;
 use sunstar_rdb::payload;
 
-use super::requests::{fetch_integer, run_in_key_slot};
+use super::requests::{fetch_integer, run_step};
 use super::scratch_tables::check_syntax;
 use crate::calls::arguments::arg_eq;
 use crate::calls::failure::static_error;
@@ -66,7 +66,7 @@ pub(super) fn copy_or_rename(
         Some(value) if copies => {
             space.in_database(database, |space| store_dumped_value(space, to, Some(&value)))?;
             if moves {
-                run_in_key_slot(space, &[b"DEL", from])?;
+                run_step(space, &[b"DEL", from])?;
             }
         }
         _ => {}
@@ -85,8 +85,7 @@ pub(super) fn fetch_dump(
     space: &mut Keyspace<'_>,
     key: &[u8],
 ) -> Outcome<Option<Option<DumpedValue>>> {
-    let response = run_in_key_slot(space, &[b"DUMP", key])?
-        .zip(run_in_key_slot(space, &[b"PEXPIRETIME", key])?);
+    let response = run_step(space, &[b"DUMP", key])?.zip(run_step(space, &[b"PEXPIRETIME", key])?);
     let ttl_ms =
         if space.rules().moves_lifetimes() { fetch_integer(space, &[b"PTTL", key])? } else { None };
     let has_deadlines = response
@@ -107,13 +106,13 @@ pub(super) fn store_dumped_value(
     value: Option<&DumpedValue>,
 ) -> Outcome {
     let Some(DumpedValue { payload, expires_at, ttl_ms, sent_at }) = value else {
-        return run_in_key_slot(space, &[b"DEL", key]).map(drop);
+        return run_step(space, &[b"DEL", key]).map(drop);
     };
     let shifted = sent_at.map(|sent_at| shift_field_expiries(space, key, payload, sent_at));
     let postponed = shifted.transpose()?.flatten();
     let payload = postponed.as_ref().unwrap_or(payload);
     let expiry = Decimal::new(*expires_at);
-    run_in_key_slot(space, &[b"RESTORE", key, expiry.as_slice(), payload, b"REPLACE", b"ABSTTL"])?;
+    run_step(space, &[b"RESTORE", key, expiry.as_slice(), payload, b"REPLACE", b"ABSTTL"])?;
     let Some(wanted) = *ttl_ms else { return Ok(()) };
     let tolerance_ms = CLOCK_TOLERANCE_MS
         + i64::try_from(payload.len() / TRANSFER_BYTES_PER_MS).expect("it is in memory");
@@ -122,11 +121,10 @@ pub(super) fn store_dumped_value(
     let text = Decimal::new(wanted);
     match fetch_integer(space, &[b"PTTL", key])? {
         Some(..0) => {
-            run_in_key_slot(space, &[b"RESTORE", key, text.as_slice(), payload, b"REPLACE"])
-                .map(drop)
+            run_step(space, &[b"RESTORE", key, text.as_slice(), payload, b"REPLACE"]).map(drop)
         }
         Some(found) if !right.contains(&found) => {
-            run_in_key_slot(space, &[b"PEXPIRE", key, text.as_slice()]).map(drop)
+            run_step(space, &[b"PEXPIRE", key, text.as_slice()]).map(drop)
         }
         _ => Ok(()),
     }

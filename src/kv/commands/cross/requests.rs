@@ -4,7 +4,7 @@ use sunstar_base::Slot;
 use sunstar_base::call::push_argument;
 use sunstar_base::scope::Scope;
 
-use crate::calls::failure::owned_error;
+use crate::calls::failure::{Failure, owned_error};
 use crate::calls::legacy::ScriptRequest;
 use crate::calls::remote::request_digest;
 use crate::calls::reply_parsing::parse_int;
@@ -13,17 +13,36 @@ use crate::calls::{Keyspace, Outcome};
 /// A command's reply, or `None` until its key's slot has run it in the prepare phase. A script then gets a guess.
 pub(super) type MaybeReply = Option<Vec<u8>>;
 
-/// Executes a single-key command in the slot of its key, `words[1]`.
-pub(super) fn run_in_key_slot(space: &mut Keyspace<'_>, words: &[&[u8]]) -> Outcome<MaybeReply> {
-    run_in_slot_of(space, words[1], words)
+/// Executes an internal step of a command in the slot of its key, `words[1]`.
+pub(super) fn run_step(space: &mut Keyspace<'_>, words: &[&[u8]]) -> Outcome<MaybeReply> {
+    run_step_in_slot_of(space, words[1], words)
 }
 
-/// Like [`run_in_key_slot`], for a command that replies with an integer.
+/// Like [`run_step`], for a step that replies with an integer.
 pub(super) fn fetch_integer(space: &mut Keyspace<'_>, words: &[&[u8]]) -> Outcome<Option<i64>> {
-    Ok(run_in_key_slot(space, words)?.as_deref().map(parse_int))
+    Ok(run_step(space, words)?.as_deref().map(parse_int))
 }
 
-pub(super) fn run_in_slot_of(
+/// Executes an internal step in the slot of `key`. Its failure aborts the transaction, because the command's other steps
+/// must not stand without it.
+pub(super) fn run_step_in_slot_of(
+    space: &mut Keyspace<'_>,
+    key: &[u8],
+    words: &[&[u8]],
+) -> Outcome<MaybeReply> {
+    run_for_client(space, key, words).map_err(|failure| match failure {
+        Failure::Error(_) if !space.rules().aborts_on_failed_steps() => failure,
+        // Only a single slot knows every internal request, so the coordinator begins again slot by slot.
+        Failure::Error(_) if space.lock_state.group_txn_step.is_some() => {
+            space.abort_group_txn_step()
+        }
+        _ => failure.into_step_error(),
+    })
+}
+
+/// Executes, in the slot of `key`, a part of a command whose error is the client's, such as `WRONGTYPE`. No earlier part
+/// of that command may have written.
+pub(super) fn run_for_client(
     space: &mut Keyspace<'_>,
     key: &[u8],
     words: &[&[u8]],

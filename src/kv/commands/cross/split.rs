@@ -8,13 +8,13 @@ use sunstar_base::Slot;
 use sunstar_commands::Id;
 
 use super::placeholders::placeholder_reply;
-use super::requests::{fetch_integer, run_in_key_slot, run_in_slot_of};
+use super::requests::{fetch_integer, run_for_client, run_step, run_step_in_slot_of};
 use super::scratch_tables::check_syntax;
 use super::transfers::ADD_ELEMENT_REQUEST;
 use super::{dumped_values, multi_slot};
 use crate::calls::arguments::arg_eq;
 use crate::calls::failure::{Failure, WRONG_TYPE};
-use crate::calls::reply_parsing::{parse_bulk, skip_line};
+use crate::calls::reply_parsing::{parse_bulk, parse_int, skip_line};
 use crate::calls::wait::WaitAttempt;
 use crate::calls::{Args, Handler, Keyspace, Outcome, Reply};
 use crate::commands::keys::sort;
@@ -105,7 +105,7 @@ pub(crate) fn is_watched_key_unchanged(
     token: &[u8],
 ) -> Outcome<bool> {
     let response =
-        space.in_database(0, |space| run_in_slot_of(space, key, &[b"EXEC", b"1", key, token]))?;
+        space.in_database(0, |space| run_for_client(space, key, &[b"EXEC", b"1", key, token]))?;
     Ok(response.is_none_or(|response| response.starts_with(b"*")))
 }
 
@@ -121,7 +121,7 @@ fn forward_to_slot(
     rest: &[&[u8]],
     reply: &mut Reply,
 ) -> Outcome {
-    let response = run_in_slot_of(space, key, &[&[&uppercase_name(args)[..]], rest].concat())?;
+    let response = run_for_client(space, key, &[&[&uppercase_name(args)[..]], rest].concat())?;
     reply.push_raw(response.as_deref().unwrap_or_else(|| placeholder_reply(args.id())));
     Ok(())
 }
@@ -142,7 +142,7 @@ fn run_per_key_and_sum_replies(
 fn mget(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.array(args.len() - 1);
     for key in &args[1..] {
-        match run_in_key_slot(space, &[b"MGET", key])? {
+        match run_step(space, &[b"MGET", key])? {
             Some(response) => reply.push_raw(skip_line(&response)),
             None => reply.null(),
         }
@@ -162,7 +162,7 @@ fn mset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     let mut set = [&[&b"SET"[..], b"", b""], all.ttl_options()].concat();
     for pair in all.pairs.iter().filter(|_| is_allowed) {
         set[1..3].copy_from_slice(pair);
-        run_in_key_slot(space, &set)?;
+        run_step(space, &set)?;
     }
     all.write_reply(is_allowed, reply);
     Ok(())
@@ -170,8 +170,7 @@ fn mset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
 
 /// Returns whether a key holds this type. `None` if the key does not exist, or its slot has not replied yet.
 fn has_type(space: &mut Keyspace<'_>, key: &[u8], name: &str) -> Outcome<Option<bool>> {
-    let response =
-        run_in_key_slot(space, &[b"TYPE", key])?.filter(|response| response != b"+none\r\n");
+    let response = run_step(space, &[b"TYPE", key])?.filter(|response| response != b"+none\r\n");
     Ok(response.map(|response| response[1..].trim_ascii_end() == name.as_bytes()))
 }
 
@@ -182,10 +181,12 @@ fn move_element(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> 
         _ => (false, true),
     };
     if has_type(space, args[2], "list")? == Some(false) {
-        let length = fetch_integer(space, &[b"LLEN", args[1]])?.unwrap_or(0);
+        let length =
+            run_for_client(space, args[1], &[b"LLEN", args[1]])?.map_or(0, |it| parse_int(&it));
         return if length > 0 { Err(WRONG_TYPE) } else { Ok(()) };
     }
-    let popped = run_in_key_slot(space, &[if from_left { b"LPOP" } else { b"RPOP" }, args[1]])?;
+    let pop = if from_left { b"LPOP" } else { b"RPOP" };
+    let popped = run_for_client(space, args[1], &[pop, args[1]])?;
     if let Some(element) = popped.as_deref().and_then(parse_bulk) {
         add_moved_element(space, [if to_left { b"LPUSH" } else { b"RPUSH" }, args[2], element])?;
         reply.bulk(element);
@@ -198,7 +199,8 @@ fn move_member(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> O
     if has_type(space, to, "set")? == Some(false) && has_type(space, from, "set")?.is_some() {
         return Err(WRONG_TYPE);
     }
-    let is_member = fetch_integer(space, &[b"SREM", from, member])?.is_none_or(|count| count > 0);
+    let removed = run_for_client(space, from, &[b"SREM", from, member])?;
+    let is_member = removed.is_none_or(|count| parse_int(&count) > 0);
     if is_member {
         add_moved_element(space, [b"SADD", to, member])?;
     }
@@ -211,13 +213,14 @@ fn add_moved_element(space: &mut Keyspace<'_>, [name, key, element]: [&[u8]; 3])
     // A moved element needs a special push that a full node accepts. When the gateway runs the command on key copies,
     // it marks the push itself if the cluster version allows, so an ordinary one will do.
     if !space.rules().carries_elements() || space.rehearsal_state.is_some() {
-        return run_in_key_slot(space, &[name, key, element]).map(drop);
+        return run_step(space, &[name, key, element]).map(drop);
     }
     if Slot::of_key(key) != space.slot {
-        return run_in_slot_of(space, key, &[ADD_ELEMENT_REQUEST, name, key, element]).map(drop);
+        return run_step_in_slot_of(space, key, &[ADD_ELEMENT_REQUEST, name, key, element])
+            .map(drop);
     }
     let adds_data = space.adds_data;
-    let response = run_in_key_slot(space, &[name, key, element]);
+    let response = run_step(space, &[name, key, element]);
     space.adds_data = adds_data;
     response.map(drop)
 }
@@ -260,20 +263,22 @@ fn should_pop_from_key(space: &mut Keyspace<'_>, args: Args<'_>, key: &[u8]) -> 
 
 fn read_streams(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let count = args.keys().count();
-    if args.id() == Id::XREADGROUP {
+    let delivers = args.id() == Id::XREADGROUP;
+    if delivers {
         // All streams are validated first, so that an error is reported before any entry is delivered.
-        validate_group_read(space, args, |space, words| run_in_key_slot(space, words).map(drop))?;
+        validate_group_read(space, args, |space, words| {
+            run_for_client(space, words[1], words).map(drop)
+        })?;
     }
+    let read = if delivers { run_step_in_slot_of } else { run_for_client };
     let (options, streams) = args[1..].split_at(args.len() - 1 - 2 * count);
     let (mut found, mut bytes) = (Vec::new(), 0);
     for (&key, &id) in streams.iter().zip(&streams[count..]) {
         let name = uppercase_name(args);
         let request = [&[&name[..]], options, &[key, id]].concat();
-        let response = match run_in_slot_of(space, key, &request) {
+        let response = match read(space, key, &request) {
             // An error after `XREAD` has blocked can only mean that the key's type changed, so skip that key.
-            Err(Failure::Error(_))
-                if space.wait_attempt == WaitAttempt::TimedOut && args.id() == Id::XREAD =>
-            {
+            Err(Failure::Error(_)) if space.wait_attempt == WaitAttempt::TimedOut && !delivers => {
                 None
             }
             response => response?,

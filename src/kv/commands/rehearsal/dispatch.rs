@@ -12,7 +12,7 @@ use super::participants::{Queries, ReadSource, encode_query, push_query};
 use super::pushed_keys::PushedKeys;
 use super::run::RehearsalRun;
 use crate::calls::arguments::split_watches_and_calls;
-use crate::calls::failure::{Failure, MALFORMED};
+use crate::calls::failure::{Failure, MALFORMED, UNREADABLE_STEP};
 use crate::calls::{Args, Keyspace, Outcome, Reply};
 use crate::commands::cross::split::{is_nonlocal_sort, per_slot_handler};
 use crate::commands::dispatch::run_command;
@@ -99,7 +99,10 @@ fn run_key_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
             return run.fetch_keys(&keys, Queries::new());
         }
         run.fetch_and_mark_used(space.scope.database, &keys)?;
+        let written = run.groups.write_bytes;
+        // After the command's first write, such as the removal of a renamed key, only internal steps are left.
         run_multi_slot(run, space, args, reply)
+            .map_err(|it| if run.groups.write_bytes == written { it } else { it.into_step_error() })
     })?;
     if let Some(handler) = split_handler {
         // `LMOVE`, `SMOVE` and the like must mark the element that they add as moved, so that a full node accepts it.
@@ -156,7 +159,7 @@ fn run_exactly_once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
         let queries =
             [(run.groups.slot_of(key), encode_query(&[QUERY_CACHED_REPLY, key, token, sequence]))];
         let replies = run.groups.query(ReadSource::Committed, queries.into())?;
-        replies.last().ok_or(MALFORMED)?
+        replies.last().ok_or(UNREADABLE_STEP)?
     })?;
     if !remembered.is_empty() {
         reply.push_raw(&remembered);

@@ -15,7 +15,7 @@ use sunstar_txn::rehearsal::Cue;
 use super::format::{QUERY_LIST_KEYS, QUERY_RUN_COMMAND};
 use super::participants::{Queries, ReadSource, encode_query};
 use super::run::{RehearsalRun, empty_state};
-use crate::calls::failure::MALFORMED;
+use crate::calls::failure::UNREADABLE_STEP;
 use crate::calls::memory::to_usize;
 use crate::calls::reply_parsing::strings_in_reply;
 use crate::calls::{Args, Keyspace, Outcome, Reply};
@@ -137,9 +137,9 @@ impl KeyScanState {
         let slot = run.groups.slot_receiving_queries_for(scan_page::split_cursor(cursor).0);
         let (mut replies, _) =
             run.groups.query_remote_key_copies(slot, encode_query(&[&head, options].concat()))?;
-        let response = replies.pop().ok_or(MALFORMED)??;
+        let response = replies.pop().ok_or(UNREADABLE_STEP)??;
         let mut rest = &response[..];
-        self.next_cursor = take_word(&mut rest).ok_or(MALFORMED)?;
+        self.next_cursor = take_word(&mut rest).ok_or(UNREADABLE_STEP)?;
         let keys = std::iter::from_fn(|| take_word(&mut rest).zip(take_argument(&mut rest)));
         self.buffer.extend(keys.map(|(cursor, key)| (cursor, key.to_vec())));
         Ok(())
@@ -171,7 +171,7 @@ impl KeyScanState {
 fn require_locked_slot_ranges(run: &RehearsalRun) -> Outcome<Vec<sunstar_base::Slot>> {
     match &run.groups.config.slot_ranges {
         Some(ranges) => Ok(ranges.firsts().collect()),
-        None => run.groups.link.await_gateway(Cue::Ranges).and(Err(MALFORMED)),
+        None => run.groups.link.await_gateway(Cue::Ranges).and(Err(UNREADABLE_STEP)),
     }
 }
 

@@ -22,7 +22,7 @@ use super::participants::encode_query;
 use super::run::{RehearsalRun, empty_state};
 use super::value_transfer::{ValueLocation, encode_for_destination, remove_source, store_value};
 use crate::calls::arguments::arg_eq;
-use crate::calls::failure::MALFORMED;
+use crate::calls::failure::UNREADABLE_STEP;
 use crate::calls::keyspace::DatabaseKey;
 use crate::calls::reply_parsing::{parse_int, skip_line, strings_in_reply};
 use crate::calls::{Args, Keyspace, Outcome, Reply, float};
@@ -91,7 +91,7 @@ impl MultiSlotExecutor<'_> {
     fn run_on_key(&mut self, database: u8, all: &[&[u8]]) -> Response {
         self.run.execute(
             database,
-            Args { command: Command::by_call_name(all[0]).ok_or(MALFORMED)?, all },
+            Args { command: Command::by_call_name(all[0]).ok_or(UNREADABLE_STEP)?, all },
         )
     }
 
@@ -139,7 +139,7 @@ impl MultiSlotExecutor<'_> {
         run.groups.participant(run.groups.slot_of(sources[0])).must_keep_scratch_copy = true;
         let query = encode_query(&[QUERY_RUN_WITHOUT_SLOT_CHECK, &[0; 8], &request]);
         let mut replies = run.query_remote_key_copies(sources, query)?;
-        reply.push_raw(&replies.pop().ok_or(MALFORMED)??);
+        reply.push_raw(&replies.pop().ok_or(UNREADABLE_STEP)??);
         let encoded =
             encode_for_destination(run, &ValueLocation::Remote(sources[0], target), target.key)?;
         store_value(run, target, encoded, args)
@@ -279,7 +279,7 @@ fn add_member_if_present(found: &mut Collection<'_>, member: &[u8], response: &[
     match response {
         b":1" => _ = found.add(member),
         [b',', score @ ..] => {
-            found.set_score(member, float::parse_lenient(score).ok_or(MALFORMED)?);
+            found.set_score(member, float::parse_lenient(score).ok_or(UNREADABLE_STEP)?);
         }
         _ => {}
     }

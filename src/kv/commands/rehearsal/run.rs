@@ -28,7 +28,7 @@ use super::query_handler::execute_request;
 use super::read_ahead::KeyPrefetchQueue;
 use crate::api::limits::Limits;
 use crate::api::memory_budget::{Allowance, MemoryBudget};
-use crate::calls::failure::MALFORMED;
+use crate::calls::failure::UNREADABLE_STEP;
 use crate::calls::keyspace::{CallContext, DatabaseKey, GroupLogPosition};
 use crate::calls::memory::to_usize;
 use crate::calls::{Args, Handler, Keyspace, Outcome};
@@ -223,7 +223,7 @@ impl RehearsalRun {
         }
         let replies = self.groups.query(target, queries)?;
         for (key, response) in keys.into_iter().zip(replies) {
-            let found = KeySummary::decode(&response?).ok_or(MALFORMED)?;
+            let found = KeySummary::decode(&response?).ok_or(UNREADABLE_STEP)?;
             let timestamp_lag_ms = match found.expiry_free_interval {
                 [_, u64::MAX] => 0,
                 _ => self.groups.timestamp_lag_ms(self.groups.slot_of(key)),
@@ -341,7 +341,7 @@ impl RehearsalRun {
             push_query(slot_queries, &[QUERY_DESCRIBE_KEY, key, &bytes_max.to_le_bytes()]);
         }
         let replies = self.groups.query(ReadSource::KeyCopies, queries)?;
-        let summaries = replies.map(|it| KeySummary::decode(&it?).ok_or(MALFORMED));
+        let summaries = replies.map(|it| KeySummary::decode(&it?).ok_or(UNREADABLE_STEP));
         keys.into_iter().zip(summaries).map(|(key, summary)| Ok((key, summary?))).collect()
     }
 
@@ -421,9 +421,9 @@ impl RehearsalRun {
         }
         self.groups.participant(slot).must_keep_scratch_copy |= writes;
         let mut replies = self.query_remote_key_copies(keys, queries)?.into_iter();
-        let response = replies.next().ok_or(MALFORMED)??;
+        let response = replies.next().ok_or(UNREADABLE_STEP)??;
         for (key, described) in keys.iter().zip(replies) {
-            let found = KeySummary::decode(&described?).ok_or(MALFORMED)?;
+            let found = KeySummary::decode(&described?).ok_or(UNREADABLE_STEP)?;
             let before = self.remote_key_bytes(key).unwrap_or(found.size);
             self.data_growth_bytes += found.size.cast_signed() - before.cast_signed();
             self.replace_local_key_copy(key, &found)?;
@@ -495,7 +495,7 @@ impl RehearsalRun {
         }
         let query = encode_query(&[QUERY_VALUE_PIECE, key, &[database]]);
         let (mut replies, scratch) = self.groups.query_remote_key_copies(slot, query)?;
-        let response = replies.pop().ok_or(MALFORMED)??;
+        let response = replies.pop().ok_or(UNREADABLE_STEP)??;
         let mut rest = &response[..];
         let part = ValuePiece::decode(&mut rest);
         let has_more = part.as_ref().is_some_and(|it| !it.is_last);
@@ -510,8 +510,8 @@ impl RehearsalRun {
         let described =
             encode_query(&[QUERY_DESCRIBE_KEY, key, &(VALUE_PIECE_BYTES as u64).to_le_bytes()]);
         let response =
-            self.query_remote_key_copies(&[key], described)?.pop().ok_or(MALFORMED)??;
-        let found = KeySummary::decode(&response).ok_or(MALFORMED)?;
+            self.query_remote_key_copies(&[key], described)?.pop().ok_or(UNREADABLE_STEP)??;
+        let found = KeySummary::decode(&response).ok_or(UNREADABLE_STEP)?;
         self.replace_local_key_copy(key, &found)?;
         let lacks_values = !found.has_value_for_each_db();
         for database in (0..DATABASES).filter(|it| lacks_values && found.db_mask >> it & 1 == 1) {
@@ -558,7 +558,7 @@ impl RehearsalRun {
 
     fn store_value_piece(&mut self, key: &[u8], database: u8, part: &ValuePiece) -> Outcome {
         run_unmetered(|| {
-            let form = ValueFormat::validate(part.flags, &part.bytes).ok_or(MALFORMED)?;
+            let form = ValueFormat::validate(part.flags, &part.bytes).ok_or(UNREADABLE_STEP)?;
             let name = Name { database, ..Name::of_user_key(key) };
             let mut cursor = self.key_copies.tables.raw_cursor(Slot::of_key(key), name);
             cursor.load_encoded(form, &part.bytes, KeyMeta { version: 0, expiry: part.expiry });
@@ -602,7 +602,8 @@ impl RehearsalRun {
         }
         let replies = self.groups.query(ReadSource::LatestCommitted, queries)?;
         for (key, response) in keys.iter().zip(replies) {
-            let (found, info) = (KeySummary::decode(&response?).ok_or(MALFORMED)?, &self.keys[key]);
+            let (found, info) =
+                (KeySummary::decode(&response?).ok_or(UNREADABLE_STEP)?, &self.keys[key]);
             // A missing key may have been created and deleted since the read, so check that its slot deleted no key.
             let was_missed = self.used_db_mask & !info.exists_in_db_mask != 0;
             if found.state_hash != info.state_hash

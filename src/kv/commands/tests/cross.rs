@@ -102,6 +102,28 @@ fn prepared_key_stays_locked_until_commit_across_snapshots() {
 }
 
 #[test]
+fn failed_step_of_a_command_aborts_its_transaction() {
+    for (setup, command, check, kept) in [
+        ("RPUSH {t}a x", "LMOVE {t}a o LEFT RIGHT", "LLEN {t}a", ":1"),
+        ("SADD {t}a x", "SMOVE {t}a o x", "SCARD {t}a", ":1"),
+        ("SET {t}a 1", "MSET {t}a 2 o 2", "GET {t}a", "$1 1"),
+        ("SET {t}a 1", "DEL {t}a o", "GET {t}a", "$1 1"),
+    ] {
+        let (mut host, mut leader) =
+            (TestHost::new(), Coordinator::new(5, &["INCR {t}n", command]));
+        host.send(setup);
+        leader.prepare(&mut host);
+        // The receipt ends with the reply to the last step, and then a line end. An error of equal length replaces it.
+        let receipt = leader.participant_replies.get_mut(&other_slot()).expect("it was prepared");
+        let kind = receipt.iter().rposition(|it| b":+".contains(it)).expect("a short reply");
+        receipt[kind] = b'-';
+        let answer = reply_text(&leader.send_try_commit(&mut host));
+        assert!(answer.starts_with("-EXECABORT"), "{command}: {answer:?}");
+        assert_eq!([host.send(check), host.send("GET {t}n")], [kept, "_"], "{command}");
+    }
+}
+
+#[test]
 fn a_slot_range_is_prepared_only_after_the_holds_in_it_have_ended() {
     let (mut host, mut holder) = (TestHost::new(), Coordinator::new(5, &["INCR {t}a", "INCR o"]));
     holder.prepare(&mut host);

@@ -30,17 +30,21 @@ impl TestHost {
 
     /// Commits a transaction as if the keys `o`, `p` and `q` were in one group, and `{t}` and `u` in another.
     fn commit_two_group_txn(&mut self, receipt: &[u8], commands: &[&str]) -> (Vec<Slot>, String) {
+        let answer = self.try_two_group_txn(receipt, commands);
+        let Some(Answer::Committed(slots, reply)) = Answer::read(&answer) else {
+            panic!("{answer:?}")
+        };
+        (slots, reply_text(reply))
+    }
+
+    fn try_two_group_txn(&mut self, receipt: &[u8], commands: &[&str]) -> Vec<u8> {
         let mut keepers = Keepers::new(slot(), 1);
         for (key, group) in [("o", 2), ("p", 2), ("q", 2), ("u", 1)] {
             keepers.add(slot_of(key), group);
         }
         let head = Step::TryHolding.grouped(&new_cross_group_txn(5), &StepParams::default());
         let rest = call_of([&call_of([receipt])[..], &keepers.to_bytes(), b"EXEC", b"0"]);
-        let answer = self.call_slot(slot(), &[head, rest, encode_all(commands)].concat());
-        let Some(Answer::Committed(slots, reply)) = Answer::read(&answer) else {
-            panic!("{answer:?}")
-        };
-        (slots, reply_text(reply))
+        self.call_slot(slot(), &[head, rest, encode_all(commands)].concat())
     }
 
     fn send_step(&mut self, step: Step, key: &str) {
@@ -95,6 +99,23 @@ fn one_hold_record_locks_keys_of_all_slots_until_commit() {
     host.send_step(Step::Run, "o");
     host.send_step(Step::Run, "o");
     assert_eq!([host.run_in_key_slot("GET o"), host.run_in_key_slot("GET p")], ["$1 1", "$1 2"]);
+}
+
+#[test]
+fn move_whose_push_fails_in_the_homes_group_commits_no_pop() {
+    let mut host = TestHost::new();
+    host.run_in_key_slot("RPUSH o job");
+    let receipt = host.prepare_group("o", &encode_all(&["RPOP o"])).unwrap();
+    let answer = host.try_two_group_txn(&receipt, &["BLMOVE o u RIGHT LEFT 1"]);
+    assert_eq!(Answer::read(&answer), Some(Answer::Foreign));
+    host.send_step(Step::Drop, "o");
+    assert_eq!([host.run_in_key_slot("LLEN o"), host.run_in_key_slot("LLEN u")], [":1", ":0"]);
+
+    let mut host = TestHost::at_version(ClusterVersion::NINTH);
+    host.run_in_key_slot("RPUSH o job");
+    let receipt = host.prepare_group("o", &encode_all(&["RPOP o"])).unwrap();
+    let (_, reply) = host.commit_two_group_txn(&receipt, &["BLMOVE o u RIGHT LEFT 1"]);
+    assert!(reply.contains("unknown command 'CARRY'"), "old logs replay as they ran: {reply}");
 }
 
 #[test]
