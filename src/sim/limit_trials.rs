@@ -246,7 +246,7 @@ impl LimitTest {
                 words.extend(self.commands.iter().map(|it| call_of(it.split(' '))));
             }
             RequestForm::Script => {
-                words.extend(["RUN", "", "", "", EXEC_EMULATION_SCRIPT].map(Vec::from));
+                words.extend(["RUN", "", "", "", &emulation_script()].map(Vec::from));
                 words.extend(self.eval_keys_and_args().split(' ').map(Vec::from));
             }
         }
@@ -261,11 +261,7 @@ impl LimitTest {
                 return [&["MULTI".to_owned()], &self.commands[..], &["EXEC".to_owned()]].concat();
             }
             RequestForm::Script => {
-                format!(
-                    "EVAL {} {}",
-                    EXEC_EMULATION_SCRIPT.replace(' ', "\t"),
-                    self.eval_keys_and_args()
-                )
+                format!("EVAL {} {}", emulation_script(), self.eval_keys_and_args())
             }
         };
         vec![[&self.exactly_once_args[..], &[command]].concat().join(" ")]
@@ -287,4 +283,10 @@ impl LimitTest {
             _ => false,
         }
     }
+}
+
+/// Returns the script without spaces, at which command lines are split. A native client sends the same bytes, because it
+/// may repeat a Redis client's `ONCE`.
+fn emulation_script() -> String {
+    EXEC_EMULATION_SCRIPT.replace(' ', "\t")
 }

@@ -59,7 +59,9 @@ fn a_write_that_is_repeated_in_a_session_counts_once() {
         assert_eq!(done(&mut once("delete k", 4)), b"OK\n");
     }
     assert_eq!(done(&mut once("put k a", 2)), b"OK\n");
-    assert_fails(&mut once("put k a", 3), 1, "has used this --sequence");
+    for (other, sequence) in [("put k a", 3), ("put k b", 2), ("append k c", 3)] {
+        assert_fails(&mut once(other, sequence), 1, "has used this --sequence");
+    }
     assert_fails(&mut at(&cluster, b"put k a --session s --sequence 1"), 1, "`sunstar session`");
     assert_fails(&mut at(&cluster, b"put k a --session s"), 2, "--sequence");
     assert_fails(&mut at(&cluster, b"get k"), 4, "no such key");

@@ -8,7 +8,7 @@ use sunstar_store::transfer::{EntryChange, SlotPiece, format_version};
 
 use super::feeds;
 use super::scripts::registry;
-use super::transactions::once;
+use super::transactions::reply_cache::is_valid_reply_cache;
 use crate::calls::failure::{
     NOT_AN_INTEGER, owned_error, static_error, unknown_command, wrong_arity,
 };
@@ -108,7 +108,7 @@ fn is_valid_entry(space: &Keyspace<'_>, change: EntryChange<'_>) -> bool {
     } else if let Some(feed) = FeedId::defined_by(space.slot, name) {
         space.rules().has_feeds() && is_string && feeds::is_valid_definition(&feed, value)
     } else if name.is_internal && !registry::is_registry_record(name.key, format) {
-        is_string && !name.is_transient_record() && once::is_valid_reply_cache(value)
+        is_string && !name.is_transient_record() && is_valid_reply_cache(space.rules(), value)
     } else {
         format.only_adds_elements(value)
     }

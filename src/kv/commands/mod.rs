@@ -39,7 +39,7 @@ pub(crate) mod rehearsal;
 mod scripts;
 mod streams;
 mod strings;
-mod transactions;
+pub(crate) mod transactions;
 
 #[cfg(test)]
 mod tests;

@@ -521,7 +521,8 @@ fn once_executes_each_sequence_number_once() {
     assert_eq!(host.send(&once(2)), ":3", "it came late and was never executed");
     let unknown = host.send(&format!("ONCE {{t}}a {token} 4 NOSUCH x"));
     assert_eq!(unknown.split(' ').next(), Some("-ERR"));
-    assert_eq!(host.send(&once(4)).split(' ').next(), Some("-ERR"), "what it was told first");
+    assert_eq!(host.send(&format!("ONCE {{t}}a {token} 4 NOSUCH x")), unknown);
+    assert!(host.send(&once(4)).starts_with("-ERR another command has used"));
     let info = host.send(&format!("SESSION INFO {{t}}a {token}"));
     let expected =
         "%4 $5 state $4 open $13 expires-at-ms :86401001 $5 floor :0 $9 sequences *4 :1 :2 :3 :4";
@@ -547,6 +548,42 @@ fn once_executes_each_sequence_number_once() {
     assert!(host.send(&once(199)).starts_with("-SESSION_EXPIRED"));
     assert_eq!(host.machine.exactly_once_record_count(), 0);
     host.check_invariants();
+}
+
+#[test]
+fn once_gives_a_stored_reply_only_to_the_same_command() {
+    let mut host = TestHost::new();
+    let token = open_once_session(&mut host);
+    let once = |sequence: u64, command: &str| format!("ONCE {{t}}a {token} {sequence} {command}");
+    assert_eq!(host.send(&once(1, "SET {t}a placed")), "+OK");
+    for other in [
+        "SET {t}a paid",
+        "SET {t}b placed",
+        "SET {t}a placed NX",
+        "IN 1 SET {t}a placed",
+        "SET {t}ap laced",
+    ] {
+        let reply = host.clone_via_snapshot().send(&once(1, other));
+        assert!(reply.starts_with("-ERR another command has used"), "{other}: {reply}");
+    }
+    assert_eq!(
+        [host.send(&once(1, "SET {t}a placed")), host.send("GET {t}a")],
+        ["+OK", "$6 placed"]
+    );
+    let script = |flags, source| ["ONCE", "{t}a", &token, "2", "RUN", flags, "", "", source, "0"];
+    assert_eq!(host.call(&script("", "return 1")), ":1");
+    assert_eq!(host.call(&script("monitor", "return 1")), ":1", "a gateway's flags may differ");
+    assert!(host.call(&script("", "return 2")).starts_with("-ERR another command has used"));
+
+    let mut host = TestHost::at_version(ClusterVersion::NINTH);
+    let token = open_once_session(&mut host);
+    for command in ["INCR {t}a", "DECR {t}a"] {
+        assert_eq!(
+            host.send(&format!("ONCE {{t}}a {token} 1 {command}")),
+            ":1",
+            "old logs replay so"
+        );
+    }
 }
 
 #[test]

@@ -48,7 +48,10 @@ impl KeyCommandOutcome {
     pub(super) fn from_error_reply(reply: Reply) -> Self {
         match reply {
             Reply::Error(text) if text == SEQUENCE_FORGOTTEN => Self::Unknown(text),
-            Reply::Error(text) => Self::Rejected(text.replace("SESSION OPEN", "`sunstar session`")),
+            Reply::Error(text) => Self::Rejected(
+                text.replace("SESSION OPEN", "`sunstar session`")
+                    .replace("sequence number", "--sequence"),
+            ),
             _ => Self::Rejected("another command has used this --sequence: count up".to_owned()),
         }
     }

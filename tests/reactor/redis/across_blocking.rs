@@ -156,6 +156,41 @@ fn only_the_timeout_of_a_wait_in_once_is_remembered_as_nothing() {
 }
 
 #[test]
+fn once_refuses_another_command_under_a_used_number_on_every_route() {
+    let commands = [
+        "INCR a",
+        "INCRBY a 2",
+        "MSET a 1 f 1",
+        "MSET a 1 f 2",
+        "LMOVE b c LEFT LEFT",
+        "LMOVE b c LEFT RIGHT",
+        "BLMOVE b c LEFT LEFT 0",
+        "BLPOP b c 0",
+        "BLPOP b f 0",
+        "EVAL return(1) 2 a b",
+        "EVAL return(2) 2 a b",
+        "EVAL return(1) 1 a",
+    ];
+    let (mut gateways, [client]) = Gateways::atomic(1).with_clients();
+    let token = gateways.open_session(client);
+    gateways.say(client, "RPUSH b 1 2 3 4 5 6");
+    for (first, number) in commands.iter().zip(1..) {
+        let once = |command| format!("ONCE a {token} {number} {command}");
+        let reply = gateways.say(client, &once(first));
+        assert!(!reply.starts_with('-'), "{first}: {reply}");
+        for second in &commands {
+            let again = gateways.say(client, &once(second));
+            let is_refused = again.starts_with("-ERR another command has used");
+            assert!(
+                if second == first { again == reply } else { is_refused },
+                "{first}, {second}: {again}"
+            );
+        }
+    }
+    assert_eq!(gateways.say(client, "LLEN b"), ":1");
+}
+
+#[test]
 fn a_wait_in_once_fails_as_in_one_slot() {
     let (mut gateways, [client, other]) = Gateways::atomic(1).with_clients();
     let token = gateways.open_session(client);

@@ -12,10 +12,12 @@ use super::participants::{Queries, ReadSource, encode_query, push_query};
 use super::pushed_keys::PushedKeys;
 use super::run::RehearsalRun;
 use crate::calls::arguments::split_watches_and_calls;
+use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, UNREADABLE_STEP};
 use crate::calls::{Args, Keyspace, Outcome, Reply};
 use crate::commands::cross::split::{is_nonlocal_sort, per_slot_handler};
 use crate::commands::dispatch::run_command;
+use crate::commands::transactions::reply_cache::sequence_with_digest;
 use crate::commands::transactions::{exec, once};
 use crate::commands::{keyspace, notifications, scripts};
 
@@ -155,6 +157,11 @@ fn run_transaction(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 /// decides the transaction checks for a retry again at commit.
 fn run_exactly_once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let &[_, key, token, sequence, ref call @ ..] = args.all else { return Err(MALFORMED) };
+    let (inner, rules) = (
+        Call::from_args(space, call),
+        with_rehearsal_state(space, |it, _| it.run.groups.config.rules),
+    );
+    let sequence = &sequence_with_digest(rules, sequence, inner.scope.database, inner.args)[..];
     let remembered = with_rehearsal_state(space, |RehearsalState { run, .. }, _| -> Response {
         let queries =
             [(run.groups.slot_of(key), encode_query(&[QUERY_CACHED_REPLY, key, token, sequence]))];
@@ -166,7 +173,7 @@ fn run_exactly_once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
         return Ok(());
     }
     let start = reply.len();
-    let outcome = space.run_command(call, reply);
+    let outcome = inner.run(space, reply);
     reply.catch_error(start, outcome)?;
     let call =
         call_of([CACHE_REPLY_COMMAND, token, sequence, &once::cacheable_reply(reply, start)]);

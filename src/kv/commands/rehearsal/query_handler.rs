@@ -9,7 +9,6 @@ use std::ops::RangeInclusive;
 use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, push_argument};
 use sunstar_base::scope::Scope;
-use sunstar_commands::Id;
 use sunstar_meter as meter;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::slots::{LogEntryContext, SlotTables};
@@ -27,7 +26,7 @@ use super::format::{
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, unknown_command};
 use crate::calls::memory::to_usize;
-use crate::calls::{Args, Keyspace, Outcome, Reply, atomicity};
+use crate::calls::{Keyspace, Outcome, Reply, atomicity};
 use crate::commands::cross::answers::write_answer;
 use crate::commands::cross::participant::begin_prepare;
 use crate::commands::cross::prepared::LOG2_RNG_DRAWS_PER_REQUEST;
@@ -192,14 +191,9 @@ impl QueryHandler<'_> {
                 });
                 Ok(vec![is_unchanged?.into()])
             }
-            [QUERY_CACHED_REPLY, _, token, sequence]
-                if once::would_skip_command(space, token, sequence) =>
-            {
-                let (all, mut reply) = (&[query, &[b"PING"]].concat(), Reply::default());
-                once::once(space, Args { command: Id::CALL_ONCE.command(), all }, &mut reply)?;
-                Ok(reply.into_bytes())
+            [QUERY_CACHED_REPLY, _, token, sequence] => {
+                once::recall(space, token, sequence).map(Option::unwrap_or_default)
             }
-            [QUERY_CACHED_REPLY, ..] => Ok(Vec::new()),
             [QUERY_LOAD_KEY, key, hash] if key_state_hash(tables, key) == number(hash)? => {
                 let copy = self.scratch_slot_tables(space);
                 for (database, entry) in tables.find_in_dbs(Slot::of_key(key), key) {

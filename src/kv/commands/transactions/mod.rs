@@ -2,4 +2,5 @@
 
 pub(super) mod exec;
 pub(super) mod once;
+pub(crate) mod reply_cache;
 pub(super) mod watch;

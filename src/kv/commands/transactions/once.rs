@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! token   <opened-ms>-<group>-<number>         says itself when it ends: 24 hours of log time after it began
-//! record  of one token in one slot: state, floor, (sequence, reply)*
+//! record  of one token in one slot: state, floor, (sequence, digest, reply)*
 //! ```
 //!
 //! A command's reply is kept in the slot of the command, as a record among its keys: it is in every
@@ -11,7 +11,8 @@
 //!
 //! | the sequence | answer |
 //! |---|---|
-//! | is remembered | the first reply; nothing is executed |
+//! | is remembered, for this command | the first reply; nothing is executed |
+//! | is remembered, for another command | an error; nothing is executed |
 //! | is at or below the floor | `-UNCERTAIN`; nothing is executed |
 //! | is another | it is executed and remembered |
 //!
@@ -19,18 +20,17 @@
 //!
 //! Across slots a blocking command cannot wait here, so its gateway tries it whenever a key is ready, with `?` after
 //! the sequence until the timeout. Such a try that finds nothing replies null and is not remembered. The last one
-//! remembers the null array.
+//! remembers the null array. A try may name only some of the command's keys, so it brings the command's digest.
 //!
 //! A record holds the newest 128 sequences and 64 KiB; evicting a reply raises the floor. It is removed when its token
 //! expires; from then on the token's timestamp alone gives: `-SESSION_EXPIRED`, and nothing is executed.
 
 use std::borrow::Cow;
 
-use sunstar_base::call::push_argument;
-use sunstar_base::signal::{REPLY_FORGOTTEN, SEQUENCE_FORGOTTEN};
+use sunstar_base::signal::REPLY_FORGOTTEN;
 use sunstar_commands::{Flags, Id};
-use sunstar_store::encoding::{Reader, UnexpectedEnd};
 
+use super::reply_cache::{CACHED_REPLY_BYTES_MAX, CommandId, SessionReplyCache};
 use crate::calls::call::Call;
 use crate::calls::failure::{
     Failure, NOT_AN_INTEGER, owned_error, static_error, static_limit_error, unknown_subcommand,
@@ -45,12 +45,6 @@ const SESSION_TOKEN_TTL_MS: u64 = 24 * 3_600_000;
 /// clock can be hours ahead. With this limit, a forged token lasts at most twice the usual lifetime.
 const TOKEN_SKEW_MAX_MS: u64 = SESSION_TOKEN_TTL_MS;
 
-/// The most replies that one exactly-once session keeps cached in one slot, to answer retries.
-const CACHED_REPLIES_MAX: usize = 128;
-
-/// The maximum total size of the replies cached for retries, per `ONCE` session and slot.
-const CACHED_REPLY_BYTES_MAX: usize = 64 << 10;
-
 const RECORDS_PER_SLOT_MAX: u64 = 16_384;
 
 /// The null replies of blocking commands that find nothing and cannot wait, longest first.
@@ -58,8 +52,6 @@ const NULL_REPLIES: [&[u8]; 2] = [b"*-1\r\n", b"_\r\n"];
 
 const SESSION_EXPIRED: Failure =
     static_error("SESSION_EXPIRED the session has ended; open another one");
-const SESSION_CLOSED: Failure =
-    static_error("SESSION_EXPIRED the session was closed; open another one");
 const INVALID_SESSION: Failure = static_error("ERR invalid session: ask for one with SESSION OPEN");
 const TOO_MANY_SESSIONS: Failure =
     static_limit_error("ERR too many sessions have records in this slot; not executed");
@@ -73,21 +65,19 @@ pub(crate) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let is_polled = (space.may_cross_groups || space.cross_slot_requests.is_some())
         && call.command.is_some_and(|it| it.has(Flags::BLOCKING));
     let early = sequence.strip_suffix(b"?").filter(|_| is_polled);
-    let sequence = number::parse_u64(early.unwrap_or(sequence)).ok_or(NOT_AN_INTEGER)?;
+    let id = match early {
+        Some(text) => CommandId::parse(text),
+        None => number::parse_u64(sequence).map(|it| CommandId::of_call(it, call)),
+    };
+    let id = id.ok_or(NOT_AN_INTEGER)?;
     if matches!(call.id(), Some(Id::CALL_ONCE | Id::CALL_SESSION)) {
         return Err(static_error("ERR Command not allowed inside ONCE"));
     }
     let ends = token_expiry(space, token)?;
     let mut record = SessionReplyCache::load(space, token);
-    if record.is_closed {
-        return Err(SESSION_CLOSED);
-    }
-    if let Some((_, first)) = record.replies.iter().find(|it| it.0 == sequence) {
+    if let Some(first) = record.first_reply(id)? {
         reply.push_raw(first);
         return Ok(());
-    }
-    if sequence <= record.sequence_floor {
-        return Err(static_error(SEQUENCE_FORGOTTEN));
     }
     check_sessions_per_slot(space, token)?;
     let start = reply.len();
@@ -111,7 +101,7 @@ pub(crate) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         }
         reply.null_array();
     }
-    record.insert(sequence, &cacheable_reply(reply, start));
+    record.insert(space.rules(), id, &cacheable_reply(reply, start));
     space.put_internal_record(token, &record.encode(), ends);
     Ok(())
 }
@@ -132,7 +122,7 @@ pub(crate) fn store_reply(
 ) -> Outcome {
     let (ends, mut record) = (token_expiry(space, token)?, SessionReplyCache::load(space, token));
     check_sessions_per_slot(space, token)?;
-    record.insert(number::parse_u64(sequence).ok_or(NOT_AN_INTEGER)?, response);
+    record.insert(space.rules(), CommandId::parse(sequence).ok_or(NOT_AN_INTEGER)?, response);
     space.put_internal_record(token, &record.encode(), ends);
     Ok(())
 }
@@ -190,26 +180,26 @@ fn session_info(space: &Keyspace<'_>, token: &[u8], reply: &mut Reply) -> Outcom
     reply.integer(record.sequence_floor.cast_signed());
     reply.bulk(b"sequences");
     reply.array(record.replies.len());
-    for (sequence, _) in record.replies {
-        reply.integer(sequence.cast_signed());
+    for (id, _) in record.replies {
+        reply.integer(id.sequence.cast_signed());
     }
     Ok(())
 }
 
-/// Returns whether `ONCE` would skip its command, because the session is invalid or `sequence` is invalid or not new.
-pub(crate) fn would_skip_command(space: &Keyspace<'_>, token: &[u8], sequence: &[u8]) -> bool {
-    let sequence = number::parse_u64(sequence).filter(|_| token_expiry(space, token).is_ok());
-    sequence.is_none_or(|sequence| {
-        let record = SessionReplyCache::load(space, token);
-        record.is_closed
-            || sequence <= record.sequence_floor
-            || record.replies.iter().any(|it| it.0 == sequence)
-    })
+/// Returns what `ONCE` answers without executing its command, or `None` if it would execute it.
+pub(crate) fn recall(
+    space: &Keyspace<'_>,
+    token: &[u8],
+    sequence: &[u8],
+) -> Outcome<Option<Vec<u8>>> {
+    let id = CommandId::parse(sequence).ok_or(NOT_AN_INTEGER)?;
+    token_expiry(space, token)?;
+    Ok(SessionReplyCache::load(space, token).first_reply(id)?.map(<[u8]>::to_vec))
 }
 
-/// Returns whether untrusted bytes are a valid `ONCE` record.
-pub(crate) fn is_valid_reply_cache(bytes: &[u8]) -> bool {
-    SessionReplyCache::decode(bytes).is_ok()
+/// Returns whether `ONCE` would skip its command, because the session is invalid or `sequence` is invalid or not new.
+pub(crate) fn would_skip_command(space: &Keyspace<'_>, token: &[u8], sequence: &[u8]) -> bool {
+    !matches!(recall(space, token, sequence), Ok(None))
 }
 
 /// Returns a token's expiry time. Fails if the token is invalid or has expired.
@@ -239,78 +229,4 @@ fn check_sessions_per_slot(space: &Keyspace<'_>, token: &[u8]) -> Outcome {
         return Err(TOO_MANY_SESSIONS);
     }
     Ok(())
-}
-
-/// The cached replies of one `ONCE` session in one slot.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct SessionReplyCache {
-    /// The session was closed, so nothing is executed for it any more.
-    is_closed: bool,
-    /// The highest sequence number whose cached reply was evicted. Commands at or below it are no longer executed.
-    sequence_floor: u64,
-    /// The executed sequence numbers in ascending order, each with its original reply.
-    replies: Vec<(u64, Vec<u8>)>,
-}
-
-impl SessionReplyCache {
-    fn load(space: &Keyspace<'_>, token: &[u8]) -> Self {
-        let Some(entry) = space.internal_record(token) else { return Self::default() };
-        Self::decode(entry.short_value()).expect("a record is as it was written")
-    }
-
-    /// Caches a reply, evicting the lowest sequence numbers to stay within the limits.
-    fn insert(&mut self, sequence: u64, reply: &[u8]) {
-        let at = self.replies.partition_point(|it| it.0 < sequence);
-        self.replies.insert(at, (sequence, reply.to_vec()));
-        let bytes = |record: &Self| record.replies.iter().map(|it| it.1.len()).sum::<usize>();
-        while self.replies.len() > CACHED_REPLIES_MAX || bytes(self) > CACHED_REPLY_BYTES_MAX {
-            let (lowest, _) = self.replies.remove(0);
-            self.sequence_floor = self.sequence_floor.max(lowest);
-        }
-    }
-
-    fn encode(&self) -> Vec<u8> {
-        let mut out = vec![RECORD_FORMAT, u8::from(self.is_closed)];
-        out.extend_from_slice(&self.sequence_floor.to_le_bytes());
-        for (sequence, reply) in &self.replies {
-            out.extend_from_slice(&sequence.to_le_bytes());
-            push_argument(&mut out, reply);
-        }
-        out
-    }
-
-    fn decode(bytes: &[u8]) -> Result<Self, UnexpectedEnd> {
-        let mut reader = Reader(bytes);
-        let [_format, state] = reader.take_array()?;
-        let (sequence_floor, mut replies) = (reader.u64()?, Vec::new());
-        while !reader.0.is_empty() {
-            let sequence = reader.u64()?;
-            let length = u32::from_le_bytes(reader.take_array()?);
-            replies.push((sequence, reader.take(length as usize)?.to_vec()));
-        }
-        Ok(Self { is_closed: state == 1, sequence_floor, replies })
-    }
-}
-
-const RECORD_FORMAT: u8 = 1;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn records_are_bounded_and_round_trip() {
-        let mut record = SessionReplyCache::default();
-        for sequence in (1..=200).filter(|at| *at != 75).chain([50, 75]) {
-            if sequence > record.sequence_floor {
-                record.insert(sequence, b":1\r\n");
-            }
-        }
-        assert_eq!((record.replies.len(), record.sequence_floor), (CACHED_REPLIES_MAX, 72));
-        // Number 75 came late but was above `sequence_floor`, so its reply replaced the cached one with the lowest number.
-        assert!(record.replies.iter().all(|(sequence, _)| *sequence > record.sequence_floor));
-        assert_eq!(SessionReplyCache::decode(&record.encode()), Ok(record.clone()));
-        record.insert(300, &vec![b'x'; CACHED_REPLY_BYTES_MAX]);
-        assert_eq!((record.replies.len(), record.sequence_floor), (1, 200));
-    }
 }

@@ -2,6 +2,7 @@
 
 use sunstar_base::Slot;
 use sunstar_base::call::call_of;
+use sunstar_kv::sequence_with_digest;
 use sunstar_txn::guests::SERVE_WAITERS_COMMAND;
 
 use super::command::BlockingCommand;
@@ -99,8 +100,13 @@ impl Router {
         mut work: OwnedCommand,
     ) -> Verdict {
         if let Some([key, token, sequence]) = command.exactly_once_args {
-            let sequence =
-                [sequence, if phase == WaitPhase::FinalAttempt { b"" } else { b"?" }].concat();
+            let sequence = if phase == WaitPhase::FinalAttempt {
+                sequence.to_vec()
+            } else {
+                let (database, call) = (state.client_modes.database, command.args.iter_from(0));
+                let call: Vec<_> = call.collect();
+                [&sequence_with_digest(cx.rules, sequence, database, &call)[..], b"?"].concat()
+            };
             let prefix = call_of([b"ONCE", key, token, &sequence]);
             let inner = std::mem::replace(&mut work.calls, prefix.into());
             work.calls.append(&inner);
