@@ -451,7 +451,7 @@ fn a_preferred_leader_is_not_listed_as_a_replica() {
     env.gateway.update_topology(test_view(|group| Some(u64::from(group.min(2)))));
     let replies = env.send(client, "CLUSTER SLOTS\r\n");
     let hosts: Vec<_> = replies.lines().filter(|line| line.starts_with('h')).collect();
-    assert_eq!(hosts, ["h1", "h3", "h2", "h3", "h2"]);
+    assert_eq!(hosts, ["h1", "h3", "h2", "h2"]);
 }
 
 /// Client libraries assume that a slot map is complete.
@@ -493,7 +493,7 @@ fn handshake_commands_are_answered() {
         ("CLIENT LIST\r\n", "="),
         ("CLUSTER KEYSLOT foo\r\n", ":12182\r\n"),
         ("CLUSTER SLOTS\r\n", "*3\r\n*5\r\n:0\r\n:5461\r\n*4\r\n$2\r\nh1\r\n:6371\r\n$40\r\n"),
-        ("CLUSTER SHARDS\r\n", "*3\r\n%2\r\n$5\r\nslots\r\n*2\r\n:0\r\n"),
+        ("CLUSTER SHARDS\r\n", "*1\r\n%2\r\n$5\r\nslots\r\n*2\r\n:0\r\n"),
         ("CLUSTER INFO\r\n", "="),
         ("INFO server\r\n", "="),
         ("TIME\r\n", "*2\r\n$1\r\n"),

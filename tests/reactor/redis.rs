@@ -32,6 +32,7 @@ mod fourth_version;
 mod growth;
 mod histories;
 mod leaving;
+mod listings;
 mod one_group;
 mod outages;
 mod pauses;

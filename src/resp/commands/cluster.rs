@@ -1,21 +1,16 @@
 //! `CLUSTER`: the shard map and the group leaders, in the terms of Redis Cluster.
 //!
-//! A node is the master of the slots whose groups it leads. In Redis a node is either a master or a replica. Some
-//! libraries treat a node that is listed as both as a replica, and skip it when they query all masters (`SCAN`,
-//! `FLUSHALL`). So a node that leads any slot is never listed as a replica, and replies that give a role without slots
-//! call every node a master.
-//!
-//! Groups without slots do not count, so their leaders are listed as replicas of the other groups. Otherwise a client
-//! of a cluster with all slots in one group would know only one node, and could not fail over.
+//! `node/listing.rs` assigns the roles. Groups without slots do not count there, so their leaders are replicas. Otherwise a
+//! client of a cluster with all slots in one group would know only one node, and could not fail over.
 
-use sunstar_base::collections::VecMap;
-use sunstar_base::{GroupId, NodeId, SLOT_COUNT, Slot};
+use sunstar_base::{NodeId, SLOT_COUNT, Slot};
 use sunstar_commands::Id;
 use sunstar_wire::resp::Writer;
 
 use crate::connection::Connection;
+use crate::context::Context;
 use crate::gateway::Gateway;
-use crate::node::TopologyView;
+use crate::node::{AcceptingListener, TopologyView};
 use crate::protocol::{Args, CLUSTER_DISABLED, Verdict, WriteFields};
 
 /// The error of a node that has just started. Clients would trust a partial slot map, but try another node after an error.
@@ -24,7 +19,7 @@ const INCOMPLETE_MAP_ERROR: &str =
 
 /// Calls `write` to answer a cluster client. A non-cluster client gets the error that cluster support is disabled.
 fn cluster_reply(
-    gateway: &mut Gateway,
+    gateway: &Gateway,
     state: &mut Connection,
     write: impl FnOnce(&TopologyView, &mut Writer<'_>),
 ) -> Verdict {
@@ -49,8 +44,12 @@ pub(super) fn read_write(gateway: &mut Gateway, state: &mut Connection, _: Args<
     cluster_reply(gateway, state, |_, writer| writer.ok())
 }
 
+/// `CLUSTER MYID`, and `CLUSTER MYSHARDID`, which is the ID of the master.
 pub(super) fn my_id(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    cluster_reply(gateway, state, |view, writer| writer.text(&view.redis_node_id(view.node)))
+    let master = gateway.cx.listing.own_master.filter(|_| state.command().id != Id::CLUSTER_MYID);
+    cluster_reply(gateway, state, |view, writer| {
+        writer.text(&view.redis_node_id(master.unwrap_or(view.node)));
+    })
 }
 
 /// `CLUSTER KEYSLOT` also works on a plain listener, because operators move and repair data by slot.
@@ -73,86 +72,40 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
             if is_ok { "ok" } else { "fail" },
             u32::from(SLOT_COUNT) - served,
             view.map.nodes.len(),
-            view.slots_by_node().len(),
+            gateway.cx.listing.shards.len(),
             epoch = view.map.epoch,
         );
         writer.verbatim(&text);
     })
 }
 
-/// Inclusive slot ranges, in ascending order.
-type SlotRanges = Vec<(u16, u16)>;
-
-/// The groups that own slots, and their masters, collected in one pass over the shard map.
-#[derive(Default)]
-struct Shards {
-    slot_ranges: VecMap<GroupId, SlotRanges>,
-    /// The number of slot-owning groups of which each node is the master; nodes with none are absent.
-    group_count_by_master: VecMap<NodeId, usize>,
-}
-
-impl TopologyView {
-    /// Returns the slot ranges of each node that serves any, with adjacent ranges merged.
-    fn slots_by_node(&self) -> VecMap<NodeId, SlotRanges> {
-        let mut nodes = VecMap::<_, SlotRanges>::new();
-        for (first, last, group) in self.map.ranges() {
-            let Some(node) = self.master_of(group) else { continue };
-            let runs = nodes.entry(node).or_default();
-            match runs.last_mut() {
-                Some((_, end)) if *end + 1 == first => *end = last,
-                _ => runs.push((first, last)),
-            }
-        }
-        nodes
+/// Calls `write` to give a cluster client the slot map, unless this node lacks the address of a master.
+fn slot_map_reply(
+    gateway: &Gateway,
+    state: &mut Connection,
+    write: impl FnOnce(&TopologyView, &mut Writer<'_>),
+) -> Verdict {
+    let Context { topology, listing, .. } = &gateway.cx;
+    if !state.mode().proxies() && listing.shards.keys().any(|&it| topology.address(it, 0).is_none())
+    {
+        return state.fail(INCOMPLETE_MAP_ERROR);
     }
-
-    /// Whether this node knows the address at which each slot is served.
-    fn knows_all_masters(&self) -> bool {
-        let address = |group| self.address(self.master_of(group)?, 0);
-        self.map.ranges().into_iter().all(|(_, _, group)| address(group).is_some())
-    }
-
-    fn shards(&self) -> Shards {
-        let mut shards = Shards::default();
-        for (first, last, group) in self.map.ranges() {
-            shards.slot_ranges.entry(group).or_default().push((first, last));
-        }
-        for node in shards.slot_ranges.keys().filter_map(|&group| self.master_of(group)) {
-            *shards.group_count_by_master.entry(node).or_default() += 1;
-        }
-        shards
-    }
-
-    /// Returns a group's master, then its members that are master of no shard. Nodes without a Redis address are skipped.
-    fn advertised_members(&self, group: GroupId, shards: &Shards) -> Vec<NodeId> {
-        let primary = self.master_of(group);
-        let info = self.map.group(group);
-        let members = self.members(group);
-        let is_master = |node| shards.group_count_by_master.contains_key(&node);
-        // If the master also leads another group, hide the preferred leader from the replicas. When it takes over,
-        // redis-py would take a `MOVED` to a replica for a failover, and stop using the old master for both groups.
-        let keeps_another = primary.is_some_and(|node| shards.group_count_by_master[&node] > 1);
-        let successor = info.filter(|_| keeps_another).map(|group| group.preferred_leader);
-        let others =
-            members.iter().copied().filter(|&node| !is_master(node) && Some(node) != successor);
-        let known = |node: &NodeId| self.address(*node, 0).is_some();
-        primary.into_iter().chain(others).filter(known).collect()
-    }
+    state.client.listing_version = listing.version;
+    cluster_reply(gateway, state, write)
 }
 
 pub(super) fn slots(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    if !state.mode().proxies() && !gateway.cx.topology.knows_all_masters() {
-        return state.fail(INCOMPLETE_MAP_ERROR);
-    }
-    let listener = state.client.listener.index;
-    cluster_reply(gateway, state, |view, writer| {
-        let shards = view.shards();
+    let (listing, listener) = (&gateway.cx.listing, state.client.listener.index);
+    slot_map_reply(gateway, state, |view, writer| {
+        let replicas = listing.replicas(view);
         writer.list(view.map.ranges(), |(first, last, group), writer| {
-            let nodes = view.advertised_members(group, &shards);
-            writer.array(2 + nodes.len());
+            let master = view.master_of(group).expect("the map has the groups that own slots");
+            let mut nodes = replicas.get(&master).cloned().unwrap_or_default();
+            nodes.retain(|&it| listing.shards[&master].may_list(view, group, it));
+            writer.array(3 + nodes.len());
             writer.integer(i64::from(first));
             writer.integer(i64::from(last));
-            for node in nodes {
+            for node in std::iter::once(master).chain(nodes) {
                 let (host, port) = view.address(node, listener).expect("filtered");
                 writer.array(4);
                 writer.text(host);
@@ -165,18 +118,17 @@ pub(super) fn slots(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
 }
 
 pub(super) fn shards(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    if !state.mode().proxies() && !gateway.cx.topology.knows_all_masters() {
-        return state.fail(INCOMPLETE_MAP_ERROR);
-    }
-    let listener = state.client.listener.index;
-    cluster_reply(gateway, state, |view, writer| {
-        let shards = view.shards();
-        writer.list(&shards.slot_ranges, |(&group, runs), writer| {
-            let bounds = runs.iter().copied().flat_map(<[u16; 2]>::from);
+    let (listing, listener) = (&gateway.cx.listing, state.client.listener.index);
+    slot_map_reply(gateway, state, |view, writer| {
+        let replicas = listing.replicas(view);
+        writer.list(&listing.shards, |(&master, shard), writer| {
+            let bounds = shard.slots.iter().copied().flat_map(<[u16; 2]>::from);
+            let mut nodes = replicas.get(&master).cloned().unwrap_or_default();
+            nodes.retain(|&it| shard.groups.iter().any(|&group| shard.may_list(view, group, it)));
             writer.map(2);
             writer.field("slots").list(bounds, |slot, writer| writer.integer(slot.into()));
-            writer.field("nodes").list(view.advertised_members(group, &shards), |node, writer| {
-                write_cluster_shards_node(view, group, node, listener, writer);
+            writer.field("nodes").list(std::iter::once(master).chain(nodes), |node, writer| {
+                write_cluster_shards_node(view, node, node == master, listener, writer);
             });
         });
     })
@@ -184,13 +136,12 @@ pub(super) fn shards(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>)
 
 fn write_cluster_shards_node(
     view: &TopologyView,
-    group: GroupId,
     node: NodeId,
+    leads: bool,
     listener: usize,
     writer: &mut Writer<'_>,
 ) {
     let (host, port) = view.address(node, listener).expect("filtered");
-    let leads = view.master_of(group) == Some(node);
     writer.map(7);
     writer.text_field("id", view.redis_node_id(node));
     writer.field("port").integer(i64::from(port));
@@ -202,45 +153,63 @@ fn write_cluster_shards_node(
 }
 
 pub(super) fn nodes(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    let listener = state.client.listener.index;
+    let (cx, listener) = (&gateway.cx, state.client.listener.index);
+    state.client.listing_version = cx.listing.version;
     cluster_reply(gateway, state, |view, writer| {
-        let mut slots = view.slots_by_node();
-        let line = |id| node_line(view, id, slots.remove(&id).unwrap_or_default(), listener);
-        let lines = view.map.nodes.iter().map(|node| node.id).map(line);
+        let lines = view.map.nodes.iter().map(|node| node_line(cx, node.id, listener) + "\n");
         writer.verbatim(&lines.collect::<String>());
     })
 }
 
-fn node_line(view: &TopologyView, node: NodeId, runs: SlotRanges, listener: usize) -> String {
+fn node_line(cx: &Context, node: NodeId, listener: usize) -> String {
+    let Context { topology: view, listing, .. } = cx;
     let myself = if node == view.node { "myself," } else { "" };
-    let (flags, link) =
-        if view.is_up(node) { ("master", "connected") } else { ("master,fail?", "disconnected") };
+    let master = listing.master_of_replica(view, node);
+    let (role, master) =
+        master.map_or_else(|| ("master", "-".to_owned()), |it| ("slave", view.redis_node_id(it)));
+    let (fail, link) =
+        if view.is_up(node) { ("", "connected") } else { (",fail?", "disconnected") };
     let (host, port) = view.address(node, listener).unwrap_or(("", 0));
     let (name, epoch) = (view.redis_node_id(node), view.map.epoch);
-    let run = |(first, last)| {
+    let run = |&(first, last): &(u16, u16)| {
         if first == last { format!(" {first}") } else { format!(" {first}-{last}") }
     };
-    let slots: String = runs.into_iter().map(run).collect();
-    format!("{name} {host}:{port}@0 {myself}{flags} - 0 0 {epoch} {link}{slots}\n")
+    let slots: String =
+        listing.shards.get(&node).iter().flat_map(|it| &it.slots).map(run).collect();
+    format!("{name} {host}:{port}@0 {myself}{role}{fail} {master} 0 0 {epoch} {link}{slots}")
 }
 
-/// `CLUSTER REPLICAS` lists none, because every node is presented as a master. `CLUSTER COUNT-FAILURE-REPORTS` is always
-/// 0, because each node finds out for itself who is up.
+/// Returns the addresses of this node's replicas that are up. A non-cluster client is told of none.
+pub(super) fn replica_addresses(cx: &Context, listener: AcceptingListener) -> Vec<(&str, u16)> {
+    let view = &cx.topology;
+    let all = (!listener.redis_mode.proxies()).then(|| cx.listing.replicas(view));
+    let own = all.and_then(|mut all| all.remove(&view.node)).unwrap_or_default();
+    let up = own.into_iter().filter(|&it| view.is_up(it));
+    up.filter_map(|it| view.address(it, listener.index)).collect()
+}
+
+/// `CLUSTER REPLICAS`, and `CLUSTER COUNT-FAILURE-REPORTS`, which is always 0: each node finds out for itself who is up.
 pub(super) fn replicas_or_failure_reports(
     gateway: &mut Gateway,
     state: &mut Connection,
     args: Args<'_>,
 ) -> Verdict {
-    let (view, name) = (&gateway.cx.topology, args.text(2));
-    if !state.mode().proxies()
-        && view.map.nodes.iter().all(|node| view.redis_node_id(node.id) != name)
-    {
-        return state.fail(&format!("ERR Unknown node {name}"));
+    let (cx, view, name) = (&gateway.cx, &gateway.cx.topology, args.text(2));
+    let listener = state.client.listener.index;
+    match view.map.nodes.iter().map(|it| it.id).find(|&it| view.redis_node_id(it) == name) {
+        _ if state.mode().proxies() => state.fail(CLUSTER_DISABLED),
+        None => state.fail(&format!("ERR Unknown node {name}")),
+        Some(_) if state.command().id == Id::CLUSTER_COUNT_FAILURE_REPORTS => {
+            state.reply(|writer| writer.integer(0))
+        }
+        Some(master) if cx.listing.shards.contains_key(&master) => {
+            let replicas = cx.listing.replicas(view).remove(&master).unwrap_or_default();
+            state.reply(|writer| {
+                writer.texts(replicas.iter().map(|&it| node_line(cx, it, listener)))
+            })
+        }
+        Some(_) => state.fail("ERR The specified node is not a master"),
     }
-    if state.command().id == Id::CLUSTER_COUNT_FAILURE_REPORTS {
-        return cluster_reply(gateway, state, |_, writer| writer.integer(0));
-    }
-    cluster_reply(gateway, state, |_, writer| writer.array(0))
 }
 
 /// `CLUSTER LINKS` lists the failure detector's connections to the nodes that are up, with empty buffers.

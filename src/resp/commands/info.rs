@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::fmt::{Display, Write as _};
 
+use super::cluster::replica_addresses;
 use super::cluster_queries::{request_cluster_key_counts, sum_key_counts};
 use crate::connection::Connection;
 use crate::context::{Context, CoreQuery, CoreReply, sum_reports};
@@ -304,7 +305,14 @@ fn replication_section(inputs: InfoInputs<'_>, text: &mut InfoSectionText) {
     } else {
         text.put("role", "master");
     }
-    text.put("connected_slaves", 0);
+    let replicas = replica_addresses(cx, listener);
+    text.put("connected_slaves", replicas.len());
+    for (at, (host, port)) in replicas.into_iter().enumerate() {
+        text.put(
+            format!("slave{at}"),
+            format!("ip={host},port={port},state=online,offset=0,lag=0"),
+        );
+    }
     text.put("master_failover_state", "no-failover");
     text.put("master_replid", &cx.settings.run_id);
     text.put("master_replid2", "0".repeat(40));

@@ -1,10 +1,12 @@
 //! `SCAN`, `KEYS`, `RANDOMKEY`, `DBSIZE`, `FLUSHALL`, `FLUSHDB`: commands on the keys of all slots that this node
-//! serves, and `CLUSTER COUNTKEYSINSLOT` and `GETKEYSINSLOT`.
+//! answers for (`node/listing.rs`), and `CLUSTER COUNTKEYSINSLOT` and `GETKEYSINSLOT`.
 //!
 //! Slot ranges are read in order, each from the group that serves it at that time. `SlotRangeReadAhead` overlaps the reads.
 //!
-//! A `SCAN` cursor holds the slot in its lower 14 bits, and the position within the slot above them. The server keeps
-//! no state for it.
+//! A `SCAN` cursor holds the slot in its lower 14 bits, and the position within the slot above them. Unless the scan covers all
+//! slots, its highest bits are a *tag* of those that it covers. The server keeps no state for it.
+
+use std::rc::Rc;
 
 use sunstar_base::call::call_of;
 use sunstar_base::limits::DATABASES;
@@ -14,7 +16,9 @@ use sunstar_commands::Id;
 use sunstar_wire::resp::{Reader, Token};
 
 use crate::connection::Connection;
+use crate::context::Context;
 use crate::gateway::Gateway;
+use crate::node::{ALL_SLOTS, SlotRanges, first_slot_from};
 use crate::plan::{ExecReply, OwnedCommand, StepId, Steps, Traits};
 use crate::protocol::{
     Args, BAD_REPLY, CallResult, Failure, Handled, PartialExecution, Refusal, Rope, SharedBytes,
@@ -24,6 +28,15 @@ use crate::routing::{MultiStepJob, NO_READ_AHEAD_TAG, ReadAheadWindow, SlotRange
 
 /// The number of low bits of a cursor that hold the slot.
 const CURSOR_SLOT_BITS: u32 = SLOT_COUNT.trailing_zeros();
+
+/// The bits of a cursor that hold its tag. Cursors stay below 2^53, because some libraries keep them in doubles. A position of
+/// 2^24 or more spoils the tag, which only makes the scan start over without one.
+const CURSOR_TAG_MASK: u64 = ((1 << 15) - 1) << 38;
+
+/// The highest bit of every tag. No position reaches it.
+const CURSOR_TAG_MARK: u64 = 1 << 52;
+
+const READ_ONLY_ERROR: &str = "READONLY You can't write against a read only replica.";
 
 const _: () = assert!(SLOT_COUNT.is_power_of_two(), "slots fill their bits");
 
@@ -73,17 +86,17 @@ impl ScanPage {
 }
 
 impl Steps<'_> {
-    /// Sends `COUNTSLOTS`, which counts the keys in slots from `from` on, and lists up to `slots` non-empty slots.
-    fn count_keys_from(&mut self, from: u16, slots: u16) {
-        if let Some(slot) = self.first_served_slot(from) {
+    /// Sends `COUNTSLOTS`, which counts the keys in `slots` from `from` on, and lists up to `listed` non-empty slots.
+    fn count_keys_from(&mut self, slots: &SlotRanges, from: u16, listed: u16) {
+        if let Some(slot) = first_slot_from(slots, from) {
             let tag = self.database.into();
-            self.queue_read(StepId { slot, tag }, ["COUNTSLOTS", &slots.to_string()]);
+            self.queue_read(StepId { slot, tag }, ["COUNTSLOTS", &listed.to_string()]);
         }
     }
 
-    /// Requests keys, starting at this slot and cursor.
-    fn scan_keys_from(&mut self, from: u16, cursor: i64, words: &[Vec<u8>]) {
-        let Some(slot) = self.first_served_slot(from) else { return };
+    /// Requests keys of `slots`, starting at this slot and cursor.
+    fn scan_keys_from(&mut self, slots: &SlotRanges, from: u16, cursor: i64, words: &[Vec<u8>]) {
+        let Some(slot) = first_slot_from(slots, from) else { return };
         let cursor = if slot.number() == from { cursor } else { 0 };
         let tag = if cursor == 0 { 0 } else { NO_READ_AHEAD_TAG };
         let (name, cursor) = (b"SCANSLOTS".to_vec(), cursor.to_string().into_bytes());
@@ -91,8 +104,57 @@ impl Steps<'_> {
     }
 }
 
+/// Returns the slots that a command on the whole keyspace covers for this client.
+fn served_slots(cx: &Context, state: &Connection) -> Rc<SlotRanges> {
+    if state.mode().proxies() { ALL_SLOTS.into() } else { cx.listing.own_slots.clone() }
+}
+
+/// Like [`served_slots`], but fails once if the client's map may be so old that it would miss keys, or count them twice.
+fn checked_slots(cx: &Context, state: &mut Connection) -> Result<Rc<SlotRanges>, String> {
+    let known = std::mem::replace(&mut state.client.listing_version, cx.listing.version);
+    if known == cx.listing.version || state.mode().proxies() {
+        return Ok(served_slots(cx, state));
+    }
+    // After `CLUSTERDOWN`, redis-py fetches the map and retries. GLIDE does so for a scan, but repeats other commands with its old
+    // map, which would hide the error. No library may retry a transaction that has run.
+    let refreshes = state.command().id == Id::SCAN || state.client.library.starts_with(b"redis-py");
+    let class = if refreshes && !state.multi.is_in_exec { "CLUSTERDOWN" } else { "ERR" };
+    Err(format!("{class} The slots of this node have changed: refresh the slot map and try again"))
+}
+
+/// Returns the tag of a scan over `slots`: 0 for all slots, and otherwise a hash.
+fn cursor_tag(slots: &SlotRanges) -> u64 {
+    let bounds = slots.iter().copied().flat_map(<[u16; 2]>::from);
+    let hash = bounds.fold(1, |hash: u64, bound| {
+        (hash.rotate_left(23) ^ u64::from(bound)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+    });
+    if slots == ALL_SLOTS { 0 } else { hash & CURSOR_TAG_MASK | CURSOR_TAG_MARK }
+}
+
+/// Returns the slots that a `SCAN` covers, and the cursor with which it goes on.
+///
+/// If the node's slots change during a scan, no node can know which keys the client has got from the others. `SCAN` may repeat a
+/// key but must miss none, so the scan then starts over, and covers all slots.
+fn resume_scan(
+    cx: &Context,
+    state: &mut Connection,
+    cursor: u64,
+) -> Result<(Rc<SlotRanges>, u64), String> {
+    let (slots, tag) = (served_slots(cx, state), cursor & CURSOR_TAG_MASK);
+    Ok(if cursor == 0 {
+        (checked_slots(cx, state)?, 0)
+    } else if tag & CURSOR_TAG_MARK == 0 || state.mode().proxies() {
+        (ALL_SLOTS.into(), cursor)
+    } else if tag == cursor_tag(&slots) && state.client.listing_version == cx.listing.version {
+        (slots, cursor ^ tag)
+    } else {
+        (ALL_SLOTS.into(), 0)
+    })
+}
+
 pub(super) fn scan(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let cursor = sunstar_commands::cursor::parse_strict(args.at(1)).ok_or("ERR invalid cursor")?;
+    let (slots, cursor) = resume_scan(&gateway.cx, state, cursor)?;
     let slot = u16::try_from(cursor % u64::from(SLOT_COUNT)).expect("less than there are slots");
     // A cursor that this server never returned may have any bits set.
     let position = (cursor >> CURSOR_SLOT_BITS & u64::from(u32::MAX)).cast_signed();
@@ -100,22 +162,24 @@ pub(super) fn scan(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let count = (2..args.len()).find(|&at| args.is_word(at, "count"));
     let count = count.and_then(|at| args.integer(at + 1).ok()).unwrap_or(10);
     let count_hint = Some(usize::try_from(count).unwrap_or(0));
-    let job = Scan { options: words.clone(), count_hint, ..Scan::default() };
-    let start = |steps: &mut Steps<'_>| steps.scan_keys_from(slot, position, &words);
+    let job = Scan { slots: slots.clone(), options: words.clone(), count_hint, ..Scan::default() };
+    let start = |steps: &mut Steps<'_>| steps.scan_keys_from(&slots, slot, position, &words);
     Ok(gateway.router.begin_keyspace_command(&mut gateway.cx, state, args, job, start))
 }
 
-pub(super) fn keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    let slots = checked_slots(&gateway.cx, state)?;
     let words = [&b"COUNT"[..], b"10000", b"MATCH", args.at(1)].map(<[u8]>::to_vec);
-    let scan = Scan { options: words.to_vec(), ..Scan::default() };
+    let scan = Scan { slots: slots.clone(), options: words.to_vec(), ..Scan::default() };
     let job = SlotRangeReadAhead::new(scan, KEYS_READ_AHEAD_RANGES);
-    let start = |steps: &mut Steps<'_>| steps.scan_keys_from(0, 0, &words);
-    gateway.router.begin_keyspace_command(&mut gateway.cx, state, args, job, start)
+    let start = |steps: &mut Steps<'_>| steps.scan_keys_from(&slots, 0, 0, &words);
+    Ok(gateway.router.begin_keyspace_command(&mut gateway.cx, state, args, job, start))
 }
 
 /// A `SCAN` or `KEYS` in flight.
 #[derive(Debug, Default)]
 struct Scan {
+    slots: Rc<SlotRanges>,
     options: Vec<Vec<u8>>,
     /// Roughly how many keys a `SCAN` wants (`COUNT`); `None` for `KEYS`, which goes on to the end.
     count_hint: Option<usize>,
@@ -138,13 +202,15 @@ impl MultiStepJob for Scan {
         self.call_count += 1;
         self.key_count += page.item_count;
         self.keys.push(page.items);
-        let next = steps.first_served_slot(page.next_slot);
+        let next = first_slot_from(&self.slots, page.next_slot);
         let cursor =
             if next.map(Slot::number) == Some(page.next_slot) { page.cursor_or_count } else { 0 };
-        self.cursor = next.map_or(0, |next| cursor << CURSOR_SLOT_BITS | i64::from(next.number()));
+        let tag = cursor_tag(&self.slots).cast_signed();
+        self.cursor =
+            next.map_or(0, |next| tag ^ (cursor << CURSOR_SLOT_BITS | i64::from(next.number())));
         let needs_more = |wanted| self.key_count < wanted && self.call_count < SCAN_CALLS_MAX;
         if self.count_hint.is_none_or(needs_more) {
-            steps.scan_keys_from(page.next_slot, cursor, &self.options);
+            steps.scan_keys_from(&self.slots, page.next_slot, cursor, &self.options);
         }
         Ok(())
     }
@@ -159,44 +225,52 @@ impl MultiStepJob for Scan {
     }
 }
 
-pub(super) fn db_size(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let job = SlotRangeReadAhead::new(DbSize(0), ReadAheadWindow::AllSlotRanges);
-    let start = |steps: &mut Steps<'_>| steps.count_keys_from(0, 0);
-    gateway.router.begin_keyspace_command(&mut gateway.cx, state, args, job, start)
+pub(super) fn db_size(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    let slots = checked_slots(&gateway.cx, state)?;
+    let count = DbSize { slots: slots.clone(), key_count: 0 };
+    let job = SlotRangeReadAhead::new(count, ReadAheadWindow::AllSlotRanges);
+    let start = |steps: &mut Steps<'_>| steps.count_keys_from(&slots, 0, 0);
+    Ok(gateway.router.begin_keyspace_command(&mut gateway.cx, state, args, job, start))
 }
 
 /// A `DBSIZE` in flight, with the number of keys so far.
 #[derive(Debug)]
-struct DbSize(i64);
+struct DbSize {
+    slots: Rc<SlotRanges>,
+    key_count: i64,
+}
 
 impl MultiStepJob for DbSize {
     fn take(&mut self, _: StepId, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let page = ScanPage::read(&outcome?)?;
-        self.0 += page.cursor_or_count;
-        steps.count_keys_from(page.next_slot, 0);
+        self.key_count += page.cursor_or_count;
+        steps.count_keys_from(&self.slots, page.next_slot, 0);
         Ok(())
     }
 
     fn finish(&mut self, _: &mut Connection) -> Option<ExecReply> {
-        Some(ExecReply::from_resp3(format!(":{}\r\n", self.0)))
+        Some(ExecReply::from_resp3(format!(":{}\r\n", self.key_count)))
     }
 }
 
 pub(super) fn random_key(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let start_slot = gateway.cx.random.u16(..SLOT_COUNT);
     let random_seed = gateway.cx.random.u32(..);
-    let search = RandomKey { start_slot, random_seed, has_wrapped: false, key: None };
+    let slots = served_slots(&gateway.cx, state);
+    let search =
+        RandomKey { slots: slots.clone(), start_slot, random_seed, has_wrapped: false, key: None };
     let job = SlotRangeReadAhead::new(search, ReadAheadWindow::Growing);
     gateway.router.begin_keyspace_command(&mut gateway.cx, state, args, job, |steps| {
         // Wrap around to slot 0 if this node serves no slot at or after `start_slot`.
-        let from = steps.first_served_slot(start_slot).map_or(0, Slot::number);
-        steps.count_keys_from(from, 1);
+        let from = first_slot_from(&slots, start_slot).map_or(0, Slot::number);
+        steps.count_keys_from(&slots, from, 1);
     })
 }
 
 /// A `RANDOMKEY` in flight. It picks a key of the first slot that has any, from a random slot on.
 #[derive(Debug)]
 struct RandomKey {
+    slots: Rc<SlotRanges>,
     start_slot: u16,
     random_seed: u32,
     /// The search has wrapped around from the last slot to the first.
@@ -207,11 +281,11 @@ struct RandomKey {
 impl RandomKey {
     /// Continues the search at slot `next`, wrapping around until it reaches the starting slot.
     fn search_from(&mut self, next: u16, steps: &mut Steps<'_>) {
-        if !self.has_wrapped && steps.first_served_slot(next).is_none() {
+        if !self.has_wrapped && first_slot_from(&self.slots, next).is_none() {
             self.has_wrapped = true;
-            steps.count_keys_from(0, 1);
+            steps.count_keys_from(&self.slots, 0, 1);
         } else if !self.has_wrapped || next < self.start_slot {
-            steps.count_keys_from(next, 1);
+            steps.count_keys_from(&self.slots, next, 1);
         }
     }
 }
@@ -243,29 +317,34 @@ impl MultiStepJob for RandomKey {
 }
 
 /// `FLUSHALL` and `FLUSHDB`.
-pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let command = state.command().container();
+    if !state.mode().proxies() && gateway.cx.listing.own_master.is_some() {
+        return Ok(gateway.cx.reject(state, command, READ_ONLY_ERROR));
+    }
     if !state.all_answered() {
-        return Verdict::Wait;
+        return Ok(Verdict::Wait);
     }
     let is_plain =
         args.len() == 1 || args.len() == 2 && (args.is_word(1, "async") || args.is_word(1, "sync"));
     if !is_plain {
-        return state.fail("ERR syntax error");
+        return Err("ERR syntax error".into());
     }
-    let job = Flush { has_flushed: false, error: None };
-    gateway.router.begin_keyspace_command(&mut gateway.cx, state, args, job, |steps| {
+    let slots = checked_slots(&gateway.cx, state)?;
+    let job = Flush { slots: slots.clone(), has_flushed: false, error: None };
+    Ok(gateway.router.begin_keyspace_command(&mut gateway.cx, state, args, job, |steps| {
         let own = steps.database;
         for database in (0..DATABASES).filter(|&it| it == own || command.id == Id::FLUSHALL) {
             steps.database = database;
-            steps.count_keys_from(0, SLOT_COUNT);
+            steps.count_keys_from(&slots, 0, SLOT_COUNT);
         }
-    })
+    }))
 }
 
 /// A flush in flight that is not atomic: it empties one slot after another.
 #[derive(Debug)]
 struct Flush {
+    slots: Rc<SlotRanges>,
     has_flushed: bool,
     error: Option<Failure>,
 }
@@ -286,7 +365,7 @@ impl MultiStepJob for Flush {
             for slot in page.slots()? {
                 steps.queue_write(StepId { slot, ..step }, ["FLUSHSLOT"]);
             }
-            steps.count_keys_from(page.next_slot, SLOT_COUNT);
+            steps.count_keys_from(&self.slots, page.next_slot, SLOT_COUNT);
             Ok(())
         });
         // Keep the error for `finish`, unless the group did not know the command. That happens before cluster version

@@ -1,5 +1,6 @@
 //! `TIME`, `ROLE`, `LOLWUT`, `MONITOR`, and `MODULE LIST`, which is always empty.
 
+use super::cluster::replica_addresses;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::node::REDIS_VERSION;
@@ -11,9 +12,10 @@ pub(super) fn time(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     state.reply(|writer| writer.texts([seconds.to_string(), micros.to_string()]))
 }
 
-/// `ROLE`. Groups replicate, not nodes, so each node is a master without replicas, unless `sentinel-replica-role` is on.
+/// `ROLE`. To a non-cluster client each node is a master without replicas, unless `sentinel-replica-role` is on.
 pub(super) fn role(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let master = master_address_if_replica(&gateway.cx, state.client.listener);
+    let replicas = replica_addresses(&gateway.cx, state.client.listener);
     state.reply(|writer| {
         if let Some((host, port)) = master {
             writer.array(5);
@@ -26,7 +28,7 @@ pub(super) fn role(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
         writer.array(3);
         writer.text("master");
         writer.integer(0);
-        writer.array(0);
+        writer.list(replicas, |(host, port), writer| writer.texts([host, &port.to_string(), "0"]));
     })
 }
 

@@ -25,6 +25,8 @@ pub(crate) struct Client {
     /// Whether the client has sent `CLIENT CAPA redirect`. Only the filters of `CLIENT LIST` and `KILL` use it.
     pub(crate) supports_redirect: bool,
     pub(crate) sentinel_usage: SentinelClientDetector,
+    /// The `Listing::version` when the client connected, or last got a slot map or a reason to fetch one.
+    pub(crate) listing_version: u64,
 }
 
 /// Whether a client's commands so far show that it uses the node as a Sentinel or as a data server.
@@ -65,6 +67,7 @@ impl Client {
         address: SocketAddr,
         local_address: SocketAddr,
         listener: AcceptingListener,
+        listing_version: u64,
         now: Time,
     ) -> Self {
         Self {
@@ -79,6 +82,7 @@ impl Client {
             library_version: Vec::new(),
             supports_redirect: false,
             sentinel_usage: SentinelClientDetector::default(),
+            listing_version,
         }
     }
 }

@@ -15,7 +15,9 @@ use super::local_reads::LocalReads;
 use super::messages::{Message, MessageBody, Pause};
 use super::output::{Outbox, Output};
 use crate::connection::{CHUNK_BYTES, Connection, Connections, SpeculationLoad};
-use crate::node::{Listeners, Outages, Parameter, RedisMode, Settings, TopologyView};
+use crate::node::{
+    ALL_SLOTS, Listeners, Listing, Outages, Parameter, RedisMode, Settings, TopologyView,
+};
 use crate::plan::Steps;
 use crate::pool::Pool;
 use crate::protocol::Verdict;
@@ -29,6 +31,8 @@ pub(crate) struct Context {
     pub(crate) settings: Settings,
     pub(crate) listeners: Listeners,
     pub(crate) topology: TopologyView,
+    /// The roles that follow from `topology`.
+    pub(crate) listing: Listing,
     pub(crate) group_outages: Outages,
     /// The map in `topology` gives all slots to one group.
     pub(crate) is_single_group: bool,
@@ -104,6 +108,7 @@ impl Context {
         Self {
             listeners: Listeners::new(&settings),
             is_single_group: topology.is_single_group(),
+            listing: Listing::default().next(&topology),
             topology,
             group_outages: Outages::default(),
             rules: Rules::NEWEST,
@@ -208,7 +213,7 @@ impl Context {
         self.group_outages.is_slot_down(&self.topology, slot)
     }
 
-    /// Picks a slot to route a keyless command to, preferring one that this node leads and whose group seems up.
+    /// Picks a slot to route a keyless command to, preferring one that this node answers for and whose group seems up.
     pub(crate) fn keyless_call_slot(&self, mode: RedisMode) -> Slot {
         let steps = self.new_steps(mode, 0);
         let first = steps.first_served_slot(0).unwrap_or_default();
@@ -227,7 +232,7 @@ impl Context {
             group_outages: &self.group_outages,
             now: self.now,
             wall_time: self.wall_time(),
-            listener_mode,
+            served_slots: if listener_mode.proxies() { ALL_SLOTS } else { &self.listing.own_slots },
             database,
             free_memory_bytes: self.pool.long_bytes_left(),
             reply_room_bytes: None,

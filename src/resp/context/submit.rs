@@ -120,6 +120,7 @@ impl Context {
         }
         let (host, port) = self.topology.redirect_address(slot, state.client.listener.index)?;
         let cached = format!("MOVED {slot} {host}:{port}");
+        state.client.listing_version = self.listing.version;
         state.input.moved_error_by_slot.insert(slot, cached.clone());
         Some(cached)
     }

@@ -27,9 +27,14 @@ impl Gateway {
         self.cx.stats.peak_state_bytes =
             self.cx.stats.peak_state_bytes.max(view.stats.state_machine_bytes);
         self.sentinel.update_topology(&self.cx, &view);
-        let before = std::mem::replace(&mut self.cx.topology, view).map;
-        if before.epoch != self.cx.topology.map.epoch {
-            if before.nodes.iter().any(|node| self.cx.topology.map.node(node.id) != Some(node)) {
+        let before = std::mem::replace(&mut self.cx.topology, view);
+        let TopologyView { map, leaders, nodes, .. } = &self.cx.topology;
+        if (map, leaders, nodes) != (&before.map, &before.leaders, &before.nodes) {
+            self.cx.listing = self.cx.listing.next(&self.cx.topology);
+        }
+        if before.map.epoch != self.cx.topology.map.epoch {
+            if before.map.nodes.iter().any(|node| self.cx.topology.map.node(node.id) != Some(node))
+            {
                 self.cx.calls.client.refresh_map();
             }
             self.cx.is_single_group = self.cx.topology.is_single_group();
@@ -162,7 +167,8 @@ impl Gateway {
             return self.cx.reject_connection(connection, &LoginError::ProtectedMode.to_string());
         }
         self.cx.stats.statistics.accepted_connections += 1;
-        let client = Client::new(self.cx.next_client_id(), from, to, listener, self.cx.now);
+        let id = self.cx.next_client_id();
+        let client = Client::new(id, from, to, listener, self.cx.listing.version, self.cx.now);
         let login = self.acl.acl().anonymous_login();
         self.cx.connections.insert(Connection::new(connection, client, login, &self.cx.pool));
         self.pubsub.resume_listening(&mut self.cx);

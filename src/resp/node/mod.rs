@@ -1,6 +1,7 @@
 //! A gateway's knowledge of its node and cluster: the view, the settings and the parameters of `CONFIG SET`.
 
 mod listeners;
+mod listing;
 mod outages;
 mod parameters;
 mod sentinel;
@@ -8,6 +9,7 @@ mod settings;
 mod view;
 
 pub(crate) use listeners::{AcceptingListener, Listeners, RedisMode};
+pub(crate) use listing::{ALL_SLOTS, Listing, SlotRanges, first_slot_from};
 pub(crate) use outages::Outages;
 pub(crate) use parameters::{
     BULK_LEN_MAX, ChangeTime, ClientClass, LOG_LEVELS, NodeParameters, Parameter, ParameterChange,

@@ -83,7 +83,10 @@ pub(crate) fn master_address_if_replica(
     cx: &Context,
     listener: AcceptingListener,
 ) -> Option<(&str, u16)> {
-    if !listener.redis_mode.proxies() || !cx.is_setting_enabled(REPLICA_ROLE_SETTING) {
+    if !listener.redis_mode.proxies() {
+        return cx.topology.address(cx.listing.own_master?, listener.index);
+    }
+    if !cx.is_setting_enabled(REPLICA_ROLE_SETTING) {
         return None;
     }
     let master = choose_master(cx).filter(|&master| master != cx.topology.node)?;

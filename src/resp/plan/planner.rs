@@ -41,6 +41,8 @@ pub(crate) struct PlanContext<'a> {
     pub(crate) rules: Rules,
     pub(crate) routing_policy: RoutingPolicy,
     pub(crate) listener_mode: RedisMode,
+    /// Cluster clients are told that this node is the master of all slots.
+    pub(crate) is_master_of_all: bool,
     /// The longest call that fits a frame. A longer one is sent in pieces, and is not ordered with other calls.
     pub(crate) call_bytes_max: usize,
     pub(crate) batch_routing: BatchRouting,
@@ -96,7 +98,8 @@ fn may_join_locked_batch(work: CommandSummary<'_>, at: PlanContext<'_>) -> bool 
         PipelineOrderScope::WithinGroup => !at.is_single_group,
         PipelineOrderScope::WithinSlot => true,
     };
-    needs_order && !work.has_any(Traits::DIRECT) && !at.exceeds_frame(work)
+    // A script may use keys that the batch has not locked.
+    needs_order && !work.has_any(Traits::DIRECT | Traits::ANY_KEYS) && !at.exceeds_frame(work)
 }
 
 #[inline(never)]
@@ -266,7 +269,8 @@ impl PlanContext<'_> {
     #[inline]
     fn pipeline_order_scope(self) -> PipelineOrderScope {
         let groups = self.topology.map.groups.len();
-        self.routing_policy.pipeline_order_scope(self.listener_mode, self.rules, groups)
+        let serves_all_slots = self.listener_mode.proxies() || self.is_master_of_all;
+        self.routing_policy.pipeline_order_scope(serves_all_slots, self.rules, groups)
     }
 
     #[inline]

@@ -25,7 +25,7 @@ pub(crate) enum CrossGroupPolicy {
 /// must lock its keys first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum PipelineOrderScope {
-    /// No order is kept between slots, as in Redis Cluster, so all commands are sent at once.
+    /// No order is kept between slots, as between the masters of Redis Cluster, so all commands are sent at once.
     #[default]
     None,
     /// Pipelined commands for one group stay in order: if the group cannot run one yet, it runs none after it.
@@ -42,15 +42,16 @@ impl RoutingPolicy {
         matches!(self.cross_group, CrossGroupPolicy::Atomic) && mode.proxies()
     }
 
-    /// Returns how pipelines are ordered on a listener in this `mode`, given the number of groups.
+    /// Returns how pipelines are ordered, given the number of groups. A client can rely on an order between slots only if the
+    /// node `serves_all_slots` to it. Otherwise its library splits the pipeline among the masters anyway.
     #[inline]
     pub(crate) const fn pipeline_order_scope(
         self,
-        mode: RedisMode,
+        serves_all_slots: bool,
         rules: Rules,
         groups: usize,
     ) -> PipelineOrderScope {
-        if !(self.keeps_pipeline_order && self.is_atomic(mode)) {
+        if !(self.keeps_pipeline_order && serves_all_slots && self.is_atomic(RedisMode::Plain)) {
             PipelineOrderScope::None
         } else if rules.stops_chains() || groups == 1 {
             PipelineOrderScope::WithinGroup

@@ -8,7 +8,7 @@ use sunstar_base::{Micros, Rules, Slot, Time, WallTime};
 use sunstar_txn::coordinator::Method;
 
 use super::sources::{ScriptSource, ScriptSources};
-use crate::node::{Outages, RedisMode, TopologyView};
+use crate::node::{Outages, SlotRanges, TopologyView, first_slot_from};
 use crate::protocol::{CallResult, Refusal, Rope, SharedBytes};
 
 /// The maximum bytes of replies that one command collects while the pool's long part is exhausted.
@@ -29,8 +29,8 @@ pub(crate) struct Steps<'a> {
     pub(crate) group_outages: &'a Outages,
     pub(crate) now: Time,
     pub(crate) wall_time: WallTime,
-    /// The listener's mode, which decides which slots a command on the whole keyspace covers.
-    pub(crate) listener_mode: RedisMode,
+    /// The slots for which this node now answers to the client.
+    pub(crate) served_slots: &'a SlotRanges,
     /// The database that `queue_read` and `queue_write` use; at first the connection's.
     pub(crate) database: u8,
     /// The bytes left in the pool's long part. At 0, no more long replies may be collected.
@@ -167,10 +167,6 @@ impl Steps<'_> {
 
     /// Returns the first slot from `from` on that this node serves to the client. A non-cluster client is served all.
     pub(crate) fn first_served_slot(&self, from: u16) -> Option<Slot> {
-        let view = self.topology;
-        let is_served = |slot: &Slot| {
-            self.listener_mode.proxies() || view.master_of(view.group_of(*slot)) == Some(view.node)
-        };
-        (from..).map_while(Slot::new).find(is_served)
+        first_slot_from(self.served_slots, from)
     }
 }

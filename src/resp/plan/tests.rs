@@ -48,7 +48,7 @@ const COMMAND_CASES: &[(&str, &str, Traits)] = &[
 
 type ContextCase = (&'static str, u32, fn(&mut PlanContext<'_>));
 
-const PLANNER_SCENARIOS: [ContextCase; 9] = [
+const PLANNER_SCENARIOS: [ContextCase; 10] = [
     ("One group", 1, |_| {}),
     ("Three groups", 3, |_| {}),
     ("… in a scattered pipeline", 3, |at| at.batch_routing = BatchRouting::IdleAfterMultiGroup),
@@ -62,6 +62,10 @@ const PLANNER_SCENARIOS: [ContextCase; 9] = [
     ("`split`", 3, |at| at.routing_policy.cross_group = CrossGroupPolicy::SplitBySlot),
     ("`refuse`", 3, |at| at.routing_policy.cross_group = CrossGroupPolicy::Refuse),
     ("Cluster listener", 3, |at| at.listener_mode = RedisMode::Cluster),
+    ("… of the only master, scattered", 3, |at| {
+        (at.listener_mode, at.is_master_of_all) = (RedisMode::Cluster, true);
+        at.batch_routing = BatchRouting::IdleAfterMultiGroup;
+    }),
 ];
 
 #[test]
@@ -131,6 +135,7 @@ fn plan_in_context((_, groups, change): ContextCase, work: CommandSummary<'_>) -
         rules: ClusterVersion::NEWEST.rules(),
         routing_policy: RoutingPolicy { cross_group, keeps_pipeline_order: true },
         listener_mode: RedisMode::Plain,
+        is_master_of_all: false,
         call_bytes_max: 1 << 20,
         batch_routing: BatchRouting::NothingInFlight,
         has_client_tracking: false,

@@ -71,6 +71,7 @@ impl Router {
             rules: cx.rules,
             routing_policy: self.policy,
             listener_mode: state.mode(),
+            is_master_of_all: cx.listing.is_master_of_all,
             call_bytes_max: cx.calls.client.call_max(),
             batch_routing: state.batch.routing(),
             has_client_tracking: state.tracking.is_some(),

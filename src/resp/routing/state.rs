@@ -93,7 +93,8 @@ impl Router {
     /// Returns the scope (slot or group) in which pipelined commands stay in order without locks, for clients in `mode`.
     #[inline]
     pub(crate) fn pipeline_order_scope(&self, cx: &Context, mode: RedisMode) -> PipelineOrderScope {
-        self.policy.pipeline_order_scope(mode, cx.rules, cx.topology.map.groups.len())
+        let serves_all_slots = mode.proxies() || cx.listing.is_master_of_all;
+        self.policy.pipeline_order_scope(serves_all_slots, cx.rules, cx.topology.map.groups.len())
     }
 }
 

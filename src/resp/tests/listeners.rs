@@ -105,3 +105,49 @@ fn leaders_of_groups_without_slots_are_replicas() {
     let shards = env.send(cluster, "CLUSTER SHARDS\r\n");
     assert_eq!(["master\r", "replica\r"].map(|role| shards.matches(role).count()), [1, 2]);
 }
+
+/// Libraries and tools take the roles from different commands.
+#[test]
+fn all_commands_give_a_replica_the_same_master() {
+    let (mut env, _, client) = harness_with_clients();
+    // The master of group 1 leads no other, so the group's preferred leader can be its replica.
+    let view = test_view(|group| Some(if group == 1 { 2 } else { 3 }));
+    let [own, master] = [1, 2].map(|id| view.redis_node_id(NodeId(id)));
+    env.gateway.update_topology(view.clone());
+    for command in ["CLUSTER SLOTS\r\n", "CLUSTER SHARDS\r\n"] {
+        let reply = env.send(client, command);
+        let mut hosts: Vec<_> =
+            reply.lines().filter(|it| it.len() == 2 && it.starts_with('h')).collect();
+        hosts.dedup();
+        assert_eq!(hosts, ["h2", "h1", "h3"], "{command}");
+    }
+    env.assert_reply_prefix(client, "CLUSTER SHARDS\r\n", "*2\r\n");
+    let line = format!("{own} h1:6371@0 myself,slave {master} 0 0");
+    for (command, part) in [
+        ("CLUSTER NODES", &line[..]),
+        (&format!("CLUSTER REPLICAS {master}"), &line),
+        (&format!("CLUSTER REPLICAS {own}"), "not a master"),
+        ("CLUSTER MYSHARDID", &master),
+        ("ROLE", "slave\r\n$2\r\nh2\r\n:6372"),
+        ("INFO replication", "role:slave\r\nmaster_host:h2\r\nmaster_port:6372"),
+        ("HELLO", "replica"),
+    ] {
+        env.check_contains(client, &format!("{command}\r\n"), part);
+    }
+    env.gateway.update_topology(TopologyView { node: NodeId(2), ..test_view(|_| Some(2)) });
+    env.check(client, "ROLE", "*3 master :0 *2 *3 h1 6371 0 *3 h3 6373 0");
+    env.check_contains(client, "INFO replication\r\n", "connected_slaves:2\r\nslave0:ip=h1,");
+}
+
+#[test]
+fn a_node_that_hosts_nothing_is_a_replica_that_gets_no_reads() {
+    let (mut env, _, client) = harness_with_clients();
+    let mut view = test_view(|_| Some(2));
+    for group in &mut Rc::make_mut(&mut view.map).groups {
+        group.members.retain(|&node| node != NodeId(1));
+    }
+    env.gateway.update_topology(view);
+    assert!(!env.send(client, "CLUSTER SLOTS\r\nCLUSTER SHARDS\r\n").contains("\nh1\r"));
+    env.check_contains(client, "CLUSTER NODES\r\n", "myself,slave");
+    env.assert_reply_prefix(client, "FLUSHALL\r\n", "-READONLY");
+}

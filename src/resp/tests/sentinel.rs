@@ -104,12 +104,13 @@ fn with_replica_role_one_master_is_reported_and_announced() {
     let (mut env, client) = harness_with_client();
     let (listener, for_cluster) = (env.connect_plain(2), env.connect(3));
     env.send(listener, "SUBSCRIBE +switch-master\r\n");
+    let cluster_role = env.send(for_cluster, "ROLE\r\n");
     env.check(client, "ROLE;CONFIG SET sentinel-replica-role yes", "*3 master :0 *0 +OK");
     env.check(client, "ROLE;SET k 1", "*5 slave h2 :6372 connected :0 +OK");
     let reply = env.send(client, "INFO replication\r\nHELLO 2\r\n");
     assert!(reply.contains("role:slave\r\nmaster_host:h2\r\nmaster_port:6372\r\n"), "{reply}");
     assert!(reply.contains("role\r\n$7\r\nreplica"), "{reply}");
-    env.check(for_cluster, "ROLE", "*3 master :0 *0");
+    assert_eq!(env.send(for_cluster, "ROLE\r\n"), cluster_role);
 
     env.set_nodes_down(&[], |_| Some(1));
     env.pass_millis(600);
