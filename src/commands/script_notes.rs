@@ -1,6 +1,8 @@
 //! The records of script activity that a group sends to a gateway with the replies (`schema/scripts.md`). They are not
 //! replicated: only statistics, `MONITOR`, `ACL LOG` and the time of a reply depend on them.
 
+use std::collections::BTreeMap;
+
 use sunstar_base::call::{arguments_of, call_of, push_argument};
 use sunstar_base::{GroupId, Index};
 
@@ -10,6 +12,38 @@ pub const ALLOW_OOM: &[u8] = b"allow-oom";
 pub const MONITOR_FLAG: &[u8] = b"monitored";
 /// The prefix of the flag that passes the calling client's ID along with a script.
 pub const CLIENT_ID_PREFIX: &[u8] = b"client=";
+/// The prefix of the flag that says how many receivers the script's channels have.
+pub const RECEIVERS_PREFIX: &[u8] = b"receivers=";
+
+/// The hexadecimal digits of a channel's hash in that flag, and of its hash and count together.
+const HASH_DIGITS: usize = 16;
+const RECEIVERS_DIGITS: usize = HASH_DIGITS + 8;
+
+/// Returns the number that stands for a channel in a script's flags: the 64-bit FNV-1a hash of its kind and name.
+pub fn channel_hash(is_shard: bool, name: &[u8]) -> u64 {
+    let mix = |hash: u64, &byte: &u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+    name.iter().fold(mix(0xcbf2_9ce4_8422_2325, &is_shard.into()), mix)
+}
+
+/// Returns the flag for these numbers of receivers, by [`channel_hash`].
+pub fn receivers_flag(counts: &BTreeMap<u64, u32>) -> Vec<u8> {
+    let records = counts.iter().flat_map(|(hash, it)| format!("{hash:016x}{it:08x}").into_bytes());
+    RECEIVERS_PREFIX.iter().copied().chain(records).collect()
+}
+
+/// Returns the number of receivers of a channel, given the flag without its prefix.
+pub fn receivers_of(flag: &[u8], hash: u64) -> Option<u32> {
+    let (records, hash) = (flag.as_chunks::<RECEIVERS_DIGITS>().0, format!("{hash:016x}"));
+    // The flag may come unsorted from a native client, and `binary_search` could then differ between builds.
+    let (mut low, mut high) = (0, records.len());
+    while low < high {
+        let middle = low.midpoint(high);
+        let is_before = records[middle][..HASH_DIGITS] < *hash.as_bytes();
+        (low, high) = if is_before { (middle + 1, high) } else { (low, middle) };
+    }
+    let count = records.get(low)?.strip_prefix(hash.as_bytes())?;
+    u32::from_str_radix(str::from_utf8(count).ok()?, 16).ok()
+}
 
 /// A command's group, log entry, and position in that entry.
 pub type CommandPlace = (GroupId, Index, u32);

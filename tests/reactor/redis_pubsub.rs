@@ -119,3 +119,50 @@ fn a_long_message_needs_version_4_and_long_names_are_refused() {
         assert!(reply.contains(error) && reply.ends_with(" :0"), "{reply}");
     }
 }
+
+#[test]
+fn a_script_counts_the_subscribers_of_its_node() {
+    let (mut gateways, [subscriber, other, writer]) = Gateways::atomic(3).with_clients();
+    gateways.say(subscriber, "SUBSCRIBE news a\r\nPSUBSCRIBE n*\r\nSSUBSCRIBE news");
+    gateways.say(other, "SUBSCRIBE news");
+    let once = format!("ONCE a {} 1", gateways.open_session(writer));
+    let publish = "EVAL \"return redis.call('PUBLISH', ARGV[1], 'x')\"";
+    let across =
+        "EVAL \"redis.call('mset', 'a', 1, 'b', 1) return redis.call('publish', 'news', 1)\"";
+    let library = "#!lua name=l\\nredis.register_function('f', \
+                   function(keys) return redis.call('publish', keys[1], 1) end)";
+    let script = format!(
+        "{publish} 0 news => :3
+         {publish} 1 b none => :1
+         {publish} 0 other => :0
+         EVAL \"return redis.call(unpack(ARGV))\" 0 SPUBLISH news x => :1
+         {across} 0 => :3
+         {across} 2 a b => :3
+         FUNCTION LOAD \"{library}\" => $1 l
+         FCALL f 1 a => :1
+         MULTI => +OK
+         {publish} 1 b news => +QUEUED
+         {publish} 1 c a => +QUEUED
+         EXEC => *2 :3 :1
+         {once} {publish} 1 a news => :3"
+    );
+    gateways.script(writer, &script);
+    gateways.say(subscriber, "PUNSUBSCRIBE");
+    gateways.disconnect(other);
+    gateways.script(writer, &format!("{publish} 0 news => :1\n{once} {publish} 1 a news => :3"));
+    gateways.pass(1_000);
+    gateways.cluster.assert_replicas_agree();
+}
+
+#[test]
+fn a_script_carries_no_counts_unless_it_may_publish_at_version_10() {
+    for (version, script) in [
+        (ClusterVersion::NINTH, "return redis.call('publish', ARGV[1], 'x')"),
+        (ClusterVersion::NEWEST, "return redis.call('exists', ARGV[1])"),
+    ] {
+        let (mut gateways, [subscriber, writer]) = Gateways::atomic_of(1, version).with_clients();
+        gateways.say(subscriber, "SUBSCRIBE news");
+        assert_eq!(gateways.say(writer, &format!("EVAL \"{script}\" 0 news")), ":0");
+        assert_eq!(gateways.count_sent(b"receivers="), 0);
+    }
+}

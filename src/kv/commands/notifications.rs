@@ -13,7 +13,7 @@ use crate::calls::failure::static_limit_error;
 use crate::calls::keyspace::GroupLogPosition;
 use crate::calls::{Args, Keyspace, Outcome, Reply};
 
-/// Handles `PUBLISH` and `SPUBLISH`. Always replies 0: the reply is replicated, so it cannot count subscribers.
+/// Handles `PUBLISH` and `SPUBLISH`. Replies 0, which the script's host replaces if the call has brought a count.
 pub(crate) fn publish(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     // Only the message can be sent in pieces, so the channel name must fit one frame.
     if args[1].len() > VALUE_MAX {

@@ -48,6 +48,7 @@ pub(super) fn reset(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
     gateway.tracker.end_tracking(&mut gateway.cx, state.id);
     gateway.cx.unwatch(&std::mem::take(&mut state.multi.watched));
     gateway.pubsub.unsubscribe_all(state);
+    gateway.pubsub.audience.share_changes(&mut gateway.cx);
     state.reset();
     if std::mem::replace(&mut state.auth.login, gateway.acl.acl().anonymous_login()).is_some() {
         state.auth.login_wait_start = gateway.cx.now;

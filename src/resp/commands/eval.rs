@@ -12,14 +12,14 @@ use std::rc::Rc;
 use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::decimal::read as integer;
 use sunstar_base::scope::Scope;
-use sunstar_commands::script_notes::{ALLOW_OOM, CLIENT_ID_PREFIX, MONITOR_FLAG};
+use sunstar_commands::script_notes::{ALLOW_OOM, CLIENT_ID_PREFIX, MONITOR_FLAG, receivers_flag};
 use sunstar_commands::{Command, Id};
 
 use super::function::function_by_name;
 use super::script::{script_by_sha, script_by_source};
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::plan::{AccessMode, ScriptSource, Traits};
+use crate::plan::{AccessMode, ScriptSource, Traits, names_publish};
 use crate::protocol::{Args, EarlyExit, Handled, NOT_AN_INTEGER, declared_script_keys, keys};
 use crate::routing::ScriptCall;
 use crate::scripts::ScriptOrFunction;
@@ -75,7 +75,10 @@ pub(super) fn write_script_call(
     }
     let reads = command.is_read() || flags.no_writes;
     let is_named = source.text.len() > INLINE_SCRIPT_BYTES_MAX && gateway.cx.rules.keeps_scripts();
-    let words = script_flags(gateway, state, flags.allow_oom);
+    let mut words = script_flags(gateway, state, flags.allow_oom);
+    if !reads && !gateway.pubsub.audience.is_empty() {
+        add_receiver_counts(gateway, &source, args.skip(3), &mut words);
+    }
     let head: [&[u8]; _] = [
         if reads { b"RUN_RO" } else { b"RUN" },
         &words,
@@ -104,6 +107,26 @@ fn script_flags(gateway: &Gateway, state: &Connection, allows_oom: bool) -> Vec<
         words.extend(gateway.monitors.is_active().then(|| MONITOR_FLAG.to_vec()));
     }
     words.join(&b' ')
+}
+
+/// Adds the flag with the numbers of receivers, if the script may publish. Some libraries pass the command's name as an argument.
+fn add_receiver_counts(
+    gateway: &Gateway,
+    source: &ScriptSource,
+    args: Args<'_>,
+    flags: &mut Vec<u8>,
+) {
+    let literals = source.published_literals();
+    if gateway.cx.rules.counts_subscribers_in_scripts()
+        && (literals.is_some() || args.iter_from(0).any(names_publish))
+    {
+        let literals = literals.unwrap_or_default().iter().map(Vec::as_slice);
+        let counts = gateway.pubsub.audience.count(literals.chain(args.iter_from(0)));
+        if !counts.is_empty() {
+            flags.push(b' ');
+            flags.extend(receivers_flag(&counts));
+        }
+    }
 }
 
 /// Like [`write_script_call`], but inside `MULTI`, where an error is deferred to the reply to `EXEC`. Also returns the

@@ -79,6 +79,7 @@ pub(super) fn unsubscribe(
         gateway.pubsub.remove_subscription(state, kind, &name);
         state.write_ack(UNSUBSCRIBE_NAMES, kind, Some(&name));
     }
+    gateway.pubsub.audience.share_changes(&mut gateway.cx);
     Verdict::Done
 }
 

@@ -56,6 +56,15 @@ pub(crate) enum MessageBody {
     Invalidations { source: ConnectionId, target: u64, stale_keys: Vec<StaleKeys> },
     /// The client `target`, to which the connection `source` redirects its invalidations, no longer exists.
     TrackingRedirectBroken { source: ConnectionId, target: u64 },
+    /// How the subscriptions of the sending core have changed.
+    SubscriptionChanges(Vec<SubscriptionChange>),
+}
+
+/// A change in the number of subscribers of a channel, which is given by its hash, or of a pattern.
+#[derive(Clone, Debug)]
+pub(crate) enum SubscriptionChange {
+    Channel(u64, i32),
+    Pattern(Vec<u8>, i32),
 }
 
 /// A request that is sent to every core of the node.

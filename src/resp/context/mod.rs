@@ -25,7 +25,9 @@ pub use availability::LoadingProgress;
 pub use drop_reason::DropReason;
 pub(crate) use local_reads::LocalBatch;
 pub use messages::Message;
-pub(crate) use messages::{CoreQuery, CoreReply, MessageBody, Pause, sum_reports};
+pub(crate) use messages::{
+    CoreQuery, CoreReply, MessageBody, Pause, SubscriptionChange, sum_reports,
+};
 pub use output::Output;
 pub(crate) use service::touches_data;
 pub(crate) use state::{Context, FlowControl};

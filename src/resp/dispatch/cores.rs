@@ -52,6 +52,7 @@ impl Gateway {
             MessageBody::HasTrackingClients(tracks) => {
                 self.tracker.set_core_tracking(&mut self.cx, from, tracks);
             }
+            MessageBody::SubscriptionChanges(changes) => self.pubsub.audience.apply(changes),
             MessageBody::ChangedKeys(changes) => self.tracker.receive_changes(changes),
             InvalidationBarrier(id) => {
                 self.cx.send_to_core(from, MessageBody::InvalidationBarrierAck(id));

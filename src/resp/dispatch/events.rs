@@ -228,6 +228,7 @@ impl Gateway {
             self.tracker.remove_redirect_target(state.client.id);
             let wait = state.blocking.cross_group.take();
             end_cross_group_wait(&mut self.cx, wait);
+            self.pubsub.audience.share_changes(&mut self.cx);
         }
         match self.cx.connections.get_mut(connection) {
             Some(state) if state.batch.in_flight > 0 => {

@@ -29,7 +29,7 @@ pub(crate) use route::{
     BatchRouting, BlockingWaitLocation, CommitSharing, OneGroupCallKind, Plan,
     ReadConsistencyCheck, Route,
 };
-pub(crate) use sources::{ScriptSource, ScriptSources, encode_script_hashes};
+pub(crate) use sources::{ScriptSource, ScriptSources, encode_script_hashes, names_publish};
 pub(crate) use split::{ABORTED_REPLY, SplitCommand};
 pub(crate) use steps::{CommitBatchingInfo, StepId, StepRequest, Steps};
 pub(crate) use summary::{CommandSummary, Traits, block_timeout, is_one_slot};

@@ -1,6 +1,7 @@
 //! The Lua source of the scripts that a request refers to by hash. Each is encoded once, in front of the request
 //! (`schema/scripts.md`), and is actually sent only to a group that does not have it yet.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -10,12 +11,19 @@ use sunstar_base::sources::{self, Name};
 /// The maximum bytes of overhead, besides the text itself, of including a script's source in a request.
 const SOURCE_OVERHEAD_BYTES: usize = 64;
 
+/// The most channels that are taken from the text of a script or library.
+const LITERALS_MAX: usize = 256;
+
+const PUBLISH: &[u8] = b"publish";
+
 #[derive(Debug)]
 pub(crate) struct ScriptSource {
     pub(crate) hash: Name,
     /// The Lua text. An `Arc`, because the client core shares it, and other drivers move that between threads.
     pub(crate) text: Arc<[u8]>,
     reference_header: Vec<u8>,
+    /// [`Self::published_literals`], found when a node with subscribers first runs the script.
+    literals: OnceCell<Option<Vec<Vec<u8>>>>,
 }
 
 /// The script sources that a command or a transaction refers to.
@@ -33,7 +41,19 @@ impl ScriptSource {
     pub(crate) fn new(text: &[u8]) -> Rc<Self> {
         let (hash, mut reference_header) = (sunstar_lua::sha1_hex_array(text), Vec::new());
         sources::write([(&hash, &[][..])], &mut reference_header);
-        Rc::new(Self { hash, text: text.into(), reference_header })
+        Rc::new(Self { hash, text: text.into(), reference_header, literals: OnceCell::new() })
+    }
+
+    /// Returns the strings that follow a quoted `PUBLISH` or `SPUBLISH` in the text, and so may be channels. Returns `None` if
+    /// the text lacks that word.
+    pub(crate) fn published_literals(&self) -> Option<&[Vec<u8>]> {
+        let find = || {
+            self.text.windows(PUBLISH.len()).find(|it| it.eq_ignore_ascii_case(PUBLISH))?;
+            let parts = self.text.split(|byte| b"'\"".contains(byte));
+            let pairs = parts.clone().zip(parts.skip(2)).filter(|(name, _)| names_publish(name));
+            Some(pairs.map(|(_, channel)| channel.to_vec()).take(LITERALS_MAX).collect())
+        };
+        self.literals.get_or_init(find).as_deref()
     }
 
     /// Returns the bytes to put before a request to refer to this script by hash. They do not include its source.
@@ -92,6 +112,11 @@ impl ScriptSources {
         let sources = commands.filter_map(|command| self.by_command.get(&command));
         encode_script_sources(sources.map(Rc::as_ref))
     }
+}
+
+/// Whether `word` is `PUBLISH` or `SPUBLISH`, in any case.
+pub(crate) const fn names_publish(word: &[u8]) -> bool {
+    word.eq_ignore_ascii_case(PUBLISH) || word.eq_ignore_ascii_case(b"spublish")
 }
 
 /// Returns a request prefix that lists only the hashes of `scripts`. Their source texts are passed on separately.

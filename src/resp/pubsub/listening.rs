@@ -35,9 +35,10 @@ impl PubSub {
         }
         let start = state.replies.out.len();
         for name in names {
-            self.add_subscription(state, kind, name, cx.now);
+            self.add_subscription(state, kind, name, cx);
             state.write_ack(SUBSCRIBE_NAMES, kind, Some(name));
         }
+        self.audience.share_changes(cx);
         if !self.listening.may_be_skipped || state.auth.login.is_none() {
             return Verdict::Done;
         }

@@ -3,7 +3,9 @@
 //! Subscriptions exist only in their core's gateway (`subscriptions`). A command that concerns others is submitted to
 //! the reactor's broker (`requests`), which has every gateway serve it (`serving`), this one included. A core stores
 //! a message once for all its subscribers (`fanout`). Messages skip the cores that have no client (`listening`).
+//! For scripts, each core also knows how many subscribers the whole node has (`audience`).
 
+mod audience;
 mod fanout;
 mod held_replies;
 mod listening;

@@ -6,6 +6,7 @@ use sunstar_base::glob::Budget;
 use sunstar_base::{ConnectionId, Time};
 use sunstar_wire::pubsub::{Batch, BatchId, KeyspaceEventsConfig, Kind, PubSubReply};
 
+use super::audience::Audience;
 use super::held_replies::HeldReplies;
 use super::waiter::ResponseWaiter;
 use crate::context::DropReason;
@@ -17,6 +18,7 @@ pub(crate) struct PubSub {
     /// The subscribers of each name, by `Kind`. No set is empty. This mirrors `Connection::subscriber`, except for
     /// unauthenticated subscriptions, which must not receive published messages.
     pub(super) subscribers: [BTreeMap<Vec<u8>, BTreeSet<ConnectionId>>; 3],
+    pub(crate) audience: Audience,
     /// The requests in flight at the broker, by ticket, each with its size.
     pub(super) in_flight_broker_requests: BTreeMap<u64, (ResponseWaiter, usize)>,
     /// The sums of those sizes: of the short requests, and of the long messages, which the short ones need not wait for.

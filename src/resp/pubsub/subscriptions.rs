@@ -1,6 +1,6 @@
 //! Adds and removes subscriptions to channels, patterns and shard channels.
 
-use sunstar_base::{Slot, Time};
+use sunstar_base::Slot;
 use sunstar_commands::{Command, Id};
 use sunstar_wire::pubsub::{Kind, Recipients};
 use sunstar_wire::resp::Writer;
@@ -9,9 +9,6 @@ use super::state::PubSub;
 use crate::connection::{Connection, Subscriber};
 use crate::context::Context;
 use crate::protocol::{KeyError, Verdict};
-
-/// The approximate memory overhead of a subscription, besides two copies of its name.
-const SUBSCRIPTION_OVERHEAD: usize = 192;
 
 /// The subscribe commands' names, by kind of subscription. Each is also the first word of its confirmation.
 pub(super) const SUBSCRIBE_NAMES: [&str; 3] = ["subscribe", "psubscribe", "ssubscribe"];
@@ -24,15 +21,24 @@ impl PubSub {
         state: &mut Connection,
         kind: Kind,
         name: &[u8],
-        subscribed_at: Time,
+        cx: &Context,
     ) {
-        let new_subscriber = || Box::new(Subscriber { subscribed_at, ..Subscriber::default() });
+        let other_core_count = usize::from(cx.settings.core_count) - 1;
+        let new_subscriber = || {
+            Box::new(Subscriber {
+                subscribed_at: cx.now,
+                other_core_count,
+                ..Subscriber::default()
+            })
+        };
         let own = state.subscriber.get_or_insert_with(new_subscriber);
         if own.subscriptions[kind as usize].insert(name.to_vec()) {
-            own.memory_bytes += 2 * name.len() + SUBSCRIPTION_OVERHEAD;
+            own.memory_bytes += own.bytes_of(kind, name);
         }
-        if state.auth.login.is_some() {
-            self.subscribers[kind as usize].entry(name.to_vec()).or_default().insert(state.id);
+        if state.auth.login.is_some()
+            && self.subscribers[kind as usize].entry(name.to_vec()).or_default().insert(state.id)
+        {
+            self.audience.record(kind, name, 1);
         }
     }
 
@@ -41,10 +47,14 @@ impl PubSub {
         if !own.subscriptions[kind as usize].remove(name) {
             return;
         }
-        own.memory_bytes -= 2 * name.len() + SUBSCRIPTION_OVERHEAD;
+        own.memory_bytes -= own.bytes_of(kind, name);
         state.subscriber.take_if(|own| own.memory_bytes == 0);
         let all = &mut self.subscribers[kind as usize];
-        if all.get_mut(name).is_some_and(|others| others.remove(&state.id) && others.is_empty()) {
+        let Some(others) = all.get_mut(name) else { return };
+        if others.remove(&state.id) {
+            self.audience.record(kind, name, -1);
+        }
+        if others.is_empty() {
             all.remove(name);
         }
     }
@@ -71,6 +81,7 @@ impl PubSub {
             state.push(state.confirmation_writer(UNSUBSCRIBE_NAMES, Kind::Shard, Some(&name)));
             cx.outbox.connections_to_flush.push(connection);
         }
+        self.audience.share_changes(cx);
     }
 }
 

@@ -162,3 +162,23 @@ fn a_pause_of_writes_holds_transactions_back_that_write() {
     let replies = node.send(0, other, "MULTI\r\nPING\r\nEXEC\r\n");
     assert_eq!(replies, "+OK\r\n+QUEUED\r\n*1\r\n+PONG\r\n", "it changes nothing");
 }
+
+#[test]
+fn every_core_counts_the_subscribers_of_the_node() {
+    let mut node = Node::new(3);
+    let clients = [0, 1].map(|core| node.cores[core].connect(core as u64));
+    let count = |node: &Node| {
+        let counts = node.cores[2].gateway.pubsub.audience.count([&b"news"[..]].into_iter());
+        counts.values().sum::<u32>()
+    };
+    node.send(0, clients[0], "SUBSCRIBE news news\r\nPSUBSCRIBE n* x*\r\n");
+    node.send(1, clients[1], "SUBSCRIBE news\r\nPSUBSCRIBE n*\r\n");
+    assert_eq!(count(&node), 4);
+    node.send(0, clients[0], "UNSUBSCRIBE news news\r\n");
+    assert_eq!(count(&node), 3);
+    node.send(0, clients[0], "RESET\r\n");
+    assert_eq!(count(&node), 2);
+    node.cores[1].gateway.on_close(clients[1]);
+    node.run_until_idle();
+    assert!(node.cores.iter().all(|it| it.gateway.pubsub.audience.is_empty()));
+}

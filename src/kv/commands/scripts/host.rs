@@ -9,7 +9,9 @@ use sunstar_base::limits::{LONG_CALL_MAX, LONG_KEY_MAX};
 use sunstar_commands::BehaviorInScripts::{Allowed, NotAllowed, ReplacedByCommand, UnknownCommand};
 use sunstar_commands::grants::Grants;
 use sunstar_commands::rights::{Denial, KeyAccess, Need, sort_pattern_error};
-use sunstar_commands::script_notes::{ScriptEvent, encode_command_for_monitor};
+use sunstar_commands::script_notes::{
+    ScriptEvent, channel_hash, encode_command_for_monitor, receivers_of,
+};
 use sunstar_commands::{Command, Flags, Id};
 use sunstar_lua::ScriptLimitIncrease;
 
@@ -40,6 +42,8 @@ pub(super) struct ScriptHost<'h, 'k> {
     /// The ID of the client that runs the script, and whether to report the script's commands to `MONITOR`.
     pub(super) client_id: &'h [u8],
     pub(super) is_monitored: bool,
+    /// The encoded numbers of receivers of the channels, as the gateway has counted them.
+    pub(super) receivers: Option<&'h [u8]>,
     /// The limit error of the command that ended the script, if any.
     pub(super) limit_error: Option<Failure>,
     /// The extra memory and work granted to the script, from cluster version 4 on.
@@ -159,6 +163,15 @@ impl ScriptHost<'_, '_> {
         let (slot, database) = (self.space.slot, self.space.scope.database);
         let outcome = self.space.dispatch(args, reply);
         self.space.slot = slot;
+        if let Some(receivers) = self.receivers
+            && matches!(args.id(), Id::CALL_PUBLISH | Id::CALL_SPUBLISH)
+            && outcome.is_ok()
+        {
+            sunstar_meter::charge(args[1].len() as u64);
+            let hash = channel_hash(args.id() == Id::CALL_SPUBLISH, args[1]);
+            reply.truncate(0);
+            reply.integer(receivers_of(receivers, hash).unwrap_or(0).into());
+        }
         let mut activity = self.space.state().script_activity.borrow_mut();
         activity.count_command(args.command, outcome.is_err());
         if self.is_monitored {

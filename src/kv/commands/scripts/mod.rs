@@ -11,7 +11,7 @@ pub(super) mod registry;
 
 use sunstar_base::signal::Signal;
 use sunstar_commands::grants::Grants;
-use sunstar_commands::script_notes::{ALLOW_OOM, CLIENT_ID_PREFIX, MONITOR_FLAG};
+use sunstar_commands::script_notes::{ALLOW_OOM, CLIENT_ID_PREFIX, MONITOR_FLAG, RECEIVERS_PREFIX};
 use sunstar_lua::{LimitExceeded, ScriptInvocation, Source};
 use sunstar_meter as meter;
 use sunstar_store::encoding::content_hash;
@@ -78,6 +78,8 @@ fn run_lua(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
     let client_id =
         words().find_map(|word| word.strip_prefix(CLIENT_ID_PREFIX)).unwrap_or_default();
     let is_monitored = words().any(|word| word == MONITOR_FLAG);
+    let receivers = words().find_map(|word| word.strip_prefix(RECEIVERS_PREFIX));
+    let receivers = receivers.filter(|_| space.rules().counts_subscribers_in_scripts());
     let mut host = ScriptHost {
         space,
         reply,
@@ -86,6 +88,7 @@ fn run_lua(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
         may_write,
         client_id,
         is_monitored,
+        receivers,
         limit_error: None,
         script_credit,
     };
