@@ -61,7 +61,9 @@ fn in_once_they_are_executed_once() {
          ONCE b TOKEN 5 FLUSHALL ASYNC => +OK
          SET c 4 => +OK
          ONCE b TOKEN 5 FLUSHALL ASYNC => +OK
+         SELECT 1 => +OK
          ONCE b TOKEN 1 SWAPDB 1 2 => +OK
+         SELECT 2 => +OK
          KEYS * => *1 $1 c";
     gateways.script(client, &script.replace("TOKEN", &token));
 }
