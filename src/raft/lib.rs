@@ -48,7 +48,8 @@
 //! 6. Pass `forwarded` proposals to [`Raft::accept`], which stamps them with the host's clock.
 //! 7. Deliver `outcomes` to the callers that submitted the commands.
 //! 8. Send a snapshot to each follower in `snapshots`. The host takes, transfers and loads snapshots,
-//!    and reports that with [`Input::Compacted`], [`Input::SnapshotInstalled`] and related inputs.
+//!    and reports that with [`Input::Compacted`], [`Input::SnapshotInstalled`] and related inputs. Just
+//!    before it loads one, it calls [`Raft::snapshot_offered`] and asks [`Raft::wants_snapshot`].
 //! 9. Read `entries_wanted` from disk and return them with [`Input::EntriesRead`]. This is asked only
 //!    of a host that dropped entries from memory with [`Input::Evicted`].
 //!

@@ -1,5 +1,7 @@
 //! Snapshots sent over links that fail.
 
+mod crashes;
+
 use sunstar::base::{Micros, NodeId};
 use sunstar::wire::backup::{BackupRequest, BackupStep};
 use sunstar::wire::client::Outcome;

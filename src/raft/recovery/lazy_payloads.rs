@@ -10,7 +10,7 @@
 
 use std::ops::RangeInclusive;
 
-use sunstar_base::{Index, Term};
+use sunstar_base::Index;
 
 use crate::state::Raft;
 use crate::types::{Entry, Output};
@@ -53,16 +53,5 @@ impl Raft {
             self.log.load_payload(entry);
         }
         self.log.emit_committed(self.config.apply_bytes_max, output);
-    }
-
-    /// Reports the last entry of a snapshot that the leader offers. Call this before [`Self::wants_snapshot`].
-    ///
-    /// Installing a snapshot writes the entries after it anew, which cannot be done while their payloads are not
-    /// loaded. But a log that has the snapshot's last entry needs no snapshot: it commits that entry instead.
-    pub fn snapshot_offered(&mut self, index: Index, term: Term, output: &mut Output) {
-        if self.unloaded().is_some() && self.wants_snapshot(index) && self.log.matches(index, term)
-        {
-            self.commit_to(index, output);
-        }
     }
 }

@@ -5,7 +5,7 @@
 //! leader sends it only heartbeats and one probe per interval. Each rejected probe repeats the snapshot request, so
 //! the leader recovers from a lost snapshot or acknowledgement.
 
-use sunstar_base::{Index, NodeId, Time};
+use sunstar_base::{Index, NodeId, Term, Time};
 
 use crate::state::{Membership, Raft, Role};
 use crate::types::{Output, SnapshotMeta};
@@ -16,6 +16,16 @@ impl Raft {
     pub fn wants_snapshot(&self, index: Index) -> bool {
         let is_leader = matches!(self.role, Role::Leader(_));
         !is_leader && index > self.log.commit_index()
+    }
+
+    /// Reports the last entry of a snapshot that the leader offers. Call this before each [`Self::wants_snapshot`].
+    ///
+    /// A log that has this entry needs no snapshot, and commits the entry instead. Installing the snapshot would write
+    /// the later entries anew, so a crash could lose some that were acknowledged.
+    pub fn snapshot_offered(&mut self, index: Index, term: Term, output: &mut Output) {
+        if self.wants_snapshot(index) && self.log.matches(index, term) {
+            self.commit_to(index, output);
+        }
     }
 
     /// Returns the log position to send as a snapshot to `follower`, for applications whose snapshots hold no data.

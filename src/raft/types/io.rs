@@ -51,8 +51,9 @@ pub enum Input {
         entries: Vec<Entry>,
     },
     /// A snapshot from the leader is durable and loaded. Allowed only if `Raft::wants_snapshot` has just returned
-    /// true. Retained entries after the snapshot appear again in `Output::entries`, so the host may start a new
-    /// log. The host must discard committed entries that it has yet to apply, because the snapshot includes them.
+    /// true. The host starts a new log, and discards committed entries that it has yet to apply, because the snapshot
+    /// includes them. After `Raft::snapshot_offered` no entry is retained. Otherwise retained entries appear again in
+    /// `Output::entries`, and must replace the old log in one atomic write, because they may have been acknowledged.
     SnapshotInstalled {
         /// The node that sent the snapshot.
         from: NodeId,

@@ -1,7 +1,7 @@
 //! Tests snapshots of various sizes and shapes, and storage failures.
 
 use super::*;
-use crate::parts::{CHUNK_BYTES_MAX, StorageError};
+use crate::parts::{CHUNK_BYTES_MAX, Storage, StorageError};
 
 /// A state machine where each command is a length, and adds a record of that many bytes.
 #[derive(Default)]
@@ -160,4 +160,51 @@ fn a_failed_write_is_not_acknowledged_and_stops_the_host() {
         cluster.restart(N1);
         assert_eq!(cluster.server(N1).await.submit("f").await.unwrap(), 600);
     });
+}
+
+#[test]
+fn a_crash_after_a_fetched_snapshot_keeps_the_entries_that_follow_it() {
+    for seed in seed_range(0..3) {
+        let mut config = ClusterConfig { lanes: 2, ..ClusterConfig::new(seed, 3) };
+        config.host.catch_up_bytes_max = 0;
+        let cluster = Cluster::with_config(config, Store::default);
+        cluster.block_on(async {
+            let (servers, disk) = (cluster.settle().await, cluster.disk(N3));
+            servers[0].transfer_lane(0, N1).await.unwrap();
+            servers[0].transfer_lane(1, N2).await.unwrap();
+            // The third member stores all of the first lane, and misses the second.
+            cluster.cut(N2, N3);
+            fill_log(&cluster, N1).await;
+            for server in &servers[..2] {
+                server.snapshot().await.unwrap();
+            }
+            for _ in 0..3 {
+                servers[0].submit("k").await.unwrap();
+            }
+            cluster.sleep(20 * MILLISECOND).await;
+            let last = status(&cluster, N1).await.lanes[0].last_index;
+            cluster.crash(N3);
+            assert_eq!(last_stored_index(&disk).await, Some(last));
+
+            // It fetches a snapshot for the second lane, before it knows of a commit in the first.
+            cluster.heal();
+            cluster.cut(N1, N3);
+            disk.set_latency(5 * MILLISECOND..=5 * MILLISECOND);
+            cluster.restart(N3);
+            while metrics(&cluster, N3).await.snapshots_installed == 0 {
+                cluster.sleep(MILLISECOND).await;
+            }
+            assert!(status(&cluster, N3).await.lanes[0].commit_index < last);
+            cluster.crash(N3);
+            assert_eq!(last_stored_index(&disk).await, Some(last));
+            cluster.heal();
+            cluster.restart(N3);
+        });
+        cluster.check();
+    }
+}
+
+async fn last_stored_index(disk: &Disk) -> Option<u64> {
+    let log = disk.open().read_log(GROUP).await.expect("it can be read")?;
+    log.entries.last().map(|entry| entry.index.0)
 }

@@ -355,8 +355,9 @@ fn log_reset_position(meta: &SnapshotMeta, log: &RecoveredGroup) -> Option<wal::
     let marked = log.last_reset.is_some_and(|mark| mark.index >= meta.index);
     let fits = match log.entries.iter().find(at) {
         Some(record) => record.term == meta.term,
-        // Without the snapshot's last entry, the log is consistent only if it starts after that entry.
-        None => log.entries.first().is_some_and(|first| first.index > meta.index),
+        // Without the snapshot's last entry, the log must start after it, and in no earlier term: the segments that a
+        // snapshot covers may be freed before the record that replaces a conflicting log is durable.
+        None => log.entries.first().is_some_and(|it| it.index > meta.index && it.term >= meta.term),
     };
     (!fits && !marked).then_some(wal::SnapshotPosition { index: meta.index, term: meta.term })
 }

@@ -113,9 +113,10 @@ impl Core {
     }
 
     /// Replaces a replica's state with a received one, unless the replica has caught up in another
-    /// way meanwhile.
+    /// way meanwhile. A log that has the snapshot's last entry is kept: the entries after it may be acknowledged.
     fn install_snapshot(&mut self, install: PendingInstall, replica: &mut Replica, now: Time) {
-        let index = install.snapshot.meta.index;
+        let raft::SnapshotMeta { index, term, .. } = install.snapshot.meta;
+        replica.raft.snapshot_offered(index, term, &mut replica.raft_output);
         let wanted = replica.raft.wants_snapshot(index);
         if !wanted && replica.wants_snapshot(index) {
             return replica.store_repair_snapshot(install);
@@ -125,7 +126,7 @@ impl Core {
         }
         let PendingInstall { from, transfer_id, bytes, snapshot } = install;
         let LoadedSnapshot { meta, machine, lane_positions, .. } = snapshot;
-        let mark = wal::SnapshotPosition { index: meta.index, term: meta.term };
+        let mark = wal::SnapshotPosition { index, term };
         self.persistence.log_mut().stage_reset(replica.group, mark);
         self.record_replica(replica, meta.index);
         replica.install_snapshot(machine, lane_positions, meta.index, self);

@@ -42,6 +42,11 @@ impl Cluster {
         }
     }
 
+    /// Takes the frames that are on their way to a node out of the network.
+    pub(crate) fn intercept(&mut self, id: NodeId) -> Vec<u8> {
+        self.network.extract_if(.., |it| it.to.node == id).flat_map(|it| it.bytes).collect()
+    }
+
     /// Draws the completion time of an operation that starts now.
     fn due(&mut self) -> Time {
         self.now + Micros(ROUND.0 * self.random.u64(0..=self.faults.delay_max))
