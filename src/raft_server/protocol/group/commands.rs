@@ -6,18 +6,13 @@
 //!      └── refused, or ──┘
 //!          outlived by its term
 //! ```
-//! A leader appends a proposal only in the term in which it was sent. So once an entry of a later term is committed,
-//! and the proposal was not before it, the proposal can never commit and may be resent. That is why callers seldom
-//! notice a change of leader.
-//!
-//! A snapshot from another member may already include a proposal, so proposals from before the snapshot are not resent
-//! by that rule. They are still answered if their entry follows the snapshot, as is usual for a member that has just
-//! started.
+//! `attempts` decides which proposals may be sent again.
 
 use std::collections::BTreeMap;
 
 use sunstar_base::{Bytes, Index, Micros, Term, Time};
 
+use super::attempts::{Attempt, Attempts};
 use super::batch_delay::BatchDelay;
 use crate::api::error::{Error, Reason};
 use crate::protocol::calls::Callback;
@@ -45,15 +40,11 @@ pub(crate) enum PendingReply {
 pub(super) struct CommandQueue {
     proposer_id: u64,
     last_batch_number: u64,
-    last_attempt: u64,
     /// The unsent batches by number, so that a retried batch precedes later ones.
     unsent: BTreeMap<u64, CommandBatch>,
-    /// The command batches proposed to Raft, keyed by the proposal's sequence number, which a retry renews.
-    sent: BTreeMap<u64, SentBatch>,
-    /// The committed batches (keys of `sent`) whose replies wait until no other log's entry can be ordered before them.
+    attempts: Attempts<CommandBatch>,
+    /// The committed batches (by attempt) whose replies wait until no other log's entry can be ordered before them.
     committed_unordered_batches: Vec<u64>,
-    /// The sequence number of this server's last proposal before it installed another member's snapshot.
-    last_pre_snapshot_attempt: u64,
     /// The memory cost of all queued and proposed batches.
     bytes: usize,
     in_flight_bytes: usize,
@@ -75,17 +66,8 @@ struct CommandBatch {
     has_order_waiters: bool,
     /// The deadline of the batch's first command.
     deadline: Time,
-}
-
-struct SentBatch {
-    batch: CommandBatch,
-    lane: u16,
-    term: Term,
+    /// When the batch was last proposed.
     sent_at: Time,
-    /// The index of the batch's entry, once committed.
-    index: Option<Index>,
-    /// Whether Raft has stopped tracking the proposal, because it is committed or its outcome is unknown.
-    untracked_by_raft: bool,
 }
 
 impl CommandQueue {
@@ -93,11 +75,9 @@ impl CommandQueue {
         Self {
             proposer_id,
             last_batch_number: 0,
-            last_attempt: 0,
             unsent: BTreeMap::new(),
-            sent: BTreeMap::new(),
+            attempts: Attempts::new(),
             committed_unordered_batches: Vec::new(),
-            last_pre_snapshot_attempt: 0,
             bytes: 0,
             in_flight_bytes: 0,
             last_batch_size: (0, 0),
@@ -116,7 +96,7 @@ impl CommandQueue {
     }
 
     pub(super) fn next_send_at(&self) -> Time {
-        let oldest = self.sent.first_key_value().map(|(_, sent)| sent.sent_at);
+        let oldest = self.attempts.sent.first_key_value().map(|(_, sent)| sent.batch.sent_at);
         let only_batch = self.unsent.first_key_value().filter(|_| self.unsent.len() == 1);
         let open = only_batch.filter(|(_, batch)| batch.payload.holds_commands());
         open.map_or(Time(0), |(_, batch)| self.batch_delay.send_at(batch.payload.len(), oldest))
@@ -175,6 +155,7 @@ impl CommandQueue {
             pending_replies: Vec::new(),
             has_order_waiters: false,
             deadline,
+            sent_at: NEVER,
         }
     }
 
@@ -187,15 +168,14 @@ impl CommandQueue {
     /// Dequeues the next batch, to propose it in `lane` and `term`. Returns the attempt number and the entry's payload.
     pub(super) fn take_next_proposal(&mut self, now: Time, lane: u16, term: Term) -> (u64, Bytes) {
         let (_, mut batch) = self.unsent.pop_first().expect("`next_payload` has found one");
-        self.last_attempt += 1;
+        batch.sent_at = now;
         self.last_batch_size =
             (batch.payload.len().min(BATCH_TARGET_BYTES), batch.pending_replies.len());
-        let ticket = ProposalId { proposer_id: self.proposer_id, attempt: self.last_attempt };
+        let ticket =
+            ProposalId { proposer_id: self.proposer_id, attempt: self.attempts.next_number() };
         let payload = Bytes::copy_of(batch.payload.set_proposal_id(ticket));
         self.in_flight_bytes += payload.len();
-        let sent =
-            SentBatch { batch, lane, term, sent_at: now, index: None, untracked_by_raft: false };
-        self.sent.insert(ticket.attempt, sent);
+        self.attempts.begin(batch, lane, term);
         (ticket.attempt, payload)
     }
 
@@ -225,35 +205,26 @@ impl CommandQueue {
     /// Requeues the lane's uncommitted proposals from before `term`, whose first entry has just committed. All earlier
     /// entries must have been passed to [`Self::mark_committed`].
     pub(super) fn requeue_older_terms(&mut self, lane: u16, term: Term) {
-        let is_lost =
-            |sent: &SentBatch| sent.lane == lane && sent.term < term && sent.index.is_none();
-        for attempt in self.matching_attempts(is_lost) {
-            if attempt > self.last_pre_snapshot_attempt {
-                self.requeue(attempt, Time(0));
-            }
+        for attempt in self.attempts.outlived_by(lane, term) {
+            self.requeue(attempt, Time(0));
         }
         self.backoff_until = Time(0);
     }
 
     /// Records that Raft no longer tracks the proposal `attempt` and did not reject it, so its commands may execute.
     pub(super) fn mark_untracked_by_raft(&mut self, attempt: u64) {
-        self.sent.entry(attempt).and_modify(|sent| sent.untracked_by_raft = true);
+        self.attempts.mark_untracked_by_raft(attempt);
     }
 
     pub(super) fn on_snapshot_installed(&mut self) {
-        self.last_pre_snapshot_attempt = self.last_attempt;
+        self.attempts.on_snapshot_installed();
     }
 
     /// Fails, with an unknown outcome, the proposals that a snapshot from another member may have applied.
     /// `merged_index` gives each Raft log's applied index. Pass all committed entries to [`Self::mark_committed`]
     /// first.
     pub(super) fn fail_proposals_in_snapshot(&mut self, merged_index: impl Fn(u16) -> Index) {
-        let is_gone = |sent: &SentBatch| {
-            sent.index.map_or(sent.untracked_by_raft, |index| index <= merged_index(sent.lane))
-        };
-        let gone =
-            self.sent.range(..=self.last_pre_snapshot_attempt).filter(|(_, sent)| is_gone(sent));
-        for attempt in gone.map(|(&attempt, _)| attempt).collect::<Vec<_>>() {
+        for attempt in self.attempts.maybe_in_snapshot(merged_index) {
             self.fail_as_unknown(attempt, &Reason::SnapshotInstalled);
         }
     }
@@ -261,7 +232,7 @@ impl CommandQueue {
     /// Records the index of a committed entry, if this server proposed it.
     pub(super) fn mark_committed(&mut self, index: Index, payload: &[u8]) {
         let Some(attempt) = self.attempt_if_own_proposal(payload) else { return };
-        if let Some(sent) = self.sent.get_mut(&attempt) {
+        if let Some(sent) = self.attempts.sent.get_mut(&attempt) {
             sent.index = Some(index);
             self.committed_unordered_batches
                 .extend(sent.batch.has_order_waiters.then_some(attempt));
@@ -273,7 +244,7 @@ impl CommandQueue {
     pub(super) fn answer_order_waiters(&mut self, fixed_index: impl Fn(u16) -> Index) -> bool {
         let mut has_answered = false;
         self.committed_unordered_batches.retain(|attempt| {
-            let Some(sent) = self.sent.get_mut(attempt) else { return false };
+            let Some(sent) = self.attempts.sent.get_mut(attempt) else { return false };
             let is_fixed = sent.index.is_some_and(|index| index <= fixed_index(sent.lane));
             if is_fixed {
                 let replies = sent.batch.pending_replies.iter_mut();
@@ -288,8 +259,12 @@ impl CommandQueue {
     /// Takes the pending responses for an entry that is being applied. Empty for another member's entry.
     pub(super) fn take_replies(&mut self, now: Time, payload: &[u8]) -> Vec<PendingReply> {
         let Some(attempt) = self.attempt_if_own_proposal(payload) else { return Vec::new() };
-        if let Some(sent) = self.sent.get(&attempt) {
-            self.batch_delay.record_answers(now, sent.sent_at, sent.batch.pending_replies.len());
+        if let Some(sent) = self.attempts.sent.get(&attempt) {
+            self.batch_delay.record_answers(
+                now,
+                sent.batch.sent_at,
+                sent.batch.pending_replies.len(),
+            );
         }
         let batch = self.take_sent(attempt);
         batch.map_or_else(Vec::new, |batch| self.free_batch(batch))
@@ -298,7 +273,7 @@ impl CommandQueue {
     /// Extends the deadlines of committed batches to `until`, because they only wait for a busy state machine.
     pub(super) fn extend_committed_deadlines(&mut self, now: Time, until: Time) {
         if now >= self.next_expiry_at {
-            for sent in self.sent.values_mut().filter(|sent| sent.index.is_some()) {
+            for sent in self.attempts.sent.values_mut().filter(|sent| sent.index.is_some()) {
                 sent.batch.deadline = sent.batch.deadline.max(until);
             }
         }
@@ -312,7 +287,8 @@ impl CommandQueue {
         let before = self.bytes;
         self.fail_queued(|batch| batch.deadline <= now, reason);
         self.fail_sent(|sent| sent.batch.deadline <= now, reason);
-        let batches = self.unsent.values().chain(self.sent.values().map(|sent| &sent.batch));
+        let batches =
+            self.unsent.values().chain(self.attempts.sent.values().map(|sent| &sent.batch));
         self.next_expiry_at = batches.map(|batch| batch.deadline).min().unwrap_or(NEVER);
         self.bytes < before
     }
@@ -339,8 +315,9 @@ impl CommandQueue {
         }
     }
 
-    fn fail_sent(&mut self, predicate: impl Fn(&SentBatch) -> bool, reason: &Reason) {
-        for attempt in self.matching_attempts(predicate) {
+    fn fail_sent(&mut self, predicate: impl Fn(&Attempt<CommandBatch>) -> bool, reason: &Reason) {
+        let failed = self.attempts.sent.iter().filter(|(_, sent)| predicate(sent));
+        for attempt in failed.map(|(&attempt, _)| attempt).collect::<Vec<_>>() {
             self.fail_as_unknown(attempt, reason);
         }
     }
@@ -352,17 +329,13 @@ impl CommandQueue {
         }
     }
 
-    fn matching_attempts(&self, predicate: impl Fn(&SentBatch) -> bool) -> Vec<u64> {
-        self.sent.iter().filter(|(_, sent)| predicate(sent)).map(|(&attempt, _)| attempt).collect()
-    }
-
     fn attempt_if_own_proposal(&self, payload: &[u8]) -> Option<u64> {
         let ProposalId { proposer_id, attempt } = ProposalId::from_payload(payload)?;
         (proposer_id == self.proposer_id).then_some(attempt)
     }
 
     fn take_sent(&mut self, attempt: u64) -> Option<CommandBatch> {
-        let SentBatch { batch, .. } = self.sent.remove(&attempt)?;
+        let Attempt { batch, .. } = self.attempts.sent.remove(&attempt)?;
         self.in_flight_bytes -= batch.payload.len();
         Some(batch)
     }

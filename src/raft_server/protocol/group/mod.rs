@@ -8,6 +8,7 @@
 
 mod admission;
 mod applying;
+mod attempts;
 mod batch_delay;
 mod commands;
 mod deletion;
