@@ -13,6 +13,8 @@ use crate::scope::{ANY, Protocol, Scope, Turn};
 /// The first two take part from the start, led by the replicas of the same number.
 const LANES: [GroupId; 3] = [GroupId(1), GroupId(2), GroupId(3)];
 const CONFIG: MergeConfig = MergeConfig { clock_ahead_max: Micros(5), backlog_bytes_max: 1 << 20 };
+/// No scope that installs snapshots merges more entries.
+const CUTS_MAX: usize = 8;
 
 pub(crate) fn scopes() -> Vec<Scope<Lanes>> {
     let always = [("learns|fills|sees", ANY)];
@@ -46,6 +48,19 @@ pub(crate) fn scopes() -> Vec<Scope<Lanes>> {
             .allow(&always)
             .allow(&[("n1 removes", 1), ("writes", 2)])
             .reach(&["n2 merges the removal", "n2 answers a write"]),
+        Scope::new("lanes-installed-early", Lanes { merges_at_once: false, ..alike })
+            .allow(&[("learns|fills|merges", ANY), ("n2 installs", 1)])
+            .allow(&[("n1 writes", 2), ("n2 writes", 1), ("n2 reads", 1)])
+            .reach(&[
+                "n2 installs a cut before",
+                "n2 refuses a cut",
+                "n2 merges g1",
+                "n2 answers a read",
+            ]),
+        Scope::new("lanes-installed-with-others", alike)
+            .allow(&[("learns|fills", ANY), ("n2 sees g1", ANY), ("n2 installs", 1)])
+            .allow(&[("n1 adds|n1 removes", 1), ("n1 writes", 1), ("n2 writes", 1)])
+            .reach(&["n2 installs a cut with other lanes", "n1 merges g3", "n2 merges g1"]),
     ]
 }
 
@@ -79,6 +94,8 @@ pub(crate) struct History {
     logs: [Log; LANES.len()],
     /// The longest order that a replica has merged.
     order: Vec<Place>,
+    /// The cut after each entry of that order.
+    cuts: Vec<Cut>,
     /// Sorted.
     answered: Vec<Place>,
 }
@@ -115,6 +132,8 @@ enum Happening {
     Tick,
     /// The replica starts from a snapshot of what it has merged.
     Restart,
+    /// The replica gets a snapshot of so many merged entries.
+    Install(usize),
 }
 
 impl Display for Event {
@@ -133,6 +152,7 @@ impl Display for Event {
             Happening::Merge => write!(f, "merges an entry"),
             Happening::Tick => write!(f, "ticks"),
             Happening::Restart => write!(f, "restarts"),
+            Happening::Install(count) => write!(f, "installs the cut at {count}"),
         }
     }
 }
@@ -154,7 +174,8 @@ impl Protocol for Lanes {
         let of_lanes =
             [H::Write, H::Fill, H::AddLane, H::RemoveLane, H::See, H::Learn, H::TakeOver, H::Read];
         let of_lanes = LANES.into_iter().flat_map(|lane| of_lanes.map(|it| (lane, it)));
-        let all = of_lanes.chain([H::Merge, H::Tick, H::Restart].map(|it| (LANES[0], it)));
+        let own = [H::Merge, H::Tick, H::Restart].into_iter().chain((1..=CUTS_MAX).map(H::Install));
+        let all = of_lanes.chain(own.map(|it| (LANES[0], it)));
         all.flat_map(|(lane, happening)| [0, 1].map(|replica| Event { replica, lane, happening }))
             .collect()
     }
@@ -213,6 +234,10 @@ impl Protocol for Lanes {
             Happening::Merge => {}
             Happening::Tick => clock.0 += 1,
             Happening::Restart => (*merge, *read) = (Merge::new(CONFIG, merge.cut()), None),
+            Happening::Install(count) => {
+                let what = install(merge, turn.history.cuts.get(count - 1)?);
+                turn.notes.push(format!("n{} {what}", at + 1));
+            }
             _ => return None,
         }
         if self.merges_at_once {
@@ -229,7 +254,7 @@ impl Protocol for Lanes {
 
 impl Replica {
     fn merge_next(&mut self, at: usize, turn: &mut Turn<Lanes>) -> Option<()> {
-        let History { logs, order, answered } = &mut turn.history;
+        let History { logs, order, cuts, answered } = &mut turn.history;
         let node = at + 1;
         let mut count = usize::try_from(self.merge.index().0).expect("it is small");
         let merged = self.merge.take_merged(self.clock)?;
@@ -245,8 +270,10 @@ impl Replica {
             );
             assert!(!order.contains(&place), "n{node} merges {place:?} twice");
             order.push(place);
+            cuts.push(self.merge.cut());
         }
         assert_eq!(order[count], place, "n{node} merges another order");
+        assert_eq!(cuts[count], self.merge.cut(), "n{node} has another cut");
         count += 1;
         assert_eq!(merged.index.0, count as u64, "n{node} numbers the order wrongly");
         let has_all = |places: &[Place]| places.iter().all(|it| order[..count].contains(it));
@@ -271,7 +298,7 @@ impl Replica {
     }
 
     fn answer(&mut self, at: usize, turn: &mut Turn<Lanes>) {
-        let History { logs, order, answered } = &mut turn.history;
+        let History { logs, order, answered, .. } = &mut turn.history;
         for (lane, log) in LANES.into_iter().zip(logs).filter(|(lane, log)| log.leader(*lane) == at)
         {
             let fixed = self.merge.fixed_index(lane);
@@ -309,6 +336,24 @@ impl Log {
 
     fn entry(&self, index: Index) -> Option<&(Entry, Vec<Place>)> {
         self.entries.iter().find(|it| it.0.index == index)
+    }
+}
+
+/// Returns what has happened, in the words of goals.
+fn install(merge: &mut Merge, cut: &Cut) -> &'static str {
+    let before = merge.cut();
+    let is_installed = merge.install(cut.clone());
+    let newer = if cut.index > before.index { cut } else { &before };
+    assert_eq!(merge.cut(), *newer, "the merge is not at the newer of two cuts");
+    assert_eq!(is_installed, *newer != before, "the state is not that of the merge");
+    if !is_installed {
+        "refuses a cut"
+    } else if !cut.lanes.keys().eq(before.lanes.keys()) {
+        "installs a cut with other lanes"
+    } else if merge.waiting() > 0 {
+        "installs a cut before entries that wait"
+    } else {
+        "installs a cut"
     }
 }
 

@@ -3,8 +3,8 @@
 use crate::scope::{Protocol, Scope};
 use crate::world::{EventId, State, World};
 
-/// The verb of the inputs that `settle` takes too.
-const SETTLING_VERB: &str = "syncs";
+/// The verbs of the inputs that `settle` takes too.
+const SETTLING_VERBS: [&str; 2] = ["syncs", "flushes"];
 
 impl<P: Protocol> World<P> {
     /// Returns the world of a scope, and the state after its setup.
@@ -48,7 +48,9 @@ impl<P: Protocol> World<P> {
             let sent = if let Some(at) = message {
                 self.take(state, unread.remove(at)).unwrap_or_default()
             } else {
-                let settles = |text: &str| text.ends_with(SETTLING_VERB) && is_within(text);
+                let settles = |text: &str| {
+                    SETTLING_VERBS.iter().any(|it| text.ends_with(it)) && is_within(text)
+                };
                 let inputs: Vec<_> =
                     (0..self.input_count).filter(|&id| settles(self.text(id))).collect();
                 let Some(sent) = inputs.into_iter().find_map(|id| self.take(state, id)) else {

@@ -11,6 +11,7 @@ const SLOW: &[&str] = &[
     "lease-shortened",
     "loss-of-an-entry",
     "forward-a-command",
+    "server-beside-a-snapshot",
     "move-taken-back-and-given",
     "move-passed-on-at-once",
 ];

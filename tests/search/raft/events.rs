@@ -32,6 +32,10 @@ pub(super) enum Happening {
     },
     /// The oldest unfinished write becomes durable.
     Sync,
+    /// The host sends the messages that it has kept.
+    Flush,
+    /// The host acts on the snapshot that it has stored.
+    Install,
     /// The node restarts without its unfinished writes.
     Crash,
     /// The node restarts without its last entry too, and knows that.
@@ -44,6 +48,8 @@ pub(super) enum Happening {
     Propose,
     /// A command for the leader, from any replica.
     Submit,
+    /// The server sends a command again.
+    Resubmit,
     Read,
     /// The host sends a whole read to the leader, as a gateway does.
     ForwardRead,
@@ -79,6 +85,9 @@ impl Display for Event {
                 write!(f, "hears again that {index}/{term} is durable, in life {life}")
             }
             H::Sync => write!(f, "syncs"),
+            H::Flush => write!(f, "flushes"),
+            H::Install => write!(f, "finishes a snapshot"),
+            H::Resubmit => write!(f, "retries"),
             H::Crash => write!(f, "crashes"),
             H::Damage => write!(f, "loses its last entry"),
             H::Wipe => write!(f, "loses its disk"),

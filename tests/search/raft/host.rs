@@ -1,16 +1,17 @@
 //! Performs a replica's output, as the documentation of `sunstar_raft` asks of a host.
 
 use std::collections::VecDeque;
-use std::fmt::{self, Debug, Formatter};
 
-use sunstar_base::{Bytes, Index, Micros, NodeId, Time, WallTime};
+use sunstar_base::{Bytes, Index, Micros, NodeId, Term, Time, WallTime};
 use sunstar_raft::{
-    Configuration, Doubt, Entry, EntryKind, HardState, Input, Message, Output, Raft, RoleKind,
-    SnapshotMeta, Stored, WaitFor,
+    Doubt, Entry, HardState, Input, Message, MessageBody, Output, Raft, RoleKind, SnapshotMeta,
+    WaitFor,
 };
 
-use super::events::{Event, Happening, describe};
-use super::{Group, laws};
+use super::disk::{Disk, Entries, position};
+use super::events::{Event, Happening};
+use super::server::Submissions;
+use super::{Group, Special, laws};
 use crate::scope::Turn;
 
 /// With this seed the next three election timeouts are the shortest. Their lengths do not matter, since a replica may
@@ -18,6 +19,9 @@ use crate::scope::Turn;
 const SEED: u64 = 318_431;
 
 const WALL: WallTime = WallTime(0);
+
+/// A host that batches sends its messages once more than these wait, which bounds its states.
+const KEPT_MESSAGES_MAX: usize = 3;
 
 #[derive(Debug)]
 pub(crate) struct Host {
@@ -29,6 +33,12 @@ pub(crate) struct Host {
     pub(super) disk: Disk,
     /// The unfinished writes, oldest first.
     writes: VecDeque<Write>,
+    /// The messages that `Special::Batches` keeps.
+    outbox: Vec<Message>,
+    /// The sender of the disk's snapshot, until `Special::Resets` has installed or refused it.
+    received_from: Option<NodeId>,
+    /// The commands of `Special::Serves`.
+    submissions: Option<Submissions>,
     /// What the clock has moved by itself.
     clock: Time,
     life: u64,
@@ -37,23 +47,10 @@ pub(crate) struct Host {
     command_count: u64,
 }
 
-/// Entries whose `Debug` text has their whole payloads.
-#[derive(Clone, Default)]
-pub(super) struct Entries(pub(super) Vec<Entry>);
-
-#[derive(Clone, Debug)]
-pub(super) struct Disk {
-    pub(super) hard_state: HardState,
-    snapshot: SnapshotMeta,
-    /// From index 1. The entries up to the snapshot's last stand for its content.
-    pub(super) log: Entries,
-    pub(super) doubt: Option<Doubt>,
-    /// The configuration with which the log ends.
-    pub(super) members: Configuration,
-}
-
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct Write {
+    /// The index after which the log begins anew.
+    reset: Option<Index>,
     hard_state: Option<HardState>,
     entries: Entries,
     /// Whether `Disk::doubt` changes, and to what.
@@ -71,49 +68,8 @@ struct Step<'a> {
     group: &'a Group,
     turn: &'a mut Turn<Group>,
     inputs: VecDeque<Input>,
-}
-
-impl Debug for Entries {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        f.write_str(&describe(&self.0))
-    }
-}
-
-impl Disk {
-    fn new(group: &Group, node: NodeId, doubt: Option<Doubt>) -> Self {
-        let founders = Some(&group.founders).filter(|it| it.is_member(node));
-        let members = founders.cloned().unwrap_or_default();
-        let snapshot = SnapshotMeta { configuration: members.clone(), ..SnapshotMeta::default() };
-        Self { hard_state: HardState::default(), snapshot, log: Entries::default(), doubt, members }
-    }
-
-    fn stored(&self) -> Stored {
-        let entries = self.log.0[position(self.snapshot.index)..].to_vec();
-        Stored {
-            hard_state: self.hard_state,
-            snapshot: self.snapshot.clone(),
-            entries,
-            doubt: self.doubt,
-        }
-    }
-
-    /// Stores a snapshot of `entries`. The log after it stays only if it continues them.
-    fn save_snapshot(&mut self, meta: SnapshotMeta, entries: &[Entry]) {
-        if !self.log.0.starts_with(entries) {
-            self.log.0 = entries.to_vec();
-        }
-        self.snapshot = meta;
-    }
-
-    /// Returns the configuration at the end of `log`. It does not trust the one that a replica has put into a snapshot.
-    pub(super) fn members_after(&self, group: &Group, log: &[Entry]) -> Configuration {
-        let last = log.iter().rfind(|it| it.kind == EntryKind::Configuration);
-        let decode =
-            |it: &Entry| Configuration::decode(&it.payload).expect("a leader has encoded it");
-        let has_snapshot = self.snapshot.index > Index::ZERO;
-        let first = if has_snapshot { &group.founders } else { &self.snapshot.configuration };
-        last.map_or_else(|| first.clone(), decode)
-    }
+    /// Whether messages stay in the host's outbox.
+    keeps_messages: bool,
 }
 
 impl Host {
@@ -125,6 +81,10 @@ impl Host {
             log: Entries::default(),
             disk,
             writes: VecDeque::new(),
+            outbox: Vec::new(),
+            received_from: None,
+            submissions: (group.special == Some((node.0, Special::Serves)))
+                .then(|| Submissions::new(node, Term::ZERO)),
             clock: Time(0),
             life: 0,
             has_lost_data: false,
@@ -148,9 +108,16 @@ impl Host {
             log: self.log.clone(),
             disk: self.disk.clone(),
             writes: self.writes.clone(),
+            outbox: self.outbox.clone(),
+            submissions: self.submissions.clone(),
             ..*self
         };
-        let mut step = Step { host, group, turn, inputs: VecDeque::new() };
+        let keeps_messages = match happening {
+            Happening::Propose => group.special == Some((self.id().0, Special::Batches)),
+            Happening::Flush => false,
+            _ => !self.outbox.is_empty(),
+        };
+        let mut step = Step { host, group, turn, inputs: VecDeque::new(), keeps_messages };
         step.begin(happening)?;
         while let Some(input) = step.inputs.pop_front() {
             step.call(|raft, now, output| raft.step(now, input, output));
@@ -170,6 +137,11 @@ impl Step<'_> {
         let committed = self.turn.history.committed.0.len() as u64;
         match happening {
             H::Message(message) => self.inputs.push_back(Input::Message(message.clone())),
+            H::Snapshot { from, meta, entries } if self.resets() => {
+                self.store_snapshot(*from, meta, entries)?;
+            }
+            H::Install => self.install_stored_snapshot()?,
+            H::Flush if !self.host.outbox.is_empty() => self.call(|_, _, _| {}),
             H::Snapshot { from, meta, entries } if is_idle => {
                 self.receive_snapshot(*from, meta, entries);
             }
@@ -204,6 +176,14 @@ impl Step<'_> {
                 let (_, command) = self.new_command();
                 self.call(|raft, now, output| raft.propose(now, WALL, command, output)).ok()?;
             }
+            H::Submit if self.host.submissions.is_some() => {
+                let (_, command) = self.new_command();
+                self.attempt(&command)?;
+            }
+            H::Resubmit => {
+                let command = self.host.submissions.as_mut()?.take_unsent()?;
+                self.attempt(&command)?;
+            }
             H::Submit => {
                 let (number, command) = self.new_command();
                 self.call(|raft, now, output| {
@@ -231,10 +211,15 @@ impl Step<'_> {
                 self.call(|raft, now, output| raft.change_members(now, WALL, target, output))
                     .ok()?;
             }
-            H::Compact if is_idle => self.compact()?,
+            H::Compact if is_idle && self.host.received_from.is_none() => self.compact()?,
             &H::SnapshotFails(to) => self.inputs.push_back(Input::SnapshotFailed { to }),
             &H::Reset(peer) => self.inputs.push_back(Input::PeerReset { peer }),
-            H::Snapshot { .. } | H::Appended { .. } | H::Sync | H::Damage | H::Compact => {
+            H::Snapshot { .. }
+            | H::Appended { .. }
+            | H::Sync
+            | H::Flush
+            | H::Damage
+            | H::Compact => {
                 return None;
             }
         }
@@ -251,12 +236,26 @@ impl Step<'_> {
         (self.host.command_count, command(self.host.id(), self.host.command_count))
     }
 
+    fn attempt(&mut self, command: &[u8]) -> Option<()> {
+        let Host { raft, submissions, .. } = &mut self.host;
+        raft.leader()?;
+        let (number, payload) = submissions.as_mut()?.begin(command, raft.term());
+        self.call(|raft, now, output| {
+            raft.submit(now, WALL, payload, WaitFor::Committed, number, output);
+        });
+        Some(())
+    }
+
     fn restart(&mut self) {
         let (now, host) = (self.now(), &mut self.host);
         host.life += 1;
         host.has_lost_data |= host.disk.doubt.is_some();
         host.writes.clear();
-        host.applied.0 = host.disk.log.0[..position(host.disk.snapshot.index)].to_vec();
+        host.outbox.clear();
+        (host.received_from, host.disk.outdated) = (None, None);
+        host.applied.0 = host.disk.covered();
+        let fresh = Submissions::new(host.id(), host.disk.snapshot.term);
+        host.submissions = host.submissions.take().map(|_| fresh);
         let (config, stored) = (Group::config_of(host.id()), host.disk.stored());
         host.raft = (self.group.start)(now, config, stored, SEED + host.life).fork(SEED);
         // A replica in doubt asks its peers at its first tick.
@@ -275,30 +274,88 @@ impl Step<'_> {
     }
 
     fn receive_snapshot(&mut self, from: NodeId, meta: &SnapshotMeta, entries: &[Entry]) {
-        let (node, host) = (self.host.id(), &mut self.host);
-        if !host.raft.wants_snapshot(meta.index) {
-            self.turn.notes.push(format!("{node} refuses a snapshot"));
-            return self.inputs.push_back(Input::SnapshotRefused { from });
+        if self.wants_snapshot(from, meta) {
+            self.host.disk.save_snapshot(meta.clone(), entries);
+            self.host.disk.outdated = None;
+            self.install_snapshot(from);
         }
-        assert!(entries.len() >= host.applied.0.len(), "{node} takes back what it has applied");
-        host.disk.save_snapshot(meta.clone(), entries);
-        host.applied.0 = entries.to_vec();
+    }
+
+    fn store_snapshot(
+        &mut self,
+        from: NodeId,
+        meta: &SnapshotMeta,
+        entries: &[Entry],
+    ) -> Option<()> {
+        self.host.received_from.is_none().then_some(())?;
+        if self.wants_snapshot(from, meta) {
+            self.host.disk.save_snapshot(meta.clone(), entries);
+            self.host.received_from = Some(from);
+        }
+        Some(())
+    }
+
+    fn install_stored_snapshot(&mut self) -> Option<()> {
+        let (from, meta) = (self.host.received_from.take()?, self.host.disk.snapshot.clone());
+        if self.wants_snapshot(from, &meta) {
+            self.write(Write { reset: Some(meta.index), ..Write::default() });
+            self.install_snapshot(from);
+        }
+        Some(())
+    }
+
+    /// Refuses the snapshot if the replica does not want it.
+    fn wants_snapshot(&mut self, from: NodeId, meta: &SnapshotMeta) -> bool {
+        let (node, was_wanted) = (self.host.id(), self.host.raft.wants_snapshot(meta.index));
+        if self.resets() {
+            self.call(|raft, _, output| raft.snapshot_offered(meta.index, meta.term, output));
+        }
+        let is_wanted = self.host.raft.wants_snapshot(meta.index);
+        if !is_wanted {
+            let reason = if was_wanted { ", which its log has" } else { "" };
+            self.turn.notes.push(format!("{node} refuses a snapshot{reason}"));
+            self.inputs.push_back(Input::SnapshotRefused { from });
+        }
+        is_wanted
+    }
+
+    /// Loads the disk's snapshot.
+    fn install_snapshot(&mut self, from: NodeId) {
+        let (node, Host { disk, applied, submissions, .. }) = (self.host.id(), &mut self.host);
+        let (entries, snapshot) = (disk.covered(), disk.snapshot.clone());
+        assert!(entries.len() >= applied.0.len(), "{node} takes back what it has applied");
+        applied.0 = entries;
+        if let Some(submissions) = submissions {
+            submissions.install(&snapshot);
+        }
         self.turn.notes.push(format!("{node} installs a snapshot"));
-        self.inputs.push_back(Input::SnapshotInstalled { from, snapshot: meta.clone() });
+        self.inputs.push_back(Input::SnapshotInstalled { from, snapshot });
     }
 
     /// Calls the replica, and performs its output.
     fn call<T>(&mut self, work: impl FnOnce(&mut Raft, Time, &mut Output) -> T) -> T {
         let (now, mut output) = (self.now(), Output::default());
+        output.messages = std::mem::take(&mut self.host.outbox);
         let result = work(&mut self.host.raft, now, &mut output);
         for forwarded in std::mem::take(&mut output.forwarded) {
             self.host.raft.accept(now, WALL, forwarded, &mut output);
         }
         self.host.raft.check_invariants();
-        self.apply(output.committed);
-        output.messages.into_iter().for_each(|it| self.send(it.to, Happening::Message(it)));
+        self.apply(output.committed.clone());
+        if let Some(submissions) = &mut self.host.submissions {
+            let (outcomes, applied) = (std::mem::take(&mut output.outcomes), &self.host.applied.0);
+            submissions.handle(&outcomes, &output.committed, applied, &mut self.turn.notes);
+        }
+        self.send_or_keep(output.messages);
+        if self.resets() {
+            self.write(Write { hard_state: output.hard_state.take(), ..Write::default() });
+            for entry in output.entries.drain(..) {
+                self.write(Write { entries: Entries(vec![entry]), ..Write::default() });
+            }
+        }
         let noticed = self.host.raft.take_noticed_loss().map(Some);
         self.write(Write {
+            reset: None,
             hard_state: output.hard_state,
             entries: Entries(output.entries),
             doubt: noticed.or(output.doubt_ended.then_some(None)).map(DoubtChange),
@@ -318,6 +375,17 @@ impl Step<'_> {
         result
     }
 
+    fn send_or_keep(&mut self, messages: Vec<Message>) {
+        let is_batch = |it: &Message| matches!(&it.body, MessageBody::Append { entries, .. } if entries.len() > 1);
+        if !self.keeps_messages || messages.len() > KEPT_MESSAGES_MAX {
+            return messages.into_iter().for_each(|it| self.send(it.to, Happening::Message(it)));
+        }
+        if messages.iter().any(is_batch) {
+            self.turn.notes.push(format!("{} joins appends", self.host.id()));
+        }
+        self.host.outbox = messages;
+    }
+
     fn apply(&mut self, entries: Vec<Entry>) {
         let Host { raft, applied, log, .. } = &mut self.host;
         self.inputs.extend(entries.last().map(|it| Input::Applied { index: it.index }));
@@ -335,8 +403,10 @@ impl Step<'_> {
     }
 
     fn write(&mut self, write: Write) {
-        let is_empty =
-            write.hard_state.is_none() && write.entries.0.is_empty() && write.doubt.is_none();
+        let is_empty = write.reset.is_none()
+            && write.hard_state.is_none()
+            && write.entries.0.is_empty()
+            && write.doubt.is_none();
         if let Some(last) = self.host.writes.back_mut().filter(|_| is_empty) {
             last.messages.extend(write.messages);
             last.messages.sort_by_cached_key(|it| format!("{it:?}"));
@@ -349,16 +419,18 @@ impl Step<'_> {
     }
 
     fn finish_write(&mut self) {
-        let Write { hard_state, entries, doubt, messages } =
+        let Write { reset, hard_state, entries, doubt, messages } =
             self.host.writes.pop_front().expect("a write is unfinished");
         let (node, life, disk) = (self.host.id(), self.host.life, &mut self.host.disk);
+        if let Some(index) = reset {
+            disk.reset(index);
+        }
         disk.hard_state = hard_state.unwrap_or(disk.hard_state);
         disk.doubt = doubt.map_or(disk.doubt, |it| it.0);
         if let (Some(first), Some(&Entry { term, index, .. })) =
             (entries.0.first(), entries.0.last())
         {
-            disk.log.0.truncate(position(first.index) - 1);
-            disk.log.0.extend(entries.0);
+            disk.append(first.index, entries.0);
             self.inputs.push_back(Input::Appended { term, index });
             if self.has_slow_disk() {
                 self.send(node, Happening::Appended { life, term, index });
@@ -371,6 +443,10 @@ impl Step<'_> {
                 self.send(message.to, Happening::Message(message));
             }
         }
+    }
+
+    fn resets(&self) -> bool {
+        self.group.special == Some((self.host.id().0, Special::Resets))
     }
 
     fn has_slow_disk(&self) -> bool {
@@ -387,11 +463,6 @@ impl Step<'_> {
 
 fn command(node: NodeId, number: u64) -> Bytes {
     Bytes::copy_of(format!("{node}.{number}").as_bytes())
-}
-
-/// Returns how many entries a log has up to `index`.
-pub(super) fn position(index: Index) -> usize {
-    usize::try_from(index.0).expect("logs are short")
 }
 
 pub(super) fn leads(host: &Host) -> bool {

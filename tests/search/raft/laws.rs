@@ -4,8 +4,10 @@ use sunstar_base::{Bytes, Index, NodeId, Term};
 use sunstar_raft::{Configuration, Entry, EntryKind, Message, MessageBody, Outcome};
 
 use super::Group;
+use super::disk::{Entries, position};
 use super::events::{describe, describe_members};
-use super::host::{Entries, Host, leads, position};
+use super::host::{Host, leads};
+use super::server::command_of;
 use crate::scope::Turn;
 
 #[derive(Clone, Debug, Default)]
@@ -57,7 +59,9 @@ pub(super) fn observe(group: &Group, before: &Host, host: &Host, turn: &mut Turn
         );
     }
     for entry in committed.iter().skip(history.committed.0.len()) {
-        let is_new = |it: &Entry| it.kind != EntryKind::Command || it.payload != entry.payload;
+        let is_new = |it: &Entry| {
+            it.kind != EntryKind::Command || command_of(&it.payload) != command_of(&entry.payload)
+        };
         assert!(history.committed.0.iter().all(is_new), "{:?} is committed twice", entry.payload);
         history.committed.0.push(entry.clone());
         history.commit_terms.push(term);
@@ -122,9 +126,14 @@ pub(super) fn report(host: &Host, command: Bytes, outcome: Outcome, turn: &mut T
     turn.notes.push(format!("{} reports {word}", host.id()));
 }
 
-/// Checks that a vote or an acknowledgement has no term that a crash could take back.
+/// Checks that an append has no gap, and that a vote or an acknowledgement has no term that a crash could take back.
 pub(super) fn send(host: &Host, Message { term, body, .. }: &Message) {
-    use MessageBody::{AppendReject, AppendResponse, Vote, VoteResponse};
+    use MessageBody::{Append, AppendReject, AppendResponse, Vote, VoteResponse};
+    if let Append { previous_index, entries, .. } = body {
+        let mut places = entries.iter().zip(previous_index.0 + 1..);
+        let is_whole = places.all(|(it, index)| it.index.0 == index && it.term <= *term);
+        assert!(is_whole, "{} sends {} after {previous_index}", host.id(), describe(entries));
+    }
     let is_promise = matches!(
         body,
         Vote { .. } | VoteResponse { .. } | AppendResponse { .. } | AppendReject { .. }

@@ -1,9 +1,11 @@
 //! A group of real Raft replicas, each with a host and a disk.
 
+mod disk;
 mod events;
 mod host;
 mod laws;
 pub(crate) mod scopes;
+mod server;
 
 use sunstar_base::{GroupId, Micros, NodeId, Time};
 use sunstar_raft::{Configuration, Raft, RaftConfig, Stored};
@@ -25,10 +27,22 @@ pub(crate) struct Group {
     targets: Vec<Configuration>,
     /// The nodes whose writes finish by a step of their own. The others' finish at once.
     slow_disks: &'static [u64],
+    /// A node whose host does more than the others'.
+    special: Option<(u64, Special)>,
     /// How far each clock moves when time passes. If this is empty, each moves by itself, to its replica's next deadline.
     clock_rates: &'static [u64],
     /// Starts a replica. Its last argument counts the node's starts from 0.
     start: fn(Time, RaftConfig, Stored, u64) -> Raft,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Special {
+    /// Installs snapshots as the reactor does: the file, the log's reset and each later record are writes of their own.
+    Resets,
+    /// Keeps its messages from a command on, so that later commands join the waiting appends.
+    Batches,
+    /// Resends commands by the rules of the Raft server.
+    Serves,
 }
 
 impl Group {
@@ -39,6 +53,7 @@ impl Group {
             founders: members(voters, &[]),
             targets: Vec::new(),
             slow_disks: &[],
+            special: None,
             clock_rates: &[],
             start: Raft::with_life,
         }
@@ -75,13 +90,14 @@ impl Protocol for Group {
 
     fn inputs(&self) -> Vec<Event> {
         use Happening::{
-            Campaign, Change, Compact, Crash, Damage, ForwardRead, Propose, Read, Reset,
-            SnapshotFails, Stage, Submit, Sync, TimePasses, Timeout, Transfer, Wipe,
+            Campaign, Change, Compact, Crash, Damage, Flush, ForwardRead, Install, Propose, Read,
+            Reset, Resubmit, SnapshotFails, Stage, Submit, Sync, TimePasses, Timeout, Transfer,
+            Wipe,
         };
         let mut inputs = vec![Event { node: NodeId(1), happening: TimePasses }];
         for node in self.node_ids() {
             let mut own = vec![Sync, Crash, Damage, Wipe, Timeout, Campaign, Compact];
-            own.extend([Propose, Submit, Read, ForwardRead]);
+            own.extend([Propose, Submit, Resubmit, Read, ForwardRead, Flush, Install]);
             let peers = self.node_ids().filter(|&it| it != node);
             own.extend(peers.flat_map(|it| [Transfer(it), Reset(it), SnapshotFails(it)]));
             own.extend(self.targets.iter().flat_map(|it| [Change(it.clone()), Stage(it.clone())]));

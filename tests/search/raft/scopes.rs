@@ -3,7 +3,7 @@
 use sunstar_base::{Incarnation, Micros, NodeId, Time};
 use sunstar_raft::{Lease, Raft, RaftConfig, Stored};
 
-use super::{Group, members};
+use super::{Group, Special, members};
 use crate::scope::{ANY, Scope};
 
 /// `n1` leads term 1, and every member knows that entry 1 is committed.
@@ -19,6 +19,10 @@ pub(crate) fn all() -> Vec<Scope<Group>> {
         changes(),
         transfers(),
         snapshots(),
+        resets(),
+        five_voters(),
+        batches(),
+        submissions(),
         reads(),
         leases(),
         losses(),
@@ -77,7 +81,7 @@ fn elections() -> Vec<Scope<Group>> {
         Scope::new("election-of-one", Group { slow_disks: &[1], ..sole_voter() })
             .allow(&[("n1 campaigns", 3), ("n1 crashes", 1), ("n1 reads", 1), ("syncs", ANY)])
             .reach(&["n1 leads term 2", "n1 commits 2/2", "n1 answers a read"]),
-        Scope::new("election-of-five", Group::of(&[1, 2, 3, 4, 5]))
+        Scope::new("election-of-five", five())
             .allow(&[("n1 campaigns", 1), ("n2 campaigns", 1), ("Append", 0)])
             .reach(&["n1 leads term 1", "n2 leads term 1"]),
     ]
@@ -249,6 +253,92 @@ fn snapshots() -> Vec<Scope<Group>> {
             ("n1 crashes", 1),
         ])
         .reach(&["n1 installs a snapshot", "n1 takes up {2 3} and {1}."]),
+    ]
+}
+
+fn resets() -> Vec<Scope<Group>> {
+    let resetting = Group { slow_disks: &[3], special: Some((3, Special::Resets)), ..three() };
+    let always = [("syncs|finishes", ANY), ("n3 crashes", 1)];
+    vec![
+        // Entry 2 is committed without n3. The appends of entries 2 and 3, which do not say so, are on their way to it.
+        Scope::new("reset-of-a-matching-log", resetting.clone())
+            .after(LED)
+            .after("n1 proposes; n1 proposes; n2 gets n1; n1 gets n2; lose n2; n1 compacts")
+            .allow(&always)
+            .allow(&[("n1 reconnects to n3", 1)])
+            .reach(&["n3 installs a snapshot", "a snapshot, which its log has", "n1 commits 3/1"]),
+        // The snapshot ends amid entries that n3 has appended as a leader, or is still writing.
+        Scope::new("reset-of-a-diverging-log", resetting)
+            .after("n3 campaigns; settle; n3 proposes; n3 proposes; n3 proposes; n3 syncs; lose")
+            .after("n1 campaigns; settle n1 n2; n1 proposes; settle n1 n2; lose; n1 compacts")
+            .allow(&always)
+            .allow(&[("n1 reconnects to n3", 1), ("n1 proposes", 1), ("n2 gets", 0)])
+            .reach(&["n3 installs a snapshot", "n3 loses entries", "n1 commits 4/2"]),
+    ]
+}
+
+fn five() -> Group {
+    Group::of(&[1, 2, 3, 4, 5])
+}
+
+/// Among three voters, a leader and any follower are a majority. Among five they are not.
+fn five_voters() -> Vec<Scope<Group>> {
+    let split = "n4 gets n1|n5 gets n1|n1 gets n5";
+    vec![
+        // Only n2 and n3 hear both leaders.
+        Scope::new("five-commit", five())
+            .after(LED)
+            .allow(&[("n1 proposes", 1), ("n5 campaigns", 1), (split, 0)])
+            .reach(&["n1 commits 2/1", "n5 commits 2/2", "n3 loses entries"]),
+        Scope::new("five-read", five())
+            .after(LED)
+            .allow(&[("n1 reads|n2 forwards", 1), ("n5 campaigns", 1), (split, 0)])
+            .reach(&["n1 answers a read of a deposed leader", "n5 commits 2/2"]),
+    ]
+}
+
+fn with_appends_of_two(now: Time, mut config: RaftConfig, stored: Stored, life: u64) -> Raft {
+    config.message_entries_max = 2;
+    Raft::with_life(now, config, stored, life)
+}
+
+fn batches() -> Vec<Scope<Group>> {
+    let batching =
+        Group { special: Some((1, Special::Batches)), start: with_appends_of_two, ..three() };
+    vec![
+        Scope::new("batch-of-commands", batching.clone())
+            .after(LED)
+            .allow(&[
+                ("n1 proposes", 3),
+                ("flushes", ANY),
+                ("n1 reconnects to n2", 1),
+                ("n3 gets", 0),
+            ])
+            .reach(&["n1 joins appends", "n1 commits 4/1"]),
+        Scope::new("batch-against-election", batching)
+            .after(LED)
+            .allow(&[("n1 proposes", 2), ("flushes", ANY), ("n2 campaigns", 1)])
+            .reach(&["n1 joins appends", "n1 commits 3/1", "n1 loses entries"]),
+    ]
+}
+
+fn submissions() -> Vec<Scope<Group>> {
+    let serving = Group { special: Some((3, Special::Serves)), ..three() };
+    vec![
+        // The snapshot holds n3's command, whose entry n3 has not seen.
+        Scope::new("server-in-a-snapshot", serving.clone())
+            .after(LED)
+            .after("n3 submits; n1 gets n3; settle n1 n2; n1 compacts")
+            .allow(&[("n1 reconnects to n3", 1), ("n2 campaigns", 1), ("n2 times out", 1)])
+            .allow(&[("retries", 1), ("n1 gets n2", 0)])
+            .reach(&["n3 installs a snapshot", "n3 gives a command up", "n3 answers a command"]),
+        // The command may follow the snapshot, be in it, or be lost with its leader.
+        Scope::new("server-beside-a-snapshot", serving)
+            .after(LED)
+            .after("n1 proposes; settle n1 n2; lose; n1 compacts; n1 reconnects to n3")
+            .allow(&[("n3 submits", 1), ("n2 campaigns", 1), ("n2 times out", 1)])
+            .allow(&[("retries", 1), ("n1 gets n2", 0)])
+            .reach(&["n3 installs a snapshot", "n3 requeues a command", "n3 answers a command"]),
     ]
 }
 
@@ -461,6 +551,10 @@ fn wide() -> Vec<Scope<Group>> {
                 ("n3 crashes", 1),
             ])
             .reach(&["n3 installs a snapshot", "n2 commits 3/2"]),
+        Scope::new("wide-five", five())
+            .after(LED)
+            .allow(&[("n1 proposes", 1), ("n5 campaigns", 1)])
+            .reach(&["n5 commits 3/2", "n1 loses entries", "n1 commits 2/1"]),
         Scope::new("wide-reads", three())
             .after(LED)
             .allow(&[

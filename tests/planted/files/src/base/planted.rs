@@ -204,6 +204,16 @@ planted_bugs! {
     ReadOfOneLane,
     /// After a Raft log (lane) is added to a group, merging the logs goes on without waiting for its earlier entries.
     LaneNotAwaited,
+    /// A lane that was removed before an installed snapshot stays in the merge.
+    InstallKeepsRemovedLane,
+    /// Installing a snapshot drops the committed entries that wait behind it.
+    InstallDropsLaterEntries,
+
+    // --- hosts of Raft ---
+    /// A snapshot resets a log that has its last entry, so a crash can lose the acknowledged entries after it.
+    MatchingLogIsReset,
+    /// The Raft server resends a proposal of an earlier term, although an installed snapshot may have applied it.
+    ResentAfterSnapshot,
 
     // --- store ---
     /// A read returns an expired key if no log entry has expired it yet.

@@ -68,6 +68,12 @@ sunstar_base::planted_bugs! {
     RefusalBelowMatch,
     /// Appends that were lost are never sent again (etcd#14633).
     LostAppendsStayLost,
+    /// The leader and one follower commit entries and confirm reads, which is right for three voters only.
+    TwoAreAQuorum,
+    /// A follower counts as having the entries of a waiting append, once another entry joins it.
+    JoinedAppendCountsAsStored,
+    /// An entry replaces those of the waiting append that it should join.
+    JoinedAppendLosesItsStart,
     /// A follower whose next entries are compacted is sent no snapshot (openraft#1828, raft PR#31).
     ForgottenEntriesNeedNoSnapshot,
 

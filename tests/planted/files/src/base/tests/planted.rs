@@ -49,10 +49,14 @@ const FOR_THE_SIMULATOR: &[&str] = &[
     "FeedHasArrivals",
 ];
 
+/// What is in the Raft server, whose tests this hunt does not build: `cargo xtask planted-search` finds these.
+const FOR_THE_SEARCH: &[&str] = &["ResentAfterSnapshot"];
+
 /// Mistakes that take whole reactors, and which of their tests run first.
 const FIRST_LOOKS: &[(&str, &[&str])] = &[
     ("ReleasedWhenIssued", &["first_start::"]),
     ("SnapshotDoneTooSoon", &["agreement::"]),
+    ("MatchingLogIsReset", &["transfers::crashes::"]),
     ("StatesNotCompared", &["agreement::"]),
     ("QuarantinedServes", &["agreement::"]),
     ("QuarantinedWithholdsLog", &["agreement::"]),
@@ -125,12 +129,14 @@ enum Failure {
 fn planted_mistakes_are_all_found() {
     let all = planted::names();
     let listed = FIRST_LOOKS.iter().map(|(name, _)| name);
-    for name in listed.chain(FOR_THE_SIMULATOR).chain(FOR_GENERATED_COMMANDS) {
+    for name in listed.chain(FOR_THE_SIMULATOR).chain(FOR_THE_SEARCH).chain(FOR_GENERATED_COMMANDS)
+    {
         assert!(all.contains(name), "{name} is listed here, but planted nowhere");
     }
     let (mut inner, outer, generated) = suites();
     let mistakes = all.iter().filter(|it| planted::is_wanted(it));
     let mistakes = mistakes.filter(|it| !FOR_THE_SIMULATOR.contains(it));
+    let mistakes = mistakes.filter(|it| !FOR_THE_SEARCH.contains(it));
     println!("{:<24} {:>5}  found by", "mistake", "s");
     let mut missed = Vec::new();
     for &mistake in mistakes {

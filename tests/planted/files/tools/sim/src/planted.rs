@@ -240,6 +240,13 @@ fn elsewhere(name: &str) -> Option<&'static str> {
         }
         "ReadOfOneLane" => "takes a read through one lane just behind a write through another",
         "LaneForgetsTooSoon" => "takes a power loss everywhere just behind a lane's snapshot",
+        "MatchingLogIsReset" => {
+            "takes a power loss just behind a late snapshot: the reactor's tests"
+        }
+        "InstallKeepsRemovedLane" | "InstallDropsLaterEntries" => {
+            "takes a snapshot just beside a lane's entries or its removal: the merge's own tests"
+        }
+        "ResentAfterSnapshot" => "no Raft server runs here: the search",
         "ExpiryEndsDoubt" => "no run lasts as long as an idle session",
         "SkipsLastRound" | "FrozenRead" | "RestartKeepsContent" => {
             "takes a write, a read or another leader in the moment in which a slot is handed over"
