@@ -74,6 +74,18 @@ fn a_tokio_task_waits_while_its_client_pushes() {
         assert_eq!(client.run(list.pop_within(Front, MOMENT)).await.unwrap().value, None);
         client.run(list.push(Back, ["a"])).await.unwrap();
         assert_eq!(waiting.await.unwrap().unwrap().value, Some("a".into()));
+
+        // The timeouts of these short waits order the steps: each comes after what was submitted before it.
+        let abandoned = client.run(list.pop_within(Front, Duration::MAX));
+        tokio::select! {
+            biased;
+            popped = abandoned => panic!("the list is empty: {popped:?}"),
+            _ = client.run(list.pop_within(Front, MOMENT)) => {}
+        }
+        assert_eq!(client.run(list.pop_within(Front, MOMENT)).await.unwrap().value, None);
+        client.run(list.push(Back, ["b"])).await.unwrap();
+        let popped = client.run(list.pop_within(Front, MOMENT)).await.unwrap();
+        assert_eq!(popped.value, Some("b".into()), "a dropped wait takes no element");
     });
 }
 

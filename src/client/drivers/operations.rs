@@ -97,7 +97,7 @@ macro_rules! operations {
             self.execute(Command::Call { key, call: &call, reads: true }).await?.into_reply()
         }
 
-        /// Executes a typed command on a [collection](crate::api::collections).
+        /// Executes a typed command on a [collection](crate::api::collections). Dropping the future ends a wait for an element.
         ///
         /// # Errors
         /// If the command failed, was rejected, or its outcome is unknown.
@@ -106,15 +106,21 @@ macro_rules! operations {
             mut request: $crate::api::collections::Request<'_, T>,
         ) -> Result<At<T>, $crate::api::collections::RequestError> {
             request.wrap_in_block_start(self.operation_timeout());
-            loop {
-                let outcome = self.execute(request.command()).await;
+            let submit = |command: Command<'_>| drop(self.execute(command));
+            let running =
+                $crate::api::collections::RunningRequest { request: &mut request, submit };
+            let answer = loop {
+                let outcome = self.execute(running.request.command()).await;
                 let is_refused = self.refusal().is_some();
-                let Some(answer) = request.handle_answer(outcome, is_refused)? else { continue };
-                if request.prepare_reply_release(&answer) {
-                    drop(self.execute(request.command()));
+                if let Some(answer) = running.request.handle_answer(outcome, is_refused)? {
+                    break answer;
                 }
-                return request.result(answer);
+            };
+            if running.request.prepare_reply_release(&answer) {
+                submit(running.request.command());
             }
+            drop(running);
+            request.result(answer)
         }
 
         /// Returns the next revision of a feed. Waits for it without a timeout, through failovers and outages.

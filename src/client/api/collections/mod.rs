@@ -27,6 +27,7 @@ mod wait;
 pub use feed_values::{Change, ChangeKind, Cursor, Listing, Revision};
 pub use feeds::{Feed, Watch, WatchError};
 pub use handles::{End, Field, Geo, Hash, HyperLogLog, List, Position, Scored, Set, SortedSet};
+pub(crate) use request::RunningRequest;
 pub use request::{Request, RequestError};
 pub use stream_values::{Claimed, Entry, EntryId, GroupInfo, Pending};
 pub use streams::{Consumer, ConsumerGroup, Stream};

@@ -28,6 +28,23 @@ pub struct Request<'a, T> {
     decode: fn(Reply) -> Option<T>,
 }
 
+/// A request that a future runs. If that ends without the reply, as when it is dropped, the group is told to end the wait and
+/// to put back what it has popped for it.
+pub(crate) struct RunningRequest<'r, 'a, T, F: Fn(Command<'_>)> {
+    pub(crate) request: &'r mut Request<'a, T>,
+    /// Submits a command, and discards its outcome.
+    pub(crate) submit: F,
+}
+
+impl<T, F: Fn(Command<'_>)> Drop for RunningRequest<'_, '_, T, F> {
+    fn drop(&mut self) {
+        if let Some(wait) = self.request.wait_state.take() {
+            self.request.call = wait.encode_block_subcommand("RETURN");
+            (self.submit)(self.request.command());
+        }
+    }
+}
+
 /// Why a request has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
