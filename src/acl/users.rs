@@ -48,6 +48,8 @@ pub enum Edit {
     /// `CONFIG SET requirepass ""`, plus the other settings in that command. Unlike `Set`, it makes the cluster store
     /// its user table only if there was a password to remove.
     ClearRequirepass(ClusterSettings),
+    /// The settings of a backup, and the name and rules of each of its users. All are stored, or none.
+    Restore(ClusterSettings, Vec<(Vec<u8>, Vec<Vec<u8>>)>),
 }
 
 impl Users {
@@ -163,6 +165,7 @@ impl Users {
         let changes_users = match edit {
             Edit::Set(..) | Edit::DeleteUsers(_) => true,
             Edit::ConfigSet(_) => false,
+            Edit::Restore(_, users) => !users.is_empty(),
             Edit::ClearRequirepass(_) => !self.default_user().needs_no_password(),
         };
         if !self.is_stored && changes_users {
@@ -181,6 +184,11 @@ impl Users {
                 if changes_users {
                     next.upsert(DEFAULT_USER, &[b"nopass".to_vec()], lookup)?;
                 }
+                0
+            }
+            Edit::Restore(settings, users) => {
+                settings.iter().for_each(|(name, value)| next.settings.set(name, value));
+                users.iter().try_for_each(|(name, rules)| next.upsert(name, rules, lookup))?;
                 0
             }
         };
@@ -286,6 +294,12 @@ impl Edit {
             Self::DeleteUsers(names) => format!("acl deluser {}", names.join(&b' ').escape_ascii()),
             Self::ConfigSet(changes) => config_set("config set", changes),
             Self::ClearRequirepass(changes) => config_set("config set requirepass \"\"", changes),
+            Self::Restore(settings, users) => {
+                let add = |text, (name, rules): &(Vec<u8>, Vec<Vec<u8>>)| {
+                    format!("{text}; {}", Self::Set(name.clone(), rules.clone()).redacted_text())
+                };
+                users.iter().fold(config_set("restore: config set", settings), add)
+            }
         }
     }
 
@@ -305,6 +319,7 @@ impl fmt::Debug for Edit {
             Self::Set(..) => "acl setuser",
             Self::DeleteUsers(_) => "acl deluser",
             Self::ConfigSet(_) | Self::ClearRequirepass(_) => "config set",
+            Self::Restore(..) => "restore",
         })
     }
 }

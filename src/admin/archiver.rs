@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use sunstar_acl::Users;
+use sunstar_base::restore::COMPLETE_RUN_SETTING;
 use sunstar_base::{ClusterId, NodeId, WallTime};
 use sunstar_client::Credentials;
 use sunstar_tls::ClientTls;
@@ -92,8 +93,8 @@ pub struct UsersAndSettings {
 impl UsersAndSettings {
     /// Extracts the users from a user table, and its settings if `has_settings`.
     pub fn from_user_table(users: &Users, has_settings: bool) -> Self {
-        let settings =
-            users.settings().iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let settings = users.settings().iter().filter(|(name, _)| *name != COMPLETE_RUN_SETTING);
+        let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
         let lines = users.iter().map(|user| String::from_utf8_lossy(&user.to_line()).into());
         Self { users: lines.collect(), settings: has_settings.then(|| settings.collect()) }
     }

@@ -6,6 +6,7 @@ use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sunstar_acl::Edit;
+use sunstar_base::restore::COMPLETE_RUN_SETTING;
 use sunstar_base::settings::ClusterSettings;
 use sunstar_reactor::GroupError;
 use sunstar_resp::validate_setting;
@@ -37,6 +38,15 @@ pub enum UserOperation {
         /// The settings' values, by name.
         settings: BTreeMap<String, String>,
     },
+    /// Stores a backup's settings and users in one step, which completes a restore.
+    Restore {
+        /// The run of the restore that has closed the cluster.
+        run: u64,
+        /// The settings' values, by name.
+        settings: BTreeMap<String, String>,
+        /// Each user's name and ACL rules.
+        users: Vec<(String, Vec<String>)>,
+    },
 }
 
 pub(super) async fn handle_get_users(context: &Context<'_>) -> HttpResponse {
@@ -45,30 +55,25 @@ pub(super) async fn handle_get_users(context: &Context<'_>) -> HttpResponse {
 }
 
 pub(super) async fn edit_users(context: &Context<'_>) -> HttpResponse {
+    let to_bytes = |rules: Vec<String>| rules.into_iter().map(Vec::from).collect();
     let edit = match context.parse_json_body("operation") {
-        Ok(UserOperation::Set { name, rules }) => {
-            Edit::Set(name.into(), rules.into_iter().map(Vec::from).collect())
-        }
-        Ok(UserOperation::Delete { name }) => Edit::DeleteUsers(vec![name.into()]),
+        Ok(UserOperation::Set { name, rules }) => Ok(Edit::Set(name.into(), to_bytes(rules))),
+        Ok(UserOperation::Delete { name }) => Ok(Edit::DeleteUsers(vec![name.into()])),
         Ok(UserOperation::Configure { settings }) => {
-            let source = query(context.inbox, Query::BackupInputs).await;
-            if source.is_none_or(|it| it.users_and_settings.settings.is_none()) {
-                let message = "settings need version 5 of the cluster";
-                return reject(GroupError::Refused, message, "finish the upgrade");
-            }
-            let mut changes = ClusterSettings::default();
-            for (name, value) in &settings {
-                match validate_setting(name, value) {
-                    Ok((name, value)) => changes.set(name, &value),
-                    Err(reason) => {
-                        let remedy = "nothing was changed; the values are those of CONFIG SET";
-                        return reject(GroupError::Invalid, &format!("{name}: {reason}"), remedy);
-                    }
-                }
-            }
-            Edit::ConfigSet(changes)
+            checked_settings(context, &settings).await.map(Edit::ConfigSet)
         }
-        Err(cause) => return text(StatusCode::BAD_REQUEST, cause),
+        Ok(UserOperation::Restore { run, settings, users }) => {
+            checked_settings(context, &settings).await.map(|mut settings| {
+                settings.set(COMPLETE_RUN_SETTING, &run.to_string());
+                let users = users.into_iter().map(|(name, rules)| (name.into(), to_bytes(rules)));
+                Edit::Restore(settings, users.collect())
+            })
+        }
+        Err(cause) => Err(text(StatusCode::BAD_REQUEST, cause)),
+    };
+    let edit = match edit {
+        Ok(edit) => edit,
+        Err(response) => return response,
     };
     let author = context.author.clone();
     match query(context.inbox, |responder| Query::EditUsers { author, edit, responder }).await {
@@ -82,6 +87,29 @@ pub(super) async fn edit_users(context: &Context<'_>) -> HttpResponse {
         },
         None => text(StatusCode::GATEWAY_TIMEOUT, CORE_UNRESPONSIVE),
     }
+}
+
+/// Checks `settings` as `CONFIG SET` does, and returns them as they are stored.
+async fn checked_settings(
+    context: &Context<'_>,
+    settings: &BTreeMap<String, String>,
+) -> Result<ClusterSettings, HttpResponse> {
+    let source = query(context.inbox, Query::BackupInputs).await;
+    if source.is_none_or(|it| it.users_and_settings.settings.is_none()) {
+        let message = "settings need version 5 of the cluster";
+        return Err(reject(GroupError::Refused, message, "finish the upgrade"));
+    }
+    let mut changes = ClusterSettings::default();
+    for (name, value) in settings {
+        match validate_setting(name, value) {
+            Ok((name, value)) => changes.set(name, &value),
+            Err(reason) => {
+                let remedy = "nothing was changed; the values are those of CONFIG SET";
+                return Err(reject(GroupError::Invalid, &format!("{name}: {reason}"), remedy));
+            }
+        }
+    }
+    Ok(changes)
 }
 
 pub(super) async fn handle_reload(&Context { inbox, .. }: &Context<'_>) -> HttpResponse {

@@ -32,6 +32,8 @@ pub mod locked_key;
 mod majority;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod resp;
+#[cfg_attr(not(clippy), doc(hidden))]
+pub mod restore;
 mod round_trip;
 mod rules;
 #[cfg_attr(not(clippy), doc(hidden))]

@@ -62,5 +62,6 @@ pub(crate) fn status_to_wire(status: kv::Status) -> wire_client::Status {
         kv::Status::UnknownCommand => wire_client::Status::UnknownCommand,
         kv::Status::Aborted => wire_client::Status::Aborted,
         kv::Status::MemoryFull => wire_client::Status::MemoryFull,
+        kv::Status::Restoring => wire_client::Status::Restoring,
     }
 }

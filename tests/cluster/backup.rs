@@ -9,6 +9,7 @@ use crate::support::backup::{assert_refused, call};
 use crate::support::bucket::Bucket;
 use crate::support::{ONE, ONE_SMP2, connect, path_in, start_redis, testbed};
 
+mod closing;
 mod encryption;
 mod refusals;
 mod schedules;

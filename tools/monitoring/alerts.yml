@@ -370,7 +370,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "A restore is running or was interrupted, so keys may be missing, and backups and exports are refused"
+          summary: "A restore is running or was interrupted, so clients get `LOADING`, and backups and exports are refused"
           description: "Let `sunstar ctl restore` finish, or run it again. To keep the data as it is, delete the key `sunstar:restoring` as an administrator. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarZoneIndispensable
         expr: sunstar_health_problems{rule="zone_indispensable"} > 0

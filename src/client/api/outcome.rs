@@ -95,9 +95,9 @@ pub enum Rejection {
     /// The key's Raft group did not get a leader before the command timed out.
     #[error("the group had no leader in time: is a majority of its nodes up?")]
     NoLeader,
-    /// The key's slot was migrating, or locked by a transaction, until the deadline.
+    /// The key's slot was migrating, locked by a transaction, or closed by a restore, until the deadline.
     #[error(
-        "the key's slot was on its way from one group to another all the time, or held by a transaction"
+        "the key's slot was on its way from one group to another all the time, or held by a transaction or an unfinished restore"
     )]
     SlotMoving,
     /// A read, or a write that was definitely not accepted, timed out.

@@ -191,7 +191,8 @@ pub(super) const fn status_to_result(status: Status) -> Result<Effect, Rejection
         Status::ValueTooLarge => Err(Rejection::ValueTooLarge),
         Status::MemoryFull => Err(Rejection::MemoryFull),
         Status::Aborted => Err(Rejection::Aborted),
-        // `WrongType` gets no variant of its own, because existing programs match `Rejection` exhaustively.
+        // `Restoring` and `WrongType` get no variant of their own, because existing programs match `Rejection` exhaustively.
+        Status::Restoring => Err(Rejection::SlotMoving),
         _ => Err(Rejection::UnknownCommand),
     }
 }

@@ -1,4 +1,4 @@
-//! Starts a gateway on a core without a Redis port when a cross-group transaction appears abandoned.
+//! Starts a gateway on a core without a Redis port when a cross-group transaction appears abandoned, or a restore does.
 //!
 //! Native clients also coordinate cross-group transactions, and only a gateway can resolve one whose coordinator is
 //! gone. The gateway is created lazily, because it costs time in every event-loop turn.
@@ -28,8 +28,8 @@ impl AbandonedTxnDetector {
         if now.since(self.checked_at) < CHECK_INTERVAL {
             return None;
         }
-        let unfinished_txns =
-            reactor.open_txns().iter().map(|(txn, _)| txn.transaction.nonce).collect();
+        let nonces = reactor.open_txns().into_iter().map(|(txn, _)| txn.transaction.nonce);
+        let unfinished_txns = nonces.chain(reactor.closed_slots().iter().map(|it| it.1)).collect();
         let before = std::mem::replace(self, Self { checked_at: now, unfinished_txns });
         (!before.unfinished_txns.is_disjoint(&self.unfinished_txns)).then(|| RespConfig {
             cross_group: CrossGroupMode::Refuse,

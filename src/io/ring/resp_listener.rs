@@ -136,6 +136,7 @@ impl RespListener {
             self.stats_updated_at = now;
             gateway.set_median_clock(reactor.median_clock_ahead_us(now));
             gateway.resolve_abandoned_txns(&reactor.open_txns(), now);
+            gateway.open_after_restore(&reactor.closed_slots());
             if std::mem::take(&mut self.are_stats_stale) {
                 publish_stats(&node.stats[self.core], &core_stats_without_db_sizes(reactor));
             }

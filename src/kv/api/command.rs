@@ -177,6 +177,8 @@ pub enum Status {
     WrongType = 13,
     /// Out of memory: the command needs more than the leader could reserve for its log entry. Nothing was done.
     MemoryFull = 15,
+    /// A restore has closed the group; nothing was done.
+    Restoring = 16,
 }
 
 impl Status {
@@ -206,6 +208,7 @@ impl Status {
             11 => Self::Aborted,
             13 => Self::WrongType,
             15 => Self::MemoryFull,
+            16 => Self::Restoring,
             _ => return None,
         })
     }

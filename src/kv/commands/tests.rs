@@ -18,6 +18,7 @@ mod memory;
 mod randomness;
 mod recorded;
 mod repeats;
+mod restoring;
 mod scopes;
 mod scripts;
 mod slot_locks;

@@ -74,6 +74,9 @@ impl Batch<'_> {
             return vec![(Status::WindowExceeded, 0); commands.len()];
         }
         let tables = &self.state.tables;
+        if tables.is_closed() {
+            return vec![(Status::Restoring, 0); commands.len()];
+        }
         let is_free = |it: &Command<'_>| {
             is_unlocked(tables, it.operation.locate_key(), it.operation.key(), LockMode::Exclusive)
         };

@@ -17,7 +17,7 @@ use crate::api::limits::Limits;
 use crate::api::memory_budget::{DataLimit, EntryMemoryLimits, MemoryBudget, OutOfMemory};
 use crate::api::reply_bytes::ReplyBytes;
 use crate::calls::keyspace::{CallContext, GroupLogPosition};
-use crate::commands::entry;
+use crate::commands::entry::{self, restoring};
 use crate::commands::native::execute::{Outcome, execute, execute_with_key_location};
 use crate::commands::native::fast_path;
 use crate::locks::queue::WantedLocks;
@@ -251,6 +251,9 @@ impl<'a> Batch<'a> {
             // The rejection is cached, so that a late duplicate is not executed once memory is available.
             _ if self.defers_later_commands || self.is_previous_command_blocked => {
                 ((Status::WindowExceeded, 0), None)
+            }
+            ref operation if self.state.tables.is_closed() && !restoring::admits(operation) => {
+                ((Status::Restoring, 0), None)
             }
             Operation::Call { slot, args }
                 if self.call_fits_limits(args)

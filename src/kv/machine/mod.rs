@@ -36,7 +36,7 @@ use crate::api::limits::Limits;
 use crate::api::memory_budget::{Allowance, EntryMemoryLimits, MemoryBudget, RequiredMemory};
 use crate::calls::keyspace::GroupLogPosition;
 use crate::commands::cross::traces::describe_unfinished_txns;
-use crate::commands::entry;
+use crate::commands::entry::{self, restoring};
 use crate::locks::conflicts::is_unlocked;
 use crate::locks::invariants;
 use crate::locks::queue::WantedLocks;
@@ -388,7 +388,7 @@ impl Machine {
     }
 
     /// Reads `keys` and passes each result to `on_result`, in order. The errors are `NotFound`, `WrongType`, `WrongSlot`,
-    /// and `ValueTooLarge` for a long string, which only a Redis call can read.
+    /// `Restoring`, and `ValueTooLarge` for a long string, which only a Redis call can read.
     pub fn read_keys<'k>(
         &self,
         keys: impl Iterator<Item = &'k [u8]>,
@@ -396,8 +396,10 @@ impl Machine {
     ) {
         let located = keys.map(|key| (key, Location::of_key(key)));
         let mut ahead = Lookahead::new(located, AccessKind::Read);
+        let is_closed = self.tables().is_closed();
         while let Some((key, at)) = ahead.next(self.tables(), |_| &[]) {
             on_result(match self.get_at_location(at, key) {
+                Ok(_) if is_closed && key != RESTORE_MARKER => Err(Status::Restoring),
                 Ok(Some(entry)) => entry
                     .as_string()
                     .ok_or(Status::WrongType)
@@ -546,6 +548,19 @@ impl Machine {
             self.last_seen_restore_marker.set(found.map(|(database, _)| database));
         }
         self.last_seen_restore_marker.get()
+    }
+
+    /// Returns a slot that a restore has closed, and that restore's run; `None` while the machine is suspended.
+    #[doc(hidden)]
+    pub fn closed_slot(&self) -> Option<(Slot, u64)> {
+        let tables = self.tables_unless_suspended()?;
+        tables.closed_slots().find_map(|slot| Some((slot, restoring::closing_run(tables, slot)?)))
+    }
+
+    /// Hashes the functions, loaded scripts and feeds of `slot`, as a restore learns them when it closes the slot.
+    #[doc(hidden)]
+    pub fn definitions_hash(&self, slot: Slot) -> u64 {
+        restoring::definitions_hash(self.tables(), slot)
     }
 
     /// Returns each slot's ownership state. Commands never change it, so it is available while one is suspended.

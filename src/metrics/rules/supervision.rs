@@ -12,7 +12,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Critical,
         grace_s: 0,
         alert_after: Some("30m"),
-        description: "A restore is running or was interrupted, so keys may be missing, and backups and exports are refused",
+        description: "A restore is running or was interrupted, so clients get `LOADING`, and backups and exports are refused",
         remedy: "Let `sunstar ctl restore` finish, or run it again. To keep the data as it is, delete the key `sunstar:restoring` as an administrator.",
         check: Check::GroupMembership(unfinished_restore),
     },

@@ -4,7 +4,7 @@ use std::cell::LazyCell;
 
 use sunstar_base::collections::ColdSort;
 use sunstar_base::limits::DATABASES;
-use sunstar_base::{ClusterVersion, GroupId, Micros, NodeId, SlotSet, Time};
+use sunstar_base::{ClusterVersion, GroupId, Micros, NodeId, Slot, SlotSet, Time};
 use sunstar_kv::Limits;
 use sunstar_placement::META;
 use sunstar_raft::hosting::lower_middle;
@@ -104,6 +104,13 @@ impl Reactor {
         };
         here.flat_map(|it| it.machine.open_txns().map(|left| (spare(left), it.is_leader())))
             .collect()
+    }
+
+    /// Returns a slot of each group that this core leads and a restore has closed, with that restore's run.
+    #[doc(hidden)]
+    pub fn closed_slots(&self) -> Vec<(Slot, u64)> {
+        let led = self.host.replicas.iter().filter(|it| it.is_hosted() && it.is_leader());
+        led.filter_map(|it| it.machine.closed_slot()).collect()
     }
 
     /// Returns how many microseconds the median of the nodes' wall clocks is ahead of this node's.

@@ -5,6 +5,7 @@ use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_client::{Applied, Outcome, Rejection};
 
 use super::abandoning::ReplyGate;
+use super::restores::reply_loading_if_closed;
 use crate::connection::{
     CHUNK_BYTES_MIN, ClientPhase, CommandTrackingInfo, Connection, LongReply, Pending, ReplyShape,
     UNREAD_MAX, WaitOutcome,
@@ -62,6 +63,9 @@ impl Gateway {
                 self.cx.calls.pending_by_ticket[ticket].take().expect("an outcome comes once");
             self.cx.calls.free_tickets.push(ticket);
             self.cx.calls.long_calls.release_memory(ticket);
+            if matches!(completion.outcome, Outcome::Rejected(Rejection::SlotMoving)) {
+                reply_loading_if_closed(&mut pending, &mut completion);
+            }
             let slot = pending.access.destination_slot;
             self.cx.group_outages.record_outcome(&self.cx.topology, slot, &completion.outcome);
             if pending.reply_shape == ReplyShape::ToKeyWatcher {

@@ -1,10 +1,13 @@
 //! Finishes cross-group transactions whose coordinator seems gone, because their prepare or decision records in this
-//! core's replicas have outlived their leases.
+//! core's replicas have outlived their leases. Likewise opens the slots that a restore has left closed.
 //!
 //! Wrong clocks are harmless: they only change when the home slot is asked, and it always gives the same answer.
 
 use sunstar_base::backoff::Backoff;
-use sunstar_base::{Micros, SlotSet};
+use sunstar_base::call::call_of;
+use sunstar_base::restore::{COMPLETE_RUN_SETTING, call_in_run};
+use sunstar_base::{Micros, Slot, SlotSet};
+use sunstar_commands::rights::RESTORE_MARKER;
 use sunstar_txn::Unfinished;
 use sunstar_wire::retries::Timeout;
 
@@ -25,8 +28,18 @@ const RETRY_BACKOFF: Backoff = Backoff::from_millis(2_000, 4_000);
 /// replica reports nothing while it runs a long command.
 const UNFINISHED_TXN_TRACKING_TTL: Micros = Micros::from_secs(30);
 
+/// How long after this node has got a restore's users the restore ends without its command. Every node has them by then.
+const USERS_SPREAD_DELAY: Micros = Micros::from_secs(3);
+
 #[derive(Debug)]
 struct AbandonedTxnJob(CommitDriver);
+
+/// Opens a group's closed `slot`, and all others of that `run`, if the restore marker is gone.
+#[derive(Debug)]
+struct OpeningJob {
+    slot: Slot,
+    run: u64,
+}
 
 impl Router {
     /// Commits or aborts the cross-group transactions whose coordinator is gone. `seen` lists the unfinished
@@ -60,6 +73,28 @@ impl Router {
             (it.slots_with_prepared_txns, it.oldest_prepare_age_ms) =
                 (held.len().into(), oldest.0 / 1_000);
         });
+    }
+
+    /// Asks whether the restore whose `run` has closed `slot` has ended, and then opens the slot's group.
+    pub(crate) fn open_after_restore(&mut self, cx: &mut Context, slot: Slot, run: u64) {
+        let (mut steps, home) = (cx.new_steps(RedisMode::Plain, 0), Slot::of_key(RESTORE_MARKER));
+        steps.queue_call(StepId { slot: home, tag: 1 }, call_of([b"EXISTS", RESTORE_MARKER]), true);
+        // The backup's users may have locked out the command that stored them.
+        if cx.cluster_settings.get(COMPLETE_RUN_SETTING) == Some(&run.to_string()) {
+            let end = call_in_run(run, &call_of([b"DEL", RESTORE_MARKER])).into();
+            steps.queue_after_delay(USERS_SPREAD_DELAY, StepId { slot: home, tag: 0 }, end, false);
+        }
+        self.start_background_job(cx, OpeningJob { slot, run }, steps.requests);
+    }
+}
+
+impl MultiStepJob for OpeningJob {
+    fn take(&mut self, step: StepId, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
+        if step.tag == 1 && outcome.is_ok_and(|reply| *reply == *b":0\r\n") {
+            let open = call_in_run(self.run, &call_of(["OPEN"]));
+            steps.queue_call(StepId { slot: self.slot, tag: 0 }, open, false);
+        }
+        Ok(())
     }
 }
 

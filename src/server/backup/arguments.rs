@@ -32,8 +32,8 @@ Examples:
   sunstar ctl restore s3://bucket/sunstar/monday --at 2026-03-02T14:30:00Z
 
 Given the location of a schedule, the command takes its newest sound backup.
-The whole backup is checked, by way of TMPDIR, before the cluster is changed. Keep clients away until
-the command ends. If it is interrupted, run it again to continue.";
+The whole backup is checked, by way of TMPDIR, before the cluster is changed. Clients then get LOADING
+until the command ends. If it is interrupted, run it again to continue.";
 
 /// Adds the arguments of `sunstar ctl backup` to `command`.
 pub fn add_backup_args(command: Command) -> Command {
@@ -71,7 +71,8 @@ fn timeout_argument() -> Arg {
 
 /// Adds the arguments of `sunstar ctl restore` to `command`.
 pub fn add_restore_args(command: Command) -> Command {
-    let help = "Delete all keys that the cluster holds; without it, it must be empty";
+    let help =
+        "Delete the cluster's keys, functions, scripts and feeds; without it, it must be empty";
     let replace = bool_flag("replace", help);
     let keys_only = bool_flag("keys-only", "Leave out the backup's users and settings");
     let help = "Take the backup's users and settings even where the cluster has its own";

@@ -31,6 +31,8 @@ pub(super) struct CheckedSlot {
     /// The number of keys that have not expired.
     pub(super) key_count: u64,
     pub(super) has_feeds: bool,
+    /// The hash of its functions, loaded scripts and feeds.
+    pub(super) definitions_hash: u64,
 }
 
 /// Returns what a restore makes of each of `slots`, if keys expire as of `now`. `id` is the value of the restore marker, if
@@ -92,10 +94,11 @@ impl DryRun {
         }
         let (key_count, has_feeds) =
             (self.state_machine.key_count(), self.state_machine.has_feeds());
+        let definitions_hash = self.state_machine.definitions_hash(slot);
         self.state_machine.discard_slot(slot);
         self.state_machine.free_dropped_keys(usize::MAX);
         bytes -= self.state_machine.bytes();
-        Ok(CheckedSlot { hash, first_expiry, bytes, key_count, has_feeds })
+        Ok(CheckedSlot { hash, first_expiry, bytes, key_count, has_feeds, definitions_hash })
     }
 
     fn execute(&mut self, slot: Slot, args: &[u8]) -> Result<(), String> {

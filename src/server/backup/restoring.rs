@@ -2,6 +2,8 @@
 //!
 //! The client finds each slot's group, so the cluster's shape does not matter. A slot that already has the right
 //! hash is skipped, which is how an interrupted restore continues.
+//!
+//! From cluster version 10 on, the restore first closes every slot to clients, and opens them when the users are in too.
 
 use clap::ArgMatches;
 use sunstar_backup::LoadQueue;
@@ -58,13 +60,15 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     if !replaces {
         target.check_empty_or_resuming(Some(&id))?;
     }
+    if version.rules().closes_while_restoring() {
+        target.close(&id, replaces)?;
+    }
     let is_marked = target.clear_stale_slots(&point, &id)?;
     let is_intact =
         target.load_backup(&mut backup, &id, is_marked).map_err(add_partial_restore_hint)?;
     let evicted = if eviction_warned || MemorySettings::read(matches, &master, None)?.evicts_keys()
     {
-        let mut rescanned = TargetCluster::fetch_slot_states(&master)?;
-        rescanned.count_evicted(&mut backup, &slots, &id).map_err(add_partial_restore_hint)?
+        target.count_evicted(&mut backup, &slots, &id).map_err(add_partial_restore_hint)?
     } else {
         0
     };
@@ -75,11 +79,19 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
              and run the command again with --replace"
         )));
     }
-    target.mark_restore_done(&id, is_intact)?;
+    target.check_marker(&id, is_intact)?;
+    // The backup's users may lock this command out. Only a closed cluster can then finish by itself.
+    let run = target.run;
+    if run.is_none() {
+        target.finish(false)?;
+    }
     let mut json = totals.to_json(&point);
     json["warning"] = backup.time_warning.into();
     let (users, settings) =
-        users_and_settings::restore_users_and_settings(matches, &master, backup.metadata)?;
+        users_and_settings::restore_users_and_settings(matches, &master, backup.metadata, run)?;
+    if run.is_some() {
+        target.finish(users + settings > 0)?;
+    }
     (json["users"], json["settings"]) = (users.into(), settings.into());
     json["evicted_keys"] = evicted.into();
     let loss = (evicted > 0)

@@ -1,5 +1,6 @@
 //! The cluster that a restore loads: the state of its slots, the marker of an unfinished restore, and the calls in flight.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::fmt::Display;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -10,6 +11,7 @@ use sunstar_backup::{
     LOAD_PIECE_BYTES, Load, LoadQueue, RESTORE_MARKER as MARKER, RestorePoint, SentLoad, loads_of,
 };
 use sunstar_base::call::call_of;
+use sunstar_base::restore::{CLOSING, call_in_run};
 use sunstar_base::{ClusterVersion, Micros, Slot, SlotSet, Time, WallTime};
 use sunstar_cli::failure::Failure;
 use sunstar_client::blocking::{Client, Ticket};
@@ -22,7 +24,7 @@ use sunstar_remote::version;
 
 use super::dry_run::{CheckedSlot, check_slots};
 use super::link_pool::LinkPool;
-use super::progress::{backoff, now, sleep_until};
+use super::progress::{backoff, log, now, sleep_until};
 use super::reading::VerifiedBackup;
 use super::spool::with_tmpdir_hint;
 
@@ -42,8 +44,15 @@ const SLOTHASH_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long an emptied cluster may still report that its memory is full.
 const MEMORY_RECLAIM_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long a cluster takes to open by itself once it has the backup's users.
+const SELF_OPENING_TIME: Duration = Duration::from_secs(6);
+
+const MALFORMED_REPLY: &str = "the reply is malformed";
+
 pub(super) struct TargetCluster {
     pub(super) client: Client,
+    /// The number under which this command has closed the slots to clients. `None` before, and below cluster version 10.
+    pub(super) run: Option<u64>,
     /// Each slot's state before the restore, except that the hash is updated when the slot is emptied.
     slot_states: Vec<SlotState>,
     /// What each slot is to become.
@@ -73,15 +82,11 @@ impl TargetCluster {
             (LinkPool::new(master)?.connect_client(options)?, call_of(["SLOTHASH"]));
         let started = now();
         loop {
-            let submit = |slot| client.submit(Command::CallSlot { slot, call: &call, reads: true });
-            let tickets: Result<Vec<_>, _> = Slot::all().map(submit).collect();
-            let tickets = tickets.map_err(Failure::general)?;
-            let states: Vec<_> =
-                tickets.into_iter().map(|it| await_slot_state(&mut client, it)).collect();
-            match states.into_iter().collect() {
+            match call_all_slots(&mut client, &call, true, slot_state_of) {
                 Ok(slot_states) => {
                     return Ok(Self {
                         client,
+                        run: None,
                         slot_states,
                         checked_slots: Vec::new(),
                         queue: LoadQueue::new(ClusterVersion::THIRD.rules()),
@@ -113,15 +118,99 @@ impl TargetCluster {
 
     /// Fails unless the cluster is empty or holds an unfinished restore of backup `id` (of any backup, if `None`).
     pub(super) fn check_empty_or_resuming(&mut self, id: Option<&str>) -> Result<(), Failure> {
-        let keys: u64 = self.slot_states.iter().map(|slot| slot.key_count).sum();
         let marker = self.client.get(MARKER).map_err(Failure::general)?.value;
+        let is_closing = marker.as_deref() == Some(CLOSING);
+        let keys: u64 = self.slot_states.iter().map(|slot| slot.key_count).sum();
         let id = id.unwrap_or_default().trim_end_matches(NEWEST_BACKUP_SUFFIX);
-        if keys == 0 || marker.is_some_and(|marker| marker.starts_with(id.as_bytes())) {
+        // What an interrupted run has closed is judged once this one has closed it too, and can open it again.
+        if keys == 0
+            || is_closing && (keys == 1 || self.run.is_none())
+            || marker.is_some_and(|marker| marker.starts_with(id.as_bytes()))
+        {
             return Ok(());
         }
         Err(Failure::general(format!(
-            "the cluster holds {keys} keys; restore into an empty cluster, or delete them with --replace"
+            "the cluster holds {} keys; restore into an empty cluster, or delete them with --replace",
+            keys - u64::from(is_closing)
         )))
+    }
+
+    /// Closes all slots to clients, if the cluster can, and looks at them again. Unless the restore `replaces` what it
+    /// finds, it then fails rather than delete anything, and opens the slots again.
+    pub(super) fn close(&mut self, id: &str, replaces: bool) -> Result<(), Failure> {
+        let run = fastrand::u64(1..);
+        let close = call_in_run(run, &call_of(["CLOSE"]));
+        // The marker's slot goes first, because the gateways open any slot that they find closed without the marker.
+        match call_slot(&mut self.client, Slot::of_key(MARKER), &close) {
+            Ok(Reply::Error(error)) if error.starts_with("ERR unknown command") => return Ok(()),
+            reply => reply.and_then(number_of).map_err(partial_restore_error)?,
+        };
+        self.run = Some(run);
+        let definitions = call_all_slots(&mut self.client, &close, false, number_of)
+            .map_err(partial_restore_error)?;
+        self.rescan()?;
+        if replaces {
+            return Ok(());
+        }
+        let is_closing = self.marker()?.as_deref() == Some(CLOSING);
+        let mut slots = definitions.iter().zip(&self.checked_slots);
+        let verdict = if is_closing
+            && slots.any(|(&own, it)| own != 0 && own != it.definitions_hash)
+        {
+            Err(Failure::general(
+                "the cluster has other functions, loaded scripts or feeds than the backup; restore into an empty \
+                 cluster, or delete them with --replace",
+            ))
+        } else {
+            self.check_empty_or_resuming(Some(id))
+        };
+        if verdict.is_err() && is_closing {
+            self.finish(false)?;
+        }
+        verdict
+    }
+
+    /// Deletes the marker, which ends the restore, and opens the slots. If it `has_stored_users`, the command may have
+    /// lost its rights, and the cluster does both by itself.
+    pub(super) fn finish(&mut self, has_stored_users: bool) -> Result<(), Failure> {
+        let Some(run) = self.run else {
+            return self.client.delete(MARKER).map(drop).map_err(partial_restore_error);
+        };
+        let [end, open] =
+            [call_of([b"DEL", MARKER]), call_of(["OPEN"])].map(|it| call_in_run(run, &it));
+        let ended = call_slot(&mut self.client, Slot::of_key(MARKER), &end);
+        if has_stored_users && let Err(cause) = &ended {
+            log(&format!("all is restored, and the cluster opens without this command: {cause}"));
+            sleep_until(now() + SELF_OPENING_TIME);
+            return Ok(());
+        }
+        // The cluster may have deleted the marker first.
+        if let Err(cause) = ended.and_then(number_of)
+            && (!has_stored_users || self.marker()?.is_some())
+        {
+            return Err(partial_restore_error(cause));
+        }
+        if let Err(cause) = call_all_slots(&mut self.client, &open, false, Ok) {
+            log(&format!("warning: some groups will open only when they answer again: {cause}"));
+        }
+        Ok(())
+    }
+
+    /// Fetches every slot's state again.
+    fn rescan(&mut self) -> Result<(), Failure> {
+        let (call, reads) = (self.in_run(&call_of(["SLOTHASH"])).into_owned(), self.run.is_none());
+        let states = call_all_slots(&mut self.client, &call, reads, slot_state_of);
+        self.slot_states = states.map_err(partial_restore_error)?;
+        Ok(())
+    }
+
+    /// Returns `call` as a closed slot takes it.
+    fn in_run<'a>(&self, call: &'a [u8]) -> Cow<'a, [u8]> {
+        self.run.map_or(call.into(), |run| call_in_run(run, call).into())
+    }
+
+    fn marker(&mut self) -> Result<Option<Vec<u8>>, Failure> {
+        Ok(self.client.get(MARKER).map_err(partial_restore_error)?.value)
     }
 
     /// Counts the keys that are missing but not expired, in the slots whose hash is not the `checked` one.
@@ -131,8 +220,9 @@ impl TargetCluster {
         checked: &[CheckedSlot],
         id: &str,
     ) -> Result<u64, Failure> {
+        self.rescan()?;
         // A leader of an older release may evict the marker too, which must not count as a key of the backup.
-        let id = self.client.get(MARKER).map_err(partial_restore_error)?.value.map(|_| id);
+        let id = self.marker()?.map(|_| id);
         let (slots, point) = (&self.slot_states, backup.restore_point.clone());
         let has_changed = |slot: Slot| slots[slot.position()].hash != checked[slot.position()].hash;
         let date_ms = |slot: Slot| {
@@ -159,9 +249,10 @@ impl TargetCluster {
         point: &RestorePoint,
         id: &str,
     ) -> Result<bool, Failure> {
-        let is_retry = self.client.get(MARKER).map_err(partial_restore_error)?.value.is_some();
+        let is_retry = self.marker()?.is_some();
         let (mut is_marked, mut emptied) = (self.try_mark_restoring(id)?, 0_u32);
-        // An emptied slot would tell its readers that their feed is gone. Only a lack of memory is worth that.
+        // In a cluster that is not closed, an emptied slot tells its readers that their feed is gone. Only a lack of
+        // memory is worth that.
         let keeps_feeds = is_marked && !is_retry;
         for slot in Slot::all() {
             let is_kept = keeps_feeds && self.checked_slots[slot.position()].has_feeds;
@@ -191,22 +282,22 @@ impl TargetCluster {
     /// Returns whether the restore-in-progress marker key is unchanged. A command that removed or changed it, such as
     /// `FLUSHALL`, has affected the loaded keys too.
     fn is_marker_intact(&mut self, id: &str) -> Result<bool, Failure> {
-        let marker = self.client.get(MARKER).map_err(partial_restore_error)?.value;
-        Ok(marker.map_or(self.eviction_warned, |it| it == id.as_bytes()))
+        let may_be_evicted = self.eviction_warned && self.run.is_none();
+        Ok(self.marker()?.map_or(may_be_evicted, |it| it == id.as_bytes()))
     }
 
     /// Rewrites the restore-in-progress key if it is missing, so that a failed restore's data is not backed up.
     pub(super) fn ensure_restore_marker(&mut self, id: &str) -> Result<(), Failure> {
-        if self.client.get(MARKER).map_err(partial_restore_error)?.value.is_none() {
+        if self.marker()?.is_none() {
             self.try_mark_restoring(id)?;
         }
         Ok(())
     }
 
-    /// Deletes the restore-in-progress marker key. Fails if a client changed it, now or earlier (`was_intact` is false).
-    pub(super) fn mark_restore_done(&mut self, id: &str, was_intact: bool) -> Result<(), Failure> {
+    /// Fails if a client has changed the restore-in-progress marker key, now or earlier (`was_intact` is false).
+    pub(super) fn check_marker(&mut self, id: &str, was_intact: bool) -> Result<(), Failure> {
         if was_intact && self.is_marker_intact(id)? {
-            return self.client.delete(MARKER).map(drop).map_err(partial_restore_error);
+            return Ok(());
         }
         self.ensure_restore_marker(id)?;
         Err(Failure::general(
@@ -217,6 +308,13 @@ impl TargetCluster {
 
     /// Writes the key that marks a restore as in progress. Returns false if the cluster's memory is full.
     fn try_mark_restoring(&mut self, id: &str) -> Result<bool, Failure> {
+        if let Some(run) = self.run {
+            let mark = call_in_run(run, &call_of([b"MARK", id.as_bytes()]));
+            return match call_slot(&mut self.client, Slot::of_key(MARKER), &mark) {
+                Ok(Reply::Error(cause)) | Err(cause) => Err(partial_restore_error(cause)),
+                Ok(_) => Ok(true),
+            };
+        }
         match self.client.put(MARKER, id.as_bytes()) {
             Ok(_) => Ok(true),
             Err(ClientError::Rejected(Rejection::MemoryFull)) => Ok(false),
@@ -298,8 +396,8 @@ impl TargetCluster {
     /// Sends the calls that may be sent, and checks the reply to the oldest.
     fn await_reply(&mut self) -> Result<(), Failure> {
         while let Some(sent) = self.queue.next_call(self.time()) {
-            let command =
-                Command::CallSlot { slot: sent.load.slot, call: &sent.load.call, reads: false };
+            let call = &self.in_run(&sent.load.call);
+            let command = Command::CallSlot { slot: sent.load.slot, call, reads: false };
             self.in_flight
                 .push_back((self.client.submit(command).map_err(partial_restore_error)?, sent));
         }
@@ -308,7 +406,7 @@ impl TargetCluster {
         self.client.write_to_one_leader(has_marks);
         let (ticket, sent) =
             self.in_flight.pop_front().expect("a call waits only for one in flight");
-        let state = await_slot_state(&mut self.client, ticket);
+        let state = await_call(&mut self.client, ticket).and_then(slot_state_of);
         if state.as_ref().is_err_and(|error| error == PIECE_TOO_EARLY) {
             self.queue.on_too_early(self.time(), sent);
             return Ok(());
@@ -361,16 +459,47 @@ fn read_loads(
     send(batch)
 }
 
-fn await_slot_state(client: &mut Client, ticket: Ticket) -> Result<SlotState, String> {
+/// Sends `call` to every slot, and decodes the replies with `decode`.
+fn call_all_slots<T>(
+    client: &mut Client,
+    call: &[u8],
+    reads: bool,
+    decode: fn(Reply) -> Result<T, String>,
+) -> Result<Vec<T>, String> {
+    let submit = |slot| client.submit(Command::CallSlot { slot, call, reads });
+    let tickets: Result<Vec<_>, _> = Slot::all().map(submit).collect();
+    let tickets = tickets.map_err(|error| error.to_string())?;
+    let replies: Vec<_> = tickets.into_iter().map(|it| await_call(client, it)).collect();
+    replies.into_iter().map(|reply| reply.and_then(decode)).collect()
+}
+
+fn call_slot(client: &mut Client, slot: Slot, call: &[u8]) -> Result<Reply, String> {
+    let ticket = client.submit(Command::CallSlot { slot, call, reads: false });
+    await_call(client, ticket.map_err(|error| error.to_string())?)
+}
+
+fn await_call(client: &mut Client, ticket: Ticket) -> Result<Reply, String> {
     let answer = client.wait(ticket).map_err(|error| error.to_string())?;
-    let fields = match Reply::read(&answer.value) {
-        Some(Reply::Error(error)) => return Err(error),
-        Some(Reply::Array(fields)) => fields,
+    Reply::read(&answer.value).ok_or_else(|| MALFORMED_REPLY.to_owned())
+}
+
+fn number_of(reply: Reply) -> Result<u64, String> {
+    match reply {
+        Reply::Integer(number) => Ok(number.cast_unsigned()),
+        Reply::Error(error) => Err(error),
+        _ => Err(MALFORMED_REPLY.to_owned()),
+    }
+}
+
+fn slot_state_of(reply: Reply) -> Result<SlotState, String> {
+    let fields = match reply {
+        Reply::Error(error) => return Err(error),
+        Reply::Array(fields) => fields,
         _ => Vec::new(),
     };
     let [Reply::Integer(hash), Reply::Integer(key_count), Reply::Integer(now_ms)] = fields[..]
     else {
-        return Err("the reply is malformed".to_owned());
+        return Err(MALFORMED_REPLY.to_owned());
     };
     let [hash, key_count, now_ms] = [hash, key_count, now_ms].map(i64::cast_unsigned);
     Ok(SlotState { hash, key_count, now_ms })

@@ -12,19 +12,25 @@ use sunstar_remote::master::MasterClient;
 
 use super::progress::log;
 
-/// Restores the backup's users and settings, and returns how many of each were restored.
+/// Restores the backup's users and settings, and returns how many of each were restored. `run` is the restore that
+/// has closed the cluster, if any: an interruption then leaves all of them stored, or none.
 pub(super) fn restore_users_and_settings(
     matches: &ArgMatches,
     master: &MasterClient,
     metadata: Option<UsersAndSettings>,
+    run: Option<u64>,
 ) -> Result<(usize, usize), Failure> {
     let Some(metadata) = metadata.filter(|_| !matches.get_flag("keys-only")) else {
         return Ok((0, 0));
     };
     let replaces = matches.get_flag("replace-users");
+    let remedy = match run {
+        Some(_) => "clients get LOADING until you run the command again",
+        None => "repeat with --replace --replace-users",
+    };
     let failed = |error: AdminError| {
         Failure::general(format!(
-            "the keys are restored, but not all users and settings: {}; repeat with --replace --replace-users",
+            "the keys are restored, but not all users and settings: {}; {remedy}",
             error.text()
         ))
     };
@@ -54,6 +60,10 @@ pub(super) fn restore_users_and_settings(
         );
     }
     let counts = (users.len(), settings.len());
+    if let Some(run) = run.filter(|_| counts != (0, 0)) {
+        let operation = UserOperation::Restore { run, settings, users };
+        return master.edit_or_list_users(Some(&operation)).map(|_| counts).map_err(failed);
+    }
     let settings = (!settings.is_empty()).then_some(UserOperation::Configure { settings });
     let users = users.into_iter().map(|(name, rules)| UserOperation::Set { name, rules });
     for operation in settings.into_iter().chain(users) {

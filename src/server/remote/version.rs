@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use sunstar_base::call::call_of;
 use sunstar_base::limits::KEY_MAX;
+use sunstar_base::restore::call_in_run;
 use sunstar_base::{ClusterVersion, Slot};
 use sunstar_cli::errln;
 use sunstar_cli::failure::Failure;
@@ -63,6 +64,13 @@ fn detect_version(
 /// # Errors
 /// If a probe gets no answer.
 pub fn probe_version_by_backups(client: &mut Client) -> Result<ClusterVersion, Failure> {
+    // A cluster that a restore has closed would not answer the other probes. This one opens nothing, since no run is 0.
+    let call = &call_in_run(0, &call_of(["OPEN"]));
+    let probe = Command::CallSlot { slot: Slot::of_key(b"k"), call, reads: false };
+    if run_probe(client, probe).is_ok_and(|it| it.is_some_and(|it| !matches!(it, Reply::Error(_))))
+    {
+        return Ok(ClusterVersion::NEWEST);
+    }
     let version = probe_version_by_types(client)?;
     if !version.rules().loads_piece_format_5() {
         return Ok(version);

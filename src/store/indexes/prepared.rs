@@ -8,8 +8,8 @@ use std::ops::RangeInclusive;
 use sunstar_base::Slot;
 
 use crate::table::records::{
-    HOLD_RECORD_NAME, TXN_DECISION_PREFIX, TXN_FENCE_RECORD_NAME, hold_record_name,
-    txn_decision_record_name,
+    CLOSED_RECORD_NAME, HOLD_RECORD_NAME, TXN_DECISION_PREFIX, TXN_FENCE_RECORD_NAME,
+    hold_record_name, txn_decision_record_name,
 };
 use crate::table::{Name, Table};
 
@@ -25,6 +25,8 @@ pub(crate) struct PreparedTxnIndex {
     prepared_count: usize,
     /// The first and last slot of each range locked by a prepared transaction. The ranges do not overlap.
     locked_ranges: BTreeMap<Slot, Slot>,
+    /// The slots that a restore holds, much as a transaction would.
+    pub(crate) closed_slots: BTreeSet<Slot>,
 }
 
 fn record_key(slot: Slot, name: Name<'_>) -> Option<TxnRecordKey> {
@@ -54,6 +56,13 @@ fn record_key_range(tag: u8, slot: Slot) -> RangeInclusive<TxnRecordKey> {
 impl PreparedTxnIndex {
     /// Updates the index after a record was added or removed.
     pub(crate) fn update(&mut self, slot: Slot, name: Name<'_>, exists: bool) {
+        if name == Name::of_internal_record(CLOSED_RECORD_NAME) {
+            _ = if exists {
+                self.closed_slots.insert(slot)
+            } else {
+                self.closed_slots.remove(&slot)
+            };
+        }
         let Some(key) = record_key(slot, name) else { return };
         let is_hold = key.0 == HOLD_RECORD_NAME;
         match range_end(key) {
@@ -71,6 +80,7 @@ impl PreparedTxnIndex {
     pub(crate) fn clear(&mut self, slot: Slot) {
         self.prepared_count -= self.records.range(record_key_range(HOLD_RECORD_NAME, slot)).count();
         self.locked_ranges.remove(&slot);
+        self.closed_slots.remove(&slot);
         for tag in [HOLD_RECORD_NAME, TXN_DECISION_PREFIX, TXN_FENCE_RECORD_NAME] {
             self.records.extract_if(record_key_range(tag, slot), |_| true).for_each(drop);
         }

@@ -31,6 +31,18 @@ impl SlotTables {
         self.prepared_txns.has_prepared_slots() || self.slot_locks.has_locks()
     }
 
+    /// Whether a restore has closed one of the group's slots, and with it the group.
+    #[inline]
+    pub fn is_closed(&self) -> bool {
+        !self.prepared_txns.closed_slots.is_empty() && self.closed_slots().next().is_some()
+    }
+
+    /// Returns the slots that the group owns and a restore has closed.
+    #[cold]
+    pub fn closed_slots(&self) -> impl Iterator<Item = Slot> {
+        self.prepared_txns.closed_slots.iter().copied().filter(|&slot| self.owns(slot))
+    }
+
     /// Returns whether this group owns all slots, even if some are locked.
     pub fn owns_all_slots(&self) -> bool {
         self.ownership.served_count() == u32::from(SLOT_COUNT)

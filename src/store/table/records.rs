@@ -11,6 +11,9 @@ pub(crate) const WATCH_PREFIX: u8 = b'?';
 /// The name prefix of a call, reply or value that is stored temporarily for a piecewise transfer.
 pub const PIECEWISE_TRANSFER_PREFIX: u8 = b'&';
 
+/// The name of the record by which a restore keeps clients out of a slot. Its prefix makes it transient.
+pub const CLOSED_RECORD_NAME: &[u8] = b"&closed";
+
 /// The name prefix of a blocked client's record.
 pub const WAITER_PREFIX: u8 = b'!';
 

@@ -104,6 +104,8 @@ fate! {
         Waiting,
         /// The command needs more memory than a member of the group has; nothing was done.
         MemoryFull,
+        /// A restore has closed the group; nothing was done.
+        Restoring,
     } else
     /// An unknown code from a newer server.
     Other

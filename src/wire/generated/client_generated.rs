@@ -245,10 +245,10 @@ impl ::flatbuffers::SimpleToVerifyInSlice for Outcome {}
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_STATUS: u8 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_STATUS: u8 = 15;
+pub const ENUM_MAX_STATUS: u8 = 16;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_STATUS: [Status; 16] = [
+pub const ENUM_VALUES_STATUS: [Status; 17] = [
   Status::Ok,
   Status::NotFound,
   Status::CompareFailed,
@@ -265,6 +265,7 @@ pub const ENUM_VALUES_STATUS: [Status; 16] = [
   Status::WrongType,
   Status::Waiting,
   Status::MemoryFull,
+  Status::Restoring,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -288,9 +289,10 @@ impl Status {
   pub const WrongType: Self = Self(13);
   pub const Waiting: Self = Self(14);
   pub const MemoryFull: Self = Self(15);
+  pub const Restoring: Self = Self(16);
 
   pub const ENUM_MIN: u8 = 0;
-  pub const ENUM_MAX: u8 = 15;
+  pub const ENUM_MAX: u8 = 16;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::Ok,
     Self::NotFound,
@@ -308,6 +310,7 @@ impl Status {
     Self::WrongType,
     Self::Waiting,
     Self::MemoryFull,
+    Self::Restoring,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -328,6 +331,7 @@ impl Status {
       Self::WrongType => Some("WrongType"),
       Self::Waiting => Some("Waiting"),
       Self::MemoryFull => Some("MemoryFull"),
+      Self::Restoring => Some("Restoring"),
       _ => None,
     }
   }

@@ -223,7 +223,8 @@ fn a_restore_fails_for_keys_that_were_evicted_but_not_for_those_that_have_expire
     assert_eq!(redis.ask("DBSIZE"), ":300");
 }
 
-/// Loading the marker's own slot puts the marker back, which must not hide an earlier flush.
+/// Loading the marker's own slot puts the marker back, which must not hide an earlier flush. From version 10 on, no client
+/// can flush meanwhile.
 #[test]
 fn a_restore_fails_and_stays_marked_if_a_client_flushes_early_or_late() {
     let (source, mut target) = (testbed().start(ONE), testbed().prepare(ONE));
@@ -234,6 +235,7 @@ fn a_restore_fails_and_stays_marked_if_a_client_flushes_early_or_late() {
     let restore = ["restore", &back_up(&source, "backup"), "--replace"];
     let (gateway, node, front) =
         (target.serve_resp()[0], target.all()[0].config().client, free_address());
+    target.pass(&[&version_max(9)]);
     target.introduce_as(|config| (config.peer, front));
     target.start_all();
     let mut redis = Connection::connect(gateway);

@@ -18,7 +18,7 @@ import urllib.parse
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "support/python"))
 
-from lab import PATIENCE_S, check, is_running, wait_for
+from lab import PATIENCE_S, Client, check, is_running, wait_for
 from nodes import BackupCluster, attempt, running, succeed
 
 SILENT = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
@@ -187,10 +187,11 @@ def interruptions(options, folder):
         dump = source.dump()
     with target_cluster(options) as target:
         restore = target.spawn("restore", target.ctl_line("restore", folder))
-        wait_for("a restored key", lambda: is_running(restore) and any(key.startswith(b"load") for key, _ in target.pairs()))
+        redis = Client(target[1].host)
+        wait_for("restored keys", lambda: is_running(restore) and re.search(rb"db0:keys=\d\d", redis("INFO", "keyspace")))
         restore.kill()
         restore.wait()
-        check(any(key == b"sunstar:restoring" for key, _ in target.pairs()), "the restore was not interrupted")
+        check(redis("EXISTS", "sunstar:restoring"), "the restore was not interrupted")
         succeed(target.ctl_line("restore", folder))
         check(target.dump() == dump, "the sorted dumps differ")
 

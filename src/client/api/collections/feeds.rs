@@ -123,6 +123,8 @@ impl Watch {
             }
             Err(RequestError::Client(ClientError::Rejected(reason))) if reason.is_outage() => {}
             Err(RequestError::Client(ClientError::Unknown(doubt))) if doubt != Doubt::Closed => {}
+            // A restore has ended the wait. The next request waits for the restore.
+            Err(RequestError::Failed(text)) if text.starts_with("LOADING ") => {}
             Err(error) => return Err(error.into()),
         }
         refusal.map(WatchError::Refused).map_or(Ok(()), Err)

@@ -38,11 +38,14 @@ pub(super) struct AnswerClassifier<'a> {
     /// If a read found its key locked: the ID of the sequence of commands that it must stay in order with. The later
     /// reads of that sequence are resent, so that they do not overtake it.
     locked_order_stream: Option<u64>,
+    /// The group, if commands wait for it while a restore has closed it. Those of a gateway are rejected at once.
+    awaited_group: Option<GroupId>,
 }
 
 impl<'a> AnswerClassifier<'a> {
-    pub(super) const fn new(batch: &'a Batch) -> Self {
-        Self { batch, previous_read_pending: false, locked_order_stream: None }
+    pub(super) fn new(batch: &'a Batch, group: GroupId, shared: &SharedState) -> Self {
+        let awaited_group = shared.session_owner.is_none().then_some(group);
+        Self { batch, previous_read_pending: false, locked_order_stream: None, awaited_group }
     }
 
     #[inline]
@@ -54,6 +57,12 @@ impl<'a> AnswerClassifier<'a> {
         }
         let is_repeated = match row.status {
             Status::WrongSlot => true,
+            Status::Restoring if self.awaited_group.is_some() => {
+                self.previous_read_pending = self.batch.session_sequence.is_none();
+                return AnswerVerdict::Resubmit(NotExecutedProof {
+                    redirect_to: self.awaited_group,
+                });
+            }
             Status::ValueTooLarge => !caller.is_call && Handle::read(value).is_none(),
             _ => caller.is_call && (value == FOREIGN_KEY_ANSWER || value == CROWDED),
         };

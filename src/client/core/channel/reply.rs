@@ -213,7 +213,8 @@ impl Channel {
         let (mut has_retries, mut offset) = (false, 0);
         let next_frame = self.in_flight.get(at).filter(|it| it.continuation.is_some());
         let evidence = batch.command_identities();
-        let (mut steps, mut classifier) = (TransferSteps::default(), AnswerClassifier::new(&batch));
+        let (mut steps, mut classifier) =
+            (TransferSteps::default(), AnswerClassifier::new(&batch, self.group, shared));
         let answers = batch.callers.iter().zip(evidence).zip(reply.answers());
         for (at, ((caller, evidence), (row, value))) in answers.enumerate() {
             let verdict = classifier.classify(row, value, caller);
@@ -248,7 +249,8 @@ impl Channel {
     fn requeue_unexecuted(&self, batch: &Batch, reply: &ReplyView<'_>, shared: &mut SharedState) {
         let mut unrouted = Vec::new();
         decode_commands(&batch.frame, &batch.callers, &mut unrouted);
-        let (mut rows, mut classifier) = (reply.answers(), AnswerClassifier::new(batch));
+        let (mut rows, mut classifier) =
+            (reply.answers(), AnswerClassifier::new(batch, self.group, shared));
         // After the server reports one script missing, resend the later scripts with their code too, to save round trips.
         let mut sent_sources = None;
         // Hundreds of large replies take many rounds. A group that fills each of them has not stalled.

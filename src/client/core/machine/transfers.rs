@@ -312,16 +312,14 @@ impl Core {
                     transfer.progress = PieceProgress::new(transfer.call.body.len());
                     self.upload_or_run(id, transfer, token);
                 }
-                (outcome, None) => {
-                    return Some(TransferOutcome::rejected(step_rejection(outcome, &step.value)));
-                }
+                (_, None) => return Some(failed_upload(&step)),
             },
             TransferPhase::Uploading(token) if transfer.progress.is_complete() => {
                 self.upload_or_run(id, transfer, token);
             }
             TransferPhase::Uploading(token) => {
                 self.send_piece_request(IGNORED_TICKET, slot, Stage::Drop(&token));
-                return Some(TransferOutcome::rejected(step_rejection(step.outcome, &step.value)));
+                return Some(failed_upload(&step));
             }
             TransferPhase::Running(token) => {
                 // A failed call's pieces are still stored, so drop them. If the outcome is unknown, let them expire
@@ -593,6 +591,14 @@ impl Core {
             };
             self.finish_transfer(transfer, end);
         }
+    }
+}
+
+fn failed_upload(step: &InternalOutcome) -> TransferOutcome {
+    match step_rejection(step.outcome, &step.value) {
+        // The evidence tells a gateway whether a restore is the cause.
+        Rejection::SlotMoving => TransferOutcome::Failed(step.outcome, step.evidence),
+        rejection => TransferOutcome::rejected(rejection),
     }
 }
 

@@ -2,10 +2,12 @@
 
 pub(crate) mod dry_run;
 mod envelopes;
+pub(crate) mod restoring;
 mod stage;
 mod staged_acl;
 
 use sunstar_base::Slot;
+use sunstar_base::restore::RESTORING;
 use sunstar_base::stage::{CROWDED, OPERATIONS, Owner, STAGE};
 use sunstar_txn::Step;
 use sunstar_txn::envelope::StepCall::{
@@ -85,6 +87,9 @@ pub(crate) fn execute_read(
     origin: GroupLogPosition,
     limits: &Limits,
 ) -> (Status, Vec<u8>) {
+    if state.tables.is_closed() && !restoring::admits_call(call) {
+        return (Status::Restoring, Vec::new());
+    }
     if let Some(answer) = lock_free_reads::get_with_last_change_index(state, origin, slot, call) {
         return (Status::Ok, answer);
     }
@@ -234,6 +239,14 @@ fn unwrap_and_run(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -
             Err(space.fail_locked(Conflict::with_locked_slot(space.slot)))
         }
         (_, [OPERATIONS, ..]) if rules.has_long_values() => operations::run(space, args, reply),
+        (_, [RESTORING, run, call @ ..]) if rules.closes_while_restoring() && !call.is_empty() => {
+            restoring::handle(space, run, call, reply)
+        }
+        (Some(Envelope::BlockingWait { subcommand: b"RENEW", id, call: call @ [_, ..] }), _)
+            if space.tables().is_closed() =>
+        {
+            restoring::end_wait(space, id, call, reply)
+        }
         (Some(Envelope::BlockingWait { subcommand, id, call: call @ [_, ..] }), _)
             if rules.has_blocking_commands() =>
         {

@@ -14,7 +14,7 @@ use crate::calls::failure::{Failure, SYNTAX, owned_error, static_error, static_l
 use crate::calls::{Args, Keyspace, Outcome, Reply};
 
 /// The records that map SHA-1 to source: one for `SCRIPT LOAD`, and one for `EVAL`.
-const LOADED_SCRIPTS_RECORD: &[u8] = b"$loaded";
+pub(crate) const LOADED_SCRIPTS_RECORD: &[u8] = b"$loaded";
 const EVAL_SCRIPTS_RECORD: &[u8] = b"$evaluated";
 
 /// The most scripts that are cached for `EVAL`, as in Redis 7.4. Programs that put their data into the source must not fill the memory.

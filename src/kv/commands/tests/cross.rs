@@ -7,7 +7,7 @@ use super::*;
 use crate::CommitDecisions;
 
 /// A minimal transaction coordinator, whose home slot is that of `{t}`.
-struct Coordinator {
+pub(super) struct Coordinator {
     transaction: Transaction,
     call: Vec<u8>,
     participant_replies: BTreeMap<Slot, Vec<u8>>,
@@ -36,20 +36,20 @@ impl TestHost {
 }
 
 impl Coordinator {
-    fn new(since: u64, commands: &[&str]) -> Self {
+    pub(super) fn new(since: u64, commands: &[&str]) -> Self {
         let transaction = Transaction { fence: NO_FENCE, ..new_cross_group_txn(since) };
         let call = call_of(exec_args(commands.iter().copied().map(encode)));
         Self { transaction, call, participant_replies: BTreeMap::new() }
     }
 
-    fn send_try_commit(&self, host: &mut TestHost) -> Vec<u8> {
+    pub(super) fn send_try_commit(&self, host: &mut TestHost) -> Vec<u8> {
         let mut call = Step::Try.of(&self.transaction);
         push_argument(&mut call, &call_of(self.participant_replies.values()));
         host.call_slot(slot(), &[call, self.call.clone()].concat())
     }
 
     /// Prepares the requests that the home slot asks for. Returns the last participant's answer.
-    fn prepare(&mut self, host: &mut TestHost) -> Vec<u8> {
+    pub(super) fn prepare(&mut self, host: &mut TestHost) -> Vec<u8> {
         let (bytes, mut last) = (self.send_try_commit(host), Vec::new());
         let Some(Answer::Needs(fence, needs)) = Answer::read(&bytes) else { panic!("{bytes:?}") };
         self.transaction.fence = fence;
@@ -63,13 +63,13 @@ impl Coordinator {
         last
     }
 
-    fn commit(&self, host: &mut TestHost) -> String {
+    pub(super) fn commit(&self, host: &mut TestHost) -> String {
         let bytes = self.send_try_commit(host);
         let Some(Answer::Committed(_, reply)) = Answer::read(&bytes) else { panic!("{bytes:?}") };
         reply_text(reply)
     }
 
-    fn send(&self, host: &mut TestHost, step: Step, slot: Slot) -> Vec<u8> {
+    pub(super) fn send(&self, host: &mut TestHost, step: Step, slot: Slot) -> Vec<u8> {
         host.call_slot(slot, &step.of(&self.transaction))
     }
 }
