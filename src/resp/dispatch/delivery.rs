@@ -63,9 +63,7 @@ impl Gateway {
                 self.cx.calls.pending_by_ticket[ticket].take().expect("an outcome comes once");
             self.cx.calls.free_tickets.push(ticket);
             self.cx.calls.long_calls.release_memory(ticket);
-            if matches!(completion.outcome, Outcome::Rejected(Rejection::SlotMoving)) {
-                reply_loading_if_closed(&mut pending, &mut completion);
-            }
+            reply_loading_if_closed(&mut pending, &mut completion);
             let slot = pending.access.destination_slot;
             self.cx.group_outages.record_outcome(&self.cx.topology, slot, &completion.outcome);
             if pending.reply_shape == ReplyShape::ToKeyWatcher {
@@ -106,11 +104,10 @@ impl Gateway {
                     continue;
                 }
             }
-            if let Some((failure, may_wait)) = failure_of_long_reply(&pending, &completion.outcome)
-            {
+            if let Some((cause, may_wait)) = failure_of_long_reply(&pending, &completion.outcome) {
                 current = None;
                 if !(may_wait && self.maybe_wait_longer(&pending)) {
-                    self.dispatch_reply(pending, Err(failure));
+                    self.dispatch_reply(pending, Err(cause));
                 }
                 continue;
             }

@@ -2,7 +2,7 @@
 
 use sunstar_base::Slot;
 use sunstar_base::restore::LOADING_REPLY;
-use sunstar_client::{Applied, Completion, Effect, Outcome, Place};
+use sunstar_client::{Applied, Completion, Effect, Outcome, Place, Rejection};
 
 use crate::connection::{Pending, ReplyShape};
 use crate::gateway::Gateway;
@@ -19,10 +19,12 @@ impl Gateway {
 }
 
 /// Turns a closed group's refusal into the error reply `LOADING`. That refusal is the only `SlotMoving` that has a place.
-#[cold]
+#[inline]
 pub(super) fn reply_loading_if_closed(pending: &mut Pending, completion: &mut Completion<'_>) {
     let place = completion.evidence.place;
-    if place != Place::default() {
+    if matches!(completion.outcome, Outcome::Rejected(Rejection::SlotMoving))
+        && place != Place::default()
+    {
         let reply = Applied { effect: Effect::Done, number: 0, value: LOADING_REPLY, place };
         completion.outcome = Outcome::Applied(reply);
         if let ReplyShape::Ok | ReplyShape::Number | ReplyShape::ValueOrNull = pending.reply_shape {
