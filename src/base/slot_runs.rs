@@ -1,16 +1,30 @@
 //! Parses and formats slot ranges, such as `0-99,200`.
 
+use super::collections::ColdSort;
 use super::{SLOT_COUNT, runs};
 
 /// An inclusive range of slots.
 pub type Run = (u16, u16);
 
-/// Parses a list of slot ranges, such as `0-99,200`.
+/// Parses a list of slot ranges, such as `0-99,200`, and [merges](merge) them.
 ///
 /// # Errors
 /// A message that names the invalid part and the expected format.
 pub fn parse(text: &str) -> Result<Vec<Run>, String> {
-    text.split(',').map(parse_range).collect()
+    text.split(',').map(parse_range).collect::<Result<_, _>>().map(merge)
+}
+
+/// Sorts ranges and joins those that overlap, so that a slot costs the same however often it is named.
+pub fn merge(mut runs: Vec<Run>) -> Vec<Run> {
+    runs.cold_sort();
+    runs.dedup_by(|next, kept| {
+        let overlaps = next.0 <= kept.1;
+        if overlaps {
+            kept.1 = kept.1.max(next.1);
+        }
+        overlaps
+    });
+    runs
 }
 
 fn parse_range(text: &str) -> Result<Run, String> {
@@ -66,6 +80,12 @@ mod tests {
         for wrong in ["", "a", "9-1", "0-16384", "1-2-3", "-5", "70000"] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn a_slot_that_is_named_again_is_listed_once() {
+        assert_eq!(parse(&["0-16383"; 4_000].join(",")), Ok(vec![(0, 16_383)]));
+        assert_eq!(parse("30,5-20,0-9,7,20-21,30"), Ok(vec![(0, 21), (30, 30)]));
     }
 
     #[test]

@@ -481,17 +481,13 @@ const fn one() -> u16 {
 
 /// Expands slot ranges, which may overlap, into a sorted list of slots.
 fn expand_ranges(runs: &[(u16, u16)]) -> Result<Vec<Slot>, GroupRefusal> {
-    let mut slots = BTreeSet::new();
-    for &(first, last) in runs {
-        let run = (first..=last).map(Slot::new).collect::<Option<Vec<Slot>>>();
-        let Some(run) = run.filter(|run| !run.is_empty()) else {
-            let message =
-                format!("{first}-{last} is no run of slots: they are numbered 0 to 16383");
-            return Err(new_refusal(GroupError::Invalid, message));
-        };
-        slots.extend(run);
+    let is_invalid = |&&(first, last): &&(u16, u16)| first > last || Slot::new(last).is_none();
+    if let Some((first, last)) = runs.iter().find(is_invalid) {
+        let message = format!("{first}-{last} is no run of slots: they are numbered 0 to 16383");
+        return Err(new_refusal(GroupError::Invalid, message));
     }
-    Ok(slots.into_iter().collect())
+    let distinct = sunstar_base::slot_runs::merge(runs.to_vec());
+    Ok(distinct.into_iter().flat_map(|(first, last)| first..=last).filter_map(Slot::new).collect())
 }
 
 pub(crate) fn convert_master_refusal(refused: &Refusal) -> GroupRefusal {
@@ -508,6 +504,16 @@ pub(crate) fn convert_master_refusal(refused: &Refusal) -> GroupRefusal {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Expanded one by one, these ranges have 16 billion slots.
+    #[test]
+    fn repeated_ranges_cost_no_more_than_their_distinct_slots() {
+        let runs: Vec<_> = (0..1_000_000).map(|at: u32| (u16::from(at % 2 == 1), 16_383)).collect();
+        assert!(expand_ranges(&runs).is_ok_and(|slots| slots.into_iter().eq(Slot::all())));
+        for invalid in [(9, 8), (0, 16_384)] {
+            assert!(expand_ranges(&[(0, 16_383), invalid]).is_err(), "{invalid:?}");
+        }
+    }
 
     #[test]
     fn a_delayed_progress_report_is_not_taken_as_newer() {
