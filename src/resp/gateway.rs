@@ -79,6 +79,11 @@ impl Gateway {
         }
     }
 
+    /// Whether many clients wait for the pool, so that what they send piles up in the kernel.
+    pub fn has_waiting_crowd(&self) -> bool {
+        self.cx.lines.short.has_crowd() || self.cx.lines.long.has_crowd()
+    }
+
     /// Sends a request to every core of the node; `compose` writes the reply once all have responded.
     pub(crate) fn query_all_cores(
         &mut self,

@@ -19,7 +19,7 @@ mod server;
 mod short_way;
 mod sizes;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
@@ -48,6 +48,7 @@ struct Harness {
     unread_bytes: BTreeMap<ConnectionId, usize>,
     /// The pool's charge for those bytes, in tests that count them as the server's sockets do.
     socket_charge: MemoryCharge,
+    spools: BTreeMap<ConnectionId, VecDeque<Vec<u8>>>,
     /// Messages for the gateways of other cores.
     core_messages: Vec<(u16, Message)>,
     /// Whether frames to the cluster are held back.
@@ -126,6 +127,7 @@ impl Harness {
             paused_connections: Vec::new(),
             unread_bytes: BTreeMap::new(),
             socket_charge: MemoryCharge::default(),
+            spools: BTreeMap::new(),
             core_messages: Vec::new(),
             is_partitioned: false,
             undelivered_frames: Vec::new(),
@@ -238,10 +240,17 @@ impl Harness {
                     self.untaken_replies.entry(connection).or_default().extend(&bytes);
                     self.gateway.recycle_buffer(bytes);
                 }
-                Output::SendAndReportWritten { .. }
-                | Output::Spool { .. }
-                | Output::Unspool { .. } => {
+                Output::SendAndReportWritten { .. } => {
                     unreachable!("this cluster has no collections")
+                }
+                Output::Spool { connection, bytes, is_first } => {
+                    let spool = self.spools.entry(connection).or_default();
+                    spool.insert(if is_first { 0 } else { spool.len() }, bytes);
+                    self.gateway.on_spool_done(connection, Some(&[]), self.now);
+                }
+                Output::Unspool { connection } => {
+                    let bytes = self.spools.get_mut(&connection).and_then(VecDeque::pop_front);
+                    self.gateway.on_spool_done(connection, bytes.as_deref(), self.now);
                 }
                 Output::PauseReading { connection } => self.paused_connections.push(connection),
                 Output::ResumeReading { connection } => {

@@ -12,8 +12,10 @@ impl Connection {
     pub(crate) fn update_charges(&mut self) {
         let PoolShare { batch_bytes, reserved_reply_bytes, uncharged_bytes, .. } = self.pool_share;
         let batch = if self.batch.in_flight > 0 { batch_bytes + reserved_reply_bytes } else { 0 };
-        let commands =
-            self.input.buffer.capacity() + self.queued_short_bytes() + self.parked_long_bytes();
+        let reserved = COPIES_IN_FLIGHT * self.pool_share.reserved_command_bytes;
+        let commands = self.input.buffer.capacity().max(reserved)
+            + self.queued_short_bytes()
+            + self.parked_long_bytes();
         let replies = self.replies.out.capacity() + self.replies.queued_bytes;
         let held = (batch + commands + replies).saturating_sub(uncharged_bytes);
         // A blocked client is always read, and may keep its bytes for hours. They must not stop the others' commands.
@@ -34,7 +36,7 @@ impl Connection {
         share.batch_bytes = COPIES_IN_FLIGHT * bytes + COMMAND_OVERHEAD_BYTES * count;
         share.reserved_reply_bytes = replies.min(each.max(REPLY_BYTES_TARGET));
         if bytes > 0 {
-            share.awaited_reply_bytes = 0;
+            (share.awaited_reply_bytes, share.reserved_command_bytes) = (0, 0);
         }
     }
 
@@ -60,9 +62,22 @@ impl Connection {
     /// The size of the long command or transaction that the connection is receiving, as far as it is known.
     #[inline]
     pub(crate) fn long_need(&self) -> usize {
-        let queued = self.multi.queued.as_ref().map(|it| it.size());
         let command = self.input.long_command.as_ref().map_or(0, |it| it.announced_bytes());
-        queued.filter(|&size| size > SHORT_COMMAND_MAX).unwrap_or(0) + command
+        self.long_transaction_bytes() + command
+    }
+
+    /// The size of the open transaction, if that is long.
+    #[inline]
+    pub(crate) fn long_transaction_bytes(&self) -> usize {
+        let queued = self.multi.queued.as_ref().map(|it| it.size());
+        queued.filter(|&size| size > SHORT_COMMAND_MAX).unwrap_or(0)
+    }
+
+    /// Whether the connection can go on only when its client sends or reads more.
+    pub(crate) const fn awaits_client(&self) -> bool {
+        self.batch.in_flight == 0
+            && self.pool_share.awaited_part.is_none()
+            && !self.input.backlog.has_spooled()
     }
 
     /// Whether the client has yet to take a long reply. A subscriber's chunks are messages, and do not count.

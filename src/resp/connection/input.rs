@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use sunstar_base::Slot;
-use sunstar_wire::resp::{ParseStep, RequestParser};
+use sunstar_wire::resp::{ParseStep, RequestParser, StreamingParser};
 
 use super::long_command::LongCommand;
 use crate::pool::{MemoryCharge, Part, Pool};
@@ -52,6 +52,8 @@ pub(crate) struct InputBacklog {
     memory_charge: MemoryCharge,
     /// The charge for a chunk on its way to or from the spool.
     transfer: Option<Box<MemoryCharge>>,
+    /// The parser that looks for the end of a slow upload, which goes to the spool until then. It has seen all input.
+    upload_end_finder: Option<Box<StreamingParser>>,
 }
 
 impl Input {
@@ -135,6 +137,57 @@ impl Input {
         (chunk, is_first)
     }
 
+    /// Whether the command that is arriving goes to the spool.
+    pub(crate) const fn spools_upload(&self) -> bool {
+        self.backlog.upload_end_finder.is_some()
+    }
+
+    /// Sends the command that is arriving to the spool from now on, if it is the only one, and is long or has over `bytes_min`.
+    /// Returns whether it does. The caller must take the first chunk before more input arrives.
+    pub(crate) fn maybe_begin_spooling_upload(&mut self, bytes_min: usize) -> bool {
+        let begun = &self.buffer[self.offset..];
+        let finder = match &mut self.long_command {
+            _ if !self.backlog.is_empty() => None,
+            Some(long) if begun.is_empty() => long.begin_rewinding().inspect(|stream| {
+                self.buffer.extend(stream.framing_after_argument());
+            }),
+            None if begun.len() > bytes_min => {
+                self.parser.switch_to_streaming().and_then(|(parsed, mut stream)| {
+                    matches!(stream.skip(&begun[parsed..]), Ok((_, false))).then_some(stream)
+                })
+            }
+            _ => None,
+        };
+        let begins = finder.is_some();
+        if begins {
+            self.backlog.upload_end_finder = finder.map(Box::new);
+        }
+        begins
+    }
+
+    /// Takes a slow upload's next chunk for the spool, and says whether for its front. New input goes once it has
+    /// `gathered_min` bytes. An upload of `command_max` bytes ends here, and is refused when it is parsed again.
+    pub(crate) fn take_upload_for_spool(
+        &mut self,
+        gathered_min: usize,
+        command_max: usize,
+    ) -> Option<(Vec<u8>, bool)> {
+        let is_too_long = self.unexecuted_bytes() >= command_max;
+        self.backlog.upload_end_finder.take_if(|_| is_too_long);
+        let is_buffered = self.buffer.len() > self.offset;
+        if !is_buffered
+            && let Some((chunk, is_last)) =
+                self.long_command.as_mut().and_then(|it| it.rewind(BACKLOG_CHUNK_BYTES))
+        {
+            self.long_command.take_if(|_| is_last);
+            self.backlog.buffered_bytes += chunk.len();
+            self.backlog.spooled_bytes += chunk.len();
+            return Some((chunk, true));
+        }
+        let is_due = is_buffered || self.backlog.memory_bytes() >= gathered_min;
+        (self.spools_upload() && is_due).then(|| self.take_for_spool(0))
+    }
+
     /// Ends a transfer, by which `bytes` have come back from the spool.
     pub(crate) fn end_transfer(&mut self, bytes: &[u8]) {
         self.backlog.transfer = None;
@@ -145,7 +198,9 @@ impl Input {
 
     /// Whether the buffer may lack bytes that are in the spool.
     pub(crate) const fn awaits_spooled(&self) -> bool {
-        self.backlog.has_spooled() && self.buffer.len() - self.offset <= SHORT_COMMAND_MAX
+        self.backlog.has_spooled()
+            && !self.spools_upload()
+            && self.buffer.len() - self.offset <= SHORT_COMMAND_MAX
     }
 
     /// Drops all bytes, and the buffers.
@@ -198,6 +253,8 @@ impl InputBacklog {
     }
 
     fn push(&mut self, mut bytes: &[u8], pool: &Pool) {
+        // An error ends the upload too. The client is told when the command is parsed again.
+        self.upload_end_finder.take_if(|it| !matches!(it.skip(bytes), Ok((_, false))));
         self.buffered_bytes += bytes.len();
         self.update_charge(pool);
         while !bytes.is_empty() {

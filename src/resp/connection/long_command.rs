@@ -4,6 +4,7 @@
 //! large. The client core sends that buffer directly. An oversized command is rejected as soon as a length reveals it,
 //! and its remaining bytes are skipped.
 
+use std::num::NonZero;
 use std::ops::Range;
 
 use sunstar_commands::Id;
@@ -21,6 +22,9 @@ const LAZY_BUFFER_GROWTH_BYTES_MAX: usize = 2 << 20;
 /// Up to this size in bytes, the buffer doubles and may move. Beyond it, capacity for the longest command is reserved.
 const BUFFER_DOUBLING_BYTES_MAX: usize = 8 << 20;
 
+/// More than the lines that announce a command and one argument.
+const FRAMING_BYTES_MAX: usize = 64;
+
 /// The limits on the size of a long command.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SizeLimits<'a> {
@@ -33,6 +37,8 @@ pub(crate) struct SizeLimits<'a> {
 #[derive(Debug)]
 pub(crate) enum LongCommand {
     Receiving(StreamingParser, PartialArgs),
+    /// What had arrived of a command with this many arguments is turned back into input, for the spool.
+    Rewinding(usize, PartialArgs),
     Refused(StreamingParser),
     Complete(Vec<Range<usize>>, SharedBytes),
 }
@@ -84,9 +90,40 @@ impl LongCommand {
                 }
             }
             Self::Refused(stream) => *bytes = &bytes[stream.skip(bytes)?.0..],
-            Self::Complete(..) => {}
+            Self::Rewinding(..) | Self::Complete(..) => {}
         }
         Ok(None)
+    }
+
+    /// Stops collecting a command that is being received. Returns the parser of its rest.
+    pub(super) fn begin_rewinding(&mut self) -> Option<StreamingParser> {
+        let Self::Receiving(stream, collected) = self else { return None };
+        let count = NonZero::new(collected.ranges.len())?.get() + stream.arguments_left();
+        let stream = std::mem::take(stream);
+        *self = Self::Rewinding(count, std::mem::take(collected));
+        Some(stream)
+    }
+
+    /// Takes a chunk from the end of a rewinding command, as its client has sent it. Also says whether nothing is left.
+    pub(super) fn rewind(&mut self, bytes_max: usize) -> Option<(Vec<u8>, bool)> {
+        let Self::Rewinding(count, PartialArgs { buffer, ranges, .. }) = self else { return None };
+        let (mut pieces, mut room) = (Vec::new(), bytes_max - FRAMING_BYTES_MAX);
+        while let Some(last) = ranges.last().filter(|_| room > 0) {
+            let cut = last.start.max(buffer.len().saturating_sub(room));
+            let mut piece = Vec::new();
+            if cut == last.start {
+                let array = if ranges.len() == 1 { format!("*{count}") } else { String::new() };
+                piece = format!("{array}\r\n${}\r\n", last.len()).into_bytes();
+                ranges.pop();
+            }
+            let end = if piece.is_empty() { cut } else { cut - size_of::<u32>() };
+            piece.extend_from_slice(&buffer[cut..]);
+            buffer.truncate(end);
+            room = room.saturating_sub(piece.len());
+            pieces.push(piece);
+        }
+        pieces.reverse();
+        Some((pieces.concat(), ranges.is_empty()))
     }
 
     /// The size of a command that is being received, up to the end of its current argument.
@@ -97,7 +134,7 @@ impl LongCommand {
 
     pub(crate) fn memory_usage(&self) -> usize {
         match self {
-            Self::Receiving(_, collected) => collected.buffer.len(),
+            Self::Receiving(_, collected) | Self::Rewinding(_, collected) => collected.buffer.len(),
             Self::Refused(_) => 0,
             Self::Complete(_, buffer) => buffer.len(),
         }

@@ -21,6 +21,8 @@ pub(crate) struct PoolShare {
     pub(super) batch_bytes: usize,
     /// The replies that the batch in flight may get, however full the pool is by then.
     pub(crate) reserved_reply_bytes: usize,
+    /// The size of the half-read command that is charged as if it were in flight, or 0. It need not ask for room again.
+    pub(crate) reserved_command_bytes: usize,
     /// The reply for which the next command waits for room, or 0.
     pub(crate) awaited_reply_bytes: usize,
     /// The part for which the connection waits. Meanwhile its socket is not read, unless the client is blocked.
@@ -37,6 +39,7 @@ impl PoolShare {
             uncharged_bytes: (COPIES_IN_FLIGHT + 1) * pool.own_bytes() + COMMAND_OVERHEAD_BYTES,
             batch_bytes: 0,
             reserved_reply_bytes: 0,
+            reserved_command_bytes: 0,
             awaited_reply_bytes: 0,
             awaited_part: None,
             last_input_at: Time(0),

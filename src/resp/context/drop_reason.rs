@@ -12,6 +12,8 @@ pub enum DropReason {
     OverMemoryBudget,
     /// The commands behind a blocked one exceed `client-query-buffer-limit`.
     BlockedPipelineTooLong,
+    /// A slow upload fits neither the core's pool nor the disk.
+    NoRoomForUpload,
     /// A blocked client's commands fit neither the core's pool nor the disk.
     NoRoomWhileBlocked,
     /// The client is idle, and holds room in the pool that other clients need.
@@ -41,6 +43,9 @@ impl DropReason {
             Self::BlockedPipelineTooLong => {
                 "the commands behind its blocked command exceed client-query-buffer-limit: await the reply of a \
                  blocking command before sending more"
+            }
+            Self::NoRoomForUpload => {
+                "its command arrives slowly, and fits neither the core's pool nor the disk: free disk space"
             }
             Self::NoRoomWhileBlocked => {
                 "it is blocked, and its commands fit neither the core's pool nor the disk: free disk space, or await \

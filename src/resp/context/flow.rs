@@ -6,7 +6,7 @@
 //! memory. At the limit reading stops, and the client is closed if it stays stuck.
 //!
 //! A client that holds much of the pool (`pooling`) and has been idle for ten seconds is closed when others need that memory.
-//! Untaken replies get only one second once they have brought the pool's line to a halt.
+//! No shorter time would do: TCP shows a slow reader's progress only in steps of 64 KiB or more.
 //!
 //! A pipeline's reads run in batches (`connection/speculation.rs`). The first has 16 reads, and that number doubles up to
 //! 128, plus up to 4,096 speculative ones. While full batches take 10 ms or more, they widen up to 15 MiB and 15,360
@@ -27,13 +27,10 @@ use crate::plan::Transaction;
 use crate::pool::{MemoryCharge, Part};
 
 /// A client that has read no output for this long counts as stuck.
-pub(super) const CLIENT_STUCK_AFTER: Micros = Micros::from_millis(100);
+const CLIENT_STUCK_AFTER: Micros = Micros::from_millis(100);
 
 /// How long a client may leave its replies unread once the server can buffer no more of its pipelined commands.
 const STUCK_CLIENT_TIMEOUT: Micros = Micros::from_secs(10);
-
-/// How long untaken replies may halt the line. Each round of a crowd that does not read stops all others for this long.
-const HALTED_LINE_TIMEOUT: Micros = Micros::from_secs(1);
 
 /// How long a shortage in the pool's long part is remembered. Every core checks its clients within that time.
 const MEMORY_SHORTAGE_TTL: Micros = Micros::from_secs(2);
@@ -64,8 +61,6 @@ impl Context {
         if calls.client.fetching() > 0 {
             calls.long_reply_memory = self.pool.charge(Part::Long, calls.client.fetching());
         }
-        let halted_at = &mut self.flow_control.fetching_halted_at;
-        *halted_at = calls.client.lacks_room().then(|| halted_at.unwrap_or(self.now));
         if self.pool.take_was_exhausted()
             || calls.client.lacks_room()
             || self.lines.long.is_stalled(self.now)
@@ -82,6 +77,11 @@ impl Context {
         self.now < self.flow_control.memory_short_until
     }
 
+    /// Whether any core of the node has lately lacked room in the pool's long part.
+    pub(super) fn is_long_part_wanted(&self) -> bool {
+        self.has_memory_shortage() || self.flow_control.other_core_lacks_memory
+    }
+
     /// Whether a client has idly held memory for too long while other clients need it.
     pub(super) fn is_hoarding_memory(&self, state: &Connection) -> bool {
         let Connection { input, replies, multi, .. } = state;
@@ -92,21 +92,13 @@ impl Context {
             && (matches!(input.long_command.as_deref(), Some(LongCommand::Receiving(..)))
                 || multi.queued.as_deref().is_some_and(is_long));
         let is_read = state.pool_share.awaited_part.is_none();
-        let hoards_long = (self.has_memory_shortage() || self.flow_control.other_core_lacks_memory)
-            && (is_unread || is_unfinished && is_read);
+        let hoards_long = self.is_long_part_wanted()
+            && (is_unread || (is_unfinished || input.spools_upload()) && is_read);
         let begun = if is_read && !state.is_waiting() { state.short_need() } else { 0 };
         let hoards_short = self.lines.short.is_stalled(self.now)
             && begun.max(state.untaken_bytes(Part::Short)) > self.pool.threshold(Part::Short);
-        let halts_line = replies.unsent_bytes > 0
-            && (hoards_short && self.idle_borrower(HALTED_LINE_TIMEOUT).is_some()
-                || state.has_long_reply() && self.is_fetching_halted());
-        let timeout = if halts_line { HALTED_LINE_TIMEOUT } else { STUCK_CLIENT_TIMEOUT };
-        (hoards_long || hoards_short) && self.now.since(state.last_progress_at()) >= timeout
-    }
-
-    fn is_fetching_halted(&self) -> bool {
-        let halted_at = self.flow_control.fetching_halted_at;
-        halted_at.is_some_and(|at| self.now.since(at) >= HALTED_LINE_TIMEOUT)
+        (hoards_long || hoards_short)
+            && self.now.since(state.last_progress_at()) >= STUCK_CLIENT_TIMEOUT
     }
 
     pub(crate) fn is_client_stuck(&self, state: &Connection) -> bool {
@@ -171,6 +163,9 @@ impl Context {
                 self.outbox.emit(Output::Disconnect { connection: state.id, reason });
             }
             return is_over;
+        }
+        if state.input.spools_upload() {
+            return false;
         }
         self.hurry_blocking_command(state);
         if state.batch.speculation.as_ref().is_some_and(|it| ahead < it.read_ahead_bytes()) {

@@ -27,11 +27,15 @@ impl Lines {
 
     /// Whether a connection has the loan of the long part. It then needs no other, or two borrowers could wait for each other.
     pub(crate) fn lends_long_to(&self, connection: ConnectionId) -> bool {
-        self.long.borrower() == Some(connection)
+        self.long.lends_to(connection)
     }
 
     pub(crate) fn waiter_count(&self) -> usize {
         self.short.waiter_count() + self.long.waiter_count()
+    }
+
+    pub(super) fn of(&mut self, part: Part) -> &mut Line {
+        if part == Part::Short { &mut self.short } else { &mut self.long }
     }
 
     pub(crate) fn leave(&mut self, connection: ConnectionId) {
@@ -41,7 +45,9 @@ impl Lines {
 
     /// Ends the loans and waits that a connection no longer needs.
     pub(super) fn leave_if_done(&mut self, state: &Connection, own_bytes: usize) {
-        if state.awaits_element() {
+        if state.awaits_element()
+            || state.input.spools_upload() && state.input.long_command.is_none()
+        {
             return self.leave(state.id);
         }
         if state.batch.in_flight == 0 && state.short_need() + state.replies.out.len() <= own_bytes {

@@ -3,10 +3,9 @@
 //! A client is asked at three points, and only while the pool is tight: before its socket is read, before a command is
 //! executed, and when a read's reply arrives. A reply that does not fit is dropped, and its read runs again later.
 
-use sunstar_base::{ConnectionId, Micros};
+use sunstar_base::ConnectionId;
 
 use super::drop_reason::DropReason;
-use super::flow::CLIENT_STUCK_AFTER;
 use super::output::Output;
 use super::state::Context;
 use crate::connection::{CHUNK_BYTES, COMMAND_OVERHEAD_BYTES, Connection};
@@ -18,7 +17,7 @@ impl Context {
         let first = self.pool.first_read_bytes();
         let Some(mut state) = self.connections.take_out(connection) else { return first };
         self.admit_long_input(&mut state);
-        let bytes = if state.awaits_element() {
+        let bytes = if state.awaits_element() || state.input.spools_upload() {
             // Only reading reveals that a blocked client has left.
             if state.input.backlog.has_spooled() { self.admit_spooling(&state) } else { first }
         } else if state.may_block() {
@@ -29,9 +28,10 @@ impl Context {
             CHUNK_BYTES
         } else if state.batch.in_flight > 0 {
             self.read_ahead_room(&state).min(first)
-        } else if self.lines.short.admit(connection, state.short_need(), self.now) {
-            let reads_ahead =
-                state.replies.is_full && self.lines.short.borrower() == Some(connection);
+        } else if state.input.unexecuted_bytes() < state.pool_share.reserved_command_bytes
+            || self.lines.short.admit(connection, state.short_need(), self.now)
+        {
+            let reads_ahead = state.replies.is_full && self.lines.short.lends_to(connection);
             if reads_ahead { CHUNK_BYTES } else { state.input.missing_bytes() + first }
         } else {
             0
@@ -78,8 +78,11 @@ impl Context {
         let need = state.retained_bytes() + length.max(reply);
         // The later commands of a pipeline are no newcomers, or a crowd's would keep passing the real ones.
         let since = state.pool_share.last_input_at;
-        let is_admitted =
-            self.lines.lends_long_to(state.id) || self.lines.short.admit(state.id, need, since);
+        let is_reserved =
+            taken == 0 && length.max(reply) <= state.pool_share.reserved_command_bytes;
+        let is_admitted = is_reserved
+            || self.lines.lends_long_to(state.id)
+            || self.lines.short.admit(state.id, need, since);
         if !is_admitted {
             state.pool_share.awaited_part.get_or_insert(Part::Short);
             state.pool_share.awaited_reply_bytes = reply;
@@ -96,9 +99,26 @@ impl Context {
         }
     }
 
-    /// Decides whether more of a long command or transaction may be read.
+    /// Sets room aside for the rest of a half-read command, if the tight pool has it. Otherwise a crowd would fill the pool
+    /// with the halves of all its commands, and then go on only one loan at a time.
+    #[cold]
+    fn reserve_for_command(&self, state: &mut Connection) {
+        let missing = state.input.missing_bytes();
+        if missing > 0
+            && !state.is_waiting()
+            && state.input.backlog.is_empty()
+            && state.short_need() <= self.pool.threshold(Part::Short)
+        {
+            state.pool_share.reserved_command_bytes = state.input.unexecuted_bytes() + missing;
+        }
+    }
+
+    /// Decides whether more may be read of a command or transaction that takes several reads.
     #[inline]
     pub(crate) fn admit_long_input(&mut self, state: &mut Connection) {
+        if state.input.unexecuted_bytes() > 0 && self.pool.is_tight(Part::Short) {
+            self.reserve_for_command(state);
+        }
         let need = state.long_need();
         if need > 0 && !self.lines.long.admit(state.id, need, self.now) {
             state.pool_share.awaited_part = Some(Part::Long);
@@ -110,12 +130,13 @@ impl Context {
     /// Ends the loans that are repaid, and serves the waiters for which there is room.
     #[cold]
     pub(crate) fn wake_pool_waiters(&mut self) {
-        for borrower in [self.lines.short.borrower(), self.lines.long.borrower()] {
-            if let Some(state) = borrower.and_then(|it| self.connections.get(it)) {
+        for borrower in self.lines.short.borrowers().chain(self.lines.long.borrowers()) {
+            if let Some(state) = self.connections.get(borrower) {
                 self.lines.leave_if_done(state, self.pool.own_bytes());
             }
         }
-        self.end_idle_loan();
+        self.end_slow_loans(Part::Short);
+        self.end_slow_loans(Part::Long);
         for connection in [self.lines.short.wake(), self.lines.long.wake()].concat() {
             if let Some(state) = self.connections.get_mut(connection) {
                 // The client was not idle: it was not read.
@@ -125,22 +146,16 @@ impl Context {
         }
     }
 
-    /// Passes the short part's loan on if its client does nothing, as long as that brings no overdraft near.
-    fn end_idle_loan(&mut self) {
-        if let Some(borrower) = self.idle_borrower(CLIENT_STUCK_AFTER)
-            && self.pool.used(Part::Short) < self.pool.short_bytes_max() / 8 * 7
-        {
-            self.lines.short.leave(borrower);
+    /// Takes a part's loans from slow clients if others need the room. An upload gives back what it holds, too.
+    fn end_slow_loans(&mut self, part: Part) {
+        let is_wanted = self.lines.of(part).waiter_count() > 0
+            || part == Part::Long && self.is_long_part_wanted();
+        let awaits_client = |id| self.connections.get(id).is_some_and(Connection::awaits_client);
+        for slow in self.lines.of(part).time_loans(self.now, awaits_client) {
+            if is_wanted && !self.maybe_spool_upload(slow, part) {
+                self.lines.of(part).pass_loan_on(slow);
+            }
         }
-    }
-
-    /// Returns the client that has the short part's loan, if others wait for that and it has done nothing for `span`.
-    pub(super) fn idle_borrower(&self, span: Micros) -> Option<ConnectionId> {
-        let state = self.connections.get(self.lines.short.borrower()?)?;
-        let is_idle = state.batch.in_flight == 0
-            && state.pool_share.awaited_part.is_none()
-            && self.now.since(state.last_progress_at()) >= span;
-        (is_idle && self.lines.short.waiter_count() > 0).then_some(state.id)
     }
 
     /// The bytes by which a client's buffered pipeline and replies may still grow.

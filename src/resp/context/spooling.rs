@@ -1,7 +1,10 @@
-//! Keeps the commands behind a blocked one on the disk while the pool has no room for them.
+//! Keeps slow uploads, and the commands behind a blocked one, on the disk while the pool has no room for them.
 //!
 //! Other clients wait for the pool with their sockets unread. A blocked client cannot: the end of its input lies behind
 //! all that it has sent, and unless that is seen, an element is popped for nobody. So it is read on, into a *spool*.
+//!
+//! An upload that has the loan would keep all others waiting for as long as it trickles in. So what has arrived goes to the
+//! spool, and the rest follows it there. The whole command then asks for room anew, and needs it only at the disk's speed.
 //!
 //! ```text
 //! executed ◀── buffer ◀── spool ◀── backlog ◀── socket
@@ -16,10 +19,14 @@ use super::drop_reason::DropReason;
 use super::output::Output;
 use super::state::Context;
 use crate::connection::{BACKLOG_CHUNK_BYTES, Connection};
+use crate::node::Parameter;
 use crate::pool::Part;
 
 /// With this many chunks on their way, no more are read from sockets. They fit between the short part's limit and its overdraft.
 const TRANSFERS_MAX: usize = 32;
+
+/// A slow upload gathers 1/N of the long part's free room for one write. Small chunks would take long to read back.
+const UPLOAD_CHUNK_DIVISOR: usize = 64;
 
 impl Context {
     /// Sends a chunk of a client's input to its spool, or asks for one back, if either is due.
@@ -30,15 +37,34 @@ impl Context {
         }
     }
 
+    /// Begins to spool the command that a slow borrower is sending, if that repays its loan of `part`. Returns whether it did.
+    pub(super) fn maybe_spool_upload(&mut self, connection: ConnectionId, part: Part) -> bool {
+        let Some(mut state) = self.connections.take_out(connection) else { return false };
+        let staying = if part == Part::Short {
+            state.retained_bytes()
+        } else {
+            state.long_transaction_bytes() + state.replies.chunked_output.len()
+        };
+        let own = self.pool.own_bytes();
+        let begins = staying <= own
+            && state.auth.login.is_some()
+            && !state.is_waiting()
+            && state.input.maybe_begin_spooling_upload(own);
+        if begins {
+            state.pool_share.reserved_command_bytes = 0;
+            self.begin_transfer(&mut state);
+            self.outbox.runnable.push_back(connection);
+        }
+        self.connections.put_back(state);
+        begins
+    }
+
     #[cold]
     fn begin_transfer(&mut self, state: &mut Connection) {
         let connection = state.id;
         let (output, bytes) = if state.input.backlog.is_transferring() {
             return;
-        } else if state.awaits_element() {
-            let kept = self.lacks_room_for_blocked().then(|| self.input_to_keep(state)).flatten();
-            let Some(kept) = kept else { return };
-            let (bytes, is_first) = state.input.take_for_spool(kept);
+        } else if let Some((bytes, is_first)) = self.take_chunk_to_spool(state) {
             let capacity = bytes.capacity();
             (Output::Spool { connection, bytes, is_first }, capacity)
         } else if self.admit_unspooling(state) {
@@ -49,6 +75,18 @@ impl Context {
         state.input.backlog.begin_transfer(&self.pool, bytes);
         self.flow_control.spool_transfers += 1;
         self.outbox.emit(output);
+    }
+
+    /// Takes the chunk that is due to go to a client's spool, and says whether to its front.
+    fn take_chunk_to_spool(&self, state: &mut Connection) -> Option<(Vec<u8>, bool)> {
+        if state.awaits_element() {
+            let kept = self.lacks_room_for_blocked().then(|| self.input_to_keep(state))??;
+            return Some(state.input.take_for_spool(kept));
+        }
+        state.is_closing |= state.input.spools_upload() && state.input.has_ended;
+        let command_max = self.stats.node_parameters.get_usize(Parameter::QueryBufferMax);
+        let gathered = (self.pool.free(Part::Long) / UPLOAD_CHUNK_DIVISOR).min(BACKLOG_CHUNK_BYTES);
+        state.input.take_upload_for_spool(gathered.max(self.pool.own_bytes()), command_max)
     }
 
     /// Handles the end of a transfer: the bytes that came back, which are none after a write, or `None` for a failure.
@@ -63,7 +101,8 @@ impl Context {
         let state = self.connections.get_mut(connection);
         let Some(state) = state.filter(|it| it.input.backlog.is_transferring()) else { return };
         let Some(bytes) = bytes else {
-            let reason = DropReason::NoRoomWhileBlocked;
+            use DropReason::{NoRoomForUpload, NoRoomWhileBlocked};
+            let reason = if state.may_block() { NoRoomWhileBlocked } else { NoRoomForUpload };
             return self.outbox.emit(Output::Disconnect { connection, reason });
         };
         state.input.end_transfer(bytes);
@@ -72,7 +111,7 @@ impl Context {
         self.outbox.runnable.push_back(connection);
     }
 
-    /// Returns how many bytes may be read from a blocked client that has a spool. With 0 it waits for the disk.
+    /// Returns how many bytes may be read from a client into its spool. With 0 it waits for the disk.
     pub(super) fn admit_spooling(&mut self, state: &Connection) -> usize {
         if self.flow_control.spool_transfers < TRANSFERS_MAX {
             return BACKLOG_CHUNK_BYTES;
@@ -111,8 +150,7 @@ impl Context {
         // Chunks on their way have left the long part, but not the memory.
         self.flow_control.spool_transfers >= TRANSFERS_MAX
             || self.pool.is_tight(Part::Long)
-            || self.has_memory_shortage()
-            || self.flow_control.other_core_lacks_memory
+            || self.is_long_part_wanted()
     }
 
     /// Returns how many bytes of a blocked client's input must stay in memory, if the others are worth a write.
@@ -128,7 +166,10 @@ impl Context {
         let is_due = state.input.awaits_spooled()
             && !state.is_waiting()
             && state.pool_share.awaited_part.is_none();
-        if is_due && !self.lines.short.admit(state.id, state.short_need(), self.now) {
+        if is_due
+            && !self.lines.lends_long_to(state.id)
+            && !self.lines.short.admit(state.id, state.short_need(), self.now)
+        {
             state.pool_share.awaited_part = Some(Part::Short);
             return false;
         }

@@ -79,8 +79,6 @@ pub(crate) struct FlowControl {
     pub(crate) recheck_paused_clients_at: Option<Time>,
     /// Until this time, this core keeps reporting that the pool's long part is running out.
     pub(crate) memory_short_until: Time,
-    /// Since when long replies have waited for room while none was being fetched.
-    pub(super) fetching_halted_at: Option<Time>,
     /// Whether another core reports that shortage.
     pub(crate) other_core_lacks_memory: bool,
     /// The chunks on their way to or from spools, and the blocked clients that are not read until there are fewer.

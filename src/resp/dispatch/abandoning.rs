@@ -67,7 +67,7 @@ impl ReplyGate<'_> {
         let arrived = state.batch.arrived_reply_bytes(&state.replies) - overtaking;
         !self.pool.is_tight(Part::Short)
             || arrived + bytes <= state.pool_share.reserved_reply_bytes
-            || arrived == 0 && self.line.borrower() == Some(state.id)
+            || arrived == 0 && self.line.lends_to(state.id)
             || state.retained_bytes() + arrived + bytes <= self.pool.threshold(Part::Short)
     }
 }

@@ -256,6 +256,16 @@ impl Pool {
         self.0.was_exhausted.take()
     }
 
+    /// Whether a part can take a loan besides those that slow clients have not repaid. The last room is for guests.
+    pub(super) fn has_room_for_another_loan(&self, part: Part, is_for_guest: bool) -> bool {
+        let max = match part {
+            Part::Short if is_for_guest => self.short_bytes_max() / 8 * 7,
+            Part::Short => self.short_bytes_max() / 4 * 3,
+            _ => self.limit(part),
+        };
+        self.node_used(part) < max
+    }
+
     /// Returns the threshold once `promised` bytes more are taken.
     pub(super) fn threshold_after(&self, part: Part, promised: usize) -> usize {
         let (used, mut limit) = (self.node_used(part).saturating_add(promised), self.limit(part));

@@ -4,6 +4,10 @@
 //! ones, and would deadlock once half-read commands fill the part. So one connection at a time *borrows* what its next
 //! command needs, however full the part is. The loan goes in turn to the oldest waiter, so that none starves, and to the
 //! newest, which need not belong to the crowd.
+//!
+//! A loan must not last as long as its client likes. A *slow* borrower has kept the node waiting for a moment in all,
+//! whether it sends and reads little or nothing. It keeps what it holds, and its loan passes on. Once the part is too full
+//! for that, one newcomer at a time borrows beside it, as its *guest*.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +18,13 @@ use super::accounts::{Part, Pool};
 /// A line in which somebody has waited this long is stalled: whoever holds room idly is in the way.
 const STALLED_AFTER: Micros = Micros::from_secs(1);
 
-/// The connections that wait for one [`Part`], and the one that may exceed it.
+/// How long a borrower may keep the node waiting for its client before it is slow.
+const SLOW_AFTER: Micros = Micros::from_millis(100);
+
+/// This many waiters are a crowd.
+const CROWD_WAITERS_MIN: usize = 16;
+
+/// The connections that wait for one [`Part`], and those that may exceed it.
 #[derive(Debug)]
 pub struct Line {
     pool: Pool,
@@ -25,9 +35,18 @@ pub struct Line {
     /// The requests that wait to be woken, in two orders.
     by_size: BTreeSet<(u32, Time, ConnectionId)>,
     by_age: BTreeSet<(Time, ConnectionId)>,
-    borrower: Option<ConnectionId>,
+    loan: Option<Loan>,
+    guest_loan: Option<Loan>,
     /// Whether the next loan goes to the newest waiter.
     lends_to_newest: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Loan {
+    connection: ConnectionId,
+    /// How long the node has waited for the client, as of `timed_at`. [`Line::time_loans`] advances both.
+    waited: Micros,
+    timed_at: Option<Time>,
 }
 
 impl Line {
@@ -40,7 +59,8 @@ impl Line {
             requests,
             by_size,
             by_age,
-            borrower: None,
+            loan: None,
+            guest_loan: None,
             lends_to_newest: false,
         }
     }
@@ -49,11 +69,11 @@ impl Line {
     /// Its wait counts from `since`, unless it has asked before.
     pub fn admit(&mut self, connection: ConnectionId, bytes: usize, since: Time) -> bool {
         let since = self.remove_request(connection).unwrap_or(since);
-        if self.borrower == Some(connection) || bytes <= self.pool.threshold(self.part) {
+        if self.lends_to(connection) || bytes <= self.pool.threshold(self.part) {
             return true;
         }
-        if self.borrower.is_none() && self.by_age.is_empty() {
-            self.borrower = Some(connection);
+        if self.loan.is_none() && self.by_age.is_empty() {
+            self.loan = Some(Loan::new(connection));
             return true;
         }
         self.requests.insert(connection, (bytes, since));
@@ -64,8 +84,32 @@ impl Line {
 
     /// Forgets a connection that has finished its command or is gone, and ends its loan.
     pub fn leave(&mut self, connection: ConnectionId) {
-        self.borrower.take_if(|it| *it == connection);
+        self.loan.take_if(|it| it.connection == connection);
+        self.guest_loan.take_if(|it| it.connection == connection);
         self.remove_request(connection);
+    }
+
+    /// Counts the time since the last call against each borrower whose client the node waits for. Returns the slow ones.
+    pub fn time_loans(
+        &mut self,
+        now: Time,
+        awaits_client: impl Fn(ConnectionId) -> bool,
+    ) -> impl Iterator<Item = ConnectionId> + 'static {
+        let slow = [&mut self.loan, &mut self.guest_loan].map(|loan| {
+            let loan = loan.as_mut()?;
+            let span = now.since(loan.timed_at.replace(now).unwrap_or(now));
+            awaits_client(loan.connection).then(|| loan.waited.0 += span.0)?;
+            (loan.waited >= SLOW_AFTER).then_some(loan.connection)
+        });
+        slow.into_iter().flatten()
+    }
+
+    /// Ends a slow borrower's loan if another waits for it, and the part has room for what this one keeps.
+    pub fn pass_loan_on(&mut self, slow: ConnectionId) {
+        let is_guest = self.guest_loan.is_some_and(|it| it.connection == slow);
+        if !self.by_age.is_empty() && self.pool.has_room_for_another_loan(self.part, is_guest) {
+            self.leave(slow);
+        }
     }
 
     /// Returns the connections for which there is room. Call it once a turn, because they take it only in the next.
@@ -85,9 +129,14 @@ impl Line {
             woken.push(connection);
         }
         let next = if self.lends_to_newest { self.by_age.last() } else { self.by_age.first() };
-        if let Some(&(_, connection)) = next.filter(|_| self.borrower.is_none()) {
+        if let Some(&(_, connection)) = next.filter(|_| self.loan.is_none()) {
             self.remove_request(connection);
-            (self.borrower, self.lends_to_newest) = (Some(connection), !self.lends_to_newest);
+            (self.loan, self.lends_to_newest) =
+                (Some(Loan::new(connection)), !self.lends_to_newest);
+            woken.push(connection);
+        } else if let Some(connection) = self.next_guest() {
+            self.remove_request(connection);
+            self.guest_loan = Some(Loan::new(connection));
             woken.push(connection);
         }
         woken
@@ -98,6 +147,11 @@ impl Line {
         self.by_age.len()
     }
 
+    /// Whether many connections wait.
+    pub fn has_crowd(&self) -> bool {
+        self.by_age.len() >= CROWD_WAITERS_MIN
+    }
+
     /// Whether a connection has waited so long that idle holders should be closed.
     pub fn is_stalled(&self, now: Time) -> bool {
         self.by_age.first().is_some_and(|&(since, _)| now.since(since) >= STALLED_AFTER)
@@ -106,11 +160,25 @@ impl Line {
     /// Whether any connection waits, was woken, or borrows.
     #[inline]
     pub fn is_in_use(&self) -> bool {
-        self.borrower.is_some() || !self.requests.is_empty()
+        self.loan.is_some() || self.guest_loan.is_some() || !self.requests.is_empty()
     }
 
-    pub(crate) const fn borrower(&self) -> Option<ConnectionId> {
-        self.borrower
+    pub(crate) fn borrowers(&self) -> impl Iterator<Item = ConnectionId> + 'static {
+        [self.loan, self.guest_loan].into_iter().flatten().map(|it| it.connection)
+    }
+
+    pub(crate) fn lends_to(&self, connection: ConnectionId) -> bool {
+        self.borrowers().any(|it| it == connection)
+    }
+
+    /// Returns the waiter that may borrow beside a slow borrower. A crowd's own members would only use up the last room.
+    fn next_guest(&self) -> Option<ConnectionId> {
+        let (&(since, newest), is_long) = (self.by_age.last()?, self.part == Part::Long);
+        let is_invited = self.guest_loan.is_none()
+            && self.loan?.waited >= SLOW_AFTER
+            && (!self.has_crowd() || self.is_stalled(since))
+            && (is_long || self.pool.has_room_for_another_loan(self.part, true));
+        is_invited.then_some(newest)
     }
 
     /// Removes a connection's request, and returns when it first asked.
@@ -119,6 +187,12 @@ impl Line {
         self.by_size.remove(&(size_class(bytes), since, connection));
         self.by_age.remove(&(since, connection));
         Some(since)
+    }
+}
+
+impl Loan {
+    const fn new(connection: ConnectionId) -> Self {
+        Self { connection, waited: Micros(0), timed_at: None }
     }
 }
 

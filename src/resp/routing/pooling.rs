@@ -22,7 +22,7 @@ impl RunningJob {
             let own = self.reply_charge.bytes().max(count * cx.pool.own_bytes());
             let room = cx.pool.threshold(Part::Short).max(own);
             let is_limited =
-                room < count * SHORT_COMMAND_MAX && cx.lines.short.borrower() != Some(connection);
+                room < count * SHORT_COMMAND_MAX && !cx.lines.short.lends_to(connection);
             steps.reply_room_bytes = is_limited.then_some(room);
         }
         count * SHORT_COMMAND_MAX

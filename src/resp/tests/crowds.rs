@@ -66,6 +66,15 @@ impl Harness {
         panic!("the crowd is not served");
     }
 
+    /// Runs a turn in which each socket has got up to `bytes` more of `text`, and `millis` pass.
+    fn trickle(&mut self, sockets: &mut [Socket], text: &str, bytes: usize, millis: u64) -> usize {
+        for Socket { written, .. } in &mut *sockets {
+            written.push_str(&text[written.len()..text.len().min(written.len() + bytes)]);
+        }
+        self.tick_after(Micros::from_millis(millis));
+        self.read_sockets(sockets)
+    }
+
     fn publish_batch(&mut self, requests: impl Iterator<Item = Request<'static>>) {
         let id = BatchId { run_id: 0, number: 0 };
         self.gateway
@@ -99,6 +108,21 @@ fn a_crowd_of_writers_waits_and_every_one_is_answered() {
     }
 }
 
+/// With the pool full of halves, each command would need a loan, and so a turn of its own.
+#[test]
+fn a_crowd_whose_commands_arrive_in_pieces_is_served_many_at_a_time() {
+    let (mut env, clients) = Harness::with_crowd(600);
+    let set = encode(&["SET", "k", &"v".repeat(12_000)]);
+    let mut sockets = sockets_with(&clients, "");
+    for _ in 0..200 {
+        for Socket { written, read_bytes, .. } in &mut sockets {
+            set[..set.len().min(*read_bytes + 2_000)].clone_into(written);
+        }
+        assert!(env.read_sockets(&mut sockets) <= POOL_BYTES);
+    }
+    assert!(clients.iter().all(|&it| env.take_replies(it) == "+OK\r\n"));
+}
+
 #[test]
 fn a_crowd_of_long_commands_takes_turns() {
     let (mut env, clients) = Harness::with_crowd(12);
@@ -118,6 +142,112 @@ fn a_crowd_of_long_transactions_takes_turns() {
     assert!(peak <= POOL_BYTES + 2 * sets.len(), "{peak} bytes");
     let replies = format!("+OK\r\n{}+OK\r\n", "+QUEUED\r\n".repeat(25));
     assert!(clients.iter().all(|&it| env.take_replies(it) == replies) && env.closed.is_empty());
+}
+
+/// Together the uploads are several times the pool. Each sends half at once, and then takes a minute.
+#[test]
+fn slow_uploads_hold_up_no_other_write() {
+    let (long, short) = ("v".repeat(3 * MIB), "v".repeat(600_000));
+    let sets = encode(&["SET", "k", &"v".repeat(20_000)]).repeat(150);
+    let queued = format!("+OK\r\n{}+OK\r\n", "+QUEUED\r\n".repeat(150));
+    for (count, upload, reply, other_bytes) in [
+        (1, encode(&["ECHO", &long]), bulk(&long), 2 * MIB),
+        (6, encode(&["ECHO", &long]), bulk(&long), 2 * MIB),
+        (20, encode(&["ECHO", &short]), bulk(&short), 700_000),
+        (1, format!("MULTI\r\n{sets}DISCARD\r\n"), queued, 2 * MIB),
+    ] {
+        let (mut env, clients) = Harness::with_crowd(count + 1);
+        let (writer, slow) = clients.split_first().expect("there are some");
+        let mut uploads = sockets_with(slow, &upload[..upload.len() / 2]);
+        let value = "o".repeat(other_bytes);
+        let mut peak = 0;
+        for round in 0..10 {
+            let mut other = sockets_with(&[*writer], &encode(&["ECHO", &value]));
+            for _ in 0..100 {
+                peak = peak.max(env.trickle(&mut uploads, &upload, upload.len() / 6_000, 18));
+                peak = peak.max(env.read_sockets(&mut other));
+            }
+            assert!(env.take_replies(*writer) == bulk(&value), "{count} uploads, round {round}");
+        }
+        assert!(peak <= POOL_BYTES + upload.len() + 2 * other_bytes, "{peak} bytes");
+        env.trickle(&mut uploads, &upload, upload.len(), 0);
+        env.serve_sockets(&mut uploads);
+        assert!(slow.iter().all(|&it| env.take_replies(it) == reply) && env.closed.is_empty());
+        assert!(env.spools.values().all(VecDeque::is_empty));
+        assert_eq!(env.gateway.cx.pool.total_used(), 0);
+    }
+}
+
+/// Returns a gateway whose client has sent `begun`, which is in the spool by now because another core lacks memory.
+fn with_spooled_upload(begun: &str) -> (Harness, [Socket; 1]) {
+    let (mut env, clients) = Harness::with_crowd(1);
+    let mut upload = [Socket { client: clients[0], written: begun.to_owned(), read_bytes: 0 }];
+    env.serve_sockets(&mut upload);
+    env.gateway.sync_memory_shortage(true);
+    (0..3).for_each(|_| _ = env.trickle(&mut upload, begun, 0, 100));
+    assert_eq!(env.gateway.cx.pool.total_used(), 0);
+    (env, upload)
+}
+
+#[test]
+fn an_upload_comes_back_from_the_spool_unchanged_wherever_it_was_cut() {
+    let large: String = (0..200_000).map(|it| format!("{it:07}")).collect();
+    let mut words = vec!["ECHO", &large, ""];
+    words.extend(["small"].repeat(40_000));
+    let command = encode(&words);
+    for cut in (command.len() - 22..command.len()).chain([1_300_000]) {
+        let (mut env, mut upload) = with_spooled_upload(&command[..cut]);
+        let spooled = env.spools[&upload[0].client].iter().flatten();
+        assert!(spooled.eq(&command.as_bytes()[..cut]), "cut at {cut}");
+        upload[0].written = command.clone() + "PING\r\n";
+        env.serve_sockets(&mut upload);
+        let replies = env.take_replies(upload[0].client);
+        assert!(replies.starts_with("-ERR wrong number of arguments for 'echo'"), "{replies}");
+        assert!(replies.ends_with("\r\n+PONG\r\n") && replies.lines().count() == 2, "{replies}");
+    }
+}
+
+#[test]
+fn a_spooled_upload_ends_like_any_other_if_it_is_wrong_or_cut_short() {
+    let begun = format!("*3\r\n$4\r\nECHO\r\n{}", bulk(&"v".repeat(2 * MIB)));
+    let (mut env, [Socket { client, .. }]) = with_spooled_upload(&begun);
+    env.assert_reply_prefix(client, "wrong\r\n", "-ERR Protocol error");
+    assert_eq!(env.closed, [client]);
+
+    let (mut env, [Socket { client, .. }]) = with_spooled_upload(&begun);
+    env.gateway.input_ended(client, env.now);
+    env.run_until_idle();
+    assert!(env.take_replies(client).is_empty() && env.closed == [client]);
+
+    let (mut env, mut upload) = with_spooled_upload(&begun);
+    env.gateway.set_size_limits(8 << 20, 3 << 20);
+    upload[0].written += &format!("${}\r\n{}", 4 * MIB, "v".repeat(2 * MIB));
+    env.serve_sockets(&mut upload);
+    assert!(env.take_replies(client).starts_with("-ERR command exceeds maximum allowed size"));
+    assert!(env.spools[&client].is_empty(), "the rest is skipped, and takes no disk");
+}
+
+/// TCP shows that a client has read only when it has freed many KiB, so a slow one seems idle for seconds.
+#[test]
+fn clients_that_read_a_little_every_few_seconds_are_not_closed() {
+    let (mut env, clients) = Harness::with_crowd(101);
+    let (newcomer, crowd) = clients.split_first().expect("there are some");
+    let value = "v".repeat(80_000);
+    env.send(*newcomer, &encode(&["SET", "k", &value]));
+    env.unread_bytes.extend(crowd.iter().map(|&it| (it, 0)));
+    env.socket_charge = env.gateway.cx.pool.charge(Part::Short, 0);
+    let mut sockets = sockets_with(crowd, "GET k\r\n");
+    for _ in 0..6 {
+        (0..100).for_each(|_| _ = env.trickle(&mut sockets, "GET k\r\n", 0, 49));
+        for (&client, unread) in &mut env.unread_bytes {
+            *unread = unread.saturating_sub(1_000);
+            env.gateway.set_unsent_bytes(client, *unread, env.now);
+        }
+        let mut late = sockets_with(&[*newcomer], &encode(&["SET", "k", &value]));
+        (0..10).for_each(|_| _ = env.read_sockets(&mut late));
+        assert_eq!(env.take_replies(*newcomer), "+OK\r\n");
+    }
+    assert!(env.gateway.cx.lines.short.has_crowd() && env.closed.is_empty(), "{:?}", env.closed);
 }
 
 #[test]

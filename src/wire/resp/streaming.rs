@@ -43,6 +43,11 @@ impl StreamingParser {
         self.argument_bytes_left.checked_sub(2)
     }
 
+    /// The bytes that were consumed after the last byte of an argument: its CRLF, and the start of the next length.
+    pub fn framing_after_argument(&self) -> Vec<u8> {
+        [&b"\r\n"[..2_usize.saturating_sub(self.argument_bytes_left)], &self.length_line].concat()
+    }
+
     /// Whether the command has ended.
     pub const fn is_finished(&self) -> bool {
         self.arguments_left == 0 && self.argument_bytes_left == 0

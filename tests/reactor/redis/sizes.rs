@@ -225,7 +225,7 @@ fn long_replies_wait_for_room_and_are_refused_only_if_none_comes() {
 }
 
 #[test]
-fn an_untaken_long_reply_holds_others_up_for_seconds_at_most() {
+fn an_untaken_long_reply_holds_others_up_for_ten_seconds_at_most() {
     let (mut gateways, client) = Gateways::new(1, true).with_client();
     let (holder, value) = (gateways.connect(2), text(1, 5 * MIB));
     gateways.check(client, &[&array(["SET", "k", &value])], &["+OK\r\n"]);
@@ -233,7 +233,9 @@ fn an_untaken_long_reply_holds_others_up_for_seconds_at_most() {
     gateways.first.set_unsent_bytes(holder, 20_000, gateways.cluster.now);
     gateways.ask_and_pass(holder, "GET k", 3_000);
     assert!(gateways.closed.is_empty(), "nobody else needs the room yet");
-    gateways.ask_and_pass(client, "GET k", 2_500);
+    gateways.ask_and_pass(client, "GET k", 6_500);
+    assert!(gateways.closed.is_empty(), "a slow reader looks the same for so long");
+    gateways.pass(2_000);
     assert_eq!(gateways.closed, [holder]);
     assert!(gateways.exchange(client, b"") == bulk(&value).as_bytes());
 }
