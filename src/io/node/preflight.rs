@@ -139,9 +139,13 @@ pub(super) fn bind(config: &NodeConfig) -> Result<Listeners, PreflightError> {
         let plain = resp.proxy_listeners.iter().map(|listener| ("--resp-plain-addr", listener));
         resp.listeners.iter().map(|listener| ("--resp-addr", listener)).chain(plain)
     });
-    let resp = listeners.map(|(flag, listener)| listen(flag, listener.addr));
+    let listen_for_clients = |flag, address| {
+        listen(flag, address)
+            .inspect(|it| _ = crate::system::socket_buffers::begin_with_small_input(it))
+    };
+    let resp = listeners.map(|(flag, listener)| listen_for_clients(flag, listener.addr));
     Ok(Listeners {
-        native_client: Some(listen("--client-addr", config.client_addr)?),
+        native_client: Some(listen_for_clients("--client-addr", config.client_addr)?),
         resp: resp.collect::<Result<_, _>>()?,
         peer: Some(listen("--peer-addr", config.peer_addr)?),
         admin: config.admin_addr.map(|address| listen("--admin-addr", address)).transpose()?,

@@ -20,15 +20,16 @@ use sunstar_resp::{Line, MemoryCharge, Part, Pool};
 
 use super::core::Core;
 use super::role::{CloseReason, Role};
-use super::socket::Socket;
-use super::sockets::Token;
+use super::socket::{InputRoom, Socket};
+use super::sockets::{CROWD_SOCKETS_MIN, Token};
 use crate::system::ReceivedBuffer;
+use crate::system::socket_buffers::FIRST_INPUT_BYTES;
 
-/// How long a native client may leave a frame unfinished while others wait for the pool.
-const FRAME_TIMEOUT: Micros = Micros::from_secs(10);
+/// How long a native client may leave a frame unfinished, or take no reply, while others wait for the pool.
+const CLIENT_TIMEOUT: Micros = Micros::from_secs(10);
 
-/// How long a native client may take no reply while others' reads find no room. It is short, because closing loses nothing.
-const REPLY_TIMEOUT: Micros = Micros::from_secs(1);
+/// Only a long command or pipeline is admitted for a read of this size, or a short command that is nearly long.
+const LONG_READ_BYTES: usize = 512 << 10;
 
 pub(super) struct PoolState {
     pub(super) pool: Pool,
@@ -87,6 +88,40 @@ impl Core {
         }
     }
 
+    /// Keeps the kernel's buffer of a client from growing by a read of up to `bytes`, if a crowd waits for the pool. Each
+    /// member would otherwise leave its next commands there, whatever their size.
+    #[cold]
+    pub(super) fn hold_input_room_in_crowd(&mut self, token: Token, bytes: usize) {
+        if self.has_waiting_crowd()
+            && let Some(socket) = self.sockets.get_mut(token)
+        {
+            let is_long = bytes >= LONG_READ_BYTES;
+            socket.set_input_room(if is_long {
+                InputRoom::HeldForLongCommand
+            } else {
+                InputRoom::Held
+            });
+        }
+    }
+
+    /// Lets a held buffer grow again if the crowd has gone, and the `bytes` that were read show a need.
+    #[cold]
+    pub(super) fn release_input_room(&mut self, token: Token, bytes: usize) {
+        if bytes >= FIRST_INPUT_BYTES / 2
+            && !self.has_waiting_crowd()
+            && let Some(socket) = self.sockets.get_mut(token)
+        {
+            socket.set_input_room(InputRoom::Growing);
+        }
+    }
+
+    /// Whether many clients wait for the pool, or soon may: one turn can read them all before any of them waits.
+    fn has_waiting_crowd(&self) -> bool {
+        self.sockets.len() >= CROWD_SOCKETS_MIN && self.pooling.pool.is_tight(Part::Short)
+            || self.pooling.line.has_crowd()
+            || self.gateway.as_ref().is_some_and(|it| it.transport.gateway.has_waiting_crowd())
+    }
+
     /// Gives a receive buffer back to the kernel, unless it would fill it with more than the pool can take.
     pub(super) fn return_receive_buffer(&mut self, buffer: ReceivedBuffer) {
         if self.pooling.pool.limits_reading() {
@@ -107,6 +142,7 @@ impl Core {
             withheld_buffers.drain(..).for_each(|buffer| self.ring.recycle_buffer(buffer));
         }
         if line.is_in_use() {
+            line.time_loans(self.now, |_| true).for_each(|slow| line.pass_loan_on(slow));
             for connection in line.wake() {
                 if let Some(socket) = self.sockets.get_mut(Token(connection.0)) {
                     (socket.is_paused, socket.frame_began_at) = (false, self.now);
@@ -131,7 +167,7 @@ impl Core {
                 it.is_native_client()
                     && !it.is_paused
                     && it.frame_bytes() > threshold
-                    && self.now.since(it.frame_began_at) >= FRAME_TIMEOUT
+                    && self.now.since(it.frame_began_at) >= CLIENT_TIMEOUT
             };
             for token in self.sockets.matching_tokens(is_in_the_way) {
                 self.close(token, &CloseReason::UnfinishedFrame);
@@ -153,7 +189,7 @@ impl Core {
         if room == 0 {
             untaken.retain(|&(_, connection)| {
                 let socket = self.sockets.get(Token(connection.0));
-                socket.is_some_and(|it| self.now.since(it.output_moved_at) >= REPLY_TIMEOUT)
+                socket.is_some_and(|it| self.now.since(it.output_moved_at) >= CLIENT_TIMEOUT)
             });
             to_close.append(&mut untaken);
         }

@@ -10,13 +10,17 @@ use sunstar_wire::frame::{Frame, FrameScan, scan_frame};
 use super::core::Core;
 use super::encryption::HANDSHAKES_PER_TURN;
 use super::role::{CloseReason, Role};
-use super::socket::Socket;
+use super::socket::{InputRoom, Socket};
 use super::sockets::Token;
 
 impl Core {
     /// Reads a socket that the ring has reported as readable.
     pub(super) fn read_socket(&mut self, token: Token) {
-        let bytes_max = self.admit_input(token).min(self.read_buffer.len());
+        let admitted = self.admit_input(token);
+        if admitted < usize::MAX {
+            self.hold_input_room_in_crowd(token, admitted);
+        }
+        let bytes_max = admitted.min(self.read_buffer.len());
         let Some(socket) = self.sockets.get_mut(token) else { return };
         if matches!(socket.role, Role::Arriving(_)) {
             self.auth.handshakes.tls_reads_this_turn += 1;
@@ -44,8 +48,12 @@ impl Core {
         if matches!(socket.role, Role::LinkIn(_)) {
             socket.delay_acks(self.now);
         }
-        match socket.role {
-            _ if socket.tls.is_some() => {
+        let (role, has_tls) = (socket.role, socket.tls.is_some());
+        if socket.input_room != InputRoom::Growing {
+            self.release_input_room(token, bytes.len());
+        }
+        match role {
+            _ if has_tls => {
                 self.decrypt(token, bytes, continues);
                 if self.sockets.get(token).is_some_and(Socket::has_input_ended) {
                     self.process_input(token);

@@ -15,7 +15,7 @@ use sunstar_tls::Tunnel;
 use super::batcher::ClientRequestTiming;
 use super::descriptors::FdReservation;
 use super::role::{CloseReason, Role};
-use crate::system::{Interest, Ring, syscall_count};
+use crate::system::{Interest, Ring, socket_buffers, syscall_count};
 
 /// The largest send in bytes that is queued in the I/O ring. Larger output is written to the socket directly.
 const RING_SEND_BYTES_MAX: usize = 32 << 10;
@@ -88,6 +88,7 @@ pub(super) struct Socket {
     reads_until_unthrottled: u8,
     /// Whether the consumer has paused input from this socket.
     pub(super) is_paused: bool,
+    pub(super) input_room: InputRoom,
 
     /// The buffers that wait to be sent, oldest first.
     output: VecDeque<Vec<u8>>,
@@ -110,6 +111,17 @@ pub(super) struct Socket {
 
     /// The pool's charge for `input` and `output_capacity`.
     charge: MemoryCharge,
+}
+
+/// How the kernel's receive buffer of a socket may grow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum InputRoom {
+    /// With the rate at which it is read.
+    Growing,
+    /// Not at all, because a crowd waits for the pool.
+    Held,
+    /// Likewise, but to the usual size, because a long command would take too many turns otherwise.
+    HeldForLongCommand,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -157,6 +169,7 @@ impl Socket {
             read_state: ReadState::Unwatched,
             reads_until_unthrottled: 0,
             is_paused: false,
+            input_room: InputRoom::Growing,
             output: VecDeque::new(),
             output_offset: 0,
             unsent_bytes: 0,
@@ -508,6 +521,14 @@ impl Socket {
         if now.since(std::mem::replace(&mut self.link_input_at, now)) >= DELAYED_ACKS_LAPSE_AFTER {
             // A failure only costs those packets.
             let _ = rustix::net::sockopt::set_tcp_quickack(&self.stream, false);
+        }
+    }
+
+    pub(super) fn set_input_room(&mut self, room: InputRoom) {
+        if std::mem::replace(&mut self.input_room, room) != room {
+            // Linux may not notice by itself that a buffer which it could not enlarge is still too small.
+            let (is_held, needs_usual) = (room != InputRoom::Growing, room != InputRoom::Held);
+            socket_buffers::hold_input(&self.stream, is_held, needs_usual);
         }
     }
 

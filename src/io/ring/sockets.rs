@@ -10,7 +10,7 @@ use sunstar_tls::Tunnel;
 
 use super::role::Role;
 use super::socket::{DetachedSocket, Socket};
-use crate::system::{Ring, WaitParams};
+use crate::system::{Ring, WaitParams, socket_buffers};
 
 /// A socket's ID, which also tags its I/O operations. It is unique on its core for the life of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -21,6 +21,15 @@ const TOKEN_SOCKET_INDEX_BITS: u32 = 16;
 /// The maximum number of sockets per core.
 const SOCKETS_MAX: usize = 1 << TOKEN_SOCKET_INDEX_BITS;
 const RESERVED_PEER_SOCKETS: usize = 4_096;
+
+/// The unsent output that the kernel may hold for a new client is this, divided among the core's sockets, within these
+/// bounds. More saves turns for a fast client, and hides the progress of a slow one.
+const KERNEL_OUTPUT_BYTES: usize = 2 << 20;
+const KERNEL_OUTPUT_BYTES_EACH_MIN: usize = 4 << 10;
+const KERNEL_OUTPUT_BYTES_EACH_MAX: usize = 64 << 10;
+
+/// A core with this many sockets saves on their receive buffers.
+pub(super) const CROWD_SOCKETS_MIN: usize = 256;
 
 impl Token {
     fn index(self) -> usize {
@@ -189,6 +198,14 @@ impl Sockets {
         }
         // A socket's role may change, but never from client to peer.
         let part = if role.is_client() { Part::Short } else { Part::Raft };
+        if role.is_client() {
+            let share = KERNEL_OUTPUT_BYTES / self.len().max(1);
+            let bytes = share.clamp(KERNEL_OUTPUT_BYTES_EACH_MIN, KERNEL_OUTPUT_BYTES_EACH_MAX);
+            socket_buffers::limit_unsent_output(&detached.stream, bytes);
+            if self.len() < CROWD_SOCKETS_MIN {
+                socket_buffers::hold_input(&detached.stream, false, true);
+            }
+        }
         let socket = Some(Socket::new(detached, role, self.pool.charge(part, 0))?);
         let number = self.free_indexes.pop().unwrap_or_else(|| {
             let token = Token(self.entries.len() as u64);

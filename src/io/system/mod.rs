@@ -21,6 +21,7 @@ mod receive_buffers;
 mod ring;
 pub(super) mod scheduling;
 pub(super) mod service_manager;
+pub(super) mod socket_buffers;
 pub(super) mod syscall_count;
 pub(super) mod threads;
 mod uring;

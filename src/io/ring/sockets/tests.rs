@@ -5,7 +5,9 @@ use sunstar_base::{CoreId, Micros, NodeId, PeerCore};
 use sunstar_testbed::machine::or_stand_aside;
 
 use super::super::role::CloseReason;
-use super::super::socket::{BACKPRESSURE_BYTES, THROTTLE_AT_BYTES, THROTTLED_READ_BYTES};
+use super::super::socket::{
+    BACKPRESSURE_BYTES, InputRoom, THROTTLE_AT_BYTES, THROTTLED_READ_BYTES,
+};
 use super::*;
 use crate::system::{Completion, Features, syscall_count};
 
@@ -112,6 +114,54 @@ fn all_sockets_are_read_when_they_outnumber_entries_and_buffers() {
         }
         let buffered = table.sockets.pool.total_used();
         assert_eq!(buffered, 0, "an idle connection holds nothing");
+    });
+}
+
+/// The pool sees what the kernel does not take, and so it also sees a slow client's progress.
+#[test]
+fn the_kernel_takes_little_for_a_client_that_does_not_read() {
+    on_every_backend(|mut table| {
+        let (token, mut other) = table.accept(Role::Resp);
+        let mut reply = vec![0; 8 << 20];
+        table.socket(token).send(reply.clone()).unwrap();
+        table.turn();
+        let taken = reply.len() - table.socket(token).unsent_bytes();
+        let at_client = rustix::net::sockopt::socket_recv_buffer_size(&other).unwrap();
+        assert!(taken <= at_client + (128 << 10), "{taken} bytes");
+        let reader = std::thread::spawn(move || other.read_exact(&mut reply).unwrap());
+        while !table.sockets.all_sent() {
+            table.turn();
+        }
+        reader.join().unwrap();
+    });
+}
+
+#[test]
+fn a_receive_buffer_begins_small_and_does_not_grow_while_it_is_held() {
+    use rustix::net::sockopt::socket_recv_buffer_size;
+    on_every_backend(|mut table| {
+        if !socket_buffers::begin_with_small_input(&table.listener) {
+            return println!("this kernel is older than Linux 5.15");
+        }
+        let _crowd: Vec<_> = (0..CROWD_SOCKETS_MIN).map(|_| table.accept(Role::Resp)).collect();
+        let mut other = TcpStream::connect(table.listener.local_addr().unwrap()).unwrap();
+        let (stream, address) = table.listener.accept().unwrap();
+        let own = stream.try_clone().unwrap();
+        let token = table.sockets.insert(DetachedSocket::new(stream, address), Role::Resp).unwrap();
+        let mut size_after_upload = |room| {
+            table.socket(token).set_input_room(room);
+            std::thread::scope(|scope| {
+                let mut left = 1 << 20;
+                scope.spawn(|| other.write_all(&vec![0; 1 << 20]).unwrap());
+                while left > 0 {
+                    left -= table.wait_for_input(token).unwrap().len();
+                }
+            });
+            socket_recv_buffer_size(&own).unwrap()
+        };
+        assert_eq!(size_after_upload(InputRoom::Held), 16 << 10);
+        assert_eq!(size_after_upload(InputRoom::HeldForLongCommand), 128 << 10);
+        assert!(size_after_upload(InputRoom::Growing) >= 128 << 10);
     });
 }
 
