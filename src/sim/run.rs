@@ -22,6 +22,7 @@ mod lasting_fault;
 mod limit_tester;
 mod memory;
 mod redis;
+mod silent_node;
 mod spreading;
 mod supervision;
 
@@ -232,6 +233,7 @@ impl<'a, 'b> Run<'a, 'b> {
         self.audit_retrying_clients()?;
         self.check_half_close()?;
         self.verify_limit_test_keys()?;
+        self.check_silent_node()?;
         self.fill_and_free_memory()?;
         self.check_hashes()?;
         self.check_history()

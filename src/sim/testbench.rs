@@ -211,11 +211,14 @@ impl Testbench {
                 self.connection(connection).is_open = true;
             }
             Some(ClientEvent::Closed { connection }) => self.connection(connection).is_open = false,
-            Some(ClientEvent::Received { connection, bytes }) => {
+            // A native client is deaf between its calls.
+            Some(ClientEvent::Received { connection, bytes })
+                if self.connection(connection).is_open =>
+            {
                 let now = self.world.now();
                 self.connection(connection).receive(now, &bytes);
             }
-            Some(ClientEvent::Timer { .. }) | None => {}
+            Some(ClientEvent::Received { .. } | ClientEvent::Timer { .. }) | None => {}
         }
     }
 

@@ -63,6 +63,8 @@ pub struct AllowanceView<'a> {
     pub maxmemory: Option<MaxmemoryLimit>,
     /// Whether no member has offered less than the proposer asked for, so that it could have had more.
     pub is_unopposed: bool,
+    /// The group's only leader, which has proposed the entry. Older programs, and leaders with long IDs, leave it out.
+    pub proposer: Option<NodeId>,
     reservations: &'a [u8],
 }
 
@@ -94,7 +96,9 @@ impl<'a> AllowanceView<'a> {
             (false, true) => OnMemoryFull::DeferAndRenewLocks,
             (false, false) => OnMemoryFull::Defer,
         };
+        let proposer = u32::from_le_bytes([fixed[9], fixed[10], fixed[11], 0]);
         Some(Self {
+            proposer: (proposer != 0).then_some(NodeId(proposer.into())),
             bytes_max,
             on_full,
             maxmemory,
@@ -123,13 +127,14 @@ pub fn encode_allowance(
     members: impl Iterator<Item = (NodeId, u64)>,
     out: &mut Vec<u8>,
 ) {
-    encode_allowance_with(bytes_max, false, on_full, data, members, out);
+    encode_allowance_with(bytes_max, false, None, on_full, data, members, out);
 }
 
-/// Like [`encode_allowance`], and sets [`AllowanceView::is_unopposed`].
+/// Like [`encode_allowance`], and sets [`AllowanceView::is_unopposed`] and [`AllowanceView::proposer`].
 pub fn encode_allowance_with(
     bytes_max: u64,
     is_unopposed: bool,
+    proposer: Option<NodeId>,
     on_full: OnMemoryFull,
     data: Option<MaxmemoryLimit>,
     members: impl Iterator<Item = (NodeId, u64)>,
@@ -150,7 +155,9 @@ pub fn encode_allowance_with(
             OnMemoryFull::Reject => REJECTS_OVER_LIMIT_FLAG,
         };
         let flags = full_flags | data_flags | flag(UNOPPOSED_FLAG, is_unopposed);
-        out.extend_from_slice(&[flags, 0, 0, 0]);
+        let [low, middle, high, ..] =
+            proposer.map(|it| it.0).filter(|id| id >> 24 == 0).unwrap_or(0).to_le_bytes();
+        out.extend_from_slice(&[flags, low, middle, high]);
         out.extend(data.into_iter().flat_map(|it| it.bytes_max.to_le_bytes()));
         for (node, memory) in members {
             let exponent = memory.max(1).ilog2();
@@ -219,7 +226,18 @@ mod tests {
         let frame =
             encode_aligned(|out| encode_allowance(1, DeferAndRenewLocks, data, empty(), out));
         assert_eq!(frame[24], 62);
-        let frame = encode_aligned(|out| encode_allowance_with(1, true, Defer, None, empty(), out));
-        assert_eq!(frame[24], 64);
+        for (node, bytes, read) in
+            [(0x03_0201, [64, 1, 2, 3], true), (0x100_0001, [64, 0, 0, 0], false)]
+        {
+            let node = Some(NodeId(node));
+            let frame = encode_aligned(|out| {
+                encode_allowance_with(1, true, node, Defer, None, empty(), out)
+            });
+            assert_eq!(frame[24..28], bytes);
+            assert_eq!(
+                AllowanceView::from_entry(&frame).map(|it| it.proposer),
+                Some(node.filter(|_| read))
+            );
+        }
     }
 }

@@ -8,6 +8,7 @@ mod large;
 mod lives;
 mod runs;
 mod scale;
+mod silent_nodes;
 mod spreading;
 mod supervision;
 

@@ -1,14 +1,15 @@
 //! Checks a call's keys against the lock table. On a conflict the call is rolled back and reports the locks it needs.
 
 use sunstar_commands::Id;
-use sunstar_store::indexes::{KeyLock, LockMode};
+use sunstar_store::indexes::{KeyLock, Lock, LockKind, LockMode};
 use sunstar_store::table::{Location, Name};
 
 use super::arguments::Args;
 use super::failure::{Failure, Outcome};
 use super::key_usage::{CallLockState, LockBehavior};
 use super::keyspace::Keyspace;
-use crate::locks::conflicts::{Conflict, LockRequester, required_lock};
+use crate::locks::conflicts::{Conflict, LockRequester, find_conflicting_lock, required_lock};
+use crate::locks::leases::{RENEWING_FOR_HEAD, RENEWING_FOR_TAIL, awaits_renewal};
 use crate::locks::queue::WantedLocks;
 
 impl Keyspace<'_> {
@@ -42,6 +43,8 @@ impl Keyspace<'_> {
             // A transaction that was prepared before the feed has locked only its keys, which would not keep its place.
             Id::FEED_CREATE => self.check_lock(KeyLock::of_whole_slot(self.slot_of(args[2]), mode)),
             Id::CALL_SWAPSLOTS => self.check_lock(KeyLock::of_all_slots(mode)),
+            Id::LPUSH if self.may_push_past(args[1], RENEWING_FOR_TAIL) => Ok(()),
+            Id::RPUSH if self.may_push_past(args[1], RENEWING_FOR_HEAD) => Ok(()),
             // The check continues after a conflict, so that the command waits for all its keys at once.
             _ => {
                 let checks = args.keys().map(|key| self.check_key_lock(key, mode));
@@ -111,6 +114,22 @@ impl Keyspace<'_> {
         } else {
             Some(conflict)
         }
+    }
+
+    /// Returns whether a push that takes no locks finds `key` locked by nothing but a reservation of `rank`, whose element
+    /// it leaves in place.
+    fn may_push_past(&self, key: &[u8], rank: u64) -> bool {
+        let is_passed = |it: &Lock| (it.kind, it.age_order) == (LockKind::Reserved, rank);
+        let key = KeyLock::of_key(Location::of_key(key), LockMode::Exclusive);
+        let find = |wanted| {
+            find_conflicting_lock(self.tables(), key, |it| {
+                it.kind.is_granted() && is_passed(it) == wanted
+            })
+        };
+        self.lock_state.lock_behavior == LockBehavior::WaitWithoutLocking
+            && awaits_renewal(self.tables(), rank)
+            && find(true).is_some()
+            && find(false).is_none()
     }
 
     /// Checks that a command may read the whole keyspace here: this group must own every slot, the command must be

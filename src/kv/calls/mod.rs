@@ -17,7 +17,7 @@ mod locking;
 pub(crate) mod memory;
 pub(crate) mod named_keys;
 pub(crate) mod number;
-mod ready_keys;
+pub(crate) mod ready_keys;
 pub(crate) mod remote;
 pub(crate) mod reply;
 pub(crate) mod reply_parsing;

@@ -7,6 +7,8 @@ use sunstar_store::indexes::{KeyLock, Lock, LockKind, LockMode};
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::{Location, Name};
 
+use super::leases::awaits_renewal;
+
 /// A command or transaction whose keys are checked against locks. The default is a command that holds no locks.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LockRequester {
@@ -119,9 +121,12 @@ fn is_locked(tables: &SlotTables, at: Location, key: &[u8], mode: LockMode) -> b
     LockRequester::default().conflicting_lock(tables, required).is_some()
 }
 
-/// Returns whether a transaction may be about to create or remove a key of the slot.
+/// Returns whether a transaction, or a waiter that has yet to renew, may be about to create or remove a key of the slot.
 pub(crate) fn has_prepared_writes(tables: &SlotTables, slot: Slot) -> bool {
     let all = KeyLock::of_whole_slot(slot, LockMode::Shared);
-    tables.has_locks()
-        && find_conflicting_lock(tables, all, |lock| lock.kind == LockKind::Prepared).is_some()
+    let may_write = |lock: &Lock| match lock.kind {
+        LockKind::Reserved => awaits_renewal(tables, lock.age_order),
+        kind => kind == LockKind::Prepared,
+    };
+    tables.has_locks() && find_conflicting_lock(tables, all, may_write).is_some()
 }

@@ -8,6 +8,17 @@ use sunstar_store::table::Name;
 /// The lease of a lock, in milliseconds of log time: longer than an election, and shorter than clients' timeouts.
 pub(crate) const LEASE_MS: u64 = 2_000;
 
+/// The ranks of a reservation whose waiter only has to renew its wait. No transaction passes it, since it would have been
+/// served by now. If it takes one element from a list's head or tail, pushes to the other end pass.
+pub(crate) const RENEWING: u64 = 0;
+pub(crate) const RENEWING_FOR_HEAD: u64 = 1;
+pub(crate) const RENEWING_FOR_TAIL: u64 = 2;
+
+/// Whether a reservation of `rank` only awaits its waiter's renewal.
+pub(crate) fn awaits_renewal(tables: &SlotTables, rank: u64) -> bool {
+    rank <= RENEWING_FOR_TAIL && tables.log_context().rules.reserves_for_waiters()
+}
+
 /// Stores the record of a lock, or renews it.
 pub(crate) fn put(tables: &mut SlotTables, keeper: Slot, name: &[u8], value: &[u8], lease_ms: u64) {
     let expiry = tables.now_ms(keeper) + lease_ms;

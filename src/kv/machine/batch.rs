@@ -88,6 +88,7 @@ impl Machine {
         let (session_bytes, metadata) =
             (sessions.bytes_excluding_session(session), self.metadata.bytes().len() as u64);
         let (session, session_totals) = sessions.begin_batch(session, lowest_awaited, timestamp)?;
+        state.presence.set_sender(session);
         let overhead_bytes = session_bytes + session.memory_bytes() + metadata;
         let bytes_max = self.memory_limits.allowance.bytes_max;
         let mut skip_check_below_bytes =

@@ -1,6 +1,6 @@
 //! The side effects that the host collects after entries and reads: events, changed keys, served waiters and counts.
 
-use sunstar_base::{Change, WallTime};
+use sunstar_base::{Change, NodeId, Slot, WallTime};
 use sunstar_commands::script_notes::CommandPlace;
 use sunstar_store::effects::{KeyChangeLog, PubSubEvent};
 use sunstar_txn::locks::LOCK_AVAILABLE_REPLY;
@@ -10,7 +10,7 @@ use crate::api::lookups::LookupCounts;
 use crate::api::memory_budget::MemoryBudget;
 use crate::calls::keyspace::{CallContext, GroupLogPosition};
 use crate::calls::{Keyspace, work};
-use crate::commands::blocking::{deleted_streams, feed_readers, invitations};
+use crate::commands::blocking::{absent_waiters, deleted_streams, feed_readers, invitations};
 use crate::commands::dispatch::run_command;
 use crate::locks::queue;
 use crate::state::script_activity::ScriptAbortTime;
@@ -41,14 +41,36 @@ impl Machine {
     pub fn end_entry(&mut self) {
         assert!(!self.tables().has_feed_changes(), "a change has bypassed its feed");
         let Some(feeds) = self.tables_mut().take_changed_feeds() else { return };
+        work::start_meter(u64::MAX, work::command_work_limits(self.rules()));
+        for feed in feeds {
+            self.outside_calls(feed.slot, |space| feed_readers::wake(space, &feed));
+        }
+    }
+
+    /// Says which node has proposed the current entry, so that its blocked clients need not prove that they are alive.
+    #[inline]
+    pub fn set_proposer(&mut self, node: Option<NodeId>) {
+        self.state_mut().presence.proposer = node;
+    }
+
+    /// Reserves the keys whose reservations have just expired for their next waiters, before any command can take them.
+    #[inline]
+    pub(super) fn pass_on_lapsed_reservations(&mut self) {
+        for (lock, value) in self.tables_mut().take_lapsed_reservations() {
+            work::start_meter(u64::MAX, work::command_work_limits(self.rules()));
+            self.tables_mut().begin_journal();
+            self.outside_calls(lock.stored_in_slot, |space| {
+                absent_waiters::pass_on(space, &lock, &value)
+            });
+            self.tables_mut().commit_journal();
+        }
+    }
+
+    fn outside_calls(&mut self, slot: Slot, work: impl FnOnce(&mut Keyspace<'_>)) {
         let (limits, budget) = (self.limits, MemoryBudget::UNLIMITED);
         let context =
             CallContext { position: GroupLogPosition::default(), limits: &limits, budget };
-        work::start_meter(u64::MAX, work::command_work_limits(self.rules()));
-        for feed in feeds {
-            let mut space = Keyspace::for_write(self.state_mut(), run_command, feed.slot, context);
-            feed_readers::wake(&mut space, &feed);
-        }
+        work(&mut Keyspace::for_write(self.state_mut(), run_command, slot, context));
     }
 
     /// Takes the token and reply of each client that the current log entry has unblocked, or whose awaited lock is free.

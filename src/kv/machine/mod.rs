@@ -158,6 +158,7 @@ impl Machine {
     pub fn begin_entry(&mut self, index: Index, term: Term, timestamp: WallTime) {
         self.begin_entry_without_expiry(index, term, timestamp);
         self.tables_mut().remove_expired(EXPIRED_KEYS_PER_ENTRY);
+        self.pass_on_lapsed_reservations();
     }
 
     /// Begins a log entry without removing expired keys. They become invisible, and a later entry removes them.
@@ -178,6 +179,7 @@ impl Machine {
         self.tables().protect_writes_from_eviction();
         // Forget what an entry without commands has left, because a replica that starts from a snapshot lacks it too.
         self.tables_mut().take_changed_feeds();
+        self.state_mut().forget_presence();
         self.state_mut().wakeups.clear();
         self.state_mut().paused_wait_queues.clear();
         self.state_mut().over_limit_scripts.clear();

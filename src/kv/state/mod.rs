@@ -4,6 +4,7 @@
 pub(crate) mod applied;
 pub(crate) mod long_replies;
 pub(crate) mod metadata;
+pub(crate) mod presence;
 pub(crate) mod removals;
 pub(crate) mod reply_parts;
 pub(crate) mod scratch_copies;
@@ -20,6 +21,7 @@ use sunstar_base::SlotSet;
 use sunstar_store::slots::{LogEntryContext, Ownership, Savepoint, SlotTables};
 
 use self::long_replies::LongReplies;
+use self::presence::Presence;
 use self::removals::PendingRemovals;
 use self::scratch_copies::ScratchCopies;
 use self::script_activity::ScriptActivity;
@@ -42,6 +44,7 @@ pub(crate) struct State {
     pub(crate) multi_slot_call_count: Cell<u64>,
     /// The wakeup ID and reply of each blocked client that the current log entry has served.
     pub(crate) wakeups: Vec<(u64, Vec<u8>)>,
+    pub(crate) presence: Presence,
     /// The queues of blocked clients whose key the current log entry has reserved for one of them. The other clients in
     /// such a queue are invited to have their pops run in that client's transaction.
     pub(crate) paused_wait_queues: BTreeSet<PausedWaitQueue>,
@@ -93,6 +96,7 @@ impl State {
             script_activity: RefCell::default(),
             multi_slot_call_count: Cell::default(),
             wakeups: Vec::new(),
+            presence: Presence::default(),
             paused_wait_queues: BTreeSet::new(),
             over_limit_scripts: Vec::new(),
             random_numbers_drawn: Cell::default(),
@@ -105,6 +109,12 @@ impl State {
             pending_txn_removals: PendingRemovals::default(),
             assumed_data_size_and_growth: (0, 0),
         }
+    }
+
+    /// Forgets who the last entry has shown to be alive or silent. A replica that starts from a snapshot lacks that too.
+    pub(crate) fn forget_presence(&mut self) {
+        self.presence = Presence::default();
+        self.tables.take_lapsed_reservations();
     }
 
     /// Returns the size of the data that a call can access, in bytes.

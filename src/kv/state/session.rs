@@ -86,6 +86,15 @@ impl Session {
         Self { owner, ..self }
     }
 
+    pub(crate) const fn id(&self) -> SessionId {
+        self.id
+    }
+
+    /// Returns the entry that opened the session. Its ID holds that index, above a counter of 16 bits.
+    pub(crate) const fn opened_at(&self) -> Index {
+        Index(self.id.0 >> u16::BITS)
+    }
+
     pub(crate) const fn owner(&self) -> Option<SessionOwner> {
         self.owner
     }

@@ -1,19 +1,23 @@
 //! The records of blocked clients (`commands/blocking`), and the tokens by which the host wakes them.
 
-use sunstar_base::Slot;
+use sunstar_base::{Index, Slot};
 use sunstar_rdb::StreamId;
 use sunstar_store::encoding::{Reader, UnexpectedEnd};
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::Name;
 use sunstar_store::table::records::WAITER_PREFIX;
 
+use super::presence::Sighting;
+
 /// A blocked client that still waits, or has yet to fetch its reply. Times are milliseconds on its slot's clock.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Waiter {
     pub(crate) deadline: u64,
     /// The blocked client is served only until `lease_end`. `leader_term` names the group and Raft term that set it.
     pub(crate) lease_end: u64,
     pub(crate) leader_term: u64,
+    /// The client that has last renewed the wait, and in which entry. `None` before cluster version 10.
+    pub(crate) renewal: Option<Sighting>,
     /// The IDs of the wait queues that the waiter is in; empty once it is served.
     pub(crate) queue_ids: Vec<u64>,
     /// For a blocked `XREAD`, the ID to read after in each stream, with `$` resolved when the client began to wait.
@@ -45,6 +49,9 @@ const POPPED_KEY_STATE_FLAG: u64 = 1 << 63;
 /// A flag bit in the stored length of a blocked client's command. If it is set, a length-prefixed `encoded_join_txn_request` comes
 /// before the command.
 const JOIN_TXN_REQUEST_FLAG: u64 = 1 << 62;
+
+/// The flag, in the same length, that a waiter's `renewal` follows.
+const RENEWAL_FLAG: u64 = 1 << 61;
 
 /// A wait queue that is paused because its key is reserved for its first waiter.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,13 +92,16 @@ impl Waiter {
         let join_len = self.has_joined_txn().then_some(join_request.len() as u64);
         let call = call
             | self.popped_key_state.map_or(0, |_| POPPED_KEY_STATE_FLAG)
+            | self.renewal.map_or(0, |_| RENEWAL_FLAG)
             | join_len.map_or(0, |_| JOIN_TXN_REQUEST_FLAG);
         let head = [self.deadline, self.lease_end, self.leader_term, queues, positions, call];
         let source = self.popped_key_state.map(|popped| {
             let [time, index, position] = popped.pop_order;
             [popped.queue_id, popped.expiry_before_pop, time, index, position]
         });
-        let words = head.iter().chain(source.iter().flatten()).chain(&self.queue_ids);
+        let renewal = self.renewal.map(|it| [it.client, it.index.0]);
+        let words = head.iter().chain(source.iter().flatten()).chain(renewal.iter().flatten());
+        let words = words.chain(&self.queue_ids);
         let words = words.flat_map(|word| word.to_le_bytes());
         let words = words.chain(self.xread_after_ids.iter().flat_map(|id| id.to_bytes()));
         let words = words.chain(join_len.into_iter().flat_map(u64::to_le_bytes));
@@ -108,6 +118,10 @@ impl Waiter {
             let pop_order = [reader.u64()?, reader.u64()?, reader.u64()?];
             popped_key_state = Some(PoppedKeyState { queue_id, expiry_before_pop, pop_order });
         }
+        let mut renewal = None;
+        if command & RENEWAL_FLAG != 0 {
+            renewal = Some(Sighting { client: reader.u64()?, index: Index(reader.u64()?) });
+        }
         let queue_ids = (0..queue_ids).map(|_| reader.u64()).collect::<Result<_, _>>()?;
         let xread_after_ids =
             (0..xread_after_ids).map(|_| reader.take(16).map(StreamId::from_bytes));
@@ -120,10 +134,11 @@ impl Waiter {
             deadline,
             lease_end,
             leader_term,
+            renewal,
             queue_ids,
             xread_after_ids,
             encoded_join_txn_request: take(join_len)?,
-            call: take(command & !(POPPED_KEY_STATE_FLAG | JOIN_TXN_REQUEST_FLAG))?,
+            call: take(command & !(POPPED_KEY_STATE_FLAG | JOIN_TXN_REQUEST_FLAG | RENEWAL_FLAG))?,
             reply: reader.0.to_vec(),
             popped_key_state,
         })

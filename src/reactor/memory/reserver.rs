@@ -176,10 +176,13 @@ impl Replica {
     fn refresh_memory_request(&mut self, core: &Core) -> bool {
         let term = self.raft.term();
         let members_of = self.entries_need_allowance(core).then(|| self.raft.configuration_index());
+        // With lanes, a node can restart and propose again within what the state machine sees as one term.
+        let proposer = (!self.is_multi_lane()).then_some(core.config.node);
         let reserver = self.memory.reserver.get_or_insert_default();
         if reserver.term != term || reserver.raft_config_index.is_some() != members_of.is_some() {
             **reserver = MemoryReserver {
                 term,
+                proposer,
                 oom_size: reserver.oom_size,
                 is_oom_size_accurate: reserver.is_oom_size_accurate,
                 import_bytes: reserver.import_bytes,

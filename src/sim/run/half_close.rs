@@ -62,7 +62,10 @@ impl Run<'_, '_> {
     }
 
     /// Waits for the node to close a half-closed connection, and returns its replies.
-    fn read_replies_until_closed(&mut self, id: ConnectionId) -> Result<Vec<Reply>, Failure> {
+    pub(super) fn read_replies_until_closed(
+        &mut self,
+        id: ConnectionId,
+    ) -> Result<Vec<Reply>, Failure> {
         let until = self.world.now() + REPLY_TIMEOUT;
         self.run_while(until, |run| run.half_close_clients.replies(id).is_none())?;
         let replies = self.half_close_clients.replies(id).map(<[_]>::to_vec);

@@ -2,7 +2,7 @@
 
 use sunstar_base::call::call_of;
 use sunstar_base::collections::ColdSort;
-use sunstar_base::{ClusterVersion, ConnectionId, Micros, Slot};
+use sunstar_base::{ClusterVersion, ConnectionId, Micros, Rules, Slot};
 use sunstar_client::{Options, Reply};
 
 use super::{NEVER, ROUND_INTERVAL, Run};
@@ -151,11 +151,15 @@ impl Run<'_, '_> {
 
     /// Whether every group has a replica at a cluster version that rolls back requests which exceed a limit.
     pub(super) fn all_groups_support_rollback(&self) -> bool {
+        self.all_groups_have(Rules::undoes_calls)
+    }
+
+    pub(super) fn all_groups_have(&self, rule: fn(Rules) -> bool) -> bool {
         let replicas: Vec<_> =
             self.world.reactors().flat_map(|it| it.status(false).groups).collect();
         self.world.shard_map().groups.iter().all(|group| {
             let mut own = replicas.iter().filter(|replica| replica.group == group.id);
-            own.any(|replica| ClusterVersion(replica.version).rules().undoes_calls())
+            own.any(|replica| rule(ClusterVersion(replica.version).rules()))
         })
     }
 

@@ -69,6 +69,8 @@ pub(crate) struct LockIndex {
     counts_by_kind: [usize; LOCK_KINDS.len()],
     /// Whether a lock or queue entry that blocked other waiters may have been released. Not replicated.
     pub(crate) may_have_unblocked_waiters: bool,
+    /// The reservations that expiry has removed in the current entry, with their records' values.
+    pub(crate) lapsed_reservations: Vec<(Lock, Vec<u8>)>,
 }
 
 impl LockKind {

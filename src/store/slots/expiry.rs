@@ -189,7 +189,8 @@ impl SlotTables {
                 if self.is_loading_item(entry) { entry.expiry() } else { entry.effective_expiry() };
             let is_gone = end != 0 && self.deadline_has_passed(slot, end);
             let Name { key, is_internal, database } = entry.name();
-            let key = key.to_vec();
+            let (key, lapsed) = (key.to_vec(), self.reservation_in(slot, entry));
+            self.locks.lapsed_reservations.extend(lapsed);
             let mut cursor = self.raw_cursor(slot, Name { key: &key, is_internal, database });
             if !is_gone {
                 return cursor.remove_expired_fields(fields_max);

@@ -56,6 +56,19 @@ impl SlotTables {
         std::mem::take(&mut self.locks.may_have_unblocked_waiters)
     }
 
+    /// Takes the reservations that expiry has removed, with their records' values.
+    #[inline]
+    pub fn take_lapsed_reservations(&mut self) -> Vec<(Lock, Vec<u8>)> {
+        std::mem::take(&mut self.locks.lapsed_reservations)
+    }
+
+    /// Returns the reservation that an expired record holds, and its value, if the cluster version passes it on.
+    pub(super) fn reservation_in(&self, slot: Slot, entry: &Entry) -> Option<(Lock, Vec<u8>)> {
+        let may_pass = entry.is_internal_record() && self.log_context.rules.reserves_for_waiters();
+        let lock = may_pass.then(|| Lock::from_record_name(slot, entry.key(), 0))??;
+        (lock.kind == LockKind::Reserved).then(|| (lock, entry.short_value().to_vec()))
+    }
+
     /// Returns the internal record that stores `lock`.
     pub fn lock_record(&self, lock: &Lock) -> Option<&Entry> {
         self.live_entry(lock.stored_in_slot, Name::of_internal_record(&lock.name))

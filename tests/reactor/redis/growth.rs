@@ -20,9 +20,9 @@ fn a_gateway_that_dies_again_and_again_keeps_one_session() {
 }
 
 #[test]
-fn nothing_is_popped_for_a_client_that_has_left_another_core() {
+fn nothing_is_reserved_for_a_client_that_has_left_another_core() {
     let (node, from, connection) = (NodeId(1), CoreId(2), ConnectionId(77));
-    for (has_left, length) in [(false, ":0"), (true, ":1")] {
+    for has_left in [false, true] {
         let mut gateways = Gateways::atomic_of(1, ClusterVersion::NEWEST);
         let mut waiter = Client::open(&mut gateways.cluster, 1, GroupId(1));
         waiter.sequence += 1;
@@ -48,7 +48,9 @@ fn nothing_is_popped_for_a_client_that_has_left_another_core() {
         }
         let client = gateways.connect(1);
         assert_eq!(gateways.say(client, "RPUSH k x"), ":1");
-        assert_eq!(gateways.say(client, "LLEN k"), length);
+        // A client that has not left is silent here, so its reservation must lapse first.
+        let (waited, length) = gateways.time(client, "LLEN k");
+        assert_eq!((waited < 500, &*length), (has_left, ":1"), "{waited}");
     }
 }
 

@@ -8,6 +8,7 @@ use sunstar_store::table::Location;
 
 use super::wait_queues::queue_members;
 use crate::calls::failure::limit_error;
+use crate::calls::ready_keys::ReadyKey;
 use crate::calls::wait::queue_id_of;
 use crate::calls::{Keyspace, Outcome};
 
@@ -38,7 +39,9 @@ impl AwaitedKeys {
         } else {
             self.run_and_detect_awaited_keys(space, call)
         };
-        for (kind, database, key) in space.ready_keys.iter().skip(self.checked_key_count) {
+        for ReadyKey { kind, database, key, .. } in
+            space.ready_keys.iter().skip(self.checked_key_count)
+        {
             if self.is_txn_shared_by_calls
                 && queue_members(space.tables(), queue_id_of(*kind, *database, key)).is_some()
             {

@@ -12,6 +12,7 @@ use sunstar_store::indexes::LockKind;
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::{Entry, Name};
 use sunstar_txn::guests::TXN_INVITATION_PREFIX;
+use sunstar_txn::locks::WaitNotice;
 
 use super::reservations::owner_id;
 use super::wait_queues::{decode_queue_member, queue_members};
@@ -59,6 +60,11 @@ fn invite_waiters_to_join_txn(
         waiters.filter(|(_, it)| !std::mem::replace(&mut follows_joiner, it.has_joined_txn()));
     for (name, waiter) in clients.take(elements.saturating_sub(1).min(TXN_INVITATIONS_MAX)) {
         if !is_cross_group_waiter(&waiter) {
+            // A waiter that has renewed since the push can be served together with the first one.
+            if waiter.renewal.is_some() && !waiter.has_joined_txn() {
+                let token = wakeup_token(name);
+                notices.push((token, WaitNotice { token, renew_ms: 0 }.encode()));
+            }
             continue;
         }
         let Some(position) = key_position(&waiter, key).filter(|_| waiter_can_join_txn(name))

@@ -11,11 +11,12 @@
 //! several slots is queued in each key's slot; once these are in different groups, its wait ends with `TRYAGAIN`, and
 //! its gateway continues with `watchers`, which can share one transaction (`shared_pops`).
 //!
-//! An element popped for a dead client is lost. So a waiter is served only while it holds a *lease*, which ends after a
-//! few seconds, with the leader's term, when the slot moves, and when the leader loses the connection. Without one it
-//! keeps its place, and tries again when it is renewed. Elements popped for a disconnected client are pushed back
-//! (`push_back`).
+//! An element popped for a dead client is lost. So a push pops only for a client that its entry proves to be alive, and
+//! reserves the key for any other (`absent_waiters`). Either needs a *lease*, which ends after a few seconds, with the
+//! leader's term, when the slot moves, and when the leader loses the connection. Without one a waiter keeps its place,
+//! and tries again when it is renewed. Elements popped for a disconnected client are pushed back (`push_back`).
 
+pub(crate) mod absent_waiters;
 mod awaited_keys;
 pub(crate) mod deleted_streams;
 pub(crate) mod feed_readers;
@@ -41,13 +42,14 @@ use self::reservations::LOWEST_PRIORITY;
 pub(super) use self::shared_pops::pop_and_serve_waiters;
 pub(super) use self::wait_queues::has_cross_group_waiters;
 use self::wait_queues::{
-    deliver_reply, dequeue, enqueue, ensure_queue_capacity, next_lease_renewal_ms, remove_waiter,
-    waiter_at_rank,
+    ask_to_renew, deliver_reply, dequeue, enqueue, ensure_queue_capacity, next_lease_renewal_ms,
+    remove_waiter, waiter_at_rank,
 };
 pub(super) use self::watchers::{begin_or_renew_watch, end_cross_group_wait, write_watch_reply};
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::keyspace::DatabaseKey;
+use crate::calls::ready_keys::ReadyKey;
 use crate::calls::wait::{WaitAttempt, WaitCondition, queue_id_of};
 use crate::calls::{Keyspace, Outcome, Reply, atomicity};
 use crate::state::waiters::{Waiter, waiter_record_name, wakeup_token};
@@ -189,7 +191,11 @@ fn join_waiter_to_txn(
 fn renew_wait(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, reply: &mut Reply) -> Outcome {
     let attempt =
         if space.slot_ms() < waiter.deadline { WaitAttempt::Retry } else { WaitAttempt::TimedOut };
-    if retry_waiter(space, &waiter, attempt, reply)? {
+    // A waiter behind a reservation is served when that ends. In the lock queue it would lose its lease, and so its turn.
+    let is_behind_reservation = space.rules().reserves_for_waiters()
+        && waiter.has_valid_lease(space.tables(), space.slot)
+        && reservations::awaits_others(space, &waiter.call);
+    if !is_behind_reservation && retry_waiter(space, &waiter, attempt, reply)? {
         remove_waiter(space, name, &waiter);
     } else {
         enqueue_and_reply(space, name, waiter, reply);
@@ -210,8 +216,11 @@ fn enqueue_and_reply(space: &mut Keyspace<'_>, name: &[u8], mut waiter: Waiter, 
 /// Serves the clients blocked on newly created keys, oldest first. Serving may create more keys.
 pub(super) fn serve_waiters(space: &mut Keyspace<'_>) {
     let (mut serial, before) = (0, space.tables().memory());
-    while let Some((kind, database, key)) = space.ready_keys.pop_front() {
+    while let Some(ReadyKey { kind, database, key, is_released }) = space.ready_keys.pop_front() {
         space.in_scope(Slot::of_key(&key), Scope::of(database), |space| {
+            if !is_released {
+                shared_pops::suspend_earlier_guests(space, queue_id_of(kind, database, &key));
+            }
             serve_key(space, kind, &key, before, &mut serial);
         });
     }
@@ -265,6 +274,9 @@ fn maybe_serve_waiter(
             return false;
         }
         true if space.tables().is_slot_locked(space.slot) => Err(Failure::Locked),
+        true if absent_waiters::is_absent(space, &waiter, ready) => {
+            absent_waiters::reserve(space, name, &waiter, ready).map(|()| false)
+        }
         true => retry_waiter(space, &waiter, WaitAttempt::Retry, &mut reply),
     };
     if !matches!(tried, Ok(true)) {
@@ -273,8 +285,7 @@ fn maybe_serve_waiter(
         }
         if tried.is_err() {
             // Serving the blocked client failed, so have it resend its request now, which waits for the lock and retries.
-            let token = wakeup_token(name);
-            space.state_mut().wakeups.push((token, WaitNotice { token, renew_ms: 0 }.encode()));
+            ask_to_renew(space, name);
         }
         return false;
     }

@@ -20,12 +20,14 @@ use sunstar_commands::{Flags, Id};
 use sunstar_store::collection::Kind;
 use sunstar_txn::guests::JoinTxnRequest;
 
+use super::absent_waiters::is_absent;
 use super::push_back::capture_popped_key_state;
 use super::reservations::{self, owner_id};
 use super::wait_queues::{
-    deliver_reply, dequeue, enqueue_before, ensure_queue_capacity, waiter_at_rank,
+    deliver_reply, dequeue, enqueue_before, ensure_queue_capacity, has_cross_group_waiters,
+    suspend, waiter_at_rank, waiters,
 };
-use super::watchers::{is_cross_group_waiter, suspend_cross_group_waiter};
+use super::watchers::{is_cross_group_waiter, waiter_can_join_txn};
 use crate::calls::call::Call;
 use crate::calls::failure::SYNTAX;
 use crate::calls::keyspace::DatabaseKey;
@@ -93,6 +95,20 @@ pub(super) fn enqueue_to_join_txn(
     Ok(enqueue_before(space, name, queue_id, slot, &watcher).then_some(queue_id))
 }
 
+/// Stops serving the guests that are left in the queue of a key which has just been filled. Their joining proves only that
+/// they lived after an earlier push. Their watchers keep their turns.
+pub(super) fn suspend_earlier_guests(space: &mut Keyspace<'_>, queue_id: u64) {
+    let may_have_guests = has_cross_group_waiters(space.tables(), space.slot)
+        || space.state().presence.sender.is_none();
+    if !may_have_guests || !space.rules().reserves_for_waiters() {
+        return;
+    }
+    let others = waiters(space.tables(), queue_id, |name| !waiter_can_join_txn(name));
+    for (slot, name, guest) in others.into_iter().filter(|it| it.2.has_joined_txn()) {
+        space.in_scope(slot, space.scope, |space| suspend(space, &name, guest));
+    }
+}
+
 /// Ends the wait of a blocked client that asked to be served by another client's cross-group pop, but was not. Runs its
 /// pop directly if that needs no other key, and otherwise replies null.
 pub(super) fn serve_or_reply_null(space: &mut Keyspace<'_>, name: &[u8], joiner: Waiter) {
@@ -119,6 +135,7 @@ pub(crate) fn pop_and_serve_waiters(
 ) -> Outcome {
     let first_client_pop = BlockingPop::parse(space, command).ok_or(SYNTAX)?;
     let start = reply.len();
+    reservations::note_last_writes(space, &waiter_record_name(id), &[space.slot]);
     space.run_command(command, reply)?;
     // The slots differ in the gateway's dry run on an empty keyspace, where there are no blocked clients to serve.
     if Slot::of_key(first_client_pop.source) != space.slot {
@@ -160,9 +177,7 @@ impl MultiClientPop<'_> {
                 continue;
             };
             if owner_id(&name) == self.lock_owner {
-                space.in_scope(slot, space.scope, |space| {
-                    suspend_cross_group_waiter(space, &name, waiter);
-                });
+                space.in_scope(slot, space.scope, |space| suspend(space, &name, waiter));
                 rank += 1;
                 continue;
             }
@@ -200,7 +215,13 @@ impl MultiClientPop<'_> {
         if (pop.source, pop.database)
             != (self.first_client_pop.source, self.first_client_pop.database)
             || !pop.preceding_keys.is_empty()
-            || pop.destination.is_some() && !waiter.has_joined_txn()
+            || !waiter.has_joined_txn()
+                && (pop.destination.is_some()
+                    || is_absent(
+                        space,
+                        &waiter,
+                        DatabaseKey { database: pop.database, key: pop.source },
+                    ))
             || !self.are_empty(space, &earlier)?
         {
             return Ok(false);

@@ -9,6 +9,7 @@ use sunstar_txn::locks::WaitNotice;
 use super::records::{RECORD_TTL_MS, locate_queue};
 use crate::calls::failure::static_error;
 use crate::calls::{Keyspace, Outcome};
+use crate::state::presence::Sighting;
 use crate::state::waiters::{Waiter, wakeup_token};
 
 /// How often a gateway must renew a blocked client's wait, and how long the wait lasts without that, in ms.
@@ -40,6 +41,9 @@ pub(super) fn enqueue(space: &mut Keyspace<'_>, name: &[u8], waiter: &mut Waiter
     let (now, member) = (space.slot_ms(), &encode_queue_member(space.slot, name));
     waiter.lease_end = (now + LEASE_MS).min(waiter.deadline);
     waiter.leader_term = space.tables().log_context().group_and_term_id;
+    let sender = space.state().presence.sender.filter(|_| space.rules().reserves_for_waiters());
+    waiter.renewal =
+        sender.map(|it| Sighting { index: space.group_position.log_position.index, ..it });
     space.put_internal_record(name, &waiter.encode(), now + RECORD_TTL_MS);
     for (slot, record) in waiter.queue_ids.iter().copied().map(locate_queue) {
         let expiry = space.tables().now_ms(slot) + RECORD_TTL_MS;
@@ -53,6 +57,17 @@ pub(super) fn enqueue(space: &mut Keyspace<'_>, name: &[u8], waiter: &mut Waiter
         });
         cursor.set_expiry(expiry);
     }
+}
+
+/// Ends a waiter's lease. It stays in its wait queues, but is skipped.
+pub(super) fn suspend(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter) {
+    space.internal_record_cursor(name).put_keep_ttl(&Waiter { lease_end: 0, ..waiter }.encode());
+}
+
+/// Tells a waiter's client to renew its wait at once, which runs its command again.
+pub(super) fn ask_to_renew(space: &mut Keyspace<'_>, name: &[u8]) {
+    let token = wakeup_token(name);
+    space.state_mut().wakeups.push((token, WaitNotice { token, renew_ms: 0 }.encode()));
 }
 
 /// Inserts a waiter into a wait queue just before `other`. Returns false if `other` is not queued.
@@ -129,6 +144,22 @@ pub(super) fn waiter_at_rank(
     let member = members.range(rank..rank + 1).next()?.name;
     let (slot, name, waiter) = decode_queue_member(space.tables(), queue_id, member)?;
     Some((slot, name.to_vec(), waiter))
+}
+
+/// Returns the slot, name and record of each waiter in a queue whose name `is_wanted` and whose slot may be changed.
+pub(super) fn waiters(
+    tables: &SlotTables,
+    queue_id: u64,
+    is_wanted: impl Fn(&[u8]) -> bool,
+) -> Vec<(Slot, Vec<u8>, Waiter)> {
+    let Some(members) = queue_members(tables, queue_id) else { return Vec::new() };
+    let wanted =
+        members.iter().filter(|it| it.name.get(size_of::<u16>()..).is_some_and(&is_wanted));
+    let decoded = wanted.filter_map(|member| {
+        let (slot, name, waiter) = decode_queue_member(tables, queue_id, member.name)?;
+        Some((slot, name.to_vec(), waiter.filter(|_| tables.serves_slot(slot))?))
+    });
+    decoded.collect()
 }
 
 /// Decodes a wait queue member into its slot and name, and the waiter if it is still waiting.

@@ -16,6 +16,7 @@ use super::records::{ID_BYTES_MAX, locate_queue};
 use super::reservations;
 use super::wait_queues::{
     cross_group_queue_id, enqueue, ensure_queue_capacity, next_lease_renewal_ms, remove_waiter,
+    suspend,
 };
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED};
@@ -129,13 +130,28 @@ pub(super) fn wake_cross_group_waiter(
     let notice = encode_key_reserved_notice(space, name, at);
     space.state_mut().wakeups.push((wakeup_token(name), notice));
     if watch.stops_waiting_on_other_keys(space, at) {
-        suspend_cross_group_waiter(space, name, waiter);
+        suspend(space, name, waiter);
     }
 }
 
-/// Stops serving a client that is blocked on keys of several groups. It stays in the wait queues, but is skipped.
-pub(super) fn suspend_cross_group_waiter(space: &mut Keyspace<'_>, name: &[u8], watcher: Waiter) {
-    space.internal_record_cursor(name).put_keep_ttl(&Waiter { lease_end: 0, ..watcher }.encode());
+/// Runs a blocked client's command regardless of locks, and rolls it back.
+pub(super) fn dry_run<T>(
+    space: &mut Keyspace<'_>,
+    command: impl FnOnce(&mut Keyspace<'_>, &mut Reply) -> T,
+) -> T {
+    let (savepoint, mut reply) =
+        (space.state_mut().savepoint(), space.new_nested_reply(Vec::new()));
+    let ready_keys = std::mem::take(&mut space.ready_keys);
+    let adds_data = space.adds_data;
+    let hits_and_misses = space.state().lookup_counts.get();
+    let ready_in_ms = space.unblocks_in_ms.take();
+    let exempt = CallLockState::new(LockBehavior::IgnoreLocks);
+    let (outcome, _) = space.with_lock_state(exempt, |space| command(space, &mut reply));
+    space.state_mut().roll_back(savepoint);
+    space.unblocks_in_ms = space.unblocks_in_ms.into_iter().chain(ready_in_ms).min();
+    (space.ready_keys, space.adds_data) = (ready_keys, adds_data);
+    space.state().lookup_counts.set(hits_and_misses);
+    outcome
 }
 
 impl<'a> BlockedCommand<'a> {
@@ -189,39 +205,29 @@ impl<'a> BlockedCommand<'a> {
         let key = DatabaseKey { database: self.call.scope.database, key: self.keys[at] };
         reservations::reserve_key(space, name, self.since, key, LockMode::new(!self.consumes()));
         if self.kind != Kind::Stream && space.rules().serves_guests() {
-            let DatabaseKey { database, key } = key;
-            let queue_id = queue_id_of(self.kind, database, key);
-            let paused = PausedWaitQueue { queue_id, database, key: key.to_vec() };
-            space.state_mut().paused_wait_queues.insert(paused);
+            space.state_mut().paused_wait_queues.insert(paused_queue(self.kind, key));
         }
     }
 
-    /// Returns whether stream `at` can unblock the command: it has entries, or its consumer group was deleted. Finds
-    /// out by running the command and rolling it back.
+    /// Returns whether stream `at` can unblock the command: it has entries, or its consumer group was deleted.
     fn is_stream_ready(&self, space: &mut Keyspace<'_>, at: usize) -> bool {
         let (options, streams) =
             self.call.args.split_at(self.call.args.len() - 2 * self.keys.len());
         let args = [options, &[streams[at], streams[self.keys.len() + at]]].concat();
-        let (savepoint, mut reply) =
-            (space.state_mut().savepoint(), space.new_nested_reply(Vec::new()));
-        let ready_keys = std::mem::take(&mut space.ready_keys);
-        let adds_data = space.adds_data;
-        let hits_and_misses = space.state().lookup_counts.get();
         (space.wait_attempt, space.xread_after_ids) = (WaitAttempt::Retry, Vec::new());
-        let ready_in_ms = space.unblocks_in_ms.take();
-        let exempt = CallLockState::new(LockBehavior::IgnoreLocks);
-        let (outcome, _) =
-            space.with_lock_state(exempt, |space| space.run_command(&args, &mut reply));
-        space.state_mut().roll_back(savepoint);
-        space.unblocks_in_ms = space.unblocks_in_ms.into_iter().chain(ready_in_ms).min();
-        (space.ready_keys, space.adds_data) = (ready_keys, adds_data);
-        space.state().lookup_counts.set(hits_and_misses);
-        match outcome {
+        match dry_run(space, |space, reply| space.run_command(&args, reply)) {
             Err(Failure::WouldBlock(_)) => false,
             Err(Failure::Error(_)) => self.consumes(),
             _ => true,
         }
     }
+}
+
+pub(super) fn paused_queue(
+    kind: Kind,
+    DatabaseKey { database, key }: DatabaseKey<'_>,
+) -> PausedWaitQueue {
+    PausedWaitQueue { queue_id: queue_id_of(kind, database, key), database, key: key.to_vec() }
 }
 
 pub(super) fn waiter_can_join_txn(name: &[u8]) -> bool {

@@ -82,3 +82,53 @@ fn duplicates_of_a_blocked_once_pop_only_one_element() {
     }
     assert_eq!(host.send("LRANGE {t}a 0 -1"), "*1 $1 y");
 }
+
+/// Makes the following commands another client's, and returns the session of the earlier ones.
+fn switch_client(host: &mut TestHost) -> SessionId {
+    let machine = host.machine.begin_next_entry(WallTime(host.now_ms * 1_000));
+    std::mem::replace(&mut host.session, machine.open_session(0).expect("there is room"))
+}
+
+#[test]
+fn an_absent_waiter_gets_what_the_push_would_have_popped() {
+    let mut host = TestHost::new();
+    assert_blocks(&mut host, "START 1 BLPOP {t}a {t}b 0");
+    let workers = switch_client(&mut host);
+    host.assert_replies("RPUSH {t}b y => :1");
+    assert_eq!(host.apply(call_op(&encode("RPUSH {t}a x"))).status, Status::WrongSlot);
+    let mut host = TestHost { session: workers, ..host.clone_via_snapshot() };
+    host.assert_replies("BLOCK RENEW 1 BLPOP {t}a {t}b 0 => *2 $4 {t}b $1 y");
+    assert_eq!(host.machine.content_hash(), 0);
+}
+
+#[test]
+fn a_lapsed_reservation_passes_on_before_a_newcomer_can_take_the_element() {
+    let (mut host, once) = (TestHost::new(), "ONCE {t}a 1000-7-1 1 BLPOP {t}a 0");
+    assert_blocks(&mut host, &format!("START 1 {once}"));
+    assert_blocks(&mut host, "START 2 BLPOP {t}a 0");
+    switch_client(&mut host);
+    assert_blocks(&mut host, "START 3 BLPOP {t}a 0");
+    let living = switch_client(&mut host);
+    host.assert_replies("RPUSH {t}a x => :1\nRPUSH {t}a y => :2");
+    assert_eq!(host.apply(call_op(&encode("LPUSH {t}a z"))).status, Status::WrongSlot);
+    host.now_ms += 1_000;
+    assert_eq!(host.apply(call_op(&encode("LPOP {t}a"))).status, Status::WrongSlot);
+    host.session = living;
+    host.assert_replies("BLOCK RENEW 3 BLPOP {t}a 0 => *2 $4 {t}a $1 x");
+    host.assert_replies("BLOCK RENEW 2 BLPOP {t}a 0 => *2 $4 {t}a $1 y");
+}
+
+#[test]
+fn only_readers_that_would_lose_entries_must_renew_first() {
+    let mut host = TestHost::new();
+    host.assert_replies("XGROUP CREATE {t}s g $ MKSTREAM => +OK\nXGROUP CREATE {t}s h 9 => +OK");
+    assert_blocks(&mut host, "START 1 XREAD BLOCK 0 STREAMS {t}s $");
+    assert_blocks(&mut host, "START 2 XREADGROUP GROUP g c BLOCK 0 STREAMS {t}s >");
+    assert_blocks(&mut host, "START 3 XREADGROUP GROUP h c BLOCK 0 NOACK STREAMS {t}s >");
+    switch_client(&mut host);
+    host.assert_replies("XADD {t}s 1 f v => $3 1-0");
+    let replies = host.machine.take_wakeups();
+    assert_eq!(replies.iter().map(|it| it.1[0]).collect::<Vec<_>>(), b"%%");
+    host.assert_replies("XADD {t}s 10 f v => $4 10-0");
+    assert!(host.machine.take_wakeups()[0].1.starts_with(b"+WAITING"));
+}

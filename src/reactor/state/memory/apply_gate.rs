@@ -32,6 +32,7 @@ pub(crate) fn apply_entry_allowance(machine: &mut Machine, payload: &[u8]) {
     let (bytes_max, excess) =
         limit.map_or((0, OnMemoryFull::Defer), |it| (it.bytes_max, it.on_full));
     machine.set_allowance(Allowance { bytes_max, is_hard: excess == OnMemoryFull::Reject });
+    machine.set_proposer(limit.and_then(|it| it.proposer));
     if limit.is_some_and(|it| it.is_unopposed) {
         machine.mark_allowance_unopposed();
     }

@@ -1,6 +1,6 @@
 //! The state of a proposer's memory requests to its group's members (`memory::reserver`).
 
-use sunstar_base::{AlignedBuf, Index, Term, Time};
+use sunstar_base::{AlignedBuf, Index, NodeId, Term, Time};
 use sunstar_raft::Raft;
 use sunstar_wire::allowance::{MaxmemoryLimit, OnMemoryFull, encode_allowance_with};
 use sunstar_wire::peer::{ReservationStatus, ReserveRequest};
@@ -13,6 +13,8 @@ use super::offers::MemberMemoryOffers;
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(crate) struct MemoryReserver {
     pub term: Term,
+    /// This node, if it is the group's only leader. Each allowance names it, for the sake of its blocked clients.
+    pub proposer: Option<NodeId>,
     /// Identifies, by its log index, the Raft configuration whose members were asked to reserve memory. `None` if only
     /// this node reserves memory, which is the case while log entries carry no memory limit.
     pub raft_config_index: Option<Index>,
@@ -222,7 +224,15 @@ impl MemoryReserver {
             };
             let is_unopposed = !is_final && !self.got_less_than_requested;
             let members = self.offers.memory_limits();
-            encode_allowance_with(bytes_max, is_unopposed, excess, data, members, &mut frame);
+            encode_allowance_with(
+                bytes_max,
+                is_unopposed,
+                self.proposer,
+                excess,
+                data,
+                members,
+                &mut frame,
+            );
         }
         frame
     }

@@ -282,12 +282,13 @@ pub(super) fn with_sources(command: &str) -> String {
 
 /// Whether it matters to a command that the client in `wait` has been served from the key. A reader takes nothing, so no read
 /// can tell. Nor does a field of the key's name matter, the destination of a `RENAME` that has found no source, or a key after
-/// the one that a pop was served from.
+/// the one that a pop was served from. A push to the far end of a list passes the waiter, and counts its element.
 pub(super) fn uses(command: &str, reply: &str, key: &str, wait: &str) -> bool {
     let reads = |name| ["DBSIZE", "EXISTS", "KEYS", "WATCH", "XRANGE", "XREAD"].contains(&name);
     command.split("; ").map(words).any(|words| {
         let named = match words[0] {
             "XADD" => &words[..2],
+            "RPUSH" if wait.starts_with("BLPOP") || wait.starts_with("BLMOVE") => &[],
             "RENAME" if reply.contains("-ERR no such key") => &words[..2],
             "BLPOP" | "BLMPOP" => {
                 let served = words.iter().position(|&word| Some(word) == reply.split(' ').nth(2));

@@ -27,7 +27,13 @@ impl<'a> Recorder<'a> {
         let connections = nodes.iter().map(|&node| gateways.connect_to(node)).collect();
         let (calls, start_ms) = (vec![Vec::new(); nodes.len()], gateways.now_ms());
         let is_one_group = gateways.cluster.map().groups.len() == 1;
-        let served = if is_one_group { Served::ByTheWrite } else { Served::BeforeTheKeyIsUsed };
+        // A client whose node has not received the push is served by a later entry.
+        let is_one_node = nodes.iter().all(|&node| node == nodes[0]);
+        let served = if is_one_group && is_one_node {
+            Served::ByTheWrite
+        } else {
+            Served::BeforeTheKeyIsUsed
+        };
         Self { gateways, served, nodes: nodes.to_vec(), connections, calls, start_ms }
     }
 
