@@ -25,6 +25,9 @@ pub(crate) const DRAWN: &str = "drawn";
 /// Data directories and backups with feeds, groups that left and came back, and encryption.
 pub(crate) const FEEDS: &str = "feeds";
 
+/// Data directories and a backup with feeds whose histories were trimmed to make room for keys.
+pub(crate) const TRIMMED: &str = "trimmed";
+
 /// Directories of the Raft server's hosts.
 pub(crate) const EMBEDDED: &str = "embedded";
 
@@ -34,8 +37,8 @@ pub(crate) const ABORTED: &str = "aborted";
 /// The lists of what was offered.
 pub(crate) const SURFACE: &str = "surface";
 
-const PARTS: [&str; 10] =
-    [STRINGS, TYPED, ACROSS, CONSUMERS, COMPACT, DRAWN, FEEDS, EMBEDDED, ABORTED, SURFACE];
+const PARTS: [&str; 11] =
+    [STRINGS, TYPED, ACROSS, CONSUMERS, COMPACT, DRAWN, FEEDS, TRIMMED, EMBEDDED, ABORTED, SURFACE];
 
 /// A recorded release. One that lacked a feature, or was not recorded in full, lacks a part.
 #[derive(Debug)]

@@ -9,6 +9,7 @@ mod embedded;
 mod feeds;
 mod nodes;
 mod strings;
+mod trimmed;
 mod typed;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +23,7 @@ use sunstar_testbed::Testbed;
 
 use self::nodes::Hosts;
 use crate::release::{
-    ABORTED, ACROSS, COMPACT, CONSUMERS, DRAWN, EMBEDDED, FEEDS, Release, STRINGS, TYPED,
+    ABORTED, ACROSS, COMPACT, CONSUMERS, DRAWN, EMBEDDED, FEEDS, Release, STRINGS, TRIMMED, TYPED,
 };
 
 /// The check of one archive.
@@ -84,6 +85,7 @@ fn jobs<'a>(testbed: &'a Testbed, release: &Release) -> Vec<Job<'a>> {
         (COMPACT, compact::CONTENTS),
         (DRAWN, drawn::CONTENTS),
         (FEEDS, feeds::CONTENTS),
+        (TRIMMED, trimmed::CONTENTS),
     ] {
         let Some(folder) = release.part(part) else { continue };
         let other = folder.clone();

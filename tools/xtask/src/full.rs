@@ -82,7 +82,7 @@ pub(crate) const DISK_TOOLS: &[(&str, &str)] = &[
 ];
 
 /// The commits of the releases, and their newest cluster versions.
-const RELEASES: [(&str, &str); 7] = [
+const RELEASES: [(&str, &str); 8] = [
     ("8973341", "1"),
     ("d15a47d", "3"),
     ("9cf6eb69", "4"),
@@ -90,6 +90,7 @@ const RELEASES: [(&str, &str); 7] = [
     ("3b1ab80c", "6"),
     ("f32e52dc", "7"),
     ("690a9768", "8"),
+    ("f2d885789", "9"),
 ];
 
 fn shipped(context: &Context) -> Result<()> {

@@ -136,7 +136,11 @@ fn tick(client: &mut Client, number: usize) -> Option<(i64, i64)> {
 }
 
 /// Reads all revisions after `cursor`, or returns the first word of the error.
-fn follow(client: &mut Client, prefix: &str, cursor: &str) -> Result<Vec<Reply>, String> {
+pub(super) fn follow(
+    client: &mut Client,
+    prefix: &str,
+    cursor: &str,
+) -> Result<Vec<Reply>, String> {
     let (mut cursor, mut revisions) = (cursor.to_owned(), Vec::new());
     loop {
         let reply = client.ask(&format!("FEED READ {prefix} {cursor}"));
@@ -149,7 +153,11 @@ fn follow(client: &mut Client, prefix: &str, cursor: &str) -> Result<Vec<Reply>,
     }
 }
 
-fn info<const N: usize>(client: &mut Client, prefix: &str, fields: [&str; N]) -> [Reply; N] {
+pub(super) fn info<const N: usize>(
+    client: &mut Client,
+    prefix: &str,
+    fields: [&str; N],
+) -> [Reply; N] {
     let reply = client.ask(&format!("FEED INFO {prefix}"));
     fields.map(|field| {
         let mut pairs = reply.elements().chunks(2);
@@ -192,6 +200,6 @@ const fn python_bool(holds: bool) -> &'static str {
     if holds { "True" } else { "False" }
 }
 
-fn digest(text: &str) -> String {
+pub(super) fn digest(text: &str) -> String {
     sha256(text.as_bytes())[..16].to_owned()
 }
