@@ -205,7 +205,7 @@ pub(super) fn replicas_or_failure_reports(
         Some(master) if cx.listing.shards.contains_key(&master) => {
             let replicas = cx.listing.replicas(view).remove(&master).unwrap_or_default();
             state.reply(|writer| {
-                writer.texts(replicas.iter().map(|&it| node_line(cx, it, listener)))
+                writer.texts(replicas.iter().map(|&it| node_line(cx, it, listener)));
             })
         }
         Some(_) => state.fail("ERR The specified node is not a master"),

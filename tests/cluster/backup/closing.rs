@@ -18,13 +18,19 @@ const LIBRARY: &str = "#!lua name=shop\nredis.register_function('seven', functio
 /// Takes a backup with three keys and a function, after the commands of `more`. It lasts as long as the cluster.
 fn back_up(more: &[&str]) -> (Cluster, String) {
     let (source, mut redis) = start_connected(ONE, true);
-    assert_eq!(redis.ask_all(&["MSET a 1 b 2", "RPUSH list x"]).unwrap(), ["+OK", ":1"]);
-    assert_eq!(redis.call(&["FUNCTION", "LOAD", LIBRARY]).unwrap().to_string(), "shop");
+    assert_eq!(
+        redis.ask_all(&["MSET a 1 b 2", "RPUSH list x"]).expect("the set-up works"),
+        ["+OK", ":1"]
+    );
+    assert_eq!(
+        redis.call(&["FUNCTION", "LOAD", LIBRARY]).expect("the set-up works").to_string(),
+        "shop"
+    );
     for command in more {
         assert_eq!(redis.ask(command), "+OK");
     }
     let (location, password) = (path_in(&source, "backup"), path_in(&source, "password"));
-    std::fs::write(&password, "secret").unwrap();
+    std::fs::write(&password, "secret").expect("the set-up works");
     let words = ["backup", &location, "--user", "keeper", "--password-file", &password];
     source.ctl().done(if more.is_empty() { &words[..2] } else { &words });
     (source, location)
@@ -61,7 +67,11 @@ fn start_interrupting(
         to.write_all(&held)?;
         proxy::copy(from, to)
     };
-    (target, Proxy::at(front, node, move || (interrupt, proxy::copy)).unwrap(), gateway)
+    (
+        target,
+        Proxy::at(front, node, move || (interrupt, proxy::copy)).expect("the set-up works"),
+        gateway,
+    )
 }
 
 fn assert_closed(gateways: &[SocketAddr]) {
@@ -72,13 +82,21 @@ fn assert_closed(gateways: &[SocketAddr]) {
     for &gateway in gateways {
         let mut redis = Connection::connect(gateway);
         let alone: Vec<_> = commands.iter().map(|it| redis.ask(it)).collect();
-        let exec = redis.ask_all(&["MULTI", "SET a 1", "SET b 1", "EXEC"]).unwrap().remove(3);
-        let long = redis.call(&["SET", "a", &"v".repeat(3 << 20)]).unwrap().to_string();
-        let replies = [alone, redis.ask_all(&commands).unwrap(), vec![exec, long]].concat();
+        let exec = redis
+            .ask_all(&["MULTI", "SET a 1", "SET b 1", "EXEC"])
+            .expect("the set-up works")
+            .remove(3);
+        let long =
+            redis.call(&["SET", "a", &"v".repeat(3 << 20)]).expect("the set-up works").to_string();
+        let replies =
+            [alone, redis.ask_all(&commands).expect("the set-up works"), vec![exec, long]].concat();
         for (at, reply) in replies.iter().enumerate() {
             assert!(reply.starts_with("-LOADING Redis is loading"), "{at}: {reply}");
         }
-        assert_eq!(redis.ask_all(&["PING", "EXISTS sunstar:restoring"]).unwrap(), ["+PONG", ":1"]);
+        assert_eq!(
+            redis.ask_all(&["PING", "EXISTS sunstar:restoring"]).expect("the set-up works"),
+            ["+PONG", ":1"]
+        );
     }
 }
 
@@ -88,7 +106,7 @@ fn a_restore_that_lacks_its_users_serves_nothing_through_moves_and_restarts_and_
     let (_source, backup) = back_up(&users);
     let (mut target, gateways) = start(THREE_SMP2, true);
     let mut worker = Connection::connect(gateways[1]);
-    worker.send_all(&[["BLPOP", "list", "0"]]).unwrap();
+    worker.send_all([["BLPOP", "list", "0"]]).unwrap();
     let config = target.all()[0].config().clone();
     let cut = |from: &TcpStream, to: &TcpStream| copy_until(b"POST /users", from, to).map(drop);
     let relay = Proxy::new(config.admin, move || (cut, proxy::copy));

@@ -13,13 +13,14 @@ use sunstar_base::restore::{CLOSING, LOADING_REPLY, RESTORING};
 use sunstar_base::scope::unscoped;
 use sunstar_base::stage::Stage;
 use sunstar_commands::rights::RESTORE_MARKER;
+use sunstar_store::collection::Collection;
 use sunstar_store::encoding::content_hash;
 use sunstar_store::indexes::{KeyLock, LockMode};
 use sunstar_store::slots::SlotTables;
-use sunstar_store::table::Name;
 use sunstar_store::table::records::{
     CLOSED_RECORD_NAME, LIBRARIES_RECORD_NAME, TXN_FENCE_RECORD_NAME,
 };
+use sunstar_store::table::{Entry, Name};
 use sunstar_txn::envelope::{Envelope, LockCall, StepCall};
 
 use crate::api::command::Operation;
@@ -155,9 +156,9 @@ pub(crate) fn closing_run(tables: &SlotTables, slot: Slot) -> Option<u64> {
 /// Hashes what clients have defined in `slot` besides keys: functions, loaded scripts and feeds. It is 0 without any.
 pub(crate) fn definitions_hash(tables: &SlotTables, slot: Slot) -> u64 {
     let record = |name| tables.live_entry(slot, Name::of_internal_record(name));
-    let scripts = record(LOADED_SCRIPTS_RECORD).and_then(|it| it.collection());
+    let scripts = record(LOADED_SCRIPTS_RECORD).and_then(Entry::collection);
     let scripts =
-        scripts.iter().flat_map(|it| it.iter()).map(|it| content_hash::of_bytes(0, it.name));
+        scripts.iter().flat_map(Collection::iter).map(|it| content_hash::of_bytes(0, it.name));
     let libraries =
         record(LIBRARIES_RECORD_NAME).map(|it| content_hash::of_bytes(0, it.short_value()));
     let feeds = tables.feeds_in(slot).iter();
