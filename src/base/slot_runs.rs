@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn a_slot_that_is_named_again_is_listed_once() {
-        assert_eq!(parse(&["0-16383"; 4_000].join(",")), Ok(vec![(0, 16_383)]));
+        assert_eq!(parse(&vec!["0-16383"; 4_000].join(",")), Ok(vec![(0, 16_383)]));
         assert_eq!(parse("30,5-20,0-9,7,20-21,30"), Ok(vec![(0, 21), (30, 30)]));
     }
 

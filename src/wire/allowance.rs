@@ -231,7 +231,7 @@ mod tests {
         {
             let node = Some(NodeId(node));
             let frame = encode_aligned(|out| {
-                encode_allowance_with(1, true, node, Defer, None, empty(), out)
+                encode_allowance_with(1, true, node, Defer, None, empty(), out);
             });
             assert_eq!(frame[24..28], bytes);
             assert_eq!(

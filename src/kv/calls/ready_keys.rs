@@ -35,7 +35,7 @@ impl ReadyKeys {
         let key = keys.get(key).map_or_else(|| key.into(), Rc::clone);
         match self.queue.back_mut() {
             Some(last) if (last.kind, last.database) == (kind, database) && last.key == key => {
-                last.is_released = false
+                last.is_released = false;
             }
             _ => {
                 keys.insert(Rc::clone(&key));

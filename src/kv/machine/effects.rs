@@ -60,7 +60,7 @@ impl Machine {
             work::start_meter(u64::MAX, work::command_work_limits(self.rules()));
             self.tables_mut().begin_journal();
             self.outside_calls(lock.stored_in_slot, |space| {
-                absent_waiters::pass_on(space, &lock, &value)
+                absent_waiters::pass_on(space, &lock, &value);
             });
             self.tables_mut().commit_journal();
         }

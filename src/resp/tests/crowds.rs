@@ -191,7 +191,7 @@ fn with_spooled_upload(begun: &str) -> (Harness, [Socket; 1]) {
 
 #[test]
 fn an_upload_comes_back_from_the_spool_unchanged_wherever_it_was_cut() {
-    let large: String = (0..200_000).map(|it| format!("{it:07}")).collect();
+    let large = (0..200_000).map(|it| format!("{it:07}")).collect::<Vec<_>>().concat();
     let mut words = vec!["ECHO", &large, ""];
     words.extend(["small"].repeat(40_000));
     let command = encode(&words);
@@ -221,7 +221,7 @@ fn a_spooled_upload_ends_like_any_other_if_it_is_wrong_or_cut_short() {
 
     let (mut env, mut upload) = with_spooled_upload(&begun);
     env.gateway.set_size_limits(8 << 20, 3 << 20);
-    upload[0].written += &format!("${}\r\n{}", 4 * MIB, "v".repeat(2 * MIB));
+    upload[0].written.extend([format!("${}\r\n", 4 * MIB), "v".repeat(2 * MIB)]);
     env.serve_sockets(&mut upload);
     assert!(env.take_replies(client).starts_with("-ERR command exceeds maximum allowed size"));
     assert!(env.spools[&client].is_empty(), "the rest is skipped, and takes no disk");

@@ -49,8 +49,8 @@ fn nothing_is_reserved_for_a_client_that_has_left_another_core() {
         let client = gateways.connect(1);
         assert_eq!(gateways.say(client, "RPUSH k x"), ":1");
         // A client that has not left is silent here, so its reservation must lapse first.
-        let (waited, length) = gateways.time(client, "LLEN k");
-        assert_eq!((waited < 500, &*length), (has_left, ":1"), "{waited}");
+        let (delay, length) = gateways.time(client, "LLEN k");
+        assert_eq!((delay < 500, &*length), (has_left, ":1"), "{delay}");
     }
 }
 

@@ -119,15 +119,16 @@ fn all_sockets_are_read_when_they_outnumber_entries_and_buffers() {
 
 /// The pool sees what the kernel does not take, and so it also sees a slow client's progress.
 #[test]
+#[expect(clippy::disallowed_methods, reason = "the client reads while the loop turns")]
 fn the_kernel_takes_little_for_a_client_that_does_not_read() {
     on_every_backend(|mut table| {
         let (token, mut other) = table.accept(Role::Resp);
         let mut reply = vec![0; 8 << 20];
         table.socket(token).send(reply.clone()).unwrap();
         table.turn();
-        let taken = reply.len() - table.socket(token).unsent_bytes();
+        let queued = reply.len() - table.socket(token).unsent_bytes();
         let at_client = rustix::net::sockopt::socket_recv_buffer_size(&other).unwrap();
-        assert!(taken <= at_client + (128 << 10), "{taken} bytes");
+        assert!(queued <= at_client + (128 << 10), "{queued} bytes");
         let reader = std::thread::spawn(move || other.read_exact(&mut reply).unwrap());
         while !table.sockets.all_sent() {
             table.turn();
