@@ -336,7 +336,7 @@ fn a_snapshot_and_its_sessions_are_shown() {
           keys             1
           sessions         1
           state bytes      212
-          state hash       a82ac6a33c68fae5
+          state hash       cdbf9da9b66a425d
 
         sound
     "#]]
