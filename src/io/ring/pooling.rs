@@ -149,8 +149,12 @@ impl Core {
                 }
             }
         }
-        let room = pool.is_tight(Part::Short).then(|| self.make_room_for_replies());
-        self.reactor.set_socket_room(room);
+        // A buffer of replies may take twice their bytes, so one turn must not fill more than half of what is free.
+        let mut room = pool.free(Part::Short) / 2;
+        if pool.is_tight(Part::Short) {
+            room = self.make_room_for_replies(room);
+        }
+        self.reactor.set_socket_room(Some(room));
     }
 
     /// Adapts the pool to the memory that the node has to spare, and closes the native clients that stall it.
@@ -175,16 +179,16 @@ impl Core {
         }
     }
 
-    /// Returns the bytes of replies that native clients may still get, and closes those that keep others from theirs.
+    /// Returns the bytes of replies that native clients may still get, at least `room`, and closes those that keep others from theirs.
     #[cold]
-    fn make_room_for_replies(&mut self) -> usize {
+    fn make_room_for_replies(&mut self, room: usize) -> usize {
         let pool = &self.pooling.pool;
         let native = self.sockets.clients().filter(|(_, socket)| socket.is_native_client());
         let untaken = native.map(|(token, it)| (it.untaken_memory_bytes(), ConnectionId(token.0)));
         let mut untaken: Vec<_> = untaken.filter(|&(bytes, _)| bytes > 0).collect();
         let held: usize = untaken.iter().map(|&(bytes, _)| bytes).sum();
         // Native clients may always hold an eighth, because they cannot close the Redis clients that hold the rest.
-        let room = pool.free(Part::Short).max((pool.size() / 8).saturating_sub(held));
+        let room = room.max((pool.size() / 8).saturating_sub(held));
         let mut to_close = pool.choose_to_close(Part::Short, untaken.clone(), |_| false);
         if room == 0 {
             untaken.retain(|&(_, connection)| {

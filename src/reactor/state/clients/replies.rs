@@ -31,7 +31,7 @@ pub(crate) struct Replies {
     connections_to_close: Vec<CloseConnection>,
     /// The bytes of read replies in the current event-loop turn.
     value_bytes: usize,
-    /// The bytes of read replies that sockets may get in a turn, while the core's pool is tight.
+    /// The bytes of read replies that sockets may get in a turn, if the host has a pool.
     pub(crate) socket_room_bytes: Option<usize>,
 }
 
