@@ -10,7 +10,7 @@ use crate::api::lookups::LookupCounts;
 use crate::api::memory_budget::MemoryBudget;
 use crate::calls::keyspace::{CallContext, GroupLogPosition};
 use crate::calls::{Keyspace, work};
-use crate::commands::blocking::{absent_waiters, deleted_streams, feed_readers, invitations};
+use crate::commands::blocking::{deleted_streams, feed_readers, invitations, pass_on_reservation};
 use crate::commands::dispatch::run_command;
 use crate::locks::queue;
 use crate::state::script_activity::ScriptAbortTime;
@@ -60,7 +60,7 @@ impl Machine {
             work::start_meter(u64::MAX, work::command_work_limits(self.rules()));
             self.tables_mut().begin_journal();
             self.outside_calls(lock.stored_in_slot, |space| {
-                absent_waiters::pass_on(space, &lock, &value);
+                pass_on_reservation(space, &lock, &value);
             });
             self.tables_mut().commit_journal();
         }

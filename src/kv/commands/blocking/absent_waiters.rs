@@ -22,6 +22,7 @@ use sunstar_store::indexes::{Lock, LockMode};
 use sunstar_store::table::{Entry, Location};
 use sunstar_txn::envelope::strip_at_most_once_envelope;
 
+use super::attempts::retry_waiter;
 use super::reservations::{owner_id, reserve_key};
 use super::wait_queues::{ask_to_renew, has_cross_group_waiters, suspend, waiters};
 use super::watchers::{dry_run, paused_queue};
@@ -74,7 +75,7 @@ pub(super) fn reserve(
         .filter(|key| space.tables().serves_slot(Slot::of_key(key)))
         .collect();
     let retry = |space: &mut Keyspace<'_>, reply: &mut Reply| {
-        super::retry_waiter(space, waiter, WaitAttempt::Retry, reply)
+        retry_waiter(space, waiter, WaitAttempt::Retry, reply)
     };
     let rank = match command.id {
         Id::Stream(_) if matches!(dry_run(space, retry), Ok(false)) => return Ok(()),
@@ -109,11 +110,11 @@ fn command_of(waiter: &Waiter) -> Option<(&'static Command, Vec<&[u8]>)> {
     Some((Command::from_call(&args).filter(|it| it.arity_ok(args.len()))?, args))
 }
 
-/// Reserves a key for the next waiter, because the reservation `lapsed` was not taken. `value` is its record's.
+/// Makes a key ready for its next waiter, because the reservation `lapsed` was not taken. `value` is its record's.
 ///
 /// The silent client's other waiters are skipped too, or each would hold the key up in turn. If that client is alive
 /// after all, they renew at once.
-pub(crate) fn pass_on(space: &mut Keyspace<'_>, lapsed: &Lock, value: &[u8]) {
+pub(super) fn skip_silent_client(space: &mut Keyspace<'_>, lapsed: &Lock, value: &[u8]) {
     let is_exclusive = lapsed.keys.iter().any(|it| it.is_exclusive());
     let Some((&database, key)) = value.split_first().filter(|_| is_exclusive) else { return };
     space.in_scope(space.slot, Scope::of(database), |space| {
@@ -130,5 +131,4 @@ pub(crate) fn pass_on(space: &mut Keyspace<'_>, lapsed: &Lock, value: &[u8]) {
         }
         space.signal_key_ready(key, kind);
     });
-    super::serve_waiters(space);
 }

@@ -16,7 +16,8 @@
 //! leader's term, when the slot moves, and when the leader loses the connection. Without one a waiter keeps its place,
 //! and tries again when it is renewed. Elements popped for a disconnected client are pushed back (`push_back`).
 
-pub(crate) mod absent_waiters;
+mod absent_waiters;
+mod attempts;
 mod awaited_keys;
 pub(crate) mod deleted_streams;
 pub(crate) mod feed_readers;
@@ -28,14 +29,15 @@ mod shared_pops;
 mod wait_queues;
 mod watchers;
 
-use sunstar_base::call::{arguments_of, call_of};
+use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_base::{Slot, signal};
 use sunstar_store::collection::Kind;
-use sunstar_store::indexes::LockMode;
+use sunstar_store::indexes::{Lock, LockMode};
 use sunstar_txn::guests::JOIN_TXN_SUBCOMMAND;
 use sunstar_txn::locks::WaitNotice;
 
+use self::attempts::{retry_waiter, try_command};
 pub(super) use self::awaited_keys::AwaitedKeys;
 use self::records::ID_BYTES_MAX;
 use self::reservations::LOWEST_PRIORITY;
@@ -213,6 +215,12 @@ fn enqueue_and_reply(space: &mut Keyspace<'_>, name: &[u8], mut waiter: Waiter, 
     reply.push_raw(&WaitNotice { token: wakeup_token(name), renew_ms }.encode());
 }
 
+/// Gives the key of a reservation that was not taken to its next waiter. `value` is the `lapsed` record's.
+pub(crate) fn pass_on_reservation(space: &mut Keyspace<'_>, lapsed: &Lock, value: &[u8]) {
+    absent_waiters::skip_silent_client(space, lapsed, value);
+    serve_waiters(space);
+}
+
 /// Serves the clients blocked on newly created keys, oldest first. Serving may create more keys.
 pub(super) fn serve_waiters(space: &mut Keyspace<'_>) {
     let (mut serial, before) = (0, space.tables().memory());
@@ -291,39 +299,4 @@ fn maybe_serve_waiter(
     }
     deliver_reply(space, name, waiter, reply.into_bytes());
     true
-}
-
-/// Runs the waiter's command again. Returns whether it has replied.
-fn retry_waiter(
-    space: &mut Keyspace<'_>,
-    waiter: &Waiter,
-    attempt: WaitAttempt,
-    reply: &mut Reply,
-) -> Outcome<bool> {
-    space.xread_after_ids.clone_from(&waiter.xread_after_ids);
-    let Some(command) = arguments_of(&waiter.call) else { return Ok(false) };
-    Ok(try_command(space, &command, attempt, reply)?.is_none())
-}
-
-/// Runs a blocking command, and writes its reply or returns what it must wait for. Fails on a lock conflict or lack of
-/// memory. A newly arrived command is then undone and resent; a client that was already blocked is told to retry.
-fn try_command(
-    space: &mut Keyspace<'_>,
-    command: &[&[u8]],
-    attempt: WaitAttempt,
-    reply: &mut Reply,
-) -> Outcome<Option<WaitCondition>> {
-    space.wait_attempt = attempt;
-    let Err(failure) = space.run_command(command, reply) else { return Ok(None) };
-    reply.truncate(0);
-    match failure {
-        Failure::WouldBlock(wait) => return Ok(Some(*wait)),
-        Failure::Locked | Failure::NoMemory(_) => return Err(failure),
-        // The gateway continues the wait across groups, so it needs the stream IDs that `$` resolved to.
-        Failure::SlotNotServed if space.rules().hands_back_waits() => {
-            reply.error(&signal::slot_elsewhere(&space.xread_after_ids));
-        }
-        _ => reply.error(failure.message()),
-    }
-    Ok(None)
 }
