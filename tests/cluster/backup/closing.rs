@@ -112,8 +112,11 @@ fn a_restore_that_lacks_its_users_serves_nothing_through_moves_and_restarts_and_
     let relay = Proxy::new(config.admin, move || (cut, proxy::copy));
     let (code, report) = Ctl::new(&config.program, [relay.address()]).json(&["restore", &backup]);
     assert!(code == 1 && report.to_string().contains("not all users"), "{report}");
-    let popped = worker.receive().unwrap().to_string();
-    assert!(popped.starts_with("-LOADING"), "{popped}");
+    // If its slot was replaced before it renewed its wait, nobody knows whether it was served, so it is closed.
+    match worker.receive() {
+        Ok(popped) => assert!(popped.to_string().starts_with("-LOADING"), "{popped}"),
+        Err(error) => assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof),
+    }
     assert_closed(&gateways);
     let options = Options::default().with_operation_timeout(Duration::from_millis(500));
     let mut client = Client::connect(&target.targets(), options).unwrap();
