@@ -58,6 +58,11 @@ impl<'a> Model<'a> {
         self.is_ready(client).then(|| self.serve(client))
     }
 
+    /// Makes states equal that differ only in the order of their waiters.
+    pub(super) fn forget_order_of_waiters(&mut self) {
+        self.waiters.sort_by_key(|waiter| waiter.client);
+    }
+
     pub(super) fn is_blocked(&self, client: usize) -> bool {
         self.waiters.iter().any(|waiter| waiter.client == client)
     }

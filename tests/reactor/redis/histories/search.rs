@@ -116,6 +116,9 @@ impl<'a> Search<'a> {
                 objections.push(format!("\n  {name} {} would get {other}", call.command));
                 continue;
             }
+            if self.served == Served::Eventually {
+                next.model.forget_order_of_waiters();
+            }
             next.ended[client] += usize::from(reply.is_some());
             self.order.push(match reply {
                 Some(_) => name,
