@@ -109,7 +109,7 @@ impl SampleInterval<'_> {
 }
 
 /// Outcomes of native commands that do not count as errors.
-const NON_ERROR_OUTCOMES: &[&str] = &["ok", "not_found", "compare_failed", "aborted"];
+const NON_ERROR_OUTCOMES: &[&str] = &["ok", "not_found", "compare_failed", "aborted", "waiting"];
 
 /// The native protocol's result codes that the client library handles itself, by resending the command.
 const RETRY_OUTCOMES: &[&str] =

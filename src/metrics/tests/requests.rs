@@ -68,3 +68,17 @@ fn commands_are_counted_once_by_name_and_outcome() {
         sunstar_command_errors_total 4
         sunstar_redis_errors_total{code="A\"\\\n"} 1"#]].assert_eq(&lines.join("\n"));
 }
+
+#[test]
+fn a_blocking_wait_is_no_error() {
+    let (mut builder, mut frames, mut replies) = (RequestBuilder::new(), Vec::new(), Vec::new());
+    (0..2).for_each(|_| builder.push_get(b"key"));
+    builder.encode_read(1, GROUP, &mut frames);
+    encode_reply(1, Outcome::Ok, &[Status::Waiting, Status::WrongType], &mut replies);
+    let mut requests = RequestTracker::default();
+    requests.record_request(Time(0), ConnectionId(1), &trusted_frames(&frames).next().unwrap());
+    requests.record_replies(Time(1), ConnectionId(1), &replies);
+    let mut report = healthy_report();
+    report.cores[0].meters.native_commands = requests.command_stats().clone();
+    assert_eq!(Sample::new(report, HostStats::default()).command_stats.error_count(), 1);
+}
