@@ -7,6 +7,7 @@ use sunstar_base::Slot;
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_commands::{Command, Flags, Id};
+use sunstar_kv::sequence_with_digest;
 
 use super::eval::write_script_call;
 use crate::connection::{Connection, ReplyShape};
@@ -72,7 +73,15 @@ fn build_once_command(
     let head = call_of([b"ONCE", args.at(1), args.at(2), args.at(3)]);
     let mut call = Scope::of(state.client_modes.database).around(&head);
     let (rest, source) = if inner.runs_script() {
-        (own.skip(2), write_script_call(gateway, state, 0, inner, own)?.source)
+        match write_script_call(gateway, state, 0, inner, own) {
+            Err(EarlyExit::Failed(failure))
+                if gateway.cx.rules.identifies_repeats()
+                    && !matches!(inner.id, Id::EVAL | Id::EVAL_RO) =>
+            {
+                return Ok(recall_or_fail(gateway, state, inner, args, &failure.to_string()));
+            }
+            script => (own.skip(2), script?.source),
+        }
     } else if inner.has(Flags::KEYSPACE) {
         gateway.cx.calls.head_buffer = keyspace_call_header(0);
         (own, None)
@@ -89,6 +98,26 @@ fn build_once_command(
     let work =
         OwnedCommand::from_call(build_call(call, rest), slots, traits).with_script_source(source);
     Ok(OwnedCommand { home_slot, ..work })
+}
+
+/// Asks only for the first reply to `EVALSHA` or `FCALL`, whose script may have been deleted since it ran.
+fn recall_or_fail(
+    gateway: &Gateway,
+    state: &Connection,
+    inner: &'static Command,
+    args: Args<'_>,
+    error: &str,
+) -> OwnedCommand {
+    let own = args.skip(ONCE_COMMAND_ARG_INDEX);
+    let name = &own.at(1).to_ascii_lowercase()[..];
+    let [function, source] =
+        if matches!(inner.id, Id::FCALL | Id::FCALL_RO) { [name, b""] } else { [b"", name] };
+    let run: Vec<_> =
+        [&b"RUN"[..], b"", b"", function, source].into_iter().chain(own.iter_from(2)).collect();
+    let database = state.client_modes.database;
+    let sequence = sequence_with_digest(gateway.cx.rules, args.at(3), database, &run);
+    let call = call_of([b"ONCE", args.at(1), args.at(2), &sequence, error.as_bytes()]);
+    OwnedCommand::from_call(call.into(), vec![Slot::of_key(args.at(1))], Traits::ONCE)
 }
 
 /// `SESSION OPEN`. Its token is valid for every slot, so the call goes to any available slot.

@@ -191,6 +191,32 @@ fn once_refuses_another_command_under_a_used_number_on_every_route() {
 }
 
 #[test]
+fn a_repeat_gets_its_first_reply_after_its_script_was_deleted() {
+    let (mut gateways, [client]) = Gateways::atomic(1).with_clients();
+    let token = gateways.open_session(client);
+    let loaded = gateways.say(client, "SCRIPT LOAD return(redis.call([[incr]],KEYS[2]))");
+    let sha = loaded.rsplit([' ', '\n', '$']).find(|it| it.trim().len() == 40).unwrap().trim();
+    let script = format!(
+        "SELECT 3 => +OK
+        ONCE a {token} 1 EVALSHA {sha} 2 a b => :1
+        SCRIPT FLUSH => +OK
+        ONCE a {token} 1 EVALSHA {sha} 2 a b => :1
+        ONCE a {token} 2 EVALSHA {sha} 2 a b => -NOSCRIPT No matching script. Please use EVAL.
+        ONCE a {token} 2 EVAL return(redis.call([[incr]],KEYS[2])) 2 a b => :2"
+    );
+    gateways.script(client, &script);
+    let library = r##""#!lua name=l\nredis.register_function('Up',function(k) return redis.call('incr',k[1]) end)""##;
+    gateways.say(client, &format!("FUNCTION LOAD {library}"));
+    let script = format!(
+        "ONCE a {token} 3 FCALL UP 1 a => :1
+        FUNCTION FLUSH => +OK
+        ONCE a {token} 3 FCALL UP 1 a => :1
+        ONCE a {token} 4 FCALL UP 1 a => -ERR Function not found"
+    );
+    gateways.script(client, &script);
+}
+
+#[test]
 fn a_wait_in_once_fails_as_in_one_slot() {
     let (mut gateways, [client, other]) = Gateways::atomic(1).with_clients();
     let token = gateways.open_session(client);

@@ -22,6 +22,8 @@
 //! the sequence until the timeout. Such a try that finds nothing replies null and is not remembered. The last one
 //! remembers the null array. A try may name only some of the command's keys, so it brings the command's digest.
 //!
+//! A gateway that finds no script for a call brings only its digest, and the error to give unless it is remembered.
+//!
 //! A record holds the newest 128 sequences and 64 KiB; evicting a reply raises the floor. It is removed when its token
 //! expires; from then on the token's timestamp alone gives: `-SESSION_EXPIRED`, and nothing is executed.
 
@@ -64,12 +66,10 @@ pub(crate) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let call = Call::from_args(space, call);
     let is_polled = (space.may_cross_groups || space.cross_slot_requests.is_some())
         && call.command.is_some_and(|it| it.has(Flags::BLOCKING));
-    let early = sequence.strip_suffix(b"?").filter(|_| is_polled);
-    let id = match early {
-        Some(text) => CommandId::parse(text),
-        None => number::parse_u64(sequence).map(|it| CommandId::of_call(it, call)),
-    };
-    let id = id.ok_or(NOT_AN_INTEGER)?;
+    let is_sequence = |text: &&[u8]| text.ends_with(b"?") || !text.contains(&b':');
+    let early = sequence.strip_suffix(b"?").filter(|it| is_polled && is_sequence(it));
+    let given = CommandId::parse(early.unwrap_or(sequence)).ok_or(NOT_AN_INTEGER)?;
+    let id = if early.is_some() { given } else { given.or_of_call(call) };
     if matches!(call.id(), Some(Id::CALL_ONCE | Id::CALL_SESSION)) {
         return Err(static_error("ERR Command not allowed inside ONCE"));
     }
@@ -78,6 +78,9 @@ pub(crate) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     if let Some(first) = record.first_reply(id)? {
         reply.push_raw(first);
         return Ok(());
+    }
+    if early.is_none() && given.has_digest() {
+        return Err(owned_error(String::from_utf8_lossy(args[args.len() - 1]).into_owned()));
     }
     check_sessions_per_slot(space, token)?;
     let start = reply.len();

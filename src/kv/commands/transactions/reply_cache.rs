@@ -106,8 +106,14 @@ impl SessionReplyCache {
 }
 
 impl CommandId {
-    pub(super) fn of_call(sequence: u64, call: Call<'_>) -> Self {
-        Self { sequence, digest: Some(digest_of(call.scope.database, call.args)) }
+    /// Adds the digest of `call`, unless the gateway has brought one.
+    pub(super) fn or_of_call(self, call: Call<'_>) -> Self {
+        let digest = self.digest.unwrap_or_else(|| digest_of(call.scope.database, call.args));
+        Self { digest: Some(digest), ..self }
+    }
+
+    pub(super) const fn has_digest(self) -> bool {
+        self.digest.is_some()
     }
 
     /// Parses a sequence number, alone or as [`sequence_with_digest`] has written it.
@@ -141,10 +147,12 @@ pub fn sequence_with_digest(
 fn digest_of(database: u8, call: &[&[u8]]) -> u64 {
     let (name, arguments) = match (Command::from_call(call).map(|it| it.id), call) {
         // A script's flags and permissions vary, and a function's library may have been replaced.
-        (Some(Id::CALL_RUN | Id::CALL_RUN_RO), &[_, _, _, function, source, ref rest @ ..]) => (
-            if function.is_empty() { script_name(source).to_vec() } else { function.to_vec() },
-            rest,
-        ),
+        (Some(Id::CALL_RUN | Id::CALL_RUN_RO), &[_, _, _, b"", source, ref rest @ ..]) => {
+            (script_name(source).to_vec(), rest)
+        }
+        (Some(Id::CALL_RUN | Id::CALL_RUN_RO), &[_, _, _, function, _, ref rest @ ..]) => {
+            (function.to_ascii_lowercase(), rest)
+        }
         // The IDs follow the keys. A gateway replaces each `$` among them.
         (Some(Id::XREAD), [name, rest @ ..]) => {
             let ids = Args { command: Id::XREAD.command(), all: call }.keys().count();
