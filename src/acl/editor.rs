@@ -29,7 +29,7 @@ pub type EditAnswer = Result<usize, String>;
 #[derive(Debug)]
 pub struct UsersEditor<A> {
     command_lookup: LookupFn,
-    /// Random bytes that become the secret with which nodes log in to each other, if this node stores the first users.
+    /// Random bytes that become the cluster's key, if this node is the first to store one.
     node_secret_seed: [u8; 32],
     /// The pending edits. The first one is in progress.
     queue: VecDeque<EditJob<A>>,
@@ -41,8 +41,8 @@ pub struct UsersEditor<A> {
 
 #[derive(Debug)]
 struct EditJob<A> {
-    /// Who asked for the edit. `None` if the node makes it by itself, to store the initial password or the settings
-    /// from before an upgrade where those are missing.
+    /// Who asked for the edit. `None` if the node makes it by itself, to store the initial password, the cluster's key or
+    /// the settings from before an upgrade where those are missing.
     requester: Option<A>,
     author: String,
     edit: Edit,
@@ -93,10 +93,14 @@ impl<A> UsersEditor<A> {
     /// Queues an edit that saves `settings`, which are in effect but not stored yet, in the cluster's user table. The
     /// edit is skipped if the table has any of them by then. Call this repeatedly until they are stored.
     pub fn store_unstored_settings(&mut self, settings: ClusterSettings, acl: &Acl, now: Time) {
-        let is_current = acl.users_freshness() == Freshness::Current;
-        if self.queue.is_empty() && now >= self.next_auto_edit_at && is_current {
-            self.next_auto_edit_at = now + EDIT_TIMEOUT;
-            self.push(None, "the upgrade".to_owned(), Edit::ConfigSet(settings), now);
+        self.push_for_upgrade(Edit::ConfigSet(settings), acl, now);
+    }
+
+    /// Queues the edit that gives the table the cluster's key, unless it has that. Call this repeatedly from cluster
+    /// version 10 on. An open cluster needs the key too, so that a member that misses its closing can still prove itself.
+    pub fn store_cluster_key(&mut self, acl: &Acl, now: Time) {
+        if !acl.users().has_cluster_key() {
+            self.push_for_upgrade(Edit::StoreKey, acl, now);
         }
     }
 
@@ -148,10 +152,17 @@ impl<A> UsersEditor<A> {
         }
     }
 
+    fn push_for_upgrade(&mut self, edit: Edit, acl: &Acl, now: Time) {
+        let is_current = acl.users_freshness() == Freshness::Current;
+        if self.queue.is_empty() && now >= self.next_auto_edit_at && is_current {
+            self.next_auto_edit_at = now + EDIT_TIMEOUT;
+            self.push(None, "the upgrade".to_owned(), edit, now);
+        }
+    }
+
     /// Queues an empty edit of the default user, so that the user table, which has the initial password, gets stored.
     fn store_initial_password(&mut self, acl: &Acl, now: Time) {
-        let has_initial_password = acl.login_policy().initial_password_hash.is_some();
-        if self.queue.is_empty() && !acl.users().is_stored && has_initial_password {
+        if self.queue.is_empty() && acl.users().has_unstored_password {
             let edit = Edit::Set(DEFAULT_USER.to_vec(), Vec::new());
             self.push(None, "the first password".to_owned(), edit, now);
         }
@@ -167,19 +178,22 @@ impl<A> UsersEditor<A> {
 }
 
 impl<A> EditJob<A> {
-    /// Whether this edit would only store the node's initial users or settings, and some are already stored.
+    /// Whether this edit is the node's own, and what it would add is already there.
     fn is_superseded(&self, users: &Users) -> bool {
         match &self.edit {
             _ if self.requester.is_some() => false,
             Edit::ConfigSet(offered) => {
                 offered.iter().any(|(name, _)| users.settings().get(name).is_some())
             }
-            _ => users.is_stored,
+            Edit::StoreKey => users.has_cluster_key(),
+            _ => !users.has_unstored_password,
         }
     }
 
     fn log_outcome(&self, outcome: &str, answer: EditAnswer) -> EditAnswer {
-        audit(&self.author, &self.edit.redacted_text(), outcome);
+        if !matches!(self.edit, Edit::StoreKey) {
+            audit(&self.author, &self.edit.redacted_text(), outcome);
+        }
         answer
     }
 }

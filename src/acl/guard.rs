@@ -5,8 +5,9 @@ use std::rc::Rc;
 
 use sunstar_base::{Freshness, Time, UserTable};
 
-use crate::log::DenialLog;
+use crate::log::{DenialEvent, DenialLog, DenialReason};
 use crate::password::Digest;
+use crate::peer_secrets::PeerSecrets;
 use crate::session_cipher::SessionCipher;
 use crate::throttle::{BucketKey, Throttle};
 use crate::user::{DEFAULT_USER, User};
@@ -20,8 +21,10 @@ const INTERNODE_USER_NAME: &[u8] = b"sunstar node";
 pub struct LoginPolicy {
     /// While the default user needs no password, serve only the loopback interface.
     pub protected_mode: bool,
-    /// The default user's password until a table is stored.
+    /// The password that the node was given. The default user gets it if it has none.
     pub initial_password_hash: Option<Digest>,
+    /// Whether that password belongs to another user, as whom the node joins. It then changes no stored user.
+    pub is_other_users_password: bool,
     /// The rate limit on failed logins, per address, user and core; at least 1.
     pub wrong_passwords_per_second: u64,
 }
@@ -30,6 +33,9 @@ pub struct LoginPolicy {
 #[derive(Debug)]
 pub struct Acl {
     login_policy: LoginPolicy,
+    /// The password for a stored default user that has none. It is dropped once the cluster is known to be closed, so that
+    /// an administrator can open it again.
+    closing_password: Option<Digest>,
     users: Users,
     users_freshness: Freshness,
     throttle: Throttle,
@@ -65,16 +71,26 @@ pub enum LoginError {
     // Client libraries match on the first sentence of this message.
     #[error(
         "DENIED Redis is running in protected mode because protected mode is enabled and no password is set for the \
-         default user. In this mode connections are only accepted from the loopback interface. To connect from other \
-         computers, give a node a --password-file, or send 'ACL SETUSER default >password' from the loopback \
-         interface. To serve everybody without a password, start Sunstar with --protected-mode=false."
+         default user. To connect from other hosts, start a node with --password-file, or with --protected-mode=false \
+         to serve everybody."
     )]
     ProtectedMode,
 }
 
 impl Default for LoginPolicy {
     fn default() -> Self {
-        Self { protected_mode: false, initial_password_hash: None, wrong_passwords_per_second: 10 }
+        Self {
+            protected_mode: true,
+            initial_password_hash: None,
+            is_other_users_password: false,
+            wrong_passwords_per_second: 10,
+        }
+    }
+}
+
+impl LoginPolicy {
+    fn closing_password(&self) -> Option<Digest> {
+        self.initial_password_hash.filter(|_| !self.is_other_users_password)
     }
 }
 
@@ -83,20 +99,22 @@ impl Acl {
     pub fn new(login_policy: LoginPolicy, users_freshness: Freshness) -> Self {
         let users = Users::initial(login_policy.initial_password_hash);
         let (throttle, denial_log) = (Throttle::default(), DenialLog::default());
-        Self { login_policy, users, users_freshness, throttle, denial_log }
+        let closing_password = login_policy.closing_password();
+        Self { login_policy, closing_password, users, users_freshness, throttle, denial_log }
     }
 
     /// Replaces the node's authentication settings after a reload.
     pub fn set_login_policy(&mut self, policy: LoginPolicy) {
-        self.login_policy = policy;
+        (self.login_policy, self.closing_password) = (policy, policy.closing_password());
         self.users = self.users.clone().with_initial_password(policy.initial_password_hash);
+        self.close_default_user();
     }
 
     /// Installs the reactor's table of users, if it is newer. If the table cannot be decoded, all logins are rejected.
     pub fn update_users(&mut self, table: &UserTable, freshness: Freshness) {
         self.users_freshness = freshness;
         if table.version <= self.users.version {
-            return;
+            return self.close_default_user();
         }
         if let Some(users) = Users::decode(table.version, &table.bytes) {
             let mut users = users.with_initial_password(self.login_policy.initial_password_hash);
@@ -108,6 +126,15 @@ impl Acl {
                 "the users cannot be read: install the program that the other nodes run"
             );
             self.users_freshness = Freshness::Outdated;
+        }
+        self.close_default_user();
+    }
+
+    fn close_default_user(&mut self) {
+        if let Some(password) = self.closing_password {
+            self.users.close_default_user(password);
+            let is_current = self.users_freshness == Freshness::Current;
+            self.closing_password.take_if(|_| is_current && !self.users.has_unstored_password);
         }
     }
 
@@ -139,8 +166,42 @@ impl Acl {
     }
 
     /// The name and password under which this node forwards commands.
-    pub fn node_credentials(&self) -> (&'static [u8], &[u8]) {
-        (INTERNODE_USER_NAME, &self.users.node_secret.0)
+    pub fn node_credentials(&self) -> (&'static [u8], [u8; 32]) {
+        let derived = self.users.cluster_key.map(forwarding_password);
+        (INTERNODE_USER_NAME, derived.unwrap_or(self.users.node_secret).0)
+    }
+
+    /// What this node can prove and check on the peer port. The proofs are required if `may_require` holds or the table is
+    /// of cluster version 10, unless anybody may administer the cluster and the port is not `is_exposed` to other hosts.
+    pub fn peer_secrets(&self, may_require: bool, is_exposed: bool) -> PeerSecrets {
+        let is_protected = is_exposed && self.login_policy.protected_mode;
+        let admins = self.users.iter().filter(|user| user.may_administer());
+        PeerSecrets {
+            cluster_key: self.users.random_key(),
+            own_password: self.login_policy.initial_password_hash,
+            admin_passwords: admins.flat_map(User::passwords).copied().collect(),
+            is_required: (may_require || self.users.has_cluster_key())
+                && (is_protected || !self.users.is_open()),
+        }
+    }
+
+    /// Whether a peer at this address has failed too often, so that its proofs of a password must not be checked.
+    pub fn throttles_peer(&self, from: IpAddr, now: Time) -> bool {
+        self.throttle.is_throttled(BucketKey::new(from, INTERNODE_USER_NAME), now)
+    }
+
+    /// Records that a peer has proved no secret.
+    pub fn record_unproven_peer(&mut self, from: SocketAddr, now: Time) {
+        let (source, rate) = (
+            BucketKey::new(from.ip(), INTERNODE_USER_NAME),
+            self.login_policy.wrong_passwords_per_second,
+        );
+        if !self.throttle.is_throttled(source, now) {
+            self.throttle.record_failure(source, now, rate);
+        }
+        let (object, user) = (b"AUTH".to_vec(), INTERNODE_USER_NAME.to_vec());
+        let event = DenialEvent { reason: DenialReason::Auth, context: "peer", object, user };
+        self.denial_log.add(event, format!("addr={from}"), now);
     }
 
     /// Whether protected mode keeps this address out.
@@ -178,7 +239,9 @@ impl Acl {
         }
         self.verify_password(name, Some(Digest::new(password))).ok_or_else(|| {
             self.throttle.record_failure(source, now, self.login_policy.wrong_passwords_per_second);
-            let is_current = self.users_freshness == Freshness::Current;
+            // The other node may have received the cluster's key a moment before this one.
+            let awaits_key = name == INTERNODE_USER_NAME && self.users.random_key().is_none();
+            let is_current = self.users_freshness == Freshness::Current && !awaits_key;
             if is_current { LoginError::InvalidCredentials } else { LoginError::StaleUsers }
         })
     }
@@ -193,8 +256,16 @@ impl Acl {
         from: IpAddr,
         now: Time,
     ) -> Result<Login, LoginError> {
+        // Nodes with TLS and no password forward commands to each other.
+        let is_member = |(name, password)| {
+            let key = self.users.random_key().map(forwarding_password);
+            name == INTERNODE_USER_NAME
+                && key.is_some_and(|it| Digest::new(&it.0) == Digest::new(password))
+        };
         match credentials {
-            _ if self.blocks_ip(from) => Err(LoginError::ProtectedMode),
+            _ if self.blocks_ip(from) && !credentials.is_some_and(is_member) => {
+                Err(LoginError::ProtectedMode)
+            }
             Some((name, password)) => self.log_in(name, password, from, now),
             None if self.users_freshness == Freshness::Outdated => Err(LoginError::StaleUsers),
             None => self.anonymous_login().ok_or(LoginError::NoCredentials),
@@ -220,7 +291,9 @@ impl Acl {
     fn verify_password(&self, name: &[u8], digest: Option<Digest>) -> Option<Login> {
         let user = match name {
             INTERNODE_USER_NAME => {
-                let secret = Digest::new(&self.users.node_secret.0);
+                let derived = self.users.random_key().map(forwarding_password);
+                let secrets = derived.into_iter().chain([self.users.node_secret]);
+                let secret = secrets.map(|it| Digest::new(&it.0)).find(|it| Some(*it) == digest)?;
                 Rc::new(User::unrestricted(name, 0, Some(secret)))
             }
             _ => self.users.get(name)?.clone(),
@@ -231,6 +304,11 @@ impl Acl {
         }
         Some(Login { is_unrestricted: user.is_unrestricted(), user, digest, needs_recheck })
     }
+}
+
+/// The password for forwarding. It crosses the wire, so it must not reveal the key that peers prove.
+fn forwarding_password(cluster_key: Digest) -> Digest {
+    cluster_key.derive(b"forwarding")
 }
 
 impl Login {

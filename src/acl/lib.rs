@@ -16,6 +16,7 @@ mod guard;
 mod log;
 mod password;
 mod patterns;
+mod peer_secrets;
 mod selector;
 mod session_cipher;
 #[cfg(test)]
@@ -29,6 +30,7 @@ pub use editor::{EditAnswer, EditorOutput, UsersEditor};
 pub use guard::{Acl, Login, LoginError, LoginPolicy};
 pub use log::{DenialEvent, DenialLog, DenialReason, LogEntry};
 pub use password::Digest;
+pub use peer_secrets::{PeerSecrets, Proof};
 pub use selector::{CommandRequest, LookupFn, Selector};
 pub use session_cipher::SessionCipher;
 pub use user::{DEFAULT_USER, User};

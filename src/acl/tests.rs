@@ -11,6 +11,7 @@ use super::*;
 
 const COMMAND_LOOKUP: LookupFn = |name| (name != b"nosuch").then_some(false);
 const NOW: Time = Time(0);
+const LOOPBACK: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
 fn ip(last: u8) -> IpAddr {
     [10, 0, 0, last].into()
@@ -68,7 +69,7 @@ fn the_table_has_the_documented_bytes() {
 fn a_table_that_cannot_be_read_lets_nobody_in() {
     let mut acl = acl_with(&[]);
     acl.update_users(&UserTable { version: 1, bytes: vec![1] }, Current);
-    assert_eq!(acl.authenticate_handshake(None, ip(1), NOW).err(), Some(LoginError::StaleUsers));
+    assert_eq!(acl.authenticate_handshake(None, LOOPBACK, NOW).err(), Some(LoginError::StaleUsers));
 }
 
 #[test]
@@ -96,10 +97,10 @@ fn a_login_at_a_node_that_was_cut_off_is_checked_again() {
 fn the_first_acl_edit_revokes_the_passwordless_clusters_node_login() {
     let (open, mut acl) = (acl_with(&[]), acl_with(&[]));
     let (name, password) = open.node_credentials();
-    let login = acl.log_in(name, password, ip(1), NOW).unwrap();
+    let login = acl.log_in(name, &password, ip(1), NOW).unwrap();
     apply_edit(&mut acl, &setuser("default >secret"));
     assert!(acl.refresh_login(&login).is_none());
-    assert_eq!(acl.log_in(name, password, ip(1), NOW).err(), Some(LoginError::InvalidCredentials));
+    assert_eq!(acl.log_in(name, &password, ip(1), NOW).err(), Some(LoginError::InvalidCredentials));
 }
 
 #[test]
@@ -118,10 +119,77 @@ fn guessing_is_slowed_for_one_address_and_user() {
 
 #[test]
 fn protected_mode_ends_with_a_password() {
-    let mut acl = Acl::new(LoginPolicy { protected_mode: true, ..LoginPolicy::default() }, Current);
+    let mut acl = acl_with(&[]);
     assert!(acl.blocks_ip(ip(1)) && !acl.blocks_ip("::ffff:127.0.0.1".parse().unwrap()));
     apply_edit(&mut acl, &setuser("default >secret"));
     assert!(acl.authenticate_handshake(Some((DEFAULT_USER, b"secret")), ip(1), NOW).is_ok());
+}
+
+#[test]
+fn protected_mode_admits_members_but_not_the_login_that_anybody_can_derive() {
+    let mut acl = acl_with(&[]);
+    let (name, derivable) = acl.node_credentials();
+    apply_edit(&mut acl, &Edit::StoreKey);
+    let (_, secret) = acl.node_credentials();
+    let mut error =
+        |password: &[u8]| acl.authenticate_handshake(Some((name, password)), ip(1), NOW).err();
+    assert_eq!((error(&secret), error(&derivable)), (None, Some(LoginError::ProtectedMode)));
+    assert_ne!(secret, [7; 32], "the key itself crosses no wire");
+}
+
+fn policy_with(password: &[u8]) -> LoginPolicy {
+    LoginPolicy { initial_password_hash: Some(Digest::new(password)), ..LoginPolicy::default() }
+}
+
+#[test]
+fn a_given_password_closes_a_default_user_without_one_until_that_is_opened_on_purpose() {
+    let mut acl = acl_with(&["metrics on >m +info"]);
+    acl.set_login_policy(LoginPolicy { is_other_users_password: true, ..policy_with(b"secret") });
+    assert!(acl.needs_no_password());
+    acl.set_login_policy(policy_with(b"secret"));
+    assert!(!acl.needs_no_password(), "already before it is stored");
+    let mut editor = UsersEditor::<()>::new(COMMAND_LOOKUP, [7; 32]);
+    let Some(EditorOutput::ProposeUsers(_, table)) = editor.poll(&acl, NOW) else { panic!("kept") };
+    let mut other = acl_with(&[]);
+    for acl in [&mut acl, &mut other] {
+        acl.update_users(&table, Current);
+        assert!(!acl.needs_no_password() && acl.users().get(b"metrics").is_some());
+    }
+    apply_edit(&mut acl, &setuser("default nopass"));
+    assert!(acl.needs_no_password());
+    other.set_login_policy(policy_with(b"another"));
+    assert!(other.ignores_initial_password());
+}
+
+#[test]
+fn the_clusters_key_outlasts_every_edit_and_stores_no_users() {
+    for lines in [&[][..], &["u"]] {
+        let mut acl = acl_with(lines);
+        let key = |acl: &Acl| acl.peer_secrets(false, false).cluster_key;
+        let earlier = key(&acl);
+        let (bytes, _) = acl.users().apply(&Edit::StoreKey, COMMAND_LOOKUP, [1; 32]).unwrap();
+        assert!(bytes.starts_with(b"\x01\0\0\x003\0\0\0\0\x20\0\0\0"));
+        acl.update_users(&UserTable { version: 9, bytes }, Current);
+        let expected = earlier.or(Some(Digest([1; 32])));
+        assert_eq!((key(&acl), acl.users().is_stored()), (expected, !lines.is_empty()));
+        apply_edit(&mut acl, &setuser("default >secret"));
+        assert!(key(&acl) == expected && acl.users().has_cluster_key());
+    }
+}
+
+#[test]
+fn peers_must_prove_an_administrators_secret_once_the_cluster_is_closed() {
+    let is_required = |acl: &Acl| {
+        [(false, false), (true, false), (true, true)]
+            .map(|(may_require, is_exposed)| acl.peer_secrets(may_require, is_exposed).is_required)
+    };
+    let mut acl = acl_with(&["app on >a +@read", "ops on >o +@admin", "gone off >g +@all"]);
+    assert_eq!(is_required(&acl), [false, false, true]);
+    apply_edit(&mut acl, &setuser("default -@admin"));
+    assert_eq!(is_required(&acl), [false, true, true], "an upgrade is under way");
+    apply_edit(&mut acl, &Edit::StoreKey);
+    assert_eq!(is_required(&acl), [true; 3]);
+    assert_eq!(acl.peer_secrets(true, false).admin_passwords, [Digest::new(b"o")]);
 }
 
 #[test]

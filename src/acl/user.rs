@@ -83,6 +83,11 @@ impl User {
         self.selectors.iter().any(|it| it.permits_everything() && it.grants_all_channels())
     }
 
+    /// Whether the user can log in and change the cluster.
+    pub(crate) fn may_administer(&self) -> bool {
+        self.is_enabled && self.permits(CommandRequest::for_admin(), None)
+    }
+
     /// Whether the user may use all commands and keys.
     pub(crate) fn is_unrestricted(&self) -> bool {
         self.selectors.iter().any(Selector::permits_everything)

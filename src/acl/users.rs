@@ -31,6 +31,10 @@ pub struct Users {
     pub(crate) is_stored: bool,
     /// The secret with which nodes authenticate when they forward commands. It is random once users are stored.
     pub(crate) node_secret: Digest,
+    /// The random key that every member has from cluster version 10 on. It is the `node_secret` of stored users.
+    pub(crate) cluster_key: Option<Digest>,
+    /// Whether the default user has this node's password only here, and none in the stored table.
+    pub(crate) has_unstored_password: bool,
     /// The users by name, always including the default user.
     by_name: BTreeMap<Vec<u8>, Rc<User>>,
     settings: ClusterSettings,
@@ -50,6 +54,8 @@ pub enum Edit {
     ClearRequirepass(ClusterSettings),
     /// The settings of a backup, and the name and rules of each of its users. All are stored, or none.
     Restore(ClusterSettings, Vec<(Vec<u8>, Vec<Vec<u8>>)>),
+    /// Gives the table the cluster's key, which needs cluster version 10.
+    StoreKey,
 }
 
 impl Users {
@@ -59,7 +65,15 @@ impl Users {
         let user = User::unrestricted(DEFAULT_USER, 0, password);
         let (by_name, settings) =
             ([(user.name.clone(), Rc::new(user))].into(), ClusterSettings::default());
-        Self { version: 0, is_stored: false, node_secret, by_name, settings }
+        Self {
+            version: 0,
+            is_stored: false,
+            node_secret,
+            cluster_key: None,
+            has_unstored_password: password.is_some(),
+            by_name,
+            settings,
+        }
     }
 
     /// Applies this node's initial password, unless users are stored.
@@ -67,7 +81,18 @@ impl Users {
         if self.is_stored {
             return self;
         }
-        Self { version: self.version, settings: self.settings, ..Self::initial(password) }
+        let Self { version, settings, cluster_key, .. } = self;
+        Self { version, cluster_key, settings, ..Self::initial(password) }
+    }
+
+    /// Gives `password` to the default user, if that lets anybody in.
+    pub(crate) fn close_default_user(&mut self, password: Digest) {
+        let user = self.by_name.get_mut(DEFAULT_USER).expect("it cannot be removed");
+        if user.accepts_password(None) {
+            let rule = [b"#", &password.to_hex()[..]].concat();
+            Rc::make_mut(user).apply(&[rule], None).expect("a valid rule");
+            self.has_unstored_password = true;
+        }
     }
 
     /// Decodes a table; `None` if it is malformed. A table without users gets a default user without a password.
@@ -77,14 +102,22 @@ impl Users {
             [LEGACY_FORMAT, ref rest @ ..] if !rest.is_empty() => {
                 (ClusterSettings::default(), rest)
             }
-            [settings::FORMAT, settings, ref rest @ ..] => {
+            [settings::KEYED_FORMAT, [], ref rest @ ..] => (ClusterSettings::default(), rest),
+            [settings::FORMAT | settings::KEYED_FORMAT, settings, ref rest @ ..] => {
                 (ClusterSettings::decode(settings)?, rest)
             }
             _ => return None,
         };
+        let (is_keyed, initial) = (items[0] == settings::KEYED_FORMAT, Self::initial(None));
         let &[key, ref records @ ..] = rest else {
-            return Some(Self { version, settings, ..Self::initial(None) });
+            return (!is_keyed).then_some(Self { version, settings, ..initial });
         };
+        let node_secret = Digest(key.try_into().ok()?);
+        let table =
+            Self { version, settings, cluster_key: is_keyed.then_some(node_secret), ..initial };
+        if is_keyed && records.is_empty() {
+            return Some(table);
+        }
         let mut users = BTreeMap::new();
         for record in records {
             let [name, created, ref rules @ ..] = arguments_of(record)?[..] else { return None };
@@ -92,8 +125,7 @@ impl Users {
             user.apply(rules, None).ok()?;
             users.insert(name.to_vec(), Rc::new(user));
         }
-        let node_secret = Digest(key.try_into().ok()?);
-        let table = Self { version, is_stored: true, node_secret, by_name: users, settings };
+        let table = Self { is_stored: true, node_secret, by_name: users, ..table };
         table.by_name.contains_key(DEFAULT_USER).then_some(table)
     }
 
@@ -111,13 +143,23 @@ impl Users {
             let header = [user.name.clone(), user.created_version.to_le_bytes().to_vec()];
             call_of(header.into_iter().chain(user.to_rules()))
         });
-        let head = if self.settings.is_empty() {
-            vec![LEGACY_FORMAT.to_vec()]
-        } else {
-            vec![settings::FORMAT.to_vec(), self.settings.encode()]
+        let head = match self.cluster_key {
+            Some(_) => vec![settings::KEYED_FORMAT.to_vec(), self.settings.encode()],
+            None if self.settings.is_empty() => vec![LEGACY_FORMAT.to_vec()],
+            None => vec![settings::FORMAT.to_vec(), self.settings.encode()],
         };
-        let users = [self.node_secret.0.to_vec()].into_iter().chain(records);
-        call_of(head.into_iter().chain(users.filter(|_| self.is_stored)))
+        let key = self.random_key().map(|it| it.0.to_vec());
+        call_of(head.into_iter().chain(key).chain(records.filter(|_| self.is_stored)))
+    }
+
+    /// The key that only members know, if the table has one.
+    pub(crate) fn random_key(&self) -> Option<Digest> {
+        self.cluster_key.or(self.is_stored.then_some(self.node_secret))
+    }
+
+    /// Whether the table was stored at cluster version 10 or later.
+    pub const fn has_cluster_key(&self) -> bool {
+        self.cluster_key.is_some()
     }
 
     /// Whether the cluster has stored users, and not just settings.
@@ -145,13 +187,18 @@ impl Users {
         &self.by_name[DEFAULT_USER]
     }
 
+    /// Whether anybody who connects may administer the cluster, and so add a node.
+    pub fn is_open(&self) -> bool {
+        self.default_user().accepts_password(None) && self.default_user().may_administer()
+    }
+
     /// All users, by name.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &User> {
         self.by_name.values().map(|user| &**user)
     }
 
-    /// Applies an edit, and returns the encoded next version and the number of deleted users. `random` becomes the node
-    /// key when users are first stored.
+    /// Applies an edit, and returns the encoded next version and the number of deleted users. `random` becomes the
+    /// cluster's key if the table needs one and has none.
     ///
     /// # Errors
     /// Redis' error message if the edit is invalid.
@@ -161,15 +208,17 @@ impl Users {
         lookup: LookupFn,
         random: [u8; 32],
     ) -> Result<(Vec<u8>, usize), String> {
-        let mut next = Self { version: self.version + 1, ..self.clone() };
+        let mut next =
+            Self { version: self.version + 1, has_unstored_password: false, ..self.clone() };
+        let key = self.random_key().unwrap_or(Digest(random));
         let changes_users = match edit {
             Edit::Set(..) | Edit::DeleteUsers(_) => true,
-            Edit::ConfigSet(_) => false,
+            Edit::ConfigSet(_) | Edit::StoreKey => false,
             Edit::Restore(_, users) => !users.is_empty(),
             Edit::ClearRequirepass(_) => !self.default_user().needs_no_password(),
         };
         if !self.is_stored && changes_users {
-            (next.is_stored, next.node_secret) = (true, Digest(random));
+            (next.is_stored, next.node_secret) = (true, key);
         }
         let deleted = match edit {
             Edit::Set(name, rules) => next.upsert(name, rules, lookup).map(|()| 0)?,
@@ -191,9 +240,13 @@ impl Users {
                 users.iter().try_for_each(|(name, rules)| next.upsert(name, rules, lookup))?;
                 0
             }
+            Edit::StoreKey => {
+                next.cluster_key = Some(key);
+                0
+            }
         };
         // A table with no users and no settings cannot be encoded, so add `save ""`, which changes nothing.
-        if !next.is_stored && next.settings.is_empty() {
+        if next.random_key().is_none() && next.settings.is_empty() {
             next.settings.set("save", "");
         }
         let bytes = next.encode();
@@ -300,6 +353,7 @@ impl Edit {
                 };
                 users.iter().fold(config_set("restore: config set", settings), add)
             }
+            Self::StoreKey => "store the cluster's key".to_owned(),
         }
     }
 
@@ -320,6 +374,7 @@ impl fmt::Debug for Edit {
             Self::DeleteUsers(_) => "acl deluser",
             Self::ConfigSet(_) | Self::ClearRequirepass(_) => "config set",
             Self::Restore(..) => "restore",
+            Self::StoreKey => "store key",
         })
     }
 }

@@ -17,10 +17,10 @@ pub struct UnappliedSetting {
 }
 
 impl UnappliedSetting {
-    /// Returns the notice that the password setting has no effect once the cluster stores its users.
+    /// Returns the notice that the password setting has no effect once the default user has a password.
     pub fn password_ignored_notice() -> Self {
-        let reason = "it gives only the first password, and the cluster has stored its users: \
-                      change the password with `sunstar ctl user set`";
+        let reason = "it gives only the first password, and the default user has one: \
+                      change it with `sunstar ctl user set`";
         Self { setting: "security.password_file", reason: reason.to_owned() }
     }
 

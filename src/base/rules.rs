@@ -352,6 +352,8 @@ rules! {
             identifies_repeats,
             /// Whether a script's `PUBLISH` counts the subscribers of the node that received the script.
             counts_subscribers_in_scripts,
+            /// Whether the table of users always has the cluster's key, and nodes of a closed cluster prove a secret.
+            proves_peers,
         }
     }
 }

@@ -7,6 +7,9 @@ use crate::call::{arguments_of, call_of};
 /// The format version of an encoded ACL user table that also holds the cluster's settings, right after this item.
 pub const FORMAT: &[u8] = b"2";
 
+/// The format version of a table that has the cluster's key after the settings, even if it has no users.
+pub const KEYED_FORMAT: &[u8] = b"3";
+
 /// The name of the setting that selects keyspace event classes, using Redis' letters.
 pub const KEYSPACE_EVENTS: &str = "notify-keyspace-events";
 
@@ -23,7 +26,9 @@ impl ClusterSettings {
     /// Extracts the settings from an encoded user table.
     pub fn in_table(table: &[u8]) -> Self {
         match arguments_of(table).as_deref() {
-            Some([FORMAT, settings, ..]) => Self::decode(settings).unwrap_or_default(),
+            Some([FORMAT | KEYED_FORMAT, settings, ..]) => {
+                Self::decode(settings).unwrap_or_default()
+            }
             _ => Self::default(),
         }
     }

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use sunstar_acl::{Acl, PeerSecrets};
 use sunstar_admin::OpenStoresFn;
 use sunstar_base::{ClusterId, ClusterVersion, Micros, NodeId};
 use sunstar_peering::{FoundingConfig, PossibleLaneCounts};
@@ -61,6 +62,8 @@ pub struct NodeConfig {
     pub policy_overrides: PolicyOverrides,
     /// The highest cluster version that may be activated.
     pub cluster_version_max: ClusterVersion,
+    /// Whether the node joins a cluster whose peers prove no secret, because it is open or of an earlier version.
+    pub joins_without_proofs: bool,
     /// How long a follower waits for its leader.
     pub election_timeout: Micros,
     /// The interval between a leader's heartbeats while it has work in flight.
@@ -241,6 +244,7 @@ impl Default for NodeConfig {
             zone: String::new(),
             policy_overrides: PolicyOverrides::default(),
             cluster_version_max: ClusterVersion::NEWEST,
+            joins_without_proofs: false,
             election_timeout: Micros::from_secs(1),
             heartbeat_interval: Micros::from_millis(100),
             lease_drift_percent: 0,
@@ -265,6 +269,24 @@ impl Default for NodeConfig {
 }
 
 impl NodeConfig {
+    /// Whether a data directory that is made now requires its peers' proofs from the start.
+    pub(crate) fn is_born_closed(&self) -> bool {
+        self.security.auth_policy.initial_password_hash.is_some()
+            && self.cluster_version_max.rules().proves_peers()
+            && !self.joins_without_proofs
+    }
+
+    /// What the node proves and requires on its peer port, with these settings and users.
+    pub(crate) fn peer_secrets(
+        &self,
+        security: &Security,
+        acl: &Acl,
+        is_born_closed: bool,
+    ) -> PeerSecrets {
+        let may_require = is_born_closed && self.cluster_version_max.rules().proves_peers();
+        acl.peer_secrets(may_require, security.exposes_peer_port(self.peer_addr))
+    }
+
     /// Returns the addresses at which this node is reached.
     pub(super) fn own_info(&self) -> Option<&NodeInfo> {
         self.advertised.as_ref().or_else(|| self.shard_map.node(self.node))

@@ -33,7 +33,7 @@ mod system;
 pub use config::{CrossGroupMode, IoBackend, NodeConfig, ReactorBackend, RespAddress, RespConfig};
 pub use data_dir::{
     DataDirError, RecoverFilesError, StoredMap, StoredMapError, keeps_listed_addresses,
-    layout_root, read_identity,
+    layout_root, read_identity, stores_closed_users,
 };
 pub use disk::{parse_segment_name, parse_snapshot_name, read_end_mark};
 pub use node::{CheckStatus, DiskProfile, Finding, check_machine, memory_fs_name};

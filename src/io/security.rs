@@ -1,5 +1,7 @@
 //! The settings that decide who may connect. All of them can change while the node runs.
 
+use std::net::SocketAddr;
+
 use sunstar_acl::LoginPolicy;
 use sunstar_tls::{ClientTls, NodeTls};
 
@@ -60,6 +62,11 @@ impl Security {
     /// The TLS settings for connections to other nodes; `None` if those are plain.
     pub fn outbound_tls(&self) -> Option<&ClientTls> {
         self.tls.as_ref().filter(|_| self.tls_mode != TlsMode::Allow).map(|tls| &tls.connector)
+    }
+
+    /// Whether other hosts reach a peer port at `address` without a certificate.
+    pub fn exposes_peer_port(&self, address: SocketAddr) -> bool {
+        !address.ip().to_canonical().is_loopback() && self.accepts_plaintext(PortKind::Peer)
     }
 
     /// Whether `port` accepts connections without TLS.

@@ -198,6 +198,8 @@ pub struct RejectedNode {
 pub struct SecurityReport {
     /// The node listens beyond loopback and requires no password.
     pub open: bool,
+    /// Other nodes must prove a secret to this one.
+    pub peers_prove: bool,
     /// When the node's certificate expires, in Unix seconds.
     pub certificate_expires_at: Option<u64>,
     /// Attempts to authenticate with wrong credentials.

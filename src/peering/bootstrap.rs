@@ -13,7 +13,7 @@
 //! | has it in its map and has met it, or this node is the only founder | returns as a member that has lost its disk |
 //! | no longer has it in its map | waits: it was removed |
 //! | has been one of the first nodes since the first start, and has not met it | takes part in that first start, if it may |
-//! | connects, but gives none of these answers | waits |
+//! | connects, but gives none of these answers, or lacks a proof (`proof.rs`) | waits |
 //! | is not heard of | founds the cluster if it is the first in the list and may; otherwise waits |
 //!
 //! Nodes that are left over from an earlier cluster call too. If two clusters claim the node, it returns to the one that
@@ -36,6 +36,7 @@ use crate::detector::silence_max;
 use crate::dialer::RECONNECT_DELAY_MAX;
 use crate::identity::FoundingConfigHash;
 use crate::lane_counts::PossibleLaneCounts;
+use crate::proof::UNPROVEN_CODE;
 
 /// The backoff between bootstrap inquiries to a node whose answer was inconclusive.
 const INQUIRY_BACKOFF: Backoff =
@@ -154,6 +155,8 @@ enum InquiryResult {
     AwaitsFirstStart(ClusterId),
     /// The cluster is running, but the peer cannot tell whether this node was a member before.
     MembershipUnknown,
+    /// The cluster is running, but the peer and this node have proved no secret to each other, for this reason.
+    Unproven(String),
 }
 
 impl Bootstrap {
@@ -310,6 +313,11 @@ impl Bootstrap {
                  {join}; for a new cluster, choose another --cluster-name, or stop {reporter} and restart this node"
             ));
         }
+        for (_, answer) in self.answers() {
+            if let InquiryResult::Unproven(refusal) = answer {
+                return Some(format!("waiting to be let in: {refusal}"));
+            }
+        }
         if let Some((caller, ClusterId(cluster))) = self.last_inbound_peer {
             return Some(format!(
                 "waiting for the map of cluster {cluster:016x}, whose node {caller} knows {node} as a member. If \
@@ -415,6 +423,9 @@ impl Bootstrap {
         if reply.node != contact.node {
             let reason = format!("{} answers at its address", reply.node);
             return InquiryResult::FailedOrInvalid(reason);
+        }
+        if let Some(refusal) = reply.refusal.filter(|it| it.starts_with(UNPROVEN_CODE)) {
+            return InquiryResult::Unproven(refusal);
         }
         let is_only_founder = self.contacts.iter().all(|contact| !contact.is_initial_node);
         // A reply without a shard map means that this node was removed, unless the peer is older than 0.1.4 and never

@@ -25,5 +25,6 @@ pub(crate) fn settings(cluster: ClusterId, node: NodeId, incarnation: Incarnatio
         resp_addresses: None,
         plain_resp_addresses: None,
         encode_map: |_| vec![7],
+        nonce_seed: [node.0.to_le_bytes()[0]; 32],
     }
 }

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `bootstrap.rs`, `identity.rs`, `lane_counts.rs` | to which cluster a node with an empty data directory belongs |
 //! | `handshake.rs` | whether a handshake is acceptable |
+//! | `proof.rs`, `machine/proving.rs` | whether the other node knows a secret of the cluster |
 //! | `machine/hello.rs` | what handshake messages hold, and how they are answered |
 //! | `machine/rivals.rs` | whether a founder yields to another cluster |
 //! | `machine/stale_maps.rs` | how a node is reached that the map lacks, or lists at a former address |
@@ -30,6 +31,7 @@ mod incarnations;
 mod lane_counts;
 mod machine;
 mod output;
+mod proof;
 mod registry;
 
 pub use bootstrap::{
@@ -51,4 +53,5 @@ pub use machine::{PeerNodeStatus, Peering, Settings};
 pub use output::{
     DialPurpose, InboundLink, Output, PeerCloseReason, PeerEvent, ReachedNode, RivalCluster,
 };
+pub use proof::CallerExchange;
 pub use registry::{IncarnationFile, NoSpace};

@@ -8,6 +8,7 @@ mod digests;
 mod dormancy;
 mod hello;
 mod links;
+mod proving;
 mod rivals;
 mod stale_maps;
 #[cfg(test)]
@@ -20,12 +21,13 @@ use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::limits::{HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX, PING_BODY_MAX};
 use sunstar_base::{ClusterId, CoreId, Incarnation, Micros, NodeId, PeerCore, Time, WallTime};
 use sunstar_placement::ShardMap;
-use sunstar_wire::frame::Frame;
+use sunstar_wire::frame::{Frame, FrameKind};
 
 use self::SocketRole::{AwaitingHandshakeReply, InboundDetector, OutboundEstablished};
 use self::digests::{PONG_BODY_MAX, StatusDigests};
 use self::dormancy::OnDemandMonitoring;
 use self::links::Link;
+use self::proving::Proofs;
 use self::stale_maps::MapCorrections;
 use crate::bootstrap::FoundingConfig;
 use crate::clock_offset::ClockOffset;
@@ -61,6 +63,8 @@ pub struct Settings {
     pub plain_resp_addresses: Option<String>,
     /// Encodes the map that is sent to a node with an older one, or in reply to a bootstrap inquiry.
     pub encode_map: fn(&ShardMap) -> Vec<u8>,
+    /// Random bytes that nobody can guess, from which this core's challenges follow.
+    pub nonce_seed: [u8; 32],
 }
 
 /// The failure detector's view of another node.
@@ -105,6 +109,7 @@ pub struct Peering<S> {
     /// The role of every open connection with another node.
     socket_roles: VecMap<S, SocketRole>,
     handshake_deadlines: HandshakeDeadlines<S>,
+    proofs: Proofs<S>,
     /// Outgoing links, made when first needed.
     links: VecMap<PeerCore, Link<S>>,
     /// The nodes to which a link has come up since the last loss, and has reported it. A new link to one need not.
@@ -131,7 +136,7 @@ pub struct Peering<S> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SocketRole {
-    /// An accepted connection whose handshake has not arrived yet.
+    /// An accepted connection whose hello or proof has not arrived yet.
     AwaitingHello,
     InboundLink(PeerCore),
     InboundDetector(NodeId),
@@ -170,6 +175,7 @@ impl<S: Copy + Ord> Peering<S> {
         incarnations: PeerIncarnationTable,
     ) -> Self {
         let mut peering = Self {
+            proofs: Proofs::new(&settings.nonce_seed),
             settings,
             map: map.clone(),
             map_corrections: MapCorrections::default(),
@@ -211,6 +217,7 @@ impl<S: Copy + Ord> Peering<S> {
                 self.close(now, socket, PeerCloseReason::HandshakeTimeout);
             }
         }
+        self.replace_unproven_connections(now);
         self.poll_detectors(now);
         self.stop_monitoring_idle_nodes(now);
         self.close_idle_links(now);
@@ -236,14 +243,17 @@ impl<S: Copy + Ord> Peering<S> {
                 Ok(inbound) => return inbound,
                 Err(ending) => Err(ending),
             },
-            AwaitingHandshakeReply(DialPurpose::Link(peer)) => {
-                self.finish_link_handshake(socket, peer, frame)
+            AwaitingHandshakeReply(_) if frame.kind == FrameKind::PeerProof => {
+                self.handle_acceptors_proof(socket, frame)
             }
-            AwaitingHandshakeReply(DialPurpose::Detector(node)) => {
-                self.finish_detector_handshake(now, socket, node, frame, store)
-            }
-            AwaitingHandshakeReply(DialPurpose::MapQuery(node)) => {
-                Err(self.finish_map_query(node, frame))
+            AwaitingHandshakeReply(dial) => {
+                self.take_proven_reply(now, socket, frame).and_then(|reply| match dial {
+                    DialPurpose::Link(peer) => self.finish_link_handshake(socket, peer, &reply),
+                    DialPurpose::Detector(node) => {
+                        self.finish_detector_handshake(now, socket, node, reply, store)
+                    }
+                    DialPurpose::MapQuery(node) => Err(self.finish_map_query(node, reply)),
+                })
             }
             InboundDetector(node) => self.handle_ping(now, wall, socket, node, frame, store),
             OutboundEstablished(DialPurpose::Detector(node)) => {
@@ -261,6 +271,7 @@ impl<S: Copy + Ord> Peering<S> {
 
     /// Handles a closed connection. Unknown sockets are ignored.
     pub fn handle_close(&mut self, now: Time, socket: S) {
+        self.proofs.forget(socket);
         match self.socket_roles.remove(&socket) {
             Some(AwaitingHandshakeReply(dial) | OutboundEstablished(dial)) => {
                 self.outgoing_closed(now, dial);

@@ -76,6 +76,8 @@ pub struct InboundLink {
     pub from: PeerCore,
     /// The local core that receives from the link.
     pub core: CoreId,
+    /// Whether the sender has proved a secret.
+    pub is_proven: bool,
 }
 
 /// A node that answered the failure detector.
@@ -120,6 +122,8 @@ pub enum PeerCloseReason {
     UnexpectedFrame,
     #[error("refused: {0}")]
     Refused(String),
+    #[error("refused: {0}")]
+    Unproven(String),
     #[error("refused by the other side: {0}")]
     RefusedByPeer(String),
     #[error("an inquiry was answered")]

@@ -484,6 +484,7 @@ fn peering_settings(machine: &Node, config: &ReactorConfig) -> sunstar_peering::
         plain_resp_addresses: None,
         founding_config: machine.identity.founding_settings,
         encode_map,
+        nonce_seed: [0; 32],
     }
 }
 

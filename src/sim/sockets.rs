@@ -3,7 +3,7 @@
 //! A socket moves to another core by message. Data that arrives meanwhile stays in the socket, which preserves its order.
 
 use sunstar_base::limits::{CLIENT_FRAME_BODY_MAX, HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX};
-use sunstar_base::{AlignedBuf, ConnectionId, CoreId, PeerCore};
+use sunstar_base::{AlignedBuf, ConnectionId, CoreId};
 use sunstar_peering::{
     InboundLink, PeerCloseReason, check_client_frame_kind, check_is_peer_batch_frame,
 };
@@ -45,7 +45,7 @@ pub(super) enum SocketRole {
     Client,
     /// A connection to or from a peer node, other than an accepted inbound replication link.
     Peering,
-    PeerInbound(PeerCore),
+    PeerInbound(InboundLink),
     Redis,
     /// The gateway's connection to another node.
     GatewayToNode(ConnectionId),
@@ -124,7 +124,7 @@ impl SimulatedProcess {
             }
             SocketRole::GatewayToNode(_) => unreachable!("it stays on the core that dialled"),
             SocketRole::Peering => own.peering.handle_accept(io.now, wire),
-            SocketRole::PeerInbound(from) => own.peering.add_inbound_link(io.now, wire, from),
+            SocketRole::PeerInbound(link) => own.peering.add_inbound_link(io.now, wire, link),
         }
         self.pump_peering(core, io);
         self.read(core, io, wire);
@@ -231,7 +231,7 @@ impl SimulatedProcess {
                 let connection = to_connection_id(wire);
                 own.step(io.now, Input::ClientFrame { connection, frame: frame.bytes });
             }
-            SocketRole::PeerInbound(from) => {
+            SocketRole::PeerInbound(InboundLink { from, .. }) => {
                 check_is_peer_batch_frame(&frame)?;
                 own.step(io.now, Input::PeerFrame { from, frame: frame.bytes });
             }
@@ -239,8 +239,8 @@ impl SimulatedProcess {
                 let inbound =
                     own.peering.handle_frame(io.monotonic_and_wall_time(), wire, &frame, io.disk);
                 self.pump_peering(core, io);
-                if let Some(InboundLink { from, core }) = inbound {
-                    self.hand_over_socket(io.env, wire, core, SocketRole::PeerInbound(from));
+                if let Some(link) = inbound {
+                    self.hand_over_socket(io.env, wire, link.core, SocketRole::PeerInbound(link));
                 }
             }
         }

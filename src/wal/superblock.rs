@@ -35,6 +35,8 @@ pub struct Superblock {
     pub segment_salt_seed: u64,
     /// The version of the rule that assigns groups to cores: [`Superblock::CORE_MAPPING_VERSION`] or older.
     pub core_mapping_version: u8,
+    /// Whether the directory was made in a closed cluster, so that peers must prove a secret before it has a table of users.
+    pub is_born_closed: bool,
 }
 
 /// Why a superblock cannot be read.
@@ -99,6 +101,7 @@ impl Superblock {
         put_at(&mut bytes, AT_GENERATION, &self.generation.to_le_bytes());
         put_at(&mut bytes, AT_SALT_SEED, &self.segment_salt_seed.to_le_bytes());
         (bytes[AT_COPY_NUMBER], bytes[AT_CORE_MAPPING_VERSION]) = (slot, self.core_mapping_version);
+        bytes[AT_BORN_CLOSED] = self.is_born_closed.into();
         let crc = crc32c(&bytes[CRC_INPUT_START..]);
         put_at(&mut bytes, AT_CRC, &crc.to_le_bytes());
         assert_eq!(Self::decode_copy(&bytes, slot), Ok(Some(*self)), "does not read back");
@@ -168,6 +171,7 @@ impl Superblock {
             generation: u32_at(bytes, AT_GENERATION),
             segment_salt_seed: u64_at(bytes, AT_SALT_SEED),
             core_mapping_version: bytes[AT_CORE_MAPPING_VERSION],
+            is_born_closed: bytes[AT_BORN_CLOSED] != 0,
         }))
     }
 
@@ -201,6 +205,7 @@ const AT_CORE_COUNT: usize = 60;
 const AT_COPY_NUMBER: usize = 62;
 const AT_CORE_MAPPING_VERSION: usize = 63;
 const AT_GENERATION: usize = 64;
+const AT_BORN_CLOSED: usize = 68;
 const AT_SALT_SEED: usize = 72;
 
 #[cfg(test)]
@@ -219,6 +224,7 @@ mod tests {
             generation: 5,
             segment_salt_seed: 0xA1B2_C3D4_E5F6_0718,
             core_mapping_version: Superblock::CORE_MAPPING_VERSION,
+            is_born_closed: true,
         }
     }
 

@@ -64,6 +64,8 @@ pub enum FrameKind {
     Ping = 35,
     /// The response to a `Ping`.
     Pong = 36,
+    /// A node's challenge, or its proof of a secret.
+    PeerProof = 37,
     /// In a log entry: an internal command that a server, not a client, has proposed.
     Order = 64,
     /// A slot migration message between the leaders of two groups.
@@ -92,6 +94,7 @@ impl FrameKind {
             34 => Self::PeerBatch,
             35 => Self::Ping,
             36 => Self::Pong,
+            37 => Self::PeerProof,
             64 => Self::Order,
             65 => Self::Movement,
             66 => Self::Allowance,

@@ -76,7 +76,24 @@ pub struct PeerHello {
     pub epoch: u64,
     /// The sender's peer address in its shard map.
     pub address: Option<String>,
+    /// The sender's challenge, if it has a secret. It then takes [`PeerProof`]s before the reply.
+    pub nonce: Option<Nonce>,
 }
+
+/// Random bytes that make a proof worthless on any other connection.
+pub type Nonce = [u8; 16];
+
+/// One step of the exchange in which two nodes prove a secret to each other.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PeerProof {
+    /// In the first step: the accepting node's challenge.
+    pub nonce: Option<Nonce>,
+    /// At most two proofs, each under another secret.
+    pub proofs: Vec<[u8; 32]>,
+}
+
+/// Bounds the passwords that one connection can try.
+const PROOFS_MAX: usize = 2;
 
 /// The handshake response of the node that accepts a peer connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -240,6 +257,7 @@ impl PeerHello {
             purpose: self.purpose as u8,
             epoch: self.epoch,
             address: self.address.as_deref().map(|text| encoder.body().create_string(text)),
+            nonce: self.nonce.map(|it| encoder.add_bytes(&it)),
         };
         let root = schema::PeerHello::create(encoder.body(), &args);
         encoder.finish(FrameKind::PeerHello, root, out);
@@ -264,7 +282,37 @@ impl PeerHello {
             purpose: PeerPurpose::from_number(hello.purpose())?,
             epoch: hello.epoch(),
             address: hello.address().map(str::to_owned),
+            nonce: hello.nonce().and_then(|it| it.bytes().try_into().ok()),
         })
+    }
+}
+
+impl PeerProof {
+    /// Appends the frame to `out`.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        let mut encoder = FrameEncoder::default();
+        let args = schema::PeerProofArgs {
+            nonce: self.nonce.map(|it| encoder.add_bytes(&it)),
+            proofs: Some(encoder.add_bytes(self.proofs.as_flattened())),
+        };
+        let root = schema::PeerProof::create(encoder.body(), &args);
+        encoder.finish(FrameKind::PeerProof, root, out);
+    }
+
+    /// Parses a `PeerProof` frame.
+    ///
+    /// # Errors
+    /// If the frame is of another kind or malformed, or has too many proofs.
+    pub fn parse(frame: &Frame<'_>) -> Result<Self, WireError> {
+        let body = frame.body_if_kind_matches(FrameKind::PeerProof)?;
+        let step = verify_flatbuffer::<schema::PeerProof<'_>>(body)?;
+        let (proofs, _) = step.proofs().map_or(&[][..], |it| it.bytes()).as_chunks();
+        if proofs.len() > PROOFS_MAX {
+            let (count, max) = (proofs.len(), PROOFS_MAX);
+            return Err(WireError::TooManyItems { what: "proofs", count, max });
+        }
+        let nonce = step.nonce().and_then(|it| it.bytes().try_into().ok());
+        Ok(Self { nonce, proofs: proofs.to_vec() })
     }
 }
 

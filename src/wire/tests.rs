@@ -231,6 +231,7 @@ fn sample_handshakes() -> Vec<AlignedBuf> {
         purpose: PeerPurpose::FailureDetector,
         epoch: 6,
         address: Some("host:7401".to_owned()),
+        nonce: Some([9; 16]),
     };
     let reply = PeerHelloReply {
         protocol: 1,
@@ -282,6 +283,8 @@ fn sample_frames() -> Vec<AlignedBuf> {
     let mut frames = sample_requests();
     frames.extend(sample_replies());
     frames.extend(sample_handshakes());
+    let proof = super::handshake::PeerProof { nonce: Some([1; 16]), proofs: vec![[2; 32]] };
+    frames.push(encode_aligned(|out| proof.encode(out)));
     frames.push(encode_aligned(|out| sample_map().encode(6, out)));
     frames.push(sample_batch());
     frames.push(sample_packed_batch());
@@ -355,6 +358,7 @@ fn describe_frame(frame: &Frame<'_>) -> Result<String, super::WireError> {
         FrameKind::ClientHello => format!("{:?}", ClientHello::parse(frame)?),
         FrameKind::ClientHelloReply => format!("{:?}", ClientHelloReply::parse(frame)?),
         FrameKind::PeerHello => format!("{:?}", PeerHello::parse(frame)?),
+        FrameKind::PeerProof => format!("{:?}", super::handshake::PeerProof::parse(frame)?),
         FrameKind::PeerHelloReply => format!("{:?}", PeerHelloReply::parse(frame)?),
         FrameKind::Ping | FrameKind::Pong => format!("{:?}", Ping::parse(frame)?),
         FrameKind::PeerBatch => {

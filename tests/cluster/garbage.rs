@@ -63,6 +63,7 @@ fn the_peer_port_takes_no_harm() {
         purpose: PeerPurpose::ReplicaLink,
         epoch: 0,
         address: None,
+        nonce: None,
     };
     let detector = PeerHello { purpose: PeerPurpose::FailureDetector, ..stranger.clone() };
     let mut attacks = on_any_port(&peer_hello(&stranger));

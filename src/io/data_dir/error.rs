@@ -159,8 +159,8 @@ pub enum DataDirError {
     },
     /// The table of users cannot be used.
     #[error(
-        "the users in `{}` cannot be used: {cause}. Move the file aside and start again: the node then fetches them \
-         from the shard master or another node", path.display()
+        "the users in `{}` cannot be used: {cause}. Move the file aside and start again, with --password-file if the \
+         cluster has a password: the node then fetches them from another node", path.display()
     )]
     InvalidUserTable {
         /// The path of the user table file.

@@ -46,4 +46,5 @@ pub(super) use recover::{RecoveredFiles, recover_core_files};
 pub(super) use rehoming::migrate_layout;
 pub(super) use rival::{check_no_rival_cluster, record_rival_cluster};
 pub(super) use skip_file::persist_skipped_commands;
+pub use users_file::stores_closed_users;
 pub(super) use users_file::{read_users, write_users};

@@ -19,11 +19,18 @@ pub(crate) fn read_users(data_dir: &Path, cluster: ClusterId) -> Result<UserTabl
         Err(error) => error.to_string(),
         Ok(file) if file.cluster != cluster => "they belong to another cluster".to_owned(),
         Ok(file) if Users::decode(file.epoch, &file.map).is_none() => {
-            "their format is not version 1".to_owned()
+            "their format is unknown".to_owned()
         }
         Ok(file) => return Ok(UserTable { version: file.epoch, bytes: file.map }),
     };
     Err(DataDirError::InvalidUserTable { path, cause })
+}
+
+/// Returns whether the directory holds users that keep strangers from administering the cluster.
+pub fn stores_closed_users(data_dir: &Path) -> bool {
+    let file =
+        fs::read(data_dir.join(FILE_NAME)).ok().and_then(|it| ShardMapFile::decode(&it).ok());
+    file.and_then(|it| Users::decode(it.epoch, &it.map)).is_some_and(|it| !it.is_open())
 }
 
 pub(crate) fn write_users(

@@ -10,21 +10,23 @@ use std::sync::mpsc::{Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use sunstar_acl::{Acl, PeerSecrets};
 use sunstar_base::limits::{HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX};
-use sunstar_base::{AlignedBuf, Incarnation, NodeId};
-use sunstar_peering::{Bootstrap, FoundingConfig, InitialState, NewCluster, StartMode};
+use sunstar_base::{AlignedBuf, Freshness, Incarnation, NodeId, UserTable};
+use sunstar_peering::{
+    Bootstrap, CallerExchange, FoundingConfig, InitialState, NewCluster, PeerCloseReason, StartMode,
+};
 use sunstar_reactor::map_bytes::decode_map;
 use sunstar_tls::Stream;
-use sunstar_wire::WireError;
-use sunstar_wire::frame::{Frame, FrameScan, PROTOCOL_VERSION, scan_frame};
-use sunstar_wire::handshake::{PeerHello, PeerHelloReply, PeerPurpose};
+use sunstar_wire::frame::{Frame, FrameKind, FrameScan, PROTOCOL_VERSION, scan_frame};
+use sunstar_wire::handshake::{Nonce, PeerHello, PeerHelloReply, PeerPurpose};
 
 use super::error::RunError;
 use crate::config::NodeConfig;
 use crate::data_dir::{LockedDir, RecoveryProgress, StoredMap};
 use crate::security::{PortKind, Security};
 use crate::starting::{StartupReporter, negotiate_tls, set_timeouts};
-use crate::system::process::random_nonzero;
+use crate::system::process::{fill_secure_random, random_nonzero};
 use crate::system::{Clock, threads};
 
 /// How often the peer port is polled.
@@ -82,8 +84,9 @@ pub(super) fn discover_cluster(
         accept_peers(peer_port, &config.security, &report, &mut calls)?;
         for (address, request) in bootstrap.tick(clock.now()) {
             let (security, report) = (config.security.clone(), report.clone());
+            let secrets = peer_secrets(&config, &UserTable::default(), config.is_born_closed());
             threads::spawn("inquiry", move || {
-                let reply = exchange_hello(&address, &request, &security);
+                let reply = exchange_hello(&address, &request, &security, &secrets);
                 let reply = reply.map_err(|error| format!("{address}: {error}"));
                 _ = report.send(DiscoveryEvent::ReplyReceived(request.wanted_node, address, reply));
             })?;
@@ -141,6 +144,7 @@ fn config_for_cluster(
 pub(super) fn dial_founder(
     config: &NodeConfig,
     incarnation: Incarnation,
+    secrets: PeerSecrets,
     progress: Arc<RecoveryProgress>,
 ) -> io::Result<()> {
     let (map, security) = (&config.shard_map, config.security.clone());
@@ -164,12 +168,24 @@ pub(super) fn dial_founder(
         let address = &founder.peer_address;
         loop {
             std::thread::sleep(RETRY_DELAY);
-            if progress.is_loaded() || exchange_hello(address, &hello, &security).is_ok() {
+            if progress.is_loaded() || exchange_hello(address, &hello, &security, &secrets).is_ok()
+            {
                 return;
             }
         }
     };
     threads::spawn("founder", dial).map(drop)
+}
+
+/// What the node proves and requires before its cores run, with the table of users on its disk.
+pub(super) fn peer_secrets(
+    config: &NodeConfig,
+    users: &UserTable,
+    is_born_closed: bool,
+) -> PeerSecrets {
+    let mut acl = Acl::new(config.security.auth_policy, Freshness::Unconfirmed);
+    acl.update_users(users, Freshness::Unconfirmed);
+    config.peer_secrets(&config.security, &acl, is_born_closed)
 }
 
 fn accept_peers(
@@ -192,14 +208,17 @@ fn accept_peers(
 }
 
 fn read_hello(stream: TcpStream, security: &Security) -> io::Result<PeerHello> {
-    let stream = negotiate_tls(stream, security, PortKind::Peer, IO_TIMEOUT)?;
-    read_frame(stream, HANDSHAKE_BODY_MAX, PeerHello::parse)
+    let mut stream = negotiate_tls(stream, security, PortKind::Peer, IO_TIMEOUT)?;
+    read_frame(&mut stream, &mut AlignedBuf::new(), HANDSHAKE_BODY_MAX, |it| {
+        Ok(PeerHello::parse(it)?)
+    })
 }
 
 fn exchange_hello(
     address: &str,
     hello: &PeerHello,
     security: &Security,
+    secrets: &PeerSecrets,
 ) -> io::Result<PeerHelloReply> {
     let mut connected = Err(ErrorKind::NotFound.into());
     for candidate in address.to_socket_addrs()? {
@@ -211,23 +230,39 @@ fn exchange_hello(
         Some(tls) => tls.connect(address)?.over(stream),
         None => Box::new(stream),
     };
-    let mut bytes = Vec::new();
-    hello.encode(&mut bytes);
-    stream.write_all(&bytes)?;
-    stream.flush()?;
-    read_frame(stream, PEER_FRAME_BODY_MAX, PeerHelloReply::parse)
+    let (mut nonce, mut received) = (Nonce::default(), AlignedBuf::new());
+    fill_secure_random(&mut nonce);
+    let (mut exchange, mut bytes) = CallerExchange::begin(hello.clone(), secrets, nonce);
+    loop {
+        stream.write_all(&bytes)?;
+        stream.flush()?;
+        let reply = read_frame(&mut stream, &mut received, PEER_FRAME_BODY_MAX, |frame| {
+            if frame.kind != FrameKind::PeerProof {
+                return Ok(Some(PeerHelloReply::parse(frame)?));
+            }
+            bytes = exchange.handle_proof(secrets, frame)?;
+            Ok(None)
+        })?;
+        if let Some(reply) = reply {
+            return Ok(exchange.vet_reply(secrets, reply));
+        }
+    }
 }
 
+/// Reads and parses the next frame. `received` keeps the bytes behind it.
 fn read_frame<T>(
-    mut stream: impl Read,
+    stream: &mut impl Read,
+    received: &mut AlignedBuf,
     body_max: usize,
-    parse: impl Fn(&Frame<'_>) -> Result<T, WireError>,
+    parse: impl FnOnce(&Frame<'_>) -> Result<T, PeerCloseReason>,
 ) -> io::Result<T> {
-    let (mut received, mut bytes) = (AlignedBuf::new(), [0; 4_096]);
+    let mut bytes = [0; 4_096];
     loop {
-        let scanned = scan_frame(&received, body_max).map_err(io::Error::other)?;
+        let scanned = scan_frame(received, body_max).map_err(io::Error::other)?;
         if let FrameScan::Frame(frame) = scanned {
-            return parse(&frame).map_err(io::Error::other);
+            let parsed = parse(&frame).map_err(io::Error::other);
+            *received = AlignedBuf::copy_of(&received[frame.bytes.len()..]);
+            return parsed;
         }
         match stream.read(&mut bytes)? {
             0 => return Err(io::Error::other("it does not know its cluster yet")),
@@ -251,7 +286,7 @@ mod tests {
         let shard_map = ShardMap::initial(nodes, 1).unwrap();
         let config = NodeConfig { node: NodeId(2), shard_map, ..NodeConfig::default() };
         let progress = Arc::new(RecoveryProgress::new(1));
-        dial_founder(&config, Incarnation(9), progress.clone()).unwrap();
+        dial_founder(&config, Incarnation(9), PeerSecrets::default(), progress.clone()).unwrap();
         for _ in 0..2 {
             let hello = read_hello(listener.accept().unwrap().0, &config.security).unwrap();
             assert_eq!((hello.cluster, hello.wanted_node), (config.cluster, NodeId(1)));

@@ -129,9 +129,11 @@ fn serve<F: FnOnce()>(
         record_addresses(&config.data_dir, own, data_dir.newly_formatted);
     }
     reporter.report_loading(config.shard_map.nodes.len());
-    bootstrap::dial_founder(&config, data_dir.superblock().incarnation, reporter.progress.clone())?;
+    let (users, superblock) =
+        (read_users(&config.data_dir, config.cluster)?, data_dir.superblock());
+    let secrets = bootstrap::peer_secrets(&config, &users, superblock.is_born_closed);
+    bootstrap::dial_founder(&config, superblock.incarnation, secrets, reporter.progress.clone())?;
     let mut incarnations = PeersFile(&config.data_dir).read()?;
-    let users = read_users(&config.data_dir, config.cluster)?;
     let skipped = persist_skipped_commands(&config.data_dir, skipped)?;
     let data_dir = migrate_layout(&config, data_dir, &reporter.progress)?;
     let wakers =

@@ -149,6 +149,7 @@ impl Connection {
             purpose: PeerPurpose::FailureDetector,
             epoch: 1,
             address: None,
+            nonce: None,
         };
         change(&mut hello);
         self.send(&encode_to_vec(|out| hello.encode(out)));

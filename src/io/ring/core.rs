@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use rustix::process::{Resource, getrlimit};
+use sunstar_acl::PeerSecrets;
 use sunstar_base::{AlignedBuf, CoreId, Time, UserTable};
 use sunstar_peering::{HandshakeDeadlines, PeerIncarnationTable, Peering, Settings};
 use sunstar_reactor::map_bytes::encode_map;
@@ -38,6 +39,7 @@ use super::ticks::TickTimer;
 use crate::config::RespConfig;
 use crate::data_dir::write_users;
 use crate::disk::Disk;
+use crate::system::process::fill_secure_random;
 use crate::system::{Completion, Ring};
 
 /// The maximum size of one `read` call on a socket.
@@ -124,6 +126,8 @@ impl Core {
         let map = Rc::new(config.shard_map.clone());
         let resp = config.resp.as_ref();
         let pool = Pool::new(config.memory_bytes, config.core_count());
+        let mut nonce_seed = [0; 32];
+        fill_secure_random(&mut nonce_seed);
         let settings = Settings {
             cluster: config.cluster,
             founding_config: config.bootstrap_settings.filter(|_| config.initial_groups > 0),
@@ -136,8 +140,12 @@ impl Core {
             resp_addresses: resp.and_then(RespConfig::advertised_addresses),
             plain_resp_addresses: resp.and_then(RespConfig::sentinel_addresses),
             encode_map,
+            nonce_seed,
         };
-        let peering = Peering::new(node.clock.now(), settings, map.clone(), peer_incarnations);
+        let mut peering = Peering::new(node.clock.now(), settings, map.clone(), peer_incarnations);
+        // Nobody gets in before the reactor's first turn has reported the users.
+        peering
+            .set_secrets(node.clock.now(), PeerSecrets { is_required: true, ..Default::default() });
         reactor.set_has_random_cluster_id(peering.has_random_cluster_id());
         mesh.register_ring(&ring)?;
         let mut read_buffer = AlignedBuf::new();

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use sunstar_acl::{Edit, EditAnswer};
 use sunstar_admin::StatusDetail;
-use sunstar_base::{GroupId, NodeId, PeerCore};
+use sunstar_base::{GroupId, NodeId};
 use sunstar_client::Credentials;
 use sunstar_metrics::CoreReport;
-use sunstar_peering::PeerEvent;
+use sunstar_peering::{InboundLink, PeerEvent};
 use sunstar_reactor::{AdminAnswer, CoreMessage, GroupOperation};
 use sunstar_resp::Message;
 use sunstar_wire::client::LocalReply;
@@ -22,7 +22,7 @@ pub(super) enum MeshMessage {
     /// A Redis client's socket, just accepted.
     RespClient(DetachedSocket),
     /// A peer's socket after its handshake, sent to the core that the peer requested.
-    PeerSocket(DetachedSocket, PeerCore),
+    PeerSocket(DetachedSocket, InboundLink),
     /// From core 0: a change in the state of other nodes.
     PeerUpdate(PeerEvent),
     ToGateway(Box<Message>),

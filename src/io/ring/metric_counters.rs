@@ -105,6 +105,7 @@ impl Core {
         let denials = || cores.iter().map(|core| core.meters.denials);
         SecurityReport {
             open: self.is_exposed_without_password(),
+            peers_prove: self.peering.requires_proofs(),
             certificate_expires_at: self.auth.security.tls.as_ref().map(|tls| tls.expires_at),
             failed_logins: denials().map(|it| it.failed_logins).sum(),
             denied_commands: denials().map(|it| it.denied_commands).sum(),

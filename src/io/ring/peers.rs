@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use sunstar_base::{CoreId, PeerCore};
+use sunstar_base::CoreId;
 use sunstar_metrics::REMOVED_MESSAGE;
-use sunstar_peering::{InboundLink, Output, ReachedNode, RivalCluster};
+use sunstar_peering::{InboundLink, Output, PeerCloseReason, ReachedNode, RivalCluster};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::{Input, PeerSend};
-use sunstar_wire::frame::Frame;
+use sunstar_wire::frame::{Frame, FrameKind};
 
 use super::core::Core;
 use super::dialling::DialOrigin;
@@ -27,7 +27,14 @@ impl Core {
             match output {
                 Output::Dial(dial, name) => self.dialler.look_up(DialOrigin::Peering(dial), name),
                 Output::Send(token, bytes) => self.send(token, bytes),
-                Output::Close(token, reason) => self.close(token, &reason.into()),
+                Output::Close(token, reason) => {
+                    if let (PeerCloseReason::Unproven(_), Some(it)) =
+                        (&reason, self.sockets.get(token))
+                    {
+                        self.auth.acl.borrow_mut().record_unproven_peer(it.address, self.now);
+                    }
+                    self.close(token, &reason.into());
+                }
                 Output::Broadcast(update) => {
                     self.mesh.broadcast(|| MeshMessage::PeerUpdate(update.clone()));
                 }
@@ -80,7 +87,12 @@ impl Core {
 
     /// Passes a handshake, ping or pong frame to `Peering`. `rest` holds the bytes read after it.
     pub(super) fn handle_peer_frame(&mut self, token: Token, frame: &Frame<'_>, rest: &[u8]) {
-        self.auth.handshakes.remove(token);
+        if frame.kind == FrameKind::PeerProof
+            && let Some(socket) = self.sockets.get(token)
+            && self.auth.acl.borrow().throttles_peer(socket.address.ip(), self.now)
+        {
+            self.peering.ignore_passwords(token);
+        }
         let time = (self.now, self.node.clock.wall_time(self.now));
         let inbound = self.peering.handle_frame(
             time,
@@ -88,24 +100,27 @@ impl Core {
             frame,
             &mut PeersFile(&self.node.config.data_dir),
         );
+        if !self.peering.awaits_handshake(token) {
+            self.auth.handshakes.remove(token);
+        }
         if self.peering.is_outbound_established(token) {
             self.sockets.set_role(token, Role::Peer);
         }
         self.handle_peering_output();
-        if let Some(InboundLink { from, core }) = inbound
+        if let Some(link) = inbound
             && let Some(detached) = self.detach_socket(token, rest)
         {
-            if core == self.id {
-                self.adopt_link(detached, from);
+            if link.core == self.id {
+                self.adopt_link(detached, link);
             } else {
-                self.mesh.send(core, MeshMessage::PeerSocket(detached, from));
+                self.mesh.send(link.core, MeshMessage::PeerSocket(detached, link));
             }
         }
     }
 
-    pub(super) fn adopt_link(&mut self, detached: DetachedSocket, from: PeerCore) {
-        if let Some(token) = self.sockets.insert(detached, Role::LinkIn(from)) {
-            self.peering.add_inbound_link(self.now, token, from);
+    pub(super) fn adopt_link(&mut self, detached: DetachedSocket, link: InboundLink) {
+        if let Some(token) = self.sockets.insert(detached, Role::LinkIn(link.from)) {
+            self.peering.add_inbound_link(self.now, token, link);
             self.handle_peering_output();
         }
     }
@@ -113,6 +128,10 @@ impl Core {
     /// Begins to connect to another node, if an address was found for its `name`.
     pub(super) fn dial(&mut self, caller: DialOrigin, name: &str, address: Option<SocketAddr>) {
         let budget = self.descriptor_budget();
+        // A gateway sends a password, which a stranger at a missing node's address must not get.
+        let is_unproven =
+            matches!(caller, DialOrigin::Gateway(_)) && !self.peering.trusts_client_address(name);
+        let address = address.filter(|_| !is_unproven);
         let mut connect = |role: Role| {
             let address = address?;
             let tunnel = self.auth.security.outbound_tls().map(|tls| tls.connect(name)).transpose();

@@ -126,7 +126,7 @@ impl Core {
         BackupSource {
             cluster: self.node.config.cluster,
             client_addresses,
-            credentials: Credentials::new(name, key),
+            credentials: Credentials::new(name, &key[..]),
             tls: self.auth.security.outbound_tls().cloned(),
             users_and_settings: UsersAndSettings::from_user_table(acl.users(), has_settings),
             backup_rate: self.node.config.backup_rate,

@@ -282,7 +282,7 @@ impl Core {
             MeshMessage::UsersEdited { request_id, answer } => {
                 self.on_users_edited(request_id, answer);
             }
-            MeshMessage::PeerSocket(detached, from) => self.adopt_link(detached, from),
+            MeshMessage::PeerSocket(detached, link) => self.adopt_link(detached, link),
             MeshMessage::PeerUpdate(update) => {
                 self.peering.handle_event(self.now, update);
                 self.handle_peering_output();

@@ -23,8 +23,12 @@ const UNUSED_REQUEST_ID: u64 = 0;
 const PENDING_ADMIN_REQUESTS_MAX: usize = 256;
 
 impl Core {
-    /// Refreshes every connection's permissions, and closes connections whose user no longer exists.
+    /// Refreshes the secrets for peers and every connection's permissions, and closes connections whose user no longer exists.
     pub(super) fn refresh_permissions(&mut self) {
+        let (security, is_born_closed) = (&self.auth.security, self.node.superblock.is_born_closed);
+        let secrets =
+            self.node.config.peer_secrets(security, &self.auth.acl.borrow(), is_born_closed);
+        self.peering.set_secrets(self.now, secrets);
         if let Some(listener) = &mut self.gateway {
             listener.transport.gateway.set_acl(&self.auth.acl);
         }
@@ -64,7 +68,7 @@ impl Core {
         if !std::mem::replace(&mut self.auth.warned_no_password, is_exposed) && is_exposed {
             tracing::warn!(
                 "NO PASSWORD: anybody who reaches this node can read, write and administer the cluster. Set one with \
-                 --password-file, or serve only this host with --protected-mode"
+                 --password-file, or remove --protected-mode=false to serve only this host"
             );
         }
     }
@@ -153,6 +157,9 @@ impl Core {
 
     /// Sends the user table editor's proposals to the shard master, and its results to the requesters. Runs on core 0.
     pub(super) fn drive_user_editor(&mut self) {
+        if self.reactor.cluster_version().rules().proves_peers() {
+            self.auth.user_editor.store_cluster_key(&self.auth.acl.borrow(), self.now);
+        }
         let gateway = self.gateway.as_ref().map(|listener| &listener.transport.gateway);
         if let Some(settings) = gateway.and_then(Gateway::keyspace_events_to_store) {
             let acl = self.auth.acl.borrow();

@@ -12,7 +12,7 @@ pub(super) const RULES: &[Rule] = &[
         grace_s: 0,
         alert_after: Some("10m"),
         description: "The node listens beyond loopback and requires no password",
-        remedy: "Set a password, or enable protected mode.",
+        remedy: "Set a password, or turn protected mode back on.",
         check: Check::Node(|facts| {
             let message = || format!("{} serves other hosts without a password", facts.node);
             facts.report.security.open.then(message)

@@ -21,6 +21,7 @@ fn valid_hello() -> PeerHello {
         purpose: PeerPurpose::ReplicaLink,
         epoch: 1,
         address: None,
+        nonce: None,
     }
 }
 

@@ -126,10 +126,9 @@ impl<S: Copy + Ord> Peering<S> {
         now: Time,
         socket: S,
         node: NodeId,
-        frame: &Frame<'_>,
+        mut reply: PeerHelloReply,
         store: &mut dyn IncarnationFile,
     ) -> Result<(), PeerCloseReason> {
-        let mut reply = PeerHelloReply::parse(frame)?;
         let PeerHelloReply { incarnation, smp, .. } = reply;
         if let Some((epoch, bytes)) = reply.map.take()
             && self.local_node().check_reply(node, &reply).is_ok()

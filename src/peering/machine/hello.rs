@@ -11,6 +11,7 @@ use super::{Peering, Settings, SocketRole};
 use crate::handshake::{LocalNode, Refusal};
 use crate::output::PeerCloseReason::{InquiryAnswered, NodeRemoved, Refused};
 use crate::output::{DialPurpose, InboundLink, Output, PeerCloseReason};
+use crate::proof::UNPROVEN_CODE;
 use crate::registry::IncarnationFile;
 
 impl<S: Copy + Ord> Peering<S> {
@@ -67,8 +68,9 @@ impl<S: Copy + Ord> Peering<S> {
             wanted_core: dial.target().core,
             epoch: self.map.epoch,
             address: self.settings.peer_address.as_ref().or(listed_address).cloned(),
+            nonce: None,
         };
-        self.send(socket, |bytes| hello.encode(bytes));
+        self.outputs.push_back(Output::Send(socket, self.proofs.begin_call(socket, hello)));
     }
 
     /// Replaces a connection that this core has made. The node counts as down only if the new one fails, so no election
@@ -77,6 +79,7 @@ impl<S: Copy + Ord> Peering<S> {
         let role = self.socket_roles.get(&socket);
         let Some(dial) = role.and_then(|role| role.purpose()) else { return };
         self.socket_roles.remove(&socket);
+        self.proofs.forget(socket);
         self.outputs.push_back(Output::Close(socket, PeerCloseReason::Superseded));
         match dial {
             DialPurpose::Link(peer) => {
@@ -98,7 +101,7 @@ impl<S: Copy + Ord> Peering<S> {
         }
     }
 
-    /// Checks another node's handshake, and replies to it.
+    /// Handles another node's hello, or its proof after that.
     pub(super) fn handle_peer_hello(
         &mut self,
         now: Time,
@@ -106,14 +109,69 @@ impl<S: Copy + Ord> Peering<S> {
         frame: &Frame<'_>,
         store: &mut dyn IncarnationFile,
     ) -> Result<Option<InboundLink>, PeerCloseReason> {
-        let hello = PeerHello::parse(frame)?;
-        self.check_hello_for_rival(&hello);
-        let refusal = self.admit_peer(now, &hello, store).err();
+        let (hello, is_proven) = if let Some(exchange) = self.proofs.take_challenged(socket) {
+            let answer = exchange.handle_proof(&self.proofs.secrets, frame)?;
+            let is_proven = answer.is_some();
+            self.outputs.extend(answer.map(|bytes| Output::Send(socket, bytes)));
+            (exchange.hello, is_proven)
+        } else {
+            let hello = PeerHello::parse(frame)?;
+            // A proof for a hello that names another node would let the caller pose as that one.
+            if hello.nonce.is_some() && hello.wanted_node == self.settings.node {
+                let challenge = self.proofs.challenge(socket, (hello, frame));
+                self.outputs.push_back(Output::Send(socket, challenge));
+                return Ok(None);
+            }
+            (hello, false)
+        };
+        if !is_proven && self.requires_proofs() {
+            return Err(self.refuse_unproven(socket, &hello));
+        }
+        self.answer_hello(now, socket, &hello, is_proven, store)
+    }
+
+    /// Tells a caller without a proof only who answers here, and what it lacks.
+    fn refuse_unproven(&mut self, socket: S, hello: &PeerHello) -> PeerCloseReason {
+        let Settings { cluster, node, .. } = self.settings;
+        let cause = match self.local_node().check_peer(hello) {
+            Err(it @ (Refusal::WrongCluster { .. } | Refusal::WrongNode { .. }))
+                if hello.cluster != ClusterId(0) =>
+            {
+                it.to_string()
+            }
+            _ => format!(
+                "{caller} has not proved a password that {node} accepts: start {caller} with an administrator's \
+                 present one in --password-file",
+                caller = hello.node
+            ),
+        };
+        let refusal = Some(format!("{UNPROVEN_CODE} {cause}"));
+        let reply = PeerHelloReply {
+            protocol: PROTOCOL_VERSION,
+            cluster,
+            node,
+            refusal,
+            ..Default::default()
+        };
+        self.send(socket, |bytes| reply.encode(bytes));
+        PeerCloseReason::Unproven(cause)
+    }
+
+    fn answer_hello(
+        &mut self,
+        now: Time,
+        socket: S,
+        hello: &PeerHello,
+        is_proven: bool,
+        store: &mut dyn IncarnationFile,
+    ) -> Result<Option<InboundLink>, PeerCloseReason> {
+        self.check_hello_for_rival(hello);
+        let refusal = self.admit_peer(now, hello, store).err();
         let is_inquiry = hello.cluster == ClusterId(0);
         let gets_map = match refusal {
             None => hello.purpose == PeerPurpose::FailureDetector && hello.epoch < self.map.epoch,
             Some(_) if is_inquiry => self.map.node(hello.node).is_some(),
-            Some(_) => self.was_removed(&hello),
+            Some(_) => self.was_removed(hello),
         };
         let Settings { cluster, node, incarnation, core_count: smp, .. } = self.settings;
         let reply = PeerHelloReply {
@@ -135,12 +193,15 @@ impl<S: Copy + Ord> Peering<S> {
         }
         if hello.purpose == PeerPurpose::FailureDetector {
             self.socket_roles.insert(socket, SocketRole::InboundDetector(hello.node));
-            self.record_announced_address(&hello);
+            if !is_proven {
+                self.proofs.mark_unproven(now, socket);
+            }
+            self.record_announced_address(hello);
             return Ok(None);
         }
         self.socket_roles.remove(&socket);
         let from = PeerCore { node: hello.node, core: hello.core };
-        Ok(Some(InboundLink { from, core: hello.wanted_core }))
+        Ok(Some(InboundLink { from, core: hello.wanted_core, is_proven }))
     }
 
     /// Checks that an outgoing handshake was accepted, and by the node that was dialled.

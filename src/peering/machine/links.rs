@@ -8,13 +8,12 @@
 
 use sunstar_base::collections::VecSet;
 use sunstar_base::{Micros, NodeId, PeerCore, Time};
-use sunstar_wire::frame::Frame;
 use sunstar_wire::handshake::PeerHelloReply;
 
 use super::{Peering, SocketRole};
 use crate::detector::silence_max;
 use crate::dialer::Dialer;
-use crate::output::{DialPurpose, Output, PeerCloseReason};
+use crate::output::{DialPurpose, InboundLink, Output, PeerCloseReason};
 
 /// The maximum bytes queued during a link's handshake. A single batch may exceed it.
 pub(super) const QUEUED_BYTES_MAX: usize = 1 << 20;
@@ -63,7 +62,11 @@ impl<S: Copy + Ord> Peering<S> {
     }
 
     /// Registers an admitted inbound link on this core, and closes any earlier link from the same sender.
-    pub fn add_inbound_link(&mut self, now: Time, socket: S, from: PeerCore) {
+    pub fn add_inbound_link(&mut self, now: Time, socket: S, link: InboundLink) {
+        let InboundLink { from, is_proven, .. } = link;
+        if !is_proven {
+            self.proofs.mark_unproven(now, socket);
+        }
         tracing::debug!(core = %self.settings.core, %from, "link in");
         let inbound = SocketRole::InboundLink(from);
         self.close_if(now, |role| role == inbound, || PeerCloseReason::Superseded);
@@ -79,10 +82,9 @@ impl<S: Copy + Ord> Peering<S> {
         &mut self,
         socket: S,
         peer: PeerCore,
-        frame: &Frame<'_>,
+        reply: &PeerHelloReply,
     ) -> Result<(), PeerCloseReason> {
-        let reply = PeerHelloReply::parse(frame)?;
-        self.check_hello_reply(peer.node, &reply)?;
+        self.check_hello_reply(peer.node, reply)?;
         let known = self.nodes.get(&peer.node);
         if !known.is_some_and(|known| known.up && known.incarnation == reply.incarnation) {
             let reason = "the failure detector has not met this incarnation";

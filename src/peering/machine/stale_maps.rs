@@ -10,7 +10,6 @@
 use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::limits::NODES_MAX;
 use sunstar_base::{NodeId, Time, is_majority};
-use sunstar_wire::frame::Frame;
 use sunstar_wire::handshake::{PeerHello, PeerHelloReply};
 
 use super::Peering;
@@ -70,20 +69,19 @@ impl<S: Copy + Ord> Peering<S> {
     }
 
     /// Passes on the map in the reply to [`Self::query_map`]. Returns why the connection ends.
-    pub(super) fn finish_map_query(&mut self, node: NodeId, frame: &Frame<'_>) -> PeerCloseReason {
-        match PeerHelloReply::parse(frame) {
-            Err(error) => error.into(),
-            Ok(PeerHelloReply { refusal: Some(refusal), .. }) => {
-                PeerCloseReason::RefusedByPeer(refusal)
-            }
-            Ok(reply) => {
-                let is_from_node = (reply.cluster, reply.node) == (self.settings.cluster, node);
-                if let Some((epoch, bytes)) = reply.map.filter(|_| is_from_node) {
-                    self.outputs.push_back(Output::MapReceived(epoch, bytes));
-                }
-                PeerCloseReason::InquiryAnswered
-            }
+    pub(super) fn finish_map_query(
+        &mut self,
+        node: NodeId,
+        reply: PeerHelloReply,
+    ) -> PeerCloseReason {
+        if let Some(refusal) = reply.refusal {
+            return PeerCloseReason::RefusedByPeer(refusal);
         }
+        let is_from_node = (reply.cluster, reply.node) == (self.settings.cluster, node);
+        if let Some((epoch, bytes)) = reply.map.filter(|_| is_from_node) {
+            self.outputs.push_back(Output::MapReceived(epoch, bytes));
+        }
+        PeerCloseReason::InquiryAnswered
     }
 
     /// Records the address in an admitted node's handshake.

@@ -1,5 +1,7 @@
 //! Tests of two nodes on a simulated network without delay.
 
+mod proofs;
+
 use sunstar_base::AlignedBuf;
 use sunstar_wire::frame::trusted_frames;
 use sunstar_wire::handshake::PeerHello;
@@ -23,6 +25,8 @@ struct NodePair {
     link_bytes: usize,
     /// The events reported to the two nodes' reactors.
     events: Vec<String>,
+    /// What each node has sent outside established links.
+    transcript: Vec<(usize, Vec<u8>)>,
 }
 
 fn test_map(nodes: &[u64], epoch: u64) -> Rc<ShardMap> {
@@ -41,10 +45,22 @@ fn listen_address(node: &Peering<u32>) -> String {
 }
 
 impl NodePair {
+    fn new() -> Self {
+        let nodes = [new_node(1, 1), new_node(2, 1)];
+        let (events, transcript) = Default::default();
+        Self {
+            nodes,
+            now: START,
+            sockets: 0,
+            is_partitioned: false,
+            link_bytes: 0,
+            events,
+            transcript,
+        }
+    }
+
     fn connected() -> Self {
-        let (nodes, events) = ([new_node(1, 1), new_node(2, 1)], Vec::new());
-        let mut pair =
-            Self { nodes, now: START, sockets: 0, is_partitioned: false, link_bytes: 0, events };
+        let mut pair = Self::new();
         assert_eq!(pair.run(5_000), ["n1 up", "n2 up"]);
         pair
     }
@@ -79,10 +95,11 @@ impl NodePair {
             Output::Send(..) | Output::Close(..) if self.is_partitioned => {}
             Output::Send(socket, bytes) if is_link(socket) => self.link_bytes += bytes.len(),
             Output::Send(socket, bytes) => {
+                self.transcript.push((from, bytes.clone()));
                 for frame in trusted_frames(&AlignedBuf::copy_of(&bytes)) {
                     let (clocks, disk) = ((now, WallTime(now.0)), &mut Disk::default());
                     if let Some(link) = other.handle_frame(clocks, socket, &frame, disk) {
-                        other.add_inbound_link(now, socket, link.from);
+                        other.add_inbound_link(now, socket, link);
                     }
                 }
             }

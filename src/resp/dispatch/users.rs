@@ -21,7 +21,7 @@ impl Gateway {
         self.acl.set_acl(shared);
         apply_settings(self, acl.users().version(), acl.users().settings());
         let (name, key) = acl.node_credentials();
-        self.cx.calls.client.set_credentials(Some(Credentials::new(name, key)));
+        self.cx.calls.client.set_credentials(Some(Credentials::new(name, &key[..])));
         for id in self.cx.connections.iter().map(|state| state.id).collect::<Vec<_>>() {
             let state = self.cx.connections.get_mut(id).expect("listed above");
             state.auth.awaiting_acl_since = None;

@@ -128,7 +128,7 @@ fn advertised_addresses_follow_the_clients_listener() {
         (3, "10.0.0.7:9", ["in1", "in2", "in3"]),
     ] {
         let (client, to) = (ConnectionId(client), to.parse().expect("an address"));
-        env.gateway.on_connect(client, (to, to), 0, env.now);
+        env.gateway.on_connect(client, ("127.0.0.1:1".parse().unwrap(), to), 0, env.now);
         for command in ["SLOTS", "SHARDS", "NODES"] {
             let replies = env.send(client, &format!("CLUSTER {command}\r\n"));
             assert!(names.iter().all(|name| replies.contains(name)), "{to}: {replies}");

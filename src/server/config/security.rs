@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use super::layers::{ConfigError, Layers};
 use super::membership::Membership;
 use super::settings::Settings;
-use crate::acl::Digest;
+use crate::acl::{DEFAULT_USER, Digest};
 use crate::client::Access;
-use crate::io::{Security, TlsMode};
+use crate::io::{NodeConfig, Security, TlsMode, stores_closed_users};
 use crate::tls::{CertRequirements, NodeFiles, NodeTls, host_of};
 use sunstar_backup_driver::read_node_key_file;
 use sunstar_cli::access::{USER_VARIABLE, access_from_credentials, read_password};
@@ -48,10 +48,30 @@ pub(super) fn load_security(
     }
     let password = settings.read_password()?;
     security.auth_policy.initial_password_hash = password.as_deref().map(Digest::new);
-    let mut access =
-        access_from_credentials(std::env::var(USER_VARIABLE).ok().as_deref(), password);
+    let user = std::env::var(USER_VARIABLE).ok();
+    security.auth_policy.is_other_users_password =
+        user.as_ref().is_some_and(|name| name.as_bytes() != DEFAULT_USER);
+    check_peer_port(&settings.node, &security)?;
+    let mut access = access_from_credentials(user.as_deref(), password);
     access.tls = security.outbound_tls().cloned();
     Ok((security, access))
+}
+
+/// Fails if protected mode is on and any host could pose as a node. It could not tell members from strangers.
+fn check_peer_port(node: &NodeConfig, security: &Security) -> Result<(), String> {
+    let policy = &security.auth_policy;
+    if policy.protected_mode
+        && policy.initial_password_hash.is_none()
+        && security.exposes_peer_port(node.peer_addr)
+        && !stores_closed_users(&node.data_dir)
+    {
+        return Err(format!(
+            "--peer-addr {} is open to other hosts: give all nodes the same --password-file or SUNSTAR_PASSWORD, \
+             require TLS, or let anybody in with --protected-mode=false",
+            node.peer_addr
+        ));
+    }
+    Ok(())
 }
 
 pub(super) fn load_tls(

@@ -451,16 +451,15 @@ pub static SETTINGS: &[Setting] = &[
         .field(&SettingField(Optional(PATH), |it| &mut it.password_file))
         .reloadable()
         .help(
-            "File with the default user's first password; or set SUNSTAR_PASSWORD. It is stored \
-             for the whole cluster unless the users were changed before. --join presents it too",
+            "File with the cluster's password; or set SUNSTAR_PASSWORD. The default user gets it if it \
+             has none. A node with an empty data directory proves it to the others",
         ),
     setting("security.protected_mode", "protected-mode", "BOOL")
         .field(&SettingField(BOOLEAN, |it| &mut it.security.auth_policy.protected_mode))
-        .with_default("false")
+        .with_default("true")
         .reloadable()
         .help(
-            "Until the default user has a password, serve clients and administrators only on the \
-             loopback interface",
+            "Until the default user has a password, serve only this host. Other nodes then need TLS",
         ),
     setting("security.wrong_passwords_per_second", "wrong-passwords-per-second", "COUNT")
         .field(&SettingField(IntRange(1, 1_000_000), |it| {

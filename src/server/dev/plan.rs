@@ -211,7 +211,6 @@ fn config_text(
          [resp]\nplain_addr = \"127.0.0.1:{redis_plain}\"\naddr = \"127.0.0.1:{redis_cluster}\"\n\n\
          [cluster]\nname = \"dev\"\ninitial_nodes = \"{}\"\ngroups = {groups}\n{lanes}\
          auto_placement = {auto_placement}\n\n\
-         [security]\nprotected_mode = true\n\n\
          [reactor]\nsmp = {smp}\noverprovisioned = true\nmemory = \"{}\"\n",
         node.id,
         node.client_address,

@@ -45,6 +45,7 @@ const POLLS_PER_LOG_LINE: u128 = 50;
 /// If the node cannot start on this machine, or the cluster does not admit it.
 pub(crate) fn join(config: &Config, joining: &JoinConfig) -> Result<NodeConfig, Failure> {
     let kept = StoredMap::read(&config.settings.node.data_dir).map_err(Failure::general)?;
+    let is_new = kept.is_none();
     let StoredMap { cluster, map } =
         match kept.map(|kept| refresh_map(kept, joining)).transpose()? {
             Some(kept) if kept.map.node(joining.node.id).is_none() => {
@@ -72,7 +73,12 @@ pub(crate) fn join(config: &Config, joining: &JoinConfig) -> Result<NodeConfig, 
     let mut config = config.clone();
     config.settings.node.advertised =
         Some(joining.node.clone()).filter(|me| !is_in_shard_map(&map, me));
-    let node = config.node_config_for(ClusterInfo { cluster, group_count: 0, shard_map: map })?;
+    let mut node =
+        config.node_config_for(ClusterInfo { cluster, group_count: 0, shard_map: map })?;
+    if is_new {
+        let seed = status::fetch_node_status(&joining.seed_address, false)?;
+        node.joins_without_proofs = seed.json["security"]["peers_prove"] != true;
+    }
     io::run_preflight(&node).map_err(Failure::general)?;
     Ok(node)
 }

@@ -174,6 +174,7 @@ impl Disk {
             generation: 0,
             segment_salt_seed,
             core_mapping_version: Superblock::CORE_MAPPING_VERSION,
+            is_born_closed: false,
         })
     }
 

@@ -53,6 +53,7 @@ fn the_superblock_matches_its_golden_file() {
         generation: 5,
         segment_salt_seed: 0x2122_2324_2526_2728,
         core_mapping_version: Superblock::CORE_MAPPING_VERSION,
+        is_born_closed: false,
     };
     let new = Superblock { sequence: 5, core_count: 4, ..old };
     let written = [old.encode(0), new.encode(1)].concat();

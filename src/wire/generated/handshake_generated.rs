@@ -541,6 +541,7 @@ impl<'a> PeerHello<'a> {
   pub const VT_PURPOSE: ::flatbuffers::VOffsetT = 20;
   pub const VT_EPOCH: ::flatbuffers::VOffsetT = 22;
   pub const VT_ADDRESS: ::flatbuffers::VOffsetT = 24;
+  pub const VT_NONCE: ::flatbuffers::VOffsetT = 26;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -557,6 +558,7 @@ impl<'a> PeerHello<'a> {
     builder.add_incarnation(args.incarnation);
     builder.add_node(args.node);
     builder.add_cluster(args.cluster);
+    if let Some(x) = args.nonce { builder.add_nonce(x); }
     if let Some(x) = args.address { builder.add_address(x); }
     builder.add_protocol(args.protocol);
     builder.add_smp(args.smp);
@@ -644,6 +646,13 @@ impl<'a> PeerHello<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(PeerHello::VT_ADDRESS, None)}
   }
+  #[inline]
+  pub fn nonce(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(PeerHello::VT_NONCE, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for PeerHello<'_> {
@@ -663,6 +672,7 @@ impl ::flatbuffers::Verifiable for PeerHello<'_> {
      .visit_field::<u8>("purpose", Self::VT_PURPOSE, false)?
      .visit_field::<u64>("epoch", Self::VT_EPOCH, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("address", Self::VT_ADDRESS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("nonce", Self::VT_NONCE, false)?
      .finish();
     Ok(())
   }
@@ -679,6 +689,7 @@ pub struct PeerHelloArgs<'a> {
     pub purpose: u8,
     pub epoch: u64,
     pub address: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub nonce: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
 }
 impl<'a> Default for PeerHelloArgs<'a> {
   #[inline]
@@ -695,6 +706,7 @@ impl<'a> Default for PeerHelloArgs<'a> {
       purpose: 0,
       epoch: 0,
       address: None,
+      nonce: None,
     }
   }
 }
@@ -749,6 +761,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> PeerHelloBuilder<'a, 'b, A> {
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(PeerHello::VT_ADDRESS, address);
   }
   #[inline]
+  pub fn add_nonce(&mut self, nonce: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(PeerHello::VT_NONCE, nonce);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> PeerHelloBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     PeerHelloBuilder {
@@ -777,6 +793,120 @@ impl ::core::fmt::Debug for PeerHello<'_> {
       ds.field("purpose", &self.purpose());
       ds.field("epoch", &self.epoch());
       ds.field("address", &self.address());
+      ds.field("nonce", &self.nonce());
+      ds.finish()
+  }
+}
+pub enum PeerProofOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct PeerProof<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for PeerProof<'a> {
+  type Inner = PeerProof<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> PeerProof<'a> {
+  pub const VT_NONCE: ::flatbuffers::VOffsetT = 4;
+  pub const VT_PROOFS: ::flatbuffers::VOffsetT = 6;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    PeerProof { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args PeerProofArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<PeerProof<'bldr>> {
+    let mut builder = PeerProofBuilder::new(_fbb);
+    if let Some(x) = args.proofs { builder.add_proofs(x); }
+    if let Some(x) = args.nonce { builder.add_nonce(x); }
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn nonce(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(PeerProof::VT_NONCE, None)}
+  }
+  #[inline]
+  pub fn proofs(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(PeerProof::VT_PROOFS, None)}
+  }
+}
+
+impl ::flatbuffers::Verifiable for PeerProof<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("nonce", Self::VT_NONCE, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("proofs", Self::VT_PROOFS, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct PeerProofArgs<'a> {
+    pub nonce: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub proofs: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+}
+impl<'a> Default for PeerProofArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    PeerProofArgs {
+      nonce: None,
+      proofs: None,
+    }
+  }
+}
+
+pub struct PeerProofBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> PeerProofBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_nonce(&mut self, nonce: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(PeerProof::VT_NONCE, nonce);
+  }
+  #[inline]
+  pub fn add_proofs(&mut self, proofs: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(PeerProof::VT_PROOFS, proofs);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> PeerProofBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    PeerProofBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<PeerProof<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for PeerProof<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("PeerProof");
+      ds.field("nonce", &self.nonce());
+      ds.field("proofs", &self.proofs());
       ds.finish()
   }
 }

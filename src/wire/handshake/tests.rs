@@ -23,6 +23,7 @@ fn hellos_arrive_as_they_were_sent() {
             purpose: if random.bool() { ReplicaLink } else { FailureDetector },
             epoch: random.u64(..),
             address: random.bool().then(|| "host:7401".to_owned()),
+            nonce: random.bool().then(|| random.u128(..).to_le_bytes()),
         };
         let buffer = encode_aligned(|out| hello.encode(out));
         assert_eq!(PeerHello::parse(&sole_frame(&buffer)), Ok(hello.clone()));
@@ -103,6 +104,7 @@ fn the_handshake_encoding_is_stable() {
         purpose: FailureDetector,
         epoch: 6,
         address: None,
+        nonce: None,
     };
     let map = Some((7, vec![1, 2, 3]));
     let defaults = PeerHelloReply::default();
@@ -128,4 +130,16 @@ fn the_handshake_encoding_is_stable() {
     assert_eq!(ClientHelloReply::parse(&sole_frame(&b)), Ok(to_client));
     assert_eq!(PeerHello::parse(&sole_frame(&c)), Ok(peer));
     assert_eq!(PeerHelloReply::parse(&sole_frame(&d)), Ok(to_peer));
+}
+
+#[test]
+fn a_step_has_at_most_two_proofs() {
+    for count in 0..4 {
+        let step = PeerProof {
+            nonce: (count == 1).then_some([3; 16]),
+            proofs: vec![[count; 32]; count.into()],
+        };
+        let bytes = encode_aligned(|out| step.encode(out));
+        assert_eq!(PeerProof::parse(&sole_frame(&bytes)).ok(), (count <= 2).then_some(step));
+    }
 }

@@ -11,7 +11,9 @@ use sunstar::wire::client::{
     parse_request, peek_id_and_group,
 };
 use sunstar::wire::frame::{Frame, FrameKind, FrameScan, HEADER_LEN, append_frame, scan_frame};
-use sunstar::wire::handshake::{ClientHello, ClientHelloReply, PeerHello, PeerHelloReply, Ping};
+use sunstar::wire::handshake::{
+    ClientHello, ClientHelloReply, PeerHello, PeerHelloReply, PeerProof, Ping,
+};
 use sunstar::wire::map::{SlotRun, parse_map_reply};
 use sunstar::wire::movement::{Message, Order, parse_message, parse_order};
 use sunstar::wire::peer::{PeerBatchBuilder, PeerBody, parse_peer_batch};
@@ -54,6 +56,7 @@ pub(super) fn peer(input: &[u8]) {
             assert_eq!(messages, batch.len());
         }
         let _ = PeerHello::parse(frame);
+        let _ = PeerProof::parse(frame);
         let _ = PeerHelloReply::parse(frame);
         let _ = Ping::parse(frame);
     });

@@ -51,6 +51,7 @@ fn superblock(sequence: u64) -> Superblock {
         generation: 0,
         segment_salt_seed: 9,
         core_mapping_version: Superblock::CORE_MAPPING_VERSION,
+        is_born_closed: false,
     }
 }
 
