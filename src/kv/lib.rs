@@ -86,7 +86,9 @@ pub use self::commands::entry::dry_run::predict_per_slot_requests;
 pub use self::commands::legacy::is_allowed_when_full;
 pub use self::commands::load_backup::PIECE_TOO_EARLY;
 pub use self::commands::rehearsal::{KeyCopyCache, Rehearsal, RehearsalConfig, ResumeContext};
-pub use self::commands::transactions::reply_cache::sequence_with_digest;
+pub use self::commands::transactions::reply_cache::{
+    sequence_position, sequence_with_digest, sequence_with_user,
+};
 pub use self::machine::Machine;
 pub use self::machine::batch::Batch;
 pub use self::machine::eviction::EvictionList;

@@ -11,4 +11,5 @@ mod permissions;
 pub(crate) use checks::{AccessControl, audit_command};
 pub use native::{FrameDecision, NativeClient};
 pub use permissions::has_subcommands;
+pub(crate) use permissions::users_sequence;
 pub(crate) use permissions::{authorize, recheck_calls};

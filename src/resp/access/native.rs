@@ -7,12 +7,13 @@
 use std::net::SocketAddr;
 
 use sunstar_acl::{Acl, CommandRequest, Login, SessionCipher, User};
-use sunstar_base::call::arguments_of;
+use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::limits::CALL_MAX;
 use sunstar_base::stage::{Envelope, Owner, Stage, operations_of};
 use sunstar_base::{AlignedBuf, Freshness, GroupId, Index, NodeId, SessionId, Time};
 use sunstar_client::collections::Cursor;
 use sunstar_commands::rights::{KeyAccess, command_of_operation};
+use sunstar_kv::{sequence_position, sequence_with_user};
 use sunstar_txn::envelope::{self, LockCall};
 use sunstar_txn::locks::WaitNotice;
 use sunstar_wire::WireError;
@@ -38,6 +39,8 @@ pub struct NativeClient {
     users_freshness: Freshness,
     /// Whether the user's permissions have changed, or were in doubt, since the client connected.
     may_have_lost_rights: bool,
+    /// Whether the cluster is of a version whose records of `ONCE` know their users.
+    names_user_in_once: bool,
 }
 
 /// The result of checking a native client's frame.
@@ -57,7 +60,15 @@ impl NativeClient {
         let session_id_cipher =
             (!login.is_unrestricted()).then(|| acl.session_cipher(login.user()));
         let users_freshness = acl.users_freshness();
-        Self { login, address, session_id_cipher, users_freshness, may_have_lost_rights: false }
+        let names_user_in_once = acl.users().has_cluster_key();
+        Self {
+            login,
+            address,
+            session_id_cipher,
+            users_freshness,
+            may_have_lost_rights: false,
+            names_user_in_once,
+        }
     }
 
     /// Returns this client with updated permissions after an ACL change, or `None` if it must be disconnected.
@@ -166,14 +177,15 @@ impl NativeClient {
         Some(answers)
     }
 
-    /// Rewrites the request of a user with ACL restrictions: decrypts the session ID, and tags commands that are
-    /// uploaded in pieces with the user's owner ID.
+    /// Rewrites the request of a user with ACL restrictions: decrypts the session ID, tags commands that are uploaded
+    /// in pieces with the user's owner ID, and names the user in `ONCE`.
     fn rewrite_request(&self, request: Request<'_>) -> Result<FrameDecision, WireError> {
         let Some(cipher) = &self.session_id_cipher else { return Ok(FrameDecision::Allowed) };
         let (mut frame, user, owner) = (Vec::new(), self.login.user(), upload_owner_id(cipher));
         match request {
             Request::Write(batch) => {
-                let mut builder = reencode_request(batch.operations(), user, owner)?;
+                let mut builder =
+                    reencode_request(batch.operations(), user, owner, self.names_user_in_once)?;
                 if batch.atomic {
                     builder.make_atomic();
                 }
@@ -182,7 +194,8 @@ impl NativeClient {
                 builder.encode_write(batch.request, batch.group, session, lowest, &mut frame);
             }
             Request::Read(batch) if batch.operations().any(|it| it.kind == OperationKind::Call) => {
-                let builder = reencode_request(batch.operations(), user, owner)?;
+                let builder =
+                    reencode_request(batch.operations(), user, owner, self.names_user_in_once)?;
                 builder.encode_read(batch.request, batch.group, &mut frame);
             }
             Request::CloseSession { request, group, session } => {
@@ -241,15 +254,19 @@ fn reencode_request(
     operations: Operations<'_>,
     user: &User,
     owner: Owner,
+    names_user_in_once: bool,
 ) -> Result<RequestBuilder, WireError> {
     let (mut builder, count) = (RequestBuilder::new(), operations.len());
     for mut operation in operations {
         let mut run = None;
         if operation.kind == OperationKind::Call {
-            let stage = arguments_of(operation.value).and_then(|args| Stage::read(&args));
-            if let Some(Stage::Run(token, envelope)) = stage {
+            let args = arguments_of(operation.value).unwrap_or_default();
+            if let Some(Stage::Run(token, envelope)) = Stage::read(&args) {
                 let grants = &encode_permissions(user);
                 run = Some(Stage::Run(token, Envelope { grants, ..envelope }).to_call());
+            } else if let Some(at) = sequence_position(&args).filter(|_| names_user_in_once) {
+                let sequence = sequence_with_user(args[at], user.name());
+                run = Some(call_of([&args[..at], &[&sequence[..]], &args[at + 1..]].concat()));
             }
             if !operation.expected.is_empty() {
                 operation.expected = &owner;

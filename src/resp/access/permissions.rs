@@ -2,14 +2,17 @@
 
 use std::cell::LazyCell;
 
-use sunstar_acl::{CommandRequest, DenialEvent, DenialReason, User};
+use sunstar_acl::{CommandRequest, DEFAULT_USER, DenialEvent, DenialReason, Login, User};
+use sunstar_base::Rules;
 use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::scope::unscoped;
 use sunstar_commands::grants::{ADMIN_GRANT, Grants};
 use sunstar_commands::rights::{Denial, Need, sort_pattern_error};
 use sunstar_commands::{Command, Flags, Id};
+use sunstar_kv::sequence_with_user;
 use sunstar_txn::envelope::Envelope;
 
+use crate::connection::Connection;
 use crate::protocol::ONCE_COMMAND_ARG_INDEX;
 
 /// Commands of Redis 7.2 that rules may name although they are not served, so that existing rules can be kept.
@@ -85,6 +88,18 @@ pub(crate) fn authorize(
         }
         Some(inner @ [_, ..]) => check_nested_call(user, inner),
         _ => Ok(()),
+    }
+}
+
+/// Returns the sequence number of `ONCE` as groups get it. It names the user, unless that is `default` with all rights:
+/// native clients with all rights count as that one, because their frames are not looked into.
+pub(crate) fn users_sequence(rules: Rules, state: &Connection, sequence: &[u8]) -> Vec<u8> {
+    let is_named = |it: &&Login| !it.is_unrestricted() || it.user().name() != DEFAULT_USER;
+    match state.auth.login.as_ref().filter(is_named) {
+        Some(login) if rules.identifies_repeats() => {
+            sequence_with_user(sequence, login.user().name())
+        }
+        _ => sequence.to_vec(),
     }
 }
 

@@ -10,6 +10,7 @@ use sunstar_commands::{Command, Flags, Id};
 use sunstar_kv::sequence_with_digest;
 
 use super::eval::write_script_call;
+use crate::access::users_sequence;
 use crate::connection::{Connection, ReplyShape};
 use crate::context::{build_call, write_scope_and_name};
 use crate::gateway::Gateway;
@@ -70,7 +71,8 @@ fn build_once_command(
     slots: Vec<Slot>,
 ) -> Result<OwnedCommand, EarlyExit> {
     let own = args.skip(ONCE_COMMAND_ARG_INDEX);
-    let head = call_of([b"ONCE", args.at(1), args.at(2), args.at(3)]);
+    let sequence = users_sequence(gateway.cx.rules, state, args.at(3));
+    let head = call_of([b"ONCE", args.at(1), args.at(2), &sequence]);
     let mut call = Scope::of(state.client_modes.database).around(&head);
     let (rest, source) = if inner.runs_script() {
         match write_script_call(gateway, state, 0, inner, own) {
@@ -114,8 +116,9 @@ fn recall_or_fail(
         if matches!(inner.id, Id::FCALL | Id::FCALL_RO) { [name, b""] } else { [b"", name] };
     let run: Vec<_> =
         [&b"RUN"[..], b"", b"", function, source].into_iter().chain(own.iter_from(2)).collect();
-    let database = state.client_modes.database;
-    let sequence = sequence_with_digest(gateway.cx.rules, args.at(3), database, &run);
+    let (rules, database) = (gateway.cx.rules, state.client_modes.database);
+    let sequence =
+        sequence_with_digest(rules, &users_sequence(rules, state, args.at(3)), database, &run);
     let call = call_of([b"ONCE", args.at(1), args.at(2), &sequence, error.as_bytes()]);
     OwnedCommand::from_call(call.into(), vec![Slot::of_key(args.at(1))], Traits::ONCE)
 }

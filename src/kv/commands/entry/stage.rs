@@ -20,6 +20,7 @@ use super::staged_acl;
 use crate::calls::failure::{Failure, MALFORMED, limit_error};
 use crate::calls::memory::to_usize;
 use crate::calls::{Keyspace, Outcome, Reply, atomicity};
+use crate::commands::transactions::reply_cache::{sequence_position, sequence_with_user};
 use crate::state::long_replies::reply_handle;
 
 /// The TTL of a staged call after its latest piece, in milliseconds. A staged reply gets one more second per MiB.
@@ -134,9 +135,15 @@ fn run_uploaded_call(
     let bytes_before = space.tables().memory();
     space.internal_record_cursor(&name).remove();
     space.budget.charge_uploaded_bytes(bytes_before - space.tables().memory());
-    let args = arguments_of(&call).filter(|args| args[0] != STAGE).ok_or(MALFORMED)?;
+    let sequence;
+    let mut args = arguments_of(&call).filter(|args| args[0] != STAGE).ok_or(MALFORMED)?;
     if !grants.is_empty() {
         staged_acl::check_permissions(grants, &args, space.rules())?;
+        if let Some(at) = sequence_position(&args).filter(|_| space.rules().identifies_repeats()) {
+            let user = arguments_of(grants).ok_or(MALFORMED)?[0];
+            sequence = sequence_with_user(args[at], user);
+            args[at] = &sequence;
+        }
     }
     space.uploaded_set_value = value;
     let outcome = execute(space, &args, reply);

@@ -12,7 +12,7 @@
 //! | the sequence | answer |
 //! |---|---|
 //! | is remembered, for this command | the first reply; nothing is executed |
-//! | is remembered, for another command | an error; nothing is executed |
+//! | is remembered, for another command or user | an error; nothing is executed |
 //! | is at or below the floor | `-UNCERTAIN`; nothing is executed |
 //! | is another | it is executed and remembered |
 //!

@@ -5,6 +5,7 @@ use sunstar_base::signal::SEQUENCE_FORGOTTEN;
 use sunstar_base::sources::Name;
 use sunstar_commands::{Command, Id};
 use sunstar_store::encoding::{Reader, UnexpectedEnd, content_hash};
+use sunstar_txn::envelope::Envelope;
 
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, static_error};
@@ -21,6 +22,8 @@ const RECORD_FORMAT: u8 = 1;
 
 /// Set in a stored reply's length if a digest follows. No reply is that long, so version 9 takes the record for invalid.
 const HAS_DIGEST: u32 = 1 << 31;
+/// Set there if the hash of a user's name follows the digest.
+const HAS_USER: u32 = 1 << 30;
 
 const SESSION_CLOSED: Failure =
     static_error("SESSION_EXPIRED the session was closed; open another one");
@@ -45,6 +48,8 @@ pub(super) struct CommandId {
     pub(super) sequence: u64,
     /// The command's [digest](digest_of). `None` if it was sent or stored before cluster version 10.
     digest: Option<u64>,
+    /// Who sent it, by [`sequence_with_user`]. It is apart from the digest, in which a client could cancel it out.
+    user: Option<u64>,
 }
 
 impl SessionReplyCache {
@@ -60,6 +65,7 @@ impl SessionReplyCache {
             Some((first, _)) if first.digest.zip(id.digest).is_some_and(|(a, b)| a != b) => {
                 Err(OTHER_COMMAND)
             }
+            Some((first, _)) if first.has_digest() && first.user != id.user => Err(OTHER_COMMAND),
             Some((_, reply)) => Ok(Some(reply)),
             None if id.sequence <= self.sequence_floor => Err(static_error(SEQUENCE_FORGOTTEN)),
             None => Ok(None),
@@ -69,6 +75,7 @@ impl SessionReplyCache {
     /// Caches a reply, evicting the lowest sequence numbers to stay within the limits.
     pub(super) fn insert(&mut self, rules: Rules, mut id: CommandId, reply: &[u8]) {
         id.digest = id.digest.filter(|_| rules.identifies_repeats());
+        id.user = id.digest.and(id.user);
         let at = self.replies.partition_point(|it| it.0.sequence < id.sequence);
         self.replies.insert(at, (id, reply.to_vec()));
         let bytes = |record: &Self| record.replies.iter().map(|it| it.1.len()).sum::<usize>();
@@ -81,11 +88,12 @@ impl SessionReplyCache {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = vec![RECORD_FORMAT, u8::from(self.is_closed)];
         out.extend_from_slice(&self.sequence_floor.to_le_bytes());
-        for (CommandId { sequence, digest }, reply) in &self.replies {
+        for (CommandId { sequence, digest, user }, reply) in &self.replies {
             let length = u32::try_from(reply.len()).expect("a cached reply is short");
             out.extend(sequence.to_le_bytes());
-            out.extend((length | digest.map_or(0, |_| HAS_DIGEST)).to_le_bytes());
-            out.extend(digest.iter().flat_map(|it| it.to_le_bytes()));
+            let flags = digest.map_or(0, |_| HAS_DIGEST) | user.map_or(0, |_| HAS_USER);
+            out.extend((length | flags).to_le_bytes());
+            out.extend(digest.iter().chain(user).flat_map(|it| it.to_le_bytes()));
             out.extend_from_slice(reply);
         }
         out
@@ -98,8 +106,10 @@ impl SessionReplyCache {
         while !reader.0.is_empty() {
             let (sequence, length) = (reader.u64()?, u32::from_le_bytes(reader.take_array()?));
             let digest = (length & HAS_DIGEST != 0).then(|| reader.u64()).transpose()?;
-            let reply = reader.take((length & !HAS_DIGEST) as usize)?;
-            replies.push((CommandId { sequence, digest }, reply.to_vec()));
+            let flags = length & digest.map_or(0, |_| HAS_DIGEST | HAS_USER);
+            let user = (flags & HAS_USER != 0).then(|| reader.u64()).transpose()?;
+            let reply = reader.take((length ^ flags) as usize)?;
+            replies.push((CommandId { sequence, digest, user }, reply.to_vec()));
         }
         Ok(Self { is_closed: state == 1, sequence_floor, replies })
     }
@@ -116,31 +126,58 @@ impl CommandId {
         self.digest.is_some()
     }
 
-    /// Parses a sequence number, alone or as [`sequence_with_digest`] has written it.
+    /// Parses a sequence number, alone or as `sequence:digest?` or `sequence:[digest]:user?`.
     pub(super) fn parse(text: &[u8]) -> Option<Self> {
-        let Some(both) = text.strip_suffix(b"?") else {
-            return Some(Self { sequence: number::parse_u64(text)?, digest: None });
+        let Some(all) = text.strip_suffix(b"?") else {
+            return Some(Self { sequence: number::parse_u64(text)?, digest: None, user: None });
         };
-        let (sequence, digest) = str::from_utf8(both).ok()?.split_once(':')?;
-        let sequence = number::parse_u64(sequence.as_bytes())?;
-        Some(Self { sequence, digest: Some(digest.parse().ok()?) })
+        let (sequence, rest) = str::from_utf8(all).ok()?.split_once(':')?;
+        let (digest, user) = match rest.split_once(':') {
+            None => (Some(rest), None),
+            Some((digest, user)) => (Some(digest).filter(|it| !it.is_empty()), Some(user)),
+        };
+        let [digest, user] = [digest, user].map(|it| it.map(str::parse).transpose().ok());
+        Some(Self {
+            sequence: number::parse_u64(sequence.as_bytes())?,
+            digest: digest?,
+            user: user?,
+        })
     }
 }
 
-/// Returns `sequence:digest?`, for a step that stands for `ONCE … sequence call` without bringing the whole call.
+/// Returns `sequence::user?`, whose reply only that user gets. If the client has added fields of its own, no group takes it.
+pub fn sequence_with_user(sequence: &[u8], user: &[u8]) -> Vec<u8> {
+    let hash = u64::from_str_radix(&String::from_utf8_lossy(&script_sha1(user)[..16]), 16);
+    [sequence, format!("::{}?", hash.expect("it is hexadecimal")).as_bytes()].concat()
+}
+
+/// Adds the digest to `sequence`, for a step that stands for `ONCE … sequence call` without bringing the whole call.
 ///
-/// No client's sequence may end in `?`. So a group may accept this form before it has taken up the gateway's `rules`.
+/// No client's sequence may end in `?`. So a group may accept these forms before it has taken up the gateway's `rules`.
 pub fn sequence_with_digest(
     rules: Rules,
     sequence: &[u8],
     database: u8,
     call: &[&[u8]],
 ) -> Vec<u8> {
-    if rules.identifies_repeats() {
-        [sequence, format!(":{}?", digest_of(database, call)).as_bytes()].concat()
-    } else {
-        sequence.to_vec()
+    if !rules.identifies_repeats() {
+        return sequence.to_vec();
     }
+    let digest = format!(":{}", digest_of(database, call));
+    match sequence.windows(2).position(|it| it == b"::").filter(|_| sequence.ends_with(b"?")) {
+        Some(at) => [&sequence[..at], digest.as_bytes(), &sequence[at + 1..]].concat(),
+        None => [sequence, digest.as_bytes(), b"?"].concat(),
+    }
+}
+
+/// Returns the position of the sequence number, if `args` are those of `ONCE`, alone or in a blocking wait.
+pub fn sequence_position(args: &[&[u8]]) -> Option<usize> {
+    let call = match Envelope::read(args) {
+        Some(Envelope::BlockingWait { call, .. }) => call,
+        _ => args,
+    };
+    let is_once = call.len() > 3 && Command::from_call(call)?.id == Id::CALL_ONCE;
+    is_once.then_some(args.len() - call.len() + 3)
 }
 
 /// Hashes what a client has chosen of a call. It leaves out what a gateway may fill in differently for a retry.
@@ -185,8 +222,10 @@ mod tests {
     #[test]
     fn records_are_bounded_and_round_trip() {
         let mut record = SessionReplyCache::default();
-        let id =
-            |sequence: u64| CommandId { sequence, digest: (sequence > 150).then_some(!sequence) };
+        let id = |sequence: u64| {
+            let [digest, user] = [150, 170].map(|first| (sequence > first).then_some(!sequence));
+            CommandId { sequence, digest, user }
+        };
         for sequence in (1..=200).filter(|at| *at != 75).chain([50, 75]) {
             if sequence > record.sequence_floor {
                 record.insert(Rules::NEWEST, id(sequence), b":1\r\n");

@@ -6,6 +6,7 @@ use sunstar_kv::sequence_with_digest;
 use sunstar_txn::guests::SERVE_WAITERS_COMMAND;
 
 use super::command::BlockingCommand;
+use crate::access::users_sequence;
 use crate::blocking::{new_wait, submit_blocking};
 use crate::connection::{Connection, CrossGroupWait, PopReply, TIMEOUT_REPLY, WaitPhase};
 use crate::context::Context;
@@ -100,12 +101,13 @@ impl Router {
         mut work: OwnedCommand,
     ) -> Verdict {
         if let Some([key, token, sequence]) = command.exactly_once_args {
+            let sequence = users_sequence(cx.rules, state, sequence);
             let sequence = if phase == WaitPhase::FinalAttempt {
-                sequence.to_vec()
+                sequence
             } else {
                 let (database, call) = (state.client_modes.database, command.args.iter_from(0));
                 let call: Vec<_> = call.collect();
-                [&sequence_with_digest(cx.rules, sequence, database, &call)[..], b"?"].concat()
+                [&sequence_with_digest(cx.rules, &sequence, database, &call)[..], b"?"].concat()
             };
             let prefix = call_of([b"ONCE", key, token, &sequence]);
             let inner = std::mem::replace(&mut work.calls, prefix.into());
