@@ -1,7 +1,8 @@
 //! Records every benchmark command in a history file, for `sunstar inspect history`.
 
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io::BufWriter;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use sunstar_base::{Micros, Time};
@@ -29,8 +30,13 @@ impl Recorder {
     pub(super) fn create(path: &Path, capacity: usize, clock: &Clock) -> Result<Self, LoadError> {
         let create = || {
             let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
-            let file = BufWriter::with_capacity(1 << 20, File::create(path)?);
-            Writer::new(file, boot.trim())
+            let file =
+                File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+            // A file that was there before keeps its mode, and some file systems have none.
+            if file.metadata()?.is_file() {
+                _ = file.set_permissions(Permissions::from_mode(0o600));
+            }
+            Writer::new(BufWriter::with_capacity(1 << 20, file), boot.trim())
         };
         let failed = |cause| LoadError::HistoryWrite { path: path.to_owned(), cause };
         let writer = create().map_err(failed)?;

@@ -32,6 +32,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::{ArgMatches, FromArgMatches};
+use rustix::fs::Mode;
+use rustix::process::umask;
 use signal_hook::consts::{SIGINT, SIGTERM, SIGXFSZ};
 use signal_hook::flag;
 use sunstar_cli::access::AccessFlags;
@@ -46,6 +48,8 @@ use crate::load;
 pub fn main() -> ExitCode {
     // With a handler, a write beyond the limit on file sizes fails like any other, instead of ending the process.
     flag::register(SIGXFSZ, Arc::default()).expect("the signal can be caught");
+    // Nearly every file of this program holds keys or passwords.
+    let users_mask = umask(Mode::RWXG | Mode::RWXO);
     if let Some(code) = backup::maybe_run_worker() {
         return code;
     }
@@ -97,7 +101,10 @@ pub fn main() -> ExitCode {
         ("recover-password", _) => node::recover_password::run(file.as_deref(), matches),
         ("recover-quorum", _) => node::recover_quorum::run(file.as_deref(), matches),
         ("check", _) => node::check::run(file.as_deref(), matches),
-        ("generate", _) => generate::run(command_line::command(), matches),
+        ("generate", _) => {
+            umask(users_mask);
+            generate::run(command_line::command(), matches)
+        }
         ("version", _) => Ok(print_version()),
         _ => unreachable!("every command is matched above"),
     };

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
 use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
@@ -30,7 +31,7 @@ pub(crate) fn create_directory(path: &Path) -> Result<(), DataDirError> {
         None => Path::new("/"),
     };
     create_directory(parent)?;
-    match fs::create_dir(path) {
+    match fs::DirBuilder::new().mode(0o700).create(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
             return Err(io_error("create the directory", path)(error));
         }
@@ -73,7 +74,8 @@ pub(crate) fn replace_without_dir_sync(
 ) -> Result<(), DataDirError> {
     let temporary = directory.join(format!("{name}.tmp"));
     let write = || -> io::Result<()> {
-        let mut file = File::create(&temporary)?;
+        let mut file =
+            File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
         file.write_all(bytes)?;
         file.sync_all()
     };

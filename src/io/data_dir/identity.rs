@@ -13,6 +13,7 @@ use sunstar_wal::{BLOCK, Superblock};
 use super::error::{DataDirError, io_error};
 use super::files::{create_directory, read_if_exists, replace_file, sync_directory};
 use super::layout::{DirLayout, create_core_dir, has_log_data};
+use super::modes::close_to_others;
 use super::rival::check_no_rival_cluster;
 use crate::config::NodeConfig;
 use crate::system::process::random_nonzero;
@@ -67,6 +68,7 @@ impl LockedDir {
         sync_directory(&path)?;
         let data_dir = DataDir { _lock: self.lock, path, superblock, newly_formatted };
         data_dir.remove_other_layouts()?;
+        close_to_others(&data_dir.path);
         Ok(data_dir)
     }
 }

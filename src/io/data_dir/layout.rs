@@ -143,13 +143,13 @@ pub(crate) fn has_log_data(data_dir: &Path) -> Result<bool, DataDirError> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum DirKind {
+pub(super) enum DirKind {
     Core,
     Layout,
     Obsolete,
 }
 
-fn dir_kind(path: &Path) -> Option<DirKind> {
+pub(super) fn dir_kind(path: &Path) -> Option<DirKind> {
     let name = path.file_name()?.to_str()?;
     let (name, is_old) = name.strip_suffix(".old").map_or((name, false), |stem| (stem, true));
     let is_numbered =

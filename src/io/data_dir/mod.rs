@@ -19,6 +19,7 @@ mod files;
 mod identity;
 mod layout;
 mod map_file;
+mod modes;
 mod offline_log;
 mod peers_file;
 mod progress;

@@ -2,9 +2,8 @@
 //! which SMB shares, exFAT and mounted buckets do not have, and it leaves a file out of a listing if it cannot get its
 //! size.
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use tempfile::{Builder, PathPersistError, TempPath};
@@ -22,8 +21,7 @@ fn create_file_with(
     publish: impl FnOnce(TempPath, &Path) -> Result<(), PathPersistError>,
 ) -> io::Result<()> {
     let (path, prefix) = (directory.join(name), format!("{name}#"));
-    let mode = Permissions::from_mode(0o666);
-    let mut staged = Builder::new().prefix(&prefix).permissions(mode).tempfile_in(directory)?;
+    let mut staged = Builder::new().prefix(&prefix).tempfile_in(directory)?;
     staged.write_all(bytes)?;
     staged.as_file().sync_all()?;
     match publish(staged.into_temp_path(), &path) {

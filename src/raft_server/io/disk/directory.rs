@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -139,7 +140,7 @@ impl Directory {
     pub(super) fn replace_file(&self, path: &Path, bytes: &[u8]) -> Result<(), StorageError> {
         let temporary = temp_path(path);
         let written = self.with_reserve(|| {
-            File::create(&temporary)
+            create_file(&temporary)
                 .and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()))
         });
         if let Err(error) = written {
@@ -229,10 +230,15 @@ pub(super) fn is_out_of_space(error: &StorageError) -> bool {
     matches!(error, StorageError::Io { source, .. } if is_disk_full(source))
 }
 
+/// Creates or empties a file that only this user can read. The umask belongs to the embedding program.
+pub(super) fn create_file(path: &Path) -> io::Result<File> {
+    File::options().write(true).create(true).truncate(true).mode(0o600).open(path)
+}
+
 pub(super) fn create_dir_durably(path: &Path) -> Result<(), StorageError> {
     let Some(parent) = path.parent().filter(|_| !path.exists()) else { return Ok(()) };
     create_dir_durably(parent)?;
-    match fs::create_dir(path) {
+    match fs::DirBuilder::new().mode(0o700).create(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
             Err(io_error("create the directory", path)(error))
         }

@@ -16,7 +16,7 @@ use rustix::fs::{Advice, fadvise};
 use sunstar_base::GroupId;
 use sunstar_wal::{BLOCK, LogOwner, SnapshotError, SnapshotHeader};
 
-use super::directory::{Directory, damaged_error, io_error, is_out_of_space};
+use super::directory::{Directory, create_file, damaged_error, io_error, is_out_of_space};
 use super::spill::SpillFile;
 use super::worker::WorkerThread;
 use crate::parts::{CHUNK_BYTES_MAX, Entry, SnapshotReader, SnapshotWriter, Spill, StorageError};
@@ -70,9 +70,8 @@ impl SnapshotFiles {
             outcome_sender: AssertUnwindSafe(self.outcome_sender.clone()),
         };
         let created = self.worker.run(move |()| {
-            let file = directory
-                .with_reserve(|| File::create(&path))
-                .map_err(io_error("create", &path))?;
+            let file =
+                directory.with_reserve(|| create_file(&path)).map_err(io_error("create", &path))?;
             let written = directory.with_reserve(|| file.write_all_at(&header, 0));
             written.map_err(io_error("write", &path)).map(|()| file)
         });

@@ -6,7 +6,7 @@
 //!
 //! `sunstar_wal::DiskSpaceTracker` decides what happens when the disk has no room.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -19,7 +19,7 @@ use rustix::fs::{FallocateFlags, OFlags, fallocate, fcntl_setfl};
 use rustix::io::Errno;
 use sunstar_wal::{BLOCK, BatchNumber, DiskSpaceTracker, Log, SegmentId};
 
-use super::directory::{Directory, io_error, is_out_of_space, temp_path};
+use super::directory::{Directory, create_file, io_error, is_out_of_space, temp_path};
 use super::marker::MarkerFile;
 use super::options::Options;
 use super::snapshot::SnapshotOutcome;
@@ -289,7 +289,7 @@ fn remove_segment_files(
 }
 
 fn write_zeros(path: &Path, length: u64, pace: &SegmentZeroingThrottle) -> io::Result<()> {
-    let file = File::create(path)?;
+    let file = create_file(path)?;
     let is_allocated = match fallocate(&file, FallocateFlags::empty(), 0, length) {
         Err(Errno::OPNOTSUPP) => false,
         allocated => allocated.map(|()| true)?,

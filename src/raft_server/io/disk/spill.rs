@@ -1,6 +1,6 @@
 //! Keeps entries in a temporary file, for a storage that wraps this one and passes on `spill` but not `write_trail`.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::Write;
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use sunstar_base::{GroupId, Index};
 use sunstar_raft::Entry;
 
-use super::directory::{Directory, damaged_error, io_error};
+use super::directory::{Directory, create_file, damaged_error, io_error};
 use super::worker::WorkerThread;
 use crate::parts::{Spill, StorageError, TrailPart};
 use crate::protocol::trail_part;
@@ -39,7 +39,7 @@ impl SpillFile {
         let written = spill.worker.run(move |()| {
             let _lock = directory;
             // Without the sync, the kernel would later flush many files at once, which delays the log's writes.
-            File::create(path)
+            create_file(&path)
                 .and_then(|mut file| file.write_all(&bytes).and_then(|()| file.sync_data()))
         });
         written.await.map_err(io_error("write", &spill.path))?;

@@ -1,12 +1,12 @@
 //! The files of the trailing logs: a folder for each group that has any, and a file for each part. Every call blocks.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
 use sunstar_base::GroupId;
 
-use super::directory::{Directory, create_dir_durably, io_error, sync_directory};
+use super::directory::{Directory, create_dir_durably, create_file, io_error, sync_directory};
 use crate::parts::{StorageError, TrailPart};
 
 /// The space that a trailing log leaves free. The state machine may share the disk, and stops if a write fails.
@@ -28,7 +28,7 @@ pub(super) fn write(
     }
     create_dir_durably(&folder)?;
     let temporary = folder.join(TEMP_NAME);
-    File::create(&temporary)
+    create_file(&temporary)
         .and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_data()))
         .and_then(|()| fs::rename(&temporary, &path))
         .inspect_err(|_| _ = fs::remove_file(&temporary))
