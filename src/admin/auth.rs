@@ -13,7 +13,7 @@ use sunstar_reactor::GroupError;
 use super::context::{Context, HostStatsUpdater};
 use super::csrf::HostNames;
 use super::http::{CORE_UNRESPONSIVE, HttpResponse, json, read_body, refusal, text};
-use super::permission::Permission::{BackUp, ChangeCluster, ManageNode};
+use super::permission::Permission::{BackUp, ChangeCluster, ListUsers, ManageNode, ReadKeyNames};
 use super::permission::{AuthError, AuthRequest};
 use super::query::{Query, QuerySender, query};
 use super::routes::RequestTarget;
@@ -49,8 +49,10 @@ pub(super) async fn handle_request(
     // User changes contain passwords, so the user table editor logs them itself, with passwords removed.
     let is_audited = !method.is_safe() && matches!(permission, ManageNode | ChangeCluster | BackUp);
     let action = is_audited.then(|| (route.clone(), body.slice(..body.len().min(AUDIT_BODY_MAX))));
-    let auth_request =
-        AuthRequest { credentials: credentials_of(request.headers()), client, permission, route };
+    let credentials = credentials_of(request.headers());
+    let needs_password =
+        matches!(permission, ListUsers | ReadKeyNames) && names.may_be_rebound(request.headers());
+    let auth_request = AuthRequest { credentials, client, permission, needs_password, route };
     let author = match query(inbox, |responder| Query::Authorize(auth_request, responder)).await {
         Some(Ok(author)) => author,
         Some(Err(denied)) => return denied_response(&denied),
@@ -115,6 +117,11 @@ fn denied_response(denied: &AuthError) -> HttpResponse {
             StatusCode::FORBIDDEN,
             format!("NOPERM this takes {}", permission.acl_rule()),
             "grant it, or ask as another user",
+        ),
+        AuthError::ForeignName => (
+            StatusCode::FORBIDDEN,
+            "users and keys are shown under a name that this node does not have only after a password".to_owned(),
+            "ask at the node's address, or log in as a user with a password",
         ),
         AuthError::NoQuorum => (
             StatusCode::SERVICE_UNAVAILABLE,

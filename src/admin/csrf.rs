@@ -3,9 +3,9 @@
 //! A browser lets any page send requests anywhere, including `localhost` and internal networks, and sends `text/plain`
 //! bodies without a preflight. But it identifies the page in `Origin` and, if recent, `Sec-Fetch-Site`. With DNS
 //! rebinding a foreign page appears same-origin, so `Host` must also be a name of this node or an IP address. Other
-//! clients send neither header, and may use any host name.
+//! clients send neither header, and may use any host name. Reads of users and keys need a name of this node or a password.
 //!
-//! Source: Fetch Metadata Request Headers, section 2.4; Fetch, section 3.2.
+//! Source: Fetch Metadata Request Headers, section 2.4; Fetch, sections 2.2.2 and 3.2.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -15,6 +15,9 @@ use sunstar_tls::host_of;
 
 /// The header in which a browser says what kind of page caused a request.
 const SEC_FETCH_SITE_HEADER: HeaderName = HeaderName::from_static("sec-fetch-site");
+
+/// The header by which `sunstar` shows that it is no page: browsers let none set a header that begins with `Sec-`.
+pub const PROGRAM_HEADER: HeaderName = HeaderName::from_static("sec-sunstar-program");
 
 /// The host names under which browsers may reach a node, in addition to any IP address.
 #[derive(Clone, Debug)]
@@ -31,6 +34,12 @@ impl HostNames {
     fn contains(&self, host: &str) -> bool {
         let host = host.trim_end_matches('.');
         host.parse::<IpAddr>().is_ok() || self.0.iter().any(|name| name.eq_ignore_ascii_case(host))
+    }
+
+    /// Whether the request may come from a foreign page whose name now leads here. Such a page's reads have no `Origin`.
+    pub(super) fn may_be_rebound(&self, headers: &HeaderMap) -> bool {
+        let host = headers.get(HOST).map(|host| host.to_str().unwrap_or_default());
+        host.is_some_and(|it| !self.contains(host_of(it))) && !headers.contains_key(PROGRAM_HEADER)
     }
 
     /// Returns the reason for rejecting a modifying request with these headers, if any.

@@ -36,7 +36,7 @@ pub use archiver::{
 };
 pub use archiving::BackupThread;
 pub use cluster_header::{CLUSTER_HEADER, parse_cluster_header};
-pub use csrf::HostNames;
+pub use csrf::{HostNames, PROGRAM_HEADER};
 pub use permission::{AuthError, AuthRequest, Permission};
 pub use query::{
     EncodableShardMap, MemberIdentity, NodeIdentityResult, PendingResponse, Query, QuerySender,

@@ -34,6 +34,8 @@ pub struct AuthRequest {
     pub client: SocketAddr,
     /// The permission that the request's route requires.
     pub permission: Permission,
+    /// Whether a user without a password will not do, because a foreign page may have sent the request.
+    pub needs_password: bool,
     /// The request's method and path.
     pub route: String,
 }
@@ -44,6 +46,8 @@ pub enum AuthError {
     LoginFailed(LoginError),
     /// The user lacks this permission.
     MissingPermission(Permission),
+    /// The request is addressed to a foreign name, and its user has no password.
+    ForeignName,
     /// The node reaches no majority, so it cannot confirm that the user still has the permission.
     NoQuorum,
 }

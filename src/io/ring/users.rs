@@ -132,7 +132,8 @@ impl Core {
         {
             return self.auth.deferred_queries.push(Query::Authorize(auth_request, responder));
         }
-        let AuthRequest { credentials, client: from, permission, route } = auth_request;
+        let AuthRequest { credentials, client: from, permission, needs_password, route } =
+            auth_request;
         responder.answer(match self.log_in(credentials.as_ref(), from, "admin") {
             Err(error) => Err(AuthError::LoginFailed(error)),
             Ok(login) if !permission.is_held_by(login.user()) => {
@@ -141,6 +142,9 @@ impl Core {
                     DenialEvent { reason: DenialReason::Command, context: "admin", object, user };
                 self.auth.acl.borrow_mut().denial_log.add(event, format!("addr={from}"), self.now);
                 Err(AuthError::MissingPermission(permission))
+            }
+            Ok(login) if needs_password && login.user().needs_no_password() => {
+                Err(AuthError::ForeignName)
             }
             Ok(_) if permission.changes_cluster() && freshness != Freshness::Current => {
                 Err(AuthError::NoQuorum)

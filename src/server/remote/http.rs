@@ -16,7 +16,7 @@ use hyper::client::conn::http1;
 use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST};
 use hyper::http::request::Builder;
 use hyper::rt::ReadBufCursor;
-use sunstar_admin::{CLUSTER_HEADER, GroupRefusal, parse_cluster_header};
+use sunstar_admin::{CLUSTER_HEADER, GroupRefusal, PROGRAM_HEADER, parse_cluster_header};
 use sunstar_base::ClusterId;
 use sunstar_client::Credentials;
 use sunstar_tls::{Stream, explain};
@@ -104,7 +104,8 @@ fn send_request(
     request: Builder,
     body: &str,
 ) -> io::Result<ResponseWithClusterId> {
-    let mut request = request.header(HOST, address).header(CONNECTION, "close");
+    let mut request =
+        request.header(HOST, address).header(CONNECTION, "close").header(PROGRAM_HEADER, "1");
     if let Some((user, password)) = auth_and_tls().credentials.as_ref().map(Credentials::parts) {
         let login = BASE64_STANDARD.encode([user, password].join(&b':'));
         request = request.header(AUTHORIZATION, format!("Basic {login}"));
