@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use sunstar_cli::failure::Failure;
 use sunstar_cli::{errln, outln};
+use sunstar_remote::connection::auth_and_tls;
 
 use super::options::Options;
 use super::signals::SignalListener;
@@ -46,7 +47,7 @@ pub(crate) fn delete_keys(
     targets: &[String],
     interrupt: &mut SignalListener,
 ) -> Result<(), Box<dyn Error>> {
-    let mut client = Client::connect(targets, client::Options::default())?;
+    let mut client = Client::connect_with(targets, client::Options::default(), auth_and_tls())?;
     let keys: Vec<_> =
         (0..LoadOptions::default().key_count).map(|it| format!("load-{it:011}")).collect();
     for batch in keys.chunks(DELETES_IN_FLIGHT_MAX) {
@@ -70,6 +71,7 @@ pub(super) const SIGNAL_POLL_TIMEOUT: Duration = Duration::from_micros(1);
 fn benchmark_options(targets: Vec<String>, options: &Options) -> LoadOptions {
     LoadOptions {
         targets,
+        auth_and_tls: auth_and_tls().clone(),
         workload: parse_workload(&options.workload),
         connections: options.connections.min(options.in_flight),
         in_flight: options.in_flight,

@@ -21,9 +21,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::ArgMatches;
+use sunstar_cli::access::{PASSWORD_VARIABLE, access_from_credentials, read_password};
 use sunstar_cli::errln;
 use sunstar_cli::failure::Failure;
-use sunstar_remote::status;
+use sunstar_remote::{connection, status};
 
 use super::config::cpu_list;
 use super::config::machine::MachineResources;
@@ -41,6 +42,9 @@ pub(crate) fn run(file: Option<&String>, matches: &ArgMatches) -> Result<ExitCod
     let mut options = Options::from_args(matches);
     options.config = options.config.or_else(|| file.cloned());
     let options = &options;
+    // The nodes inherit the variable, so the cluster has the password that the suggested commands will use.
+    let password = read_password(None).map_err(Failure::usage)?;
+    connection::set_auth_and_tls(access_from_credentials(None, password));
     if let Some(cpus) = &options.cpuset {
         apply_cpuset(cpus).map_err(|cause| Failure::usage(format!("--cpuset {cpus}: {cause}")))?;
     }
@@ -163,6 +167,9 @@ fn print_suggestions(nodes: &[Node]) {
     errln!("  {program} put greeting hello --target {target}");
     errln!("  {program} get greeting --target {target}");
     errln!("  {program} ctl status --admin-addr {}", join(|node| &node.setup.admin_address));
+    if connection::auth_and_tls().credentials.is_some() {
+        errln!("  export REDISCLI_AUTH=\"${PASSWORD_VARIABLE}\"");
+    }
     if let Some(port) = nodes[0].setup.resp_plain_addr.map(|it| it.port()) {
         errln!("  redis-cli -p {port} mset a 1 b 2            # like a single Redis");
     }

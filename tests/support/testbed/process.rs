@@ -164,10 +164,13 @@ impl Drop for Process {
 }
 
 /// A command for `program` without the testbed's own variables: a server warns of unknown ones named `SUNSTAR_…`.
+/// Nor does it get the login that the user's shell has for a real cluster.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
-        if name.as_encoded_bytes().starts_with(b"SUNSTAR_TESTBED_") {
+        let is_login =
+            ["SUNSTAR_PASSWORD", "SUNSTAR_USER", "SUNSTAR_CACERT"].iter().any(|it| name == *it);
+        if is_login || name.as_encoded_bytes().starts_with(b"SUNSTAR_TESTBED_") {
             command.env_remove(name);
         }
     }
