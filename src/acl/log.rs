@@ -64,6 +64,8 @@ pub struct DenialLog {
     next_id: u64,
     /// The number of denials since startup, by [`DenialReason`].
     denial_counts: [u64; 4],
+    /// How many of the denied commands a library only tried when it connected.
+    pub probe_count: u64,
     /// The configured maximum length, which overrides [`DenialLog::ENTRIES_MAX`].
     entries_max: Option<usize>,
 }

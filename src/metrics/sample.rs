@@ -155,7 +155,9 @@ impl CommandStats {
         }
         for (code, count) in &core.redis_commands.errors_by_code {
             if !REDIRECT_CODES.contains(&code.as_str()) {
-                *self.application_errors.entry(code.clone()).or_default() += count;
+                let probes = core.redis_commands.probe_errors_by_code.get(code).unwrap_or(&0);
+                *self.application_errors.entry(code.clone()).or_default() +=
+                    count.saturating_sub(*probes);
             }
             *self.redis_errors.entry(code.clone()).or_default() += count;
         }

@@ -119,7 +119,8 @@ impl Core {
             failed_logins: log.denial_count(DenialReason::Auth),
             denied_commands: log.denial_count(DenialReason::Command)
                 + log.denial_count(DenialReason::Key)
-                + log.denial_count(DenialReason::Channel),
+                + log.denial_count(DenialReason::Channel)
+                - log.probe_count,
             failed_handshakes: self.auth.handshakes.failure_count,
             ..SecurityReport::default()
         }

@@ -82,3 +82,12 @@ fn a_blocking_wait_is_no_error() {
     report.cores[0].meters.native_commands = requests.command_stats().clone();
     assert_eq!(Sample::new(report, HostStats::default()).command_stats.error_count(), 1);
 }
+
+#[test]
+fn a_librarys_probe_is_no_error() {
+    let mut report = healthy_report();
+    let totals = &mut report.cores[0].meters.redis_commands;
+    totals.errors_by_code.insert("ERR".to_owned(), 5);
+    totals.probe_errors_by_code.insert("ERR".to_owned(), 3);
+    assert_eq!(Sample::new(report, HostStats::default()).command_stats.error_count(), 2);
+}

@@ -10,7 +10,7 @@ use sunstar_commands::{Command, Flags, Id};
 
 use super::discovery::is_discovery_command;
 use super::permissions::{authorize, encode_permissions, recheck_calls};
-use crate::connection::{Connection, RedactedCommandArgs};
+use crate::connection::{Connection, LoggedArgs};
 use crate::context::{Context, touches_data};
 use crate::node::Parameter;
 use crate::protocol::{Args, Verdict};
@@ -97,6 +97,7 @@ impl AccessControl {
         let (error, event) = (denial.error(user), denial.into_event(user, acl_log_context(state)));
         state.last_command = Some(command);
         self.log_denial(event, &state.client_list_line(cx.now), cx.now);
+        self.acl.borrow_mut().denial_log.probe_count += u64::from(state.is_probing(command));
         Err(cx.reject_or_abort(state, command, &error))
     }
 
@@ -168,15 +169,17 @@ fn acl_log_context(state: &Connection) -> &'static str {
     if state.multi.queued.is_some() { "multi" } else { "toplevel" }
 }
 
-pub(crate) fn audit_command(state: &Connection, command: &'static Command, args: Args<'_>) {
-    let is_logged = match command.id {
+pub(crate) fn is_audited(command: &Command, args: Args<'_>) -> bool {
+    match command.id {
         Id::ACL_LOG => args.is_word(2, "reset"),
         Id::FLUSHALL | Id::FLUSHDB => true,
         _ => command.has(Flags::ADMIN) && !command.has(Flags::UNAUDITED),
-    };
-    if is_logged {
-        let outcome = if state.replies.last_error_code.is_some() { "refused" } else { "accepted" };
-        let line = RedactedCommandArgs::new(command.id, args).arguments().join(&b' ');
-        sunstar_acl::audit(&state.audit_identity(), &line.escape_ascii().to_string(), outcome);
     }
+}
+
+/// Writes a command to the audit log. `args` must hold no secret.
+pub(crate) fn audit_command(state: &Connection, args: Args<'_>) {
+    let outcome = if state.replies.last_error_code.is_some() { "refused" } else { "accepted" };
+    let line = LoggedArgs::new(args).arguments().join(&b' ');
+    sunstar_acl::audit(&state.audit_identity(), &line.escape_ascii().to_string(), outcome);
 }

@@ -8,7 +8,7 @@ mod discovery;
 mod native;
 mod permissions;
 
-pub(crate) use checks::{AccessControl, audit_command};
+pub(crate) use checks::{AccessControl, audit_command, is_audited};
 pub use native::{FrameDecision, NativeClient};
 pub use permissions::has_subcommands;
 pub(crate) use permissions::users_sequence;

@@ -189,6 +189,11 @@ pub(super) fn settings_with_aliases() -> impl Iterator<Item = (&'static str, Set
     all_settings().map(|setting| (setting.0, setting)).chain(aliases)
 }
 
+/// Whether `CONFIG` knows a setting of this name.
+pub(crate) fn is_setting(name: &[u8]) -> bool {
+    settings_with_aliases().any(|(known, _)| known.as_bytes().eq_ignore_ascii_case(name))
+}
+
 /// Validates a setting that does not come from `CONFIG SET`, and returns its canonical name and value.
 ///
 /// # Errors

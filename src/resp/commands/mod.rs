@@ -39,6 +39,7 @@ mod watch;
 pub(crate) use client_list::handle_client_request;
 pub(crate) use cluster_queries::serve_broker_batch;
 pub(crate) use config::apply_settings;
+pub(crate) use config_table::is_setting;
 pub use config_table::{invalid_settings, validate_setting};
 pub use defrag_settings::DefragSettings;
 pub(crate) use eval::write_script_call_in_multi;

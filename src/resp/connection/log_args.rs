@@ -1,7 +1,5 @@
 //! The shortened arguments of commands, for the slow log and the audit log.
 
-use sunstar_commands::Id;
-
 use crate::protocol::Args;
 
 const LOGGED_ARGUMENTS_MAX: usize = 32;
@@ -15,15 +13,15 @@ const KEPT_ARGS_BYTES_MAX: usize = 64 << 10;
 /// The maximum buffer capacity in bytes that an idle connection retains.
 const REUSED_BUFFER_BYTES_MAX: usize = 512;
 
-/// One command's arguments, truncated and without passwords: each is a four-byte length, then at most
+/// One command's arguments, truncated: each is a four-byte length, then at most
 /// `ARGUMENT_BYTES_MAX` bytes. They stay encoded, because under load the slow log is written far more than read.
 #[derive(Clone, Debug)]
-pub(crate) struct RedactedCommandArgs(Vec<u8>);
+pub(crate) struct LoggedArgs(Vec<u8>);
 
-impl RedactedCommandArgs {
-    pub(crate) fn new(id: Id, args: Args<'_>) -> Self {
+impl LoggedArgs {
+    pub(crate) fn new(args: Args<'_>) -> Self {
         let mut bytes = Vec::new();
-        encode_truncated_args(id, args, LOGGED_ARGUMENTS_MAX, &mut bytes);
+        encode_truncated_args(args, LOGGED_ARGUMENTS_MAX, &mut bytes);
         Self(bytes)
     }
 
@@ -45,7 +43,7 @@ impl RedactedCommandArgs {
 pub(crate) struct InFlightArgs {
     /// Each command's reply position, ascending, and the offset of its arguments in `bytes`.
     offsets_by_position: Vec<(u64, usize)>,
-    /// The encoded `RedactedCommandArgs` of all commands.
+    /// The encoded `LoggedArgs` of all commands.
     bytes: Vec<u8>,
     /// The previous batch's command and byte counts, used to preallocate for the next.
     previous_batch_size: (usize, usize),
@@ -62,7 +60,7 @@ impl InFlightArgs {
         self.bytes.clear();
     }
 
-    pub(super) fn add(&mut self, position: u64, id: Id, args: Args<'_>) {
+    pub(super) fn add(&mut self, position: u64, args: Args<'_>) {
         if self.offsets_by_position.is_empty() {
             self.offsets_by_position.reserve(self.previous_batch_size.0);
             self.bytes.reserve(self.previous_batch_size.1);
@@ -70,20 +68,20 @@ impl InFlightArgs {
         self.offsets_by_position.push((position, self.bytes.len()));
         let has_capacity = self.bytes.len() < KEPT_ARGS_BYTES_MAX;
         let shown = if has_capacity { LOGGED_ARGUMENTS_MAX } else { 2.min(args.len()) };
-        encode_truncated_args(id, args, shown, &mut self.bytes);
+        encode_truncated_args(args, shown, &mut self.bytes);
     }
 
-    pub(crate) fn get(&self, position: u64) -> Option<RedactedCommandArgs> {
+    pub(crate) fn get(&self, position: u64) -> Option<LoggedArgs> {
         let offsets = &self.offsets_by_position;
         let at = offsets.binary_search_by_key(&position, |&(position, _)| position).ok()?;
         let end = offsets.get(at + 1).map_or(self.bytes.len(), |&(_, start)| start);
-        Some(RedactedCommandArgs(self.bytes[offsets[at].1..end].to_vec()))
+        Some(LoggedArgs(self.bytes[offsets[at].1..end].to_vec()))
     }
 }
 
-/// Encodes at most `count` arguments as in `RedactedCommandArgs`. If there are more, the last one says how many.
+/// Encodes at most `count` arguments as in `LoggedArgs`. If there are more, the last one says how many.
 #[inline]
-fn encode_truncated_args(id: Id, args: Args<'_>, count: usize, encoded: &mut Vec<u8>) {
+fn encode_truncated_args(args: Args<'_>, count: usize, encoded: &mut Vec<u8>) {
     let mut take = |argument: &[u8]| {
         let length = u32::try_from(argument.len()).expect("arguments are far below 4 GiB");
         encoded.extend_from_slice(&length.to_le_bytes());
@@ -91,10 +89,7 @@ fn encode_truncated_args(id: Id, args: Args<'_>, count: usize, encoded: &mut Vec
     };
     let is_whole = args.len() <= count;
     let shown = if is_whole { args.len() } else { count - 1 };
-    let has_secrets = matches!(id, Id::Connection(_) | Id::Server(_));
-    for (at, argument) in args.iter_from(0).take(shown).enumerate() {
-        take(if has_secrets && is_secret(id, args, at) { b"(redacted)" } else { argument });
-    }
+    args.iter_from(0).take(shown).for_each(&mut take);
     if !is_whole {
         take(format!("... ({} more arguments)", args.len() - shown).as_bytes());
     }
@@ -108,40 +103,25 @@ fn truncate_argument(head: &[u8], length: usize) -> Vec<u8> {
     }
 }
 
-/// Whether the argument at `at` is part of credentials, which no log may show.
-pub(crate) fn is_secret(id: Id, args: Args<'_>, at: usize) -> bool {
-    let follows = |distance| at > distance && args.is_word(at - distance, "auth");
-    match id {
-        Id::AUTH => at > 0,
-        Id::ACL_SETUSER | Id::ACL_DRYRUN => at > 1,
-        Id::HELLO => follows(1) || follows(2),
-        _ if id.command().container().id == Id::CONFIG => {
-            at > 0 && (args.is_word(at - 1, "requirepass") || args.is_word(at - 1, "masterauth"))
-        }
-        _ => false,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use sunstar_wire::resp::{Limits, RequestParser};
 
     use super::*;
 
-    fn with_parsed_args<R>(line: &str, visit: impl FnOnce(Id, Args<'_>) -> R) -> R {
+    fn with_parsed_args<R>(line: &str, visit: impl FnOnce(Args<'_>) -> R) -> R {
         let mut parser = RequestParser::default();
         let limits = Limits { argument_bytes_max: 1 << 20, argument_count_max: 100 };
         parser.step(line.as_bytes(), &limits).expect("a command");
-        let args = Args::new(&parser, line.as_bytes());
-        visit(sunstar_commands::Command::for_client(args.at(0)).expect("a command").id, args)
+        visit(Args::new(&parser, line.as_bytes()))
     }
 
-    fn arg_texts(args: &RedactedCommandArgs) -> Vec<String> {
+    fn arg_texts(args: &LoggedArgs) -> Vec<String> {
         args.arguments().into_iter().map(|bytes| String::from_utf8(bytes).expect("text")).collect()
     }
 
     fn logged_args(line: &str) -> Vec<String> {
-        arg_texts(&with_parsed_args(line, RedactedCommandArgs::new))
+        arg_texts(&with_parsed_args(line, LoggedArgs::new))
     }
 
     #[test]
@@ -150,7 +130,7 @@ mod tests {
         let shown = logged_args(&long);
         assert_eq!(shown[2], format!("{}... (2 more bytes)", "x".repeat(128)));
         let mut recorded = InFlightArgs::default();
-        with_parsed_args(&long, |id, args| recorded.add(7, id, args));
+        with_parsed_args(&long, |args| recorded.add(7, args));
         assert_eq!(arg_texts(&recorded.get(7).expect("it was noted")), shown);
         let many = logged_args(&format!("DEL{}\n", " k".repeat(40)));
         assert_eq!((many.len(), many[31].as_str()), (32, "... (10 more arguments)"));
@@ -158,19 +138,11 @@ mod tests {
     }
 
     #[test]
-    fn passwords_are_redacted() {
-        let shown = logged_args("HELLO 3 AUTH me secret SETNAME x\n");
-        assert_eq!(shown.join(" "), "HELLO 3 AUTH (redacted) (redacted) SETNAME x");
-        let shown = logged_args("AUTH secret\n");
-        assert_eq!(shown, ["AUTH", "(redacted)"]);
-    }
-
-    #[test]
     fn arguments_are_found_by_position_and_bounded() {
         let mut recorded = InFlightArgs::default();
         let line = format!("SET k {}\n", "x".repeat(100));
         for position in 5..5_005 {
-            with_parsed_args(&line, |id, args| recorded.add(position, id, args));
+            with_parsed_args(&line, |args| recorded.add(position, args));
         }
         assert!(recorded.bytes.len() < 5_000 * 50, "{}", recorded.bytes.len());
         assert_eq!(arg_texts(&recorded.get(5).expect("the first"))[1], "k");

@@ -44,7 +44,7 @@ pub(crate) use feed_reader::{FeedReader, SharedReply};
 pub(crate) use filter::ClientFilter;
 pub use input::READ_AHEAD_MAX;
 pub(crate) use input::{BACKLOG_CHUNK_BYTES, SHORT_COMMAND_MAX};
-pub(crate) use log_args::{RedactedCommandArgs, is_secret};
+pub(crate) use log_args::LoggedArgs;
 pub(crate) use long_command::{COMMAND_TOO_LARGE, LongCommand, SizeLimits};
 pub(crate) use long_reply::{LongReply, SHORT_REPLY_BYTES_MAX};
 pub(crate) use pacing::ClientPhase;

@@ -2,8 +2,8 @@
 
 use sunstar_acl::{DEFAULT_USER, Login};
 
-use sunstar_base::{ConnectionId, Slot, Time};
-use sunstar_commands::Command;
+use sunstar_base::{ConnectionId, Micros, Slot, Time};
+use sunstar_commands::{Command, Flags, Id};
 use sunstar_wire::pubsub::{Batch, Recipients};
 use sunstar_wire::resp::{Protocol, Writer};
 
@@ -307,8 +307,27 @@ impl Connection {
     }
 
     /// Keeps the arguments of the command that was just begun, for the slow log.
-    pub(crate) fn save_slow_log_args(&mut self, command: &'static Command, args: Args<'_>) {
-        self.batch.slow_log_args.add(self.replies.last_position(), command.id, args);
+    pub(crate) fn save_slow_log_args(&mut self, args: Args<'_>) {
+        self.batch.slow_log_args.add(self.replies.last_position(), args);
+    }
+
+    /// Whether `command` may be one that a library only tries when it connects, so that its error is no failure.
+    pub(crate) fn is_probing(&self, command: &'static Command) -> bool {
+        /// How long a library takes for its greeting, at most.
+        const GREETING_TIME: Micros = Micros::from_secs(2);
+        let only_asks = !command.has(Flags::ADMIN) || command.has(Flags::UNAUDITED);
+        let is_greeting = matches!(
+            command.container().id,
+            Id::Connection(_)
+                | Id::Cluster(_)
+                | Id::COMMAND
+                | Id::INFO
+                | Id::MODULE
+                | Id::ROLE
+                | Id::SENTINEL
+        );
+        (is_greeting && only_asks && command.id != Id::AUTH || command.id == Id::CONFIG_GET)
+            && self.client.last_active.since(self.client.connected_at) <= GREETING_TIME
     }
 
     /// Completes a command in flight; `write` produces its reply. `silent`: the reply is not sent.

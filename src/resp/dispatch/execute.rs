@@ -2,8 +2,9 @@
 
 use sunstar_commands::{Command, Flags, Id};
 
+use super::redacting::with_redacted;
 use super::sizes::check_sizes;
-use crate::access::audit_command;
+use crate::access::{audit_command, is_audited};
 use crate::commands::{ExecutionMode, Handler, execution_mode};
 use crate::connection::{Connection, IN_FLIGHT_COMMANDS_MAX, ReplyMode};
 use crate::context::Pause;
@@ -128,8 +129,8 @@ impl Gateway {
         args: Args<'_>,
     ) -> Verdict {
         let status = handler.run(self, state, args);
-        if status != Verdict::Wait {
-            audit_command(state, command, args);
+        if status != Verdict::Wait && is_audited(command, args) {
+            with_redacted(command, args, |shown| audit_command(state, shown));
         }
         status
     }
@@ -153,20 +154,20 @@ impl Gateway {
                 return status;
             }
             (Verdict::Wait, _) => return status,
-            (Verdict::Done, Some(command)) => {
+            (Verdict::Done, Some(command)) => with_redacted(command, args, |shown| {
                 // A command that was only queued by `MULTI` is counted when it is executed.
                 if state.multi.queued.is_none() || bypasses_multi(command.id) {
-                    self.cx.stats.record_immediate(state, command, args, self.cx.wall_time());
+                    self.cx.stats.record_immediate(state, command, shown, self.cx.wall_time());
                 }
-                self.monitors.show_command(&mut self.cx, state, command, args);
-            }
-            (Verdict::InFlight, Some(command)) => {
+                self.monitors.show_command(&mut self.cx, state, command, shown);
+            }),
+            (Verdict::InFlight, Some(command)) => with_redacted(command, args, |shown| {
                 if self.cx.stats.is_slow_log_on() {
-                    state.save_slow_log_args(command, args);
+                    state.save_slow_log_args(shown);
                 }
-                self.monitors.show_command(&mut self.cx, state, command, args);
-            }
-            _ => _ = self.cx.stats.record_error(state),
+                self.monitors.show_command(&mut self.cx, state, command, shown);
+            }),
+            _ => _ = self.cx.stats.record_error(state, command),
         }
         if state.prefetched_data.take().is_some() {
             // Drop the cached function libraries, which may be stale if the command was rejected before it checked them.

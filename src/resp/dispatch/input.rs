@@ -141,7 +141,7 @@ impl Gateway {
     fn reject_oversized(&mut self, state: &mut Connection, error: &str) {
         state.abort_multi();
         state.replies.error(error);
-        self.cx.stats.record_error(state);
+        self.cx.stats.record_error(state, None);
     }
 
     /// Answers a protocol error and closes the connection, because the start of the next command cannot be found.
@@ -156,7 +156,7 @@ impl Gateway {
             }
             _ => format!("ERR {error}"),
         });
-        self.cx.stats.record_error(state);
+        self.cx.stats.record_error(state, None);
         state.is_closing = true;
     }
 

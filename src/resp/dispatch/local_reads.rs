@@ -13,12 +13,11 @@
 
 use sunstar_base::limits::KEY_MAX;
 use sunstar_base::{GroupId, Micros, Slot, Time, decimal};
-use sunstar_commands::Id;
 use sunstar_wire::client::{Answer, Outcome, ReplyView, Status};
 use sunstar_wire::resp::RequestParser;
 
 use super::abandoning::is_repeatable;
-use crate::connection::{Connection, Pending, RedactedCommandArgs};
+use crate::connection::{Connection, LoggedArgs, Pending};
 use crate::context::LocalBatch;
 use crate::gateway::Gateway;
 use crate::plan::AccessMode;
@@ -159,10 +158,10 @@ fn split_get(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 
 /// Returns the arguments of the `GET` with which `bytes` begin, for the slow log.
 #[cold]
-fn logged_args(bytes: &[u8]) -> RedactedCommandArgs {
+fn logged_args(bytes: &[u8]) -> LoggedArgs {
     let mut parser = RequestParser::default();
     parser.step(bytes, &IN_PLACE_PARSER_LIMITS).expect("it was split before");
-    RedactedCommandArgs::new(Id::GET, Args::new(&parser, bytes))
+    LoggedArgs::new(Args::new(&parser, bytes))
 }
 
 #[cfg(test)]

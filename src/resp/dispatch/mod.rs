@@ -8,6 +8,7 @@ mod events;
 mod execute;
 mod input;
 mod local_reads;
+mod redacting;
 mod restores;
 mod script_events;
 mod sizes;

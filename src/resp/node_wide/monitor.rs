@@ -8,9 +8,9 @@ use std::fmt::{Display, Write as _};
 
 use sunstar_base::ConnectionId;
 use sunstar_base::call::arguments_of;
-use sunstar_commands::{Command, Flags, Id};
+use sunstar_commands::{Command, Flags};
 
-use crate::connection::{Connection, is_secret};
+use crate::connection::Connection;
 use crate::context::{Context, MessageBody};
 use crate::protocol::{Args, SharedBytes};
 
@@ -56,7 +56,7 @@ impl Monitors {
         }
     }
 
-    /// Writes the line for a command that is executed. Administrative commands are not shown, nor are passwords. The
+    /// Writes the line for a command that is executed. Administrative commands are not shown. The
     /// commands of a transaction are shown as they are queued.
     #[inline]
     pub(crate) fn show_command(
@@ -67,14 +67,13 @@ impl Monitors {
         args: Args<'_>,
     ) {
         if self.is_active() && !command.has(Flags::ADMIN) && !state.multi.is_in_exec {
-            self.show_redacted(cx, state, command.id, args);
+            self.show_client_call(cx, state, args);
         }
     }
 
     #[cold]
-    fn show_redacted(&mut self, cx: &Context, state: &Connection, id: Id, args: Args<'_>) {
-        let redacted = |at| if is_secret(id, args, at) { b"(redacted)" } else { args.at(at) };
-        let arguments: Vec<&[u8]> = (0..args.len()).map(redacted).collect();
+    fn show_client_call(&mut self, cx: &Context, state: &Connection, args: Args<'_>) {
+        let arguments: Vec<&[u8]> = args.iter_from(0).collect();
         self.write_line(cx, state.client_modes.database, &state.client.address, &arguments);
     }
 

@@ -41,6 +41,8 @@ pub(crate) struct Statistics {
     pub(crate) bytes_out: u64,
     /// The number of error replies, by code.
     pub(crate) errors: BTreeMap<String, u64>,
+    /// How many of these answered what a library only tried when it connected.
+    probe_errors: BTreeMap<String, u64>,
     pub(crate) command_count: u64,
     /// The totals when the current second began, and when that was.
     totals_at_start_of_second: (RateCounters, Time),
@@ -71,6 +73,8 @@ pub struct GatewayTotals {
     pub per_command: Vec<CommandTotals>,
     /// Error replies by code.
     pub errors_by_code: BTreeMap<String, u64>,
+    /// How many of these answered what a library only tried when it connected.
+    pub probe_errors_by_code: BTreeMap<String, u64>,
     /// Key lookups that found a key.
     pub hits: u64,
     /// Key lookups that found no key.
@@ -155,6 +159,11 @@ impl Statistics {
         }
     }
 
+    /// Notes that an error is no failure. The codes are few, since only the gateway answers such commands.
+    pub(super) fn record_probe_error(&mut self, code: &str) {
+        *self.probe_errors.entry(code.to_owned()).or_default() += 1;
+    }
+
     /// When `tick` is due; `None` while the rates are zero and stay so.
     pub(crate) fn next_sample_at(&self) -> Option<Time> {
         let (before, at) = self.totals_at_start_of_second;
@@ -227,6 +236,7 @@ impl Statistics {
         GatewayTotals {
             per_command: commands.collect(),
             errors_by_code: errors.clone(),
+            probe_errors_by_code: self.probe_errors.clone(),
             hits,
             misses,
         }

@@ -6,7 +6,7 @@ use sunstar_commands::Command;
 use super::counters::Statistics;
 use super::latency::{Latencies, Timing};
 use super::slow_log::SlowLog;
-use crate::connection::{Connection, RedactedCommandArgs};
+use crate::connection::{Connection, LoggedArgs};
 use crate::node::{NodeParameters, Parameter};
 use crate::protocol::Args;
 
@@ -59,7 +59,7 @@ impl Stats {
         state: &mut Connection,
         command: &'static Command,
         timing: Timing,
-        args: impl FnOnce(&Connection) -> Option<RedactedCommandArgs>,
+        args: impl FnOnce(&Connection) -> Option<LoggedArgs>,
     ) {
         self.record_command(state, command, timing);
         let config = &self.node_parameters;
@@ -82,21 +82,28 @@ impl Stats {
         let timing = Timing { end, elapsed: Micros(0) };
         self.record_command(state, called, timing);
         if self.is_slow(Micros(0)) {
-            self.log_slow(timing, state, RedactedCommandArgs::new(called.id, args));
+            self.log_slow(timing, state, LoggedArgs::new(args));
         }
     }
 
     /// Counts the last reply's error, and returns whether there was one.
     #[inline]
-    pub(crate) fn record_error(&mut self, state: &mut Connection) -> bool {
+    pub(crate) fn record_error(
+        &mut self,
+        state: &mut Connection,
+        command: Option<&'static Command>,
+    ) -> bool {
         let Some(code) = state.replies.last_error_code.take() else { return false };
+        if command.is_some_and(|it| state.is_probing(it)) {
+            self.statistics.record_probe_error(&code);
+        }
         self.statistics.record_error(code);
         true
     }
 
     #[inline]
     fn record_command(&mut self, state: &mut Connection, command: &'static Command, when: Timing) {
-        let failed = self.record_error(state);
+        let failed = self.record_error(state, Some(command));
         let tracks_latency = self.node_parameters.get(Parameter::LatencyTracking) != 0;
         self.statistics.record_call(command, when.elapsed, failed, tracks_latency);
         let threshold = self.node_parameters.get_u64(Parameter::LatencyThresholdMs);
@@ -108,7 +115,7 @@ impl Stats {
             .is_ok_and(|slow| took.0 >= slow)
     }
 
-    fn log_slow(&mut self, timing: Timing, state: &Connection, args: RedactedCommandArgs) {
+    fn log_slow(&mut self, timing: Timing, state: &Connection, args: LoggedArgs) {
         let max = self.node_parameters.get_u64(Parameter::SlowLogLenMax);
         self.slow_log.push(timing, &state.client, args, max);
     }

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use sunstar_base::{Micros, WallTime};
 
 use super::latency::Timing;
-use crate::connection::{Client, RedactedCommandArgs};
+use crate::connection::{Client, LoggedArgs};
 
 /// The maximum bytes of a client's name in an entry. Names may be up to a megabyte long.
 const CLIENT_NAME_MAX: usize = 1 << 10;
@@ -17,7 +17,7 @@ pub(crate) struct SlowCommand {
     pub(crate) id: u64,
     pub(crate) time: WallTime,
     pub(crate) duration: Micros,
-    pub(crate) args: RedactedCommandArgs,
+    pub(crate) args: LoggedArgs,
     pub(crate) client_address: SocketAddr,
     pub(crate) client_name: Vec<u8>,
 }
@@ -48,7 +48,7 @@ impl SlowLog {
         &mut self,
         Timing { end, elapsed }: Timing,
         client: &Client,
-        args: RedactedCommandArgs,
+        args: LoggedArgs,
         max: u64,
     ) {
         let Client { address: client_address, ref name, .. } = *client;
