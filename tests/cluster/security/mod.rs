@@ -2,6 +2,7 @@
 
 mod authorities;
 mod certificates;
+mod closed;
 mod sessions;
 mod tls;
 mod users;
