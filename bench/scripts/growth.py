@@ -148,6 +148,7 @@ class Cluster:
         command += [f"--{listener}-addr={self.address(node, listener)}" for listener in LISTENERS]
         command += [f"--initial-nodes={founders}", f"--groups={system.groups}", f"--lanes={system.lanes}"]
         command += [f"--smp={self.options.smp}", "--overprovisioned", "--memory=1GiB", "--log-segment-bytes=32MiB"]
+        command += ["--protected-mode=false"]
         return self.spawn(node, command, subprocess.DEVNULL)
 
     def await_service(self, node: int) -> None:

@@ -477,7 +477,7 @@ def wrong_port(cluster, port, request):
 @trouble("no_password", {"The Redis port is open to other hosts without a password": []}, size=1)
 def exposed(cluster):
     # Only this process's own network can reach it.
-    cluster[1].start(resp_addr="0.0.0.0:7998")
+    cluster[1].start(resp_addr="0.0.0.0:7998", protected_mode="false")
 
 
 def start_with_tls(cluster, days):

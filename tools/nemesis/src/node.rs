@@ -52,6 +52,8 @@ pub(crate) fn config(shape: &Shape, position: usize, room: &Path, network: &Path
     config.set("smp", shape.smp).set("cluster-name", "nemesis").set("resp-forward", true);
     // Transactions are to cross groups from the start. The governor gathers and spreads.
     config.set("auto-placement", false);
+    // Only this tool's namespaces reach the nodes.
+    config.set("protected-mode", false);
     config.set("initial-nodes", initial.join(","));
     config
 }

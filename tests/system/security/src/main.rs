@@ -104,7 +104,7 @@ fn check_logs(directory: &Path) -> io::Result<()> {
 
 fn check_protected_mode(plain: &Terminal, program: &Path, directory: &Path) -> io::Result<()> {
     let (settings, home) = (directory.join("open.toml"), directory.join("open"));
-    fs::write(&settings, "")?;
+    fs::write(&settings, "[security]\nprotected_mode = false\n")?;
     fs::create_dir(&home)?;
     let mut config = NodeConfig::new(program, 1, &home);
     config.admin.set_port(7402);
@@ -119,7 +119,7 @@ fn check_protected_mode(plain: &Terminal, program: &Path, directory: &Path) -> i
     let warns = |line: &str| line.contains("WARN") && line.contains("password");
     assert!(node.log().lines().any(warns), "an open node does not warn");
 
-    fs::write(&settings, "[security]\nprotected_mode = true\n")?;
+    fs::write(&settings, "")?;
     plain.run("sunstar ctl reload");
     plain.says("DENIED Redis is running in protected mode", &format!("{remote} ping"));
     plain.says("error: 403", &format!("curl -f http://{OUTSIDE}:7402/status"));
