@@ -467,7 +467,7 @@ groups:
           severity: warning
         annotations:
           summary: "The node listens beyond loopback and requires no password"
-          description: "Set a password, or enable protected mode. The status page of {{ $labels.instance }} has the details."
+          description: "Set a password, or turn protected mode back on. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarCertificateExpired
         expr: sunstar_health_problems{rule="certificate_expired"} > 0
         for: 0s

@@ -36,7 +36,7 @@ spec:
   selector:
     matchLabels: {app.kubernetes.io/name: sunstar}
 ---
-# The password does not protect the peer port, so only the nodes may reach it.
+# Only the nodes need the peer port.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
