@@ -268,6 +268,7 @@ fn errors_name_limits_but_never_passwords() {
     assert!(error(&format!("u ~{}", "k".repeat(1 << 20))).contains("delete some"));
     let redacted = setuser("u on >secret +get").redacted_text();
     assert_eq!(redacted, "acl setuser u on >(redacted) +get");
+    assert_eq!(setuser(">secret").redacted_text(), "acl setuser >(redacted)");
 }
 
 #[test]

@@ -341,8 +341,9 @@ impl Edit {
         };
         match self {
             Self::Set(name, rules) => {
-                let rules: String = rules.iter().map(shown).collect();
-                format!("acl setuser {}{rules}", name.escape_ascii())
+                // If the name was forgotten, a password stands in its place.
+                let words: String = [name].into_iter().chain(rules).map(shown).collect();
+                format!("acl setuser{words}")
             }
             Self::DeleteUsers(names) => format!("acl deluser {}", names.join(&b' ').escape_ascii()),
             Self::ConfigSet(changes) => config_set("config set", changes),

@@ -46,6 +46,7 @@ fn is_harmless(command: &'static Command, args: Args<'_>, at: usize) -> bool {
         Id::CONFIG_SET if at.is_multiple_of(2) => is_setting(args.at(at)) || is_secret_setting(at),
         Id::CONFIG_SET => is_setting(args.at(at - 1)) && !is_secret_setting(at - 1),
         Id::HELLO => is_harmless_in_hello(args, at),
+        Id::COMMAND_GETKEYS | Id::COMMAND_GETKEYSANDFLAGS => false,
         Id::CONFIG_GET
         | Id::ACL_CAT
         | Id::ACL_DELUSER
@@ -108,6 +109,7 @@ mod tests {
             "ACL SETUSER ? ? ?",
             "CONFIG SET maxmemory 5 RequirePass ? tls-key-file-pass ? ? ? hz 9",
             "CONFIG SET requirepass ? ?",
+            "COMMAND GETKEYS ? ?",
             "CONFIG GET requirepass",
             "CLIENT KILL ID 5",
             "SET auth x",
