@@ -71,8 +71,8 @@ pub enum LoginError {
     // Client libraries match on the first sentence of this message.
     #[error(
         "DENIED Redis is running in protected mode because protected mode is enabled and no password is set for the \
-         default user. To connect from other hosts, start a node with --password-file, or with --protected-mode=false \
-         to serve everybody."
+         default user. Only the loopback interface is served until a node is started with --password-file, or all with \
+         --protected-mode=false"
     )]
     ProtectedMode,
 }

@@ -103,9 +103,9 @@ fn denied_response(denied: &AuthError) -> HttpResponse {
             let (code, remedy) = match error {
                 LoginError::NoCredentials | LoginError::InvalidCredentials => (
                     StatusCode::UNAUTHORIZED,
-                    "use Basic authentication; `sunstar` takes --user and --password-file",
+                    "use Basic authentication; `sunstar` takes --password-file, and the user from SUNSTAR_USER",
                 ),
-                LoginError::ProtectedMode => (StatusCode::FORBIDDEN, "set a password"),
+                LoginError::ProtectedMode => (StatusCode::FORBIDDEN, "or ask at 127.0.0.1"),
                 LoginError::Throttled => (StatusCode::TOO_MANY_REQUESTS, "check the password"),
                 LoginError::StaleUsers => {
                     (StatusCode::SERVICE_UNAVAILABLE, "the password may also be wrong")

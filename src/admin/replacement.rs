@@ -200,7 +200,7 @@ fn choose_incarnation(
 }
 
 fn no_replacement_error(node: NodeId) -> GroupRefusal {
-    let remedy = "start it on its new data directory, and ask a node that refuses it";
+    let remedy = "start it on its new data directory with the current password, and ask a node that refuses it";
     refusal(GroupError::NoChange, format!("no other incarnation of {node} is refused here"), remedy)
 }
 

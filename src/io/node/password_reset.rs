@@ -21,7 +21,8 @@ pub fn reset_default_user(
 ) -> Result<(), Box<dyn std::error::Error>> {
     let stored = read_users(&config.data_dir, config.cluster)?;
     let users = Users::decode(stored.version, &stored.bytes).filter(Users::is_stored).ok_or(
-        "this node has stored no users: check --data-dir, or just start it with --password-file",
+        "this node has stored no users: check --data-dir, or use a node that has. If the cluster has no password, \
+         just start it with --password-file",
     )?;
     let _lock = DataDir::open_formatted(config)?;
     let rules = format!("reset on ~* &* +@all #{}", password.to_hex().escape_ascii());

@@ -68,7 +68,7 @@ impl Core {
         if !std::mem::replace(&mut self.auth.warned_no_password, is_exposed) && is_exposed {
             tracing::warn!(
                 "NO PASSWORD: anybody who reaches this node can read, write and administer the cluster. Set one with \
-                 --password-file, or remove --protected-mode=false to serve only this host"
+                 --password-file, or remove --protected-mode=false to serve only loopback"
             );
         }
     }

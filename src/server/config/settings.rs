@@ -459,7 +459,7 @@ pub static SETTINGS: &[Setting] = &[
         .with_default("true")
         .reloadable()
         .help(
-            "Until the default user has a password, serve only this host. Other nodes then need TLS",
+            "Until the default user has a password, serve only loopback. Other nodes then need TLS",
         ),
     setting("security.wrong_passwords_per_second", "wrong-passwords-per-second", "COUNT")
         .field(&SettingField(IntRange(1, 1_000_000), |it| {
