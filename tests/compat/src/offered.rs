@@ -1,5 +1,7 @@
-//! What users and programs met in a release: all of it must still be there. New things and other words are welcome.
+//! What users and programs met in the last release: it must still be there, unless the changelog announces the break.
+//! New things and other words are welcome.
 
+mod documents;
 mod names;
 mod program;
 mod rust;
@@ -34,12 +36,13 @@ pub(crate) fn check(
     let (mut faults, mut compared) = (Vec::new(), 0);
     for release in releases {
         let Some(folder) = release.part(SURFACE) else { continue };
+        let announced = documents::announced_breaks(documents::CHANGELOG, &release.name);
         for file in release::entries(&folder)? {
             let (name, kind) = (&release.name, file.trim_end_matches(".txt"));
             let recorded = release::read_lines(&folder.join(&file))?;
             match today.get(kind) {
                 Some(lines) => {
-                    let lost = losses(kind, &recorded, lines);
+                    let lost = losses(kind, &recorded, lines, &announced);
                     let count = names::names(kind, &recorded).len();
                     println!("{name} {kind}: {} of {count} kept", count - lost.len());
                     faults.extend(lost.iter().map(|loss| format!("{name} {kind}: {loss}")));
@@ -60,8 +63,11 @@ pub(crate) fn check(
 pub(crate) fn record(testbed: &Testbed, docs: &Path, release: &Path) -> io::Result<()> {
     let folder = release.join(SURFACE);
     fs::create_dir(&folder)?;
+    let (mut surface, words) = (surface(testbed, Some(docs))?, documents::words_of_manual()?);
+    let is_shown = |item: &String| rust::names(item).iter().all(|&it| words.contains(it));
+    surface.entry(RUST).or_default().retain(is_shown);
     let write = |(kind, lines)| release::write_lines(&folder.join(format!("{kind}.txt")), lines);
-    surface(testbed, Some(docs))?.into_iter().try_for_each(write)
+    surface.into_iter().try_for_each(write)
 }
 
 fn surface(testbed: &Testbed, docs: Option<&Path>) -> io::Result<Surface> {
@@ -72,8 +78,13 @@ fn surface(testbed: &Testbed, docs: Option<&Path>) -> io::Result<Surface> {
     Ok(surface)
 }
 
-fn losses(kind: &str, recorded: &[String], today: &[String]) -> Vec<String> {
-    let [recorded, today]: [BTreeSet<_>; 2] = [recorded, today].map(|it| names::names(kind, it));
+fn losses(kind: &str, recorded: &[String], today: &[String], announced: &[&str]) -> Vec<String> {
+    let [mut recorded, today]: [BTreeSet<_>; 2] =
+        [recorded, today].map(|it| names::names(kind, it));
+    recorded.retain(|line| {
+        let name = if kind == RUST { Some(rust::names(line)[1]) } else { line.rsplit(' ').next() };
+        name.is_none_or(|it| !announced.contains(&it))
+    });
     if kind == RUST {
         return recorded.iter().filter_map(|item| rust::breakage(item, &today)).collect();
     }
@@ -84,13 +95,23 @@ fn losses(kind: &str, recorded: &[String], today: &[String]) -> Vec<String> {
 mod tests {
     use super::*;
 
-    /// What is lost when a program offers what release d15a47d did, with `new` in place of `old`.
+    /// What is lost when a program offers what the last release did, with `new` in place of `old`.
     fn planted(kind: &str, old: &str, new: &str) -> Vec<String> {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("releases/d15a47d/surface");
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("releases/f2d885789/surface");
         let recorded = release::read_lines(&folder.join(format!("{kind}.txt"))).unwrap();
         let today: Vec<_> = recorded.iter().map(|line| line.replace(old, new)).collect();
         assert!(today != recorded, "{old}");
-        losses(kind, &recorded, &today)
+        losses(kind, &recorded, &today, &["--cluster-name", "Doubt"])
+    }
+
+    #[test]
+    fn an_announced_break_passes() {
+        for (kind, old, new) in [
+            ("help", "--cluster-name <", "--other <"),
+            (RUST, "enum Doubt {", "enum Doubt { More,"),
+        ] {
+            assert_eq!(planted(kind, old, new), Vec::<String>::new());
+        }
     }
 
     #[test]
@@ -120,8 +141,10 @@ mod tests {
     fn a_new_variant_or_field_is_reported() {
         for (old, new) in [
             ("enum End { Front,", "enum End { Middle, Front,"),
-            ("enum Freshness {", "enum Freshness { Middle,"),
-            ("struct Lease {", "struct Lease { pub middle: u8,"),
+            (
+                "raft::struct.Lease: pub struct Lease {",
+                "raft::struct.Lease: pub struct Lease { pub middle: u8,",
+            ),
         ] {
             let lost = planted(RUST, old, new);
             assert!(lost.len() == 1 && lost[0].contains("iddle"), "{old}: {lost:?}");

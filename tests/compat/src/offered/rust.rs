@@ -20,6 +20,9 @@ const MODULES: [(&str, &str); 5] = [
 /// What rustdoc writes in place of the members that callers cannot see.
 const UNSEEN: [&str; 2] = ["/* private fields */", "// some variants omitted"];
 
+/// What may precede the name of a function, a constant or an alias.
+const KEYWORDS: [&str; 6] = ["pub", "const", "async", "unsafe", "fn", "type"];
+
 const NON_EXHAUSTIVE: &str = "#[non_exhaustive]";
 
 /// The items in `docs`, the `doc` folder of a target directory.
@@ -31,6 +34,18 @@ pub(super) fn items(docs: &Path) -> io::Result<BTreeSet<String>> {
             .map_err(|error| io::Error::other(format!("{}: {error}", folder.display())))?;
     }
     Ok(lines)
+}
+
+/// The words that a program writes for `item`: the name of its page, and that of its member or else the same again.
+pub(super) fn names(item: &str) -> [&str; 2] {
+    let (page, text) = item.split_once(": ").unwrap_or_default();
+    let name = page.rsplit('.').next().unwrap_or(page);
+    let mut words = text.split([' ', '(', '<', ':', ';']).peekable();
+    let mut is_member = false;
+    while let Some(keyword) = words.next_if(|it| KEYWORDS.contains(it)) {
+        is_member = matches!(keyword, "fn" | "const" | "type");
+    }
+    [name, words.next().filter(|_| is_member).unwrap_or(name)]
 }
 
 /// How `item` of a release breaks programs, given the items of `today`; nothing if it is kept.
