@@ -22,20 +22,10 @@
 //! - `tls` (part of `load`): `client::ClientTls`.
 //! - `load` (part of `server`): the load engine behind `sunstar bench`.
 
-/// Identifiers, integer time, aligned bytes and limits.
-pub mod base {
-    #[doc(inline)]
-    pub use sunstar_base::*;
-    #[doc(hidden)]
-    pub use sunstar_commands::{grants, signature};
-
-    #[doc(hidden)]
-    pub use crate::released::{Mistake, cross, held_runs, makes, stake, traces};
-}
-#[doc(hidden)]
-mod released;
 #[doc(inline)]
-pub use {sunstar_client as client, sunstar_merge as merge, sunstar_raft as raft};
+pub use {
+    sunstar_base as base, sunstar_client as client, sunstar_merge as merge, sunstar_raft as raft,
+};
 
 // The server's internals, public for its tools and tests; ARCHITECTURE.md has their map.
 #[cfg(feature = "server")]

@@ -15,8 +15,6 @@ use super::archiver::{BackupSource, BackupStoreOperations, OpenStoresFn};
 use super::query::{Query, QuerySender, query_blocking};
 use super::threads;
 
-const LOG_TARGET: &str = "sunstar_io::admin::archiving";
-
 /// How many times a request to the shard master is tried before the backup task fails.
 const QUERY_ATTEMPTS: u32 = 10;
 /// The backoff between retries of a request to the shard master.
@@ -59,7 +57,7 @@ impl BackupThread {
                     None => Err("this node takes no backups".to_owned().into()),
                 };
                 _ = done.send(result.inspect_err(|it| {
-                    tracing::warn!(target: LOG_TARGET, cause = it.cause, "a scheduled backup fails");
+                    tracing::warn!(cause = it.cause, "a scheduled backup fails");
                 }));
             }
         })?;
@@ -180,7 +178,7 @@ impl BackupIo for BackupWorker {
         let encrypts = schedule.ok_or("the schedule has changed while a backup began")?.encrypts;
         let mut source = self.backup_source_for(encrypts)?;
         if !encrypts && source.backup_key_file.take().is_some() {
-            tracing::warn!(target: LOG_TARGET, location, "a backup is not encrypted: the schedule lacks --encrypt");
+            tracing::warn!(location, "a backup is not encrypted: the schedule lacks --encrypt");
         }
         let (taken_at, bytes) = self.stores.take(source, location, earlier)?;
         Ok((taken_at.0 / 1_000, bytes))
@@ -201,6 +199,6 @@ impl BackupIo for BackupWorker {
     }
 
     fn log(&mut self, location: &str, event: &str) {
-        tracing::info!(target: LOG_TARGET, location, "a scheduled backup {event}");
+        tracing::info!(location, "a scheduled backup {event}");
     }
 }

@@ -26,8 +26,6 @@ use super::query::{MemberIdentity, Query, QuerySender, query_blocking};
 use super::replacement::{advance_replacement, is_member};
 use super::threads;
 
-const LOG_TARGET: &str = "sunstar_io::admin::readmission";
-
 /// How often a pending step of replacing a node's data directory is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -43,7 +41,7 @@ pub fn spawn_thread(inbox: QuerySender) -> io::Result<Sender<Vec<(NodeId, bool)>
             if is_overdue {
                 replace_node(node, &inbox);
             } else if let Some(incarnation) = readmit_reused_id(node, &inbox) {
-                tracing::info!(target: LOG_TARGET, %node, %incarnation, "a new node has the ID of a removed one");
+                tracing::info!(%node, %incarnation, "a new node has the ID of a removed one");
             }
         }
     };
@@ -62,11 +60,11 @@ fn replace_node(node: NodeId, inbox: &QuerySender) {
         match step.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Pending => std::thread::sleep(POLL_INTERVAL),
             Poll::Ready(Ok(it)) if it.accepted => {
-                return tracing::info!(target: LOG_TARGET, %node, %it.incarnation, "a node is let in with a new data directory");
+                return tracing::info!(%node, %it.incarnation, "a node is let in with a new data directory");
             }
             Poll::Ready(Ok(_)) => return,
             Poll::Ready(Err(it)) => {
-                return tracing::warn!(target: LOG_TARGET, %node, it.message, "a node is not let in");
+                return tracing::warn!(%node, it.message, "a node is not let in");
             }
         }
     }

@@ -2,8 +2,6 @@
 
 use serde::Serialize;
 
-const LOG_TARGET: &str = "sunstar_io::reloading";
-
 /// A job that reloads the node's settings and returns the unapplied ones. It blocks, so no core may run it.
 pub type ReloadJob = Box<dyn FnOnce() -> Result<Vec<UnappliedSetting>, String> + Send>;
 
@@ -27,6 +25,6 @@ impl UnappliedSetting {
     /// Warns in the log that the setting stays as it was.
     pub fn log(&self) {
         let Self { setting, reason } = self;
-        tracing::warn!(target: LOG_TARGET, setting, "not changed by the reload: {reason}");
+        tracing::warn!(setting, "not changed by the reload: {reason}");
     }
 }

@@ -37,8 +37,6 @@ use super::threads;
 use super::timeout::{Deadline, POLL_INTERVAL, with_timeout};
 use super::transport::Transport;
 
-const LOG_TARGET: &str = "sunstar_io::admin::server";
-
 /// The bytes of lockable memory that the glommio executor requires.
 pub const EXECUTOR_MEMLOCK: u64 = 512 << 10;
 const CONNECTIONS_MAX: usize = 64;
@@ -109,7 +107,7 @@ impl Server {
     ) {
         if Arc::strong_count(&self.query_sender) > CONNECTIONS_MAX {
             if !self.at_connection_limit.replace(true) {
-                tracing::warn!(target: LOG_TARGET, "too many connections to the administration port");
+                tracing::warn!("too many connections to the administration port");
             }
             return;
         }
@@ -142,7 +140,7 @@ fn run_on_glommio(arrivals: &flume::Receiver<(TcpStream, ConnectionContext)>) {
             }
         }),
         Err(error) => {
-            tracing::info!(target: LOG_TARGET, %error, "the administration port runs without glommio");
+            tracing::info!(%error, "the administration port runs without glommio");
         }
     }
 }
@@ -187,7 +185,7 @@ async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Co
         Some(Ok(transport)) => transport,
         Some(Err(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
             query_sender.send(Query::TlsHandshakeFailed);
-            return tracing::warn!(target: LOG_TARGET, %address, reason = %error, "administration connection closed");
+            return tracing::warn!(%address, reason = %error, "administration connection closed");
         }
         _ => return,
     };
@@ -228,10 +226,10 @@ async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Co
     let served = http1::Builder::new().half_close(true).serve_connection(transport, service);
     match deadline.run(served).await {
         Some(Err(error)) if is_hang_up(&error, has_request.get()) => {
-            tracing::debug!(target: LOG_TARGET, %address, reason = %error, "administration connection closed");
+            tracing::debug!(%address, reason = %error, "administration connection closed");
         }
         Some(Err(error)) => {
-            tracing::warn!(target: LOG_TARGET, %address, reason = %error, "administration connection closed");
+            tracing::warn!(%address, reason = %error, "administration connection closed");
         }
         _ => {}
     }

@@ -69,11 +69,3 @@ pub use sunstar_base::ClusterId;
 #[cfg(feature = "tls")]
 #[doc(inline)]
 pub use sunstar_tls::{ClientTls, TlsError};
-
-/// Re-exports the transaction coordinator's types under their old names, for backward compatibility.
-#[doc(hidden)]
-pub mod crossing {
-    pub use sunstar_txn::coordinator::{
-        Buffer, Coordinator as Crossing, Event, Failure, Host, Told,
-    };
-}

@@ -267,7 +267,7 @@ impl fmt::Debug for Command {
 
 /// Whether `count` arguments satisfy `arity`.
 #[inline]
-pub const fn matches_arity(arity: i32, count: usize) -> bool {
+pub(crate) const fn matches_arity(arity: i32, count: usize) -> bool {
     let least = arity.unsigned_abs() as usize;
     if arity < 0 { count >= least } else { count == least }
 }

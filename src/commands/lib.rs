@@ -27,7 +27,6 @@ mod index;
 mod keys;
 pub mod rights;
 pub mod script_notes;
-pub mod signature;
 #[cfg(test)]
 mod tests;
 

@@ -1,8 +1,8 @@
 //! Tests the invariants of every row of the command table.
 
+use crate::command::matches_arity;
 use crate::families::FAMILIES;
 use crate::rights::{KeyAccess, Need};
-use crate::signature::{self, Signature};
 use crate::{Categories, Command, Flags, Id, KeyspaceEventRule};
 
 fn all_commands() -> impl Iterator<Item = &'static Command> {
@@ -106,19 +106,9 @@ fn required_permissions_depend_on_the_arguments() {
 }
 
 #[test]
-fn signatures_match_the_command_table() {
-    let set = const { Signature::of("SET") };
-    assert_eq!((set.name, set.arity, set.flags), ("set", -3, "write denyoom"));
-    assert_eq!(set.keys, [signature::Keys::one("RW access update variable_flags")]);
-    assert_eq!(set.keys[0].access_in(&[b"set", b"k", b"v"]), "OW update");
-    assert!(Signature::of("MSETEX").keys[0].find(8, |_| b"2").eq([2, 4]));
-    assert!(signature::matches_arity(2, 2) && !signature::matches_arity(2, 3));
-    assert!(signature::matches_arity(-2, 3) && !signature::matches_arity(-2, 1));
-    for row in all_commands().filter(|row| row.id.is_keyed()) {
-        let Signature { flags, keys, .. } = Signature::of(row.name);
-        assert_eq!(flags, row.flags.names().collect::<Vec<_>>().join(" "));
-        assert!(keys.iter().map(|it| it.search()).eq(row.keys.iter().map(|it| it.search)));
-    }
+fn a_negative_arity_is_a_minimum() {
+    assert!(matches_arity(2, 2) && !matches_arity(2, 3));
+    assert!(matches_arity(-2, 3) && !matches_arity(-2, 1));
 }
 
 /// A new command without a `version` would inherit its family's released version. Old replicas would then reject it

@@ -82,8 +82,6 @@ pub struct NodeConfig {
     pub io_backend: IoBackend,
     /// Which features of `io_uring` the cores use.
     pub reactor_backend: ReactorBackend,
-    /// Has no effect; the setting is still accepted.
-    pub task_quota_ms: u64,
     /// Event-loop turns longer than this many milliseconds are logged; 0 disables that.
     pub blocked_reactor_notify_ms: u64,
     /// The listeners and settings for Redis clients, if the node serves them.
@@ -254,7 +252,6 @@ impl Default for NodeConfig {
             zeroes_segments: true,
             io_backend: IoBackend::Auto,
             reactor_backend: ReactorBackend::IoUring,
-            task_quota_ms: 10,
             blocked_reactor_notify_ms: 0,
             resp: None,
             security: Security::default(),

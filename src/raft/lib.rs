@@ -121,8 +121,6 @@ pub(crate) mod types;
 
 pub use recovery::ForceError;
 pub use state::Raft;
-#[cfg(feature = "planted-bugs")]
-pub use types::Bug;
 pub use types::{
     Configuration, ConfigurationError, DecodeError, Doubt, EntriesRequest, Entry, EntryKind,
     Forwarded, HardState, Input, Lease, Message, MessageBody, Outcome, Output, ProposeError,

@@ -5,32 +5,29 @@
 use crate::source::{Named, SourceFile, folder_of_crate, named_paths, repository};
 
 /// A module and the modules it may import. Whatever is absent is forbidden.
-const ARROWS: &[(&str, &[&str])] = &[
-    ("released", &["base", "txn"]),
-    (
-        "server",
-        &[
-            "tls",
-            "acl",
-            "admin",
-            "cli",
-            "backup",
-            "metrics",
-            "rdb",
-            "lua",
-            "base",
-            "wal",
-            "wire",
-            "kv",
-            "placement",
-            "io",
-            "client",
-            "commands",
-            "history",
-            "load",
-        ],
-    ),
-];
+const ARROWS: &[(&str, &[&str])] = &[(
+    "server",
+    &[
+        "tls",
+        "acl",
+        "admin",
+        "cli",
+        "backup",
+        "metrics",
+        "rdb",
+        "lua",
+        "base",
+        "wal",
+        "wire",
+        "kv",
+        "placement",
+        "io",
+        "client",
+        "commands",
+        "history",
+        "load",
+    ],
+)];
 
 fn is_crate(module: &str) -> bool {
     repository().join("src").join(module).join("Cargo.toml").exists()

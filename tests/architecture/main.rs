@@ -48,15 +48,12 @@ fn files_are_tidy() {
 
 #[test]
 fn code_asks_for_rules_by_name() {
-    let rules = versions::released_rules();
-    assert!(rules.len() > 20, "found the table: {rules:?}");
-    refuse(rust_files(&["src"]).iter().flat_map(|file| versions::violations(file, &rules)));
+    refuse(rust_files(&["src"]).iter().flat_map(versions::violations));
 }
 
 #[test]
 fn a_look_at_a_version_number_is_caught() {
-    let rules = versions::released_rules();
-    let count = |text| versions::violations(&file("src/kv/lib.rs", text), &rules).len();
+    let count = |text| versions::violations(&file("src/kv/lib.rs", text)).len();
     for wrong in [
         "if version >= ClusterVersion::FOURTH {}",
         "let old = sunstar_base::ClusterVersion::THIRD > version;",
@@ -64,8 +61,6 @@ fn a_look_at_a_version_number_is_caught() {
         "match version { ClusterVersion::FIRST => 1, _ => 2 }",
         "let new = version > ClusterVersion(4);",
         "let new = version.0 >= 5;",
-        "let new = machine.version().locks_keys();",
-        "let new = version.is_some_and(ClusterVersion::locks_keys);",
     ] {
         assert_eq!(count(wrong), 1, "{wrong}");
     }

@@ -1,14 +1,10 @@
-//! Code asks `Rules` by name what a cluster version does (`src/base/rules.rs`). It compares no version with a number, and
-//! asks no rule of a `ClusterVersion`. Tests may do both.
-
-use std::collections::BTreeSet;
+//! Code asks `Rules` by name what a cluster version does (`src/base/rules.rs`). Only tests compare a version with a number.
 
 use crate::source::{SourceFile, Token, tokens};
 
 /// The files that may, and why.
 const EXEMPT: &[(&str, &str)] = &[
     ("src/base/rules.rs", "defines the rules"),
-    ("src/lua/", "asks its host, whose methods have the names of the rules that they pass on"),
     (
         "src/reactor/master/arranging.rs",
         "asks whether a new cluster has negotiated any version yet",
@@ -20,16 +16,8 @@ const NUMBERED: &[&str] = &[
     "FIRST", "SECOND", "THIRD", "FOURTH", "FIFTH", "SIXTH", "SEVENTH", "EIGHTH", "NINTH", "TENTH",
 ];
 
-/// The names of the rules that `ClusterVersion` answers too. The compiler keeps the others to `Rules`.
-pub(crate) fn released_rules() -> BTreeSet<String> {
-    let all = tokens(include_str!("../../src/base/rules.rs"));
-    let last = |word| all.iter().rposition(|it| it.text == word).expect("the table has this part");
-    let rows = all[last("released")..last("internal")].windows(2);
-    rows.filter(|pair| pair[1].text == ",").map(|pair| pair[0].text.clone()).collect()
-}
-
-/// Where `file` looks at a cluster version in another way, one line each.
-pub(crate) fn violations(file: &SourceFile, rules: &BTreeSet<String>) -> Vec<String> {
+/// Where `file` compares a cluster version, one line each.
+pub(crate) fn violations(file: &SourceFile) -> Vec<String> {
     let mut exempt = EXEMPT.iter().map(|it| &it.0);
     if exempt.any(|it| file.path.starts_with(it)) || file.module().contains(&"tests".to_owned()) {
         return Vec::new();
@@ -38,25 +26,14 @@ pub(crate) fn violations(file: &SourceFile, rules: &BTreeSet<String>) -> Vec<Str
     let words: Vec<_> = all.iter().map(|it| it.text.as_str()).collect();
     let found = all.iter().enumerate().filter_map(|(at, Token { text, line })| {
         let (before, after) = (&words[..at], &words[at + 1..]);
-        let cause = if rules.contains(text) && is_asked_of_version(before, after) {
-            "is asked of a version: ask `.rules()`"
-        } else if is_numbered_comparison(before, text, after) {
-            "is compared: give the difference a rule in src/base/rules.rs"
-        } else {
-            return None;
-        };
-        Some(format!("{}:{line}: `{text}` {cause}", file.path))
+        is_numbered_comparison(before, text, after).then(|| {
+            format!(
+                "{}:{line}: `{text}` is compared: give the difference a rule in src/base/rules.rs",
+                file.path
+            )
+        })
     });
     found.collect()
-}
-
-/// The receiver's type is not known here, so a `Rules` must be called `rules`.
-fn is_asked_of_version(before: &[&str], after: &[&str]) -> bool {
-    match before {
-        [.., "rules", "."] | [.., "rules", "(", ")", "."] => false,
-        [.., "."] => after.first() == Some(&"("),
-        _ => before.ends_with(&["ClusterVersion", "::"]),
-    }
 }
 
 fn is_numbered_comparison(before: &[&str], word: &str, after: &[&str]) -> bool {

@@ -2,10 +2,10 @@
 
 use sunstar::base::Slot;
 use sunstar::base::call::call_of;
-use sunstar::base::cross::{Answer, Step, Transaction};
 use sunstar::client::Command;
 use sunstar::client::blocking::Client;
 use sunstar_testbed::{Cluster, Node, Shape, wait_for, wait_until};
+use sunstar_txn::{Answer, Step, Transaction};
 
 use crate::support::skipping::{FLAG, entries_from, id_of, skip};
 use crate::support::{ONE, connect, restart_wiped, testbed};

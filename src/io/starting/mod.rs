@@ -22,8 +22,6 @@ use crate::data_dir::RecoveryProgress;
 use crate::security::{PortKind, Security};
 use crate::system::{Clock, service_manager, threads};
 
-const LOG_TARGET: &str = "sunstar_io::admin::starting";
-
 /// How often the startup thread polls the node's ports for new connections.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const LOG_INTERVAL: Micros = Micros::from_secs(1);
@@ -99,7 +97,7 @@ impl StartupReporter {
             let since = self.clock.now().since(self.started_at);
             let report = self.progress.report(since);
             tracing::info!(
-                target: LOG_TARGET, %node,
+                %node,
                 bytes = report.done_bytes(),
                 took_ms = since.0 / 1_000,
                 mb_per_s = report.mb_per_second(),
@@ -125,7 +123,7 @@ impl ReporterThread {
         while self.poll_phase(phases) && !self.progress.is_loaded() {
             let waits = matches!(self.phase, Phase::Discovering(Some(_)));
             if self.take_report_due(&mut reported_at, if waits { interval } else { LOG_INTERVAL }) {
-                tracing::info!(target: LOG_TARGET, node = %self.node, "{}", self.status_line());
+                tracing::info!(node = %self.node, "{}", self.status_line());
                 if waits {
                     interval = STALLED_LOG_INTERVAL;
                     service_manager::notify_ready(&self.status_line());
@@ -174,7 +172,7 @@ impl ReporterThread {
             if self.take_report_due(&mut reported_at, interval) {
                 let reason = if is_stalled { "; waiting for a leader or for memory" } else { "" };
                 let line = format!("{}{reason}", self.status_line());
-                tracing::info!(target: LOG_TARGET, node = %self.node, "{line}");
+                tracing::info!(node = %self.node, "{line}");
                 (last_remaining, is_awaited) = (remaining, is_awaited && !is_stalled);
                 if is_awaited {
                     service_manager::notify_recovering(&line);
@@ -218,7 +216,7 @@ impl ReporterThread {
             // Plaintext is accepted in every TLS mode, since the response reveals no more than a health probe.
             let opened = negotiate_tls(stream, &ports.security, PortKind::Admin, REQUEST_TIMEOUT);
             if let Err(error) = opened.and_then(|stream| self.respond_http(stream)) {
-                tracing::debug!(target: LOG_TARGET, %address, %error, "administration connection closed");
+                tracing::debug!(%address, %error, "administration connection closed");
             }
         }
     }

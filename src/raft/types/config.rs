@@ -73,9 +73,6 @@ pub struct RaftConfig {
     pub apply_bytes_max: usize,
     /// The maximum number of submitted proposals that await an outcome. Further ones are rejected.
     pub waiters_max: usize,
-    /// Has no effect. It is kept for code that was written for earlier releases.
-    #[cfg(feature = "planted-bugs")]
-    pub planted: Option<super::Bug>,
 }
 
 /// The bound on clock drift that lease reads assume.
@@ -112,8 +109,6 @@ impl RaftConfig {
             promotion_lag_max: 128,
             apply_bytes_max: 1 << 20,
             waiters_max: 64 << 10,
-            #[cfg(feature = "planted-bugs")]
-            planted: None,
         }
     }
 }

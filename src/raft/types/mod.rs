@@ -7,8 +7,6 @@ mod entry;
 mod error;
 mod io;
 mod message;
-#[cfg(feature = "planted-bugs")]
-mod released;
 mod stored;
 
 pub use config::{Configuration, Lease, RaftConfig};
@@ -23,6 +21,4 @@ pub use io::{
 };
 pub(crate) use message::VOUCHED_REQUEST_BIT;
 pub use message::{Message, MessageBody, Standing};
-#[cfg(feature = "planted-bugs")]
-pub use released::Bug;
 pub use stored::{Doubt, HardState, SnapshotMeta, Stored};

@@ -10,9 +10,6 @@ use sunstar_base::backoff::Backoff;
 use sunstar_cli::errln;
 pub(super) use sunstar_remote::admin_request::now;
 
-/// The `tracing` target of this file's events, as used in log filters.
-const LOG_TARGET: &str = "sunstar::server::backup::progress";
-
 const PRINT_INTERVAL: Duration = Duration::from_secs(2);
 
 const BACKOFF_MAX: Duration = Duration::from_secs(4);
@@ -36,7 +33,7 @@ impl ProgressPrinter {
 /// Prints a line to standard error, or within a node to its log.
 pub(super) fn log(line: &str) {
     if tracing::dispatcher::has_been_set() {
-        return tracing::debug!(target: LOG_TARGET, "{line}");
+        return tracing::debug!("{line}");
     }
     errln!("{line}");
 }

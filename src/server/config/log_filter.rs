@@ -24,7 +24,7 @@ pub(crate) fn parse_filter(text: &str) -> Result<EnvFilter, String> {
         }
     }
     // Rewrite `sunstar::io` to `sunstar_io` and so on, because log events carry the name of their own crate.
-    let text = ["client", "io", "peering", "reactor", "resp"]
+    let text = ["admin", "client", "io", "peering", "reactor", "resp"]
         .iter()
         .fold(text.to_owned(), |text, name| {
             text.replace(&format!("sunstar::{name}"), &format!("sunstar_{name}"))

@@ -384,10 +384,6 @@ pub static SETTINGS: &[Setting] = &[
             "What --io-backend auto tries first: io_uring, io_uring-basic or glommio. A node that \
              cannot have it logs the cause and falls back",
         ),
-    setting("reactor.task_quota_ms", "task-quota-ms", "MS")
-        .field(&SettingField(IntRange(10, 1_000), |it| &mut it.node.task_quota_ms))
-        .with_default("10")
-        .help("Has no effect; accepted for compatibility"),
     setting("reactor.blocked_reactor_notify_ms", "blocked-reactor-notify-ms", "MS")
         .field(&SettingField(IntRange(20, 60_000), |it| &mut it.node.blocked_reactor_notify_ms))
         .with_default("200")

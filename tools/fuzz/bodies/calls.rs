@@ -107,7 +107,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     ]);
     let mut grants = call_of(["user"]);
     let patterns = [b"%R~{t}[ah]".to_vec(), b"&news".to_vec()];
-    sunstar::base::grants::Grants::push_selector(&mut grants, &[], &[], &patterns);
+    sunstar::commands::grants::Grants::push_selector(&mut grants, &[], &[], &patterns);
     let script = b"return redis.call('get', '{t}a')";
     seeds.push(call_of([&b"RUN"[..], b"", &grants, b"", script, b"0"]));
     seeds

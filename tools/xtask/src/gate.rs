@@ -72,9 +72,8 @@ fn dependencies(context: &Context) -> Result<()> {
 fn clippy(context: &Context) -> Result<()> {
     programs::component(context, "clippy", "clippy")?;
     let all = ["--workspace", "--all-targets"];
-    // Within the workspace the Raft server always has TLS, which its users need not enable. Nothing else builds the
-    // released names of Raft's planted bugs.
-    let without_tls = ["--package=sunstar-raft-server", "--features=sunstar-raft/planted-bugs"];
+    // Within the workspace the Raft server always has TLS, which its users need not enable.
+    let without_tls = ["--package=sunstar-raft-server"];
     for selection in [&all[..], &["--package=sunstar", "--no-default-features"], &without_tls] {
         let cargo = builds::cargo_for_lints(context);
         cargo.arg("clippy").args(selection).args(["--", "-D", "warnings"]).run()?;
