@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use sunstar::client::Options;
 use sunstar::client::blocking::Client;
 use sunstar::client::collections::End::{Back, Front};
 use sunstar::client::collections::{
     Entry, EntryId, Geo, Hash, HyperLogLog, List, Position, Request, RequestError, Set, SortedSet,
     Stream,
 };
+use sunstar::client::{ClientError, Options, Rejection};
 use sunstar_testbed::{Cluster, wait_until};
 
 use crate::support::{ONE, connect, testbed};
@@ -37,6 +37,7 @@ fn every_typed_command_decodes_its_reply() {
         part(&mut it);
     }
     assert_eq!(it.0.run(List(b"{t}h").len()), Err(RequestError::WrongType));
+    assert_eq!(it.0.get(b"{t}h").err(), Some(ClientError::Rejected(Rejection::WrongType)));
     let missing = it.0.run(List(b"{t}").set(0, "a"));
     assert_eq!(missing, Err(RequestError::Failed("ERR no such key".into())));
 }

@@ -301,12 +301,12 @@ fn a_restricted_user_writes_in_one_slot_and_holds_none() {
         });
         committed.map(drop)
     };
-    let denied = Err(ClientError::Rejected(Rejection::Malformed).into());
+    let denied = Err(ClientError::Rejected(Rejection::Denied).into());
     assert_eq!(copy(b"b", None), Ok(()));
     assert_eq!(copy(b"a", Some(b"a")), Ok(()));
     assert_eq!(copy(b"c", None), denied);
     assert_eq!(copy(b"a", Some(b"{a}x")), denied);
     assert_eq!(copy(b"a", Some(b"b")), Err(TransactionError::NeedsAllRights));
     let ticket = client.submit(Command::Call { key: b"b", call: &hold(), reads: false }).unwrap();
-    assert_eq!(client.wait(ticket), Err(ClientError::Rejected(Rejection::Malformed)));
+    assert_eq!(client.wait(ticket), Err(ClientError::Rejected(Rejection::Denied)));
 }

@@ -86,6 +86,7 @@ pub struct Evidence {
 
 /// Why a command did not and will not happen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum Rejection {
     /// No node could be reached in time.
     #[error(
@@ -133,11 +134,17 @@ pub enum Rejection {
     /// Another command in the same atomic batch failed.
     #[error("another command of its atomic batch failed")]
     Aborted,
-    /// The command does not apply to the key's type, or the server is too old to know the command.
-    #[error("the key holds another type of value, or the server does not know this command")]
+    /// The command needs a string, and the key holds a collection.
+    #[error("the key holds another type of value")]
+    WrongType,
+    /// The user lacks a permission.
+    #[error("the user lacks the right: ACL LOG names it")]
+    Denied,
+    /// The server does not know the command, or a query would write.
+    #[error("the server does not know this command, or it writes and was sent as a query")]
     UnknownCommand,
-    /// The server rejected the frame: the user lacks a permission, or client and server differ in version.
-    #[error("the user lacks the right (see ACL LOG), or client and server differ in version")]
+    /// The client and the server do not understand each other.
+    #[error("a request or its reply was not understood: do client and server differ in version?")]
     Malformed,
     /// The client was closed before the command could execute.
     #[error("the client was closed")]
@@ -155,6 +162,7 @@ impl Rejection {
 
 /// Why the outcome of a command is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum Doubt {
     /// The command was sent but not answered in time.
     #[error("sent, but not answered in time")]

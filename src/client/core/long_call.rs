@@ -191,7 +191,7 @@ pub(super) const fn status_to_result(status: Status) -> Result<Effect, Rejection
         Status::ValueTooLarge => Err(Rejection::ValueTooLarge),
         Status::MemoryFull => Err(Rejection::MemoryFull),
         Status::Aborted => Err(Rejection::Aborted),
-        // `Restoring` and `WrongType` get no variant of their own, because existing programs match `Rejection` exhaustively.
+        Status::WrongType => Err(Rejection::WrongType),
         Status::Restoring => Err(Rejection::SlotMoving),
         _ => Err(Rejection::UnknownCommand),
     }
@@ -206,8 +206,8 @@ fn parse_batch_abort(reply: &[u8]) -> Option<(usize, Status)> {
 /// Converts the error reply to a call that wraps native commands into a rejection.
 pub(super) fn error_to_rejection(error: &[u8]) -> Rejection {
     match Signal::in_reply(error) {
-        Some(Signal::WrongType) => Rejection::UnknownCommand,
-        Some(Signal::Denied) => Rejection::Malformed,
+        Some(Signal::WrongType) => Rejection::WrongType,
+        Some(Signal::Denied) => Rejection::Denied,
         // Any other error reports a size limit, or comes from a group that does not support long values yet.
         _ => Rejection::ValueTooLarge,
     }

@@ -368,11 +368,11 @@ fn failure_of_long_reply(pending: &Pending, outcome: &Outcome<'_>) -> Option<(Fa
     (pending.access.mode == AccessMode::Read).then_some(failure)
 }
 
-/// Returns the size of a command's result, if a group has executed it. A key of the wrong type is `UnknownCommand`.
+/// Returns the size of a command's result, if a group has executed it.
 const fn result_bytes(outcome: &Outcome<'_>) -> Option<usize> {
     match outcome {
         Outcome::Applied(applied) => Some(applied.value.len()),
-        Outcome::Rejected(Rejection::UnknownCommand) => Some(0),
+        Outcome::Rejected(Rejection::WrongType) => Some(0),
         _ => None,
     }
 }

@@ -127,7 +127,7 @@ impl Failure {
         match self {
             Self::Redis(code, _) => *code,
             Self::Unknown(_) => ErrorClass::Uncertain,
-            Self::Rejected(Rejection::UnknownCommand) => ErrorClass::WrongType,
+            Self::Rejected(Rejection::WrongType) => ErrorClass::WrongType,
             Self::Rejected(Rejection::MemoryFull | Rejection::DiskFull)
             | Self::Refused(Refusal::OverMemoryBudget | Refusal::NoScript) => ErrorClass::Other,
             Self::Rejected(it) if it.is_outage() || matches!(it, Rejection::Closed) => {
@@ -147,8 +147,7 @@ impl Failure {
         matches!(self.error_class(), ErrorClass::Outage)
     }
 
-    /// Whether the group rejected the command as unknown. The oldest releases report `WRONGTYPE` in the same way, so
-    /// use this only for commands that accept keys of any type.
+    /// Whether the group rejected the command as unknown.
     pub(crate) const fn is_unknown_call(&self) -> bool {
         matches!(self, Self::VersionTooOld(_) | Self::Rejected(Rejection::UnknownCommand))
     }
@@ -207,8 +206,7 @@ impl Display for Failure {
 
 fn write_rejection(rejection: Rejection, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     f.write_str(match rejection {
-        // `UnknownCommand` also reports a key of the wrong type. It must here: every release knows these operations.
-        Rejection::UnknownCommand => WRONG_TYPE,
+        Rejection::WrongType => WRONG_TYPE,
         Rejection::NotANumber => NOT_AN_INTEGER,
         Rejection::Overflow => "ERR increment or decrement would overflow",
         Rejection::ValueTooLarge => VALUE_TOO_LARGE,
@@ -274,7 +272,7 @@ mod tests {
         let rejections = [Unreachable, NoLeader, SlotMoving, TimedOut, Overloaded, SessionsFull]
             .into_iter()
             .chain([MemoryFull, DiskFull, NotANumber, Overflow, ValueTooLarge, Aborted])
-            .chain([UnknownCommand, Malformed, Closed]);
+            .chain([WrongType, Denied, UnknownCommand, Malformed, Closed]);
         let refusals = [OverMemoryBudget, LaterCommandsAlreadyStarted, QueueTimeout, LockTimeout]
             .into_iter()
             .chain([TooManyTxnRetries, BatchFailed, TimerOnly, NoScript, NoScriptRegistry])

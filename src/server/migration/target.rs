@@ -97,8 +97,8 @@ impl TargetCluster {
         let commands = checks.iter().map(|(key, call)| Command::Call { key, call, reads: true });
         let tickets: Result<Vec<_>, _> = commands.map(|command| client.submit(command)).collect();
         for ((key, _), ticket) in checks.iter().zip(tickets.map_err(Failure::general)?) {
-            // These writes were sent as reads, so none executes. `Malformed` means that the permission check failed.
-            if let Err(ClientError::Rejected(Rejection::Malformed)) = client.wait(ticket) {
+            // These writes were sent as reads, so none executes.
+            if let Err(ClientError::Rejected(Rejection::Denied)) = client.wait(ticket) {
                 return Err(Failure::general(format!(
                     "the target would refuse {}, and is unchanged: extend the rights of its user",
                     quote_key(key)
@@ -180,9 +180,9 @@ impl TargetCluster {
         match answer.and_then(Answer::into_reply).map(|reply| reply.value) {
             Ok(Reply::Error(error)) => Ok(Err(error)),
             Ok(_) => Ok(Ok(())),
-            Err(
-                error @ (ClientError::Command(_) | ClientError::Rejected(Rejection::Malformed)),
-            ) => Ok(Err(error.to_string())),
+            Err(error @ (ClientError::Command(_) | ClientError::Rejected(Rejection::Denied))) => {
+                Ok(Err(error.to_string()))
+            }
             Err(error) => Err(Failure::general(format!(
                 "the import is incomplete; cannot store a function library: {error}"
             ))),
@@ -210,7 +210,7 @@ impl TargetCluster {
                     absent += usize::from(Reply::read(&answer.value) == Some(Reply::Integer(0)));
                 }
                 // Skip a key that the user has permission to write but not to read.
-                Err(ClientError::Rejected(Rejection::Malformed)) => {}
+                Err(ClientError::Rejected(Rejection::Denied)) => {}
                 Err(error) => {
                     return Err(Failure::general(format!(
                         "cannot check the imported keys: {error}"
@@ -273,7 +273,7 @@ impl TargetCluster {
 fn await_reply(client: &mut Client, slot: Slot, ticket: Ticket) -> Result<Reply, Failure> {
     let reply = client.wait(ticket).and_then(Answer::into_reply);
     reply.map(|it| it.value).map_err(|error| match error {
-        ClientError::Rejected(Rejection::Malformed) => Failure::general(
+        ClientError::Rejected(Rejection::Denied) => Failure::general(
             "the target refuses to count or delete keys: extend the rights of its user. One that is restricted \
              needs +dbsize, +flushall and --database 0",
         ),

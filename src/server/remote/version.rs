@@ -91,7 +91,7 @@ fn run_probe(client: &mut Client, probe: Command<'_>) -> Result<Option<Reply>, F
     let ticket = client.submit(probe).map_err(Failure::general)?;
     match client.wait(ticket).and_then(Answer::into_reply) {
         Ok(reply) => Ok(Some(reply.value)),
-        Err(ClientError::Rejected(Rejection::Malformed)) => Ok(None),
+        Err(ClientError::Rejected(Rejection::Denied)) => Ok(None),
         Err(error) => {
             Err(Failure::general(format!("cannot detect the version of the target: {error}")))
         }

@@ -44,7 +44,7 @@ fn a_native_client_has_its_users_rights() {
     let mut client = site.client(&site.access("app", "pw")).unwrap();
     let tickets = [b"app:1", b"other", b"app:1"]
         .map(|key| client.submit(Command::Append { key, value: b"x" }).unwrap());
-    let denied = Some(ClientError::Rejected(Rejection::Malformed));
+    let denied = Some(ClientError::Rejected(Rejection::Denied));
     assert_eq!(tickets.map(|ticket| client.wait(ticket).err()), [None, denied, None]);
     assert_eq!(client.delete(b"app:1").err(), denied);
     site.ctl("user set", "app +@all ~*");
@@ -59,7 +59,7 @@ fn long_commands_need_the_same_rights_and_pieces_are_their_users() {
         site.ctl("user set", &format!("{name} on >pw +@string ~{name}:*"));
         site.client(&site.access(name, "pw")).unwrap()
     });
-    let (value, denied) = (vec![7; 4 << 20], Err(ClientError::Rejected(Rejection::Malformed)));
+    let (value, denied) = (vec![7; 4 << 20], Err(ClientError::Rejected(Rejection::Denied)));
     app.put(b"app:1", &value).unwrap();
     assert!(app.get(b"app:1").unwrap().value == Some(value.clone()));
     for length in [2 << 20, 4 << 20] {

@@ -295,8 +295,7 @@ fn step_outcome(outcome: Result<Answer, ClientError>) -> StepOutcome {
             _ => Ok(answer.value),
         },
         Err(ClientError::Rejected(Rejection::UnknownCommand)) => Err(Failure::TooOld),
-        // The steps are well formed, so `Malformed` means that the node denied permission.
-        Err(ClientError::Rejected(Rejection::Malformed)) => {
+        Err(ClientError::Rejected(Rejection::Denied)) => {
             Err(Failure::Refused(TransactionError::NeedsAllRights))
         }
         Err(error @ ClientError::Unknown(_)) => Err(Failure::Uncertain(error.into())),

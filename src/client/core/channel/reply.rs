@@ -154,13 +154,13 @@ impl Channel {
     fn on_frame_denied(&mut self, at: usize, reply: &ReplyView<'_>, shared: &mut SharedState) {
         let batch = self.in_flight.remove(at).expect("found by the caller");
         if batch.atomic {
-            return fail_batch(batch, Outcome::Rejected(Rejection::Malformed), shared);
+            return fail_batch(batch, Outcome::Rejected(Rejection::Denied), shared);
         }
         let mut unrouted = Vec::new();
         decode_commands(&batch.frame, &batch.callers, &mut unrouted);
         for (command, (row, _)) in unrouted.into_iter().zip(reply.answers()) {
             if row.status == Status::Denied {
-                shared.completions.reject(command.caller.ticket, Rejection::Malformed);
+                shared.completions.reject(command.caller.ticket, Rejection::Denied);
             } else {
                 shared.unrouted_commands.push(command);
             }
