@@ -34,6 +34,7 @@ mod memory;
 mod merged;
 mod movement;
 mod quiet;
+mod recorded;
 mod redis;
 mod redis_copies;
 mod redis_databases;
